@@ -283,6 +283,9 @@ pub struct FetchBlobsResponse {
     /// Whether it is sending a snapshot to the caller, and so keeps that snapshot's files.
     #[prost(bool, tag = "4")]
     pub is_sending_snapshot: bool,
+    /// The last migration whose slots the replica has taken over. A later one brings blobs below `last_blob`.
+    #[prost(uint64, tag = "5")]
+    pub last_attach: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeaderRequest {

@@ -51,6 +51,20 @@ pub enum Mutant {
     ResumeFromOlderSnapshot,
     /// A leader logs commands that need entries which are damaged on every replica.
     LogLostCommands,
+    /// A shard serves requests that were planned for another slot epoch.
+    IgnoreSlotEpoch,
+    /// A connection's later commands do not wait for earlier ones that have to be planned again.
+    OvertakeRefused,
+    /// A retired shard is removed while routers may still be repeating commands to it.
+    RemoveRetiredAtOnce,
+    /// A migration is committed without waiting for cross-shard work to drain.
+    SkipDrain,
+    /// A migration ends before all members of its target have purged the Attach.
+    EndBeforePurge,
+    /// A replica that cannot get the slot image for an Attach keeps waiting, and is not rebuilt.
+    WaitForReleasedImage,
+    /// The founder of a new shard starts it again if it finds no log of it.
+    FoundShardAgain,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

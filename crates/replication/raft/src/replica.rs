@@ -42,7 +42,7 @@ use openraft::impls::EmptyNode;
 use parking_lot::Mutex;
 use rivermark_commands::{Blobs, PartOutcome, StateMachine};
 use rivermark_raft_log::{RaftLog, ShardLog};
-use rivermark_types::{LogIndex, NodeId, ReplicaId, ShardId, UnixMillis};
+use rivermark_types::{LogIndex, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -334,13 +334,13 @@ impl Replica {
     }
 
     /// Bootstraps the shard with these members, unless it exists. All initial members may do so, with the same list.
-    pub(crate) async fn initialize(&self, members: &[NodeId]) {
+    pub(crate) async fn initialize(&self, members: impl IntoIterator<Item = ReplicaId>) {
         match self.raft.is_initialized().await {
             Ok(false) => {}
             Ok(true) | Err(_) => return,
         }
         let members: BTreeMap<ReplicaId, EmptyNode> =
-            members.iter().map(|node| (ReplicaId::new(*node, 0), EmptyNode::new())).collect();
+            members.into_iter().map(|member| (member, EmptyNode::new())).collect();
         match self.raft.initialize(members).await {
             // This is refused if another initial member was faster.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}

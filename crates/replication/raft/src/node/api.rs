@@ -304,7 +304,10 @@ impl RaftNode {
                 return Err(damaged.error());
             }
             let replicas = self.hosted.all();
-            let saves = replicas.iter().map(|replica| replica.save(timeout));
+            let saves = replicas.iter().map(|replica| async move {
+                let is_removed = || self.view.topology().is_shard_removed(replica.shard());
+                replica.save(timeout).await.or_else(|error| if is_removed() { Ok(()) } else { Err(error) })
+            });
             futures_util::future::try_join_all(saves).await.map(|saved| saved.len())
         })
     }

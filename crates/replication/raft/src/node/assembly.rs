@@ -12,6 +12,7 @@ use crate::node::bootstrap::announce::Announcer;
 use crate::node::bootstrap::bootstrapper::Bootstrapper;
 use crate::node::bootstrap::catch_up;
 use crate::node::bootstrap::discovery;
+use crate::node::bootstrap::founder::Founder;
 use crate::node::bootstrap::join::Joiner;
 use crate::node::hosting::HostingController;
 use crate::node::leadership::balance::LeaderBalancer;
@@ -70,6 +71,7 @@ impl RaftNode {
             directory: Arc::clone(&self.directory),
             hosted: Arc::clone(&self.hosted),
             bootstrapper,
+            founder: Founder::new(Arc::clone(&self.metadata)),
         })
     }
 
@@ -121,6 +123,7 @@ impl RaftNode {
                 pin_snapshot: self.directory.history.snapshot_pinner(),
                 quorum_evidence: Arc::default(),
                 log_end: Default::default(),
+                urgent_commit: Default::default(),
                 snapshot_transfers: Arc::default(),
                 was_rolled_back: Arc::default(),
                 on_rollback: failures::on_rollback(&self.hosted),

@@ -2,6 +2,7 @@
 //!
 //! The locks on the numbers and on the identity are always taken in this order.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -193,6 +194,28 @@ impl DataDirectory {
     pub(crate) async fn remove_replica(&self, shard: ShardId) -> Result<(), ReplicaError> {
         let Some(log) = &self.log else { return Ok(()) };
         remove_data(log.shard(shard), self.snapshots.clone()).await
+    }
+
+    /// The shards of which the directory has a log, a directory for snapshots, or a replica number.
+    pub(crate) fn known_shards(&self) -> BTreeSet<ShardId> {
+        let numbered: Vec<_> = self.numbers.lock().numbers.keys().copied().collect();
+        [self.shards_with_data(), self.snapshots.directories(), numbered].into_iter().flatten().collect()
+    }
+
+    /// Removes a stopped replica of a shard that no longer exists. Its number goes last, so that a log never lacks it.
+    pub(crate) async fn remove_shard(self: &Arc<Self>, shard: ShardId) -> Result<(), ReplicaError> {
+        let failed = |error: &dyn std::error::Error| ReplicaError::Failed(error.to_string());
+        self.remove_replica(shard).await?;
+        let snapshots = self.snapshots.clone();
+        let removing = offload(move || snapshots.remove_directory(shard)).await;
+        removing.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+        self.watermarks.forget(shard);
+        self.histories.forget(shard);
+        if self.numbers.lock().numbers.contains_key(&shard) {
+            let changed = self.change_numbers(move |numbers| _ = numbers.numbers.remove(&shard)).await;
+            changed.map_err(|error| failed(&error))?;
+        }
+        Ok(())
     }
 
     /// Why the log has stopped, if it has.

@@ -32,7 +32,7 @@ pub(crate) fn usage(directory: &DataDirectory) -> DiskUsage {
     DiskUsage {
         log_bytes: directory.log.as_ref().map_or(0, |log| log.disk_bytes()),
         snapshot_bytes: history.running().iter().map(|replica| replica.snapshot().bytes).sum(),
-        history_bytes: history.store.shards().iter().map(|shard| shard.usage().1).sum(),
+        history_bytes: history.store.usage().1,
         available_bytes: directory.fs.available_bytes(directory.path()).unwrap_or(u64::MAX),
         total_bytes: directory.fs.total_bytes(directory.path()).unwrap_or(u64::MAX),
     }
@@ -55,7 +55,7 @@ pub(crate) async fn reclaim(
         }
         let releases_spares =
             counters.spare_segments > 0 && (history.is_disk_short() || written_at.elapsed() >= QUIET_AFTER);
-        let mut departed = history.store.shards();
+        let (mut departed, topology) = (history.store.shards(), view.topology());
         departed.retain(|files| {
             let shard = files.shard();
             let has_left = || {
@@ -63,16 +63,18 @@ pub(crate) async fn reclaim(
                     && directory.has_lost(shard)
                     && !view.placement(shard).contains(&node)
             };
-            files.usage().0 > 0 && view.has_caught_up() && has_left()
+            (files.usage().0 > 0 || topology.is_shard_removed(shard)) && view.has_caught_up() && has_left()
         });
         departed.iter().for_each(|files| files.retire_above(BlobId::default()));
         if releases_spares || !departed.is_empty() {
-            let log = log.clone();
+            let (log, history) = (log.clone(), Arc::clone(history));
             let freeing = offload(move || {
-                departed
-                    .iter()
-                    .try_for_each(|files| files.remove_retired())
-                    .map_err(|error| error.to_string())?;
+                for files in departed {
+                    files.remove_retired().map_err(|error| error.to_string())?;
+                    if topology.is_shard_removed(files.shard()) {
+                        history.store.remove_if_empty(&files).map_err(|error| error.to_string())?;
+                    }
+                }
                 if releases_spares { log.release_spares().map_err(|error| error.to_string()) } else { Ok(()) }
             });
             if let Ok(Err(error)) = freeing.await {

@@ -3,21 +3,25 @@
 //! A replica bootstraps its shard, that is, writes the first membership, only under two conditions: the cluster was
 //! bootstrapped with this node's directory, and the topology still places the shard on its initial nodes. A replica
 //! that starts later gets its membership from the leader ([`crate::node::bootstrap::join`]). A replica is stopped, and its data
-//! removed, only once it is no longer in its shard's committed membership.
+//! removed, only once it is no longer in its shard's committed membership, or once the cluster has removed the shard. A shard that
+//! is added later is started by its [founder](crate::node::bootstrap::founder).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rivermark_cluster::Topology;
 use rivermark_store::ReplicaNumbers;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ReplicaId, ShardId};
 
 use crate::error::{FatalError, StartError};
+use crate::mutants::{self, Mutant};
 use crate::node::bootstrap::bootstrapper::Bootstrapper;
+use crate::node::bootstrap::founder::{Founder, found_again, is_forming};
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::repair::rebuild::discard_replica;
+use crate::replica::Replica;
 
 pub(crate) struct HostingController {
     pub(crate) node: NodeId,
@@ -25,14 +29,18 @@ pub(crate) struct HostingController {
     pub(crate) directory: Arc<DataDirectory>,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) bootstrapper: Bootstrapper,
+    pub(crate) founder: Founder,
 }
 
 impl HostingController {
     /// Starts the replicas that have data on disk, and resumes an interrupted cluster bootstrap.
     pub(crate) async fn resume(&self) -> Result<(), StartError> {
         let failed = |shard| move |source| StartError::Replica { shard, source };
+        let starter = &self.bootstrapper.starter;
         for shard in self.directory.shards_with_data() {
-            self.bootstrapper.starter.start(shard).await.map_err(failed(shard))?;
+            if !self.founder.suspend_if_alone(starter, shard).await {
+                starter.start(shard).await.map_err(failed(shard))?;
+            }
         }
         let is_bootstrapping = self.directory.info.borrow().empty_directory.is_none();
         if is_bootstrapping && self.directory.joined().is_none() {
@@ -46,7 +54,14 @@ impl HostingController {
         if topology.cluster_id().is_none() {
             return Ok(false);
         }
-        self.start_missing(topology).await?;
+        // A stale topology may not show yet that a shard has been added or bootstrapped, or that it has left this node. The
+        // caller's may be from before the node caught up.
+        let has_caught_up = self.view.has_caught_up();
+        let topology = &*self.view.topology();
+        if has_caught_up {
+            self.delete_removed(topology).await;
+            self.start_missing(topology).await?;
+        }
         let legacy_nodes = self.view.peers.first_release_peers();
         let mut is_moving = false;
         for replica in self.hosted.all() {
@@ -54,32 +69,67 @@ impl HostingController {
             let (shard, placed) = (replica.shard(), topology.replicas(replica.shard()));
             let is_unwanted = !placed.contains(&self.node);
             if is_unwanted && self.hosted.is_removed(shard, self.directory.replica_id(shard)) {
-                self.retire(shard).await;
+                if !self.has_needed_image(topology, shard) {
+                    self.retire(shard).await;
+                }
             } else {
-                is_moving |= replica.reconcile_placement(placed, &legacy_nodes).await;
+                is_moving |= reconcile_placement(&replica, placed, &legacy_nodes).await;
             }
         }
         Ok(is_moving)
     }
 
+    /// Whether this node's replica of another shard would need this one's slot image to apply its log, now or after a restart.
+    fn has_needed_image(&self, topology: &Topology, shard: ShardId) -> bool {
+        topology.migrations().iter().filter(|migration| migration.source == shard).any(|migration| {
+            let target = self.hosted.get(migration.target);
+            target.is_some_and(|target| target.history.snapshot().attach.id < migration.id)
+        })
+    }
+
     async fn start_missing(&self, topology: &Topology) -> Result<(), FatalError> {
+        let starter = &self.bootstrapper.starter;
+        let reviewed = self.founder.review_suspended(starter, topology).await;
+        reviewed.map_err(|(shard, source)| FatalError::Replica { shard, source })?;
         for shard in topology.shards_on(self.node) {
-            // A stale topology may not show yet that the shard has been bootstrapped, or that it has left this node.
-            if self.hosted.get(shard.id).is_some() || !self.view.has_caught_up() {
+            let failed = |source| FatalError::Replica { shard: shard.id, source };
+            if mutants::is_on(Mutant::FoundShardAgain) && found_again(starter, shard).await.map_err(failed)? {
                 continue;
             }
-            let started = self.bootstrapper.starter.start(shard.id).await;
-            let started = started.map_err(|source| FatalError::Replica { shard: shard.id, source })?;
+            if is_forming(shard) {
+                self.founder.advance(starter, shard).await.map_err(failed)?;
+                continue;
+            }
+            if self.hosted.get(shard.id).is_some() {
+                continue;
+            }
+            let started = starter.start(shard.id).await.map_err(failed)?;
             let initial_members = self
                 .bootstrapper
                 .members(shard.id)
                 .filter(|_| !shard.is_bootstrapped && self.directory.is_initial_member())
                 .filter(|members| BTreeSet::from_iter(members) == BTreeSet::from_iter(&shard.replicas));
             if let (Some(replica), Some(initial_members)) = (started, initial_members) {
-                replica.initialize(&initial_members).await;
+                replica.initialize(initial_members.into_iter().map(|node| ReplicaId::new(node, 0))).await;
             }
         }
         Ok(())
+    }
+
+    /// Deletes what this node has of shards that the cluster has removed. [`crate::node::disk_space`] deletes their history.
+    async fn delete_removed(&self, topology: &Topology) {
+        let (mut shards, damaged) = (self.directory.known_shards(), self.hosted.damaged());
+        shards.extend(self.hosted.all().iter().map(|replica| replica.shard()).chain(damaged.keys().copied()));
+        // An inconsistent replica is kept for the operator.
+        let is_kept = |shard: &ShardId| damaged.get(shard).is_some_and(|damage| damage.successor.is_none());
+        for shard in shards.into_iter().filter(|shard| topology.is_shard_removed(*shard) && !is_kept(shard)) {
+            tracing::info!(%shard, "removing the replica: its shard was removed from the cluster");
+            self.hosted.stop(shard).await;
+            self.hosted.forget_damage(shard);
+            if let Err(error) = self.directory.remove_shard(shard).await {
+                tracing::error!(%shard, %error, "cannot remove the replica's data");
+            }
+        }
     }
 
     /// Stops a replica that was removed from its shard, and deletes its data. If the shard returns to this node, its
@@ -96,5 +146,16 @@ impl HostingController {
         {
             tracing::error!(%shard, %error, "cannot remove the replica's data");
         }
+    }
+}
+
+/// A membership change returns once it is applied. So it must not be awaited behind an Attach, whose source this task may have to
+/// start first. A later round finishes it.
+async fn reconcile_placement(replica: &Replica, placed: &[NodeId], legacy_nodes: &BTreeSet<NodeId>) -> bool {
+    let mut awaited_image = replica.history.awaited_image.subscribe();
+    tokio::select! {
+        biased;
+        _ = awaited_image.wait_for(Option::is_some) => false,
+        is_moving = replica.reconcile_placement(placed, legacy_nodes) => is_moving,
     }
 }

@@ -47,6 +47,7 @@ impl Reconciler {
         loop {
             let current = Arc::clone(&topology.borrow_and_update());
             self.watch_tasks.update();
+            self.view.leaders.forget_removed(|shard| current.is_shard_removed(shard));
             let is_moving = match self.update_directory(&current).await {
                 Ok(is_moving) => is_moving,
                 Err(error) => return self.lifetime.fail(error),

@@ -51,7 +51,12 @@ impl ReplicaStarter {
     /// support replica numbers.
     async fn number_of(&self, shard: ShardId) -> Result<Option<u64>, ReplicaError> {
         let holds_data = self.directory.holds_data(shard) || mutants::is_on(Mutant::ReuseReplicaIds);
-        let began_here = self.initial.initial_replicas(shard).contains(&self.context.node);
+        let is_added = self
+            .view
+            .topology()
+            .shard(shard)
+            .is_some_and(|known| known.founder.is_some() || known.is_unused());
+        let began_here = !is_added && self.initial.initial_replicas(shard).contains(&self.context.node);
         if let Some(known) = self.directory.replica_number(shard, holds_data, began_here) {
             return Ok(Some(known));
         }

@@ -13,6 +13,8 @@
 //!
 //! The cold blobs of a light log entry are fetched first, without the lock. A heavy one reads them as it goes.
 //!
+//! An Attach waits for its slot image, and is then applied like any other log entry.
+//!
 //! The machine's state is not durable by itself. It is rebuilt from the latest snapshot and the log.
 
 #[cfg(test)]
@@ -26,7 +28,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
-use openraft::{EntryPayload, OptionalSend, alias};
+use openraft::{EntryPayload, OptionalSend, WatchSender, alias};
 use rivermark_commands::{Applied, ApplyError, Attempt, Effect, StateMachine, Tally};
 use rivermark_raft_log::RaftLog;
 use rivermark_store::SnapshotStore;
@@ -35,6 +37,7 @@ use rivermark_types::{ReplicaId, ShardId, UnixMillis};
 use crate::mutants::{self, Mutant};
 use crate::offload::{drop_in_background, offload};
 use crate::replica::history::ReplicaHistory;
+use crate::replica::history::attach::{InheritedDamage, LoggedAttach};
 use crate::replica::history::reading::EntryBlobs;
 use crate::replica::leadership::Leadership;
 use crate::replica::machine_cell::MachineCell;
@@ -90,6 +93,8 @@ pub(crate) struct Applier {
     steps: u64,
     /// The machine's next deadline after the last payload.
     deadline: Option<UnixMillis>,
+    /// Set from when a slot image is taken until its Attach is applied.
+    attaching: Option<(u64, InheritedDamage)>,
 }
 
 impl Applier {
@@ -113,6 +118,7 @@ impl Applier {
             membership,
             steps: 0,
             deadline: None,
+            attaching: None,
         }
     }
 
@@ -141,6 +147,10 @@ impl Applier {
             self.publish_metadata();
         }
         if !effects.is_empty() && (responder.is_some() || self.cell.leads()) {
+            // The target's leader may be on a follower's node, and clients wait until that follower has applied the Detach.
+            if effects.iter().any(|effect| matches!(effect, Effect::SlotsChanged)) {
+                self.history.network.urgent_commit.send_if_different(entry.log_id.index);
+            }
             self.observers.effects.effects(self.shard, effects);
         }
         if let Some(responder) = responder {
@@ -164,6 +174,11 @@ impl Applier {
             (machine.take_discarded(), machine.greatest_stamp(), machine.next_change_at())
         };
         self.note_deadline(deadline);
+        if let Some((id, damage)) = self.attaching.take()
+            && self.cell.read(StateMachine::last_attach) == id
+        {
+            self.history.note_attached(LoggedAttach { id, index }, damage);
+        }
         if !discarded.is_empty() {
             drop_in_background(discarded);
         }
@@ -187,22 +202,26 @@ impl Applier {
         let mut blobs = EntryBlobs::new(&self.history);
         loop {
             let attempt = self.cell.machine.write().apply_if_light(payload, &blobs);
-            match attempt.map_err(invalid)? {
-                Attempt::Applied { applied, steps } => {
+            match attempt {
+                Ok(Attempt::Applied { applied, steps }) => {
                     self.steps += steps;
                     return Ok(Some(applied));
                 }
-                Attempt::Needs(missing) => {
+                Ok(Attempt::Needs(missing)) => {
                     if !blobs.fetch(missing).await? {
                         return Ok(None);
                     }
                 }
-                Attempt::Heavy => return Ok(None),
+                Ok(Attempt::Heavy) => return Ok(None),
+                Err(ApplyError::NeedsImage { source, id }) => {
+                    self.attaching = Some((id, Box::pin(self.history.take_image(source, id)).await?));
+                }
+                Err(error) => return Err(invalid(error)),
             }
         }
     }
 
-    async fn apply_to_fork(&self, index: u64, payload: &Bytes) -> io::Result<Applied> {
+    async fn apply_to_fork(&mut self, index: u64, payload: &Bytes) -> io::Result<Applied> {
         loop {
             let forked = self.cell.forked.lock().await;
             let (mut fork, payload, history) =
@@ -217,6 +236,10 @@ impl Applier {
                 Err(ApplyError::Missing(missing)) => {
                     drop(forked);
                     self.history.await_repair(missing.0, index).await?;
+                }
+                Err(ApplyError::NeedsImage { source, id }) => {
+                    drop(forked);
+                    self.attaching = Some((id, Box::pin(self.history.take_image(source, id)).await?));
                 }
                 Err(error) => return Err(invalid(error)),
             }

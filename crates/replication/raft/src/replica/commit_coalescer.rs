@@ -62,21 +62,30 @@ fn payload_bytes(entry: &Entry) -> usize {
 }
 
 /// Holds back the commit indexes in the append requests of one stream. `log_end` is the index of the leader's last log entry.
+/// Nothing is held back while the follower does not know that the log entry at `urgent` is committed.
 ///
 /// The engine treats a response as the response to all earlier requests as well, so it does not miss the dropped ones.
 pub(crate) fn coalesce_commits(
     requests: impl Stream<Item = AppendRequest> + Unpin,
     log_end: watch::Receiver<u64>,
+    urgent: watch::Receiver<u64>,
 ) -> impl Stream<Item = AppendRequest> {
     let until = Box::pin(tokio::time::sleep(Duration::ZERO));
-    let coalescer =
-        Coalescer { requests: requests.fuse(), log_end, sent: None, held: HeldCommit::default(), until };
+    let coalescer = Coalescer {
+        requests: requests.fuse(),
+        log_end,
+        urgent,
+        sent: None,
+        held: HeldCommit::default(),
+        until,
+    };
     stream::unfold(Box::new(coalescer), async |mut coalescer| Some((coalescer.next().await?, coalescer)))
 }
 
 struct Coalescer<S> {
     requests: Fuse<S>,
     log_end: watch::Receiver<u64>,
+    urgent: watch::Receiver<u64>,
     /// The index of the last log entry in the previous request.
     sent: Option<u64>,
     held: HeldCommit,
@@ -85,12 +94,14 @@ struct Coalescer<S> {
 
 impl<S: Stream<Item = AppendRequest> + Unpin> Coalescer<S> {
     async fn next(&mut self) -> Option<AppendRequest> {
+        let told = self.held.told.map_or(0, |id| id.index);
         // If the engine were asked now, the commit would wake this task, only to build a request that is held back.
         if let Some(sent) = self.sent.take() {
             tokio::select! {
                 biased;
                 _ = self.log_end.wait_until(|end| *end > sent) => {}
                 () = &mut self.until => {}
+                _ = self.urgent.wait_until(|urgent| *urgent > told) => {}
             }
         }
         loop {
@@ -99,6 +110,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Coalescer<S> {
                 biased;
                 request = self.requests.next() => request,
                 () = &mut self.until, if is_holding => None,
+                _ = self.urgent.wait_until(|urgent| *urgent > told), if is_holding => None,
             };
             let Some(request) = request else { return self.held.release() };
             if !is_holding {
@@ -167,7 +179,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn entries_pass_at_once_and_commits_within_the_limit() {
         let ((engine, requests), log_end) = (mpsc::unbounded_channel(), watch::Sender::default());
-        let mut passed = pin!(coalesce_commits(UnboundedReceiverStream::new(requests), log_end.subscribe()));
+        let (requests, urgent) = (UnboundedReceiverStream::new(requests), watch::Sender::default());
+        let mut passed = pin!(coalesce_commits(requests, log_end.subscribe(), urgent.subscribe()));
         let (start, send) = (Instant::now(), |request| engine.send(request).expect("received"));
         for commit in 1..=2 {
             assert!(passed.next().now_or_never().is_none());
@@ -181,5 +194,22 @@ mod tests {
         drop(engine);
         assert_eq!(summary(passed.next().await), Some((4, 0, Some(4))), "the end of the stream releases it");
         assert_eq!((summary(passed.next().await), start.elapsed()), (None, HOLD_MAX));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_urgent_commit_is_not_held_back() {
+        let ((engine, requests), [log_end, urgent]) =
+            (mpsc::unbounded_channel(), <[watch::Sender<u64>; 2]>::default());
+        let requests = UnboundedReceiverStream::new(requests);
+        let mut passed = pin!(coalesce_commits(requests, log_end.subscribe(), urgent.subscribe()));
+        let mut next = || passed.next().now_or_never().and_then(summary);
+        let send = |request| engine.send(request).expect("received");
+        send(request(1, 1, 0));
+        send(request(2, 0, 0));
+        assert_eq!([next(), next()], [Some((1, 1, None)), None]);
+        urgent.send_if_different(2);
+        assert_eq!(next(), Some((2, 0, Some(2))));
+        send(request(3, 0, 0));
+        assert_eq!(next(), None, "later ones are held back again");
     }
 }

@@ -1,10 +1,20 @@
 //! Checks and removes the data that a replica has on the disk.
 
-use rivermark_raft_log::{OnDurable, ShardLog};
-use rivermark_store::{SnapshotStore, StoreError};
+use std::io;
 
+use openraft::EntryPayload;
+use rivermark_raft_log::{EntryCodec, OnDurable, ShardLog};
+use rivermark_store::{SnapshotStore, StoreError};
+use rivermark_types::{LogIndex, ReplicaId};
+
+use crate::codec::{Codec, decode_snapshot_meta};
 use crate::error::ReplicaError;
 use crate::offload::offload;
+use crate::replica::convert::log_id_from_log;
+use crate::type_config::Membership;
+
+/// How much of a log is read at a time.
+const READ_BYTES: usize = 64 * 1024;
 
 /// Describes the damage to a shard's log and snapshot, if there is any. Reads the whole snapshot.
 pub(crate) fn find_damage(log: &ShardLog, snapshots: &SnapshotStore) -> Option<String> {
@@ -29,6 +39,32 @@ pub(crate) fn check_history(log: &ShardLog, snapshots: &SnapshotStore) -> Result
         ));
     }
     Ok(())
+}
+
+/// Whether a stopped replica is the only voter in its snapshot and in all its log after that. It then elects itself if it starts.
+pub(crate) fn has_voted_alone(
+    log: &ShardLog,
+    snapshots: &SnapshotStore,
+    replica: ReplicaId,
+) -> io::Result<bool> {
+    let is_alone = |membership: &Membership| membership.voter_ids().eq([replica]);
+    let (mut found, mut next) = (None, 0);
+    if let Some(snapshot) = snapshots.latest(log.shard())? {
+        let meta = decode_snapshot_meta(snapshot.meta().clone())?;
+        (found, next) = (Some(is_alone(meta.last_membership.membership())), snapshot.covered().get() + 1);
+    }
+    while found != Some(false) {
+        let entries = log.read(LogIndex::new(next)..LogIndex::new(u64::MAX), READ_BYTES)?;
+        let Some(last) = entries.last() else { break };
+        next = last.id.index.get() + 1;
+        for stored in entries {
+            let entry = Codec::decode(log_id_from_log(stored.id), stored.payload)?;
+            if let EntryPayload::Membership(membership) = entry.payload {
+                found = Some(found != Some(false) && is_alone(&membership));
+            }
+        }
+    }
+    Ok(found == Some(true))
 }
 
 /// Durably removes a stopped replica's log and snapshots.

@@ -104,7 +104,8 @@ impl Engine {
             if !history.is_awaiting() {
                 break fatal;
             }
-            // The log needs a damaged blob. Its peers may be starting too, and need one from here.
+            // The log needs a damaged blob, and its peers may be starting too, and need one from here. Or it needs the slot image of
+            // a replica that has yet to start or catch up.
             storage = storage.without_replay();
         };
         let snapshots = context.snapshots.clone();

@@ -3,13 +3,17 @@
 //! * `write_out.rs` moves fresh blobs from the machine to a file, when a snapshot is taken or `budget.rs` asks for it.
 //! * `reading.rs` gets cold blobs back, for log entries and for queries.
 //! * `fetch.rs` gets blobs from other replicas. That fills a new replica, and repairs damage.
+//! * `attach.rs` takes a slot image, and the files behind it, from another shard's replica on this node.
 //! * `maintenance.rs` collects garbage and repairs in the background.
 //!
 //! Invariants:
 //! * Every cold blob of the machine, and every blob of the latest snapshot, is in a durable file, unless that is damaged.
 //! * Only the roots of a durable snapshot decide what is garbage, because a restart replays from there.
 //! * A blob that a state does not need is not needed by any later one. So the files that serve a snapshot serve the machine too.
+//!   Only an Attach breaks this: it brings blobs with any id. So whatever is known about "all blobs up to an id" holds only for
+//!   states with the same [`StateMachine::last_attach`].
 
+pub(crate) mod attach;
 pub(crate) mod budget;
 pub(crate) mod fetch;
 pub(crate) mod maintenance;
@@ -25,9 +29,11 @@ use parking_lot::Mutex;
 use rivermark_commands::{BlobLocation, Footprint, StateMachine};
 use rivermark_history::ShardHistory;
 use rivermark_types::{BlobId, BlobRef, NodeId, Roots, ShardId};
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use self::attach::{AwaitedImage, LoggedAttach};
 use self::budget::NodeHistory;
 use crate::error::{FatalError, ReplicaError};
 use crate::replica::machine_cell::MachineCell;
@@ -53,12 +59,17 @@ pub(crate) struct ReplicaHistory {
     pub(crate) files: Arc<ShardHistory>,
     cell: Arc<MachineCell>,
     context: HistoryContext,
-    network: ReplicaNetwork,
+    pub(crate) network: ReplicaNetwork,
     stopping: CancellationToken,
     /// Locked during a write-out.
     writing: tokio::sync::Mutex<()>,
     /// Locked while a single blob is repaired, so that its readers fetch it once.
     repairing: tokio::sync::Mutex<()>,
+    /// Locked during a collection.
+    collecting: tokio::sync::Mutex<()>,
+    pub(crate) awaited_image: watch::Sender<Option<AwaitedImage>>,
+    /// Tells the snapshot scheduler of an Attach.
+    pub(crate) attached: Notify,
     /// The node that has last sent a blob.
     last_source: AtomicU64,
     /// Set until the engine has started. The node does not serve its peers before that, so nothing may wait for them.
@@ -73,8 +84,16 @@ struct State {
     footprint: Footprint,
     /// The machine may rely on files for blobs up to this id.
     claimed: BlobId,
-    /// No blob up to this id is fresh unless it is in a file too.
-    written: BlobId,
+    /// In states with this last Attach, no blob up to this id is fresh unless it is in a file too.
+    written: (u64, BlobId),
+    /// The last Attach whose blobs the files may have. Nothing is removed for a state from before it.
+    files_attach: u64,
+    /// The last Attach that was applied from the log.
+    applied_attach: LoggedAttach,
+    /// The migration whose target has borrowed files from here, until its image is released.
+    lent: Option<u64>,
+    /// Files are shared with another shard, so the next collection leaves little of that shard's blobs in them.
+    shares_files: bool,
     /// How many snapshots are being received.
     fills: usize,
     snapshot: DurableSnapshot,
@@ -114,6 +133,8 @@ pub(crate) struct DurableSnapshot {
     pub(crate) index: u64,
     pub(crate) bytes: u64,
     last_blob: BlobId,
+    /// The last Attach that it covers.
+    pub(crate) attach: LoggedAttach,
     /// [`State::garbage`] when it was begun.
     garbage: u64,
 }
@@ -127,6 +148,10 @@ pub(crate) struct SnapshotPressure {
     pub(crate) garbage: u64,
     pub(crate) is_wanted: bool,
     pub(crate) is_disk_short: bool,
+    /// The index through which the log must be purged, so that it has no Attach that a snapshot covers.
+    pub(crate) attach_index: Option<u64>,
+    /// Whether an Attach was applied that no snapshot covers.
+    pub(crate) has_new_attach: bool,
 }
 
 impl ReplicaHistory {
@@ -149,6 +174,9 @@ impl ReplicaHistory {
             stopping,
             writing,
             repairing,
+            collecting: tokio::sync::Mutex::default(),
+            awaited_image: watch::Sender::default(),
+            attached: Notify::new(),
             last_source,
             is_starting,
             fresh_bytes,
@@ -177,12 +205,17 @@ impl ReplicaHistory {
     }
 
     /// Records that a snapshot of this state is durable. `garbage` is from [`Self::garbage`] at that state.
-    pub(crate) fn note_snapshot(&self, index: u64, bytes: u64, roots: Roots, garbage: u64) {
+    pub(crate) fn note_snapshot(&self, index: u64, bytes: u64, roots: Roots, last_attach: u64, garbage: u64) {
         let mut state = self.state.lock();
         if index >= state.snapshot.index {
-            state.snapshot = DurableSnapshot { index, bytes, last_blob: roots.last_id, garbage };
+            // After a restart or a transfer, only the end of the snapshot is known to be past the Attach.
+            let known =
+                [state.snapshot.attach, state.applied_attach].into_iter().find(|at| at.id == last_attach);
+            let attach = known.unwrap_or(LoggedAttach { id: last_attach, index });
+            state.snapshot = DurableSnapshot { index, bytes, last_blob: roots.last_id, attach, garbage };
+            state.files_attach = state.files_attach.max(last_attach);
             (state.claimed, state.written) =
-                (state.claimed.max(roots.last_id), state.written.max(roots.last_id));
+                (state.claimed.max(roots.last_id), state.written.max((last_attach, roots.last_id)));
             (state.roots, state.wants_snapshot) = (Some(roots), false);
         }
     }
@@ -192,7 +225,7 @@ impl ReplicaHistory {
         if !is_received && !roots.tails.is_empty() {
             self.files.check_inventory();
         }
-        self.note_snapshot(index, bytes, roots, self.garbage());
+        self.note_snapshot(index, bytes, roots, self.cell.read(StateMachine::last_attach), self.garbage());
         let ((_, file_bytes), mut state) = (self.files.usage(), self.state.lock());
         // A restart reads no file, unless it has clearly interrupted a collection.
         state.must_collect |= is_received || file_bytes > state.footprint.cold + state.footprint.cold / 4;
@@ -215,7 +248,10 @@ impl ReplicaHistory {
 
     pub(crate) fn snapshot_pressure(&self) -> SnapshotPressure {
         let state = self.state.lock();
+        let covered = state.snapshot.attach;
         SnapshotPressure {
+            attach_index: (covered.id > 0).then_some(covered.index),
+            has_new_attach: state.applied_attach.id > covered.id,
             footprint: state.footprint,
             last_bytes: state.snapshot.bytes,
             garbage: state.garbage - state.snapshot.garbage,

@@ -43,6 +43,8 @@ pub(crate) struct ReplicaNetwork {
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
     /// The index of the last log entry that the engine has appended.
     pub(crate) log_end: watch::Sender<u64>,
+    /// The index of the last log entry whose commit must not be held back from followers.
+    pub(crate) urgent_commit: watch::Sender<u64>,
     /// Whether this replica has found that it was rolled back. It must then send no more messages.
     pub(crate) was_rolled_back: Arc<AtomicBool>,
     pub(crate) on_rollback: Arc<dyn Fn(ShardId) + Send + Sync>,
@@ -53,11 +55,12 @@ impl ReplicaNetwork {
     pub(crate) fn for_replica(&self, shard: ShardId, replica: ReplicaId) -> Result<Self, LogError> {
         let first_vote = self.log.shard(shard).vote()?.map(|vote| vote.leader);
         let quorum_evidence = Arc::new(Mutex::new(QuorumEvidence::new(replica, first_vote)));
-        let (log_end, was_rolled_back, snapshot_transfers) = Default::default();
+        let (log_end, urgent_commit, was_rolled_back, snapshot_transfers) = Default::default();
         Ok(Self {
             shard,
             replica,
             log_end,
+            urgent_commit,
             quorum_evidence,
             was_rolled_back,
             snapshot_transfers,

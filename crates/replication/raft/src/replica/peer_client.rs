@@ -269,7 +269,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             // Every node acts on its own replica of the metadata, so that must not lag.
             let rest = match self.network.shard {
                 ShardId::METADATA => Either::Left(input),
-                _ => Either::Right(coalesce_commits(input, self.network.log_end.subscribe())),
+                _ => Either::Right(coalesce_commits(
+                    input,
+                    self.network.log_end.subscribe(),
+                    self.network.urgent_commit.subscribe(),
+                )),
             };
             let rest = rest.map(|request| convert::append_to_wire(request, None)).take_until(ended);
             let requests = stream::once(std::future::ready(first)).chain(rest);

@@ -74,6 +74,7 @@ impl SnapshotBuilder {
         let fork = self.history.write_out(self.fork.take().expect("a builder builds once")).await?;
         let (shard, snapshots, meta) = (self.shard, self.snapshots.clone(), self.meta.clone());
         let covered = LogIndex::new(meta.last_log_id.map_or(0, |id| id.index));
+        let last_attach = fork.last_attach();
         let build = move || -> Result<(Snapshot, Roots), StoreError> {
             let mut writer = snapshots.writer(shard, covered, &encode_snapshot_meta(&meta))?;
             for chunk in fork.image().pieces() {
@@ -82,7 +83,7 @@ impl SnapshotBuilder {
             Ok((writer.finish()?, fork.roots()))
         };
         let (snapshot, roots) = offload_low_priority("snapshot", build).await??;
-        self.history.note_snapshot(covered.get(), snapshot.bytes(), roots, self.garbage);
+        self.history.note_snapshot(covered.get(), snapshot.bytes(), roots, last_attach, self.garbage);
         tracing::info!(%shard, %covered, bytes = snapshot.bytes(), "snapshot built");
         Ok(snapshot)
     }

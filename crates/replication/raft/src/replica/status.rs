@@ -56,6 +56,8 @@ pub struct ReplicaStatus {
     pub snapshot: Option<LogIndex>,
     /// The last log entry that was purged.
     pub purged: Option<LogIndex>,
+    /// The last migration whose Attach is covered by a durable snapshot and purged from the log; zero if there is none.
+    pub purged_attach: u64,
     /// The size of the shard's live log entries.
     pub log_bytes: u64,
     /// Empty unless this replica leads.
@@ -118,6 +120,7 @@ impl Replica {
         let log_bytes = self.log.bytes_of(self.shard);
         let (waiting_bytes, batches_in_flight) = self.proposals.load();
         let keys = self.cell.read(StateMachine::key_count);
+        let attach = self.history.snapshot().attach;
         let diverged = self.divergence().map(|divergence| divergence.error());
         let obstacle = diverged
             .or_else(|| self.loss())
@@ -159,6 +162,7 @@ impl Replica {
             applied: index(metrics.last_applied),
             snapshot: index(metrics.snapshot),
             purged: index(metrics.purged),
+            purged_attach: metrics.purged.filter(|id| id.index >= attach.index).map_or(0, |_| attach.id),
             log_bytes,
             followers: Vec::new(),
             lags: false,
@@ -190,6 +194,7 @@ impl ReplicaStatus {
             applied: None,
             snapshot: None,
             purged: None,
+            purged_attach: 0,
             log_bytes: 0,
             followers: Vec::new(),
             lags: false,

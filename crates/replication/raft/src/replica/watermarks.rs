@@ -120,6 +120,11 @@ impl AckWatermarks {
         *known = report.into_iter().map(latest).collect();
     }
 
+    /// For a shard that no longer exists.
+    pub(crate) fn forget(&self, shard: ShardId) {
+        self.0.lock().remove(&shard);
+    }
+
     /// Returns the report that a leader on this node sends to the other members.
     pub(crate) fn report_of(&self, shard: ShardId, leader: LeaderId) -> Acknowledged {
         let watermarks = self.0.lock();

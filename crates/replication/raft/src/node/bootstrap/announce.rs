@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use rivermark_cluster::command::{Bootstrap, UpdateNode};
 use rivermark_cluster::topology::FIRST_VERSION;
-use rivermark_cluster::{Command, Machine, Node, Outcome, Topology};
+use rivermark_cluster::{Command, Machine, Node, Outcome, Shard, Topology};
 use rivermark_store::{ClusterId, ReplicaNumbers};
 use rivermark_types::versions::{self, PROTOCOL_VERSION};
 use rivermark_types::{NodeId, ShardId};
 
+use crate::node::bootstrap::founder::is_forming;
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
@@ -147,11 +148,17 @@ impl Announcer {
         }
     }
 
-    /// Marks the new shards that this node leads as bootstrapped.
+    /// Marks the new shards that this node leads as bootstrapped. One that began with a single voter must have all by then.
     async fn mark_bootstrapped(&self, topology: &Topology) {
-        let leads = |shard: &ShardId| self.hosted.get(*shard).is_some_and(|replica| replica.is_leader());
+        let is_ready = |shard: &&Shard| {
+            let leader = self.hosted.get(shard.id).filter(|replica| replica.is_leader());
+            leader.is_some_and(|leader| {
+                let has_all = || leader.voters() == shard.replicas.iter().copied().collect();
+                !is_forming(shard) || (has_all() && leader.status().is_membership_committed)
+            })
+        };
         let new = topology.shards().values().filter(|shard| !shard.is_bootstrapped);
-        let bootstrapped: BTreeSet<ShardId> = new.map(|shard| shard.id).filter(leads).collect();
+        let bootstrapped: BTreeSet<ShardId> = new.filter(is_ready).map(|shard| shard.id).collect();
         if bootstrapped.is_empty() {
             return;
         }

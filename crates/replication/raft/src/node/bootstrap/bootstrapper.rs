@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rivermark_types::versions::PROTOCOL_VERSION;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ReplicaId, ShardId};
 
 use crate::error::{FatalError, ReplicaError};
 use crate::mutants::{self, Mutant};
@@ -119,7 +119,7 @@ impl Bootstrapper {
     pub(crate) async fn bootstrap_metadata(&self) -> Result<(), ReplicaError> {
         let Some(members) = self.members(ShardId::METADATA) else { return Ok(()) };
         if let Some(replica) = self.starter.start(ShardId::METADATA).await? {
-            replica.initialize(&members).await;
+            replica.initialize(members.into_iter().map(|node| ReplicaId::new(node, 0))).await;
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use rivermark_wire::raft::join_response::Result as Answer;
 use rivermark_wire::raft::raft_client::RaftClient;
 use tonic::Code;
 
+use crate::node::bootstrap::founder::is_forming;
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
@@ -25,6 +26,8 @@ use crate::replica::Replica;
 
 /// How long to wait before a leader is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// Applies to a shard that is being added, because a migration waits for it.
+pub(crate) const FORMING_INTERVAL: Duration = Duration::from_millis(20);
 /// A membership change takes two quorum round trips.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -67,8 +70,11 @@ impl Joiner {
     fn is_unjoined(&self, replica: &Replica) -> bool {
         let (members, _) = replica.members();
         let shard = replica.shard();
-        let is_bootstrapped = self.view.topology().shard(shard).is_some_and(|shard| shard.is_bootstrapped);
-        let is_bootstrapping = !is_bootstrapped && replica.id.number() == 0 && members.is_empty();
+        let is_bootstrapping = match self.view.topology().shard(shard) {
+            Some(known) if is_forming(known) => known.founder.is_none_or(|founder| founder == replica.id),
+            Some(known) if known.is_bootstrapped => false,
+            _ => replica.id.number() == 0 && members.is_empty(),
+        };
         !is_bootstrapping
             && (!members.contains(replica.id)
                 || self.hosted.is_removed(shard, self.directory.replica_id(shard)))
@@ -79,6 +85,10 @@ impl Joiner {
     pub(crate) async fn request_join(self: Arc<Self>, replica: Arc<Replica>) {
         let (shard, successor) = (replica.shard(), replica.id.number());
         let joined = self.join(shard, JoinArgs { successor, replaces_replica: false, abandoned: None }).await;
+        // Its founder may not have started it yet, which is no failure.
+        if self.view.topology().shard(shard).is_some_and(is_forming) {
+            return tokio::time::sleep(FORMING_INTERVAL).await;
+        }
         // An earlier request may have succeeded before this one was refused.
         if let Err(reason) = joined
             && self.is_unjoined(&replica)

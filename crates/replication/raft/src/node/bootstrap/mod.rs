@@ -1,7 +1,8 @@
-//! How a cluster is bootstrapped, and how a node finds and joins it.
+//! How a cluster is bootstrapped, how a node finds and joins it, and how a shard is added to it.
 
 pub(crate) mod announce;
 pub(crate) mod bootstrapper;
 pub(crate) mod catch_up;
 pub(crate) mod discovery;
+pub(crate) mod founder;
 pub(crate) mod join;

@@ -68,6 +68,15 @@ impl Leaders {
         self.recompute(shard);
     }
 
+    /// Forgets what other nodes have reported about shards that no longer exist.
+    pub(crate) fn forget_removed(&self, is_removed: impl Fn(ShardId) -> bool) {
+        let removed: Vec<_> = self.remote.lock().extract_if(.., |shard, _| is_removed(*shard)).collect();
+        for (shard, _) in removed {
+            self.cut_off.lock().remove(&shard);
+            self.recompute(shard);
+        }
+    }
+
     /// Records the leaders that another node reports, except those of stale terms.
     pub(crate) fn record_remote(&self, reported: impl Iterator<Item = (ShardId, KnownLeader)>) {
         for (shard, known) in reported {

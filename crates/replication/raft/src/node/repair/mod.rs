@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod comparison;
 pub(crate) mod damage;
 pub(crate) mod failures;
+pub(crate) mod image_wait;
 pub(crate) mod rebuild;
 pub(crate) mod rollback_evidence;
 pub(crate) mod scrub;

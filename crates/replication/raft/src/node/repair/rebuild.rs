@@ -37,12 +37,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::ReplicaError;
 use crate::mutants::{self, Mutant};
-use crate::node::bootstrap::join::{JoinArgs, Joiner, send_join};
+use crate::node::bootstrap::founder::is_forming;
+use crate::node::bootstrap::join::{FORMING_INTERVAL, JoinArgs, Joiner, send_join};
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::leadership::transfer::transfer_one;
 use crate::node::repair::damage::ScrubCounters;
+use crate::node::repair::image_wait;
 use crate::replica::Replica;
 use crate::replica::divergence::history::Divergence;
 use crate::runtime::spawn;
@@ -70,7 +72,7 @@ impl ReplicaRebuilder {
     /// Rebuilds damaged replicas and joins new ones to their shards, each in its own task, until the node stops.
     pub(crate) async fn run(self: Arc<Self>, ticker: Ticker, stopping: CancellationToken) {
         let mut tasks: BTreeMap<ShardId, JoinHandle<()>> = BTreeMap::new();
-        let mut rounds = ticker.ticks(INTERVAL);
+        let (mut rounds, mut topology) = (ticker.ticks(INTERVAL), self.view.follow_topology());
         loop {
             tasks.retain(|_, task| !task.is_finished());
             let damaged = self.hosted.damaged();
@@ -91,9 +93,21 @@ impl ReplicaRebuilder {
                     .entry(shard)
                     .or_insert_with(|| spawn(Arc::clone(&self.joiner).remove_abandoned(replica, learner)));
             }
+            for replica in self.hosted.all() {
+                if let Some(awaited) = image_wait::overdue(&replica) {
+                    let view = Arc::clone(&self.view);
+                    tasks
+                        .entry(replica.shard())
+                        .or_insert_with(|| spawn(image_wait::resolve(view, replica, awaited)));
+                }
+            }
+            let is_joining = topology.borrow_and_update().shards_on(self.node).any(is_forming);
             tokio::select! {
                 () = stopping.cancelled() => break,
                 _ = rounds.tick() => {}
+                // This cannot fail, because `view` holds the sender.
+                _ = topology.changed() => {}
+                () = tokio::time::sleep(FORMING_INTERVAL), if is_joining => {}
             }
         }
         tasks.into_values().for_each(|task| task.abort());

@@ -43,6 +43,7 @@ pub(crate) async fn run(
             _ = interval.tick() => {}
         }
         let replicas = hosted.all();
+        log_ends.retain(|shard, _| hosted.get(*shard).is_some());
         for replica in &replicas {
             if let Some((leader, matched)) = replica.acknowledged() {
                 watermarks.learn(replica.shard(), leader, matched);

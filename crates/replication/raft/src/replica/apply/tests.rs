@@ -78,6 +78,7 @@ fn history_of(
         pin_snapshot: node.snapshot_pinner(),
         quorum_evidence: Arc::default(),
         log_end: Default::default(),
+        urgent_commit: Default::default(),
         snapshot_transfers: Arc::default(),
         was_rolled_back: Arc::default(),
         on_rollback: Arc::new(|_| {}),

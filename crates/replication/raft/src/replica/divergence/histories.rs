@@ -72,6 +72,11 @@ impl Histories {
         });
     }
 
+    /// For a shard that no longer exists.
+    pub(crate) fn forget(&self, shard: ShardId) {
+        self.is_unsaved.fetch_or(self.committed.lock().remove(&shard).is_some(), Ordering::Relaxed);
+    }
+
     /// Describes a replica's log, including what was purged from it. Reads each sampled entry once after it is committed.
     pub(crate) fn summarize(&self, replica: ReplicaId, log: &ShardLog) -> Result<LogSummary, LogError> {
         let outline = log.outline()?;

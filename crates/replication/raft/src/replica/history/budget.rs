@@ -141,9 +141,7 @@ impl NodeHistory {
             damage_found: counters.damage_found.load(Relaxed),
             ..HistoryStats::default()
         };
-        for (files, bytes) in self.store.shards().iter().map(|shard| shard.usage()) {
-            (stats.files, stats.file_bytes) = (stats.files + files, stats.file_bytes + bytes);
-        }
+        (stats.files, stats.file_bytes) = self.store.usage();
         for replica in self.running() {
             let state = replica.state.lock();
             stats.cold_bytes += state.footprint.cold;
@@ -153,7 +151,9 @@ impl NodeHistory {
     }
 
     pub(super) fn register(&self, replica: &Arc<ReplicaHistory>) {
-        self.replicas.lock().insert(replica.shard, Arc::downgrade(replica));
+        let mut replicas = self.replicas.lock();
+        replicas.retain(|_, replica| replica.strong_count() > 0);
+        replicas.insert(replica.shard, Arc::downgrade(replica));
     }
 
     /// The history of a running replica.

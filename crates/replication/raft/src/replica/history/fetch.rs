@@ -102,12 +102,19 @@ enum Purpose {
 impl ReplicaHistory {
     /// Fetches what this replica lacks of a received snapshot. Blobs that no replica has are left out, or the shard could
     /// never get a new replica again.
-    pub(crate) async fn fill(self: &Arc<Self>, roots: Roots, sender: NodeId) -> Result<Fill, Status> {
-        let (fill, mut after) = {
+    pub(crate) async fn fill(
+        self: &Arc<Self>,
+        roots: Roots,
+        last_attach: u64,
+        sender: NodeId,
+    ) -> Result<Fill, Status> {
+        let (fill, own) = {
             let mut state = self.state.lock();
             state.fills += 1;
-            (Fill(Arc::clone(self)), state.snapshot.last_blob)
+            (Fill(Arc::clone(self)), state.snapshot)
         };
+        self.outlast_collection(last_attach).await;
+        let mut after = if own.attach.id == last_attach { own.last_blob } else { BlobId::default() };
         if mutants::is_on(Mutant::ResumeFromOlderSnapshot) {
             after = self.files.last_id();
         }
@@ -116,6 +123,7 @@ impl ReplicaHistory {
             return Err(Status::unavailable("no replica has sent some blobs of the snapshot"));
         }
         gaps.blobs.first().into_iter().for_each(|blob| self.files.report_absent(*blob));
+        self.link_borrowed().await.map_err(|error| self.write_failed(error))?;
         Ok(fill)
     }
 
@@ -201,6 +209,7 @@ impl ReplicaHistory {
                 }
                 // Without its transfer, the sender may have collected the blobs.
                 let may_come = response.last_blob < last.id.get()
+                    || response.last_attach < self.state.lock().files_attach
                     || (Some(node) == sender && !response.is_sending_snapshot);
                 unrepaired.is_certain &= !may_come || missing.range(..=last).next().is_none();
                 (unrepaired.applied_next, asked) =
@@ -284,13 +293,18 @@ impl ReplicaHistory {
         caller: ReplicaId,
         blobs: &[BlobRef],
     ) -> wire::FetchBlobsResponse {
-        let (last_blob, applied_next) =
-            (self.cell.read(StateMachine::last_blob), *self.cell.applied_next().borrow());
+        let ((last_attach, last_blob), applied_next) = (self.last_blob(), *self.cell.applied_next().borrow());
         let highest =
             blobs.iter().map(|blob| blob.id).filter(|id| *id <= last_blob).max().unwrap_or_default();
-        let last_blob = self.write_out_upto(highest).await.map_or(0, |()| last_blob.get());
+        let last_blob = self.write_out_upto(last_attach, highest).await.map_or(0, |()| last_blob.get());
         let is_sending_snapshot = self.network.snapshot_transfers.note_progress(caller, 1);
-        wire::FetchBlobsResponse { frames: Bytes::new(), last_blob, applied_next, is_sending_snapshot }
+        wire::FetchBlobsResponse {
+            frames: Bytes::new(),
+            last_blob,
+            applied_next,
+            is_sending_snapshot,
+            last_attach,
+        }
     }
 }
 

@@ -91,6 +91,7 @@ impl Maintenance {
                 next_listing = Instant::now() + LISTING_INTERVAL;
             }
             stopping.run_until_cancelled(self.repair_if_due()).await;
+            self.history.collect_after_release();
             self.collect_if_due().await;
             self.retire_strays();
             let files = &self.history.files;
@@ -174,8 +175,12 @@ impl Maintenance {
     async fn collect_if_due(&mut self) {
         let (history, began) = (Arc::clone(&self.history), Instant::now());
         let is_disk_short = history.context.node.is_disk_short();
-        let (roots, garbage) = {
+        let _collecting = history.collecting.lock().await;
+        let (roots, garbage, attach, is_thorough) = {
             let mut state = history.state.lock();
+            if state.snapshot.attach.id < state.files_attach {
+                return;
+            }
             // Earlier collections have left files that are less than half dead.
             if !std::mem::replace(&mut self.was_disk_short, is_disk_short)
                 && is_disk_short
@@ -194,12 +199,14 @@ impl Maintenance {
             let roots = state.roots.take_if(|_| due != Due::AfterPause || began >= self.next_collection);
             let Some(roots) = roots.filter(|_| due != Due::No) else { return };
             state.must_collect &= state.wants_snapshot;
-            (roots, state.snapshot.garbage)
+            let is_thorough = is_disk_short || state.shares_files;
+            state.shares_files &= state.must_collect;
+            (roots, state.snapshot.garbage, state.files_attach, is_thorough)
         };
-        let collection = Collection { roots, blocks_of: history.cell.kind.blocks_of, is_disk_short };
-        let stopping = history.stopping.clone();
-        let is_done =
-            self.change_files(move |files| files.collect(collection, &|| !stopping.is_cancelled())).await;
+        let collection = Collection { roots, blocks_of: history.cell.kind.blocks_of, is_thorough };
+        let watched = Arc::clone(&history);
+        let goes_on = move || !watched.stopping.is_cancelled() && watched.state.lock().files_attach == attach;
+        let is_done = self.change_files(move |files| files.collect(collection, &goes_on)).await;
         let mut state = history.state.lock();
         if is_done {
             state.garbage_collected = garbage;
@@ -215,9 +222,9 @@ impl Maintenance {
         self.caught_up_checks = if (self.has_caught_up)() { self.caught_up_checks + 1 } else { 0 };
         if self.caught_up_checks >= CAUGHT_UP_CHECKS {
             self.caught_up_checks = 0;
-            let last_blob = self.history.cell.read(|machine| machine.last_blob());
+            let (last_attach, last_blob) = self.history.last_blob();
             let state = self.history.state.lock();
-            if state.fills == 0 {
+            if state.fills == 0 && last_attach >= state.files_attach {
                 self.history.files.retire_above(last_blob.max(state.claimed));
             }
         }

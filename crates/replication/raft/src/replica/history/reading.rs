@@ -139,9 +139,9 @@ impl ReplicaHistory {
         repaired.ok_or_else(|| io::Error::other(MissingBlob(blob)))
     }
 
-    /// Whether a log entry waits for a blob.
+    /// Whether a log entry waits for a blob or a slot image.
     pub(crate) fn is_awaiting(&self) -> bool {
-        self.state.lock().awaited.is_some()
+        self.state.lock().awaited.is_some() || self.awaited_image.borrow().is_some()
     }
 
     /// The entries of those blobs that the machine needs, in the order of keys.

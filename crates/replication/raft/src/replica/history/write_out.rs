@@ -47,25 +47,29 @@ impl ReplicaHistory {
         Err(())
     }
 
-    /// Writes out a fork for its snapshot, and returns it without fresh blobs, so that it does not keep them in memory.
+    /// Makes all blobs of a fork durable for its snapshot, and returns it without fresh blobs, so that it does not keep them in
+    /// memory.
     pub(crate) async fn write_out(&self, fork: Box<dyn StateMachine>) -> io::Result<Box<dyn StateMachine>> {
         if mutants::is_on(Mutant::PurgeBeforeWriteOut) || !fork.footprint().has_history {
             return Ok(fork);
         }
-        let _writing = self.writing.lock().await;
-        self.write_and_release(fork, |mut fork| {
+        let release = |mut fork: Box<dyn StateMachine>| {
             let (upto, mut from) = (fork.last_blob(), None);
             while let Some(next) = fork.release_blobs(upto, from.as_ref()) {
                 from = Some(next);
             }
             fork
-        })
-        .await
+        };
+        let writing = self.writing.lock().await;
+        let fork = self.write_and_release(fork, release).await?;
+        drop(writing);
+        self.link_borrowed().await.map(|()| fork)
     }
 
-    /// Makes sure that a blob which the machine has up to this id is in a file.
-    pub(super) async fn write_out_upto(&self, id: BlobId) -> Result<(), ()> {
-        if self.state.lock().written >= id { Ok(()) } else { self.write_out_now().await }
+    /// Makes sure that a blob which the machine has up to this id, since this Attach, is in a file.
+    pub(super) async fn write_out_upto(&self, attach: u64, id: BlobId) -> Result<(), ()> {
+        let is_written = id == BlobId::default() || self.state.lock().written >= (attach, id);
+        if is_written { Ok(()) } else { self.write_out_now().await }
     }
 
     /// `finish` gets the fork before the machine is changed. If it still shared streams with the fork, they would be copied.
@@ -79,7 +83,8 @@ impl ReplicaHistory {
             let mut state = self.state.lock();
             state.claimed = state.claimed.max(upto);
         }
-        let fresh = fork.footprint().fresh;
+        let (fresh, attach) = (fork.footprint().fresh, fork.last_attach());
+        self.outlast_collection(attach).await;
         let (written, finished) = offload(move || {
             let written = write(&*fork, &files, &|| !stopping.is_cancelled())?;
             io::Result::Ok((written, finish(fork)))
@@ -90,6 +95,8 @@ impl ReplicaHistory {
             from = self
                 .cell
                 .change_placement(|machine| {
+                    // A later Attach has brought fresh blobs with low ids, which the fork does not have.
+                    (machine.last_attach() == attach).then_some(())?;
                     let cold = machine.footprint().cold;
                     let next = machine.release_blobs(upto, from.as_ref());
                     released += machine.footprint().cold.saturating_sub(cold);
@@ -103,7 +110,7 @@ impl ReplicaHistory {
             tokio::task::yield_now().await;
         }
         let mut state = self.state.lock();
-        state.written = state.written.max(upto);
+        state.written = state.written.max((attach, upto));
         // These were replaced or dropped while they were being written.
         state.garbage += written.min(fresh).saturating_sub(released);
         Ok(finished)
@@ -121,7 +128,7 @@ fn write(
     let (mut written, mut has_previous) = (0, false);
     machine.fresh_blobs(&mut |FreshBlob { blob, bytes, follows }| {
         goes_on().then_some(()).ok_or(io::ErrorKind::Interrupted)?;
-        let is_new = seen.insert(blob.id) && !(blob.id <= stored_upto && files.contains(blob));
+        let is_new = seen.insert(blob) && !(blob.id <= stored_upto && files.contains(blob));
         if is_new {
             writer.push(blob, &bytes, follows && has_previous)?;
             written += bytes.len() as u64;

@@ -27,6 +27,9 @@ impl Replica {
                 if snapshot >= wanted {
                     return Ok(());
                 }
+                if self.stopping.is_cancelled() {
+                    return Err(failed("its replica has stopped".to_owned()));
+                }
                 // The engine ignores requests while it builds a snapshot, and that one may be too old. So it is asked again once
                 // another snapshot is finished.
                 if requested_at != Some(snapshot) {

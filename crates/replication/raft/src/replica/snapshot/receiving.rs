@@ -69,7 +69,8 @@ pub(crate) async fn receive(
         .await
         .map_err(|error| Status::internal(error.to_string()))?
         .inspect_err(|error| replica.history.fail_unless_disk_full(error))?;
-    Ok(Received { file, machine, fill: replica.history.fill(roots, sender).await? })
+    let fill = replica.history.fill(roots, machine.last_attach(), sender).await?;
+    Ok(Received { file, machine, fill })
 }
 
 /// Describes how a snapshot contradicts a replica's committed entries, if it does. The engine would stop the whole node

@@ -17,6 +17,9 @@ use crate::ticker::Ticker;
 /// How often a shard's log is measured.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Applies until an Attach is purged, because its migration cannot end before that.
+const ATTACH_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
 /// How long to wait for a requested snapshot before it is requested again. That does not disturb one that is still being built.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
@@ -45,17 +48,27 @@ impl SnapshotScheduler {
         // This is the index that the last requested snapshot covers. A snapshot is not requested twice unless it does not come,
         // for example because the disk was full.
         let mut requested = None;
+        let (mut has_attach, mut last_snapshot) = (true, None);
         let (mut applied, mut applied_at) = (None, Instant::now());
         let mut garbage_since = Instant::now();
         let policy = Policy { log_bytes: self.log_bytes, node: self.node };
         loop {
             tokio::select! {
-                _ = interval.tick() => {}
+                biased;
                 () = self.stopping.cancelled() => return,
+                () = self.history.attached.notified() => requested = None,
+                _ = interval.tick() => {}
+                () = tokio::time::sleep(ATTACH_CHECK_INTERVAL), if has_attach => {}
             }
             let (mut log, pressure) = (self.measure(), self.history.snapshot_pressure());
             if std::mem::replace(&mut applied, log.applied) != log.applied {
                 applied_at = Instant::now();
+            }
+            has_attach = pressure.has_new_attach || log.unpurged_attach(&pressure).is_some();
+            // The engine has ignored the request if it was building an earlier snapshot.
+            if std::mem::replace(&mut last_snapshot, log.snapshot) != log.snapshot && pressure.has_new_attach
+            {
+                requested = None;
             }
             if pressure.garbage == 0 {
                 garbage_since = Instant::now();
@@ -101,8 +114,8 @@ struct Policy {
 impl Policy {
     /// Whether a snapshot frees enough disk space, or saves a restart enough work, for what it costs.
     fn is_due(self, log: &LogStats, pressure: &SnapshotPressure) -> bool {
-        let SnapshotPressure { footprint, last_bytes, garbage, is_wanted, is_disk_short } = *pressure;
-        if is_wanted && log.applied.is_some() {
+        let SnapshotPressure { footprint, last_bytes, garbage, is_wanted, is_disk_short, .. } = *pressure;
+        if (is_wanted || pressure.has_new_attach) && log.applied.is_some() {
             return true;
         }
         if log.applied <= log.snapshot {
@@ -147,9 +160,10 @@ impl Policy {
         }
         let tail_bytes = LOG_TAIL_BYTES.min(self.log_bytes / 4);
         let kept = log.entries_of(tail_bytes);
-        let upto = snapshot.min(log.last.checked_sub(kept)?);
+        let upto = log.last.checked_sub(kept).map(|upto| upto.min(snapshot));
         // The log is purged in large steps, because each purge adds a record to it.
-        (upto >= log.first + log.entries() / 8).then_some(upto)
+        let upto = upto.filter(|upto| *upto >= log.first + log.entries() / 8);
+        upto.max(log.unpurged_attach(pressure).filter(|attach| *attach <= snapshot))
     }
 }
 
@@ -168,6 +182,10 @@ struct LogStats {
 }
 
 impl LogStats {
+    fn unpurged_attach(&self, pressure: &SnapshotPressure) -> Option<u64> {
+        pressure.attach_index.filter(|index| *index >= self.first)
+    }
+
     fn entries(&self) -> u64 {
         (self.last + 1).saturating_sub(self.first).max(1)
     }
@@ -274,6 +292,16 @@ mod tests {
         assert!(!POLICY.is_due(&covered(idle(600, 600)), &large));
         let purged = [idle(600, 0), idle(600, 600), LogStats { pinned: 600, ..log_of(600) }];
         assert_eq!(purged.map(|log| POLICY.purge_upto(&covered(log), &large)), [None, Some(200), None]);
+    }
+
+    #[test]
+    fn an_attach_gets_a_snapshot_and_is_purged_however_short_the_log_is() {
+        let (log, usual) = (log_of(1), pressure(1_000_000, 500, 0));
+        let attached = SnapshotPressure { has_new_attach: true, ..usual };
+        assert_eq!([usual, attached].map(|pressure| POLICY.is_due(&log, &pressure)), [false, true]);
+        let covered = LogStats { snapshot: Some(180), ..log };
+        let upto = |attach_index| POLICY.purge_upto(&covered, &SnapshotPressure { attach_index, ..usual });
+        assert_eq!([None, Some(100), Some(101), Some(190)].map(upto), [None, None, Some(101), None]);
     }
 
     #[test]

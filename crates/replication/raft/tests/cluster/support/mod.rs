@@ -1,6 +1,7 @@
 //! Helpers for the cluster tests.
 
 mod links;
+mod metadata;
 mod nodes;
 
 pub use links::{Direction, Links};
