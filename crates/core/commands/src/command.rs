@@ -14,6 +14,7 @@ mod groups;
 mod idempotence;
 mod keyspace;
 mod load;
+mod migration;
 mod moves;
 mod outbox;
 mod queue;
@@ -35,6 +36,7 @@ pub use groups::{ConsumerRef, GroupRef, GroupStart, XAck, XGroupCreate, XGroupSe
 pub use idempotence::{IdempotentId, XCfgSet, XIdmpRecord};
 pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, IfExists, Rename, Restore};
 pub use load::{Load, StreamCounters, StreamTotals};
+pub use migration::{MigrationCommand, Route, SlotMap};
 pub use moves::{MemoryCheck, Move, MoveKind, MoveTarget, MoveWatermarks, Reservation, Scope};
 pub use outbox::{DeliveryPath, InboxMessage, MessageId, OutboxCommand, ShardPair};
 pub use queue::{ClusterInfo, QueueCommand};
@@ -102,6 +104,8 @@ pub enum Command {
     Queue(Box<QueueCommand>),
     /// Replaces what the shard knows of the cluster's metadata. Needs `versions::QUEUES`.
     ClusterInfo(Box<ClusterInfo>),
+    /// A step of a migration of slots.
+    Migration(Box<MigrationCommand>),
 }
 
 impl From<OutboxCommand> for Command {
@@ -110,6 +114,7 @@ impl From<OutboxCommand> for Command {
     }
 }
 
+// Tag 96 announces a route (`codec/batch.rs`).
 wire_enum! {
     Command {
         1 => XAdd(arguments),
@@ -141,6 +146,7 @@ wire_enum! {
         46 => Refused(first, last),
         47 => Queue(command),
         48 => ClusterInfo(info),
+        49 => Migration(command),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),
         16 => XNack(arguments),
@@ -213,6 +219,7 @@ impl Command {
             | Self::Configure(_)
             | Self::Bound(_)
             | Self::ClusterInfo(_)
+            | Self::Migration(_)
             | Self::Refused(..)
             | Self::Version(_) => Keys::One(None),
             Self::Transaction(transaction) => transaction.keys(),
@@ -261,6 +268,7 @@ impl Command {
             | Self::Configure(_)
             | Self::Bound(_)
             | Self::ClusterInfo(_)
+            | Self::Migration(_)
             | Self::Refused(..)
             | Self::Version(_) => CommandSpread::Everywhere(self),
             Self::XAdd(_)

@@ -22,4 +22,6 @@ pub enum Effect {
     StreamPosted,
     /// A receiver waits for a part of a transaction whose router may have died.
     PartsOverdue,
+    /// The shard has gained or lost slots, so every blocked reader must run again.
+    SlotsChanged,
 }

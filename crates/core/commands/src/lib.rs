@@ -31,6 +31,7 @@ pub use outcome::{Outcome, Rejection};
 pub use query::Query;
 pub use request_keys::RequestKeys;
 pub use state_machine::{
-    Answer, Applied, ApplyError, Attempt, DeferredDrop, Image, MachineKind, Pieces, StateMachine,
+    Answer, Applied, ApplyError, Attempt, DeferredDrop, Image, ImageLookup, MachineKind, Pieces, SlotImage,
+    StateMachine,
 };
 pub use tally::Tally;

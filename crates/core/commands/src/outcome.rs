@@ -146,6 +146,10 @@ pub enum Rejection {
     DelayWithPastId,
     /// XREAD with GAP-ERROR: entries after the first id were trimmed, and none is left before the second.
     Trimmed(EntryId, EntryId),
+    /// The request was planned for another slot epoch than the shard's. Its router plans it again.
+    Resharded,
+    /// The request would begin cross-shard work with a shard whose slots are changing. Its router retries.
+    Fenced,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -79,6 +79,13 @@ pub enum Query {
     Reservation(MessageId),
     /// After all other queries: the progress of the shard's moves while it answered them.
     MoveWatermarks,
+    /// `Done` if the shard has a slot map of this epoch or a later one, and no cross-shard work is left that involves a fenced
+    /// shard. Otherwise `Waiting`.
+    Drained {
+        epoch: u64,
+    },
+    /// A marker: the slot epoch for which the queries of a request were planned. The host checks it.
+    SlotEpoch(u64),
 }
 
 wire_enum! {
@@ -113,6 +120,8 @@ wire_enum! {
         66 => Admission { shard, keys, memory },
         67 => Reservation(message_id),
         68 => MoveWatermarks,
+        69 => Drained { epoch },
+        70 => SlotEpoch(epoch),
     }
 }
 
@@ -176,6 +185,8 @@ impl Query {
             | Self::ReadBatch(_)
             | Self::Reservation(_)
             | Self::MoveWatermarks
+            | Self::Drained { .. }
+            | Self::SlotEpoch(_)
             | Self::KeysInSlot(_) => KeysOf::One(None),
         })
     }
@@ -201,9 +212,11 @@ impl Query {
             Self::Exists(keys) => QuerySpread::Exists(keys),
             Self::KeyVersions(keys) => QuerySpread::KeyVersions(keys),
             Self::Keys(_) => QuerySpread::Everywhere(self, Total::Keys),
-            Self::KeyCount(_) | Self::ReadBatch(_) | Self::MoveWatermarks => {
-                QuerySpread::Everywhere(self, Total::Sum)
-            }
+            Self::KeyCount(_)
+            | Self::ReadBatch(_)
+            | Self::MoveWatermarks
+            | Self::Drained { .. }
+            | Self::SlotEpoch(_) => QuerySpread::Everywhere(self, Total::Sum),
             Self::KeyspaceCounts => QuerySpread::Everywhere(self, Total::Counts),
             Self::Receipt(message_id) => QuerySpread::Shard(message_id.shard_pair.from, self),
             Self::Reservation(message_id) => QuerySpread::Shard(message_id.shard_pair.to, self),

@@ -3,11 +3,11 @@
 
 use std::any::Any;
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use bytes::Bytes;
-use rivermark_types::{BlobId, BlobRef, Roots, StreamKey, UnixMillis};
+use rivermark_types::{BlobId, BlobRef, Roots, ShardId, StreamKey, UnixMillis};
 
 use crate::batch::PartOutcome;
 use crate::blobs::{BlobLocation, Blobs, Footprint, FreshBlob, MissingBlob};
@@ -83,7 +83,7 @@ pub trait StateMachine: Any + Send + Sync {
     }
 
     /// Drops fresh blobs up to an id, which the host must have written out. It takes a short time: if there may be more, it
-    /// returns the key to continue from.
+    /// returns the key to continue from. It does nothing if the machine has attached a slot image since that id was its last.
     fn release_blobs(&mut self, _upto: BlobId, _from: Option<&StreamKey>) -> Option<StreamKey> {
         None
     }
@@ -101,16 +101,70 @@ pub trait StateMachine: Any + Send + Sync {
     fn locate_all(&self, _wanted: &BTreeSet<BlobRef>, _blobs: &dyn Blobs) -> Vec<BlobLocation> {
         Vec::new()
     }
+
+    /// The keys that this machine has detached for a migration.
+    fn slot_image(&self, _id: u64) -> ImageLookup {
+        ImageLookup::NotYet
+    }
+
+    /// Provides the image that [`ApplyError::NeedsImage`] asked for. It is not replicated state until it is attached. A fork
+    /// keeps it.
+    fn offer_image(&mut self, _image: SlotImage) {}
+
+    /// The id of the last migration whose image this machine has attached, or 0.
+    fn last_attach(&self) -> u64 {
+        0
+    }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+/// The keys of a migration, as the source's machine hands them to the target's on the same node.
+#[derive(Clone, Debug)]
+pub struct SlotImage(pub Arc<dyn Any + Send + Sync>);
+
+#[derive(Clone, Debug)]
+pub enum ImageLookup {
+    Found(SlotImage),
+    /// The machine has not detached the keys yet.
+    NotYet,
+    /// The migration has ended, so the target's log no longer has the entry that needs the image.
+    Released,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyError {
     /// This build does not know the payload. The replica must stop, because applying anything else would make it diverge.
-    #[error(transparent)]
-    Unknown(#[from] DecodeError),
+    Unknown(DecodeError),
     /// A part of the payload may have been applied, so the machine must be dropped.
-    #[error(transparent)]
-    Missing(#[from] MissingBlob),
+    Missing(MissingBlob),
+    /// Nothing was applied. The host must call [`StateMachine::offer_image`] and try again.
+    NeedsImage { source: ShardId, id: u64 },
+}
+
+// Not derived, because `thiserror` takes a field named `source` for the cause of the error.
+impl fmt::Display for ApplyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown(error) => error.fmt(f),
+            Self::Missing(error) => error.fmt(f),
+            Self::NeedsImage { source, id } => {
+                write!(f, "migration {id} needs the slot image of shard {source}")
+            }
+        }
+    }
+}
+
+impl std::error::Error for ApplyError {}
+
+impl From<DecodeError> for ApplyError {
+    fn from(error: DecodeError) -> Self {
+        Self::Unknown(error)
+    }
+}
+
+impl From<MissingBlob> for ApplyError {
+    fn from(error: MissingBlob) -> Self {
+        Self::Missing(error)
+    }
 }
 
 pub enum Attempt {

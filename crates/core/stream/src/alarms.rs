@@ -54,6 +54,16 @@ impl<K: Ord + Clone> AlarmIndex<K> {
         }
     }
 
+    /// Removes the alarms of the keys that match the predicate.
+    pub fn extract(&mut self, predicate: impl Fn(&K) -> bool) -> Self {
+        Self(self.0.each_mut().map(|index| index.extract(|(_, key)| predicate(key))))
+    }
+
+    /// Adds the alarms of other keys.
+    pub fn merge(&mut self, other: &Self) {
+        self.0.iter_mut().zip(&other.0).for_each(|(own, other)| own.merge(other));
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(ChunkMap::is_empty)
     }

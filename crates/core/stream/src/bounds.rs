@@ -3,12 +3,15 @@
 use rivermark_commands::Rejection;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::command::Bound;
-use rivermark_types::{Slot, StreamKey, UnixMillis};
+use rivermark_types::{SLOT_COUNT, Slot, StreamKey, UnixMillis};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
     /// Empty until the slots are set through the log. Until then the shard accepts any key.
     pub slots: Vec<(Slot, Slot)>,
+    /// The id of the last migration that changed the slots. Once it is above 0, only migrations change them, and empty slots mean
+    /// none.
+    pub slot_epoch: u64,
     pub bytes_max: Option<u64>,
     /// Nothing may grow before this stamp.
     pub held_until: UnixMillis,
@@ -16,7 +19,7 @@ pub struct Bounds {
     pub disk_held_until: UnixMillis,
 }
 
-/// The record of earlier releases. `disk_held_until` is in that of history.
+/// The record of earlier releases. `disk_held_until` is in that of history, and `slot_epoch` in that of migrations.
 impl WireValue for Bounds {
     fn encode(&self, out: &mut Vec<u8>) {
         self.slots.encode(out);
@@ -36,6 +39,7 @@ impl Bounds {
 
     pub(crate) fn set(&mut self, bound: &Bound, stamp: UnixMillis) {
         match bound {
+            Bound::Slots(_) if self.slot_epoch > 0 => {}
             Bound::Slots(slots) => self.slots.clone_from(slots),
             Bound::Bytes(max) => self.bytes_max = *max,
             Bound::HoldMs(ms) => self.held_until = UnixMillis::new(stamp.get().saturating_add(*ms)),
@@ -44,8 +48,21 @@ impl Bounds {
     }
 
     pub(crate) fn own<'a>(&self, mut keys: impl Iterator<Item = &'a StreamKey>) -> bool {
-        let is_owned = |slot: Slot| self.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot));
-        self.slots.is_empty() || keys.all(|key| is_owned(key.slot()))
+        self.accept_any_key() || keys.all(|key| contains(&self.slots, key.slot()))
+    }
+
+    pub(crate) fn accept_any_key(&self) -> bool {
+        self.slots.is_empty() && self.slot_epoch == 0
+    }
+
+    /// Whether the shard has given away all its slots.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.slots.is_empty() && self.slot_epoch > 0
+    }
+
+    /// The slots whose keys the shard accepts.
+    pub(crate) fn slot_set(&self) -> SlotSet {
+        SlotSet(vec![self.accept_any_key(); SLOT_COUNT.into()]).with(&self.slots, true)
     }
 
     /// Whether anything can be refused for lack of memory or disk space.
@@ -58,5 +75,41 @@ impl Bounds {
         let full = self.bytes_max.filter(|max| bytes > *max).map(|_| Rejection::OutOfMemory);
         full.or((stamp < self.held_until).then_some(Rejection::MemoryShort))
             .or((stamp < self.disk_held_until).then_some(Rejection::DiskShort))
+    }
+}
+
+#[inline]
+pub(crate) fn contains(ranges: &[(Slot, Slot)], slot: Slot) -> bool {
+    ranges.iter().any(|(first, last)| (*first..=*last).contains(&slot))
+}
+
+/// A flag for each slot, to test many keys quickly.
+pub(crate) struct SlotSet(Vec<bool>);
+
+impl SlotSet {
+    pub fn without(self, ranges: &[(Slot, Slot)]) -> Self {
+        self.with(ranges, false)
+    }
+
+    pub fn contains(&self, slot: Slot) -> bool {
+        self.0[usize::from(slot.get())]
+    }
+
+    pub fn ranges(&self) -> Vec<(Slot, Slot)> {
+        let mut ranges: Vec<(Slot, Slot)> = Vec::new();
+        for slot in (0..SLOT_COUNT).filter_map(Slot::new).filter(|slot| self.contains(*slot)) {
+            match ranges.last_mut() {
+                Some((_, last)) if last.get() + 1 == slot.get() => *last = slot,
+                _ => ranges.push((slot, slot)),
+            }
+        }
+        ranges
+    }
+
+    fn with(mut self, ranges: &[(Slot, Slot)], flag: bool) -> Self {
+        for (first, last) in ranges.iter().filter(|(first, last)| first <= last) {
+            self.0[usize::from(first.get())..=usize::from(last.get())].fill(flag);
+        }
+        self
     }
 }

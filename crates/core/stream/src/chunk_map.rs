@@ -208,6 +208,50 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
             .flat_map(move |(_, run)| run[run.partition_point(|(key, _)| *key < from)..].iter())
     }
 
+    /// Removes the items whose keys match the predicate. A run is copied only if some of its keys match and others do not.
+    pub fn extract(&mut self, predicate: impl Fn(&K) -> bool) -> Self {
+        let mut extracted = Self::default();
+        for run in std::mem::take(self).runs.into_values() {
+            match run.iter().filter(|(key, _)| predicate(key)).count() {
+                0 => self.append_run(run),
+                matching if matching == run.len() => extracted.append_run(run),
+                _ => {
+                    for (key, value) in Arc::unwrap_or_clone(run) {
+                        if predicate(&key) { extracted.append(key, value) } else { self.append(key, value) }
+                    }
+                }
+            }
+        }
+        extracted
+    }
+
+    /// Adds the items of a map that has none of these keys. A run is copied only if keys of the other map lie within it.
+    pub fn merge(&mut self, other: &Self) {
+        let own = std::mem::take(self);
+        // For each map, its remaining runs and the position in the first of them.
+        let mut sides = [(own.runs.values().peekable(), 0), (other.runs.values().peekable(), 0)];
+        loop {
+            let [left, right] =
+                sides.each_mut().map(|(runs, at)| runs.peek().copied().map(|run| &run[*at].0));
+            let is_left = right.is_none_or(|right| left.is_some_and(|left| left < right));
+            let ((runs, at), limit) = if is_left { (&mut sides[0], right) } else { (&mut sides[1], left) };
+            let Some(run) = runs.peek().copied() else { return };
+            let end = run.partition_point(|(key, _)| limit.is_none_or(|limit| key <= limit));
+            if end - *at == run.len() {
+                self.append_run(Arc::clone(run));
+            } else {
+                run[*at..end].iter().for_each(|(key, value)| self.append(key.clone(), value.clone()));
+            }
+            *at = end % run.len();
+            runs.next_if(|_| end == run.len());
+        }
+    }
+
+    fn append_run(&mut self, run: Run<K, V>) {
+        self.len += run.len();
+        self.runs.insert(run[0].0.clone(), run);
+    }
+
     fn append(&mut self, key: K, value: V) {
         self.len += 1;
         if let Some(mut entry) = self.runs.last_entry()
@@ -357,6 +401,36 @@ mod tests {
                 assert!(map.range_from(&from).map(|(k, v)| (k, v)).eq(model.range(from..)));
             }
         }
+    }
+
+    proptest! {
+        #[test]
+        fn merging_reverses_extracting(
+            model in prop::collection::btree_map(0u16..2000, any::<u32>(), 0..600),
+            stripe in 1u16..700,
+        ) {
+            let mut map = ChunkMap::default();
+            model.iter().rev().for_each(|(key, value)| _ = map.insert(*key, *value));
+            let (frozen, matches) = (map.clone(), |key: &u16| (key / stripe).is_multiple_of(2));
+            let extracted = map.extract(matches);
+            let (expected, kept) = model.iter().map(|(key, value)| (*key, *value)).partition(|(key, _)| matches(key));
+            same(&extracted, &expected);
+            same(&map, &kept);
+            map.merge(&extracted);
+            same(&map, &model);
+            same(&frozen, &model);
+        }
+    }
+
+    #[test]
+    fn extracting_and_merging_a_range_copies_only_the_runs_at_its_ends() {
+        let mut map = ChunkMap::default();
+        (0..6400u32).for_each(|key| _ = map.insert(key, ()));
+        let before = map.clone();
+        let extracted = map.extract(|key| (1000..5000).contains(key));
+        map.merge(&extracted);
+        let is_shared = |run: &&Run<u32, ()>| map.runs.values().any(|own| Arc::ptr_eq(own, run));
+        assert_eq!(before.runs.values().filter(is_shared).count(), 98);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod expire;
 mod keys;
 mod load;
+mod migration;
 mod outbox;
 pub(crate) mod queue;
 pub(crate) mod rename;
@@ -23,13 +24,14 @@ mod xtrim;
 
 use rivermark_commands::BlobResult;
 use rivermark_commands::Tally;
-use rivermark_commands::command::{Command, Settings, Slice};
+use rivermark_commands::command::{Command, Route, Settings, Slice};
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_types::{StreamKey, UnixMillis, versions};
 
 use crate::bounds::Bounds;
 use crate::effect::Effects;
 use crate::keyspace::{Keyspace, StreamMut, Watchers};
+use crate::migration::MigrationState;
 use crate::outbox::CrossShardState;
 use crate::queues::QueueState;
 use crate::stream::blob::BlobContext;
@@ -41,6 +43,7 @@ pub(crate) struct Change<'a> {
     pub cross_shard: &'a mut CrossShardState,
     pub queues: &'a mut QueueState,
     pub bounds: &'a mut Bounds,
+    pub migration: &'a mut MigrationState,
     pub version: &'a mut Version,
     pub settings: &'a mut Settings,
     pub effects: &'a mut Effects,
@@ -68,7 +71,10 @@ impl Change<'_> {
 
     /// The rejection, if the shard cannot apply a command now regardless of its streams. A transaction is checked as a
     /// whole.
-    pub fn refusal(&self, command: &Command) -> Option<Rejection> {
+    pub fn refusal(&self, route: &Route, command: &Command) -> Option<Rejection> {
+        if let Some(rejection) = self.migration.refusal(self.bounds, route, command) {
+            return Some(rejection);
+        }
         if !self.bounds.own(command.keys()) {
             return Some(Rejection::ForeignSlot);
         }
@@ -161,6 +167,7 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> BlobResult<Ou
         Command::Transaction(transaction) => transaction::apply(change, transaction)?,
         Command::Outbox(arguments) => outbox::apply(change, arguments)?,
         Command::Queue(command) => queue::apply(change, command)?,
+        Command::Migration(command) => migration::apply(change, command)?,
         Command::ClusterInfo(info) => queue::set_cluster_info(change, info),
     })
 }

@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use rivermark_commands::command::{
-    GroupReadFrom, InboxMessage, OutboxCommand, QueueCommand, References, Slice, Step, Transaction, Trim,
-    TrimKeep, XAdd, XReadGroup,
+    GroupReadFrom, InboxMessage, MigrationCommand, OutboxCommand, QueueCommand, References, Slice, Step,
+    Transaction, Trim, TrimKeep, XAdd, XReadGroup,
 };
 use rivermark_commands::query::{ReadFrom, XRangeByScore, XRead};
 use rivermark_commands::{Batch, Command, Query};
@@ -106,6 +106,7 @@ pub(crate) fn of_command(view: &View<'_>, command: &Command) -> u64 {
             QueueCommand::TakeLetters { ids, .. } => ids.len() as u64,
             _ => 0,
         },
+        Command::Migration(command) => of_migration(view, command),
         Command::Transaction(transaction) => of_transaction(view, transaction),
         Command::Outbox(outbox_command) => match &**outbox_command {
             OutboxCommand::Post { own, .. } => of_transaction(view, own),
@@ -113,12 +114,30 @@ pub(crate) fn of_command(view: &View<'_>, command: &Command) -> u64 {
             | OutboxCommand::Deliver { message: InboxMessage::Part(part), .. } => {
                 of_part(view, part).saturating_add(of_queued(view))
             }
-            OutboxCommand::Deliver { .. } | OutboxCommand::ReceivePiece { .. } => of_queued(view),
+            OutboxCommand::Deliver { .. } | OutboxCommand::ReceivePiece { .. } => {
+                of_queued(view) + of_held(view)
+            }
             _ => 0,
         },
         _ => 0,
     };
     steps.max(1)
+}
+
+fn of_migration(view: &View<'_>, command: &MigrationCommand) -> u64 {
+    let keys = match command {
+        MigrationCommand::Detach { id, .. } if *id > view.bounds.slot_epoch => view.keyspace.len(),
+        MigrationCommand::Attach { id, .. } if let Some(image) = view.migration.offered_for(*id) => {
+            view.keyspace.len() + image.keyspace.len() + image.letters.iter().len()
+        }
+        _ => 0,
+    };
+    keys as u64 + of_held(view)
+}
+
+fn of_held(view: &View<'_>) -> u64 {
+    let held = &view.cross_shard.held;
+    (held.iter().len() + held.memory_bytes() / STEP_BYTES) as u64
 }
 
 fn of_part(view: &View<'_>, part: &Bytes) -> u64 {

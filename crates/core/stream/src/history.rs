@@ -2,12 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 
 use rivermark_commands::{BlobLocation, Blobs, Footprint, FreshBlob};
 use rivermark_types::{BlobId, BlobRef, Roots, StreamKey};
 
+use crate::keyspace::Keyspace;
 use crate::machine::Machine;
 use crate::stream::Stream;
+use crate::stream::blob::Blob;
+use crate::stream::block::Block;
 use crate::usage::Usage;
 
 /// How many streams one step of a release looks at.
@@ -18,6 +22,7 @@ impl Machine {
     pub(crate) fn measure_footprint(&self) -> Footprint {
         let (mut usage, has_history) = (self.keyspace.usage(), self.version.has_history());
         usage += self.cross_shard.inbox.streams().map(|(_, stream)| Usage::of(stream)).sum();
+        usage += self.migration.detached_keys().map(Keyspace::usage).unwrap_or_default();
         Footprint {
             stored: self.memory_bytes() as u64,
             fresh: if has_history { usage.fresh_bytes } else { 0 },
@@ -33,14 +38,17 @@ impl Machine {
     }
 
     pub(crate) fn release(&mut self, upto: BlobId, from: Option<&StreamKey>) -> Option<StreamKey> {
-        if !self.version.has_history() {
+        if !self.version.has_history() || upto < self.migration.attach_blob {
             return None;
         }
         let release = |stream: &mut Stream| stream.entries.blocks.release(upto);
         if from.is_none() {
             self.cross_shard.change_blobs(has_fresh, release);
         }
-        self.keyspace.change_where(from, RELEASED_STREAMS_MAX, has_fresh, release)
+        let image = self.migration.image.as_mut().filter(|image| image.keyspace.usage().fresh_bytes > 0);
+        let keyspaces =
+            image.map(|image| &mut Arc::make_mut(image).keyspace).into_iter().chain([&mut self.keyspace]);
+        keyspaces.filter_map(|keys| keys.change_where(from, RELEASED_STREAMS_MAX, has_fresh, release)).min()
     }
 
     pub(crate) fn collect_roots(&self) -> Roots {
@@ -61,13 +69,17 @@ impl Machine {
     pub(crate) fn locate_blobs(&self, wanted: &BTreeSet<BlobRef>, blobs: &dyn Blobs) -> Vec<BlobLocation> {
         // A leaving stream returns to its old key if it cannot be read.
         let leaving = self.cross_shard.outbox.streams().map(|leaving| (&leaving.moved.from, &leaving.stream));
-        let streams = self.keyspace.iter().chain(leaving).chain(self.cross_shard.inbox.streams());
+        let streams = self.own_and_detached().chain(leaving).chain(self.cross_shard.inbox.streams());
         let streams = streams.filter(|_| self.version.has_history());
         streams.flat_map(|(key, stream)| locate_in(key, stream, wanted, blobs)).collect()
     }
 
+    fn own_and_detached(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
+        self.keyspace.iter().chain(self.migration.detached_keys().into_iter().flat_map(Keyspace::iter))
+    }
+
     fn streams_with_history(&self) -> impl Iterator<Item = &Stream> {
-        let all = self.keyspace.iter().chain(self.cross_shard.streams()).map(|(_, stream)| stream);
+        let all = self.own_and_detached().chain(self.cross_shard.streams()).map(|(_, stream)| stream);
         all.take(if self.version.has_history() { usize::MAX } else { 0 })
     }
 }
@@ -88,15 +100,18 @@ pub(crate) fn locate_in(
             (true, Some(previous)) if is_wanted => previous.last = last,
             _ => found.extend(is_wanted.then(|| BlobLocation { key: key.clone(), first, last })),
         };
-    let is_wanted = |id| has_any(id, id);
+    // Blobs from different shards may have the same id. It is compared first, because a fresh blob would have to be hashed.
+    let is_wanted =
+        |block: &Blob<Block>| has_any(block.id(), block.id()) && wanted.contains(&block.reference());
     for (_, summary) in stream.entries.blocks.summaries() {
-        let (is_itself_wanted, (lowest, highest)) = (is_wanted(summary.section.id()), summary.block_ids());
+        let (id, (lowest, highest)) = (summary.section.id(), summary.block_ids());
+        let is_itself_wanted = has_any(id, id) && wanted.contains(&summary.section.reference());
         match (!is_itself_wanted && has_any(lowest, highest))
             .then(|| summary.section.get(blobs).ok())
             .flatten()
         {
             Some(section) => {
-                section.rows.iter().for_each(|row| visit(is_wanted(row.block.id()), row.first_live, row.last))
+                section.rows.iter().for_each(|row| visit(is_wanted(&row.block), row.first_live, row.last))
             }
             None => visit(is_itself_wanted, summary.first_live, summary.last),
         }
@@ -106,7 +121,7 @@ pub(crate) fn locate_in(
         .blocks
         .tail()
         .into_iter()
-        .for_each(|tail| visit(is_wanted(tail.block.id()), tail.first_live, tail.last));
+        .for_each(|tail| visit(is_wanted(&tail.block), tail.first_live, tail.last));
     found
 }
 

@@ -3,6 +3,8 @@
 use rivermark_commands::Blobs;
 use rivermark_types::{EntryId, StreamKey, versions};
 
+use crate::bounds::contains;
+use crate::keyspace::Keyspace;
 use crate::machine::Machine;
 use crate::stream::Stream;
 use crate::stream::group::Group;
@@ -21,8 +23,33 @@ pub struct Violation {
 /// # Errors
 /// The first [`Violation`] found.
 pub fn check(machine: &Machine, blobs: &dyn Blobs) -> Result<(), Violation> {
-    let shard = |holds: bool, claim| holds.then_some(()).ok_or(Violation { claim, key: None });
-    let keyspace = &machine.keyspace;
+    let (keyspace, slot_epoch) = (&machine.keyspace, machine.slot_epoch());
+    check_keyspace(keyspace, blobs)?;
+    let due = keyspace.next_deadline().is_some_and(|deadline| deadline <= machine.last_stamp);
+    shard(!due || machine.version() >= versions::BOUNDS, "no key outlives its deadline")?;
+    for (_, session) in machine.sessions.iter() {
+        shard((session.outcomes.len() as u64) < session.next, "a session remembers what it applied")?;
+        shard(session.last_seen <= machine.last_stamp, "no session was seen after the last stamp")?;
+    }
+    shard(
+        slot_epoch == 0 || keyspace.iter().all(|(key, _)| machine.owns(key)),
+        "the shard owns the slot of every key",
+    )?;
+    shard(machine.migration.last_attach <= slot_epoch, "an Attach raises the slot epoch")?;
+    if let Some(image) = &machine.migration.image {
+        check_keyspace(&image.keyspace, blobs)?;
+        shard(image.head.id <= slot_epoch, "a Detach raises the slot epoch")?;
+        let are_inside = image.keyspace.iter().all(|(key, _)| contains(&image.head.slots, key.slot()));
+        shard(are_inside, "a slot image has only keys of its slots")?;
+    }
+    Ok(())
+}
+
+fn shard(holds: bool, claim: &'static str) -> Result<(), Violation> {
+    holds.then_some(()).ok_or(Violation { claim, key: None })
+}
+
+fn check_keyspace(keyspace: &Keyspace, blobs: &dyn Blobs) -> Result<(), Violation> {
     shard(keyspace.streams().is_valid(), "the keyspace is ordered")?;
     let indexed = keyspace
         .deadlines()
@@ -33,12 +60,6 @@ pub fn check(machine: &Machine, blobs: &dyn Blobs) -> Result<(), Violation> {
     shard(keyspace.counts_are_valid(), "key counts are correct")?;
     let alarms = keyspace.iter().map(|(key, stream)| (key, stream.alarms()));
     shard(keyspace.alarms().matches(alarms), "the alarm index holds the alarms of the streams")?;
-    let due = keyspace.next_deadline().is_some_and(|deadline| deadline <= machine.last_stamp);
-    shard(!due || machine.version() >= versions::BOUNDS, "no key outlives its deadline")?;
-    for (_, session) in machine.sessions.iter() {
-        shard((session.outcomes.len() as u64) < session.next, "a session remembers what it applied")?;
-        shard(session.last_seen <= machine.last_stamp, "no session was seen after the last stamp")?;
-    }
     for (key, stream) in keyspace.iter() {
         let holds = |holds: bool, claim| {
             holds.then_some(()).ok_or_else(|| Violation { claim, key: Some(key.clone()) })

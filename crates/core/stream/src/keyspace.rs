@@ -3,6 +3,7 @@
 //! Invariants: `deadlines` holds exactly the keys whose stream has a deadline; `counts` and `totals` agree with `streams`;
 //! no stream's version is above `version`. To keep them, deadlines and counts change only in this module.
 
+mod splitting;
 mod stream_mut;
 
 use std::sync::Arc;

@@ -22,6 +22,7 @@ mod digest;
 mod effect;
 mod history;
 mod keyspace;
+mod migration;
 mod needs;
 mod queries;
 mod queues;

@@ -13,8 +13,11 @@
 //! The machine does not know which node leads, which readers are waiting or which client sent a command. Effects name
 //! the changes after which the host may check blocked readers with [`Machine::readiness`].
 
+pub(crate) mod decoded;
 mod reading;
+mod slots;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use rivermark_commands::batch::{Batch, Part, PartOutcome};
@@ -26,8 +29,9 @@ use rivermark_commands::{
 use rivermark_types::limits::{
     ALARM_STEPS_PER_BATCH, EXPIRED_PER_BATCH, LIGHT_STEPS_MAX, SECTION_BLOCKS_MAX,
 };
-use rivermark_types::{BlobId, BlobRef, SessionId, StreamKey, UnixMillis, versions};
+use rivermark_types::{BlobId, BlobRef, SessionId, ShardId, StreamKey, UnixMillis, versions};
 
+use self::decoded::DecodedBatch;
 use crate::alarms::Alarm;
 use crate::bounds::Bounds;
 use crate::commands::queue::alarms;
@@ -35,6 +39,7 @@ use crate::commands::{self, Change};
 use crate::cost;
 use crate::effect::Effects;
 use crate::keyspace::Keyspace;
+use crate::migration::{MigrationState, pending_attach};
 use crate::needs::{self, Needs};
 use crate::outbox::CrossShardState;
 use crate::outbox::outgoing::OutboxMessage;
@@ -51,6 +56,7 @@ pub struct Machine {
     pub(crate) cross_shard: CrossShardState,
     pub(crate) queues: QueueState,
     pub(crate) bounds: Bounds,
+    pub(crate) migration: MigrationState,
     pub(crate) version: Version,
     pub(crate) settings: Settings,
     pub(crate) last_stamp: UnixMillis,
@@ -69,6 +75,8 @@ pub(crate) enum LightAttempt {
     /// With the number of steps that it took.
     Applied(Applied, u64),
     Needs(Vec<BlobRef>),
+    /// The source and the id of the migration.
+    NeedsImage(ShardId, u64),
     Heavy,
 }
 
@@ -91,6 +99,7 @@ impl Machine {
             cross_shard: CrossShardState::default(),
             queues: QueueState::default(),
             bounds: Bounds::default(),
+            migration: MigrationState::default(),
             version: Version::default(),
             settings,
             last_stamp: UnixMillis::default(),
@@ -108,9 +117,16 @@ impl Machine {
     ///
     /// # Panics
     /// If a part cannot be decoded. The leader proposes only parts that [`Part::check`] accepts, and the
-    /// log's checksums keep them intact; a replica that cannot follow must stop rather than diverge.
+    /// log's checksums keep them intact; a replica that cannot follow must stop rather than diverge. Also if the batch
+    /// has a [missing image](Self::missing_image).
     pub fn try_apply(&mut self, batch: &Batch, blobs: &dyn Blobs) -> BlobResult<Applied> {
-        self.apply_decoded(batch, &decode(batch), blobs)
+        let decoded = DecodedBatch::new(batch);
+        assert_eq!(
+            self.missing_for(decoded.with_migration()),
+            None,
+            "the host must offer the slot image first"
+        );
+        self.apply_decoded(&decoded, blobs)
     }
 
     /// Like [`Self::try_apply`], but does nothing if the batch would take more than [`LIGHT_STEPS_MAX`] steps, or may need
@@ -119,18 +135,25 @@ impl Machine {
         let Some(left) = LIGHT_STEPS_MAX.checked_sub(cost::of_decoding(batch)) else {
             return Ok(LightAttempt::Heavy);
         };
-        let cached = CachedOnly(blobs);
-        let (commands, view) = (decode(batch), self.view(batch.stamp, &cached));
+        let (decoded, cached) = (DecodedBatch::new(batch), CachedOnly(blobs));
+        if let Some((source, id)) = self.missing_for(decoded.with_migration()) {
+            return Ok(LightAttempt::NeedsImage(source, id));
+        }
+        // Detach and Attach would renumber every block.
+        if decoded.has_migration && !self.version.has_history() {
+            return Ok(LightAttempt::Heavy);
+        }
+        let (commands, view) = (&decoded.commands, self.view(self.stamp_of(&decoded), &cached));
         let expired = self.keyspace.deadlines().take_while(|(deadline, _)| *deadline <= view.now);
         let due = self.queues.due(&self.keyspace, view.now);
-        let of_alarms = due.iter().map(|due| cost::of_alarms(&view, due, &commands));
-        let expiring = expired.take(self.expired_max(&commands)).map(|_| 1);
-        let mut steps = expiring.chain(of_alarms).chain(cost::of_each(&view, &commands));
+        let of_alarms = due.iter().map(|due| cost::of_alarms(&view, due, commands));
+        let expiring = expired.take(self.expired_max(commands)).map(|_| 1);
+        let mut steps = expiring.chain(of_alarms).chain(cost::of_each(&view, commands));
         let Some(left) = steps.try_fold(left, u64::checked_sub) else { return Ok(LightAttempt::Heavy) };
         drop(steps);
-        Ok(match needs::of_batch(&view, &commands, due.as_ref()) {
+        Ok(match needs::of_batch(&view, commands, due.as_ref()) {
             Needs::Blobs(missing) if missing.is_empty() => {
-                LightAttempt::Applied(self.apply_decoded(batch, &commands, blobs)?, LIGHT_STEPS_MAX - left)
+                LightAttempt::Applied(self.apply_decoded(&decoded, blobs)?, LIGHT_STEPS_MAX - left)
             }
             Needs::Blobs(missing) => LightAttempt::Needs(missing),
             Needs::Unknown => LightAttempt::Heavy,
@@ -147,13 +170,25 @@ impl Machine {
         if self.version() >= versions::BOUNDS { EXPIRED_PER_BATCH + commands.len() } else { usize::MAX }
     }
 
-    fn apply_decoded(
+    /// Time goes back neither for the shard nor for the keys that it attaches.
+    fn stamp_of(&self, decoded: &DecodedBatch<'_>) -> UnixMillis {
+        let attach = pending_attach(decoded.with_migration(), self.bounds.slot_epoch);
+        let image = attach.and_then(|(_, id)| self.migration.offered_for(id));
+        decoded
+            .batch
+            .stamp
+            .max(self.last_stamp)
+            .max(image.map_or(UnixMillis::default(), |image| image.head.stamp))
+    }
+
+    /// The batch must have no missing image.
+    pub(crate) fn apply_decoded(
         &mut self,
-        batch: &Batch,
-        mut commands: &[Command],
+        decoded: &DecodedBatch<'_>,
         blobs: &dyn Blobs,
     ) -> BlobResult<Applied> {
-        let (stamp, expired_max) = (batch.stamp.max(self.last_stamp), self.expired_max(commands));
+        let DecodedBatch { batch, commands, .. } = decoded;
+        let (stamp, expired_max) = (self.stamp_of(decoded), self.expired_max(commands));
         self.cross_shard.advance_time(std::mem::replace(&mut self.last_stamp, stamp), stamp);
         self.sessions.forget_idle(stamp);
         self.keyspace.discarded.clear();
@@ -166,10 +201,11 @@ impl Machine {
                 change.expire(&key);
             }
             due.iter().try_for_each(|due| alarms::before_commands(change, due, budget))?;
-            let mut outcomes = Vec::with_capacity(batch.parts.len());
+            let (mut outcomes, mut first) = (Vec::with_capacity(batch.parts.len()), 0);
             for part in &batch.parts {
-                let own = commands.split_off(..part.count as usize).expect("each part was decoded");
-                outcomes.push(apply_part(change, sessions, part, own)?);
+                let own = first..first + part.count as usize;
+                first = own.end;
+                outcomes.push(apply_part(change, sessions, part, decoded, own)?);
             }
             due.iter().try_for_each(|due| alarms::after_commands(change, due, budget))?;
             change.effects.queues_changed(change.keyspace.take_changed_queues());
@@ -195,13 +231,14 @@ impl Machine {
         };
         let (mut all_effects, mut all_tally) = (Effects::default(), Tally::default());
         let (effects, tally) = (&mut all_effects, &mut all_tally);
-        let Self { keyspace, sessions, cross_shard, queues, bounds, version, settings, .. } = self;
+        let Self { keyspace, sessions, cross_shard, queues, bounds, migration, version, settings, .. } = self;
         let result = act(
             &mut Change {
                 keyspace,
                 cross_shard,
                 queues,
                 bounds,
+                migration,
                 version,
                 settings,
                 effects,
@@ -275,7 +312,7 @@ impl Machine {
     }
 
     /// The size of user data: keys, entries, groups, pending entries and idempotent ids, and data in transit between
-    /// shards. It is the same on all replicas.
+    /// shards. It is the same on all replicas. A slot image counts at its target.
     pub fn memory_bytes(&self) -> usize {
         self.keyspace.memory_bytes().saturating_add(self.cross_shard.memory_bytes())
     }
@@ -285,41 +322,34 @@ impl Machine {
     }
 }
 
-/// The commands of all parts.
-fn decode(batch: &Batch) -> Vec<Command> {
-    // Every command takes at least one byte, so a wrong count cannot reserve more items than the part has bytes.
-    let count = batch.parts.iter().map(|part| part.commands.len().min(part.count as usize)).sum();
-    let mut commands = Vec::with_capacity(count);
-    for command in batch.parts.iter().flat_map(Part::iter) {
-        commands.push(command.expect("the leader checked the part before proposing it"));
-    }
-    commands
-}
-
 fn apply_part(
     change: &mut Change<'_>,
     sessions: &mut Sessions,
     part: &Part,
-    commands: &[Command],
+    decoded: &DecodedBatch<'_>,
+    own: Range<usize>,
 ) -> BlobResult<PartOutcome> {
     let stamp = change.stamp;
-    let mut apply = |command| match change.refusal(command) {
-        Some(rejection) => Ok(Outcome::Rejected(rejection)),
-        None => commands::apply(change, command),
+    let mut apply = |index: usize| {
+        let command = &decoded.commands[index];
+        match change.refusal(decoded.route(index), command) {
+            Some(rejection) => Ok(Outcome::Rejected(rejection)),
+            None => commands::apply(change, command),
+        }
     };
     if part.session == SessionId::NONE {
-        return commands.iter().map(apply).collect::<BlobResult<_>>().map(PartOutcome::Applied);
+        return own.map(apply).collect::<BlobResult<_>>().map(PartOutcome::Applied);
     }
     Ok(match sessions.admit(part, stamp) {
         Admission::Gap { expected } => PartOutcome::Gap { expected },
         Admission::Unknown => PartOutcome::SessionUnknown,
         Admission::Take { remembered: mut outcomes, session } => {
-            let fresh = &commands[outcomes.len()..];
+            let fresh = own.start + outcomes.len()..own.end;
             outcomes.reserve_exact(fresh.len());
             let mut is_suspended = session.is_suspended();
-            for command in fresh {
+            for index in fresh {
                 let outcome =
-                    if is_suspended { Outcome::Rejected(Rejection::Skipped) } else { apply(command)? };
+                    if is_suspended { Outcome::Rejected(Rejection::Skipped) } else { apply(index)? };
                 is_suspended = outcome.is_deferred();
                 session.remember(outcome.clone());
                 outcomes.push(outcome);

@@ -47,6 +47,7 @@ pub(crate) fn of_batch(view: &View<'_>, commands: &[Command], due: Option<&Due>)
     let is_cold = |stream: &Stream| stream.entries.blocks.totals().cold_bytes > 0;
     // A refused stream returns from the outbox.
     let has_cold = view.keyspace.usage().cold_bytes > 0
+        || view.migration.offered.as_ref().is_some_and(|image| image.keyspace.usage().cold_bytes > 0)
         || commands.iter().any(|command| matches!(command, Command::Outbox(_)))
             && view.cross_shard.streams().any(|(_, stream)| is_cold(stream));
     if !has_cold {

@@ -1,5 +1,6 @@
 //! A shard's cross-shard state: its outbox, its inbox, and the reservations and leases of moves.
 
+pub(crate) mod held;
 pub(crate) mod inbox;
 pub(crate) mod leases;
 pub(crate) mod outgoing;
@@ -12,10 +13,11 @@ use std::sync::Arc;
 
 use rivermark_commands::Outcome;
 use rivermark_commands::codec::WireValue;
-use rivermark_commands::command::{MessageId, MoveWatermarks, ShardPair};
+use rivermark_commands::command::{GroupRef, MessageId, MoveWatermarks, ShardPair};
 use rivermark_types::limits::RECEIPT_MS_MAX;
 use rivermark_types::{StreamKey, UnixMillis};
 
+use self::held::HeldLetters;
 use self::inbox::Inbox;
 use self::leases::Leases;
 use self::reservations::Reservations;
@@ -29,6 +31,7 @@ const SWEEP_MS: u64 = 60_000;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CrossShardState {
     pub outbox: Outbox,
+    pub held: HeldLetters,
     pub inbox: Inbox,
     pub reservations: Reservations,
     pub leases: Leases,
@@ -50,8 +53,13 @@ pub(crate) struct Receipt {
 impl CrossShardState {
     /// The bytes queued in the outbox and the inbox, and those reserved for streams in transit.
     pub fn memory_bytes(&self) -> usize {
-        let waiting = self.outbox.memory_bytes() + self.inbox.queued_bytes();
+        let waiting = self.outbox.memory_bytes() + self.held.memory_bytes() + self.inbox.queued_bytes();
         waiting.saturating_add(self.reservations.memory_bytes())
+    }
+
+    /// How many letters of a group have yet to reach its dead-letter stream.
+    pub fn owed_by(&self, group: &GroupRef) -> u64 {
+        self.outbox.owed_by(group) + self.held.owed_by(group)
     }
 
     /// The streams that are leaving or arriving, each with its new key.

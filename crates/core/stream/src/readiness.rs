@@ -32,8 +32,8 @@ pub enum WaitCondition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
     Wait,
-    /// It would be served, or refused because the group is missing. If it would be refused, nothing is
-    /// available.
+    /// It would be served, or refused because the group is missing or the key's slot has moved. If it would be refused, nothing
+    /// is available.
     Ready {
         /// The number of entries it could read, counted only up to a limit.
         available: u64,
@@ -42,6 +42,12 @@ pub enum Readiness {
 
 impl Machine {
     pub fn readiness(&self, now: UnixMillis, condition: &WaitCondition, blobs: &dyn Blobs) -> Readiness {
+        let (WaitCondition::Entries { key, .. }
+        | WaitCondition::Group { key, .. }
+        | WaitCondition::Claim { key, .. }) = condition;
+        if !self.owns(key) {
+            return Readiness::Ready { available: 0 };
+        }
         let blobs = &CachedOnly(blobs);
         let view = self.view(now, blobs);
         let available = |key: &StreamKey, after: EntryId| {

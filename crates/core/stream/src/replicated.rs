@@ -7,11 +7,12 @@ use bytes::Bytes;
 use rivermark_commands::command::Settings;
 use rivermark_commands::{
     Answer, Applied, ApplyError, Attempt, Batch, BlobLocation, Blobs, DeferredDrop, Footprint, FreshBlob,
-    Image, MachineKind, Pieces, StateMachine,
+    Image, ImageLookup, MachineKind, Pieces, SlotImage, StateMachine,
 };
 use rivermark_types::limits::SECTION_BLOCKS_MAX;
 use rivermark_types::{BlobId, BlobRef, Roots, StreamKey, UnixMillis};
 
+use crate::machine::decoded::DecodedBatch;
 use crate::machine::{self, LightAttempt, Machine};
 use crate::snapshot::{Snapshot, SnapshotRestore};
 use crate::stream::section::blocks_of;
@@ -32,7 +33,11 @@ pub const fn streams_with_sections_of<const BLOCKS: usize>() -> MachineKind {
 impl StateMachine for Machine {
     fn apply_payload(&mut self, payload: &Bytes, blobs: &dyn Blobs) -> Result<Applied, ApplyError> {
         let batch = Batch::decode(payload)?;
-        Ok(replicated(&batch, self.try_apply(&batch, blobs)?))
+        let decoded = DecodedBatch::new(&batch);
+        if let Some((source, id)) = self.missing_for(decoded.with_migration()) {
+            return Err(ApplyError::NeedsImage { source, id });
+        }
+        Ok(replicated(&batch, self.apply_decoded(&decoded, blobs)?))
     }
 
     fn apply_if_light(&mut self, payload: &Bytes, blobs: &dyn Blobs) -> Result<Attempt, ApplyError> {
@@ -42,6 +47,7 @@ impl StateMachine for Machine {
                 Attempt::Applied { applied: replicated(&batch, applied), steps }
             }
             LightAttempt::Needs(missing) => Attempt::Needs(missing),
+            LightAttempt::NeedsImage(source, id) => return Err(ApplyError::NeedsImage { source, id }),
             LightAttempt::Heavy => Attempt::Heavy,
         })
     }
@@ -100,6 +106,18 @@ impl StateMachine for Machine {
 
     fn locate_all(&self, wanted: &BTreeSet<BlobRef>, blobs: &dyn Blobs) -> Vec<BlobLocation> {
         self.locate_blobs(wanted, blobs)
+    }
+
+    fn slot_image(&self, id: u64) -> ImageLookup {
+        self.look_up_image(id)
+    }
+
+    fn offer_image(&mut self, image: SlotImage) {
+        self.migration.offered = image.0.downcast().ok();
+    }
+
+    fn last_attach(&self) -> u64 {
+        self.migration.last_attach
     }
 }
 

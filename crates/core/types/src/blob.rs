@@ -2,8 +2,8 @@
 
 use crate::BlobId;
 
-/// The name of a blob on every replica. The fingerprint tells it from a blob that has the same id in another cluster, or in
-/// a history that its shard has lost.
+/// The name of a blob on every replica. The fingerprint tells it from a blob that has the same id in another cluster, in a
+/// history that its shard has lost, or in slots that came from another shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlobRef {
     pub id: BlobId,
@@ -21,7 +21,8 @@ pub struct SectionRef {
 /// The blobs that a machine refers to directly. These and the blocks of the sections are all that it needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roots {
-    /// The id that the machine has issued last. It will never again need a blob up to this id that it does not need now.
+    /// The id that the machine has issued last. Until it attaches a slot image, it will not need a blob up to this id that it
+    /// does not need now.
     pub last_id: BlobId,
     pub tails: Vec<BlobRef>,
     pub sections: Vec<SectionRef>,

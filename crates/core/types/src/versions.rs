@@ -5,7 +5,7 @@
 
 /// The protocol version of this release, which nodes report to each other. Raise it with every new message, command or setting
 /// that earlier releases do not understand, and with every change to the digests of machines.
-pub const PROTOCOL_VERSION: u32 = 7;
+pub const PROTOCOL_VERSION: u32 = 8;
 
 /// The first release, which added replica numbers.
 pub const FIRST: u32 = 1;
@@ -41,3 +41,5 @@ pub const HISTORY: u32 = 5;
 pub const QUEUES: u32 = 6;
 /// Goals and zones are in the topology, and the id of a removed node may return.
 pub const GOALS: u32 = 7;
+/// Slots migrate between shards, and commands carry the slot epoch for which they were planned.
+pub const RESHARDING: u32 = 8;

@@ -9,11 +9,21 @@ use rivermark_types::{SessionId, UnixMillis};
 use super::reader::{DecodeError, Reader};
 use super::wire::{Wire, wire_struct};
 use crate::batch::{Batch, Part};
-use crate::command::Command;
+use crate::command::{Command, Route};
 
 const BATCH_VERSION: u8 = 1;
 /// The version and a stamp.
 const HEADER_BYTES_MAX: usize = 1 + 10;
+/// Stands in the place of a command's tag. A route follows, and then the command.
+const ROUTE_TAG: u8 = 96;
+
+/// Writes the prefix for the one command that is encoded next, and nothing for the default route.
+pub fn encode_route(route: &Route, out: &mut Vec<u8>) {
+    if route.slot_epoch > 0 || !route.receivers.is_empty() {
+        out.push(ROUTE_TAG);
+        route.encode(out);
+    }
+}
 
 wire_struct! {
     Part { session, first_sequence, acknowledged_below, count, commands }
@@ -35,7 +45,7 @@ impl Part {
 
     /// The commands, decoded one at a time. Ends after the first error.
     pub fn iter(&self) -> PartIter<'_> {
-        PartIter { reader: Reader::new(&self.commands), left: self.count }
+        PartIter { reader: Reader::new(&self.commands), left: self.count, route: None }
     }
 
     /// Checks that the part holds exactly `count` commands that this build understands. A leader must check
@@ -56,6 +66,24 @@ impl Part {
 pub struct PartIter<'a> {
     reader: Reader<'a>,
     left: u32,
+    route: Option<Route>,
+}
+
+impl PartIter<'_> {
+    /// Takes the route of the command that was returned last. `None` stands for the default.
+    pub fn take_route(&mut self) -> Option<Route> {
+        self.route.take()
+    }
+
+    #[inline]
+    fn read_route(&mut self) -> Result<(), DecodeError> {
+        self.route = None;
+        if self.reader.peek() == Some(ROUTE_TAG) {
+            self.reader.byte()?;
+            self.route = Some(Route::decode(&mut self.reader)?);
+        }
+        Ok(())
+    }
 }
 
 impl Iterator for PartIter<'_> {
@@ -63,6 +91,10 @@ impl Iterator for PartIter<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
+        if let Err(error) = self.read_route() {
+            self.left = 0;
+            return Some(Err(error));
+        }
         let command = Command::decode(&mut self.reader);
         if command.is_err() {
             self.left = 0;
@@ -88,6 +120,11 @@ impl PartBuilder {
     pub fn push(&mut self, command: &Command) {
         command.encode(&mut self.commands);
         self.count += 1;
+    }
+
+    pub fn push_routed(&mut self, route: &Route, command: &Command) {
+        encode_route(route, &mut self.commands);
+        self.push(command);
     }
 
     pub fn count(&self) -> u32 {

@@ -19,7 +19,7 @@ mod reader;
 mod values;
 mod wire;
 
-pub use batch::{BatchBuilder, PartBuilder};
+pub use batch::{BatchBuilder, PartBuilder, encode_route};
 pub use reader::{DecodeError, Reader};
 pub use values::{
     decode_command, decode_outcome, decode_part_outcome, decode_query, encode_command, encode_outcome,

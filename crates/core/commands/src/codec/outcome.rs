@@ -83,6 +83,8 @@ wire_enum! {
         35 => DelayedIdTaken,
         36 => Trimmed(after, first),
         37 => DelayWithPastId,
+        38 => Resharded,
+        39 => Fenced,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use rivermark_types::{EntryId, ShardId, Slot, StreamKey};
 
+use super::migration::owner_of;
 use super::{Command, ConsumerRef, GroupRef, Step, Transaction, XCfgSet};
 use crate::codec::{wire_enum, wire_struct};
 use crate::fields::Fields;
@@ -91,8 +92,7 @@ impl QueueCommand {
 
 impl ClusterInfo {
     pub fn owner(&self, slot: Slot) -> Option<ShardId> {
-        let after = self.owners.partition_point(|(first, _)| *first <= slot);
-        after.checked_sub(1).map(|range| self.owners[range].1)
+        owner_of(&self.owners, slot)
     }
 
     /// A copy that does not keep the buffer alive from which it was decoded.

@@ -46,7 +46,7 @@ impl Transaction {
 /// One queued command of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Changes the shard. Must not be a [`Command::Transaction`] or a [`Command::Outbox`].
+    /// Changes the shard. Must not be a [`Command::Transaction`], a [`Command::Outbox`] or a [`Command::Migration`].
     Command(Command),
     /// Sees the changes made by earlier steps.
     Query(Query),
@@ -74,7 +74,7 @@ impl Wire for Step {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         match reader.byte()? {
             0 => match Command::decode(reader)? {
-                Command::Transaction(_) | Command::Outbox(_) => {
+                Command::Transaction(_) | Command::Outbox(_) | Command::Migration(_) => {
                     Err(DecodeError::Invalid("step of a transaction"))
                 }
                 command => Ok(Self::Command(command)),

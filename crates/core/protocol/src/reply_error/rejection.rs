@@ -40,6 +40,8 @@ impl From<&Rejection> for ReplyError {
             }
             Rejection::OutOfMemory => Self::OutOfMemory,
             Rejection::Reserved(message) => Self::KeyReserved(message.shard_pair.from.to_string().into()),
+            Rejection::Resharded => Self::Resharded,
+            Rejection::Fenced => Self::Fenced,
             Rejection::Skipped => Self::Skipped,
             Rejection::MoveContended => Self::MoveContended,
             Rejection::Displaced(key) => Self::Displaced(key.name().clone()),

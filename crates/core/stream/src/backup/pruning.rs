@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use rivermark_commands::command::{
-    DeliveryPath, InboxMessage, NewEntryId, OutboxCommand, ShardPair, Step, Transaction,
+    DeliveryPath, InboxMessage, NewEntryId, OutboxCommand, Route, ShardPair, Step, Transaction,
 };
 use rivermark_commands::{
     Batch, BlobResult, Blobs, Command, Outcome, Part, PartBuilder, PartOutcome, Rejection,
@@ -16,6 +16,7 @@ use rivermark_types::ShardId;
 
 use super::ledger::Ledger;
 use super::outline::Outline;
+use crate::keyspace::Keyspace;
 use crate::machine::{Applied, Machine};
 
 const NOOP: Transaction = Transaction { watches: Vec::new(), steps: Vec::new() };
@@ -56,12 +57,21 @@ impl<'a> Pruner<'a> {
         if !had_orphans && !self.in_log.is_empty() {
             self.copy = Some(machine.clone());
         }
+        if let Some(copy) = &mut self.copy {
+            copy.migration.offered.clone_from(&machine.migration.offered);
+        }
         let applied = machine.try_apply(batch, blobs)?;
         if let Some(mut copy) = self.copy.take() {
-            let parts =
-                batch.parts.iter().zip(&applied.parts).map(|(part, outcome)| self.prune(part, outcome));
-            let repeated = copy.try_apply(&Batch { stamp: batch.stamp, parts: parts.collect() }, blobs)?;
-            self.copy = (has_followed(&applied, &repeated) && sends_the_same(machine, &copy)).then_some(copy);
+            let has_detached = machine.slot_epoch() != copy.slot_epoch();
+            let parts = batch
+                .parts
+                .iter()
+                .zip(&applied.parts)
+                .map(|(part, outcome)| self.prune(part, outcome, copy.slot_epoch()));
+            let pruned = Batch { stamp: batch.stamp, parts: parts.collect() };
+            let repeated = copy.try_apply(&pruned, blobs)?;
+            self.copy = (has_followed(&applied, &repeated) && sends_the_same(machine, &copy, has_detached))
+                .then_some(copy);
         }
         Ok(())
     }
@@ -90,15 +100,24 @@ impl<'a> Pruner<'a> {
         }
     }
 
-    fn prune(&self, part: &Part, outcome: &PartOutcome) -> Part {
+    fn prune(&self, part: &Part, outcome: &PartOutcome, slot_epoch: u64) -> Part {
         let PartOutcome::Applied(outcomes) = outcome else { return part.clone() };
         let mut pruned = PartBuilder::new(part.session, part.first_sequence, part.acknowledged_below);
-        for (mut command, outcome) in part.iter().flatten().zip(outcomes) {
+        let mut commands = part.iter();
+        for outcome in outcomes {
+            let Some(Ok(mut command)) = commands.next() else { break };
             if self.pair_of_orphan(&command).is_some() {
                 leave_out(&mut command, outcome);
             }
             pin(&mut command, outcome);
-            pruned.push(&command);
+            // A step of the outbox needs no route, but a command that stands in for it does.
+            let route = match (commands.take_route(), &command) {
+                (_, Command::Transaction(transaction)) if *transaction == NOOP => {
+                    Route { slot_epoch, ..Route::default() }
+                }
+                (route, _) => route.unwrap_or_default(),
+            };
+            pruned.push_routed(&route, &command);
         }
         pruned.finish()
     }
@@ -194,11 +213,16 @@ fn has_no_new_rejection(original: &[Outcome], copy: &[Outcome]) -> bool {
     })
 }
 
-/// Other shards have received what the original sent, so an orphan must not have left with a stream.
-fn sends_the_same(original: &Machine, copy: &Machine) -> bool {
+/// Other shards have received what the original sent, so an orphan must not have left with a stream or a slot.
+fn sends_the_same(original: &Machine, copy: &Machine, has_detached: bool) -> bool {
     fn leaving(machine: &Machine) -> impl Iterator<Item = Outline> {
         machine.cross_shard.outbox.streams().map(|leaving| Outline::of(&leaving.stream))
     }
+    fn detached(machine: &Machine) -> impl Iterator<Item = Outline> {
+        let keys = machine.migration.detached_keys().into_iter().flat_map(Keyspace::iter);
+        keys.map(|(_, stream)| Outline::of(stream))
+    }
     original.cross_shard.outbox.next_ids() == copy.cross_shard.outbox.next_ids()
         && leaving(original).eq(leaving(copy))
+        && (!has_detached || detached(original).eq(detached(copy)))
 }

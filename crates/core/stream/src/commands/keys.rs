@@ -3,7 +3,7 @@
 use rivermark_commands::Effect;
 use rivermark_commands::command::Slice;
 use rivermark_commands::outcome::Outcome;
-use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey};
+use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey, versions};
 
 use super::{Change, integer, unfinished};
 
@@ -19,6 +19,10 @@ pub(super) fn flush_database(change: &mut Change<'_>, database: DatabaseIndex) -
 }
 
 pub(super) fn flush_slice(change: &mut Change<'_>, database: DatabaseIndex, from: KeyPosition) -> Outcome {
+    // However long the flush takes, no slots move between its slices.
+    if change.version() >= versions::RESHARDING {
+        change.cross_shard.leases.renew_for(database, change.stamp);
+    }
     let next = change.keyspace.flush_slice(database, from);
     change.effects.push(Effect::Flushed(Some(database)));
     next.map_or(Outcome::Done, |from| unfinished(0, Slice::Flush { database, from }))

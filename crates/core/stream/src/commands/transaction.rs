@@ -22,6 +22,8 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
                 keyspace: change.keyspace,
                 cross_shard: change.cross_shard,
                 queues: change.queues,
+                bounds: change.bounds,
+                migration: change.migration,
                 settings: change.settings,
                 blobs: change.context.blobs,
                 now: change.stamp,

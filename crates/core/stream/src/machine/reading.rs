@@ -9,6 +9,7 @@ use rivermark_types::{StreamKey, UnixMillis};
 use super::Machine;
 use crate::cost;
 use crate::keyspace::Keyspace;
+use crate::migration::MigrationState;
 use crate::outbox::CrossShardState;
 use crate::queries::{self, QuerySource, View};
 use crate::session::Sessions;
@@ -28,6 +29,9 @@ impl Machine {
         self.torn_by.map_or(Ok(()), Err)?;
         if !self.bounds.own(query.keys()) {
             return Ok(Outcome::Rejected(Rejection::ForeignSlot));
+        }
+        if matches!(query, Query::Admission { .. }) && self.migration.is_fenced() {
+            return Ok(Outcome::Rejected(Rejection::Fenced));
         }
         if let Query::Admission { memory: MemoryCheck::Enforce, .. } = query
             && let Some(shortage) = self.bounds.shortage(self.memory_bytes() as u64, now.max(self.last_stamp))
@@ -62,6 +66,7 @@ impl Machine {
             sessions: Sessions::default(),
             cross_shard: CrossShardState { reservations, ..CrossShardState::default() },
             bounds: self.bounds.clone(),
+            migration: MigrationState { map: self.migration.map.clone(), ..MigrationState::default() },
             queues: self.queues.clone(),
             numbering: Arc::clone(&self.numbering),
             ..*self
@@ -91,6 +96,8 @@ impl Machine {
             keyspace: &self.keyspace,
             cross_shard: &self.cross_shard,
             queues: &self.queues,
+            bounds: &self.bounds,
+            migration: &self.migration,
             settings: &self.settings,
             blobs,
             now: now.max(self.last_stamp),

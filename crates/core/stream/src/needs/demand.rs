@@ -190,6 +190,8 @@ impl<'a> Demands<'a> {
             Command::Queue(command) => self.queue(command)?,
             // The sizes of blocks may change.
             Command::Configure(_) => return None,
+            // Keys may arrive, and held letters may be appended.
+            Command::Migration(_) => return None,
             Command::XGroupCreateConsumer(_)
             | Command::XCfgSet(_)
             | Command::Delete(_)
@@ -270,6 +272,13 @@ impl<'a> Demands<'a> {
                 None
             }
             OutboxCommand::Acknowledge { rejection: Some(_), .. } => None,
+            // Held letters may wait for the reservation that these end.
+            OutboxCommand::Deliver { message: InboxMessage::Cancel, .. }
+            | OutboxCommand::ReceivePiece { .. }
+                if !view.cross_shard.held.is_empty() =>
+            {
+                None
+            }
             _ => Some(()),
         }
     }

@@ -31,11 +31,13 @@ impl Machine {
         let blobs = CachedOnly(blobs);
         let screen = Screen { view: self.view(self.last_stamp, &blobs), lost };
         let mut screened = PartBuilder::new(part.session, part.first_sequence, part.acknowledged_below);
-        for command in part.iter().flatten() {
+        let mut commands = part.iter();
+        while let Some(Ok(command)) = commands.next() {
+            let route = commands.take_route().unwrap_or_default();
             if screen.creates_existing_group(&command) {
-                screened.push(&command);
+                screened.push_routed(&route, &command);
             } else if let Step::Command(command) = screen.step(Step::Command(command)) {
-                screened.push(&command);
+                screened.push_routed(&route, &command);
             }
         }
         screened.finish()

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use rivermark_commands::command::Scope;
 use rivermark_types::limits::{MOVE_LEASE_MS, RECEIPT_MS_MAX};
-use rivermark_types::{StreamKey, UnixMillis};
+use rivermark_types::{DatabaseIndex, StreamKey, UnixMillis};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leases(pub BTreeMap<u64, Lease>);
@@ -19,6 +19,12 @@ pub(crate) struct Leases(pub BTreeMap<u64, Lease>);
 pub(crate) struct Lease {
     pub scope: Arc<Scope>,
     pub since: UnixMillis,
+}
+
+impl Lease {
+    fn is_in_force(&self, now: UnixMillis) -> bool {
+        now.since_ms(self.since) < MOVE_LEASE_MS
+    }
 }
 
 impl Leases {
@@ -31,6 +37,16 @@ impl Leases {
         self.0.insert(id, Lease { scope: Arc::new(scope), since: now });
     }
 
+    /// Renews the leases that cover a whole database.
+    pub fn renew_for(&mut self, database: DatabaseIndex, now: UnixMillis) {
+        let covers = |scope: &Scope| *scope == Scope::All || *scope == Scope::Database(database);
+        self.0.values_mut().filter(|lease| covers(&lease.scope)).for_each(|lease| lease.since = now);
+    }
+
+    pub fn is_any_in_force(&self, now: UnixMillis) -> bool {
+        self.0.values().any(|lease| lease.is_in_force(now))
+    }
+
     /// False if the lease had ended.
     pub fn release(&mut self, id: u64) -> bool {
         self.0.remove(&id).is_some()
@@ -38,10 +54,7 @@ impl Leases {
 
     /// Whether a move may use a key. If so, the expired leases on that key end.
     pub fn admit_move(&mut self, key: &StreamKey, now: UnixMillis) -> bool {
-        let is_protected = self
-            .0
-            .values()
-            .any(|lease| now.since_ms(lease.since) < MOVE_LEASE_MS && lease.scope.contains(key));
+        let is_protected = self.0.values().any(|lease| lease.is_in_force(now) && lease.scope.contains(key));
         if !is_protected {
             self.0.retain(|_, lease| !lease.scope.contains(key));
         }

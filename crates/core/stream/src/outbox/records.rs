@@ -10,6 +10,7 @@ use rivermark_commands::codec::{Reader, WireValue, wire_struct};
 use rivermark_commands::command::{InboxMessage, MessageId, Move, Scope, ShardPair};
 use rivermark_types::{StreamKey, UnixMillis};
 
+use crate::outbox::held::HeldLetter;
 use crate::outbox::inbox::ArrivingStream;
 use crate::outbox::leases::Lease;
 use crate::outbox::outgoing::{LeavingStream, Outbox, OutboxMessage, PendingMove};
@@ -82,7 +83,14 @@ pub(crate) fn cross_shard_records(
         once(Record::of(tag::ARRIVING, &head)).chain(stream)
     });
     let receipts = receipts.iter().map(|(id, receipt)| Record::of(tag::RECEIPT, &(*id, receipt.clone())));
-    sequences.into_iter().chain(outgoing).chain(arriving).chain(receipts).chain(ordering_records(cross_shard))
+    let held = cross_shard.held.iter().map(|letter| Record::of(tag::HELD_LETTER, &letter.part));
+    sequences
+        .into_iter()
+        .chain(outgoing)
+        .chain(arriving)
+        .chain(receipts)
+        .chain(ordering_records(cross_shard))
+        .chain(held)
 }
 
 /// The records that version 2 does not know.
@@ -147,6 +155,12 @@ impl CrossShardRestore {
             tag::RECEIPT => {
                 let (id, receipt) = WireValue::decode(&mut reader)?;
                 self.cross_shard.receipts.insert(id, receipt);
+            }
+            tag::HELD_LETTER => {
+                let letter = HeldLetter::new(Bytes::decode(&mut reader)?);
+                self.cross_shard
+                    .held
+                    .push(letter.ok_or(RestoreError::Contradiction("a held message is no letter"))?);
             }
             kind => self.take_ordering(kind, &mut reader)?,
         }

@@ -7,8 +7,10 @@ use rivermark_commands::{BlobResult, Blobs, Tally};
 use rivermark_types::{StreamKey, UnixMillis};
 
 use super::{dump, keys, policy, xinfo, xpending, xrange, xrangebyscore, xread};
+use crate::bounds::Bounds;
 use crate::commands::integer;
 use crate::keyspace::Keyspace;
+use crate::migration::MigrationState;
 use crate::outbox::CrossShardState;
 use crate::queues::QueueState;
 use crate::stream::Stream;
@@ -18,6 +20,8 @@ pub(crate) struct View<'a> {
     pub keyspace: &'a Keyspace,
     pub cross_shard: &'a CrossShardState,
     pub queues: &'a QueueState,
+    pub bounds: &'a Bounds,
+    pub migration: &'a MigrationState,
     pub settings: &'a Settings,
     pub blobs: &'a dyn Blobs,
     pub now: UnixMillis,
@@ -79,6 +83,14 @@ pub(crate) fn answer(view: &View<'_>, query: &Query) -> BlobResult<Outcome> {
         Query::ReadBatch(_) => integer(0),
         // The machine has found nothing to refuse.
         Query::Admission { .. } => Outcome::Done,
+        // The host has compared it.
+        Query::SlotEpoch(_) => Outcome::Done,
+        Query::Drained { epoch }
+            if view.migration.is_drained(*epoch, view.bounds, view.cross_shard, view.now) =>
+        {
+            Outcome::Done
+        }
+        Query::Drained { .. } => Outcome::Waiting { progress: 0 },
         Query::Reservation(message_id) => match view.cross_shard.reservations.key_of(*message_id) {
             Some(_) => view.cross_shard.waiting_for(*message_id),
             None => Outcome::Done,

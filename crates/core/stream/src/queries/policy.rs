@@ -15,7 +15,7 @@ pub(super) fn answer(view: &View<'_>, key: &StreamKey, name: Option<&GroupName>)
     let Some(group) = stream.group(name) else {
         return Outcome::Rejected(Rejection::NoGroup(key.clone(), name.clone()));
     };
-    let owed = view.cross_shard.outbox.owed_by(&GroupRef { key: key.clone(), group: name.clone() });
+    let owed = view.cross_shard.owed_by(&GroupRef { key: key.clone(), group: name.clone() });
     Outcome::GroupPolicy(Box::new(GroupPolicyInfo { owed, ..of_group(view, stream, group) }))
 }
 

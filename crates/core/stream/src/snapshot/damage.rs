@@ -12,7 +12,8 @@ use rivermark_commands::{
 };
 use rivermark_fuzz::decoder;
 use rivermark_types::{
-    ConsumerName, DatabaseIndex, EntryId, GroupName, SessionId, StreamKey, UnixMillis, versions,
+    ConsumerName, DatabaseIndex, EntryId, GroupName, SessionId, ShardId, Slot, StreamKey, UnixMillis,
+    versions,
 };
 
 use super::error::RestoreError;
@@ -22,6 +23,7 @@ use super::{SnapshotRestore, convert_dump};
 use crate::Machine;
 use crate::digest::Digest;
 use crate::invariants::check;
+use crate::outbox::held::HeldLetter;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
 
@@ -181,6 +183,53 @@ fn damaged_snapshots_with_history_are_refused_or_usable() {
         salvaged.drop_missing_entries(&NoBlobs).expect("it reads nothing twice");
         assert_eq!(check(&salvaged, &NoBlobs), Ok(()));
     });
+}
+
+/// A source with a map, a held letter, and a slot image that has the streams and another letter.
+fn with_slot_image(machine: Machine) -> Machine {
+    let mut machine = with_history(machine);
+    for name in ["s", "j"] {
+        let source = GroupRef {
+            key: StreamKey::new(key(0).database(), name.into()),
+            group: GroupName::new("g".into()),
+        };
+        let letter = QueueCommand::AddLetter {
+            key: key(3),
+            source,
+            letter: Fields::from_pairs([(&b"f"[..], &b"v"[..])]),
+        };
+        machine.cross_shard.held.push(HeldLetter::new(letter.pack()).expect("a letter"));
+    }
+    let (shard, kept) = (ShardId::new(1), Slot::of(b"j"));
+    let (owners, slot_epochs) = (Vec::new(), Vec::new());
+    let map = SlotMap { shard, epoch: 2, owners, slot_epochs, fenced: vec![shard], migrations: vec![2] };
+    run(&mut machine, &MigrationCommand::SetMap(map).into());
+    run(&mut machine, &MigrationCommand::Detach { id: 2, kept: vec![(kept, kept)] }.into());
+    machine
+}
+
+#[test]
+fn a_snapshot_with_a_damaged_slot_image_is_refused_or_usable() {
+    let whole = encoded(&with_slot_image(machine(&[false; 12])));
+    assert!(
+        restore(&whole)
+            .is_some_and(|machine| machine.detached().is_some() && machine.held_letters().len() == 1)
+    );
+    for (at, mask) in (0..whole.len()).flat_map(|at| [1, 4, 0x80].map(|mask| (at, mask))) {
+        let mut damaged = whole.clone();
+        damaged[at] ^= mask;
+        assert!(restore(&damaged).is_none(), "byte {at}");
+        let Some(source) = restore(&seal(&damaged)) else { continue };
+        assert_eq!(restore(&encoded(&source)).expect("its own snapshot").digest(), source.digest());
+        let Some(image) = source.migration.image else { continue };
+        let (id, owned) = (image.head.id, image.head.slots.clone());
+        let mut target = machine(&[]);
+        target.migration.offered = Some(image);
+        run(&mut target, &MigrationCommand::Attach { id, source: ShardId::new(1), owned }.into());
+        let mut target = restore(&encoded(&target)).expect("the target's snapshot");
+        target.drop_missing_entries(&NoBlobs).expect("it reads nothing twice");
+        assert_eq!(check(&target, &NoBlobs), Ok(()), "byte {at}");
+    }
 }
 
 /// Otherwise a client could read the entries of any stream by naming its blobs.

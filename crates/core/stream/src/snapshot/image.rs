@@ -12,6 +12,8 @@ use crate::bounds::Bounds;
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;
 use crate::machine::Machine;
+use crate::migration::MigrationState;
+use crate::migration::records::migration_records;
 use crate::outbox::CrossShardState;
 use crate::outbox::records::cross_shard_records;
 use crate::queues::QueueState;
@@ -28,6 +30,7 @@ pub struct Snapshot {
     cross_shard: CrossShardState,
     queues: QueueState,
     bounds: Bounds,
+    migration: MigrationState,
     version: Version,
     last_blob: BlobId,
 }
@@ -46,6 +49,7 @@ impl Machine {
             cross_shard: self.cross_shard.clone(),
             queues: self.queues.clone(),
             bounds: self.bounds.clone(),
+            migration: MigrationState { offered: None, ..self.migration.clone() },
             version: self.version,
             last_blob: self.last_shared_blob(),
         }
@@ -108,6 +112,7 @@ impl Snapshot {
             .chain(needs_history.then(|| Record::of(tag::HISTORY, &history)))
             .chain((self.queues != QueueState::default()).then(|| Record::of(tag::QUEUES, &self.queues)))
             .chain(streams)
+            .chain(migration_records(&self.migration, self.bounds.slot_epoch, self.version))
             .chain(sessions)
             .chain(cross_shard_records(&self.cross_shard, self.version))
     }

@@ -68,6 +68,11 @@ pub(crate) mod tag {
     pub const DELAYED_PAIR: u8 = 35;
     pub const SUSPENDED: u8 = 36;
     pub const QUEUES: u8 = 37;
+    // The tags from here on need `versions::RESHARDING`.
+    pub const MIGRATION: u8 = 38;
+    pub const SLOT_IMAGE: u8 = 39;
+    pub const IMAGE_LETTER: u8 = 40;
+    pub const HELD_LETTER: u8 = 41;
 }
 
 /// One record, borrowed from the state that it describes.

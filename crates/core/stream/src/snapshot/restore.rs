@@ -15,6 +15,7 @@ use crate::bounds::Bounds;
 use crate::digest::Digest;
 use crate::keyspace::Keyspace;
 use crate::machine::Machine;
+use crate::migration::records::{MigrationRestore, SourceCounters};
 use crate::outbox::records::CrossShardRestore;
 use crate::queues::QueueState;
 use crate::session::{Session, Sessions};
@@ -34,6 +35,7 @@ pub struct SnapshotRestore {
     cross_shard: CrossShardRestore,
     queues: QueueState,
     bounds: Bounds,
+    migration: MigrationRestore,
     version: Version,
     last_blob: BlobId,
     stream: StreamRestore,
@@ -72,14 +74,28 @@ impl SnapshotRestore {
     pub fn finish(self) -> Result<Machine, RestoreError> {
         match self.start {
             Some(start) if self.ended && self.waiting.is_empty() => {
-                let Self { keyspace, sessions, cross_shard, queues, bounds, version, last_blob, .. } = self;
+                let Self {
+                    keyspace,
+                    sessions,
+                    cross_shard,
+                    queues,
+                    mut bounds,
+                    migration,
+                    version,
+                    last_blob,
+                    ..
+                } = self;
                 let Start { settings, last_stamp, .. } = start;
+                let counters =
+                    SourceCounters { stamp: last_stamp, key_version: keyspace.version(), last_blob };
+                let migration = migration.finish(&mut bounds, version, &counters)?;
                 Ok(Machine {
                     keyspace,
                     sessions,
                     cross_shard: cross_shard.finish()?,
                     queues,
                     bounds,
+                    migration,
                     version,
                     last_stamp,
                     last_blob,
@@ -137,9 +153,13 @@ impl SnapshotRestore {
                 self.take_outcome(outcome)?;
                 return Ok(reader.finish()?);
             }
-            tag::SEQUENCES..=tag::RECEIPT | tag::PENDING_MOVE..=tag::WATERMARKS => {
+            tag::SEQUENCES..=tag::RECEIPT | tag::PENDING_MOVE..=tag::WATERMARKS | tag::HELD_LETTER => {
                 self.close_stream()?;
                 return self.cross_shard.take(record);
+            }
+            tag::MIGRATION..=tag::IMAGE_LETTER => {
+                self.close_stream()?;
+                return self.migration.take(record);
             }
             tag => self.take_of_stream(tag, &mut reader)?,
         }
@@ -236,6 +256,8 @@ impl SnapshotRestore {
         let Some((key, stream)) = self.stream.close()? else { return Ok(()) };
         if self.cross_shard.expects_stream() {
             self.cross_shard.take_stream(key, stream)
+        } else if self.migration.expects_stream() {
+            self.migration.take_stream(key, stream)
         } else if self.keyspace.restore(key, stream) {
             Ok(())
         } else {

@@ -10,6 +10,7 @@ use rivermark_commands::command::{
 };
 use rivermark_commands::{BlobResult, Outcome, Rejection};
 
+use crate::commands::queue::letters;
 use crate::commands::rename::put;
 use crate::commands::{Change, integer, transaction};
 use crate::snapshot::RestoreError;
@@ -145,7 +146,9 @@ fn apply_queued(change: &mut Change<'_>, shard_pair: ShardPair) -> BlobResult<()
     Ok(())
 }
 
+/// Applies what may have waited for a reservation that has ended.
 fn apply_all_queued(change: &mut Change<'_>) -> BlobResult<()> {
+    letters::send_held(change)?;
     change
         .cross_shard
         .inbox

@@ -1,7 +1,9 @@
 //! Gives up entries, and carries their letters to the dead-letter stream.
 //!
-//! The step that removes an entry from its group also appends the letter or posts it to the outbox. If it can do neither, the
-//! entry stays pending.
+//! The step that removes an entry from its group also appends the letter, posts it to the outbox or holds it. If it can do none
+//! of these, the entry stays pending.
+
+use std::iter::once;
 
 use rivermark_commands::command::{GroupRef, NewEntryId, QueueCommand, ShardPair};
 use rivermark_commands::dead_letter::{self, Failure, Reason};
@@ -12,6 +14,7 @@ use rivermark_types::{EntryId, StreamKey};
 use super::create_with_default;
 use super::retention::remove_if_acked;
 use crate::commands::Change;
+use crate::outbox::held::HeldLetter;
 use crate::outbox::outgoing::OutboxMessage;
 use crate::sizes;
 use crate::stream::Stream;
@@ -25,9 +28,11 @@ const FRAMING_BYTES: usize = 128;
 
 /// The way from one key to another.
 #[derive(Clone, Copy)]
-pub(super) enum Route {
+pub(super) enum Path {
     SameShard,
     Outbox(ShardPair),
+    /// The letter waits in the shard until a migration has settled who owns its stream.
+    Held,
 }
 
 enum Fate {
@@ -38,24 +43,81 @@ enum Fate {
     Lost,
 }
 
-/// `None` while the key is reserved by a move, the outbox is full, or the shard has yet to learn the owners of slots.
-pub(super) fn route(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> Option<Route> {
-    let cluster = &change.queues.cluster;
-    let shard_pair = ShardPair { from: cluster.owner(from.slot())?, to: cluster.owner(to.slot())? };
-    match shard_pair.from == shard_pair.to {
-        true => change.cross_shard.reservations.of_key(to).is_none().then_some(Route::SameShard),
-        false => (!change.cross_shard.outbox.is_full(shard_pair)).then_some(Route::Outbox(shard_pair)),
+/// `None` while the key is reserved by a move, there is no capacity for the letter, or the shard has yet to learn the owners of
+/// slots.
+pub(super) fn path(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> Option<Path> {
+    let (path, state) = (choose_path(change, from, to)?, &*change.cross_shard);
+    let is_free = match path {
+        Path::SameShard => state.reservations.of_key(to).is_none(),
+        Path::Outbox(shard_pair) => !state.outbox.is_full(shard_pair),
+        Path::Held => !state.held.is_full(),
+    };
+    is_free.then_some(path)
+}
+
+pub(super) fn would_hold(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> bool {
+    matches!(choose_path(change, from, to), Some(Path::Held))
+}
+
+fn choose_path(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> Option<Path> {
+    let Some(map) = &change.migration.map else {
+        let cluster = &change.queues.cluster;
+        let shard_pair = ShardPair { from: cluster.owner(from.slot())?, to: cluster.owner(to.slot())? };
+        return Some(if shard_pair.from == shard_pair.to {
+            Path::SameShard
+        } else {
+            Path::Outbox(shard_pair)
+        });
+    };
+    let owner = map.owner(to.slot())?;
+    // From Detach or Attach until the next map, only the shard itself knows its slots.
+    let is_local =
+        if change.bounds.slot_epoch > 0 { change.bounds.own(once(to)) } else { owner == map.shard };
+    Some(if change.cross_shard.held.has_any_for(to) {
+        Path::Held
+    } else if is_local {
+        Path::SameShard
+    } else if owner == map.shard || map.is_fenced(map.shard) || map.is_fenced(owner) {
+        Path::Held
+    } else {
+        Path::Outbox(ShardPair { from: map.shard, to: owner })
+    })
+}
+
+/// Applies, posts or holds a command that carries a letter. Returns the number of its message if it was posted.
+pub(super) fn send(change: &mut Change<'_>, path: Path, command: &QueueCommand) -> BlobResult<Option<u64>> {
+    match path {
+        Path::SameShard => {
+            change.expire(command.key());
+            super::apply(change, command).map(|_| None)
+        }
+        Path::Outbox(shard_pair) => {
+            change.effects.push(Effect::StreamPosted);
+            Ok(Some(change.cross_shard.outbox.post(shard_pair, OutboxMessage::Part(command.pack()))))
+        }
+        Path::Held => {
+            change
+                .cross_shard
+                .held
+                .push(HeldLetter::new(command.pack()).expect("a redrive is refused, not held"));
+            Ok(None)
+        }
     }
 }
 
-/// Applies a command that carries a letter, or posts it and returns the number of its message.
-pub(super) fn send(change: &mut Change<'_>, route: Route, command: &QueueCommand) -> BlobResult<Option<u64>> {
-    let Route::Outbox(shard_pair) = route else {
-        change.expire(command.key());
-        return super::apply(change, command).map(|_| None);
-    };
-    change.effects.push(Effect::StreamPosted);
-    Ok(Some(change.cross_shard.outbox.post(shard_pair, OutboxMessage::Part(command.pack()))))
+/// Sends the held letters that have a receiver now, in order. They use memory already, so a full outbox takes them too.
+pub(crate) fn send_held(change: &mut Change<'_>) -> BlobResult<()> {
+    for letter in change.cross_shard.held.take() {
+        let is_reserved = change.cross_shard.reservations.of_key(&letter.to).is_some();
+        match choose_path(change, &letter.source.key, &letter.to) {
+            Some(path @ (Path::SameShard | Path::Outbox(_))) if !is_reserved => {
+                let command = QueueCommand::unpack_letter(&letter.part).expect("only letters are held");
+                send(change, path, &command)?;
+            }
+            _ => change.cross_shard.held.push(letter),
+        }
+    }
+    Ok(())
 }
 
 /// Whether a letter fits into an outbox message, in either direction.
@@ -78,14 +140,14 @@ pub(crate) fn give_up(
     };
     let count = new_count.unwrap_or(record.delivery_count);
     let fate = decide(stream, source, id, count, context.blobs)?;
-    let route = if let Fate::Letter(to, _) = &fate { route(change, &source.key, to) } else { None };
+    let path = if let Fate::Letter(to, _) = &fate { path(change, &source.key, to) } else { None };
     let mut stream = change.keyspace.get_mut(&source.key).expect("it was found above");
     let mut group = stream.group_mut(&source.group).expect("it was found above");
-    match (fate, route) {
+    match (fate, path) {
         (Fate::Lost, _) => _ = group.lose(id),
         (Fate::Park, _) => group.postpone(id, count, NEVER),
         (Fate::Letter(..), None) => group.postpone(id, count, now.plus_ms(RETRY_MS)),
-        (Fate::Letter(key, letter), Some(route)) => {
+        (Fate::Letter(key, letter), Some(path)) => {
             group.remove_pending(id);
             group
                 .policy
@@ -96,7 +158,7 @@ pub(crate) fn give_up(
             drop(stream);
             change.tally.dead_lettered += 1;
             let steps = sizes::steps_to_copy(letter.packed().len());
-            send(change, route, &QueueCommand::AddLetter { key, source: source.clone(), letter })?;
+            send(change, path, &QueueCommand::AddLetter { key, source: source.clone(), letter })?;
             return Ok(steps);
         }
     }

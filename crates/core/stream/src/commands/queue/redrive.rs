@@ -3,10 +3,10 @@
 
 use rivermark_commands::command::{GroupRef, QueueCommand};
 use rivermark_commands::dead_letter::{original_fields, original_id};
-use rivermark_commands::{BlobResult, Fields, Outcome};
+use rivermark_commands::{BlobResult, Fields, Outcome, Rejection};
 use rivermark_types::{EntryId, StreamKey};
 
-use super::letters::{self, fits, route, send};
+use super::letters::{self, Path, fits, path, send};
 use crate::commands::{Change, integer};
 use crate::stream::entries::Finder;
 
@@ -16,9 +16,14 @@ pub(super) fn take(
     source: &GroupRef,
     ids: &[EntryId],
 ) -> BlobResult<Outcome> {
+    if letters::would_hold(change, key, &source.key) {
+        return Ok(Outcome::Rejected(Rejection::Fenced));
+    }
     let (mut taken, mut last_message) = (0, None);
     for id in ids {
-        let Some(route) = route(change, key, &source.key) else { break };
+        let Some(path) = path(change, key, &source.key).filter(|path| !matches!(path, Path::Held)) else {
+            break;
+        };
         let Some(mut stream) = change.keyspace.get_mut(key) else { break };
         let mut finder = Finder::new(&stream.entries, change.context.blobs);
         let letter = finder.get(*id)?.map(|entry| Fields::from_pairs(entry.fields().collect::<Vec<_>>()));
@@ -29,11 +34,8 @@ pub(super) fn take(
         stream.count_deleted(&mut [*id]);
         stream.touch();
         drop(stream);
-        last_message = send(
-            change,
-            route,
-            &QueueCommand::Requeue { target: source.clone(), from: key.clone(), letter },
-        )?;
+        last_message =
+            send(change, path, &QueueCommand::Requeue { target: source.clone(), from: key.clone(), letter })?;
         taken += 1;
     }
     Ok(Outcome::Posted { numbers: last_message.into_iter().collect(), own: vec![integer(taken)] })
@@ -56,10 +58,10 @@ pub(super) fn requeue(
             .get(id)?
             .is_some_and(|entry| entry.fields().eq(fields.iter())),
         // The group cannot take it any more, so it goes back.
-        None if let Some(route) = route(change, &target.key, from) => {
+        None if let Some(path) = path(change, &target.key, from) => {
             let back =
                 QueueCommand::AddLetter { key: from.clone(), source: target.clone(), letter: letter.clone() };
-            return send(change, route, &back).map(drop);
+            return send(change, path, &back).map(drop);
         }
         None => false,
     };

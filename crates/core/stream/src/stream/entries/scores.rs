@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rivermark_commands::fields::{Entries, EntriesBuilder};
 use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::limits::FIELD_INDEX_ENTRIES_MIN;
-use rivermark_types::{BlobId, EntryId, Score};
+use rivermark_types::{BlobRef, EntryId, Score};
 
 use super::{EntryLog, Finder, Span};
 use crate::stream::blocks::Blocks;
@@ -133,10 +133,11 @@ impl EntryLog {
             rows_apart(&copy.blocks, &self.blocks, first, blobs)?,
             rows_apart(&self.blocks, &copy.blocks, None, blobs)?,
         );
-        let ids = |rows: &[Row]| rows.iter().map(|row| row.block.id()).collect::<BTreeSet<BlobId>>();
-        let (old_ids, new_ids) = (ids(&old), ids(&new));
-        old.retain(|row| !new_ids.contains(&row.block.id()));
-        new.retain(|row| !old_ids.contains(&row.block.id()));
+        // Ids alone would not do: the key may now hold a stream whose blobs were numbered by another shard.
+        let blocks = |rows: &[Row]| rows.iter().map(|row| row.block.reference()).collect::<BTreeSet<_>>();
+        let (old_blocks, new_blocks) = (blocks(&old), blocks(&new));
+        old.retain(|row| !new_blocks.contains(&row.block.reference()));
+        new.retain(|row| !old_blocks.contains(&row.block.reference()));
         if old.len() + new.len() > self.block_count() / 2 {
             return Ok(());
         }
@@ -183,10 +184,11 @@ fn rows_apart(
     first: Option<EntryId>,
     blobs: &dyn Blobs,
 ) -> BlobResult<Vec<Row>> {
-    let shared: BTreeSet<BlobId> = other.summaries().map(|(_, summary)| summary.section.id()).collect();
+    let shared: BTreeSet<BlobRef> =
+        other.summaries().map(|(_, summary)| summary.section.reference()).collect();
     let mut rows = Vec::from_iter(own.tail().cloned());
     for (_, summary) in own.summaries() {
-        if !shared.contains(&summary.section.id()) && Some(summary.last_live) >= first {
+        if !shared.contains(&summary.section.reference()) && Some(summary.last_live) >= first {
             rows.extend(summary.section.get(blobs)?.rows.iter().cloned());
         }
     }

@@ -1,0 +1,53 @@
+//! Splits a keyspace and merges two. The streams are shared, and keep their versions, deadlines and alarms.
+
+use rivermark_types::StreamKey;
+
+use super::{Keyspace, Totals};
+use crate::usage::Usage;
+
+impl Keyspace {
+    /// Removes the keys that match the predicate. The result continues with the same version.
+    pub fn extract(&mut self, predicate: impl Fn(&StreamKey) -> bool) -> Self {
+        let alarms = self.totals.alarms.extract(&predicate);
+        let mut extracted = Self {
+            streams: self.streams.extract(&predicate),
+            deadlines: self.deadlines.extract(|(_, key)| predicate(key)),
+            totals: Totals { version: self.totals.version, alarms, ..Totals::default() },
+            ..Self::default()
+        };
+        for (key, stream) in extracted.streams.iter() {
+            let counts = &mut extracted.counts[usize::from(key.database().get())];
+            counts.keys += 1;
+            counts.expiring += u64::from(stream.deadline.is_some());
+            extracted.totals.usage += Usage::with_key(key, stream);
+        }
+        for (own, gone) in self.counts.iter_mut().zip(extracted.counts) {
+            own.keys -= gone.keys;
+            own.expiring -= gone.expiring;
+        }
+        self.totals.usage -= extracted.totals.usage;
+        extracted
+    }
+
+    /// Adds the keys of another keyspace, which replace any of the same name. Later versions are above those of both, so that
+    /// WATCH notices every change.
+    pub fn merge(&mut self, other: &Self) {
+        for (key, _) in other.streams.iter() {
+            self.remove(key);
+        }
+        self.streams.merge(&other.streams);
+        self.deadlines.merge(&other.deadlines);
+        self.totals.alarms.merge(&other.totals.alarms);
+        self.totals.usage += other.totals.usage;
+        self.restore_version(other.totals.version);
+        for (own, added) in self.counts.iter_mut().zip(other.counts) {
+            own.keys += added.keys;
+            own.expiring += added.expiring;
+        }
+    }
+
+    /// Counts the blobs of extracted keys that are dropped. The host may have written out the fresh ones too.
+    pub fn count_as_garbage(&mut self, extracted: &Self) {
+        self.totals.garbage += extracted.totals.usage.cold_bytes + extracted.totals.usage.fresh_bytes;
+    }
+}

@@ -1,0 +1,85 @@
+//! Dead letters that have no receiver yet, because the slot of their stream may be about to move. The outbox relay does not see
+//! them. They are sent when a later slot map names the receiver.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use rivermark_commands::command::{GroupRef, QueueCommand};
+use rivermark_types::StreamKey;
+use rivermark_types::limits::SHARD_PAIR_BYTES_MAX;
+
+use crate::sizes;
+
+#[derive(Clone, Debug)]
+pub(crate) struct HeldLetter {
+    /// The dead-letter stream.
+    pub to: StreamKey,
+    pub source: GroupRef,
+    /// The outbox message that it will become.
+    pub part: Bytes,
+}
+
+impl HeldLetter {
+    /// `None` unless the message adds a dead letter.
+    pub fn new(part: Bytes) -> Option<Self> {
+        let QueueCommand::AddLetter { key, source, .. } = QueueCommand::unpack_letter(&part)? else {
+            return None;
+        };
+        Some(Self { to: key, source, part })
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HeldLetters {
+    /// Oldest first.
+    letters: Vec<HeldLetter>,
+    streams: BTreeSet<StreamKey>,
+    bytes: usize,
+}
+
+impl HeldLetters {
+    pub fn push(&mut self, letter: HeldLetter) {
+        self.bytes += sizes::OUTBOX_MESSAGE + letter.part.len();
+        self.streams.insert(letter.to.clone());
+        self.letters.push(letter);
+    }
+
+    /// Removes all letters.
+    pub fn take(&mut self) -> Vec<HeldLetter> {
+        std::mem::take(self).letters
+    }
+
+    /// Removes the letters that match the predicate.
+    pub fn extract(&mut self, predicate: impl Fn(&HeldLetter) -> bool) -> Self {
+        let mut extracted = Self::default();
+        for letter in self.take() {
+            if predicate(&letter) { extracted.push(letter) } else { self.push(letter) }
+        }
+        extracted
+    }
+
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &HeldLetter> {
+        self.letters.iter()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.letters.is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.bytes >= SHARD_PAIR_BYTES_MAX
+    }
+
+    /// If so, a later letter for this stream must wait behind them.
+    pub fn has_any_for(&self, stream: &StreamKey) -> bool {
+        self.streams.contains(stream)
+    }
+
+    pub fn owed_by(&self, group: &GroupRef) -> u64 {
+        self.letters.iter().filter(|letter| letter.source == *group).count() as u64
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+}
