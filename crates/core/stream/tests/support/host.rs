@@ -103,10 +103,13 @@ impl Host {
     /// Returns the id up to which blobs may be released.
     pub fn write_out(&mut self) -> BlobId {
         let (upto, written) = (self.machine.last_blob(), &mut self.files.written);
+        // Attached blobs were numbered by another shard.
+        let are_ids_unique = self.machine.last_attach() == 0;
         let visited = self.machine.fresh_blobs(&mut |fresh| {
             let with_id =
                 BlobRef { fingerprint: 0, ..fresh.blob }..=BlobRef { fingerprint: u64::MAX, ..fresh.blob };
-            let is_new_or_same = written.range(with_id).all(|known| known == (&fresh.blob, &fresh.bytes));
+            let same_name = if are_ids_unique { with_id } else { fresh.blob..=fresh.blob };
+            let is_new_or_same = written.range(same_name).all(|known| known == (&fresh.blob, &fresh.bytes));
             assert!(fresh.blob.id <= upto && is_new_or_same, "{:?} has changed", fresh.blob);
             written.insert(fresh.blob, fresh.bytes);
             Ok(())

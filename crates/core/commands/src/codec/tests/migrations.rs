@@ -1,6 +1,7 @@
 //! Routes, and the commands and queries of migrations.
 
 use super::*;
+use crate::Part;
 
 fn slot() -> impl Strategy<Value = Slot> {
     (0..rivermark_types::SLOT_COUNT).prop_map(|raw| Slot::new(raw).expect("in range"))

@@ -1,0 +1,9 @@
+//! Migrations of slots, on shards whose every step the tests order. Commands are written as a client would send them.
+
+mod cluster;
+mod fence;
+#[path = "../support/host.rs"]
+mod host;
+mod images;
+mod letters;
+mod random;
