@@ -413,7 +413,7 @@ mod tests {
             model.iter().rev().for_each(|(key, value)| _ = map.insert(*key, *value));
             let (frozen, matches) = (map.clone(), |key: &u16| (key / stripe).is_multiple_of(2));
             let extracted = map.extract(matches);
-            let (expected, kept) = model.iter().map(|(key, value)| (*key, *value)).partition(|(key, _)| matches(key));
+            let (expected, kept) = model.clone().into_iter().partition(|(key, _)| matches(key));
             same(&extracted, &expected);
             same(&map, &kept);
             map.merge(&extracted);

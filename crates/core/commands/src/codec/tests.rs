@@ -690,13 +690,8 @@ fn every_command_belongs_to_a_version() {
     let first_release = (1..=18).chain(32..=41).chain([64]);
     let version_2 = [42, 43, 44, 65];
     let (version_3, version_5, version_6, version_8) = ([45], [46], [47, 48], [49]);
-    let mut listed: Vec<u8> = first_release
-        .chain(version_2)
-        .chain(version_3)
-        .chain(version_5)
-        .chain(version_6)
-        .chain(version_8)
-        .collect();
+    let later = [&version_2[..], &version_3, &version_5, &version_6, &version_8].concat();
+    let mut listed: Vec<u8> = first_release.chain(later).collect();
     listed.sort_unstable();
     assert_eq!(known, listed);
 }
