@@ -13,10 +13,10 @@ use rivermark_tests::{Cluster, Connection, Reply};
 use crate::operator::{Operator, send};
 
 const JOBS: i64 = 20_000;
-const TRANSACTION: &str = "MULTI \n XADD b * f v \n XADD a * f v \n EXEC";
+pub const TRANSACTION: &str = "MULTI \n XADD b * f v \n XADD a * f v \n EXEC";
 
 /// Stops the clients even if the test panics.
-struct StopOnDrop<'a>(&'a AtomicBool);
+pub struct StopOnDrop<'a>(pub &'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
@@ -25,12 +25,12 @@ impl Drop for StopOnDrop<'_> {
 }
 
 /// Sends commands, one on each line, without waiting in between.
-fn pipeline(connection: &mut Connection, lines: &str) -> io::Result<Vec<Reply>> {
+pub fn pipeline(connection: &mut Connection, lines: &str) -> io::Result<Vec<Reply>> {
     let words = |line: &str| line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();
     connection.pipeline(&lines.lines().map(words).collect::<Vec<_>>())
 }
 
-fn integer(cluster: &Cluster, line: &str) -> i64 {
+pub fn integer(cluster: &Cluster, line: &str) -> i64 {
     let reply = send(cluster, line);
     match reply.items().first().unwrap_or(&reply) {
         Reply::Integer(number) => *number,
@@ -39,7 +39,7 @@ fn integer(cluster: &Cluster, line: &str) -> i64 {
 }
 
 /// Restores a file under its own name as a prefix, and returns the lengths of `a` and `b`.
-fn restore(operator: &Operator, target: &Cluster, file: &str) -> [i64; 2] {
+pub fn restore(operator: &Operator, target: &Cluster, file: &str) -> [i64; 2] {
     operator.succeeds(target, &format!("restore {file} --into {file}:"), "restored");
     ["a", "b"].map(|key| integer(target, &format!("XLEN {file}:{key}")))
 }
@@ -135,7 +135,7 @@ fn offline_backups_of_a_killed_node_keep_atomicity() -> io::Result<()> {
     Ok(())
 }
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-r").args([from, to]).status().expect("cp runs").success());
 }
 

@@ -10,5 +10,6 @@ mod faults;
 mod migration;
 mod operator;
 mod refusals;
+mod resharding;
 mod seaweedfs;
 mod unfinished;

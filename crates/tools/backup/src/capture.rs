@@ -1,13 +1,14 @@
 //! Captures the state of all shards at one instant. `export.rs` is the leaders' side.
 //!
 //! Every image is taken before any is confirmed, and a leader confirms only if its shard has not changed. So all images are the
-//! cluster's state between these two steps. Pausing writes only makes that likely.
+//! cluster's state between these two steps. Pausing writes only makes that likely. A migration may be in progress at that
+//! instant, so the images must also have every slot.
 
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
-use rivermark_cluster::Shard;
+use rivermark_cluster::{Shard, Topology};
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::backup::export_response::Part;
 use rivermark_wire::backup::{self as wire, Step};
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status, Streaming};
 
+use crate::coverage::{Coverage, STILL_MIGRATING, shards_to_capture};
 use crate::export::WRITE_PAUSE_MAX;
 use crate::loads::split_into_calls;
 use crate::remote::{RemoteCluster, is_permanent, node_error};
@@ -37,29 +39,38 @@ pub(crate) struct Image {
     responses: Streaming<wire::ExportResponse>,
 }
 
-pub(crate) async fn take_images(remote: &RemoteCluster) -> anyhow::Result<Vec<Image>> {
-    let (mut retry_timeout, mut topology) = (remote.retry_timeout(), remote.topology.clone());
+/// `topology` is the latest that the caller knows.
+pub(crate) async fn take_images(
+    remote: &RemoteCluster,
+    topology: &mut Topology,
+) -> anyhow::Result<(Vec<Image>, Coverage)> {
+    let mut retry_timeout = remote.retry_timeout();
     loop {
         let mut began = Instant::now();
         let attempt = async {
-            let prepared = try_join_all(topology.stream_shards().map(|shard| prepare(remote, shard))).await?;
+            let prepared =
+                try_join_all(shards_to_capture(topology).map(|shard| prepare(remote, shard))).await?;
             began = Instant::now();
-            capture(prepared).await
+            capture(topology, prepared).await
         };
         let failure = match attempt.await {
-            Ok(images) => return Ok(images),
+            Ok(captured) => return Ok(captured),
             Err(status) => status,
         };
         sleep(began.elapsed().min(WRITE_PAUSE_MAX) * RECOVERY_FACTOR).await;
         retry_timeout.pause(&failure).await?;
-        // Replicas may have moved.
-        topology = remote.operator.topology().await.unwrap_or(topology);
+        // Replicas and slots may have moved.
+        if let Ok(latest) = remote.operator.topology().await {
+            *topology = latest;
+        }
     }
 }
 
-async fn capture(mut images: Vec<Image>) -> Result<Vec<Image>, Status> {
+async fn capture(topology: &Topology, mut images: Vec<Image>) -> Result<(Vec<Image>, Coverage), Status> {
     try_join_all(images.iter_mut().filter(|image| !image.is_legacy).map(Image::take)).await?;
-    if !moves_are_balanced(images.iter().map(|image| image.info.move_balance)) {
+    let coverage = Coverage::of(topology, images.iter().map(|image| (image.shard, &image.info)));
+    let coverage = coverage.ok_or_else(|| Status::unavailable(STILL_MIGRATING))?;
+    if !moves_are_balanced(images.iter().map(|image| &image.info)) {
         return Err(Status::unavailable(
             "RENAME or COPY was moving a stream between shards at every attempt",
         ));
@@ -68,16 +79,20 @@ async fn capture(mut images: Vec<Image>) -> Result<Vec<Image>, Status> {
         try_join_all(images.iter_mut().filter(|image| !image.is_legacy).map(Image::confirm)).await?;
     let mut by_receiver: BTreeMap<u32, Vec<_>> = BTreeMap::new();
     for part in outboxes.into_iter().flatten() {
+        let part = coverage.address(part);
         by_receiver.entry(part.to_shard).or_default().push(part);
     }
     for image in images.iter_mut().filter(|image| !image.is_legacy) {
         image.incoming = by_receiver.remove(&image.shard.get()).unwrap_or_default();
     }
-    Ok(images)
+    Ok((images, coverage))
 }
 
-fn moves_are_balanced(mut balances: impl Iterator<Item = Option<u64>>) -> bool {
-    balances.try_fold(0, |all, balance| Some(all ^ balance?)) == Some(0)
+/// After a migration, the balances may lack the share of a shard that was removed. But then no leader is of version 2, so all
+/// images are of one instant, and it is enough that no stream is leaving a shard at that instant.
+fn moves_are_balanced<'a>(mut images: impl Iterator<Item = &'a wire::Image> + Clone) -> bool {
+    let balance = images.clone().try_fold(0, |all, image| Some(all ^ image.move_balance?));
+    balance.is_some_and(|balance| balance == 0 || images.any(|image| image.slot_epoch > 0))
 }
 
 /// Asks all replicas at once, so that an unresponsive one delays nothing. Only the leader accepts.
@@ -178,13 +193,18 @@ mod tests {
 
     #[test]
     fn images_fit_if_every_move_is_seen_at_both_ends_or_at_neither() {
-        assert!(
-            moves_are_balanced([Some(0), Some(0)].into_iter())
-                && moves_are_balanced([Some(5), Some(6), Some(3)].into_iter())
-        );
-        assert!(
-            !moves_are_balanced([Some(5), Some(0)].into_iter())
-                && !moves_are_balanced([Some(0), None].into_iter())
-        );
+        for (balances, slot_epoch, expected) in [
+            ([Some(0), Some(0), Some(0)], 0, true),
+            ([Some(5), Some(6), Some(3)], 0, true),
+            ([Some(5), Some(0), Some(0)], 0, false),
+            ([Some(0), Some(0), None], 0, false),
+            // The other end was a shard that has been removed.
+            ([Some(5), Some(0), Some(0)], 7, true),
+            ([Some(0), Some(0), None], 7, false),
+        ] {
+            let images =
+                balances.map(|move_balance| wire::Image { move_balance, slot_epoch, ..Default::default() });
+            assert_eq!(moves_are_balanced(images.iter()), expected, "{balances:?} {slot_epoch}");
+        }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rivermark_cluster::versions;
 use rivermark_commands::command::{MessageId, OutboxCommand, Scope, ShardPair};
-use rivermark_commands::{Blobs, Outcome};
+use rivermark_commands::{Blobs, Outcome, Rejection};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{PinnedBlobs, RaftNode, ReadColdError, Replica, is_offloading_disabled};
 use rivermark_stream::{Machine, OutboxMessage};
@@ -23,6 +23,7 @@ use tonic::{Status, Streaming};
 
 use crate::access::ShardAccess;
 use crate::catalog::decode_listing;
+use crate::coverage::{STILL_MIGRATING, describe, held_letter_id};
 use crate::loads::split_into_calls;
 use crate::packing::{Damage, cut};
 
@@ -59,9 +60,12 @@ struct MoveLease {
 
 impl Drop for MoveLease {
     fn drop(&mut self) {
-        drop(
-            self.shards.submit(self.shard, OutboxCommand::Release { shard: self.shard, id: self.id }.into()),
-        );
+        // A release is valid at any slot epoch.
+        drop(self.shards.submit(
+            self.shard,
+            0,
+            OutboxCommand::Release { shard: self.shard, id: self.id }.into(),
+        ));
     }
 }
 
@@ -86,14 +90,15 @@ impl Export {
         if is_offloading_disabled() {
             return self.send_inline(image, incoming, known).await;
         }
-        let (runtime, Self { mut requests, out, .. }) = (Handle::current(), self);
+        let (runtime, Self { mut requests, out, raft, replica, .. }) = (Handle::current(), self);
+        let shard = replica.shard();
         rivermark_fs::spawn_in_background("backup", move || {
             let more = std::iter::from_fn(|| runtime.block_on(requests.message()).ok().flatten());
             let known = std::iter::once(known).chain(more.map(|request| request.known));
             let mut send = |part| out.blocking_send(Ok(response(part))).map_err(io::Error::other);
             let blobs = image.blobs.clone().repairing(runtime.clone());
             if let Err(error) = send_pieces(&image, &blobs, incoming, known, &mut send) {
-                drop(out.blocking_send(Err(runtime.block_on(failure(error, &image.blobs)))));
+                drop(out.blocking_send(Err(runtime.block_on(failure(error, &image.blobs, &raft, shard)))));
             }
         })?;
         Ok(())
@@ -118,6 +123,12 @@ impl Export {
             )));
         }
         let parts = image.machine.pending_messages(usize::MAX).into_iter().filter_map(to_wire);
+        let parts = parts.chain(image.machine.held_letters().into_iter().enumerate().map(
+            |(index, (slot, packed))| wire::TransactionPart {
+                slot: Some(slot.get().into()),
+                ..part_to_wire(held_letter_id(shard, index), packed)
+            },
+        ));
         let chunks: Vec<_> = split_into_calls(parts, |part| part.packed.len()).collect();
         for parts in chunks {
             self.send(Part::Outbox(Outbox { parts })).await?;
@@ -128,8 +139,7 @@ impl Export {
 
     async fn send_image(&mut self, moment: UnixMillis) -> Result<Image, Status> {
         let (machine, blobs) = self.replica.with_pinned(Machine::clone);
-        let (move_balance, bytes) = (machine.move_balance(), machine.memory_bytes() as u64);
-        self.send(Part::Image(wire::Image { moment_ms: moment.get(), move_balance, bytes })).await?;
+        self.send(Part::Image(describe(&machine, moment))).await?;
         Ok(Image { machine, blobs, moment })
     }
 
@@ -149,7 +159,7 @@ impl Export {
             Ok(())
         });
         if let Err(error) = made {
-            return Err(failure(error, &image.blobs).await);
+            return Err(failure(error, &image.blobs, &self.raft, self.replica.shard()).await);
         }
         for part in parts {
             self.send(part).await?;
@@ -179,16 +189,23 @@ impl Export {
 
 /// Returns once no stream is moving from or to the shard. Version 2 has no leases, so there the caller must wait for a gap
 /// between moves.
+///
+/// A migration's fence refuses the lease until the slots have arrived, and the lease keeps the next migration from beginning.
 async fn stop_moves(shards: &Arc<dyn ShardAccess>, replica: &Replica) -> Result<Option<MoveLease>, Status> {
     if !shards.try_version(versions::ORDERED_OUTBOX).await {
         return Ok(None);
     }
-    let (shard, id) = (replica.shard(), rand::random());
+    let (shard, id, mut is_migrating) = (replica.shard(), rand::random(), false);
     let lease = MoveLease { shards: Arc::clone(shards), shard, id };
     let drained = async {
-        while shards.submit(shard, OutboxCommand::Lease { shard, id, scope: Scope::All }.into()).await?
-            != Outcome::Done
-        {
+        // A retired shard has no stream that could move.
+        while let Some(slot_epoch) = replica.with_machine(slot_epoch_unless_retired) {
+            let request = OutboxCommand::Lease { shard, id, scope: Scope::All };
+            let outcome = shards.submit(shard, slot_epoch, request.into()).await?;
+            is_migrating = matches!(outcome, Outcome::Rejected(Rejection::Fenced | Rejection::Resharded));
+            if outcome == Outcome::Done {
+                break;
+            }
             sleep(MOVES_POLL_INTERVAL).await;
         }
         while replica.with_machine(Machine::move_balance).is_none() {
@@ -196,9 +213,17 @@ async fn stop_moves(shards: &Arc<dyn ShardAccess>, replica: &Replica) -> Result<
         }
         Ok::<(), String>(())
     };
-    let moving = |_| Status::unavailable("RENAME or COPY is still moving a stream into or out of the shard");
-    timeout(MOVES_TIMEOUT, drained).await.map_err(moving)?.map_err(Status::unavailable)?;
-    Ok(Some(lease))
+    match timeout(MOVES_TIMEOUT, drained).await {
+        Ok(drained) => drained.map(|()| Some(lease)).map_err(Status::unavailable),
+        Err(_) if is_migrating => Err(Status::unavailable(STILL_MIGRATING)),
+        Err(_) => {
+            Err(Status::unavailable("RENAME or COPY is still moving a stream into or out of the shard"))
+        }
+    }
+}
+
+fn slot_epoch_unless_retired(machine: &Machine) -> Option<u64> {
+    Some(machine.slot_epoch()).filter(|epoch| *epoch == 0 || !machine.bounds().slots.is_empty())
 }
 
 fn send_pieces(
@@ -223,9 +248,13 @@ fn send_pieces(
 }
 
 /// The caller tries again, unless entries are lost.
-async fn failure(error: io::Error, blobs: &PinnedBlobs) -> Status {
+async fn failure(error: io::Error, blobs: &PinnedBlobs, raft: &RaftNode, shard: ShardId) -> Status {
     let Some(damage) = Damage::behind(&error) else { return Status::unavailable(error.to_string()) };
     match blobs.read(damage.blob, |blob, blobs| blobs.get(*blob)).await {
+        // Its files were deleted with it, and the entries are on another node or in another shard.
+        _ if raft.replica(shard).is_none() => {
+            Status::unavailable(format!("a replica of shard {shard} was removed while it was read"))
+        }
         Ok(_) => Status::unavailable(format!("{damage} had to be repaired")),
         Err(ReadColdError::Unavailable) => {
             Status::unavailable(format!("{damage} are damaged, and no replica that has them responds"))
@@ -243,13 +272,17 @@ fn response(part: Part) -> wire::ExportResponse {
 
 fn to_wire((id, message): (MessageId, OutboxMessage)) -> Option<wire::TransactionPart> {
     let OutboxMessage::Part(packed) = message else { return None };
-    let MessageId { shard_pair, number } = id;
-    Some(wire::TransactionPart {
+    Some(part_to_wire(id, packed))
+}
+
+fn part_to_wire(MessageId { shard_pair, number }: MessageId, packed: Bytes) -> wire::TransactionPart {
+    wire::TransactionPart {
         from_shard: shard_pair.from.get(),
         to_shard: shard_pair.to.get(),
         number,
         packed,
-    })
+        slot: None,
+    }
 }
 
 fn from_wire(part: wire::TransactionPart) -> (MessageId, OutboxMessage) {

@@ -5,7 +5,7 @@
 //!
 //! * Without sockets or files: `packing.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
 //! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`. `bucket/` keeps it in S3.
-//! * On a node: `service.rs` and `export.rs`. `remote.rs` and `capture.rs` call them.
+//! * On a node: `service.rs` and `export.rs`. `remote.rs` and `capture.rs` call them, and `coverage.rs` checks the images.
 //! * The commands: `backup.rs` (from `live.rs` or `directories.rs`), `verify.rs`, `restore.rs` (with `existing.rs` and `loader.rs`).
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
@@ -17,6 +17,7 @@ mod bucket;
 mod capture;
 mod catalog;
 mod chain;
+mod coverage;
 mod destination;
 mod directories;
 mod export;

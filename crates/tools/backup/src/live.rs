@@ -23,6 +23,7 @@ use tonic::Status;
 
 use crate::capture::{Image, bad_response, next_part, take_images};
 use crate::catalog::{Catalog, ListedStream, listings};
+use crate::coverage::Coverage;
 use crate::packing::Piece;
 use crate::progress::Progress;
 use crate::remote::{RemoteCluster, is_permanent};
@@ -41,14 +42,14 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
     name: &str,
     mib_per_second: u32,
 ) -> anyhow::Result<BackupSource> {
-    let mut interruptions = 0;
+    let (mut interruptions, mut topology) = (0, remote.topology.clone());
     loop {
-        let images = take_images(remote).await?;
+        let (images, coverage) = take_images(remote, &mut topology).await?;
         let moment =
             UnixMillis::new(images.iter().map(|image| image.info.moment_ms).min().unwrap_or_default());
         let legacy: BTreeSet<_> =
             images.iter().filter(|image| image.is_legacy).map(|image| image.node).collect();
-        match read_images(remote, images, &known, writer, name, mib_per_second).await? {
+        match read_images(images, &coverage, &known, writer, name, mib_per_second).await? {
             Ok(()) => {
                 for node in legacy {
                     say_err!(
@@ -76,8 +77,8 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
 
 /// The outer error comes from the file, and the inner one from a node.
 async fn read_images<W: Write + Send + 'static>(
-    remote: &RemoteCluster,
     images: Vec<Image>,
+    coverage: &Coverage,
     known: &Catalog,
     writer: &Arc<Mutex<Writer<W>>>,
     name: &str,
@@ -85,7 +86,7 @@ async fn read_images<W: Write + Send + 'static>(
 ) -> anyhow::Result<Result<(), Status>> {
     let mut by_shard: BTreeMap<_, Vec<&ListedStream>> = BTreeMap::new();
     for listed in known.streams() {
-        by_shard.entry(remote.topology.shard_of(listed.key.slot())).or_default().push(listed);
+        by_shard.entry(coverage.shard_of(listed.key.slot())).or_default().push(listed);
     }
     let progress = Progress::new("backing up", images.iter().map(|image| image.info.bytes).sum());
     let (pieces, mut arriving) = mpsc::channel::<Piece>(SHARDS_AT_ONCE);
@@ -107,7 +108,7 @@ async fn read_images<W: Write + Send + 'static>(
     };
     let reading = async move {
         let read = |image: Image| {
-            let known = by_shard.remove(&Some(image.shard)).unwrap_or_default();
+            let known = by_shard.remove(&image.shard).unwrap_or_default();
             read_image(image, known, &pieces)
         };
         stream::iter(images).map(Ok).try_for_each_concurrent(SHARDS_AT_ONCE, read).await

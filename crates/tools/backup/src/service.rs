@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use rivermark_cluster::versions;
+use rivermark_cluster::{Topology, versions};
 use rivermark_commands::command::Load;
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_raft::RaftNode;
@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::access::ShardAccess;
 use crate::catalog::decoded;
+use crate::coverage::STILL_MIGRATING;
 use crate::export::{Export, ExportResult};
 
 /// An entry of the maximum size, plus space for the stream metadata in a load.
@@ -111,17 +112,46 @@ impl Backup for Service {
             )));
         }
         let loads: Vec<Load> = loads.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
-        let topology = Arc::clone(&self.raft.topology().borrow());
+        if loads.iter().any(|load| records_need_queues(&load.records)) {
+            self.raft.require_version(versions::QUEUES).await.map_err(Status::failed_precondition)?;
+        }
+        let outcomes =
+            propose_loads(&*self.shards, || Arc::clone(&self.raft.topology().borrow()), &loads).await?;
+        Ok(Response::new(wire::LoadResponse { held: outcomes.iter().map(held).collect::<Result<_, _>>()? }))
+    }
+}
+
+/// Plans the loads again that a migration has refused. A shard that refuses one also refuses all later ones with the same slot
+/// epoch, so each stream's loads keep their order.
+pub(crate) async fn propose_loads(
+    shards: &dyn ShardAccess,
+    topology: impl Fn() -> Arc<Topology>,
+    loads: &[Load],
+) -> Result<Vec<Outcome>, Status> {
+    const REFUSED: Outcome = Outcome::Rejected(Rejection::Resharded);
+    let mut outcomes = vec![REFUSED; loads.len()];
+    loop {
+        let topology = topology();
         let shard_of =
             |load: &Load| topology.shard_of(load.key.slot()).expect("every slot of a cluster has an owner");
-        for load in loads.iter().filter(|load| records_need_queues(&load.records)) {
-            self.raft.require_version(versions::QUEUES).await.map_err(Status::failed_precondition)?;
-            self.shards.announce_version(shard_of(load)).await;
+        let pending: Vec<_> =
+            loads.iter().zip(&mut outcomes).filter(|(_, outcome)| **outcome == REFUSED).collect();
+        for (load, _) in pending.iter().filter(|(load, _)| records_need_queues(&load.records)) {
+            shards.announce_version(shard_of(load)).await;
         }
-        let submit = |load: Load| self.shards.submit(shard_of(&load), Command::Load(load));
-        let submitted: Vec<_> = loads.into_iter().map(submit).collect();
-        let outcomes = try_join_all(submitted).await.map_err(Status::unavailable)?;
-        Ok(Response::new(wire::LoadResponse { held: outcomes.iter().map(held).collect::<Result<_, _>>()? }))
+        let submit = |load: &Load| {
+            let shard = shard_of(load);
+            shards.submit(shard, topology.slot_epoch(shard), Command::Load(load.clone()))
+        };
+        let submitted: Vec<_> = pending.iter().map(|(load, _)| submit(load)).collect();
+        let responses = try_join_all(submitted).await.map_err(Status::unavailable)?;
+        pending.into_iter().zip(responses).for_each(|((_, outcome), response)| *outcome = response);
+        if !outcomes.contains(&REFUSED) {
+            return Ok(outcomes);
+        }
+        if !shards.slot_map_changed(&topology).await {
+            return Err(Status::unavailable(STILL_MIGRATING));
+        }
     }
 }
 

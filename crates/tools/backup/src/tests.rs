@@ -10,6 +10,7 @@ mod history;
 #[path = "../../../core/stream/tests/support/host.rs"]
 mod host;
 mod loading;
+mod resharding;
 mod round_trip;
 
 use std::io::Write;

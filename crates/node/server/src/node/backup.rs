@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use rivermark_backup::ShardAccess;
+use rivermark_cluster::Topology;
+use rivermark_commands::command::Route;
 use rivermark_commands::{Command, Outcome, Query};
+use rivermark_shards::EncodedCommands;
 use rivermark_types::ShardId;
 
 use crate::cluster::handle::ClusterHandle;
@@ -20,9 +23,22 @@ pub struct NodeAccess {
 }
 
 impl ShardAccess for NodeAccess {
-    fn submit(&self, shard: ShardId, command: Command) -> BoxFuture<'static, Result<Outcome, String>> {
-        let submitted = self.shards.clients.submit(shard, vec![command]);
+    fn submit(
+        &self,
+        shard: ShardId,
+        slot_epoch: u64,
+        command: Command,
+    ) -> BoxFuture<'static, Result<Outcome, String>> {
+        let mut commands = EncodedCommands::routed(Route { slot_epoch, receivers: Vec::new() });
+        if let Err(error) = commands.try_push(&command) {
+            return Box::pin(async move { Err(error.to_string()) });
+        }
+        let submitted = self.shards.clients.submit(shard, commands);
         Box::pin(async { Ok(submitted.await.map_err(|error| error.to_string())?.remove(0)) })
+    }
+
+    fn slot_map_changed<'a>(&'a self, topology: &'a Topology) -> BoxFuture<'a, bool> {
+        Box::pin(self.shards.slot_map_changed(topology))
     }
 
     fn query(&self, query: Query) -> BoxFuture<'_, Result<Outcome, String>> {

@@ -1,6 +1,7 @@
 //! Reads the machines in the data directory of a stopped node, without changing the directory.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,8 +24,9 @@ use crate::replica::history::budget::HistoryOptions;
 use crate::replica::legacy_promise;
 use crate::type_config::LogId;
 
-/// Applies the payload of a log entry to a machine.
-pub type ApplyPayload<'a> = dyn FnMut(&mut dyn StateMachine, &Bytes) -> Result<(), ApplyError> + 'a;
+/// Applies the payload of a log entry to a machine, or ends the replay.
+pub type ApplyPayload<'a> =
+    dyn FnMut(&mut dyn StateMachine, &Bytes) -> Result<ControlFlow<()>, ApplyError> + 'a;
 
 pub struct OfflineReader {
     cluster: u128,
@@ -36,7 +38,7 @@ pub struct OfflineReader {
 /// Entries are read in order, so the cache needs little more than the frames and sections in use.
 const CACHE_BYTES: u64 = 32 << 20;
 
-/// A stream that was moving between shards refers to blobs of its sender, so all shards are tried.
+/// A stream that was moving or has migrated between shards refers to blobs of its former shard, so all shards are tried.
 struct AllShards<'a>(&'a HistoryStore);
 
 impl Blobs for AllShards<'_> {
@@ -169,7 +171,9 @@ impl OfflineReader {
             for stored in stored {
                 match Codec::decode(log_id_from_log(stored.id), stored.payload)?.payload {
                     openraft::EntryPayload::Normal(payload) => {
-                        apply(&mut *machine, &payload.0).map_err(io::Error::other)?
+                        if apply(&mut *machine, &payload.0).map_err(io::Error::other)?.is_break() {
+                            return Ok(machine);
+                        }
                     }
                     openraft::EntryPayload::Blank => machine.begin_term(),
                     openraft::EntryPayload::Membership(_) => {}
