@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rivermark_commands::codec::{Reader, WireValue};
+use rivermark_types::Slot;
 use rivermark_types::limits::CACHE_KEY_BYTES_MAX;
 
 use crate::row::{GroupRow, GroupState, StreamRow};
@@ -59,6 +60,25 @@ impl Recording {
         }
         let whole = Candidate { subject: Subject::default(), score: 0.0, counts: shard };
         self.tracks.extend([round.advance(whole)]);
+    }
+
+    /// Removes the series of the streams and groups whose slots have left the shard. That of the whole shard stays.
+    pub fn split_off(&mut self, has_left: impl Fn(Slot) -> bool) -> Self {
+        let has_left =
+            |subject: &Subject| subject.stream.as_ref().is_some_and(|name| has_left(Slot::of(name)));
+        Self { tracks: self.tracks.extract_if(.., |subject, _| has_left(subject)).collect() }
+    }
+
+    /// Continues the series that were split off another recording.
+    pub fn adopt(&mut self, other: Self) {
+        // They are saved under the number of their shard.
+        let unsaved = |(subject, track)| (subject, Track { changed_at: Some(0), ..track });
+        self.tracks.extend(other.tracks.into_iter().map(unsaved));
+    }
+
+    /// Whether the series of the whole shard has no point left in any range.
+    pub fn has_expired(&self, now: u64) -> bool {
+        self.points_of(&Subject::default(), Range::Week, now).next().is_none()
     }
 
     pub fn points(&self, request: &SeriesRequest, now: u64) -> Vec<Point> {

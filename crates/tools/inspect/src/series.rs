@@ -106,18 +106,27 @@ pub struct Point {
 }
 
 impl Series {
-    /// `shards` has the points of all replicas of each shard. Each step is taken from the replica that has observed most of
-    /// it, so the restart of one node leaves no gap. A sum that lacks a shard is left out.
-    pub fn merge(range: Range, shards: impl IntoIterator<Item = Vec<Point>>, now: u64) -> Self {
+    /// Each item has the points of all replicas of one shard. Each step is taken from the replica that has observed most of it,
+    /// so the restart of one node leaves no gap. A sum that lacks one of the `permanent` shards is left out. The `resharded` ones
+    /// may not have existed for the whole range, so they count wherever they have a point.
+    pub fn merge(
+        range: Range,
+        permanent: impl IntoIterator<Item = Vec<Point>>,
+        resharded: impl IntoIterator<Item = Vec<Point>>,
+        now: u64,
+    ) -> Self {
         let best = |mut points: Vec<Point>| -> BTreeMap<u64, Point> {
             points.sort_by_key(|point| point.observed_ms);
             points.into_iter().map(|point| (point.at, point)).collect()
         };
-        let sums = shards.into_iter().map(best).reduce(|sums, shard| {
-            sums.into_iter().filter_map(|(at, sum)| Some((at, sum.plus(shard.get(&at)?)))).collect()
-        });
-        let sums = sums.unwrap_or_default();
-        let points = range.times(now).filter_map(|at| sums.get(&at).copied()).collect();
+        let permanent: Vec<_> = permanent.into_iter().map(best).collect();
+        let resharded: Vec<_> = resharded.into_iter().map(best).collect();
+        let times = range.times(now).filter(|at| permanent.iter().all(|shard| shard.contains_key(at)));
+        let sum_at = |at| {
+            let points = permanent.iter().chain(&resharded).filter_map(|shard| shard.get(&at));
+            points.copied().reduce(|sum, point| sum.plus(&point))
+        };
+        let points = times.filter_map(sum_at).collect();
         Self { now, step_ms: range.step_ms(), points }
     }
 }

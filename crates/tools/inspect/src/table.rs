@@ -27,6 +27,7 @@ const GROUP_WEIGHT: usize = 4;
 #[derive(Debug)]
 pub struct Table {
     shard: ShardId,
+    slot_epoch: u64,
     moment: ScanTime,
     streams: Vec<StreamStats>,
     /// The names of the streams, concatenated. Those in the machine are scattered across memory, and fetching them
@@ -169,6 +170,7 @@ impl Table {
     fn after(before: Option<&Self>, shard: ShardId, now: UnixMillis) -> Self {
         Self {
             shard,
+            slot_epoch: 0,
             moment: ScanTime::after(before.map(|before| before.moment), now.get()),
             streams: Vec::new(),
             names: Vec::new(),
@@ -187,6 +189,11 @@ impl Table {
 
     pub(crate) fn shard(&self) -> ShardId {
         self.shard
+    }
+
+    /// The table has the streams of exactly those slots that the shard had at this slot epoch.
+    pub fn slot_epoch(&self) -> u64 {
+        self.slot_epoch
     }
 
     pub fn totals(&self) -> &Totals {
@@ -343,6 +350,12 @@ impl<'a> StatsScan<'a> {
 
     /// Reads the next streams, and returns whether any are left. Where a blob is missing, counts are estimates.
     pub fn step(&mut self, machine: &Machine, blobs: &dyn Blobs) -> bool {
+        // A migration may have added or removed streams that the scan has passed.
+        if machine.slot_epoch() != self.table.slot_epoch {
+            *self = Self::begin(self.table.shard, self.before, UnixMillis::new(self.table.moment.now))
+                .resuming(self.saved);
+            self.table.slot_epoch = machine.slot_epoch();
+        }
         let (from, now) = (self.next.clone(), UnixMillis::new(self.table.moment.now));
         let (mut rest, mut views, mut rows) =
             (machine.views_from(&from, blobs), Vec::with_capacity(ROWS_PER_STEP), 0);

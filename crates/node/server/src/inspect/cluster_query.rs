@@ -1,5 +1,8 @@
 //! Queries the cluster on behalf of one user. Each shard's leader responds, or else its most current replica. A shard
 //! without any response leaves a gap in a list instead of failing it.
+//!
+//! A response only counts if its slot epoch is the one in the topology by which the shards were chosen. So no stream is listed
+//! twice or missed while slots migrate.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use rivermark_cluster::Topology;
 use rivermark_console::backend::NodeLogs;
 use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest, NodeGap};
 use rivermark_inspect::peek::{Detail, DetailRequest};
@@ -21,7 +25,7 @@ use rivermark_types::{NodeId, ShardId, Slot};
 use rivermark_wire::peer::survey_client::SurveyClient;
 use rivermark_wire::peer::{Hello, SurveyRequest};
 use serde::de::DeserializeOwned;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
@@ -36,16 +40,54 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const SERIES_TIMEOUT: Duration = Duration::from_secs(1);
 /// A change to a user reaches all nodes within a heartbeat or two.
 const ACL_PROPAGATION_DELAY: Duration = Duration::from_millis(250);
+/// Covers the pause of a migration, and the scans after it.
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(3);
+const MIGRATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub struct ClusterQuery {
     pub responder: Arc<Responder>,
     pub account: Arc<Account>,
 }
 
+/// The error says why the replica has not responded.
+type ReplicaResponse<T> = Result<(Freshness, Result<T, Failure>), String>;
+
 struct ShardResponse<T> {
     result: Result<T, Failure>,
     leader: Option<u64>,
     gap: Option<Gap>,
+    /// The replica has other slots than the topology says, so the result is a failure.
+    is_migrating: bool,
+}
+
+impl<T> ShardResponse<T> {
+    fn best_of(shard: ShardId, slot_epoch: u64, answers: Vec<ReplicaResponse<T>>) -> Self {
+        let errors: Vec<String> =
+            answers.iter().filter_map(|answer| answer.as_ref().err().cloned()).collect();
+        let reason = if errors.is_empty() { "it has no leader".to_owned() } else { errors.join("; ") };
+        let gap = |as_of, reason| Some(Gap { shard: shard.get(), as_of, reason });
+        let failed = |reason: String, is_migrating| Self {
+            result: Err(Failure::Unavailable(format!("no statistics for shard {shard}: {reason}"))),
+            leader: None,
+            gap: gap(None, reason),
+            is_migrating,
+        };
+        match answers.into_iter().flatten().max_by_key(|(freshness, _)| *freshness) {
+            Some((freshness, _)) if freshness.slot_epoch != slot_epoch => {
+                failed("its slots are migrating".to_owned(), true)
+            }
+            Some((freshness, result)) if freshness.leads => {
+                Self { result, leader: Some(freshness.node), gap: None, is_migrating: false }
+            }
+            Some((freshness, result)) => Self {
+                result,
+                leader: None,
+                gap: gap(Some(freshness.applied_at), reason),
+                is_migrating: false,
+            },
+            None => failed(reason, false),
+        }
+    }
 }
 
 impl ClusterQuery {
@@ -58,14 +100,14 @@ impl ClusterQuery {
     }
 
     pub async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure> {
-        let ShardResponse { result, leader, gap } =
-            self.ask_shard(self.shard_of(&request.stream)?, ShardRequest::Detail(request)).await;
+        let ShardResponse { result, leader, gap, .. } =
+            self.ask_owner(Slot::of(&request.stream.0), ShardRequest::Detail(request)).await?;
         Ok(Detail { leader, gaps: Vec::from_iter(gap), ..result? })
     }
 
     pub async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {
         let ShardResponse { result, gap, .. } =
-            self.ask_shard(self.shard_of(&request.stream)?, ShardRequest::Entries(request)).await;
+            self.ask_owner(Slot::of(&request.stream.0), ShardRequest::Entries(request)).await?;
         Ok(Entries { gaps: Vec::from_iter(gap), ..result? })
     }
 
@@ -77,12 +119,17 @@ impl ClusterQuery {
             return Err(Failure::Forbidden(message));
         }
         let topology = self.responder.cluster.topology();
-        let shards: Vec<ShardId> = match &request.stream {
-            Some(stream) => vec![self.shard_of(stream)?],
-            None => topology.stream_shards().map(|shard| shard.id).collect(),
+        let owner = request
+            .stream
+            .as_ref()
+            .map(|stream| topology.shard_of(Slot::of(&stream.0)).ok_or_else(not_joined));
+        let owner = owner.transpose()?;
+        let nodes: BTreeSet<NodeId> = match owner {
+            Some(owner) => topology.replicas(owner).iter().copied().collect(),
+            // Any node may have the past of a shard that was removed.
+            None if topology.has_migrated() => topology.nodes().keys().copied().collect(),
+            None => topology.stream_shards().flat_map(|shard| &shard.replicas).copied().collect(),
         };
-        let nodes: BTreeSet<NodeId> =
-            shards.iter().flat_map(|shard| topology.replicas(*shard)).copied().collect();
         let (range, question) = (request.range, &InspectRequest::Series(request));
         let answers = nodes.into_iter().map(|node| timeout(SERIES_TIMEOUT, self.ask(node, question)));
         let answers: Vec<Vec<(u32, Vec<Point>)>> =
@@ -91,12 +138,23 @@ impl ClusterQuery {
             let replicas = answers.iter().flatten().filter(|(id, _)| *id == shard.get());
             replicas.flat_map(|(_, points)| points).copied().collect()
         };
-        Ok(Series::merge(range, shards.iter().map(points_of), unix_ms()))
+        if let Some(owner) = owner {
+            return Ok(Series::merge(range, [points_of(&owner)], [], unix_ms()));
+        }
+        let permanent = topology.slot_owners().filter(|shard| shard.slot_epoch == 0);
+        let permanent: BTreeSet<ShardId> = permanent.map(|shard| shard.id).collect();
+        let recorded: BTreeSet<ShardId> = answers.iter().flatten().map(|(id, _)| ShardId::new(*id)).collect();
+        Ok(Series::merge(
+            range,
+            permanent.iter().map(points_of),
+            recorded.difference(&permanent).map(points_of),
+            unix_ms(),
+        ))
     }
 
     pub async fn search(&self, request: SearchRequest) -> Result<SearchResults, Failure> {
         let ShardResponse { result, gap, .. } =
-            self.ask_shard(self.shard_of(&request.scope.stream)?, ShardRequest::Search(request)).await;
+            self.ask_owner(Slot::of(&request.scope.stream.0), ShardRequest::Search(request)).await?;
         Ok(SearchResults { gaps: Vec::from_iter(gap), ..result? })
     }
 
@@ -148,7 +206,7 @@ impl ClusterQuery {
 
     pub async fn policy(&self, target: PolicyTarget, groups_max: usize) -> Result<PolicyReport, Failure> {
         let ShardResponse { result, gap, .. } =
-            self.ask_shard(self.shard_of(&target.stream)?, ShardRequest::Policy(target, groups_max)).await;
+            self.ask_owner(Slot::of(&target.stream.0), ShardRequest::Policy(target, groups_max)).await?;
         Ok(PolicyReport { gaps: Vec::from_iter(gap), ..result? })
     }
 
@@ -158,7 +216,7 @@ impl ClusterQuery {
         request: DeadLettersRequest,
     ) -> Result<DeadLetters, Failure> {
         let ShardResponse { result, gap, .. } =
-            self.ask_shard(self.shard_of(&stream)?, ShardRequest::DeadLetters(stream, request)).await;
+            self.ask_owner(Slot::of(&stream.0), ShardRequest::DeadLetters(stream, request)).await?;
         Ok(DeadLetters { gaps: Vec::from_iter(gap), ..result? })
     }
 
@@ -167,12 +225,15 @@ impl ClusterQuery {
         request: &ListRequest<C>,
         topic: ShardRequest,
     ) -> Result<Listing<Row>, Failure> {
-        let shards = match &request.stream {
-            Some(stream) => vec![self.shard_of(stream)?],
-            None => self.responder.cluster.topology().stream_shards().map(|shard| shard.id).collect(),
+        let answers = match &request.stream {
+            Some(stream) => vec![self.ask_owner(Slot::of(&stream.0), topic).await?],
+            None => {
+                self.ask_shards(|topology| topology.slot_owners().map(|shard| shard.id).collect(), topic)
+                    .await
+            }
         };
         let (mut parts, mut gaps) = (Vec::new(), Vec::new());
-        for answer in join_all(shards.into_iter().map(|shard| self.ask_shard(shard, topic.clone()))).await {
+        for answer in answers {
             gaps.extend(answer.gap);
             if answer.result.is_ok() || request.stream.is_some() {
                 parts.push(answer.result?);
@@ -181,16 +242,48 @@ impl ClusterQuery {
         Ok(select::merge(request, parts, gaps, unix_ms()))
     }
 
-    fn shard_of(&self, stream: &Text) -> Result<ShardId, Failure> {
-        let shard = self.responder.cluster.topology().shard_of(Slot::of(&stream.0));
-        shard.ok_or_else(|| Failure::Unavailable("this node has not joined its cluster yet".to_owned()))
+    async fn ask_owner<T: DeserializeOwned>(
+        &self,
+        slot: Slot,
+        topic: ShardRequest,
+    ) -> Result<ShardResponse<T>, Failure> {
+        self.ask_shards(|topology| Vec::from_iter(topology.shard_of(slot)), topic)
+            .await
+            .pop()
+            .ok_or_else(not_joined)
     }
 
-    async fn ask_shard<T: DeserializeOwned>(&self, shard: ShardId, topic: ShardRequest) -> ShardResponse<T> {
+    /// Asks again while a migration is changing the slots of these shards. In the end, such a shard is a gap.
+    async fn ask_shards<T: DeserializeOwned>(
+        &self,
+        choose: impl Fn(&Topology) -> Vec<ShardId>,
+        topic: ShardRequest,
+    ) -> Vec<ShardResponse<T>> {
+        let deadline = Instant::now() + MIGRATION_TIMEOUT;
+        loop {
+            let topology = self.responder.cluster.topology();
+            let asked = choose(&topology)
+                .into_iter()
+                .map(|shard| self.ask_shard(shard, topology.slot_epoch(shard), topic.clone()));
+            let responses = join_all(asked).await;
+            if !responses.iter().any(|response| response.is_migrating) || Instant::now() >= deadline {
+                return responses;
+            }
+            drop(responses);
+            sleep(MIGRATION_POLL_INTERVAL).await;
+        }
+    }
+
+    async fn ask_shard<T: DeserializeOwned>(
+        &self,
+        shard: ShardId,
+        slot_epoch: u64,
+        topic: ShardRequest,
+    ) -> ShardResponse<T> {
         let (cluster, question) =
             (&self.responder.cluster, InspectRequest::Shard(shard.get(), Box::new(topic)));
         let leader = cluster.raft.leader_of(shard);
-        let mut answers: Vec<Result<(Freshness, _), String>> = Vec::new();
+        let mut answers: Vec<ReplicaResponse<T>> = Vec::new();
         if let Some(leader) = leader {
             answers.push(self.ask(leader, &question).await);
         }
@@ -199,20 +292,7 @@ impl ClusterQuery {
             others.retain(|node| Some(*node) != leader);
             answers.extend(join_all(others.into_iter().map(|node| self.ask(node, &question))).await);
         }
-        let errors: Vec<String> =
-            answers.iter().filter_map(|answer| answer.as_ref().err().cloned()).collect();
-        let reason = if errors.is_empty() { "it has no leader".to_owned() } else { errors.join("; ") };
-        let failure = Failure::Unavailable(format!("no statistics for shard {shard}: {reason}"));
-        let gap = |as_of| Some(Gap { shard: shard.get(), as_of, reason });
-        match answers.into_iter().flatten().max_by_key(|(freshness, _)| *freshness) {
-            Some((freshness, result)) if freshness.leads => {
-                ShardResponse { result, leader: Some(freshness.node), gap: None }
-            }
-            Some((freshness, result)) => {
-                ShardResponse { result, leader: None, gap: gap(Some(freshness.applied_at)) }
-            }
-            None => ShardResponse { result: Err(failure), leader: None, gap: gap(None) },
-        }
+        ShardResponse::best_of(shard, slot_epoch, answers)
     }
 
     async fn ask<T: DeserializeOwned>(&self, node: NodeId, question: &InspectRequest) -> Result<T, String> {
@@ -261,6 +341,10 @@ impl ClusterQuery {
     }
 }
 
+fn not_joined() -> Failure {
+    Failure::Unavailable("this node has not joined its cluster yet".to_owned())
+}
+
 /// The same request for a node of an earlier release; `None` if there is none.
 fn downgrade_request(request: &InspectRequest) -> Option<InspectRequest> {
     let mut request = request.clone();
@@ -271,4 +355,35 @@ fn downgrade_request(request: &InspectRequest) -> Option<InspectRequest> {
         _ => return None,
     };
     downgrade_filter(states).then_some(request)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_a_response_for_the_slots_in_the_topology_counts() {
+        // A node of an earlier release reports no slot epoch.
+        for (expected_epoch, reported, leads, counts) in [
+            (0, None, true, true),
+            (7, Some(7), true, true),
+            (7, Some(7), false, true),
+            (0, Some(7), true, false),
+            (7, Some(0), true, false),
+            (7, Some(0), false, false),
+        ] {
+            let mut freshness = json!({ "leads": leads, "applied": 1, "applied_at": 2, "node": 3 });
+            reported.into_iter().for_each(|epoch: u64| freshness["slot_epoch"] = epoch.into());
+            let answers = vec![Ok((from_value(freshness).expect("valid"), Ok(())))];
+            let response = ShardResponse::best_of(ShardId::new(1), expected_epoch, answers);
+            assert_eq!(
+                (response.result.is_ok(), !response.is_migrating),
+                (counts, counts),
+                "{expected_epoch} {reported:?}"
+            );
+            assert_eq!(response.gap.is_some_and(|gap| gap.as_of.is_none()), !counts);
+        }
+    }
 }

@@ -73,6 +73,9 @@ pub(super) struct Freshness {
     applied: u64,
     pub applied_at: u64,
     pub node: u64,
+    /// That of the table or the machine from which the response was read. It says which slots the response covers.
+    #[serde(default)]
+    pub slot_epoch: u64,
 }
 
 pub struct Responder {
@@ -159,7 +162,13 @@ impl Responder {
             return Err(Status::failed_precondition("has a replica that is incomplete or damaged"));
         }
         let applied_at = replica.with_machine(Machine::last_stamp).get();
-        Ok(Freshness { leads, applied: position(status.applied), applied_at, node: self.cluster.id().get() })
+        Ok(Freshness {
+            leads,
+            applied: position(status.applied),
+            applied_at,
+            node: self.cluster.id().get(),
+            slot_epoch: 0,
+        })
     }
 }
 
@@ -223,24 +232,24 @@ struct ReplicaReader<'a> {
 impl ReplicaReader<'_> {
     async fn answer(&self, topic: ShardRequest) -> Bytes {
         match topic {
-            ShardRequest::Streams(request) => self.encode_rows(match request.stream.clone() {
-                Some(stream) => {
+            ShardRequest::Streams(request) => match request.stream.clone() {
+                Some(stream) => self.encode_rows(
                     self.peek(stream.clone(), request.db.unwrap_or(0), OnDamage::Estimate, move |peek| {
                         peek.stream(&stream, &request)
                     })
-                    .await
-                }
-                None => Ok(select::streams(self.table, &request, self.may)),
-            }),
-            ShardRequest::Groups(request) => self.encode_rows(match request.stream.clone() {
-                Some(stream) => {
+                    .await,
+                ),
+                None => self.encode_list(select::streams(self.table, &request, self.may)),
+            },
+            ShardRequest::Groups(request) => match request.stream.clone() {
+                Some(stream) => self.encode_rows(
                     self.peek(stream.clone(), request.db.unwrap_or(0), OnDamage::Estimate, move |peek| {
                         peek.groups(&stream, &request)
                     })
-                    .await
-                }
-                None => Ok(select::groups(self.table, &request, self.may)),
-            }),
+                    .await,
+                ),
+                None => self.encode_list(select::groups(self.table, &request, self.may)),
+            },
             ShardRequest::Policy(target, groups_max) => {
                 let (stream, db) = (target.stream.clone(), target.db);
                 self.encode(
@@ -356,8 +365,17 @@ impl ReplicaReader<'_> {
         self.encode(answer)
     }
 
+    /// For rows from the table.
+    fn encode_list(&self, mut rows: impl Serialize + WithHistory) -> Bytes {
+        rows.add_history(&self.past.lock().recording, unix_ms());
+        encode(&(Freshness { slot_epoch: self.table.slot_epoch(), ..self.freshness }, Ok::<_, Failure>(rows)))
+    }
+
+    /// For what was read from the machine. Its slot epoch is taken afterwards, so that a stream that has just left the shard is
+    /// not reported as missing.
     fn encode(&self, answer: Result<impl Serialize, Failure>) -> Bytes {
-        encode(&(self.freshness, answer))
+        let slot_epoch = self.replica.with_machine(Machine::slot_epoch);
+        encode(&(Freshness { slot_epoch, ..self.freshness }, answer))
     }
 }
 

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rivermark_commands::{BlobResult, Blobs, MissingBlob};
 use rivermark_inspect::{Checkpoint, Recording, StatsScan, Table};
 use rivermark_raft::{PinnedBlobs, Replica, ReplicaStatus};
+use rivermark_stream::Machine;
 use rivermark_types::{BlobRef, ShardId};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
@@ -20,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::misses::with_misses;
 use crate::cluster::handle::{ClusterHandle, position};
 use crate::health::readiness::replica_not_ready_reason;
+use crate::process::clock::unix_ms;
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// About 200 times as long as reading a stream takes, which is mostly waiting for memory.
@@ -72,8 +74,12 @@ struct ScanResult {
 }
 
 impl ScanResult {
-    fn is_fresh_at(&self, time: Instant) -> bool {
-        self.began.is_some_and(|began| time <= began + self.cooldown)
+    /// A migration ends the cooldown, because the tables no longer add up to the keyspace.
+    fn is_fresh_at(&self, time: Instant, slot_epochs: &[(ShardId, u64)]) -> bool {
+        let is_scanned = |(shard, epoch): &(ShardId, u64)| {
+            self.tables.get(shard).is_some_and(|table| table.slot_epoch() >= *epoch)
+        };
+        self.began.is_some_and(|began| time <= began + self.cooldown) && slot_epochs.iter().all(is_scanned)
     }
 }
 
@@ -127,6 +133,13 @@ impl StatsScanner {
         topology.stream_shards().map(|shard| shard.id).filter(is_hosted).collect()
     }
 
+    /// Those of the replicas that have taken part in a migration.
+    fn slot_epochs(&self) -> Vec<(ShardId, u64)> {
+        let of_shard =
+            |shard| Some((shard, self.cluster.raft.replica(shard)?.with_machine(Machine::slot_epoch)));
+        self.hosted_shards().into_iter().filter_map(of_shard).filter(|(_, epoch)| *epoch > 0).collect()
+    }
+
     /// The result of the latest scan of each replica on this node.
     pub fn tables(&self) -> Tables {
         Arc::clone(&self.latest.borrow().tables)
@@ -135,11 +148,11 @@ impl StatsScanner {
     /// Starts a scan if one is due. Waits for a short one, and for a long one no longer than `wait_max`.
     pub async fn refresh(&self, wait_max: Duration) {
         let (now, mut latest) = (Instant::now(), self.latest.subscribe());
-        let result = latest.borrow().clone();
-        if !result.is_fresh_at(now) {
+        let (result, epochs) = (latest.borrow().clone(), self.slot_epochs());
+        if !result.is_fresh_at(now, &epochs) {
             self.wanted.notify_one();
             let wait_max = if result.cooldown < SHORT_COOLDOWN { SHORT_SCAN_TIMEOUT } else { wait_max };
-            let _ = timeout(wait_max, latest.wait_for(|result| result.is_fresh_at(now))).await;
+            let _ = timeout(wait_max, latest.wait_for(|result| result.is_fresh_at(now, &epochs))).await;
         }
     }
 
@@ -153,17 +166,35 @@ impl StatsScanner {
                 _ = minutes.tick() => true,
                 () = self.wanted.notified() => false,
             };
-            if is_due || !self.latest.borrow().is_fresh_at(Instant::now()) {
+            let epochs = self.slot_epochs();
+            if is_due || !self.latest.borrow().is_fresh_at(Instant::now(), &epochs) {
                 self.latest.send_replace(self.scan().await);
             }
         }
+    }
+
+    /// The series of streams follow their slots, which migrate between replicas on the same node. The sums of a removed shard
+    /// remain a part of the cluster's past.
+    fn reassign_pasts(&self, hosted: &[ShardId]) {
+        let (topology, now) = (self.cluster.topology(), unix_ms());
+        for (shard, past) in self.pasts().into_iter().filter(|_| topology.has_migrated()) {
+            let mut left = past.lock().recording.split_off(|slot| topology.shard_of(slot) != Some(shard));
+            for &target in hosted.iter().filter(|target| **target != shard) {
+                let arrived = left.split_off(|slot| topology.shard_of(slot) == Some(target));
+                self.past_of(target).lock().recording.adopt(arrived);
+            }
+        }
+        self.pasts.lock().retain(|shard, past| {
+            hosted.contains(shard)
+                || (topology.is_shard_removed(*shard) && !past.lock().recording.has_expired(now))
+        });
     }
 
     async fn scan(&self) -> ScanResult {
         let (began, mut tables, mut weight) = (Instant::now(), BTreeMap::new(), 0);
         let shards = self.hosted_shards();
         if self.cluster.raft.has_caught_up() {
-            self.pasts.lock().retain(|shard, _| shards.contains(shard));
+            self.reassign_pasts(&shards);
         }
         let series_max = SERIES_MAX.div_ceil(shards.len().max(1));
         for shard in shards {

@@ -5,6 +5,7 @@ mod lists;
 mod peeking;
 mod policies;
 mod requests;
+mod resharding;
 mod searching;
 mod series;
 mod states;

@@ -107,6 +107,6 @@ fn replicas_fill_each_others_gaps_and_shards_add_up() {
     let survivor = [point(2, MINUTE, 2), point(3, MINUTE, 3)];
     let other_shard =
         vec![point(0, MINUTE, 10), point(1, MINUTE, 10), point(2, MINUTE, 10), point(3, MINUTE, 10)];
-    let series = Series::merge(Range::Hour, [[survivor, restarted].concat(), other_shard], 3 * MINUTE);
+    let series = Series::merge(Range::Hour, [[survivor, restarted].concat(), other_shard], [], 3 * MINUTE);
     assert_eq!(series.points, [point(1, MINUTE, 11), point(2, MINUTE, 12), point(3, MINUTE, 13)]);
 }
