@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rivermark_cluster::Migration;
 use rivermark_commands::command::Bound;
 use rivermark_commands::{Command, StateMachine};
 use rivermark_config::{Config, HISTORY_MEMORY_MIN};
@@ -81,7 +82,7 @@ impl MemoryLimit {
     }
 
     fn count(&self, cluster: &ClusterHandle) -> u64 {
-        let stored = stored_by(&cluster.raft.replicas());
+        let stored = stored_by(&cluster.raft.replicas()) + unattached_bytes(cluster);
         let (before, is_full) = (self.stored.swap(stored, Ordering::Relaxed), self.is_above_max(stored));
         if self.is_above_max(before) != is_full {
             if is_full {
@@ -128,7 +129,12 @@ impl MemoryLimit {
         }
         let mut bounds = Vec::new();
         for replica in shards.host.led_replicas() {
-            let current = replica.with_machine(|machine: &Machine| machine.bounds().bytes_max);
+            let (current, is_fenced) =
+                replica.with_machine(|machine: &Machine| (machine.bounds().bytes_max, is_fenced(machine)));
+            // A migration passes a part of the limit on with the slots. An update that was computed before would undo that.
+            if is_fenced {
+                continue;
+            }
             let bound = bound_update(
                 self.config.maxmemory.get(),
                 stored,
@@ -183,6 +189,23 @@ impl MemoryLimit {
         }
         is_short
     }
+}
+
+/// The bytes of slots that have left a replica of this node and have not arrived in the other one. Afterwards the source still
+/// has their image, but shares it with the target.
+fn unattached_bytes(cluster: &ClusterHandle) -> u64 {
+    let of_migration = |migration: &Migration| {
+        let (source, target) =
+            (cluster.raft.replica(migration.source)?, cluster.raft.replica(migration.target)?);
+        let (id, bytes) =
+            source.with_machine(|machine: &Machine| machine.detached().map(|(id, _, bytes)| (id, bytes)))?;
+        (target.with_machine(Machine::slot_epoch) < id && id == migration.id).then_some(bytes)
+    };
+    cluster.topology().migrations().iter().filter_map(of_migration).sum()
+}
+
+fn is_fenced(machine: &Machine) -> bool {
+    machine.slot_map().is_some_and(|map| map.fenced.contains(&map.shard))
 }
 
 /// The setting `history-memory`, or the default if it is 0.
