@@ -108,7 +108,7 @@ pub struct Info {
 pub fn slots(topology: &Topology, observation: &Observation, transport: Transport) -> Vec<SlotsRow> {
     let leaders = leaders(topology, observation);
     let mut rows = Vec::new();
-    for shard in topology.stream_shards() {
+    for shard in topology.slot_owners() {
         let nodes = leader_first(topology, observation, &leaders, shard).into_iter();
         // As in Redis, the leader stays in the list when it fails, and followers don't.
         let serving = nodes.filter(|(node, role)| *role == Role::Leader || observation.is_reachable(node.id));
@@ -120,7 +120,7 @@ pub fn slots(topology: &Topology, observation: &Observation, transport: Transpor
     rows
 }
 
-/// CLUSTER SHARDS: every stream shard, ordered by id.
+/// CLUSTER SHARDS: every shard with slots, ordered by id.
 pub fn shards(topology: &Topology, observation: &Observation, transport: Transport) -> Vec<ShardRow> {
     let leaders = leaders(topology, observation);
     let replica = |(node, role): (&Node, Role)| ReplicaRow {
@@ -133,7 +133,7 @@ pub fn shards(topology: &Topology, observation: &Observation, transport: Transpo
         slots: shard.slots.clone(),
         replicas: leader_first(topology, observation, &leaders, shard).into_iter().map(replica).collect(),
     };
-    topology.stream_shards().map(row).collect()
+    topology.slot_owners().map(row).collect()
 }
 
 /// CLUSTER NODES: every node, ordered by id.
@@ -167,7 +167,7 @@ pub fn info(topology: &Topology, observation: &Observation) -> Info {
         epoch: topology.epoch(),
     };
     let mut leaders = BTreeSet::new();
-    for shard in topology.stream_shards().filter(|shard| !shard.slots.is_empty()) {
+    for shard in topology.slot_owners() {
         let count = shard.slots.count();
         info.slots_assigned += count;
         match observation.leader_of(shard) {
@@ -187,7 +187,7 @@ fn nodes_row(topology: &Topology, observation: &Observation, transport: Transpor
     let contact = |shard: &Shard| observation.advertised_node(topology, shard);
     let is_led = |shard: &&Shard| contact(shard) == Some(node.id);
     let led: SlotRanges =
-        topology.stream_shards().filter(is_led).flat_map(|shard| shard.slots.as_slice()).copied().collect();
+        topology.slot_owners().filter(is_led).flat_map(|shard| shard.slots.as_slice()).copied().collect();
     let follows = if led.is_empty() {
         let mut followed =
             topology.shards_on(node.id).filter(|shard| !shard.slots.is_empty()).filter_map(contact);
@@ -209,7 +209,7 @@ fn nodes_row(topology: &Topology, observation: &Observation, transport: Transpor
 
 /// The nodes that are advertised as the leader of at least one shard.
 fn leaders(topology: &Topology, observation: &Observation) -> BTreeSet<NodeId> {
-    topology.stream_shards().filter_map(|shard| observation.advertised_node(topology, shard)).collect()
+    topology.slot_owners().filter_map(|shard| observation.advertised_node(topology, shard)).collect()
 }
 
 /// The nodes of a shard that clients are shown: its leader, then the followers that lead no other shard.

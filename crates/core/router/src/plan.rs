@@ -6,9 +6,12 @@
 
 mod join;
 mod outbox;
+pub(crate) mod route;
 mod sequence;
 pub(crate) mod streams;
 mod writes;
+
+use std::collections::BTreeSet;
 
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{CommandSpread, ReadBudget, XReadGroup};
@@ -19,7 +22,8 @@ use rivermark_types::{ShardId, Slot, StreamKey};
 use join::Rule;
 
 pub use join::Join;
-pub use outbox::{TransactionPlan, plan_move, plan_transaction};
+pub use outbox::{TransactionPlan, colocated_keys, plan_move, plan_transaction};
+pub use route::{needs_new_plan, route_of};
 pub use sequence::GroupReadSequence;
 pub use writes::{ApplyReport, IncompleteWrite, PartResult};
 
@@ -61,8 +65,21 @@ pub fn plan_command(command: Command, topology: &Topology) -> Result<Plan<Comman
         CommandSpread::Shard(shard, command) => Ok(single_shard(shard, command)),
         CommandSpread::Delete(keys) => Ok(join(by_shard(keys, topology)?, Command::Delete, |_| Rule::Sum)),
         CommandSpread::ReadGroup(read) => plan_group_read(read, topology),
-        CommandSpread::Everywhere(command) => to_all(&command, topology, Rule::AllDone { keys: Vec::new() }),
+        CommandSpread::Everywhere(command) => {
+            // A shard that is about to get its first slots must have the settings by then.
+            let is_setting = matches!(command, Command::Configure(_) | Command::ClusterInfo(_));
+            let targets =
+                topology.migrations().iter().map(|migration| migration.target).filter(|_| is_setting);
+            to_each(&command, owners(topology).chain(targets).collect(), Rule::AllDone { keys: Vec::new() })
+        }
     }
+}
+
+/// The shard that owns all keys of a command. `None` if there are several, or if it has no keys.
+pub fn sole_owner(command: &Command, topology: &Topology) -> Option<ShardId> {
+    let owner = |key: &StreamKey| topology.shard_of(key.slot());
+    let mut keys = command.keys();
+    keys.next().and_then(owner).filter(|first| keys.all(|key| owner(key) == Some(*first)))
 }
 
 /// A budget cannot be divided among shards beforehand.
@@ -130,9 +147,9 @@ pub fn plan_query(query: Query, topology: &Topology) -> Result<Plan<Query>, Unro
             let versions = |positions| Rule::Versions { positions };
             Ok(join(by_shard(keys, topology)?, Query::KeyVersions, versions))
         }
-        QuerySpread::Everywhere(query, total) => to_all(
+        QuerySpread::Everywhere(query, total) => to_each(
             &query,
-            topology,
+            owners(topology).collect(),
             match total {
                 Total::Sum => Rule::Sum,
                 Total::Keys => Rule::Keys,
@@ -219,8 +236,12 @@ fn join<T, R>(
     Plan { parts, join: Join(rule) }
 }
 
-fn to_all<R: Clone>(request: &R, topology: &Topology, rule: Rule) -> Result<Plan<R>, Unroutable> {
-    let parts: Vec<_> = topology.stream_shards().map(|shard| (shard.id, request.clone())).collect();
+fn owners(topology: &Topology) -> impl Iterator<Item = ShardId> {
+    topology.slot_owners().map(|shard| shard.id)
+}
+
+fn to_each<R: Clone>(request: &R, shards: BTreeSet<ShardId>, rule: Rule) -> Result<Plan<R>, Unroutable> {
+    let parts: Vec<_> = shards.into_iter().map(|shard| (shard, request.clone())).collect();
     let rule = match parts.len() {
         0 => return Err(Unroutable::NoShards),
         1 => Rule::Whole,

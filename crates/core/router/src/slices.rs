@@ -21,6 +21,7 @@ use rivermark_commands::{Command, Outcome};
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, KeyPosition};
 
+use crate::plan::route::needs_new_plan;
 use crate::plan::streams::{joined, unclaimed};
 
 /// New data may arrive as fast as slices remove it. After this many slices, the unsliced command does the rest.
@@ -178,7 +179,9 @@ where
                     if slices < REMOVAL_SLICES_MAX { Command::Slice(next) } else { last_removal(*next) };
             }
             Ok(Outcome::Integer(removed)) => return Ok(Outcome::Integer(total + removed)),
-            Ok(outcome) if slices > 0 && outcome.is_deferred() => return Err(SliceError::PartlyApplied),
+            Ok(outcome) if slices > 0 && (outcome.is_deferred() || needs_new_plan(&outcome)) => {
+                return Err(SliceError::PartlyApplied);
+            }
             Err(_) if slices > 0 => return Err(SliceError::PartlyApplied),
             // A refusal after the first slice means that the group is gone, and with it everything that was removed.
             result => return result.map_err(SliceError::FirstSlice),

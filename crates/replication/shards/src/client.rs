@@ -12,13 +12,14 @@ pub(crate) mod session_ids;
 pub(crate) mod submitted;
 pub(crate) mod window;
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rivermark_commands::command::MessageId;
+use rivermark_commands::command::{MessageId, Route};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_types::ShardId;
 use tokio::time::Instant;
@@ -95,12 +96,29 @@ impl ShardClients {
     /// # Errors
     /// The shard could not be reached in time.
     pub async fn propose(&self, shard: ShardId, command: Command) -> Result<Outcome, Unavailable> {
+        self.propose_routed(shard, &Route::default(), command).await
+    }
+
+    /// Like [`Self::propose`], for a command that depends on which slots the shard owns.
+    ///
+    /// # Errors
+    /// The shard could not be reached in time.
+    pub async fn propose_routed(
+        &self,
+        shard: ShardId,
+        route: &Route,
+        command: impl Borrow<Command>,
+    ) -> Result<Outcome, Unavailable> {
         self.room(shard).await;
-        Ok(self
-            .submit(shard, vec![command])
-            .await?
-            .pop()
-            .expect("a shard answers every command it was given"))
+        let mut encoded = EncodedCommands::routed(route);
+        encoded.try_push(command.borrow())?;
+        drop(command);
+        Ok(self.submit(shard, encoded).await?.pop().expect("a shard answers every command it was given"))
+    }
+
+    /// Ends the sessions with shards that no longer exist.
+    pub fn retain(&self, exists: impl Fn(ShardId) -> bool) {
+        self.shards.write().retain(|shard, _| exists(*shard));
     }
 
     /// Waits until a move has no reservation any more. False if the move makes no progress.
@@ -123,6 +141,17 @@ impl ShardClients {
     ) -> impl Future<Output = Result<Vec<Outcome>, Unavailable>> + Send + use<Q> {
         let client = self.client(shard);
         queries::query(Arc::clone(&client.tracker), queries.into(), self.options, Arc::clone(&self.counters))
+    }
+
+    /// Like [`Self::query`], for queries that were planned for this slot epoch.
+    pub fn query_at(
+        &self,
+        shard: ShardId,
+        slot_epoch: u64,
+        mut queries: Vec<Query>,
+    ) -> impl Future<Output = Result<Vec<Outcome>, Unavailable>> + Send + use<> {
+        queries.extend((slot_epoch > 0).then_some(Query::SlotEpoch(slot_epoch)));
+        self.query(shard, queries)
     }
 
     /// Starts waiting until one of the conditions holds. Several may refer to the same shard. Dropping the [`Wait`]

@@ -81,7 +81,7 @@ impl ShardHost {
     /// that time. So the node recounts before it admits work from another shard.
     fn lacks_memory_for(&self, queries: &[Query]) -> bool {
         let max = self.memory_max.load(Ordering::Relaxed);
-        if max == 0 || !matches!(queries, [Query::Admission { memory: MemoryCheck::Enforce, .. }]) {
+        if max == 0 || !matches!(queries, [Query::Admission { memory: MemoryCheck::Enforce, .. }, ..]) {
             return false;
         }
         let replicas =

@@ -3,7 +3,7 @@
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{CopyKey, Move, MoveKind, Rename, ShardPair, Step, Transaction};
 use rivermark_commands::{Command, Outcome};
-use rivermark_types::ShardId;
+use rivermark_types::{ShardId, StreamKey};
 
 use super::{Join, Plan, Unroutable, owner, plan_command, plan_query};
 
@@ -57,6 +57,26 @@ pub fn plan_transaction(
         }
     }
     if is_watching && plan.parts.len() > 1 { Err(Unroutable::CrossShard) } else { Ok(plan) }
+}
+
+/// Two keys of different slots that the transaction needs on one shard. It fails once a migration separates them.
+pub fn colocated_keys(transaction: &Transaction) -> Option<(&StreamKey, &StreamKey)> {
+    fn in_two_slots<'a>(
+        mut keys: impl Iterator<Item = &'a StreamKey>,
+    ) -> Option<(&'a StreamKey, &'a StreamKey)> {
+        let first = keys.next()?;
+        Some((first, keys.find(|key| key.slot() != first.slot())?))
+    }
+    let Transaction { watches, steps } = transaction;
+    if !watches.is_empty() {
+        return in_two_slots(watches.iter().map(|(key, _)| key).chain(steps.iter().flat_map(Step::keys)));
+    }
+    steps.iter().find_map(|step| match step {
+        Step::Command(command @ (Command::Rename(_) | Command::Copy(_) | Command::XReadGroup(_))) => {
+            in_two_slots(command.keys())
+        }
+        _ => None,
+    })
 }
 
 impl TransactionPlan {

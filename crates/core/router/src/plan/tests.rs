@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use rivermark_commands::command::{Acknowledgement, GroupReadFrom, Step, Transaction};
+use rivermark_commands::command::{Acknowledgement, GroupReadFrom, IfExists, Rename, Step, Transaction};
 use rivermark_commands::fields::{Entries, EntriesBuilder};
 use rivermark_commands::outcome::{DatabaseCount, StreamEntries, StreamsRead};
 use rivermark_commands::query::ReadFrom;
@@ -326,5 +326,28 @@ fn entries_that_one_shard_has_delivered_are_returned_although_another_refuses() 
             after(&read, [PartResult::Outcome(first.clone()), second]),
             expected.cloned().map_err(str::to_owned)
         );
+    }
+}
+
+#[test]
+fn only_watches_renames_and_group_reads_rely_on_two_slots_sharing_a_shard() {
+    let (one, other) = (key("1a"), key("1b"));
+    let persist = |key: &StreamKey| Step::Command(Command::Persist(key.clone()));
+    let rename = |to: &StreamKey| {
+        Step::Command(Command::Rename(Rename {
+            from: one.clone(),
+            to: to.clone(),
+            if_exists: IfExists::Replace,
+        }))
+    };
+    for (watches, steps, relies) in [
+        (vec![], vec![persist(&one), persist(&other)], false),
+        (vec![], vec![persist(&other), rename(&one)], false),
+        (vec![], vec![persist(&other), rename(&other)], true),
+        (vec![(one.clone(), 0)], vec![persist(&one)], false),
+        (vec![(one.clone(), 0)], vec![persist(&one), persist(&other)], true),
+    ] {
+        let transaction = Transaction { watches, steps };
+        assert_eq!(colocated_keys(&transaction), relies.then_some((&one, &other)), "{transaction:?}");
     }
 }

@@ -127,6 +127,7 @@ impl Waiters {
                 }
             }
             Effect::StreamPosted | Effect::PartsOverdue => {}
+            Effect::SlotsChanged => self.dirty.extend(self.queues.keys().cloned()),
             Effect::Flushed(database) => {
                 let flushed = |key: &&StreamKey| database.is_none_or(|database| key.database() == database);
                 self.dirty.extend(self.queues.keys().filter(flushed).cloned());

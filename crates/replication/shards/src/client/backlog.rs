@@ -14,14 +14,15 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use rivermark_commands::codec::{Reader, decode_command};
+
 use rivermark_commands::command::MessageId;
 use rivermark_commands::{Outcome, Rejection};
 use tokio::time::Instant;
 
+use super::encoded::{decode, skip};
 use super::intake::Intake;
 use super::submitted::{Reply, Unavailable};
-use super::window::{Caller, Submission};
+use super::window::{Caller, Submission, is_resharded};
 
 /// Resolves when a move has no reservation any more, or with false if it makes no progress.
 pub(super) type WatchReservation = Box<dyn Fn(MessageId) -> BoxFuture<'static, bool> + Send>;
@@ -100,6 +101,11 @@ impl Backlog {
         for mut submission in submissions {
             let mut own: Vec<_> = outcomes.by_ref().take(submission.count as usize).collect();
             sequence += u64::from(submission.count);
+            if own.iter().any(is_resharded) {
+                let commands = decode(Bytes::copy_from_slice(&submission.commands), submission.count);
+                let refused = commands.into_iter().zip(&own).filter(|(_, outcome)| is_resharded(outcome));
+                submission.caller.resharded.extend(refused.map(|(command, _)| command));
+            }
             let Some(applied) = own.iter().position(Outcome::is_deferred) else {
                 submission.caller.succeed(own);
                 continue;
@@ -184,11 +190,6 @@ fn drop_commands(submission: &mut Submission<Reply>, count: usize) {
     if count == 0 {
         return;
     }
-    let commands = Bytes::from(std::mem::take(&mut submission.commands));
-    let mut reader = Reader::new(&commands);
-    for _ in 0..count {
-        decode_command(&mut reader).expect("the shard has decoded these commands");
-        submission.count -= 1;
-    }
-    submission.commands = commands[commands.len() - reader.remaining()..].to_vec();
+    let rest = skip(std::mem::take(&mut submission.commands).into(), submission.count, count);
+    (submission.commands, submission.count) = (rest.commands.to_vec(), rest.count);
 }

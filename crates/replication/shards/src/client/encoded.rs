@@ -1,6 +1,12 @@
 //! Commands for one shard, encoded as they are collected.
 
-use rivermark_commands::{Command, codec};
+use std::borrow::Borrow;
+
+use bytes::Bytes;
+use rivermark_commands::codec::PartBuilder;
+use rivermark_commands::command::Route;
+use rivermark_commands::{Command, Part, codec};
+use rivermark_types::SessionId;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, BATCH_COMMANDS_MAX, COMMAND_BYTES_MAX};
 
 use super::submitted::Unavailable;
@@ -20,9 +26,24 @@ pub struct EncodedCommands {
     full: Vec<Piece>,
     open: Piece,
     has_too_large: bool,
+    /// The encoded route, which precedes each command.
+    prefix: Vec<u8>,
 }
 
 impl EncodedCommands {
+    /// For commands that were planned for this route.
+    pub fn routed(route: impl Borrow<Route>) -> Self {
+        let mut encoded = Self::default();
+        codec::encode_route(route.borrow(), &mut encoded.prefix);
+        encoded
+    }
+
+    /// Decodes commands that will not be submitted after all.
+    pub fn into_commands(self) -> Vec<Command> {
+        let pieces = self.full.into_iter().chain([self.open]);
+        pieces.flat_map(|piece| decode(piece.bytes.into(), piece.count)).collect()
+    }
+
     /// # Errors
     /// The command is too large for any part, and is left out.
     pub fn try_push(&mut self, command: &Command) -> Result<(), Unavailable> {
@@ -34,10 +55,14 @@ impl EncodedCommands {
         if start == 0 {
             bytes.reserve(INITIAL_CAPACITY);
         }
+        if !self.prefix.is_empty() {
+            bytes.extend_from_slice(&self.prefix);
+        }
         codec::encode_command(command, bytes);
         // A backup chunk must be able to hold the largest entry plus overhead. The service that receives it enforces
         // its own limit.
-        if bytes.len() - start > COMMAND_BYTES_MAX && !matches!(command, Command::Load(_)) {
+        if bytes.len() - start - self.prefix.len() > COMMAND_BYTES_MAX && !matches!(command, Command::Load(_))
+        {
             bytes.truncate(start);
             bytes.shrink_to_fit();
             return Err(Unavailable::CommandTooLarge);
@@ -58,6 +83,29 @@ impl EncodedCommands {
         }
         Ok(self.full.into_iter().chain(Some(self.open).filter(|open| open.count > 0)))
     }
+}
+
+/// Decodes commands that this process has encoded.
+pub(super) fn decode(commands: Bytes, count: u32) -> Vec<Command> {
+    as_part(commands, count).iter().map(|command| command.expect("this process has encoded it")).collect()
+}
+
+/// The commands after the first `skipped`, with their routes.
+pub(super) fn skip(commands: Bytes, count: u32, skipped: usize) -> Part {
+    let (all, mut rest) = (as_part(commands, count), PartBuilder::new(SessionId::NONE, 0, 0));
+    let mut commands = all.iter();
+    for index in 0..count as usize {
+        let command = commands.next().and_then(Result::ok).expect("this process has encoded it");
+        let route = commands.take_route().unwrap_or_default();
+        if index >= skipped {
+            rest.push_routed(&route, &command);
+        }
+    }
+    rest.finish()
+}
+
+fn as_part(commands: Bytes, count: u32) -> Part {
+    Part { session: SessionId::NONE, first_sequence: 0, acknowledged_below: 0, count, commands }
 }
 
 impl From<Vec<Command>> for EncodedCommands {

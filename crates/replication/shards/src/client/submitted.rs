@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use rivermark_commands::{Outcome, Rejection};
+use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_types::ShardId;
 use tokio::sync::oneshot;
 
@@ -70,21 +70,26 @@ impl ClientOptions {
 pub struct SubmitFuture {
     state: SubmitState,
     outcomes: Vec<Outcome>,
+    resharded: Vec<Command>,
 }
+
+/// The outcomes of a submission, and those of its commands that were planned for another slot epoch.
+type Answered = (Vec<Outcome>, Vec<Command>);
 
 /// The reply channel to the caller of a submission.
 #[derive(Debug)]
 pub(super) struct Reply {
-    sender: oneshot::Sender<Result<Vec<Outcome>, Unavailable>>,
+    sender: oneshot::Sender<Result<Answered, Unavailable>>,
     pub(super) origin: Origin,
     /// The outcomes of the first commands, if the shard has deferred the others.
     pub(super) applied: Vec<Outcome>,
+    pub(super) resharded: Vec<Command>,
 }
 
 impl Reply {
     pub(super) fn new(origin: &Origin) -> (Self, ReplyReceiver) {
         let (sender, replied) = oneshot::channel();
-        (Self { sender, origin: origin.clone(), applied: Vec::new() }, replied)
+        (Self { sender, origin: origin.clone(), applied: Vec::new(), resharded: Vec::new() }, replied)
     }
 
     pub(super) fn succeed(mut self, mut outcomes: Vec<Outcome>) {
@@ -92,7 +97,7 @@ impl Reply {
             self.applied.append(&mut outcomes);
             outcomes = self.applied;
         }
-        let _ = self.sender.send(Ok(outcomes));
+        let _ = self.sender.send(Ok((outcomes, self.resharded)));
     }
 
     /// Fails the `count` remaining commands. An error applies to all commands, so once some were applied it must not
@@ -113,7 +118,7 @@ impl Reply {
     }
 }
 
-pub(super) type ReplyReceiver = oneshot::Receiver<Result<Vec<Outcome>, Unavailable>>;
+pub(super) type ReplyReceiver = oneshot::Receiver<Result<Answered, Unavailable>>;
 
 #[derive(Debug)]
 enum SubmitState {
@@ -127,16 +132,26 @@ enum SubmitState {
 }
 
 impl SubmitFuture {
+    fn new(state: SubmitState) -> Self {
+        Self { state, outcomes: Vec::new(), resharded: Vec::new() }
+    }
+
     pub(super) fn queued(first: ReplyReceiver, rest: Vec<ReplyReceiver>) -> Self {
-        Self { state: SubmitState::Queued { first, rest: rest.into_iter() }, outcomes: Vec::new() }
+        Self::new(SubmitState::Queued { first, rest: rest.into_iter() })
     }
 
     pub(super) fn done() -> Self {
-        Self { state: SubmitState::Done, outcomes: Vec::new() }
+        Self::new(SubmitState::Done)
     }
 
     pub(super) fn failed(error: Unavailable) -> Self {
-        Self { state: SubmitState::Failed(error), outcomes: Vec::new() }
+        Self::new(SubmitState::Failed(error))
+    }
+
+    /// Once the outcomes are there: the command of each that is [`Rejection::Resharded`], in order. So callers need not keep
+    /// their commands in order to plan them again.
+    pub fn take_resharded(&mut self) -> Vec<Command> {
+        std::mem::take(&mut self.resharded)
     }
 }
 
@@ -154,7 +169,12 @@ impl Future for SubmitFuture {
             // If the client ended without an answer, it may have sent the command.
             let answer = ready!(Pin::new(&mut *first).poll(context));
             let outcomes = match answer {
-                Ok(Ok(outcomes)) => outcomes,
+                Ok(Ok((outcomes, resharded))) => {
+                    if !resharded.is_empty() {
+                        this.resharded.extend(resharded);
+                    }
+                    outcomes
+                }
                 Ok(Err(error)) if this.outcomes.is_empty() => return Poll::Ready(Err(error)),
                 // The error would also apply to the earlier pieces, which were applied.
                 _ => return Poll::Ready(Err(Unavailable::OutcomeUnknown)),

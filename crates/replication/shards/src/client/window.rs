@@ -15,8 +15,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use rivermark_commands::Outcome;
 use rivermark_commands::batch::{Part, PartOutcome};
+use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::SessionId;
 use rivermark_types::limits::BATCH_COMMANDS_MAX;
 use tokio::time::Instant;
@@ -78,7 +78,8 @@ pub(super) enum Step<R> {
     /// Nothing, because the attempt was abandoned before.
     Ignore,
     Deliver(Vec<Caller<R>>, Vec<Outcome>),
-    /// The shard has deferred the last commands of the part that begins at this number, and has suspended the session.
+    /// The shard has refused commands of the part that begins at this number, and they are needed again. If it has deferred the
+    /// last ones, it has also suspended the session.
     Deferred(u64, Vec<Submission<R>>, Vec<Outcome>),
     /// Send again when a node is found that takes the part.
     Retry(Refusal),
@@ -215,11 +216,12 @@ impl<R> Window<R> {
         match answer {
             Ok(PartOutcome::Applied(outcomes)) if outcomes.len() == self.parts[at].count as usize => {
                 let part = self.parts.remove(at).expect("position found it");
-                if !outcomes.last().is_some_and(Outcome::is_deferred) {
+                let first = part.first_sequence;
+                if outcomes.last().is_some_and(Outcome::is_deferred) {
+                    self.suspended_at = Some(self.suspended_at.map_or(first, |at| at.min(first)));
+                } else if !outcomes.iter().any(is_resharded) {
                     return Step::Deliver(part.callers, outcomes);
                 }
-                let first = part.first_sequence;
-                self.suspended_at = Some(self.suspended_at.map_or(first, |at| at.min(first)));
                 Step::Deferred(first, part.into_submissions().collect(), outcomes)
             }
             // No machine answers like this. The part was applied, and sending it again is safe.
@@ -328,6 +330,10 @@ impl<R> Window<R> {
             self.next_sequence += u64::from(part.count);
         }
     }
+}
+
+pub(super) fn is_resharded(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Rejected(Rejection::Resharded))
 }
 
 impl<R> Pending<R> {

@@ -3,6 +3,7 @@
 
 use rivermark_commands::command::{FirstEntry, MoveWatermarks};
 use rivermark_commands::{CachedOnly, Outcome, Query, Rejection, StateMachine, Tally};
+use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{LostEntries, ReadColdError, Replica, drop_in_background};
 use rivermark_stream::Machine;
 use rivermark_types::UnixMillis;
@@ -18,7 +19,26 @@ static HEAVY_READS: Semaphore = Semaphore::const_new(1);
 /// Light reads that wait for the disk. Each takes a thread.
 static COLD_READS: Semaphore = Semaphore::const_new(32);
 
+/// Refuses all queries unless the shard has the slot epoch that they were planned for. It is checked last: a router is never ahead
+/// of the shard, so an epoch that is right then was right for each query.
 pub(super) async fn answer(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
+    let (planned, queries) = match queries.split_last() {
+        Some((Query::SlotEpoch(epoch), queries)) => (*epoch, queries),
+        _ => (0, queries),
+    };
+    let answer = answer_with_watermarks(replica, queries, counters).await;
+    let needs_no_slots =
+        |query: &Query| matches!(query, Query::Drained { .. } | Query::Receipt(_) | Query::Reservation(_));
+    if replica.with_machine(Machine::slot_epoch) == planned
+        || queries.iter().all(needs_no_slots)
+        || mutants::is_on(Mutant::IgnoreSlotEpoch)
+    {
+        return answer;
+    }
+    Ok(vec![Outcome::Rejected(Rejection::Resharded); queries.len()])
+}
+
+async fn answer_with_watermarks(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
     let Some((Query::MoveWatermarks, queries)) = queries.split_last() else {
         return answer_each(replica, queries, counters).await;
     };

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use rivermark_commands::command::{
-    DeliveryPath, InboxMessage, MemoryCheck, MessageId, OutboxCommand, Reservation, ShardPair, XAdd,
+    DeliveryPath, InboxMessage, MemoryCheck, MessageId, MigrationCommand, OutboxCommand, Reservation, Route,
+    ShardPair, XAdd,
 };
 use rivermark_commands::{Command, Outcome, Rejection};
-use rivermark_types::ShardId;
+use rivermark_types::{ShardId, Slot};
 use tokio::time::{Instant, sleep};
 
 use super::leaders::{Cluster, add, key};
 use super::session::{SHARD, clients, leader_script, run};
-use crate::{Origin, ShardClients};
+use crate::{EncodedCommands, Origin, ShardClients};
 
 fn move_number(number: u64) -> MessageId {
     MessageId { shard_pair: ShardPair { from: ShardId::new(2), to: SHARD }, number }
@@ -92,6 +93,31 @@ fn a_stream_that_never_arrives_blocks_only_origins_that_need_it() {
         assert!(matches!(outcomes[0], Outcome::EntryId(_)) && began.elapsed() >= clients.timeout());
         assert!(second.await.is_ok_and(|outcomes| outcomes[0].is_deferred()) && origin.has_failed());
         assert_eq!(cluster.values(), [1, 4]);
+    });
+}
+
+#[test]
+fn commands_of_an_earlier_slot_epoch_are_handed_back_and_parked_ones_keep_their_route() {
+    run(async {
+        let cluster = Cluster::new([]);
+        let clients = clients(&cluster, true);
+        let detach = MigrationCommand::Detach {
+            id: 7,
+            kept: vec![(Slot::of(b""), Slot::new(16383).expect("the last slot"))],
+        };
+        assert_eq!(clients.propose(SHARD, detach.into()).await, Ok(Outcome::Done));
+        deliver(&clients, 0, reservation()).await;
+        let mut outdated = clients.submit(SHARD, vec![add(1), add(2)]);
+        let mut routed = EncodedCommands::routed(Route { slot_epoch: 7, receivers: Vec::new() });
+        [add(3), add_to_target(), add(4)]
+            .iter()
+            .for_each(|command| routed.try_push(command).expect("it is small"));
+        let mut current = clients.submit(SHARD, routed);
+        assert_eq!((&mut outdated).await, Ok(vec![Outcome::Rejected(Rejection::Resharded); 2]));
+        assert_eq!(outdated.take_resharded(), [add(1), add(2)]);
+        deliver(&clients, 0, InboxMessage::Cancel).await;
+        assert_eq!((&mut current).await.map(|outcomes| outcomes.len()), Ok(3));
+        assert_eq!((current.take_resharded(), cluster.values()), (Vec::new(), vec![3, 4]));
     });
 }
 
