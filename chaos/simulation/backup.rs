@@ -21,7 +21,7 @@ use rivermark_tests::Reply as Wire;
 use rivermark_workload::Recorder;
 use tokio::time::{sleep, timeout};
 
-use crate::clients::{STREAMS, connect};
+use crate::clients::{STREAMS, connect, note_failure};
 use crate::final_checks::ask;
 use crate::operator::{cluster_id, operator};
 use crate::queues::backup::{self as of_queues, all, key, wait_until_resumed};
@@ -63,7 +63,11 @@ impl Backups {
     pub async fn run(self: Rc<Self>, is_over: impl Fn() -> bool) {
         let mut random = StdRng::seed_from_u64(self.seed.rotate_left(53));
         while !is_over() {
-            drop(timeout(ATTEMPT_TIMEOUT, self.take()).await);
+            if let Err(error) =
+                timeout(ATTEMPT_TIMEOUT, self.take()).await.unwrap_or_else(|late| Err(late.into()))
+            {
+                note_failure(&format!("a backup failed: {error:#}"));
+            }
             sleep(Duration::from_millis(random.random_range(0..PAUSE_MS_MAX))).await;
         }
     }

@@ -1,9 +1,11 @@
 //! The size of the simulation's workload, and how its clients reach the nodes.
 
+use std::cell::RefCell;
 use std::io;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use rivermark_tests::Reply as Wire;
 use rivermark_workload::{Connection, Nodes, Workload};
 use tokio::time::timeout;
 
@@ -16,12 +18,45 @@ pub const WORKLOAD: Workload = Workload { streams: STREAMS, writers_per_stream: 
 /// How long a client waits for a reply: longer than nodes retry.
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// Errors that a single Redis would not return to this workload. CROSSSLOT is left to the oracle, which knows the keys.
+const FAILURES: &[&str] =
+    &["CLUSTERDOWN", "TRYAGAIN", "TIMEOUT", "LOADING", "OOM", "MOVED", "ASK", "ERR internal"];
+
+thread_local! {
+    static SEEN_FAILURES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Records something that only a fault explains.
+pub fn note_failure(what: &str) {
+    let failure = format!("at {:?}, without any fault: {what}", turmoil::sim_elapsed().unwrap_or_default());
+    SEEN_FAILURES.with_borrow_mut(|failures| failures.push(failure));
+}
+
+/// The failures that any client has seen since the last call, as findings for a run without faults.
+pub fn take_failures() -> Vec<String> {
+    SEEN_FAILURES.take()
+}
+
+fn observe_reply(reply: &io::Result<Wire>) {
+    match reply {
+        Ok(Wire::Error(error)) if FAILURES.iter().any(|code| error.starts_with(code)) => note_failure(error),
+        Ok(Wire::Array(replies)) => {
+            // The replies of a transaction.
+            replies
+                .iter()
+                .filter(|reply| reply.is_error())
+                .for_each(|error| observe_reply(&Ok(error.clone())));
+        }
+        Ok(_) => {}
+        Err(error) => note_failure(&format!("a client got no reply: {error}")),
+    }
+}
 
 pub async fn connect(node: u64) -> io::Result<Connection> {
     let address = host(node, RESP_PORT);
     let connecting = timeout(CONNECT_TIMEOUT, SimulatedSocket::connect(&address));
     let socket = connecting.await.map_err(|_| io::ErrorKind::TimedOut)??;
-    Ok(Connection::new(socket, REPLY_TIMEOUT))
+    Ok(Connection::new(socket, REPLY_TIMEOUT).observed_by(observe_reply))
 }
 
 /// A cluster with this many nodes.

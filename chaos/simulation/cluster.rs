@@ -1,6 +1,6 @@
 //! Simulated nodes. Each is a whole node of the product, with its own disk and clock.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU16, Ordering};
@@ -17,13 +17,14 @@ use rivermark_server::process::clock::unix_ms;
 use rivermark_server::startup::platform::{Listeners, Platform};
 use rivermark_server::startup::running::Running;
 use rivermark_server::startup::start::start_on;
-use rivermark_types::{Clock, UnixMillis};
+use rivermark_types::{Clock, ShardId, UnixMillis};
 use tokio::time::timeout;
 
 use crate::disk::Disk;
 use crate::history::power::{PowerCut, TriggeringDisk};
 use crate::history::{HistoryObserver, HistorySizes};
 use crate::network::{SimulatedDialer, listen};
+use crate::resharding::progress::SlotState;
 
 /// The port for clients.
 pub const RESP_PORT: u16 = 6379;
@@ -46,7 +47,7 @@ const SCRUB: ScrubOptions = ScrubOptions { bytes_per_second: u64::MAX, interval:
 pub struct ClusterSpec {
     /// The number of initial nodes, which are numbered from 1.
     pub nodes: u64,
-    /// The number of stream shards.
+    /// The initial number of stream shards.
     pub shards: u32,
     /// The replication factor.
     pub replication: u32,
@@ -60,9 +61,21 @@ pub struct ClusterSpec {
     pub zones: u64,
     /// Whether replicas are polled and compared all the time, which takes too long with hundreds of shards.
     pub is_observed: bool,
+    /// Whether shards come and go, and slots move between them.
+    pub is_resharded: bool,
 }
 
 impl ClusterSpec {
+    /// Over how many hash tags a client spreads its keys. Each has its own shard, unless the cluster is resharded.
+    pub fn tags(self) -> u32 {
+        if self.is_resharded { 3 } else { self.shards }
+    }
+
+    /// Whether resharding has added a shard.
+    pub fn is_added(self, shard: ShardId) -> bool {
+        shard > ShardId::new(self.shards)
+    }
+
     /// How many lost replicas a shard tolerates.
     pub fn minority(self) -> usize {
         (self.replication as usize - 1) / 2
@@ -82,9 +95,11 @@ pub fn host(node: u64, port: u16) -> String {
 /// The parts of a node that outlive its process.
 pub struct Machine {
     pub id: u64,
-    spec: ClusterSpec,
+    pub spec: ClusterSpec,
     rpc_port: AtomicU16,
     topology: Mutex<Arc<Topology>>,
+    /// What its replicas of stream shards know about migrations, as last seen.
+    pub slot_states: Mutex<BTreeMap<ShardId, SlotState>>,
     pub disk: Mutex<Disk>,
     pub history: Mutex<HistoryObserver>,
     pub power_cut: Arc<Mutex<PowerCut>>,
@@ -111,6 +126,15 @@ pub fn can_lose_disk(machines: &[Arc<Machine>], index: usize) -> bool {
     seen.iter().flatten().all(|of| lost(of) <= machines[index].spec.minority())
 }
 
+/// The newest topology that any machine was seen to have.
+pub fn latest_topology(machines: &[Arc<Machine>]) -> Arc<Topology> {
+    machines
+        .iter()
+        .map(|machine| machine.topology())
+        .max_by_key(|topology| topology.epoch())
+        .unwrap_or_default()
+}
+
 impl Machine {
     /// A new machine with an empty disk.
     pub fn new(id: u64, spec: ClusterSpec) -> Arc<Self> {
@@ -126,6 +150,7 @@ impl Machine {
             exit_reason,
             violation,
             topology,
+            slot_states: Mutex::default(),
         })
     }
 
@@ -232,6 +257,9 @@ impl Machine {
 
     fn observe(&self, raft: &RaftNode) {
         let replicas = raft.statuses();
+        if self.spec.is_resharded {
+            *self.slot_states.lock() = SlotState::of_replicas(raft);
+        }
         // Without power every read fails, which the node takes for damage.
         let has_power = !self.files().is_powered_off();
         let of_history =

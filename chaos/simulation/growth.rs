@@ -58,6 +58,7 @@ pub fn run(arguments: GrowthArguments) -> Result<()> {
         history: HistorySizes::new(arguments.seed),
         zones: 3,
         is_observed: false,
+        is_resharded: false,
     };
     let machines: Vec<Arc<Machine>> = (1..=arguments.nodes).map(|id| Machine::new(id, spec)).collect();
     let mut sim = new_sim(arguments.seed, LATENCY_MAX);

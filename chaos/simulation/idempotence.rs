@@ -31,8 +31,8 @@ pub async fn copy_streams(spec: ClusterSpec, is_over: impl Fn() -> bool) -> Vec<
     let mut copies = Vec::new();
     for number in (0..COPIES_MAX).take_while(|_| !is_over()) {
         if let Some(mut connection) = SimulatedNodes(spec.nodes).connect_any(number).await {
-            let source = format!("{}source{number}", hash_tag(0, spec.shards));
-            let key = format!("{}copy{number}", hash_tag(spec.shards - 1, spec.shards));
+            let source = format!("{}source{number}", hash_tag(0, spec.tags()));
+            let key = format!("{}copy{number}", hash_tag(spec.tags() - 1, spec.tags()));
             copies.extend(copy(&mut connection, &source, key).await.ok());
         }
         sleep(PAUSE).await;

@@ -21,7 +21,9 @@ mod nemesis;
 mod network;
 mod operator;
 mod outcome;
+mod plan;
 mod queues;
+mod resharding;
 mod run;
 mod scenario;
 mod trials;
@@ -50,7 +52,7 @@ use crate::outcome::{Failure, FailureKind};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// CPU time after which a simulation counts as hung. Simulations take seconds, however busy the machine is. Those with
-/// queues or goals get twice as much.
+/// queues or goals get as much again, and so do those that reshard.
 const CPU_SECONDS_MAX: u64 = 30;
 /// Deep enough for a debug build's futures.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
@@ -102,8 +104,8 @@ static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 fn one(arguments: OneArguments) -> Result<ExitCode> {
     let OneArguments { seed, mutant, out, log } = arguments;
-    let cpu_seconds =
-        CPU_SECONDS_MAX * if queues::are_in_seed(seed) || goals::are_in_seed(seed) { 2 } else { 1 };
+    let extras = [queues::are_in_seed(seed) || goals::are_in_seed(seed), resharding::is_in_seed(seed)];
+    let cpu_seconds = CPU_SECONDS_MAX * (1 + extras.map(u64::from).iter().sum::<u64>());
     setrlimit(Resource::Cpu, Rlimit { current: Some(cpu_seconds), maximum: None })?;
     // Tasks swallow panics, but this hook still sees them.
     let report = panic::take_hook();

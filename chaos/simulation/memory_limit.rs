@@ -11,23 +11,21 @@ use rivermark_workload::Connection;
 use tokio::time::sleep;
 
 use crate::clients::connect;
-use crate::cluster::ClusterSpec;
 use crate::final_checks::ask;
-use crate::trials::hash_tag;
 
 /// Longer than it takes nodes to pass a limit on to their shards.
 const ENFORCED_WITHIN: Duration = Duration::from_millis(300);
 
 /// Limits one node after the other, until one leads some shards but not all. Returns a finding if a write bypassed the
-/// limit.
+/// limit. `tags` has a hash tag for each shard.
 ///
 /// # Errors
 /// If the cluster does not serve.
-pub async fn check(spec: ClusterSpec) -> Result<Option<String>> {
-    let keys: Vec<String> = (0..spec.shards).map(|shard| hash_tag(shard, spec.shards) + "memory").collect();
-    for node in 1..=spec.nodes {
+pub async fn check(nodes: u64, tags: &[String]) -> Result<Option<String>> {
+    let keys: Vec<String> = tags.iter().map(|tag| format!("{tag}memory")).collect();
+    for node in 1..=nodes {
         // A node that is at its limit refuses its own clients before any shard does.
-        let mut client = connect(node % spec.nodes + 1).await?;
+        let mut client = connect(node % nodes + 1).await?;
         let mut limited = connect(node).await?;
         for key in &keys {
             is_full(&mut client, key).await?;

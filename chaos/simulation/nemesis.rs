@@ -1,6 +1,5 @@
 //! Faults, drawn from the seed. Each one begins, lasts for a while and is repaired, and several may overlap.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng;
@@ -184,19 +183,14 @@ fn cut_power_in_history(world: &mut World) {
 }
 
 fn restore(world: &mut World, copy: DiskCopy) {
-    let (index, machine) = (copy.machine, Arc::clone(&world.machines[copy.machine]));
-    let Some(rolled_back) = copy.rolled_back_replicas(&machine.replicas()) else { return };
-    if world.is_down(index) || !can_lose_disk(&world.machines, index) {
+    let (index, behind) = (copy.machine, copy.behind);
+    if !copy.restore(world) {
         return;
     }
-    world.go_down(index, Unsynced::Lost);
-    let down_for = if copy.behind.is_some() { RESTART_DELAY } else { world.random_duration(DOWN_MS_MAX) };
+    let down_for = if behind.is_some() { RESTART_DELAY } else { world.random_duration(DOWN_MS_MAX) };
     world.start_after(index, down_for);
-    let count = rolled_back.len();
-    machine.disk.lock().restore(copy.disk, rolled_back);
-    world.log(&format!("{} is restored from its copy; replicas rolled back: {count}", world.name(index)));
     for other in 0..world.machines.len() {
-        if copy.behind.is_some_and(|behind| behind != other) && !world.is_down(other) {
+        if behind.is_some_and(|behind| behind != other) && !world.is_down(other) {
             world.go_down(other, Unsynced::Kept);
             world.start_after(other, WITNESSES_DOWN_FOR);
         }

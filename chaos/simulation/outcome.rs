@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rivermark_oracle::keyspace::{self, PipelineOrder, Trial};
 use rivermark_oracle::queues::{self, Queue, QueueCounts};
+use rivermark_oracle::scans::{self, Scans};
 use rivermark_oracle::{History, Observation, Verdict, check};
 
 use crate::cluster::ClusterSpec;
@@ -71,6 +72,10 @@ pub struct Outcome {
     pub trials: Vec<Trial>,
     /// Empty in most seeds.
     pub queues: Vec<Queue>,
+    /// Empty unless the seed reshards.
+    pub scans: Scans,
+    /// How many migrations have moved their slots.
+    pub migrations: usize,
     /// The final state, if the run got that far.
     pub observation: Option<Observation>,
     pub totals: HistoryTotals,
@@ -80,6 +85,32 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// The verdict on what the clients have recorded, and on the findings of the other checks.
+    pub fn evaluate(&self, findings: &[String]) -> Result<(), Failure> {
+        let fail = |kind, what| Err(Failure { kind, what });
+        let mut report = match check(&self.history, self.observation.as_ref()) {
+            Ok(report) => report,
+            Err(error) => return fail(FailureKind::Undecided, error.to_string()),
+        };
+        self.trials.iter().for_each(|trial| report.add(keyspace::check(trial)));
+        report.add(scans::check(&self.scans));
+        self.queues.iter().for_each(|queue| report.add(queues::check(queue)));
+        if !findings.is_empty() {
+            return fail(FailureKind::Safety, format!("{}\n{report}", findings.join("\n")));
+        }
+        let only_late = |violation: &rivermark_oracle::Violation| {
+            violation.invariant == rivermark_oracle::Invariant::Responsive
+        };
+        match report.verdict {
+            Verdict::Sound => Ok(()),
+            Verdict::Violated if report.violations.iter().all(only_late) => {
+                fail(FailureKind::Liveness, report.to_string())
+            }
+            Verdict::Violated => fail(FailureKind::Safety, report.to_string()),
+            Verdict::Undecided => fail(FailureKind::Undecided, report.to_string()),
+        }
+    }
+
     /// Writes the history, the trials, the queues, the final state, the totals and the faults to files in a directory.
     pub fn save(&self, directory: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
@@ -119,37 +150,9 @@ impl fmt::Display for Outcome {
         if !self.queues.is_empty() {
             write!(f, "\n{}", QueueCounts::of(&self.queues))?;
         }
-        write!(f, "\n{}\n{}", self.spec.history, self.totals)
-    }
-}
-
-/// The verdict on what the clients have recorded, and on the findings of the other checks.
-pub fn evaluate(
-    history: &History,
-    trials: &[Trial],
-    queues: &[Queue],
-    observation: Option<&Observation>,
-    findings: &[String],
-) -> Result<(), Failure> {
-    let fail = |kind, what| Err(Failure { kind, what });
-    let mut report = match check(history, observation) {
-        Ok(report) => report,
-        Err(error) => return fail(FailureKind::Undecided, error.to_string()),
-    };
-    trials.iter().for_each(|trial| report.add(keyspace::check(trial)));
-    queues.iter().for_each(|queue| report.add(queues::check(queue)));
-    if !findings.is_empty() {
-        return fail(FailureKind::Safety, format!("{}\n{report}", findings.join("\n")));
-    }
-    let only_late = |violation: &rivermark_oracle::Violation| {
-        violation.invariant == rivermark_oracle::Invariant::Responsive
-    };
-    match report.verdict {
-        Verdict::Sound => Ok(()),
-        Verdict::Violated if report.violations.iter().all(only_late) => {
-            fail(FailureKind::Liveness, report.to_string())
+        if self.spec.is_resharded {
+            write!(f, "\nresharding: {} migrations, {} full scans", self.migrations, self.scans.scans.len())?;
         }
-        Verdict::Violated => fail(FailureKind::Safety, report.to_string()),
-        Verdict::Undecided => fail(FailureKind::Undecided, report.to_string()),
+        write!(f, "\n{}\n{}", self.spec.history, self.totals)
     }
 }

@@ -4,7 +4,6 @@ pub mod backup;
 mod policies;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,38 +11,43 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::join3;
+use rivermark_cluster::{MigrationPhase, Topology};
 use rivermark_oracle::queues::{Failover, Queue};
 use rivermark_raft::{RaftRole, ReplicaStatus};
-use rivermark_types::{ShardId, Term};
+use rivermark_types::{ShardId, Slot, Term};
 use rivermark_workload::{QueueOptions, Queues, Recorder};
 use tokio::time::sleep;
 
 use crate::clients::SimulatedNodes;
-use crate::cluster::{ClusterSpec, Machine, POLL_INTERVAL};
+use crate::cluster::{ClusterSpec, Machine, POLL_INTERVAL, latest_topology};
 use crate::scenario::Scenario;
 use crate::trials::hash_tag;
 
-/// These of every thousand seeds have queues.
-const SEEDS: Range<u64> = 350..500;
+/// These of every thousand seeds have queues. The second range also reshards.
+const SEEDS: [Range<u64>; 2] = [350..500, 760..800];
 /// Queues run for this long before the first fault, because few leases end after it.
 pub const CALM_PERIOD: Duration = Duration::from_secs(3);
 const PAUSE_MS_MAX: u64 = 200;
 
 /// `Rollback` loses what the shards have done by themselves, so it would break the promises about letters.
 pub fn are_in_seed(seed: u64) -> bool {
-    SEEDS.contains(&(seed % 1_000)) && Scenario::of(seed) != Some(Scenario::Rollback)
+    SEEDS.iter().any(|seeds| seeds.contains(&(seed % 1_000)))
+        && Scenario::of(seed) != Some(Scenario::Rollback)
 }
 
 pub struct SimulatedQueues {
     workload: Queues,
     recorder: Arc<Recorder>,
     spec: ClusterSpec,
-    leaders: RefCell<BTreeMap<ShardId, LeaderWatch>>,
+    /// One for each hash tag.
+    leaders: RefCell<Vec<LeaderWatch>>,
 }
 
-/// Finds the leader changes of a shard in what its replicas show.
-#[derive(Default)]
+/// Finds the leader changes of a slot's shard in what its replicas show.
 struct LeaderWatch {
+    slot: Slot,
+    /// `None` while the slot migrates, when a leader change may or may not concern it.
+    shard: Option<ShardId>,
     /// The last leader's term, and until when no replica had a later one.
     last: Option<(Term, u64)>,
     is_interrupted: bool,
@@ -58,9 +62,11 @@ impl SimulatedQueues {
             now: Rc::new(move || clock.now_ns()),
             seed,
             pause_ms_max: PAUSE_MS_MAX,
-            prefix: &|number| hash_tag(number % spec.shards, spec.shards),
+            prefix: &|number| hash_tag(number % spec.tags(), spec.tags()),
         });
-        Self { workload, recorder: Arc::clone(recorder), spec, leaders: RefCell::default() }
+        let watch = |number| LeaderWatch::new(Slot::of(hash_tag(number, spec.tags()).as_bytes()));
+        let leaders = RefCell::new((0..spec.tags()).map(watch).collect());
+        Self { workload, recorder: Arc::clone(recorder), spec, leaders }
     }
 
     /// Works until `is_over`, and drains the queues. Returns the findings that are not the oracle's.
@@ -83,30 +89,44 @@ impl SimulatedQueues {
 
     pub fn recorded(&self) -> Vec<Queue> {
         let leaders = self.leaders.borrow();
-        let with_failovers = |(number, queue): (u32, Queue)| {
-            let watch = leaders.get(&ShardId::new(number % self.spec.shards + 1));
-            Queue { failovers: watch.map(|watch| watch.failovers.clone()).unwrap_or_default(), ..queue }
+        let with_failovers = |(number, queue): (usize, Queue)| Queue {
+            failovers: leaders[number % leaders.len()].failovers.clone(),
+            ..queue
         };
         (0..).zip(self.workload.recorded()).map(with_failovers).collect()
     }
 
     fn observe(&self, machines: &[Arc<Machine>]) {
         let replicas: Vec<ReplicaStatus> = machines.iter().flat_map(|machine| machine.replicas()).collect();
-        for shard in (1..=self.spec.shards).map(ShardId::new) {
+        let topology = latest_topology(machines);
+        for watch in self.leaders.borrow_mut().iter_mut() {
+            let Some(shard) = watch.follow_slot(&topology) else { continue };
             let running = || replicas.iter().filter(|of| of.shard == shard && of.role != RaftRole::Stopped);
             let newest = running().map(|of| of.term).max();
             let term =
                 running().find(|of| of.role == RaftRole::Leader && Some(of.term) == newest).map(|of| of.term);
-            self.leaders.borrow_mut().entry(shard).or_default().observe(
-                term,
-                running().count() == 0,
-                self.recorder.now_ns(),
-            );
+            watch.observe(term, running().count() == 0, self.recorder.now_ns());
         }
     }
 }
 
 impl LeaderWatch {
+    fn new(slot: Slot) -> Self {
+        Self { slot, shard: None, last: None, is_interrupted: false, failovers: Vec::new() }
+    }
+
+    /// Returns the shard to observe.
+    fn follow_slot(&mut self, topology: &Topology) -> Option<ShardId> {
+        let is_migrating = topology.migrations().iter().any(|migration| {
+            migration.phase != MigrationPhase::Switched && migration.slots.contains(self.slot)
+        });
+        let shard = topology.shard_of(self.slot).filter(|_| !is_migrating);
+        if shard != self.shard {
+            (self.shard, self.last, self.is_interrupted) = (shard, None, false);
+        }
+        shard
+    }
+
     /// `term` is that of the leader, unless a replica has a later one. A restart of all replicas counts even if the same leader
     /// returns in the same term.
     fn observe(&mut self, term: Option<Term>, are_all_down: bool, now_ns: u64) {

@@ -10,29 +10,29 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join3;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use futures_util::future::{join, join3};
 use rivermark_oracle::Observation;
-use rivermark_oracle::keyspace::PipelineOrder;
 use rivermark_oracle::observation::Healed;
 use rivermark_oracle::queues::Queue;
 use rivermark_workload::{Client, Nodes, Recorder, drain};
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
 
 use crate::backup::Backups;
-use crate::clients::{REPLY_TIMEOUT, STREAMS, SimulatedNodes, WORKLOAD};
-use crate::cluster::{ClusterSpec, Machine, name};
+use crate::clients::{REPLY_TIMEOUT, STREAMS, SimulatedNodes, WORKLOAD, take_failures};
+use crate::cluster::{Machine, latest_topology, name};
 use crate::history::archive::Archive;
-use crate::history::{HistorySizes, HistoryTotals, check_files_are_freed, disk_limit, loss};
+use crate::history::{HistoryTotals, check_files_are_freed, disk_limit, loss};
 use crate::nemesis::Nemesis;
 use crate::operator::ReplicaMover;
-use crate::outcome::{Failure, FailureKind, Outcome, evaluate};
+use crate::outcome::{Failure, FailureKind, Outcome};
+use crate::plan::Plan;
 use crate::queues::{self, SimulatedQueues};
+use crate::resharding::Resharder;
+use crate::resharding::scans::Scanner;
 use crate::scenario::Scenario;
-use crate::trials::Trials;
+use crate::trials::{Trials, hash_tags};
 use crate::world::{CLIENTS, Requests, TICK, World, new_sim};
-use crate::{final_checks, fingerprint, goals, idempotence, memory_limit, users};
+use crate::{final_checks, fingerprint, idempotence, memory_limit, users};
 
 /// How long a new cluster may take until it serves.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -47,60 +47,6 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 const VOTE_DELAY: Duration = Duration::from_secs(1);
 /// How long it may take to stop clients, drain groups and read the final state.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
-/// How many stream shards a cluster has. Each of these is equally likely.
-const SHARDS: [u32; 10] = [1, 2, 2, 2, 2, 2, 2, 2, 3, 3];
-
-/// The parameters that are drawn from the seed before the run starts.
-#[derive(Clone, Copy, Debug)]
-struct Plan {
-    seed: u64,
-    spec: ClusterSpec,
-    scenario: Option<Scenario>,
-    /// The greatest latency between any two programs, unless a fault changes it.
-    latency_max: Duration,
-    /// How long faults are injected.
-    faults_for: Duration,
-    /// Whether `maxmemory` is checked at the end.
-    limits_memory: bool,
-    /// The same for `maxdisk`.
-    limits_disk: bool,
-    /// Whether entries are damaged on every replica at the end.
-    loses_entries: bool,
-}
-
-impl Plan {
-    fn new(seed: u64) -> Self {
-        let mut random = StdRng::seed_from_u64(seed);
-        let mut nodes = random.random_range(3..=4);
-        let shards = SHARDS[random.random_range(0..SHARDS.len())];
-        let latency_max = Duration::from_millis(random.random_range(1..=10));
-        let faults_for = Duration::from_millis(random.random_range(6_000..=10_000));
-        let lease_reads = random.random();
-        let has_five = random.random_bool(0.2);
-        let replication = if has_five { 5 } else { 3 };
-        nodes = nodes.max(replication.into());
-        let pipeline_order =
-            if random.random_ratio(1, 4) { PipelineOrder::Strict } else { PipelineOrder::Default };
-        let limits_memory = shards > 1 && random.random_ratio(1, 4);
-        let (limits_disk, history) = (random.random_ratio(1, 10), HistorySizes::new(seed));
-        let spec = ClusterSpec {
-            nodes,
-            shards,
-            replication,
-            lease_reads,
-            scrubs: false,
-            pipeline_order,
-            history,
-            zones: 0,
-            is_observed: true,
-        };
-        let spec = if goals::are_in_seed(seed) { goals::fit(spec) } else { spec };
-        let scenario = Scenario::of(seed);
-        let spec = scenario.map_or(spec, |scenario| scenario.fit(spec));
-        let loses_entries = seed % loss::ONE_IN == 7;
-        Self { seed, spec, scenario, latency_max, faults_for, limits_memory, limits_disk, loses_entries }
-    }
-}
 
 /// The stage of a run. Both the clients and the nemesis advance it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +70,7 @@ struct Shared {
     history_began: Cell<Duration>,
     trials: RefCell<Option<Rc<Trials>>>,
     queues: RefCell<Option<Rc<SimulatedQueues>>>,
+    scanner: RefCell<Option<Rc<Scanner>>>,
     observation: RefCell<Option<Observation>>,
     /// Nodes that should be down at the end.
     down: RefCell<BTreeSet<u64>>,
@@ -131,6 +78,10 @@ struct Shared {
 }
 
 impl Shared {
+    fn are_faults_over(&self) -> bool {
+        matches!(self.stage.get(), Stage::Recovery | Stage::Ending)
+    }
+
     fn recorded_queues(&self) -> Vec<Queue> {
         self.queues.borrow().as_ref().map(|queues| queues.recorded()).unwrap_or_default()
     }
@@ -148,6 +99,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         history_began: Cell::default(),
         trials: RefCell::default(),
         queues: RefCell::default(),
+        scanner: RefCell::default(),
         observation: RefCell::default(),
         down: RefCell::default(),
         findings: RefCell::default(),
@@ -171,18 +123,9 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
     {
         fingerprint::note(text.as_bytes());
     }
-    let failure = world
-        .machines
-        .iter()
-        .find_map(|machine| machine.violation())
-        .map(|what| Failure { kind: FailureKind::Safety, what })
-        .or_else(|| stuck.map(|what| Failure { kind: FailureKind::Liveness, what }))
-        .or_else(|| {
-            evaluate(&history, &trials, &queues, observation.as_ref(), &shared.findings.borrow()).err()
-        });
     let mut totals = HistoryTotals::default();
     world.machines.iter().for_each(|machine| totals += machine.history.lock().totals());
-    Outcome {
+    let mut outcome = Outcome {
         seed,
         spec: plan.spec,
         simulated: world.now(),
@@ -190,11 +133,21 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         history,
         trials,
         queues,
+        scans: shared.scanner.take().map(|scanner| scanner.recorded()).unwrap_or_default(),
+        migrations: world.migration_log.switched(),
         observation,
         totals,
-        failure,
+        failure: None,
         fingerprint: fingerprint::value(),
-    }
+    };
+    outcome.failure = world
+        .machines
+        .iter()
+        .find_map(|machine| machine.violation())
+        .map(|what| Failure { kind: FailureKind::Safety, what })
+        .or_else(|| stuck.map(|what| Failure { kind: FailureKind::Liveness, what }))
+        .or_else(|| outcome.evaluate(&shared.findings.borrow()).err());
+    outcome
 }
 
 /// Steps the simulation until the clients are done.
@@ -217,10 +170,11 @@ fn drive(world: &mut World, shared: &Shared) -> Result<(), String> {
             }
             Stage::Bootstrap => {}
             Stage::Scenario(scenario) => {
-                scenario.run(world, shared.plan.spec)?;
+                scenario.run(world, shared.plan.spec, shared.plan.seed)?;
                 shared.stage.set(Stage::Faults);
                 since = world.now();
             }
+            Stage::Faults if lasted < shared.plan.faults_for && shared.plan.is_calm() => {}
             Stage::Faults if lasted < shared.plan.faults_for => nemesis.inject(world),
             Stage::Faults => {
                 world.heal();
@@ -260,7 +214,12 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     shared.trials.replace(Some(Rc::clone(&trials)));
     let backups = Backups::new(Arc::clone(&recorder), nodes, shared.plan.seed).await?;
     let mut archive = Archive::new(shared.plan.spec, shared.plan.seed).await?;
+    let resharder = Resharder::new(shared.plan.spec, shared.plan.seed).await?;
+    let scanner = Scanner::new(Arc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?;
+    shared.scanner.replace(scanner.clone());
     let queues = start_queues(&shared, &recorder).await;
+    // Those are from the bootstrap.
+    take_failures();
     shared.stage.set(shared.plan.scenario.map_or(Stage::Faults, Stage::Scenario));
     let mut tasks = JoinSet::new();
     for mut actor in WORKLOAD.actors(&recorder, &network, shared.plan.seed) {
@@ -272,16 +231,17 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
         });
     }
     tasks.spawn_local(run_probes(Rc::clone(&shared), Arc::clone(&recorder), Rc::clone(&requests)));
-    let trying = Rc::clone(&shared);
-    tasks.spawn_local(
-        Rc::clone(&trials).run(move || matches!(trying.stage.get(), Stage::Recovery | Stage::Ending)),
-    );
+    let watching = Rc::clone(&shared);
+    let is_over = move || watching.are_faults_over();
+    tasks.spawn_local(Rc::clone(&trials).run(is_over.clone()));
     if let Some(backups) = backups.clone() {
-        let shared = Rc::clone(&shared);
-        tasks.spawn_local(backups.run(move || matches!(shared.stage.get(), Stage::Recovery | Stage::Ending)));
+        tasks.spawn_local(backups.run(is_over.clone()));
     }
-    tasks.spawn_local(run_operator(Rc::clone(&shared), mover, requests));
-    let is_over = || matches!(shared.stage.get(), Stage::Recovery | Stage::Ending);
+    if let Some(scanner) = scanner {
+        tasks.spawn_local(scanner.run(is_over));
+    }
+    tasks.spawn_local(run_operators(Rc::clone(&shared), mover, resharder, requests));
+    let is_over = || shared.are_faults_over();
     let copying = idempotence::copy_streams(shared.plan.spec, is_over);
     let (limited_users, copies, ()) =
         join3(users::create(nodes, is_over), copying, archive.run(is_over)).await;
@@ -299,6 +259,9 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
         archive.check().await?,
     ];
     shared.findings.borrow_mut().extend(found.concat());
+    if shared.plan.is_calm() {
+        shared.findings.borrow_mut().extend(take_failures());
+    }
     // Its connection is from before the faults.
     operator.drop_connection();
     for key in STREAMS {
@@ -333,8 +296,9 @@ async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Bac
         let found = backups.check(&shared.recorded_queues()).await?;
         shared.findings.borrow_mut().extend(found);
     }
+    let tags = hash_tags(&latest_topology(&shared.machines));
     if shared.plan.limits_memory {
-        let found = memory_limit::check(shared.plan.spec).await?;
+        let found = memory_limit::check(shared.plan.spec.nodes, &tags).await?;
         shared.findings.borrow_mut().extend(found);
     }
     if shared.plan.limits_disk {
@@ -342,7 +306,8 @@ async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Bac
         shared.findings.borrow_mut().extend(found);
     }
     if shared.plan.loses_entries {
-        let found = loss::check(shared.plan.spec, &shared.machines, &shared.down, shared.plan.seed).await;
+        let found =
+            loss::check(shared.plan.spec, &tags, &shared.machines, &shared.down, shared.plan.seed).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("lost entries: {error:#}")));
     }
     for down in final_checks::minorities(&shared.plan.spec) {
@@ -365,18 +330,41 @@ async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Bac
     Ok(())
 }
 
-/// Moves replicas and sets goals until the faults end. The cluster must then get back to all its nodes.
-async fn run_operator(shared: Rc<Shared>, mut mover: ReplicaMover, requests: Rc<Requests>) {
-    loop {
-        match shared.stage.get() {
-            Stage::Scenario(Scenario::InterruptedGoal) => mover.scale_on_request(&requests.scale).await,
-            Stage::Scenario(scenario) if !scenario.has_moves() => tokio::time::sleep(SETTLE_TIME).await,
-            Stage::Scenario(_) | Stage::Faults => mover.step().await,
-            _ => break,
+/// Changes the cluster until the faults end. It must then get back to all its nodes, and reach a last number of shards.
+async fn run_operators(
+    shared: Rc<Shared>,
+    mut mover: ReplicaMover,
+    mut resharder: Option<Resharder>,
+    requests: Rc<Requests>,
+) {
+    let moving = async {
+        loop {
+            match shared.stage.get() {
+                Stage::Scenario(Scenario::InterruptedGoal) => mover.scale_on_request(&requests.scale).await,
+                Stage::Scenario(scenario) if !scenario.has_moves() => tokio::time::sleep(SETTLE_TIME).await,
+                Stage::Scenario(_) | Stage::Faults => mover.step().await,
+                _ => break,
+            }
         }
-    }
+    };
+    let resharding = async {
+        while let Some(resharder) = &mut resharder {
+            match shared.stage.get() {
+                Stage::Scenario(scenario) if !scenario.has_random_resharding() => {
+                    resharder.reshard_on_request(&requests.reshard).await;
+                }
+                Stage::Scenario(_) | Stage::Faults => resharder.step().await,
+                _ => break,
+            }
+        }
+    };
+    join(moving, resharding).await;
     let found = mover.restore().await;
     shared.findings.borrow_mut().extend(found);
+    if let Some(resharder) = resharder {
+        let found = resharder.finish(&shared.machines).await.err();
+        shared.findings.borrow_mut().extend(found);
+    }
 }
 
 /// Performs the single writes that a scenario requests.

@@ -9,6 +9,7 @@ mod damage;
 mod disks;
 mod goal;
 mod history;
+mod migration;
 mod outage;
 mod rollback;
 
@@ -16,9 +17,11 @@ use std::time::Duration;
 
 use rand::seq::index::sample;
 use rivermark_raft::{RaftRole, ReplicaStatus};
+use rivermark_types::ShardId;
 
 use crate::cluster::ClusterSpec;
-use crate::world::World;
+use crate::resharding;
+use crate::world::{Repair, World};
 
 /// One seed in this many has a scenario.
 const ONE_IN: u64 = 5;
@@ -49,6 +52,8 @@ pub enum Scenario {
     HistoryPowerCuts,
     HistoryRot,
     InterruptedGoal,
+    InterruptedMigration,
+    CalmResharding,
 }
 
 impl Scenario {
@@ -67,8 +72,7 @@ impl Scenario {
     ];
 
     /// Seeds 1, 6, 11 and so on have the general scenarios in turn, seeds 13, 38 and so on those for history, and seeds 9, 19 and so on that
-    /// for goals. So any 50
-    /// seeds in a row have all of them.
+    /// for goals. So any 50 seeds in a row have all of them. Seeds that reshard have two more.
     pub fn of(seed: u64) -> Option<Self> {
         let in_turn = |all: &[Self], one_in: u64, first: u64| {
             (seed % one_in == first).then(|| all[(seed / one_in) as usize % all.len()])
@@ -76,6 +80,11 @@ impl Scenario {
         in_turn(&Self::GENERAL, ONE_IN, 1)
             .or_else(|| in_turn(&Self::OF_HISTORY, HISTORY_ONE_IN, 13))
             .or_else(|| in_turn(&[Self::InterruptedGoal], 10, 9))
+            .or_else(|| {
+                let of_resharding = in_turn(&[Self::InterruptedMigration], ONE_IN, 0)
+                    .or_else(|| in_turn(&[Self::CalmResharding], 10, 2));
+                of_resharding.filter(|_| resharding::is_in_seed(seed))
+            })
     }
 
     /// Adjusts a cluster's parameters to the scenario's needs.
@@ -96,9 +105,21 @@ impl Scenario {
         matches!(self, Self::InterruptedChange | Self::LearnerAhead)
     }
 
+    /// Whether a seed that reshards does so meanwhile. These scenarios harm only a minority, whichever shards there are.
+    pub fn has_random_resharding(self) -> bool {
+        matches!(
+            self,
+            Self::InterruptedChange
+                | Self::Corruption
+                | Self::RepeatedLoss
+                | Self::NewAddresses
+                | Self::HistoryPowerCuts
+        )
+    }
+
     /// # Errors
     /// Says what the cluster failed to do.
-    pub fn run(self, world: &mut World, spec: ClusterSpec) -> ScenarioResult {
+    pub fn run(self, world: &mut World, spec: ClusterSpec, seed: u64) -> ScenarioResult {
         wait(world, WARM_UP)?;
         world.log(&format!("scenario {self:?}"));
         match self {
@@ -115,6 +136,8 @@ impl Scenario {
             Self::HistoryPowerCuts => history::cut_power_again_and_again(world),
             Self::InterruptedGoal => goal::interrupt_scaling(world, spec),
             Self::HistoryRot => history::rot_all_replicas(world),
+            Self::InterruptedMigration => migration::interrupt_steps(world, spec, seed / ONE_IN),
+            Self::CalmResharding => migration::grow_and_shrink(world),
         }?;
         world.heal();
         wait(world, SETTLE_TIME)?;
@@ -169,6 +192,18 @@ fn replicas(world: &World) -> impl Iterator<Item = (usize, ReplicaStatus)> {
 /// Like [`replicas`], but only those that lead.
 fn leaders(world: &World) -> impl Iterator<Item = (usize, ReplicaStatus)> {
     replicas(world).filter(|(_, replica)| replica.role == RaftRole::Leader)
+}
+
+fn leader_of(world: &World, shard: ShardId) -> Option<(usize, ReplicaStatus)> {
+    leaders(world).filter(|(_, leader)| leader.shard == shard).max_by_key(|(_, leader)| leader.term)
+}
+
+/// Slows all links down until everything is repaired.
+fn slow_down(world: &mut World, latency: Duration) {
+    for index in 0..world.machines.len() {
+        world.set_latency(index, latency, latency);
+        world.repair_at(Duration::MAX, Repair::Latency(index));
+    }
 }
 
 /// Whether nothing is wrong with any replica, and each shard has a leader, all its voters and no learner.

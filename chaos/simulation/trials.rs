@@ -15,9 +15,10 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
-use rivermark_cluster::assign_slots;
-use rivermark_oracle::keyspace::{Action, Command, Key, Outcome, PipelineOrder, Trial};
+use rivermark_cluster::{Topology, assign_slots};
+use rivermark_oracle::keyspace::{Action, Command, Key, Layout, Outcome, PipelineOrder, Trial};
 use rivermark_tests::Reply as Wire;
 use rivermark_types::Slot;
 use rivermark_workload::Recorder;
@@ -42,6 +43,8 @@ const PRIVATE_DATABASES: std::ops::RangeInclusive<u8> = 1..=15;
 /// How often the keys of a trial are read at the end before the cluster counts as stuck.
 const FINAL_READS_MAX: u32 = 10;
 const FINAL_READ_PAUSE: Duration = Duration::from_millis(200);
+/// In a cluster that is resharded, trials choose from this many hash tags, which are spread over the slots.
+pub const CHANGING_TAGS: u32 = 7;
 
 /// All trials of a run.
 pub struct Trials {
@@ -62,11 +65,20 @@ pub struct Trials {
     expiring: RefCell<Vec<Rc<Context>>>,
 }
 
-/// A hash tag whose slot belongs to the given stream shard, counted from 0.
+/// A hash tag whose slot belongs to the given stream shard, counted from 0, in a new cluster with this many.
 pub fn hash_tag(shard: u32, shards: u32) -> String {
     let slots = assign_slots(shard, shards);
-    let tag = (0u32..).map(|number| number.to_string()).find(|tag| slots.contains(Slot::of(tag.as_bytes())));
-    format!("{{{}}}", tag.expect("every shard has slots"))
+    hash_tag_where(|slot| slots.contains(slot))
+}
+
+/// A hash tag for each shard that has slots.
+pub fn hash_tags(topology: &Topology) -> Vec<String> {
+    topology.slot_owners().map(|shard| hash_tag_where(|slot| shard.slots.contains(slot))).collect()
+}
+
+fn hash_tag_where(is_wanted: impl Fn(Slot) -> bool) -> String {
+    let tag = (0u32..).map(|number| number.to_string()).find(|tag| is_wanted(Slot::of(tag.as_bytes())));
+    format!("{{{}}}", tag.expect("the shard has slots"))
 }
 
 impl Trials {
@@ -137,18 +149,31 @@ impl Trials {
     }
 
     async fn run_plan(&self, kind: TrialKind, database: u8) -> Rc<Context> {
-        let ClusterSpec { shards, pipeline_order, .. } = self.spec;
-        let Plan { keys, setup, scripts } = plans::plan(kind, shards, &mut self.random.borrow_mut());
+        let (layout, tags) = self.choose_tags();
+        let (shards, pipeline_order) = (tags.len() as u32, self.spec.pipeline_order);
+        let Plan { keys, setup, scripts } = plans::plan(kind, shards, layout, &mut self.random.borrow_mut());
         let number = self.started.borrow().len();
-        let name = format!("{number} ({kind:?}, database {database})");
-        let trial = Trial { name, shards, pipeline_order, ..Trial::default() };
-        let names = Names::new(number, &keys, shards, Rc::clone(&self.dump));
+        let name = format!("{number} ({kind:?}, database {database}, hash tags {})", tags.concat());
+        let trial = Trial { name, shards, layout, pipeline_order, ..Trial::default() };
+        let names = Names::new(number, &keys, &tags, Rc::clone(&self.dump));
         let context = Rc::new(Context::new(trial, names, database, Arc::clone(&self.recorder)));
         self.started.borrow_mut().push(Rc::clone(&context));
         join_all(setup.into_iter().map(|script| self.run_script(&context, script))).await;
         self.pause(DELAY_MS_MAX).await;
         join_all(scripts.into_iter().map(|script| self.run_script(&context, script))).await;
         context
+    }
+
+    /// With two tags, the first and the last of a trial's keys stay together through every migration.
+    fn choose_tags(&self) -> (Layout, Vec<String>) {
+        let ClusterSpec { shards, is_resharded, .. } = self.spec;
+        if !is_resharded {
+            return (Layout::Fixed, (0..shards).map(|shard| hash_tag(shard, shards)).collect());
+        }
+        let random = &mut *self.random.borrow_mut();
+        let count = random.random_range(2..=3);
+        let chosen = (0..CHANGING_TAGS).choose_multiple(random, count);
+        (Layout::Changing, chosen.into_iter().map(|number| hash_tag(number, CHANGING_TAGS)).collect())
     }
 
     async fn run_script(&self, context: &Context, script: Script) {

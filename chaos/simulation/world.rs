@@ -11,9 +11,10 @@ use rand::{Rng, SeedableRng};
 use rivermark_fs::{CrashOptions, Unsynced};
 use turmoil::{Builder, Sim};
 
-use crate::cluster::{Machine, name};
+use crate::cluster::{Machine, latest_topology, name};
 use crate::determinism;
 use crate::history::power::{PowerCut, Trigger};
+use crate::resharding::progress::MigrationLog;
 
 /// The time resolution of the network, and of the clocks of all programs.
 pub const TICK: Duration = Duration::from_millis(2);
@@ -45,6 +46,8 @@ pub struct Requests {
     pub probe: Cell<Option<usize>>,
     /// The goal of this many nodes.
     pub scale: Cell<Option<u64>>,
+    /// The goal of this many shards.
+    pub reshard: Cell<Option<u32>>,
 }
 
 pub fn new_sim(seed: u64, latency_max: Duration) -> Sim<'static> {
@@ -67,6 +70,7 @@ pub struct World {
     pub random: StdRng,
     pub requests: Rc<Requests>,
     pub has_filled_a_disk: bool,
+    pub migration_log: MigrationLog,
     latency_max: Duration,
     repairs: Vec<(Duration, Repair)>,
     /// Machines that are deliberately kept down.
@@ -78,8 +82,19 @@ pub struct World {
 impl World {
     pub fn new(sim: Sim<'static>, seed: u64, machines: Vec<Arc<Machine>>, latency_max: Duration) -> Self {
         let random = StdRng::seed_from_u64(seed.rotate_left(17));
-        let (requests, has_filled_a_disk, repairs, held, fault_log) = Default::default();
-        Self { sim, machines, random, requests, has_filled_a_disk, latency_max, repairs, held, fault_log }
+        let (requests, has_filled_a_disk, migration_log, repairs, held, fault_log) = Default::default();
+        Self {
+            sim,
+            machines,
+            random,
+            requests,
+            has_filled_a_disk,
+            migration_log,
+            latency_max,
+            repairs,
+            held,
+            fault_log,
+        }
     }
 
     pub fn now(&self) -> Duration {
@@ -105,6 +120,9 @@ impl World {
     /// The clients have failed, or a node has shown a violation.
     pub fn step(&mut self) -> Result<bool, String> {
         self.machines.iter().find_map(|machine| machine.violation()).map_or(Ok(()), Err)?;
+        for change in self.migration_log.observe(latest_topology(&self.machines)) {
+            self.log(&change);
+        }
         determinism::set_elapsed(self.now());
         self.sim.step().map_err(|error| error.to_string())
     }

@@ -53,8 +53,8 @@ impl Archive {
     /// If the first node does not serve.
     pub async fn new(spec: ClusterSpec, seed: u64) -> Result<Self> {
         let (mut connection, mut streams) = (connect(1).await?, Vec::new());
-        for shard in 0..spec.shards {
-            let key = hash_tag(shard, spec.shards) + "archive";
+        for shard in 0..spec.tags() {
+            let key = hash_tag(shard, spec.tags()) + "archive";
             let mut stream =
                 Stream { key, entries: BTreeMap::new(), last_id: 0, groups: 0, findings: Vec::new() };
             stream.add(&mut connection, FIRST_ENTRIES).await?;

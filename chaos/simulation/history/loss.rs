@@ -20,7 +20,6 @@ use super::files;
 use crate::cluster::{ClusterSpec, Machine, RESP_PORT, RETRY_MS_MAX, host};
 use crate::final_checks::{ask, minorities, run_doctor};
 use crate::network::SimulatedSocket;
-use crate::trials::hash_tag;
 
 /// One seed in this many has the check.
 pub const ONE_IN: u64 = 10;
@@ -48,18 +47,20 @@ struct Loss<'a> {
     entries: BTreeMap<u64, Vec<u8>>,
 }
 
-/// `down` are the nodes that the driver keeps down.
+/// `tags` has a hash tag for each shard, and `down` are the nodes that the driver keeps down.
 ///
 /// # Errors
 /// Says what the cluster did wrong.
 pub async fn check(
     spec: ClusterSpec,
+    tags: &[String],
     machines: &[Arc<Machine>],
     down: &RefCell<BTreeSet<u64>>,
     seed: u64,
 ) -> Result<()> {
     let [key, other_key] =
-        [(0, "lost"), (spec.shards - 1, "other")].map(|(shard, name)| hash_tag(shard, spec.shards) + name);
+        [(0, "lost"), (tags.len() - 1, "other")].map(|(shard, name)| format!("{}{name}", tags[shard]));
+    let spec = ClusterSpec { shards: tags.len() as u32, ..spec };
     let (random, entries) = (StdRng::seed_from_u64(seed), BTreeMap::new());
     let mut loss = Loss { spec, machines, down, random, key, other_key, entries };
     let checked = loss.run().await;

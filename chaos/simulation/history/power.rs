@@ -19,7 +19,7 @@ const OPERATIONS_MAX: u64 = 12;
 /// An operation in the history directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trigger {
-    /// Begins a file, to write out, to fill a replica, to rewrite or to merge.
+    /// Begins a file, to write out, to fill a replica, to rewrite or to merge, or links one after a migration.
     Create,
     /// Begins a file while a received snapshot waits for its blobs.
     Fill,
@@ -96,6 +96,15 @@ impl FileSystem for TriggeringDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.before(Trigger::Remove, path);
         self.disk.remove(path)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.before(Trigger::Create, to);
+        self.disk.link(from, to)
+    }
+
+    fn remove_directory(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_directory(path)
     }
 
     fn create_directory(&self, path: &Path) -> io::Result<()> {

@@ -58,8 +58,8 @@ pub async fn change(spec: ClusterSpec, is_over: impl Fn() -> bool) -> Vec<Round>
         let round = Round {
             number,
             pattern: format!("*defaulted{number}"),
-            source: format!("{}defaulted{number}", hash_tag(0, spec.shards)),
-            target: format!("{}moved{number}", hash_tag(spec.shards - 1, spec.shards)),
+            source: format!("{}defaulted{number}", hash_tag(0, spec.tags())),
+            target: format!("{}moved{number}", hash_tag(spec.tags() - 1, spec.tags())),
         };
         if let Some(mut connection) = SimulatedNodes(spec.nodes).connect_any(number.unsigned_abs()).await
             && round.run(&mut connection).await.is_ok()

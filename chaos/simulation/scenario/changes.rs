@@ -5,9 +5,8 @@ use std::time::Duration;
 use rand::Rng;
 use rivermark_fs::Unsynced;
 use rivermark_raft::{RaftRole, ReplicaStatus};
-use rivermark_types::ShardId;
 
-use super::{ScenarioResult, expect, leaders, replicas, wait, wait_for};
+use super::{ScenarioResult, expect, leader_of, leaders, replicas, slow_down, wait, wait_for};
 use crate::cluster::ClusterSpec;
 use crate::world::{Repair, World};
 
@@ -19,18 +18,6 @@ const STEPS: usize = 3;
 /// How long to wait for a state that may never occur. Without it, the scenario ends early.
 const OPTIONAL_WAIT: Duration = Duration::from_secs(8);
 
-/// Slows all links down until everything is repaired.
-fn slow_down(world: &mut World) {
-    for index in 0..world.machines.len() {
-        world.set_latency(index, LATENCY, LATENCY);
-        world.repair_at(Duration::MAX, Repair::Latency(index));
-    }
-}
-
-fn leader_of(world: &World, shard: ShardId) -> Option<(usize, ReplicaStatus)> {
-    leaders(world).filter(|(_, leader)| leader.shard == shard).max_by_key(|(_, leader)| leader.term)
-}
-
 /// A node loses its disk. At each step of its return to one shard, that shard's leader dies: before the other replicas
 /// have the step's log entry, before it is committed, or just after.
 pub(super) fn interrupt_each_step(world: &mut World) -> ScenarioResult {
@@ -40,7 +27,7 @@ pub(super) fn interrupt_each_step(world: &mut World) -> ScenarioResult {
         return Ok(());
     }
     let mut last = held[world.random.random_range(0..held.len())].clone();
-    slow_down(world);
+    slow_down(world, LATENCY);
     world.lose_disk(lost);
     for _ in 0..STEPS {
         let has_changed = |(_, now): &(usize, ReplicaStatus)| {
@@ -62,7 +49,7 @@ pub(super) fn interrupt_each_step(world: &mut World) -> ScenarioResult {
 /// A leader starts to promote a learner, but reaches no other node. Its successor sends its first log entry to the
 /// learner alone, and dies. The first leader then needs the vote of the learner, whose log is longer than its own.
 pub(super) fn leave_a_learner_ahead(world: &mut World, spec: ClusterSpec) -> ScenarioResult {
-    slow_down(world);
+    slow_down(world, LATENCY);
     let is_joint = |(_, leader): &(usize, ReplicaStatus)| leader.voters.len() > spec.replication as usize;
     let Some((first, joint)) = wait_for(world, OPTIONAL_WAIT, |world| leaders(world).find(is_joint))? else {
         return Ok(());

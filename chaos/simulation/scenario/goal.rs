@@ -1,15 +1,13 @@
 //! The scenario in which the coordinator, or every node, dies on the way to a goal.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng;
-use rivermark_cluster::Topology;
 use rivermark_fs::Unsynced;
 use rivermark_types::ShardId;
 
-use super::{ScenarioResult, expect, leaders, wait, wait_for};
-use crate::cluster::ClusterSpec;
+use super::{ScenarioResult, expect, leader_of, wait, wait_for};
+use crate::cluster::{ClusterSpec, latest_topology};
 use crate::goals::is_reached;
 use crate::world::World;
 
@@ -35,26 +33,16 @@ pub(super) fn interrupt_scaling(world: &mut World, spec: ClusterSpec) -> Scenari
             wait(world, Duration::from_millis(500))?;
         }
         expect(world, &format!("the cluster has {nodes} nodes"), |world| {
-            is_reached(&latest(world), nodes).then_some(())
+            is_reached(&latest_topology(&world.machines), nodes).then_some(())
         })?;
     }
     Ok(())
 }
 
 fn interrupt(world: &mut World) {
-    let of_metadata = leaders(world).filter(|(_, leader)| leader.shard == ShardId::METADATA);
-    let victims = match of_metadata.max_by_key(|(_, leader)| leader.term) {
+    let victims = match leader_of(world, ShardId::METADATA) {
         Some((coordinator, _)) if world.random.random_bool(0.6) => coordinator..coordinator + 1,
         _ => 0..world.machines.len(),
     };
     victims.for_each(|index| world.stop(index, Unsynced::Random));
-}
-
-fn latest(world: &World) -> Arc<Topology> {
-    world
-        .machines
-        .iter()
-        .map(|machine| machine.topology())
-        .max_by_key(|topology| topology.epoch())
-        .unwrap_or_default()
 }

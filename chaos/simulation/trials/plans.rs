@@ -3,7 +3,7 @@
 
 use rand::Rng;
 use rand::rngs::StdRng;
-use rivermark_oracle::keyspace::{Action, Command, ExpireForm, Key, MoveKind};
+use rivermark_oracle::keyspace::{Action, Command, ExpireForm, Key, Layout, MoveKind};
 use rivermark_types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
 /// The longest pause between the pipelines of a script: about one commit, so that the commands of a trial overlap.
@@ -60,11 +60,11 @@ pub struct Plan {
     pub scripts: Vec<Script>,
 }
 
-pub fn plan(kind: TrialKind, shards: u32, random: &mut StdRng) -> Plan {
+pub fn plan(kind: TrialKind, shards: u32, layout: Layout, random: &mut StdRng) -> Plan {
     // Neighbouring keys are on different shards, if the cluster has more than one.
     let first = random.random_range(0..shards);
     let keys = [0, 1, 2].map(|index| Key { shard: (first + index) % shards, index });
-    let mut planner = Planner { random, keys, payloads: 0 };
+    let mut planner = Planner { random, keys, layout, payloads: 0 };
     let (setup, scripts) = match kind {
         TrialKind::Move | TrialKind::LargeMove | TrialKind::Flush | TrialKind::FlushAll => {
             planner.moves(kind)
@@ -92,6 +92,7 @@ type Scripts = (Vec<Script>, Vec<Script>);
 struct Planner<'a> {
     random: &'a mut StdRng,
     keys: [Key; 3],
+    layout: Layout,
     payloads: u64,
 }
 
@@ -192,7 +193,12 @@ impl Planner<'_> {
         let mut worker = Vec::new();
         for number in 0..3 {
             watcher.push(Command::Watch(number, key));
-            watcher.push(Command::Exec { watch: Some(number), actions: vec![(key, self.add())] });
+            let mut actions = vec![(key, self.add())];
+            // This works only while the two keys are together.
+            if self.layout == Layout::Changing && self.random.random() {
+                actions.push((other, self.add()));
+            }
+            watcher.push(Command::Exec { watch: Some(number), actions });
             worker.push(Command::Stream(key, self.group_action()));
             worker.push(match self.random.random_range(0..10) {
                 0 => self.pick([Command::Del(vec![key]), Command::Move(MoveKind::Rename, key, other)]),

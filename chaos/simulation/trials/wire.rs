@@ -6,11 +6,9 @@ use std::rc::Rc;
 use rivermark_oracle::keyspace::{Action, Command, ExpireForm, Key, MoveKind, Outcome, Value};
 use rivermark_tests::Reply as Wire;
 
-use super::hash_tag;
-
 const GROUP: &str = "group";
 /// Errors which guarantee that the command was not applied, whatever the keys hold.
-const REFUSALS: &[&str] = &["CLUSTERDOWN", "TRYAGAIN", "OOM", "LOADING", "EXECABORT"];
+const REFUSALS: &[&str] = &["CLUSTERDOWN", "TRYAGAIN", "OOM", "LOADING", "EXECABORT", "CROSSSLOT"];
 /// Errors that leave the outcome unknown.
 const UNKNOWN: &[&str] = &["TIMEOUT", "ERR internal error"];
 /// A time to live that no run outlasts, in seconds or in milliseconds.
@@ -31,8 +29,8 @@ pub struct Names {
 }
 
 impl Names {
-    pub fn new(trial: usize, keys: &[Key], shards: u32, dump: Rc<[u8]>) -> Self {
-        let name = |key: &Key| format!("{}trial{trial}:key{}", hash_tag(key.shard, shards), key.index);
+    pub fn new(trial: usize, keys: &[Key], tags: &[String], dump: Rc<[u8]>) -> Self {
+        let name = |key: &Key| format!("{}trial{trial}:key{}", tags[key.shard as usize], key.index);
         Self { names: keys.iter().map(|key| (*key, name(key))).collect(), dump }
     }
 

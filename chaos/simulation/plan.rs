@@ -1,0 +1,73 @@
+//! What a seed decides before its run starts.
+
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rivermark_oracle::keyspace::PipelineOrder;
+
+use crate::cluster::ClusterSpec;
+use crate::history::{HistorySizes, loss};
+use crate::scenario::Scenario;
+use crate::{goals, resharding};
+
+/// How many stream shards a cluster has. Each of these is equally likely.
+const SHARDS: [u32; 10] = [1, 2, 2, 2, 2, 2, 2, 2, 3, 3];
+
+/// The parameters that are drawn from the seed before the run starts.
+#[derive(Clone, Copy, Debug)]
+pub struct Plan {
+    pub seed: u64,
+    pub spec: ClusterSpec,
+    pub scenario: Option<Scenario>,
+    /// The greatest latency between any two programs, unless a fault changes it.
+    pub latency_max: Duration,
+    /// How long faults are injected.
+    pub faults_for: Duration,
+    /// Whether `maxmemory` is checked at the end.
+    pub limits_memory: bool,
+    /// The same for `maxdisk`.
+    pub limits_disk: bool,
+    /// Whether entries are damaged on every replica at the end.
+    pub loses_entries: bool,
+}
+
+impl Plan {
+    pub fn new(seed: u64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut nodes = random.random_range(3..=4);
+        let shards = SHARDS[random.random_range(0..SHARDS.len())];
+        let latency_max = Duration::from_millis(random.random_range(1..=10));
+        let faults_for = Duration::from_millis(random.random_range(6_000..=10_000));
+        let lease_reads = random.random();
+        let has_five = random.random_bool(0.2);
+        let replication = if has_five { 5 } else { 3 };
+        nodes = nodes.max(replication.into());
+        let pipeline_order =
+            if random.random_ratio(1, 4) { PipelineOrder::Strict } else { PipelineOrder::Default };
+        let limits_memory = shards > 1 && random.random_ratio(1, 4);
+        let (limits_disk, history) = (random.random_ratio(1, 10), HistorySizes::new(seed));
+        let spec = ClusterSpec {
+            nodes,
+            shards,
+            replication,
+            lease_reads,
+            scrubs: false,
+            pipeline_order,
+            history,
+            zones: 0,
+            is_observed: true,
+            is_resharded: resharding::is_in_seed(seed),
+        };
+        let spec = if goals::are_in_seed(seed) { goals::fit(spec) } else { spec };
+        let scenario = Scenario::of(seed);
+        let spec = scenario.map_or(spec, |scenario| scenario.fit(spec));
+        let loses_entries = seed % loss::ONE_IN == 7;
+        Self { seed, spec, scenario, latency_max, faults_for, limits_memory, limits_disk, loses_entries }
+    }
+
+    /// Whether the whole run is without faults, so that no client may see an error.
+    pub fn is_calm(&self) -> bool {
+        self.scenario == Some(Scenario::CalmResharding)
+    }
+}
