@@ -7,8 +7,7 @@
 mod bootstrap;
 mod duplicates;
 
-use std::collections::{HashMap, VecDeque};
-use std::hash::Hash;
+use crate::exhaustive::{self, Check, search};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Invariant {
@@ -52,51 +51,19 @@ impl Setup {
     }
 }
 
-/// A description, the next state, and the invariant that the step violates.
-type Step<S> = (String, S, Option<Invariant>);
-
-struct Outcome {
-    states: usize,
-    violation: Option<(Invariant, Vec<String>)>,
-}
-
-/// Searches breadth first, so that a trace is a shortest one.
-fn search<S: Copy + Eq + Hash>(starts: &[S], steps: impl Fn(&S) -> Vec<Step<S>>) -> Outcome {
-    let mut parents: HashMap<S, Option<(S, String)>> = starts.iter().map(|start| (*start, None)).collect();
-    let mut queue: VecDeque<S> = starts.iter().copied().collect();
-    while let Some(state) = queue.pop_front() {
-        for (step, next, violation) in steps(&state) {
-            if let Some(invariant) = violation {
-                let earlier =
-                    std::iter::successors(parents[&state].as_ref(), |(parent, _)| parents[parent].as_ref());
-                let mut trace: Vec<String> =
-                    [step].into_iter().chain(earlier.map(|(_, step)| step.clone())).collect();
-                trace.reverse();
-                return Outcome { states: parents.len(), violation: Some((invariant, trace)) };
-            }
-            parents.entry(next).or_insert_with(|| {
-                queue.push_back(next);
-                Some((state, step))
-            });
-        }
-    }
-    Outcome { states: parents.len(), violation: None }
-}
-
-pub struct Search {
-    part: (&'static str, fn(Setup) -> Outcome),
-    setup: Setup,
-    breaks: Option<Invariant>,
-}
+type Step<S> = exhaustive::Step<S, Invariant>;
+type Outcome = exhaustive::Outcome<Invariant>;
+type Part = (&'static str, fn(Setup) -> Outcome);
 
 /// All of them are quick.
-pub fn searches() -> Vec<Search> {
-    let bootstrap: (_, fn(Setup) -> Outcome) = ("disks are lost or misplaced", bootstrap::run);
-    let duplicates: (_, fn(Setup) -> Outcome) = ("two processes have one id", duplicates::run);
-    let search = |part, without, is_partitioned, breaks| Search {
-        part,
-        setup: Setup { without, is_partitioned },
-        breaks,
+pub fn searches() -> Vec<Check> {
+    let bootstrap: Part = ("disks are lost or misplaced", bootstrap::run);
+    let duplicates: Part = ("two processes have one id", duplicates::run);
+    let search = |(part, run): Part, without: Option<Rule>, is_partitioned, breaks| {
+        let rules = without.map_or("all rules".to_owned(), |rule| format!("without {rule:?}"));
+        let network = if is_partitioned { ", and the network is partitioned" } else { "" };
+        let name = format!("identity, {rules}, {part}{network}");
+        Check::new(name, breaks, move || run(Setup { without, is_partitioned }))
     };
     vec![
         search(bootstrap, None, false, None),
@@ -110,27 +77,4 @@ pub fn searches() -> Vec<Search> {
         search(duplicates, Some(Rule::RefuseDuplicates), false, Some(Invariant::KeepsId)),
         search(duplicates, None, true, Some(Invariant::KeepsId)),
     ]
-}
-
-impl Search {
-    pub fn name(&self) -> String {
-        let rules = self.setup.without.map_or("all rules".to_owned(), |rule| format!("without {rule:?}"));
-        let network = if self.setup.is_partitioned { ", and the network is partitioned" } else { "" };
-        format!("identity, {rules}, {}{network}", self.part.0)
-    }
-
-    /// Prints the result, and returns whether it was the expected one.
-    pub fn run(&self) -> bool {
-        let Outcome { states, violation } = (self.part.1)(self.setup);
-        let (found, trace) = violation.unzip();
-        let verdict = found.map_or("holds".to_owned(), |invariant| format!("violates {invariant:?}"));
-        println!("{}: {verdict}; {states} states", self.name());
-        for (number, step) in (1..).zip(trace.unwrap_or_default()) {
-            println!("{number:4}. {step}");
-        }
-        if found != self.breaks {
-            println!("   UNEXPECTED: the expected violation is {:?}", self.breaks);
-        }
-        found == self.breaks
-    }
 }

@@ -5,7 +5,8 @@
 //! `cargo xtask model` runs the searches listed in `searches.rs`. Each one shows that all invariants hold, or prints
 //! the shortest counterexample. The run fails if a search has an unexpected result.
 //!
-//! `identity.rs` is a second, smaller model: of the rules by which a node knows its cluster and its id.
+//! Smaller models cover the rules by which a node knows its cluster and its id (`identity.rs`), and those by which slots
+//! migrate between shards (`resharding.rs`).
 //!
 //! # Reading a trace
 //!
@@ -45,6 +46,7 @@
 
 mod bounds;
 mod elections;
+mod exhaustive;
 mod faults;
 mod fingerprints;
 mod healing;
@@ -57,6 +59,7 @@ mod node;
 mod one_id;
 mod rebuild;
 mod replication;
+mod resharding;
 mod rules;
 mod search;
 mod searches;
@@ -112,17 +115,18 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let searches = chosen(|search| options.includes(search));
-    let mut identity_searches = identity::searches();
-    identity_searches.retain(|search| options.matches_name(&search.name()));
-    if searches.is_empty() && identity_searches.is_empty() {
+    let mut small_searches = identity::searches();
+    small_searches.extend(resharding::searches());
+    small_searches.retain(|search| options.matches_name(&search.name));
+    if searches.is_empty() && small_searches.is_empty() {
         eprintln!("no search matches these words; some searches run only with --long");
         return ExitCode::from(2);
     }
     let unexpected = searches.iter().filter(|search| !run(search, options.states_max)).count()
-        + identity_searches.iter().filter(|search| !search.run()).count();
+        + small_searches.iter().filter(|search| !search.run()).count();
     println!(
         "{} searches, {unexpected} of them with an unexpected result",
-        searches.len() + identity_searches.len()
+        searches.len() + small_searches.len()
     );
     if unexpected == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
