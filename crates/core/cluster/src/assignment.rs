@@ -44,7 +44,7 @@ pub(crate) fn initial_topology(bootstrap: &Bootstrap) -> Result<Topology, Reject
         // This command is in the metadata shard's own log, so that shard has already been bootstrapped.
         let is_bootstrapped = id == ShardId::METADATA;
         let replicas = assign_replicas(&ids, id, replication);
-        topology.shards.insert(id, Shard { id, replicas, slots, is_bootstrapped });
+        topology.shards.insert(id, Shard { is_bootstrapped, ..Shard::new(id, replicas, slots) });
     }
     Ok(topology)
 }

@@ -12,7 +12,7 @@ use crate::invariants::Violation;
 
 /// The first byte of every encoding. It is raised only if older readers could not even find the fields.
 const FORMAT_VERSION: u8 = 1;
-/// The deepest nesting this release writes is 4. A reader stops at depths that no writer reaches.
+/// The deepest nesting this release writes is 5. A reader stops at depths that no writer reaches.
 const DEPTH_MAX: u8 = 8;
 
 /// Why bytes could not be decoded.
@@ -67,6 +67,13 @@ impl Writer {
         let mut content = Vec::with_capacity(10);
         put_varint(&mut content, value);
         self.bytes(tag, &content);
+    }
+
+    /// For a field that earlier releases do not know, and whose absence means zero.
+    pub(crate) fn number_unless_zero(&mut self, tag: u64, value: u64) {
+        if value != 0 {
+            self.number(tag, value);
+        }
     }
 
     pub(crate) fn text(&mut self, tag: u64, text: &str) {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rivermark_commands::policy::DefaultPolicy;
-use rivermark_types::{NodeId, ShardId, UnixMillis};
+use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 
 use crate::goal::{GoalChange, Step};
 use crate::settings::{Setting, SettingError};
@@ -30,7 +30,7 @@ pub enum Command {
     SetNodeState { node: NodeId, state: NodeState },
     /// Rejected while the node holds replicas. From `versions::GOALS` on, its id may be added again.
     RemoveNode(NodeId),
-    /// Sets the nodes that should hold a shard's replicas.
+    /// Sets the nodes that should hold a shard's replicas. The other shard of its migration, if any, moves with it.
     SetReplicas {
         /// Any shard, including the metadata shard.
         shard: ShardId,
@@ -74,6 +74,17 @@ pub enum Command {
     Join { node: Node, zone: String },
     /// An empty zone is none.
     SetZone { node: NodeId, zone: String },
+    /// Decides that a fenced migration will finish. Rejected if it was aborted. Needs `versions::RESHARDING`, like the commands
+    /// below.
+    CommitMigration(u64),
+    /// Drops a migration. Rejected if it was committed.
+    AbortMigration(u64),
+    /// Makes the target of a committed migration the owner of its slots.
+    SwitchSlots(u64),
+    /// Rejected while the shard has slots or is in a migration.
+    RemoveShard(ShardId),
+    /// Records which replica starts a new shard. The first one wins.
+    FoundShard { shard: ShardId, replica: ReplicaId },
 }
 
 impl Command {
@@ -86,16 +97,35 @@ impl Command {
     pub fn is_noop(&self) -> bool {
         matches!(self, Self::SetSettings(values) if values.is_empty())
     }
+
+    /// Whether it needs `versions::RESHARDING`.
+    pub(crate) fn is_resharding(&self) -> bool {
+        match self {
+            Self::CommitMigration(_)
+            | Self::AbortMigration(_)
+            | Self::SwitchSlots(_)
+            | Self::RemoveShard(_)
+            | Self::FoundShard { .. } => true,
+            Self::SetGoal(change) => change.version() >= rivermark_types::versions::RESHARDING,
+            Self::TakeSteps { steps, .. } => steps.iter().any(|step| {
+                !matches!(
+                    step,
+                    Step::Move { .. } | Step::Remove(_) | Step::FinishDrain(_) | Step::FinishRebalance
+                )
+            }),
+            _ => false,
+        }
+    }
 }
 
 impl Step {
     /// The command that every release has for this step, for a cluster that cannot store goals yet. `None` if the step only
-    /// changes the goal.
+    /// changes the goal, or is one that such a cluster never takes.
     pub fn into_command(self) -> Option<Command> {
         match self {
             Self::Move { shard, replicas } => Some(Command::SetReplicas { shard, replicas }),
             Self::Remove(node) => Some(Command::RemoveNode(node)),
-            Self::FinishDrain(_) | Self::FinishRebalance => None,
+            _ => None,
         }
     }
 }

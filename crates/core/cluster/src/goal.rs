@@ -3,10 +3,12 @@
 //! It is part of the topology, so it outlives the command that set it and every restart. [`crate::planner`] derives the steps
 //! towards it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, Slot, versions};
+
+use crate::slots::SlotRanges;
 
 /// Its parts are independent, so that a dead node can be replaced while the cluster grows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,8 +17,15 @@ pub struct Goal {
     pub nodes: Option<u64>,
     /// The nodes that operators have named. Each is a draining member.
     pub departures: BTreeMap<NodeId, Departure>,
-    /// Whether replicas are to be spread over the zones and balanced over the nodes. Always set together with `nodes`.
+    /// Whether replicas are to be spread over the zones and balanced over the nodes. Always set together with `nodes`
+    /// and with `shards`.
     pub rebalance: bool,
+    /// The slots that are not isolated are to be shared equally by this many shards.
+    pub shards: Option<u32>,
+    /// The slots that are to get a shard of their own.
+    pub isolate: BTreeSet<Slot>,
+    /// The slots that are to give theirs up. None of them is in `isolate`.
+    pub unisolate: BTreeSet<Slot>,
 }
 
 /// What becomes of a node once its replicas have moved.
@@ -32,12 +41,34 @@ pub enum Departure {
 /// What an operator asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GoalChange {
-    /// Replaces an earlier number of nodes.
+    /// Replaces an earlier number of nodes, and leaves the number of shards alone.
     Scale(u64),
+    /// Both [`Self::Scale`] and [`Self::Reshard`].
+    ScaleWithShards {
+        nodes: u64,
+        shards: u32,
+    },
+    /// Replaces an earlier number of shards.
+    Reshard(u32),
+    Isolate(Slot),
+    /// Merges an isolated slot's shard into a neighbour. It changes nothing for any other slot.
+    Unisolate(Slot),
     Rebalance,
     Depart(NodeId, Departure),
-    /// Drops the goal, and puts the nodes that it was draining back into service.
+    /// Drops the goal, and puts the nodes that it was draining back into service. Moves and migrations in flight finish.
     Cancel,
+}
+
+impl GoalChange {
+    /// The cluster version that it needs.
+    pub fn version(self) -> u32 {
+        match self {
+            Self::Scale(_) | Self::Rebalance | Self::Depart(..) | Self::Cancel => versions::GOALS,
+            Self::ScaleWithShards { .. } | Self::Reshard(_) | Self::Isolate(_) | Self::Unisolate(_) => {
+                versions::RESHARDING
+            }
+        }
+    }
 }
 
 /// A change of the topology that brings the goal closer.
@@ -49,8 +80,18 @@ pub enum Step {
     Remove(NodeId),
     /// Ends the drain of such a node.
     FinishDrain(NodeId),
-    /// Ends a rebalance, and with it a change of the number of nodes.
+    /// Ends a rebalance, and with it a change of the number of nodes or shards.
     FinishRebalance,
+    /// Adds a shard without slots. Its id is at least [`crate::Topology::next_shard_id`].
+    AddShard { shard: ShardId, replicas: Vec<NodeId> },
+    /// Begins a migration between two shards on the same nodes.
+    BeginMigration { source: ShardId, target: ShardId, slots: SlotRanges },
+    /// Ends a migration whose slot image no replica of the target can need any more.
+    EndMigration(u64),
+    /// Removes a shard that has never owned a slot.
+    DropShard(ShardId),
+    /// Ends the isolation of a slot, or its undoing.
+    FinishIsolation(Slot),
 }
 
 impl Goal {
@@ -82,13 +123,19 @@ impl fmt::Display for Goal {
         let overall = match self.nodes {
             Some(1) => Some("scale to 1 node".to_owned()),
             Some(count) => Some(format!("scale to {count} nodes")),
-            None => self.rebalance.then(|| "rebalance".to_owned()),
+            None => (self.rebalance && self.shards.is_none()).then(|| "rebalance".to_owned()),
         };
+        let shards =
+            self.shards.map(|count| format!("reshard to {count} shard{}", if count == 1 { "" } else { "s" }));
+        let isolate = self.isolate.iter().map(|slot| format!("isolate slot {}", slot.get()));
+        let unisolate =
+            self.unisolate.iter().map(|slot| format!("undo the isolation of slot {}", slot.get()));
         let departures = self.departures.iter().map(|(node, departure)| match departure {
             Departure::Drain => format!("drain node {node}"),
             Departure::Remove => format!("remove node {node}"),
             Departure::ReplaceWith(successor) => format!("replace node {node} with node {successor}"),
         });
-        f.write_str(&overall.into_iter().chain(departures).collect::<Vec<_>>().join(", "))
+        let parts = overall.into_iter().chain(shards).chain(isolate).chain(unisolate).chain(departures);
+        f.write_str(&parts.collect::<Vec<_>>().join(", "))
     }
 }

@@ -1,13 +1,25 @@
 //! Checks what an operator asks for, and records it in the topology.
 
-use rivermark_types::NodeId;
-use rivermark_types::limits::NODES_MAX;
+use rivermark_types::limits::{NODES_MAX, SHARDS_MAX};
+use rivermark_types::{NodeId, versions};
 
 use crate::goal::{Departure, Goal, GoalChange};
 use crate::outcome::Rejection;
 use crate::topology::{Node, NodeState, Topology};
 
 impl Topology {
+    /// The change for `scale`. Without a number of shards, shards are only added, up to one for each node, and only if the
+    /// cluster's version allows.
+    pub fn scale_change(&self, nodes: u64, shards: Option<u32>) -> GoalChange {
+        let current = self.goal.shards.unwrap_or_else(|| self.shard_count());
+        let added = u32::try_from(nodes)
+            .ok()
+            .filter(|count| *count > current && self.version >= versions::RESHARDING);
+        shards
+            .or(added)
+            .map_or(GoalChange::Scale(nodes), |shards| GoalChange::ScaleWithShards { nodes, shards })
+    }
+
     /// Returns the topology with the changed goal, in which the nodes that are to leave are draining.
     ///
     /// # Errors
@@ -15,12 +27,21 @@ impl Topology {
     pub fn with_goal(&self, change: GoalChange) -> Result<Self, Rejection> {
         let mut goal = self.goal.clone();
         match change {
-            GoalChange::Scale(count) => {
-                self.check_node_count(count)?;
-                (goal.nodes, goal.rebalance) = (Some(count), true);
-                // The newer request wins.
-                goal.departures
-                    .retain(|node, departure| node.get() > count || *departure == Departure::Drain);
+            GoalChange::Scale(count) => self.scale(&mut goal, count)?,
+            GoalChange::ScaleWithShards { nodes, shards } => {
+                self.scale(&mut goal, nodes)?;
+                goal.shards = Some(shards);
+            }
+            GoalChange::Reshard(count) => (goal.shards, goal.rebalance) = (Some(count), true),
+            GoalChange::Isolate(slot) => {
+                if goal.unisolate.remove(&slot) || !self.isolated.contains(&slot) {
+                    goal.isolate.insert(slot);
+                }
+            }
+            GoalChange::Unisolate(slot) => {
+                if goal.isolate.remove(&slot) || self.isolated.contains(&slot) {
+                    goal.unisolate.insert(slot);
+                }
             }
             GoalChange::Rebalance => goal.rebalance = true,
             GoalChange::Depart(node, departure) => {
@@ -31,6 +52,9 @@ impl Topology {
                 }
             }
             GoalChange::Cancel => goal = Goal::default(),
+        }
+        if change.version() >= versions::RESHARDING && !matches!(change, GoalChange::Unisolate(_)) {
+            self.check_shard_count(&goal)?;
         }
         let mut changed = Self { goal, ..self.clone() };
         for node in changed.nodes.values_mut() {
@@ -70,6 +94,21 @@ impl Topology {
         joined
     }
 
+    fn scale(&self, goal: &mut Goal, count: u64) -> Result<(), Rejection> {
+        self.check_node_count(count)?;
+        (goal.nodes, goal.rebalance) = (Some(count), true);
+        // The newer request wins.
+        goal.departures.retain(|node, departure| node.get() > count || *departure == Departure::Drain);
+        Ok(())
+    }
+
+    /// The limit includes the shards of isolated slots.
+    fn check_shard_count(&self, goal: &Goal) -> Result<(), Rejection> {
+        let shared = goal.shards.unwrap_or_else(|| self.shard_count()) as usize;
+        let total = shared + self.isolated.union(&goal.isolate).count();
+        if shared == 0 || total > SHARDS_MAX { Err(Rejection::ShardCount) } else { Ok(()) }
+    }
+
     fn check_node_count(&self, count: u64) -> Result<(), Rejection> {
         let replicas = self.shards.values().map(|shard| shard.replicas.len() as u64).max().unwrap_or(1);
         match count {
@@ -98,7 +137,7 @@ impl Topology {
 
     fn check_replicas_can_move(&self) -> Result<(), Rejection> {
         let joining = self.missing_nodes().count();
-        for shard in self.shards.values() {
+        for shard in self.shards.values().filter(|shard| !self.is_idle(shard)) {
             let spare = self.active_nodes().filter(|node| !shard.replicas.contains(node)).count() + joining;
             let mut leaving = shard.replicas.iter().filter(|node| self.goal.departure(**node).is_some());
             if let Some(&node) = leaving.nth(spare) {

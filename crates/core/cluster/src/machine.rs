@@ -6,6 +6,9 @@
 //!
 //! The machine does not know which nodes are alive or which ones lead: it holds decisions, not observations.
 
+mod resharding;
+mod users;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -16,13 +19,12 @@ use rivermark_types::{NodeId, ShardId, UnixMillis, versions};
 
 use crate::assignment::initial_topology;
 use crate::codec::DecodeError;
-use crate::command::{Bootstrap, Command, SetUser, UpdateNode};
+use crate::command::{Bootstrap, Command, UpdateNode};
 use crate::encoding;
 use crate::goal::{Departure, GoalChange, Step};
 use crate::outcome::{Outcome, Rejection};
 use crate::settings::Setting;
-use crate::topology::{FIRST_VERSION, Node, NodeState, Topology};
-use crate::users::{DEFAULT_USER, UserRecord};
+use crate::topology::{FIRST_VERSION, Node, NodeState, Shard, Topology};
 
 const DIGEST: crc::Crc<u64> = crc::Crc::<u64>::new(&crc::CRC_64_XZ);
 
@@ -45,6 +47,10 @@ pub struct Machine {
 }
 
 impl Machine {
+    pub(crate) fn at(topology: Topology) -> Self {
+        Self { topology: Arc::new(topology) }
+    }
+
     /// The machine of a cluster that is not bootstrapped.
     pub fn new() -> Self {
         Self::default()
@@ -97,6 +103,9 @@ impl Machine {
             Command::Bootstrap(bootstrap) => self.bootstrap(bootstrap, FIRST_VERSION),
             Command::BootstrapAt { bootstrap, version } => self.bootstrap(bootstrap, *version),
             _ if self.topology.cluster_id.is_none() => Err(Rejection::NotBootstrapped),
+            _ if command.is_resharding() && self.topology.version < versions::RESHARDING => {
+                Err(Rejection::VersionTooLow { needed: versions::RESHARDING })
+            }
             Command::AddNode(node) => self.add_node(node),
             Command::UpdateNode(update) => self.update_node(update),
             Command::SetNodeState { node, state } => self.set_node_state(*node, *state),
@@ -115,6 +124,11 @@ impl Machine {
             Command::SetZone { node, zone } => self.set_zone(*node, zone),
             Command::SetGoal(change) => self.set_goal(*change),
             Command::Join { node, zone } => self.all_or_nothing(|machine| machine.join(node, zone)),
+            Command::CommitMigration(id) => self.commit_migration(*id),
+            Command::AbortMigration(id) => self.abort_migration(*id),
+            Command::SwitchSlots(id) => self.switch_slots(*id),
+            Command::RemoveShard(shard) => self.remove_shard(*shard),
+            Command::FoundShard { shard, replica } => self.found_shard(*shard, *replica),
             Command::TakeSteps { epoch, .. } if *epoch != self.topology.epoch => {
                 Err(Rejection::TopologyChanged)
             }
@@ -186,7 +200,17 @@ impl Machine {
             Step::Move { shard, replicas } => _ = self.set_replicas(*shard, replicas)?,
             Step::Remove(node) => _ = self.remove_node(*node)?,
             Step::FinishDrain(node) => _ = self.change().goal.departures.remove(node),
-            Step::FinishRebalance => (self.change().goal.nodes, self.change().goal.rebalance) = (None, false),
+            Step::FinishRebalance => {
+                let goal = &mut self.change().goal;
+                (goal.nodes, goal.shards, goal.rebalance) = (None, None, false);
+            }
+            Step::AddShard { shard, replicas } => self.add_shard(*shard, replicas)?,
+            Step::BeginMigration { source, target, slots } => {
+                self.begin_migration(*source, *target, slots)?
+            }
+            Step::EndMigration(id) => _ = self.end_migration(*id)?,
+            Step::DropShard(shard) => self.drop_shard(*shard)?,
+            Step::FinishIsolation(slot) => self.finish_isolation(*slot),
         }
         Ok(())
     }
@@ -244,7 +268,17 @@ impl Machine {
     }
 
     fn set_replicas(&mut self, shard: ShardId, replicas: &[NodeId]) -> Result<Change, Rejection> {
-        let known = self.topology.shard(shard).ok_or(Rejection::ShardUnknown { shard })?;
+        let known = self.known_shard(shard)?;
+        self.check_replicas(replicas, &known.replicas)?;
+        if known.replicas == replicas {
+            return Ok(Change::None);
+        }
+        self.change_shard(shard).replicas = replicas.to_vec();
+        self.move_partner(shard, replicas);
+        Ok(Change::Made)
+    }
+
+    fn check_replicas(&self, replicas: &[NodeId], may_be_draining: &[NodeId]) -> Result<(), Rejection> {
         if !(1..=SHARD_REPLICAS_MAX).contains(&replicas.len()) {
             return Err(Rejection::ReplicaCount);
         }
@@ -254,16 +288,11 @@ impl Machine {
             if !seen.insert(node) {
                 return Err(Rejection::DuplicateReplica { node });
             }
-            if state == NodeState::Draining && !known.replicas.contains(&node) {
+            if state == NodeState::Draining && !may_be_draining.contains(&node) {
                 return Err(Rejection::NodeDraining { node });
             }
         }
-        if known.replicas == replicas {
-            return Ok(Change::None);
-        }
-        let shard = self.change().shards.get_mut(&shard).expect("looked up above");
-        shard.replicas = replicas.to_vec();
-        Ok(Change::Made)
+        Ok(())
     }
 
     fn mark_bootstrapped(&mut self, shards: &BTreeSet<ShardId>) -> Result<Change, Rejection> {
@@ -294,44 +323,6 @@ impl Machine {
             return Ok(Change::None);
         }
         self.change().settings = settings;
-        Ok(Change::Made)
-    }
-
-    fn set_user(&mut self, set: &SetUser) -> Result<Change, Rejection> {
-        let known = self.topology.users.get(&set.name);
-        if known.is_some_and(|known| known.user == set.user) {
-            return Ok(Change::None);
-        }
-        if known.map_or(0, |known| known.revision) != set.replaces {
-            return Err(Rejection::UserChanged);
-        }
-        let epoch = self.topology.epoch + 1;
-        let created = known.map_or(epoch, |known| known.created);
-        if !set.user.fits(&set.name) {
-            return Err(Rejection::UserTooLarge);
-        }
-        let record = UserRecord { user: set.user.clone(), created, revision: epoch };
-        let mut users = (*self.topology.users).clone();
-        users.records.insert(Bytes::copy_from_slice(&set.name), Arc::new(record));
-        if !users.fit() {
-            return Err(Rejection::UsersTooLarge);
-        }
-        users.version = epoch;
-        self.change().users = Arc::new(users);
-        Ok(Change::Made)
-    }
-
-    fn remove_users(&mut self, names: &BTreeSet<Bytes>) -> Result<Change, Rejection> {
-        if names.contains(DEFAULT_USER) {
-            return Err(Rejection::CannotRemoveDefaultUser);
-        }
-        let mut users = (*self.topology.users).clone();
-        users.records.retain(|name, _| !names.contains(name));
-        if users.records.len() == self.topology.users.records.len() {
-            return Ok(Change::None);
-        }
-        users.version = self.topology.epoch + 1;
-        self.change().users = Arc::new(users);
         Ok(Change::Made)
     }
 
@@ -377,6 +368,14 @@ impl Machine {
             None if self.topology.is_removed(node) => Err(Rejection::NodeRemoved { node }),
             None => Err(Rejection::NodeUnknown { node }),
         }
+    }
+
+    fn known_shard(&self, shard: ShardId) -> Result<&Shard, Rejection> {
+        self.topology.shard(shard).ok_or(Rejection::ShardUnknown { shard })
+    }
+
+    fn change_shard(&mut self, shard: ShardId) -> &mut Shard {
+        self.change().shards.get_mut(&shard).expect("the command was checked")
     }
 
     fn replace_node(&mut self, node: Node) -> Result<Change, Rejection> {

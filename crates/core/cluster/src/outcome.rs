@@ -36,7 +36,7 @@ pub enum Rejection {
     /// Bootstrap without nodes or with more than allowed, or adding a node to a cluster that has the maximum.
     #[error("a cluster must have 1 to {NODES_MAX} nodes")]
     NodeCount,
-    /// Bootstrap without stream shards or with more than allowed.
+    /// Bootstrap or a goal without stream shards, or with more than allowed.
     #[error("a cluster must have 1 to {SHARDS_MAX} shards")]
     ShardCount,
     /// No replicas, more than allowed, or more than there are nodes.
@@ -108,6 +108,23 @@ pub enum Rejection {
     TopologyChanged,
     #[error("the zone of node {node} is longer than {ZONE_BYTES_MAX} bytes")]
     ZoneTooLong { node: NodeId },
+    #[error("this needs cluster version {needed}: upgrade every node first")]
+    VersionTooLow { needed: u32 },
+    #[error("shard id {shard} is taken: the ids of shards are never reused")]
+    ShardIdTaken { shard: ShardId },
+    #[error("shard {shard} owns slots or is in a migration")]
+    ShardInUse { shard: ShardId },
+    #[error("another replica has already started shard {shard}")]
+    ShardFounded { shard: ShardId },
+    #[error(
+        "shard {from} cannot give these slots to shard {to}: it must own them, and the target must be another stream shard on the same nodes that is not retired"
+    )]
+    BadMigration { from: ShardId, to: ShardId },
+    #[error("migration {id} was aborted, or has ended")]
+    MigrationUnknown { id: u64 },
+    /// Aborting a committed migration, switching one that is not committed, or ending one that has not switched.
+    #[error("migration {id} is not in the phase that this step needs")]
+    MigrationPhase { id: u64 },
 }
 
 impl Outcome {

@@ -3,20 +3,37 @@
 //! [`plan`] is a pure function of the topology and of what the nodes report, and remembers nothing. So any node can take over
 //! as the coordinator at any moment, and every node can say what is left.
 
+mod migrations;
 mod placement;
+
 mod schedule;
+mod shares;
 mod statistics;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_types::{NodeId, ShardId};
 
+use self::migrations::Scheduler;
 pub use self::placement::Move;
 use self::placement::Placement;
 pub use self::schedule::{Blocker, INCOMING_MAX};
+use self::shares::Transfer;
 pub use self::statistics::{FILL_PERCENT_MAX, NodeStatistics, ShardStatistics, Size, Statistics};
 use crate::goal::{Departure, Step};
-use crate::topology::Topology;
+use crate::slots::SlotRanges;
+use crate::topology::{Migration, Topology};
+
+/// A migration that has not begun.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedMigration {
+    pub source: ShardId,
+    /// `None` for a shard that has yet to be added.
+    pub target: Option<ShardId>,
+    pub slots: SlotRanges,
+    /// What the slots hold in one replica, if the source's data is spread evenly over its slots.
+    pub bytes: u64,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
@@ -30,6 +47,10 @@ pub struct Plan {
     pub moves: Vec<Move>,
     /// The nodes that have yet to be removed.
     pub removals: Vec<NodeId>,
+    /// The migrations that have not begun, including those in `steps`.
+    pub migrations: Vec<PlannedMigration>,
+    /// The migrations that have begun and not ended.
+    pub migrating: Vec<Migration>,
     pub blockers: BTreeSet<Blocker>,
     pub bytes_left: u64,
     /// If nothing blocks, and the network is as fast as the nodes' rate limits.
@@ -38,11 +59,20 @@ pub struct Plan {
 
 impl Plan {
     pub fn steps_left(&self) -> usize {
-        self.joins.len() + self.moving.len() + self.moves.len() + self.removals.len()
+        self.joins.len()
+            + self.moving.len()
+            + self.moves.len()
+            + self.removals.len()
+            + self.migrations.len()
+            + self.migrating.len()
     }
 }
 
-/// Plans the steps to the topology's goal.
+/// Roughly what a migration takes until it has ended.
+const MIGRATION_SECONDS: u64 = 1;
+
+/// Plans the steps to the topology's goal. Nodes leave first, then slots change shards, and then replicas are balanced: in any other
+/// order, data would be copied twice.
 pub fn plan(topology: &Topology, statistics: &Statistics) -> Plan {
     let goal = topology.goal();
     let joins: Vec<NodeId> = topology.missing_nodes().collect();
@@ -59,33 +89,95 @@ pub fn plan(topology: &Topology, statistics: &Statistics) -> Plan {
         blockers
             .extend(placement.evacuate(*node, *departure).map(|shard| Blocker::NoEligibleNode(shard, *node)));
     }
-    if goal.rebalance && joins.is_empty() {
+    let (transfers, are_nodes_final) =
+        (shares::transfers(topology), joins.is_empty() && placement.moves.is_empty());
+    let mut migrations = Scheduler::run(topology, statistics, if are_nodes_final { &transfers } else { &[] });
+    blockers.append(&mut migrations.blockers);
+    migrations.merges.iter().for_each(|(shard, taker)| placement.gather(*shard, *taker));
+    let are_slots_final = transfers.is_empty() && topology.migrations().is_empty();
+    let isolating = || goal.isolate.iter().filter_map(|slot| topology.shard_of(*slot));
+    if goal.rebalance && joins.is_empty() && are_slots_final {
         placement.spread();
         placement.balance();
+    } else if are_nodes_final && are_slots_final {
+        isolating().for_each(|shard| placement.relieve(shard));
     }
     let moves = placement.moves;
     let mut steps = schedule::start(topology, statistics, &moves, &mut blockers);
-    let shards = || topology.shards().keys().copied();
-    for &(node, departure) in &departures {
-        if topology.shards_on(node).next().is_none()
-            && !shards().any(|shard| statistics.shard(shard).may_need(node))
-        {
-            steps.push(if departure == Departure::Drain {
-                Step::FinishDrain(node)
-            } else {
-                Step::Remove(node)
-            });
-        }
-    }
+    steps.append(&mut migrations.steps);
+    steps.extend(
+        departures
+            .iter()
+            .filter_map(|(node, departure)| finish_departure(topology, statistics, *node, *departure)),
+    );
     let removals =
         departures.iter().filter(|(_, departure)| *departure != Departure::Drain).map(|(node, _)| *node);
-    let moving: Vec<ShardId> = shards().filter(|shard| statistics.shard(*shard).is_moving()).collect();
+    let placed = topology.shards().values().filter(|shard| !topology.is_idle(shard)).map(|shard| shard.id);
+    let moving: Vec<ShardId> = placed.filter(|shard| statistics.shard(*shard).is_moving()).collect();
     let has_surplus = topology.nodes().keys().any(|node| goal.excludes(*node));
-    if goal.rebalance && joins.is_empty() && moves.is_empty() && moving.is_empty() && !has_surplus {
-        steps.push(Step::FinishRebalance);
+    if are_slots_final && moves.is_empty() && moving.is_empty() {
+        steps.extend(goal.isolate.union(&goal.unisolate).copied().map(Step::FinishIsolation));
+        steps.extend((goal.rebalance && joins.is_empty() && !has_surplus).then_some(Step::FinishRebalance));
     }
-    let (bytes_left, seconds_left) = schedule::estimate(statistics, &moves);
-    Plan { steps, joins, moving, moves, removals: removals.collect(), blockers, bytes_left, seconds_left }
+    let (bytes_left, seconds) = schedule::estimate(statistics, &moves);
+    Plan {
+        steps,
+        joins,
+        moving,
+        moves,
+        removals: removals.collect(),
+        seconds_left: seconds
+            + MIGRATION_SECONDS * (longest_series(&transfers) + u64::from(!topology.migrations().is_empty())),
+        migrations: transfers.into_iter().map(|transfer| describe(topology, statistics, transfer)).collect(),
+        migrating: topology.migrations().to_vec(),
+        blockers,
+        bytes_left,
+    }
+}
+
+fn finish_departure(
+    topology: &Topology,
+    statistics: &Statistics,
+    node: NodeId,
+    departure: Departure,
+) -> Option<Step> {
+    let is_needed = topology.shards_on(node).next().is_some()
+        || topology
+            .shards()
+            .values()
+            .any(|shard| !shard.is_unused() && statistics.shard(shard.id).may_need(node));
+    (!is_needed).then_some(if departure == Departure::Drain {
+        Step::FinishDrain(node)
+    } else {
+        Step::Remove(node)
+    })
+}
+
+/// The most transfers that one shard takes part in, which happen one after another.
+fn longest_series(transfers: &[Transfer]) -> u64 {
+    let mut counts = BTreeMap::<ShardId, u64>::new();
+    for Transfer { source, target, .. } in transfers {
+        [Some(*source), target.shard()]
+            .into_iter()
+            .flatten()
+            .for_each(|shard| *counts.entry(shard).or_default() += 1);
+    }
+    counts.into_values().max().unwrap_or(0)
+}
+
+fn describe(topology: &Topology, statistics: &Statistics, transfer: Transfer) -> PlannedMigration {
+    let Transfer { source, target, slots } = transfer;
+    let owned = topology.shard(source).map_or(0, |shard| shard.slots.count()).max(slots.count());
+    let bytes = statistics.shard(source).size.part(slots.count(), owned).disk;
+    PlannedMigration { source, target: target.shard(), slots, bytes }
+}
+
+/// Whether the topology's goal separates slots that share a shard now.
+pub fn splits(topology: &Topology) -> bool {
+    let is_part = |transfer: &Transfer| {
+        topology.shard(transfer.source).is_some_and(|source| source.slots != transfer.slots)
+    };
+    shares::transfers(topology).iter().any(is_part)
 }
 
 /// Whether a rebalance would spread some shard better over the zones. The coordinator then starts one.

@@ -84,6 +84,33 @@ impl SlotRanges {
     pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
         self.0.iter().flat_map(|range| range.iter())
     }
+
+    /// The first and the last slot of each range.
+    pub(crate) fn bounds(&self) -> Vec<(Slot, Slot)> {
+        self.0.iter().map(|range| (range.first, range.last)).collect()
+    }
+
+    #[must_use]
+    pub fn union(&self, other: &Self) -> Self {
+        self.0.iter().chain(&other.0).copied().collect()
+    }
+
+    /// The slots that are not in `other`.
+    #[must_use]
+    pub fn without(&self, other: &Self) -> Self {
+        let mut rest = Vec::new();
+        for range in &self.0 {
+            let mut first = range.first.get();
+            let holes = &other.0[other.0.partition_point(|hole| hole.last < range.first)..];
+            for hole in holes.iter().take_while(|hole| hole.first <= range.last) {
+                let before = hole.first.get().checked_sub(1);
+                rest.extend(before.and_then(|last| SlotRange::from_numbers(first, last)));
+                first = hole.last.get() + 1;
+            }
+            rest.extend(SlotRange::from_numbers(first, range.last.get()));
+        }
+        Self(rest)
+    }
 }
 
 /// Builds the union of ranges, which may come in any order and may overlap.
@@ -107,6 +134,12 @@ impl FromIterator<SlotRange> for SlotRanges {
 impl From<SlotRange> for SlotRanges {
     fn from(range: SlotRange) -> Self {
         Self(vec![range])
+    }
+}
+
+impl From<Slot> for SlotRanges {
+    fn from(slot: Slot) -> Self {
+        SlotRange { first: slot, last: slot }.into()
     }
 }
 

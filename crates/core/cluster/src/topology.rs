@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rivermark_commands::policy::DefaultPolicy;
-use rivermark_types::{NodeId, SLOT_COUNT, ShardId, Slot, UnixMillis};
+use rivermark_types::limits::SHARDS_MAX;
+use rivermark_types::{NodeId, ReplicaId, SLOT_COUNT, ShardId, Slot, UnixMillis};
 
 use crate::address;
 use crate::goal::Goal;
@@ -15,6 +16,9 @@ use crate::users::Users;
 
 /// The [version](Topology::version) of a cluster that has never recorded one. Nodes of every release can be its members.
 pub const FIRST_VERSION: u32 = rivermark_types::versions::FIRST;
+
+/// The most stream shards that a topology has. A goal asks for at most `SHARDS_MAX`; the others are temporary or retired.
+pub const STREAM_SHARDS_MAX: usize = SHARDS_MAX + 256;
 
 /// A member of the cluster: one server process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -73,6 +77,60 @@ pub struct Shard {
     /// Whether the shard has ever had a leader. From then on, a new replica must get all its data from the others. If
     /// it bootstrapped the shard again instead, there would be an empty shard beside the full one.
     pub is_bootstrapped: bool,
+    /// The id of the last migration that changed its slots, or zero. Commands name the slot epoch they were planned for.
+    pub slot_epoch: u64,
+    /// The one replica that may start a shard that was added after Bootstrap. Every other replica joins it.
+    pub founder: Option<ReplicaId>,
+}
+
+impl Shard {
+    pub(crate) fn new(id: ShardId, replicas: Vec<NodeId>, slots: SlotRanges) -> Self {
+        Self { id, replicas, slots, is_bootstrapped: false, slot_epoch: 0, founder: None }
+    }
+
+    /// Whether it has given away all its slots. It never gets any again.
+    pub fn is_retired(&self) -> bool {
+        self.id != ShardId::METADATA && self.slots.is_empty() && self.slot_epoch != 0
+    }
+
+    /// Whether it was added after Bootstrap, and has not owned a slot yet.
+    pub fn is_unused(&self) -> bool {
+        self.id != ShardId::METADATA && self.slots.is_empty() && self.slot_epoch == 0
+    }
+
+    /// Whether its replicas are on exactly these distinct nodes, in any order.
+    pub(crate) fn is_on(&self, nodes: &[NodeId]) -> bool {
+        self.replicas.len() == nodes.len() && nodes.iter().all(|node| self.replicas.contains(node))
+    }
+}
+
+/// Slots that pass from one shard to another. Both shards are on the same nodes, and move only together, until it ends.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Migration {
+    /// The epoch at which it began. It becomes the slot epoch of both shards.
+    pub id: u64,
+    pub source: ShardId,
+    pub target: ShardId,
+    /// Never empty.
+    pub slots: SlotRanges,
+    pub phase: MigrationPhase,
+}
+
+impl Migration {
+    /// The source and the target.
+    pub fn shards(&self) -> [ShardId; 2] {
+        [self.source, self.target]
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum MigrationPhase {
+    /// Cross-shard work that involves the two shards is fenced off and drains. The migration can still be aborted.
+    Fencing,
+    /// The source detaches the slots and the target attaches them. The topology still lists them at the source.
+    Committed,
+    /// The target owns the slots. The source keeps their image until no replica of the target can need it.
+    Switched,
 }
 
 /// The cluster at one epoch.
@@ -100,6 +158,14 @@ pub struct Topology {
     pub(crate) zones: BTreeMap<NodeId, String>,
     pub(crate) goal: Goal,
     pub(crate) cancelled_at: u64,
+    pub(crate) migrations: Vec<Migration>,
+    /// The id of the last migration that began, or zero.
+    pub(crate) last_migration: u64,
+    pub(crate) slot_map_epoch: u64,
+    /// The highest shard id there has ever been. Zero until a shard is added or removed.
+    pub(crate) last_shard: u32,
+    /// Each is the only slot of its shard.
+    pub(crate) isolated: BTreeSet<Slot>,
 }
 
 impl Default for Topology {
@@ -121,12 +187,17 @@ impl Default for Topology {
             zones: BTreeMap::new(),
             goal: Goal::default(),
             cancelled_at: 0,
+            migrations: Vec::new(),
+            last_migration: 0,
+            slot_map_epoch: 0,
+            last_shard: 0,
+            isolated: BTreeSet::new(),
         }
     }
 }
 
 impl Topology {
-    /// Increases by one with every change to the topology. Zero before Bootstrap.
+    /// Increases with every change to the topology: by one, or by the number of migrations that it begins. Zero before Bootstrap.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -204,9 +275,53 @@ impl Topology {
         self.shards.get(&id)
     }
 
-    /// The shards that hold streams, ordered by id.
+    /// All shards but the metadata shard, ordered by id. Unused and retired ones are among them.
     pub fn stream_shards(&self) -> impl Iterator<Item = &Shard> {
         self.shards.values().filter(|shard| shard.id != ShardId::METADATA)
+    }
+
+    /// The shards that own slots, ordered by id.
+    pub fn slot_owners(&self) -> impl Iterator<Item = &Shard> {
+        self.shards.values().filter(|shard| !shard.slots.is_empty())
+    }
+
+    /// The slots that have a shard of their own, which a change of the number of shards neither counts nor touches.
+    pub fn isolated_slots(&self) -> &BTreeSet<Slot> {
+        &self.isolated
+    }
+
+    /// The number of shards as a goal counts them: those that own slots, other than an isolated one.
+    pub fn shard_count(&self) -> u32 {
+        (self.slot_owners().count() - self.isolated.len()) as u32
+    }
+
+    /// The id for the next shard that is added. Ids are never reused.
+    pub fn next_shard_id(&self) -> ShardId {
+        let highest = self.shards.keys().next_back().map_or(0, |id| id.get());
+        ShardId::new(highest.max(self.last_shard).saturating_add(1))
+    }
+
+    /// Whether the shard is gone for good. A shard that is unknown and not removed may have been added at a later epoch.
+    pub fn is_shard_removed(&self, id: ShardId) -> bool {
+        self.last_shard != 0 && id.get() <= self.last_shard && !self.shards.contains_key(&id)
+    }
+
+    /// Whether it is a stream shard without slots and without a migration. Such a shard is not moved, but removed.
+    pub(crate) fn is_idle(&self, shard: &Shard) -> bool {
+        shard.id != ShardId::METADATA && shard.slots.is_empty() && self.partner_of(shard.id).is_none()
+    }
+
+    /// The other shard of this shard's migration.
+    pub(crate) fn partner_of(&self, shard: ShardId) -> Option<ShardId> {
+        self.migrations.iter().find_map(|migration| match migration.shards() {
+            [own, other] | [other, own] if own == shard => Some(other),
+            _ => None,
+        })
+    }
+
+    /// Whether a slot is the only one of its shard.
+    pub(crate) fn is_alone(&self, slot: Slot) -> bool {
+        self.shard_of(slot).and_then(|id| self.shard(id)).is_some_and(|shard| shard.slots.count() == 1)
     }
 
     /// The nodes that hold a shard's replicas, preferred leader first. Empty for an unknown shard.

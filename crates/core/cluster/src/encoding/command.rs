@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use rivermark_types::{NodeId, ShardId, UnixMillis};
+use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 
 use super::goal::{
     read_change, read_replicas, read_steps, read_zone, write_change, write_replicas, write_steps, write_zone,
@@ -69,6 +69,14 @@ impl Command {
                 w.text(2, zone);
             }),
             Self::SetZone { node, zone } => writer.message(22, |w| write_zone(w, *node, zone)),
+            Self::CommitMigration(id) => writer.message(23, |w| w.number(1, *id)),
+            Self::AbortMigration(id) => writer.message(24, |w| w.number(1, *id)),
+            Self::SwitchSlots(id) => writer.message(25, |w| w.number(1, *id)),
+            Self::RemoveShard(shard) => writer.number(26, u64::from(shard.get())),
+            Self::FoundShard { shard, replica } => writer.message(27, |w| {
+                w.number(1, u64::from(shard.get()));
+                w.number(2, replica.get());
+            }),
         }
         writer.into_bytes()
     }
@@ -107,6 +115,11 @@ impl Command {
             20 => read_steps(message).map(|(epoch, steps)| Self::TakeSteps { epoch, steps }),
             21 => read_join(message),
             22 => read_zone(message).map(|(node, zone)| Self::SetZone { node, zone }),
+            23 => read_number(message, "migration id").map(Self::CommitMigration),
+            24 => read_number(message, "migration id").map(Self::AbortMigration),
+            25 => read_number(message, "migration id").map(Self::SwitchSlots),
+            26 => field.narrow().map(ShardId::new).map(Self::RemoveShard),
+            27 => read_found_shard(message),
             _ => Err(DecodeError::Unknown { what: "command", number: tag }),
         }
     }
@@ -298,6 +311,21 @@ fn read_raise_version(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
     Ok(Command::RaiseVersion { version: version.ok_or(DecodeError::Missing("version"))?, supported_by })
 }
 
+fn read_found_shard(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
+    let (mut shard, mut replica) = (None, None);
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => shard = Some(ShardId::new(field.narrow()?)),
+            2 => replica = Some(ReplicaId::from(field.number()?)),
+            _ => reader.unknown("founder field", tag)?,
+        }
+    }
+    Ok(Command::FoundShard {
+        shard: shard.ok_or(DecodeError::Missing("shard id"))?,
+        replica: replica.ok_or(DecodeError::Missing("replica id"))?,
+    })
+}
+
 /// Reads a command whose only field is a number.
 fn read_number(mut reader: Reader<'_>, what: &'static str) -> Result<u64, DecodeError> {
     let mut number = None;
@@ -324,8 +352,13 @@ mod tests {
             let unknown = DecodeError::Unknown { what: "command", number: *tag };
             Command::decode(&writer.into_bytes()) != Err(unknown)
         };
-        let versions: [&[u64]; 4] =
-            [&[1, 2, 3, 4, 5, 6, 8, 9, 10, 11], &[12, 13, 14, 15, 16], &[17, 18], &[19, 20, 21, 22]];
+        let versions: [&[u64]; 5] = [
+            &[1, 2, 3, 4, 5, 6, 8, 9, 10, 11],
+            &[12, 13, 14, 15, 16],
+            &[17, 18],
+            &[19, 20, 21, 22],
+            &[23, 24, 25, 26, 27],
+        ];
         assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
         assert_eq!(Setting::ALL.map(Setting::version), [1, 1, 1, 1, 1, 3]);
     }

@@ -2,6 +2,7 @@
 
 use rivermark_types::{NodeId, ShardId};
 
+use super::migration::{read_slot, read_transfer, write_transfer};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::goal::{Departure, Goal, GoalChange, Step};
 
@@ -13,6 +14,9 @@ pub(super) fn write_goal(writer: &mut Writer, goal: &Goal) {
     for (node, departure) in &goal.departures {
         writer.message(3, |w| write_departure(w, *node, *departure));
     }
+    goal.shards.into_iter().for_each(|count| writer.number(4, count.into()));
+    goal.isolate.iter().for_each(|slot| writer.number(5, slot.get().into()));
+    goal.unisolate.iter().for_each(|slot| writer.number(6, slot.get().into()));
 }
 
 pub(super) fn read_goal(mut reader: Reader<'_>) -> Result<Goal, DecodeError> {
@@ -22,6 +26,9 @@ pub(super) fn read_goal(mut reader: Reader<'_>) -> Result<Goal, DecodeError> {
             1 => goal.nodes = Some(field.number()?),
             2 => goal.rebalance = field.number()? != 0,
             3 => goal.departures.extend([read_departure(field.message()?)?]),
+            4 => goal.shards = Some(field.narrow()?),
+            5 => goal.isolate.extend([read_slot(field)?]),
+            6 => goal.unisolate.extend([read_slot(field)?]),
             _ => reader.unknown("goal field", tag)?,
         }
     }
@@ -56,6 +63,13 @@ pub(super) fn write_change(writer: &mut Writer, change: GoalChange) {
         GoalChange::Rebalance => writer.message(2, |_| {}),
         GoalChange::Depart(node, departure) => writer.message(3, |w| write_departure(w, node, departure)),
         GoalChange::Cancel => writer.message(4, |_| {}),
+        GoalChange::Reshard(count) => writer.number(5, count.into()),
+        GoalChange::Isolate(slot) => writer.number(6, slot.get().into()),
+        GoalChange::Unisolate(slot) => writer.number(7, slot.get().into()),
+        GoalChange::ScaleWithShards { nodes, shards } => writer.message(8, |w| {
+            w.number(1, nodes);
+            w.number(2, shards.into());
+        }),
     }
 }
 
@@ -67,8 +81,27 @@ pub(super) fn read_change(mut reader: Reader<'_>) -> Result<GoalChange, DecodeEr
         2 => Ok(GoalChange::Rebalance),
         3 => read_departure(field.message()?).map(|(node, departure)| GoalChange::Depart(node, departure)),
         4 => Ok(GoalChange::Cancel),
+        5 => field.narrow().map(GoalChange::Reshard),
+        6 => read_slot(field).map(GoalChange::Isolate),
+        7 => read_slot(field).map(GoalChange::Unisolate),
+        8 => read_scale_with_shards(field.message()?),
         _ => Err(DecodeError::Unknown { what: "goal change", number: tag }),
     }
+}
+
+fn read_scale_with_shards(mut reader: Reader<'_>) -> Result<GoalChange, DecodeError> {
+    let (mut nodes, mut shards) = (None, None);
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => nodes = Some(field.number()?),
+            2 => shards = Some(field.narrow()?),
+            _ => reader.unknown("scale field", tag)?,
+        }
+    }
+    Ok(GoalChange::ScaleWithShards {
+        nodes: nodes.ok_or(DecodeError::Missing("number of nodes"))?,
+        shards: shards.ok_or(DecodeError::Missing("number of shards"))?,
+    })
 }
 
 /// The tag of each step is its kind.
@@ -80,6 +113,13 @@ pub(super) fn write_steps(writer: &mut Writer, epoch: u64, steps: &[Step]) {
             Step::Remove(node) => writer.number(3, node.get()),
             Step::FinishDrain(node) => writer.number(4, node.get()),
             Step::FinishRebalance => writer.message(5, |_| {}),
+            Step::AddShard { shard, replicas } => writer.message(6, |w| write_replicas(w, *shard, replicas)),
+            Step::BeginMigration { source, target, slots } => {
+                writer.message(7, |w| write_transfer(w, *source, *target, slots))
+            }
+            Step::EndMigration(id) => writer.number(8, *id),
+            Step::DropShard(shard) => writer.number(9, shard.get().into()),
+            Step::FinishIsolation(slot) => writer.number(10, slot.get().into()),
         }
     }
 }
@@ -95,6 +135,17 @@ pub(super) fn read_steps(mut reader: Reader<'_>) -> Result<(u64, Vec<Step>), Dec
             3 => steps.push(Step::Remove(NodeId::new(field.number()?))),
             4 => steps.push(Step::FinishDrain(NodeId::new(field.number()?))),
             5 => steps.push(Step::FinishRebalance),
+            6 => {
+                let (shard, replicas) = read_replicas(field.message()?)?;
+                steps.push(Step::AddShard { shard, replicas });
+            }
+            7 => {
+                let (source, target, slots) = read_transfer(field.message()?)?;
+                steps.push(Step::BeginMigration { source, target, slots });
+            }
+            8 => steps.push(Step::EndMigration(field.number()?)),
+            9 => steps.push(Step::DropShard(ShardId::new(field.narrow()?))),
+            10 => steps.push(Step::FinishIsolation(read_slot(field)?)),
             _ => reader.unknown("step", tag)?,
         }
     }

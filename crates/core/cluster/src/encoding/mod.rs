@@ -2,6 +2,7 @@
 
 mod command;
 mod goal;
+mod migration;
 mod outcome;
 pub(crate) mod snapshot;
 mod topology;

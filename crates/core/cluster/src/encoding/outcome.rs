@@ -56,10 +56,7 @@ fn write_rejection(writer: &mut Writer, rejection: &Rejection) {
         Rejection::NodeUnknown { node } => of_node(writer, 10, *node),
         Rejection::NodeHoldsReplica { node, shard } => of_replica(writer, 11, *node, *shard),
         Rejection::NodeDraining { node } => of_node(writer, 12, *node),
-        Rejection::ShardUnknown { shard } => {
-            kind(13);
-            writer.number(3, u64::from(shard.get()));
-        }
+        Rejection::ShardUnknown { shard } => of_shard(writer, 13, *shard),
         Rejection::DuplicateReplica { node } => of_node(writer, 14, *node),
         Rejection::SettingOutOfBounds { name, value } => {
             kind(17);
@@ -75,14 +72,31 @@ fn write_rejection(writer: &mut Writer, rejection: &Rejection) {
         Rejection::NoEligibleNode { shard, node } => of_replica(writer, 24, *node, *shard),
         Rejection::SameNode { node } => of_node(writer, 25, *node),
         Rejection::NotAReplica { shard, node } => of_replica(writer, 26, *node, *shard),
-        Rejection::TooFewNodes { replicas } => {
-            kind(27);
-            writer.number(6, *replicas);
-        }
+        Rejection::TooFewNodes { replicas } => of_value(writer, 27, *replicas),
         Rejection::ConflictsWithGoal { node } => of_node(writer, 28, *node),
         Rejection::TopologyChanged => kind(29),
         Rejection::ZoneTooLong { node } => of_node(writer, 30, *node),
+        Rejection::VersionTooLow { needed } => of_value(writer, 31, u64::from(*needed)),
+        Rejection::ShardIdTaken { shard } => of_shard(writer, 32, *shard),
+        Rejection::ShardInUse { shard } => of_shard(writer, 33, *shard),
+        Rejection::ShardFounded { shard } => of_shard(writer, 34, *shard),
+        Rejection::BadMigration { from, to } => {
+            of_shard(writer, 35, *from);
+            writer.number(6, u64::from(to.get()));
+        }
+        Rejection::MigrationUnknown { id } => of_value(writer, 36, *id),
+        Rejection::MigrationPhase { id } => of_value(writer, 37, *id),
     }
+}
+
+fn of_shard(writer: &mut Writer, kind: u64, shard: ShardId) {
+    writer.number(1, kind);
+    writer.number(3, u64::from(shard.get()));
+}
+
+fn of_value(writer: &mut Writer, kind: u64, value: u64) {
+    writer.number(1, kind);
+    writer.number(6, value);
 }
 
 fn of_replica(writer: &mut Writer, kind: u64, node: NodeId, shard: ShardId) {
@@ -111,6 +125,8 @@ fn read_rejection(mut reader: Reader<'_>) -> Result<Rejection, DecodeError> {
     }
     let node = || node.ok_or(DecodeError::Missing("node id"));
     let shard = || shard.ok_or(DecodeError::Missing("shard id"));
+    let id = || value.ok_or(DecodeError::Missing("value of rejection"));
+    let narrow = || u32::try_from(id()?).map_err(|_| DecodeError::Malformed);
     Ok(match kind.ok_or(DecodeError::Missing("kind of rejection"))? {
         1 => Rejection::NotBootstrapped,
         2 => Rejection::AlreadyBootstrapped {
@@ -146,6 +162,13 @@ fn read_rejection(mut reader: Reader<'_>) -> Result<Rejection, DecodeError> {
         28 => Rejection::ConflictsWithGoal { node: node()? },
         29 => Rejection::TopologyChanged,
         30 => Rejection::ZoneTooLong { node: node()? },
+        31 => Rejection::VersionTooLow { needed: narrow()? },
+        32 => Rejection::ShardIdTaken { shard: shard()? },
+        33 => Rejection::ShardInUse { shard: shard()? },
+        34 => Rejection::ShardFounded { shard: shard()? },
+        35 => Rejection::BadMigration { from: shard()?, to: ShardId::new(narrow()?) },
+        36 => Rejection::MigrationUnknown { id: id()? },
+        37 => Rejection::MigrationPhase { id: id()? },
         number => return Err(DecodeError::Unknown { what: "rejection", number }),
     })
 }

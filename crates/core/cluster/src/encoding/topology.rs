@@ -1,18 +1,19 @@
-//! Encodes topologies, nodes, shards, slots and settings.
+//! Encodes topologies, nodes, shards and settings.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::codec::{self, WireValue};
 use rivermark_commands::policy::DefaultPolicy;
-use rivermark_types::{NodeId, ShardId, UnixMillis};
+use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 
 use super::goal::{read_goal, read_zone, write_goal, write_zone};
+use super::migration::{read_migration, read_range, read_slot, write_migration, write_range};
 use super::user;
 use crate::codec::{DecodeError, Field, Reader, UnknownFields, Writer};
 use crate::invariants;
 use crate::settings::Setting;
-use crate::slots::{SlotRange, SlotRanges};
+use crate::slots::SlotRanges;
 use crate::topology::{FIRST_VERSION, Node, NodeState, Shard, Topology};
 use crate::users::Users;
 
@@ -93,9 +94,14 @@ pub(super) fn write(writer: &mut Writer, topology: &Topology) {
     if !topology.goal.is_empty() {
         writer.message(14, |w| write_goal(w, &topology.goal));
     }
-    if topology.cancelled_at != 0 {
-        writer.number(15, topology.cancelled_at);
+    writer.number_unless_zero(15, topology.cancelled_at);
+    for migration in &topology.migrations {
+        writer.message(16, |w| write_migration(w, migration));
     }
+    writer.number_unless_zero(17, topology.last_migration);
+    writer.number_unless_zero(18, topology.slot_map_epoch);
+    writer.number_unless_zero(19, topology.last_shard.into());
+    topology.isolated.iter().for_each(|slot| writer.number(20, slot.get().into()));
 }
 
 pub(super) fn read(mut reader: Reader<'_>) -> Result<Topology, DecodeError> {
@@ -134,6 +140,11 @@ pub(super) fn read(mut reader: Reader<'_>) -> Result<Topology, DecodeError> {
             13 => topology.zones.extend([read_zone(field.message()?)?]),
             14 => topology.goal = read_goal(field.message()?)?,
             15 => topology.cancelled_at = field.number()?,
+            16 => topology.migrations.push(read_migration(field.message()?)?),
+            17 => topology.last_migration = field.number()?,
+            18 => topology.slot_map_epoch = field.number()?,
+            19 => topology.last_shard = field.narrow()?,
+            20 => topology.isolated.extend([read_slot(field)?]),
             _ => reader.unknown("topology field", tag)?,
         }
     }
@@ -219,41 +230,28 @@ fn write_shard(writer: &mut Writer, shard: &Shard) {
     if shard.is_bootstrapped && shard.id != ShardId::METADATA {
         writer.number(4, 1);
     }
+    writer.number_unless_zero(5, shard.slot_epoch);
+    shard.founder.into_iter().for_each(|replica| writer.number(6, replica.get()));
 }
 
 fn read_shard(mut reader: Reader<'_>) -> Result<Shard, DecodeError> {
     let (mut id, mut replicas, mut ranges, mut is_bootstrapped) = (None, Vec::new(), Vec::new(), false);
+    let (mut slot_epoch, mut founder) = (0, None);
     while let Some((tag, field)) = reader.next()? {
         match tag {
             1 => id = Some(ShardId::new(field.narrow()?)),
             2 => replicas.push(NodeId::new(field.number()?)),
             3 => ranges.push(read_range(field.message()?)?),
             4 => is_bootstrapped = field.number()? != 0,
+            5 => slot_epoch = field.number()?,
+            6 => founder = Some(ReplicaId::from(field.number()?)),
             _ => reader.unknown("shard field", tag)?,
         }
     }
     let slots: SlotRanges = ranges.into_iter().collect();
     let is_bootstrapped = is_bootstrapped || id == Some(ShardId::METADATA);
-    Ok(Shard { id: id.ok_or(DecodeError::Missing("shard id"))?, replicas, slots, is_bootstrapped })
-}
-
-pub(super) fn write_range(writer: &mut Writer, range: SlotRange) {
-    writer.number(1, u64::from(range.first().get()));
-    writer.number(2, u64::from(range.last().get()));
-}
-
-pub(super) fn read_range(mut reader: Reader<'_>) -> Result<SlotRange, DecodeError> {
-    let (mut first, mut last) = (None, None);
-    while let Some((tag, field)) = reader.next()? {
-        match tag {
-            1 => first = Some(field.narrow()?),
-            2 => last = Some(field.narrow()?),
-            _ => reader.unknown("slot range field", tag)?,
-        }
-    }
-    let first = first.ok_or(DecodeError::Missing("first slot"))?;
-    let last = last.ok_or(DecodeError::Missing("last slot"))?;
-    SlotRange::from_numbers(first, last).ok_or(DecodeError::Invalid("slot range"))
+    let id = id.ok_or(DecodeError::Missing("shard id"))?;
+    Ok(Shard { id, replicas, slots, is_bootstrapped, slot_epoch, founder })
 }
 
 pub(super) fn write_setting(writer: &mut Writer, setting: Setting, value: u64) {

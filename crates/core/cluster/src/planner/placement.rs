@@ -67,7 +67,7 @@ impl<'a> Placement<'a> {
         });
         let mut nodes: Vec<PlacedNode> = nodes.collect();
         let mut shards = Vec::new();
-        for shard in topology.shards().values() {
+        for shard in topology.shards().values().filter(|shard| !topology.is_idle(shard)) {
             let index = |id: &NodeId| nodes.binary_search_by_key(id, |node| node.id).ok();
             let replicas: Vec<usize> = shard.replicas.iter().filter_map(index).collect();
             let (weight, is_moving) = (statistics.weight(shard.id), statistics.shard(shard.id).is_moving());
@@ -104,6 +104,46 @@ impl<'a> Placement<'a> {
             }
         }
         stuck
+    }
+
+    /// Moves a shard to the nodes of the shard that it merges into, each replica within its zone if it can.
+    pub(super) fn gather(&mut self, moved: ShardId, taker: ShardId) {
+        let (Some(shard), Some(taker)) = (self.index_of(moved), self.index_of(taker)) else { return };
+        let wanted = self.shards[taker].replicas.clone();
+        loop {
+            let sources = self.shards[shard].replicas.iter().copied().filter(|node| !wanted.contains(node));
+            let pairs = sources.flat_map(|from| {
+                self.targets(shard).filter(|to| wanted.contains(to)).map(move |to| (from, to))
+            });
+            let Some((from, to)) = pairs.min_by_key(|(from, to)| self.zone_cost(shard, *from, *to)) else {
+                return;
+            };
+            self.push(shard, from, to, false);
+        }
+    }
+
+    /// Moves one shard to the least loaded nodes, as far as that costs it no zone.
+    pub(super) fn relieve(&mut self, moved: ShardId) {
+        let Some(shard) = self.index_of(moved) else { return };
+        loop {
+            let load = |node: usize| self.nodes[node].load;
+            let sources = self.shards[shard].replicas.iter().copied();
+            let pairs = sources.flat_map(|from| self.targets(shard).map(move |to| (from, to))).filter(
+                |(from, to)| {
+                    self.statistics.is_up(self.nodes[*to].id)
+                        && self.zone_cost(shard, *from, *to) <= 0
+                        && balances(load(*from), load(*to), self.shards[shard].weight)
+                },
+            );
+            let Some((from, to)) = pairs.min_by_key(|(from, to)| (load(*to), Reverse(load(*from)))) else {
+                return;
+            };
+            self.push(shard, from, to, false);
+        }
+    }
+
+    fn index_of(&self, shard: ShardId) -> Option<usize> {
+        self.shards.binary_search_by_key(&shard, |known| known.id).ok()
     }
 
     /// Spreads each shard as evenly over the zones as their nodes allow. It waits until every node has a zone, because operators

@@ -29,6 +29,10 @@ pub enum Blocker {
     NoRoom(NodeId, &'static str),
     #[error("no other active node can take over the replica of shard {0} on node {1}: add a node")]
     NoEligibleNode(ShardId, NodeId),
+    #[error(
+        "rewriting the files of shard {0} after a split would fill more than {FILL_PERCENT_MAX}% of the disk of node {1}: enlarge it or trim streams"
+    )]
+    NoRoomToSplit(ShardId, NodeId),
 }
 
 /// What a node is receiving, including the moves that start now.
@@ -46,7 +50,7 @@ pub(super) fn start(
     blockers: &mut BTreeSet<Blocker>,
 ) -> Vec<Step> {
     let (mut incoming, mut loads) = (BTreeMap::<NodeId, Incoming>::new(), BTreeMap::<NodeId, u64>::new());
-    for shard in topology.shards().values() {
+    for shard in topology.shards().values().filter(|shard| !topology.is_idle(shard)) {
         let known = statistics.shard(shard.id);
         shard
             .replicas
@@ -59,8 +63,9 @@ pub(super) fn start(
         blockers.extend((known.is_moving() && !known.has_leader).then_some(Blocker::NoLeader(shard.id)));
     }
     let (mut steps, mut seen) = (Vec::new(), BTreeSet::new());
-    // A shard's later moves build on its first.
-    for next in moves.iter().filter(|next| seen.insert(next.shard)) {
+    // A shard's later moves build on its first, and the two shards of a migration move together.
+    let unit = |shard: ShardId| topology.migration_of(shard).map_or(shard, |migration| migration.source);
+    for next in moves.iter().filter(|next| seen.insert(unit(next.shard))) {
         let (shard, weight) = (statistics.shard(next.shard), statistics.weight(next.shard));
         let receiving = incoming.entry(next.to).or_default();
         let replaces_dead = !next.is_for_balance && !statistics.is_up(next.from);
@@ -73,8 +78,8 @@ pub(super) fn start(
         let is_useful = !next.is_for_balance || balances(load(next.from), load(next.to), weight);
         // A replica that is still being filled, or cannot be, is not worth waiting for.
         let redirects = !next.is_for_balance && shard.incoming.keys().eq([&next.from]);
-        if is_useful && receiving.replicas < INCOMING_MAX && (shard.is_settled || replaces_dead || redirects)
-        {
+        let is_free = shard.is_settled && topology.migration_of(next.shard).is_none();
+        if is_useful && receiving.replicas < INCOMING_MAX && (is_free || replaces_dead || redirects) {
             receiving.add(shard.size);
             *loads.entry(next.from).or_default() -= weight;
             *loads.entry(next.to).or_default() += weight;

@@ -26,6 +26,14 @@ pub struct Size {
 
 impl Size {
     pub const UNLIMITED: Self = Self { stored: u64::MAX, memory: u64::MAX, disk: u64::MAX };
+
+    /// What some of a shard's slots hold, if its data is spread evenly.
+    pub(crate) fn part(self, slots: usize, of: usize) -> Self {
+        let scale = |bytes: u64| {
+            u64::try_from(u128::from(bytes) * slots as u128 / of.max(1) as u128).unwrap_or(u64::MAX)
+        };
+        Self { stored: scale(self.stored), memory: scale(self.memory), disk: scale(self.disk) }
+    }
 }
 
 impl Add for Size {
@@ -79,6 +87,11 @@ pub struct ShardStatistics {
     pub incoming: BTreeMap<NodeId, u64>,
     /// The members on nodes that the topology no longer places it on. `None` if that is not known.
     pub outgoing: Option<BTreeSet<NodeId>>,
+    /// The id of the last migration into this shard that all its members have purged from their logs. Zero unless all of them
+    /// report, and the membership is committed.
+    pub purged_attach: u64,
+    /// For how long the observer has seen it without a leader. It tells a new shard that is stuck from one that is starting.
+    pub leaderless_ms: u64,
 }
 
 impl ShardStatistics {
@@ -94,13 +107,15 @@ impl ShardStatistics {
 }
 
 impl Statistics {
-    pub(super) fn shard(&self, shard: ShardId) -> &ShardStatistics {
+    pub(crate) fn shard(&self, shard: ShardId) -> &ShardStatistics {
         static UNKNOWN: ShardStatistics = ShardStatistics {
             size: Size { stored: 0, memory: 0, disk: 0 },
             has_leader: false,
             is_settled: false,
             incoming: BTreeMap::new(),
             outgoing: None,
+            purged_attach: 0,
+            leaderless_ms: 0,
         };
         self.shards.get(&shard).unwrap_or(&UNKNOWN)
     }

@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use rivermark_cluster::planner::{
-    Blocker, INCOMING_MAX, NodeStatistics, Plan, ShardStatistics, Size, Statistics, can_spread, plan,
+    Blocker, INCOMING_MAX, NodeStatistics, Plan, ShardStatistics, Size, Statistics, can_spread, plan, splits,
 };
-use rivermark_cluster::{Command, Departure, GoalChange, Machine, Outcome, Rejection, Step, versions};
+use rivermark_cluster::preview::{Action, preview};
+use rivermark_cluster::{
+    Command, Departure, GoalChange, Machine, MigrationPhase, Outcome, Rejection, Step, invariants, versions,
+};
 use rivermark_types::limits::NODES_MAX;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, Slot};
 
 use crate::strategies::{goal_change, machine, node, raise_version};
 
@@ -23,6 +26,7 @@ struct Model {
     bytes: BTreeMap<u32, u64>,
     disk_limit: u64,
     moves: usize,
+    migrations: usize,
     rounds: usize,
 }
 
@@ -33,7 +37,7 @@ fn id(node: u64) -> NodeId {
 impl Model {
     fn new(nodes: u64, shards: u32, zones: u64) -> Self {
         let mut machine = machine(nodes, shards, 3);
-        machine.apply(&raise_version(versions::GOALS, nodes));
+        machine.apply(&raise_version(versions::RESHARDING, nodes));
         let topology = machine.topology();
         let voters = topology
             .shards()
@@ -41,8 +45,17 @@ impl Model {
             .map(|shard| (shard.id, shard.replicas.iter().copied().collect()))
             .collect();
         let (down, bytes) = Default::default();
-        let mut model =
-            Self { machine, zones, voters, down, bytes, disk_limit: u64::MAX, moves: 0, rounds: 0 };
+        let mut model = Self {
+            machine,
+            zones,
+            voters,
+            down,
+            bytes,
+            disk_limit: u64::MAX,
+            moves: 0,
+            migrations: 0,
+            rounds: 0,
+        };
         (1..=nodes)
             .for_each(|node| model.apply(&Command::SetZone { node: id(node), zone: model.zone(node) }));
         model
@@ -77,6 +90,8 @@ impl Model {
                 is_settled: placed == *voters,
                 incoming: placed.difference(voters).map(|node| (*node, bytes)).collect(),
                 outgoing: Some(voters - &placed),
+                purged_attach: topology.slot_epoch(*shard),
+                leaderless_ms: 0,
             };
             (*shard, statistics)
         });
@@ -100,14 +115,22 @@ impl Model {
                         "node {node} still votes"
                     );
                 }
-                Step::FinishRebalance => {}
+                Step::BeginMigration { source, target, .. } => {
+                    assert_eq!(self.voters[source], self.voters[target]);
+                    self.migrations += 1;
+                }
+                _ => {}
             }
         }
         self.apply(&Command::TakeSteps { epoch: topology.epoch(), steps });
+        self.drive(&finishes);
         let (statistics, topology) = (self.statistics(), self.machine.topology());
         for node in topology.nodes().keys() {
             let incoming = statistics.shards.values().filter(|shard| shard.incoming.contains_key(node));
-            assert!(incoming.count() <= INCOMING_MAX, "node {node} receives too many replicas");
+            assert!(
+                incoming.count() <= INCOMING_MAX + topology.migrations().len(),
+                "node {node} receives too many replicas"
+            );
         }
         assert!(!self.down.is_empty() || statistics.shards.values().all(|shard| shard.incoming.len() <= 1));
         for (shard, voters) in self.voters.iter_mut().filter(|(shard, _)| finishes(shard.get())) {
@@ -121,15 +144,58 @@ impl Model {
         self.rounds += 1;
     }
 
+    /// Takes the selected shards and their migrations one step further.
+    fn drive(&mut self, finishes: &impl Fn(u32) -> bool) {
+        let topology = self.machine.topology();
+        invariants::check(&topology).expect("every step keeps the invariants");
+        for migration in topology.migrations() {
+            match (migration.phase, finishes(migration.source.get()), finishes(migration.target.get())) {
+                (MigrationPhase::Fencing, true, true) => self.apply(&Command::CommitMigration(migration.id)),
+                (MigrationPhase::Fencing, false, true) => self.apply(&Command::AbortMigration(migration.id)),
+                (MigrationPhase::Committed, true, _) => self.apply(&Command::SwitchSlots(migration.id)),
+                _ => {}
+            }
+        }
+        for shard in topology.shards().values() {
+            self.voters.entry(shard.id).or_insert_with(|| shard.replicas.iter().copied().collect());
+            if finishes(shard.id.get()) && shard.is_retired() && topology.migration_of(shard.id).is_none() {
+                self.apply(&Command::RemoveShard(shard.id));
+            } else if finishes(shard.id.get()) && !shard.is_bootstrapped {
+                self.apply(&Command::MarkBootstrapped([shard.id].into()));
+            }
+        }
+        let topology = self.machine.topology();
+        self.voters.retain(|shard, _| topology.shard(*shard).is_some());
+    }
+
+    /// The numbers of slots of the shards that are not isolated.
+    fn shares(&self) -> Vec<usize> {
+        let topology = self.machine.topology();
+        let shared = topology
+            .slot_owners()
+            .filter(|shard| !topology.isolated_slots().iter().any(|slot| shard.slots.contains(*slot)));
+        shared.map(|shard| shard.slots.count()).collect()
+    }
+
+    fn assert_equal_shares(&self, count: u32) {
+        let shares = self.shares();
+        let total: usize = shares.iter().sum();
+        assert_eq!(shares.len(), count as usize);
+        assert!(
+            shares.iter().all(|share| (share * shares.len()).abs_diff(total) * 10 <= total),
+            "{shares:?}"
+        );
+    }
+
     fn reach(&mut self, change: GoalChange) {
         self.set(change).expect("the goal is possible");
-        (self.moves, self.rounds) = (0, 0);
+        (self.moves, self.migrations, self.rounds) = (0, 0, 0);
         self.finish();
     }
 
     fn finish(&mut self) {
-        while !self.machine.topology().goal().is_empty() {
-            assert!(self.rounds < 1000, "{:?}", self.plan());
+        while self.machine.topology().needs_coordinator() {
+            assert!(self.rounds < 2000, "{:?}", self.plan());
             self.round(|_| true);
         }
     }
@@ -283,7 +349,112 @@ fn only_nodes_of_the_goal_join_and_stale_steps_change_nothing() {
     assert_eq!((topology.active_nodes().count(), topology.cancelled_at()), (4, topology.epoch()));
 }
 
+#[test]
+fn shards_on_the_same_nodes_split_and_merge_without_copying() {
+    let mut model = Model::new(3, 3, 0);
+    for (count, does_split, migrations_max, rounds_max) in
+        [(8, true, 7, 20), (8, false, 0, 1), (2, false, 6, 14), (1, false, 1, 5)]
+    {
+        let wanted = model.machine.topology().with_goal(GoalChange::Reshard(count)).expect("possible");
+        let actions = preview(&wanted, &model.statistics()).actions;
+        model.reach(GoalChange::Reshard(count));
+        model.assert_equal_shares(count);
+        assert_eq!((splits(&wanted), model.moves), (does_split, 0), "{count} shards");
+        assert!(
+            model.migrations <= migrations_max && model.rounds <= rounds_max,
+            "{count}: {} {}",
+            model.migrations,
+            model.rounds
+        );
+        assert_eq!(
+            actions.iter().filter(|action| matches!(action, Action::Migrate { .. })).count(),
+            model.migrations
+        );
+    }
+}
+
+#[test]
+fn the_greatest_number_of_shards_is_reached_and_left() {
+    let mut model = Model::new(3, 256, 0);
+    for count in [1024, 512] {
+        model.reach(GoalChange::Reshard(count));
+        model.assert_equal_shares(count);
+        assert!(model.migrations <= 768, "{}", model.migrations);
+    }
+    assert_eq!(model.set(GoalChange::Reshard(1025)), Err(Rejection::ShardCount));
+    assert_eq!(model.set(GoalChange::Reshard(0)), Err(Rejection::ShardCount));
+}
+
+#[test]
+fn an_isolated_slot_goes_to_idle_nodes_and_is_neither_counted_nor_touched() {
+    let (mut model, slot) = (Model::new(3, 3, 0), Slot::of(b"hot"));
+    (4..=6).for_each(|id| model.apply(&Command::AddNode(node(id))));
+    model.reach(GoalChange::Isolate(slot));
+    let shard = model.machine.topology().shard_of(slot).expect("it has an owner");
+    assert_eq!(model.voters[&shard], [4, 5, 6].map(id).into());
+    model.reach(GoalChange::Reshard(2));
+    model.assert_equal_shares(2);
+    assert_eq!(model.machine.topology().shard(shard).map(|shard| shard.slots.clone()), Some(slot.into()));
+    model.reach(GoalChange::Unisolate(slot));
+    assert_eq!((model.shares().len(), model.shares().iter().sum::<usize>()), (2, 16384));
+}
+
+#[test]
+fn a_split_waits_for_its_nodes_and_for_disk_space_and_survives_the_replacement_of_a_node() {
+    let mut model = Model::new(3, 1, 0);
+    model.set(GoalChange::Reshard(2)).expect("possible");
+    (model.bytes, model.disk_limit) = ([(1, 9 * GIB)].into(), 10 * GIB);
+    assert_eq!(
+        (model.plan().steps, model.plan().blockers),
+        (Vec::new(), [Blocker::NoRoomToSplit(ShardId::new(1), id(2))].into())
+    );
+    (model.disk_limit, model.down) = (u64::MAX, [id(3)].into());
+    assert_eq!(
+        (model.plan().steps, model.plan().blockers),
+        (Vec::new(), [Blocker::Unreachable(id(3))].into())
+    );
+    model.down.clear();
+    while model.machine.topology().migrations().is_empty() {
+        model.round(|_| true);
+    }
+    model.down.insert(id(3));
+    model.apply(&Command::AddNode(node(4)));
+    model.reach(GoalChange::Depart(id(3), Departure::ReplaceWith(id(4))));
+    model.assert_equal_shares(2);
+}
+
+fn resharding_change() -> impl Strategy<Value = GoalChange> {
+    let slot =
+        || prop::sample::select(vec![0, 1, 5461, 16383]).prop_map(|slot| Slot::new(slot).expect("a slot"));
+    prop_oneof![
+        3 => (1u32..14).prop_map(GoalChange::Reshard),
+        1 => (3u64..9, 1u32..14).prop_map(|(nodes, shards)| GoalChange::ScaleWithShards { nodes, shards }),
+        1 => slot().prop_map(GoalChange::Isolate),
+        1 => slot().prop_map(GoalChange::Unisolate),
+        2 => goal_change(),
+    ]
+}
+
 proptest! {
+    #[test]
+    fn shards_get_equal_shares_from_any_interrupted_state(
+        (nodes, zones, shards, last) in (3u64..9, 0u64..5, 1u32..10, 1u32..14),
+        changes in prop::collection::vec((resharding_change(), prop::collection::vec(any::<u32>(), 0..25)), 1..6),
+    ) {
+        let mut model = Model::new(nodes, shards, zones);
+        for (change, rounds) in changes {
+            let _ = model.set(change);
+            rounds.into_iter().for_each(|finished| model.round(|shard| (finished | finished >> 1) >> (shard % 31) & 1 == 1));
+        }
+        model.finish();
+        model.reach(GoalChange::Reshard(last));
+        model.assert_equal_shares(last);
+        prop_assert!(model.migrations <= 4 * (14 + 14), "{}", model.migrations);
+        prop_assert!(!can_spread(&model.machine.topology()));
+        model.reach(GoalChange::Reshard(last));
+        prop_assert_eq!((model.migrations, model.moves), (0, 0));
+    }
+
     #[test]
     fn goals_are_reached_however_they_interrupt_each_other(
         (nodes, zones) in (3u64..7, 0u64..5),

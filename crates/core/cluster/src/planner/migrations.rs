@@ -1,0 +1,157 @@
+//! Turns transfers of slots into the steps that can be taken now: new shards, migrations, and moves that bring a shard to its taker.
+//!
+//! A migration needs both shards on the same nodes. Otherwise a source that gives everything moves to the target's nodes, and any
+//! other first splits the slots off into a shard that then does so.
+
+use std::collections::BTreeSet;
+
+use rivermark_types::ShardId;
+
+use crate::goal::Step;
+use crate::planner::schedule::Blocker;
+use crate::planner::shares::{Target, Transfer};
+use crate::planner::statistics::{NodeStatistics, Size, Statistics};
+use crate::topology::{MigrationPhase, STREAM_SHARDS_MAX, Shard, Topology};
+
+/// How many migrations run at the same time. Each costs every shard three log entries, which those of one round share.
+const MIGRATIONS_MAX: usize = 16;
+/// How many new shards are prepared for one source, so that the next is ready when a migration ends.
+const PREPARED_MAX: usize = 2;
+/// A new shard that has had no leader for this long has lost its founder.
+const FORMING_MS_MAX: u64 = 5_000;
+
+pub(super) struct Scheduler<'a> {
+    topology: &'a Topology,
+    statistics: &'a Statistics,
+    /// The unused shards that no transfer has claimed yet.
+    spare: Vec<&'a Shard>,
+    /// The shards that are in a migration, or begin one now.
+    busy: BTreeSet<ShardId>,
+    added: u32,
+    pub(super) steps: Vec<Step>,
+    /// The shards that must move, each with the shard whose nodes it needs.
+    pub(super) merges: Vec<(ShardId, ShardId)>,
+    pub(super) blockers: BTreeSet<Blocker>,
+}
+
+impl<'a> Scheduler<'a> {
+    /// Also ends the migrations that are done, and drops the new shards that are not needed or cannot form.
+    pub(super) fn run(topology: &'a Topology, statistics: &'a Statistics, transfers: &[Transfer]) -> Self {
+        let unused = topology.stream_shards().filter(|shard| shard.is_unused() && topology.is_idle(shard));
+        let (spare, stuck): (Vec<_>, Vec<_>) = unused.partition(|shard| {
+            statistics.shard(shard.id).leaderless_ms < FORMING_MS_MAX
+                && shard.replicas.iter().all(|node| statistics.is_up(*node))
+        });
+        let busy = topology.migrations().iter().flat_map(|migration| migration.shards()).collect();
+        let (steps, merges, blockers) = Default::default();
+        let mut scheduler = Self { topology, statistics, spare, busy, added: 0, steps, merges, blockers };
+        scheduler.end_migrations();
+        // The fence needs an answer from every shard that may have cross-shard work.
+        let needed = topology.stream_shards().filter(|shard| !shard.is_unused() && !transfers.is_empty());
+        let leaderless: Vec<_> = needed.filter(|shard| !statistics.shard(shard.id).has_leader).collect();
+        scheduler.blockers.extend(leaderless.iter().map(|shard| Blocker::NoLeader(shard.id)));
+        let mut sources = 0;
+        for own in transfers.chunk_by(|one, next| one.source == next.source) {
+            if sources < 2 * MIGRATIONS_MAX && scheduler.schedule(own, leaderless.is_empty()) {
+                sources += 1;
+            }
+        }
+        let dropped = stuck.into_iter().chain(std::mem::take(&mut scheduler.spare));
+        scheduler.steps.extend(dropped.map(|shard| Step::DropShard(shard.id)));
+        scheduler
+    }
+
+    fn end_migrations(&mut self) {
+        for migration in self.topology.migrations() {
+            let target = self.statistics.shard(migration.target);
+            if migration.phase == MigrationPhase::Switched
+                && target.is_settled
+                && target.purged_attach >= migration.id
+            {
+                self.steps.push(Step::EndMigration(migration.id));
+            } else {
+                self.are_nodes_up(migration.target);
+            }
+        }
+    }
+
+    /// Takes the transfers of one source. Returns whether any of them can make progress.
+    fn schedule(&mut self, transfers: &[Transfer], may_begin: bool) -> bool {
+        let Some(source) = self.topology.shard(transfers[0].source) else { return false };
+        let is_whole = |transfer: &Transfer| transfer.slots == source.slots;
+        if !self.are_nodes_up(source.id) || !(is_whole(&transfers[0]) || self.has_room_to_split(source)) {
+            return false;
+        }
+        let ready = transfers.iter().filter(|transfer| transfer.target != Target::Later).take(PREPARED_MAX);
+        for (index, transfer) in ready.clone().enumerate() {
+            let target = match transfer.target {
+                Target::Shard(target) if source.is_on(self.topology.replicas(target)) => Some(target),
+                Target::Shard(target) if is_whole(transfer) => {
+                    self.merges.push((source.id, target));
+                    None
+                }
+                // It gives its last slots as a whole.
+                Target::Shard(_) if index > 0 => None,
+                _ => self.claim_shard_beside(source),
+            };
+            if let Some(target) =
+                target.filter(|target| may_begin && self.is_free(source.id) && self.is_free(*target))
+                && self.busy.len() < 2 * MIGRATIONS_MAX
+            {
+                self.busy.extend([source.id, target]);
+                self.steps.push(Step::BeginMigration {
+                    source: source.id,
+                    target,
+                    slots: transfer.slots.clone(),
+                });
+            }
+        }
+        ready.count() > 0
+    }
+
+    /// Returns an unused shard on the source's nodes, or adds one for a later round.
+    fn claim_shard_beside(&mut self, source: &Shard) -> Option<ShardId> {
+        if let Some(index) = self.spare.iter().position(|shard| shard.is_on(&source.replicas)) {
+            return Some(self.spare.remove(index).id);
+        }
+        if self.statistics.shard(source.id).is_settled
+            && self.topology.shards().len() + (self.added as usize) <= STREAM_SHARDS_MAX
+        {
+            let shard = ShardId::new(self.topology.next_shard_id().get().saturating_add(self.added));
+            // The first node founds and leads it, so new shards take turns.
+            let mut replicas = source.replicas.clone();
+            replicas.sort_unstable();
+            replicas.rotate_left(shard.get() as usize % source.replicas.len());
+            self.added += 1;
+            self.steps.push(Step::AddShard { shard, replicas });
+        }
+        None
+    }
+
+    fn is_free(&self, shard: ShardId) -> bool {
+        !self.busy.contains(&shard)
+            && self.statistics.shard(shard).is_settled
+            && self.topology.shard(shard).is_some_and(|shard| shard.is_bootstrapped)
+    }
+
+    /// A migration cannot end before every replica has taken part.
+    fn are_nodes_up(&mut self, shard: ShardId) -> bool {
+        let mut down =
+            self.topology.replicas(shard).iter().filter(|node| !self.statistics.is_up(**node)).peekable();
+        let are_up = down.peek().is_none();
+        self.blockers.extend(down.copied().map(Blocker::Unreachable));
+        are_up
+    }
+
+    /// Both shards rewrite the files that they share.
+    fn has_room_to_split(&mut self, source: &Shard) -> bool {
+        let more = Size { disk: self.statistics.shard(source.id).size.disk, ..Size::default() };
+        let is_short = |known: &NodeStatistics| {
+            let limit = Size { disk: known.limit.disk, ..Size::UNLIMITED };
+            NodeStatistics { limit, ..*known }.lacks_room_for(more).is_some()
+        };
+        let short = source.replicas.iter().find(|node| self.statistics.nodes.get(node).is_some_and(is_short));
+        self.blockers.extend(short.map(|node| Blocker::NoRoomToSplit(source.id, *node)));
+        short.is_none()
+    }
+}

@@ -1,0 +1,219 @@
+//! Decides which slots should change their shard: isolated ones first, then as few as give every shard its share.
+//!
+//! The largest shards stay, and the others give away everything. Each transfer lowers the number of slots that the staying shards
+//! lack of their shares, and splitting off a temporary shard never raises it. So planning again after any transfer ends too.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use rivermark_types::{NodeId, ShardId, Slot};
+
+use crate::slots::{SlotRange, SlotRanges};
+use crate::topology::Topology;
+
+/// How far a shard may be from an equal share of the slots.
+const TOLERANCE_PERCENT: usize = 10;
+
+/// Slots that should get another owner. The transfers of one plan do not depend on each other, except for [`Target::Later`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Transfer {
+    pub(super) source: ShardId,
+    pub(super) target: Target,
+    pub(super) slots: SlotRanges,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    Shard(ShardId),
+    /// A new shard on the source's nodes.
+    New,
+    /// The new shard of an earlier transfer.
+    Later,
+}
+
+impl Target {
+    pub(super) fn shard(self) -> Option<ShardId> {
+        if let Self::Shard(shard) = self { Some(shard) } else { None }
+    }
+}
+
+/// A shard with the slots that it has once the migrations in flight have ended.
+struct Owner<'a> {
+    id: Target,
+    nodes: &'a [NodeId],
+    slots: SlotRanges,
+    count: usize,
+    /// Zero if it is to give away everything.
+    share: usize,
+}
+
+impl Owner<'_> {
+    fn shared_nodes(&self, other: &Self) -> usize {
+        self.nodes.iter().filter(|node| other.nodes.contains(node)).count()
+    }
+
+    fn lacks(&self) -> usize {
+        self.share.saturating_sub(self.count)
+    }
+
+    fn give(&mut self, taker: &mut Self, count: usize) -> Transfer {
+        let Target::Shard(source) = self.id else { unreachable!("a new shard has no surplus") };
+        let slots = choose_slots(&self.slots, &taker.slots, count);
+        (self.slots, self.count) = (self.slots.without(&slots), self.count - count);
+        (taker.slots, taker.count) = (taker.slots.union(&slots), taker.count + count);
+        let target = taker.id;
+        if target == Target::New {
+            taker.id = Target::Later;
+        }
+        Transfer { source, target, slots }
+    }
+}
+
+/// The transfers to the topology's goal, beyond the migrations in flight.
+pub(super) fn transfers(topology: &Topology) -> Vec<Transfer> {
+    let goal = topology.goal();
+    if goal.shards.is_none() && goal.isolate.is_empty() && goal.unisolate.is_empty() {
+        return Vec::new();
+    }
+    let is_apart = |owner: &Owner<'_>| {
+        let sets = [&topology.isolated, &goal.isolate, &goal.unisolate];
+        owner.count == 1 && owner.slots.iter().any(|slot| sets.iter().any(|set| set.contains(&slot)))
+    };
+    let (apart, mut pool): (Vec<_>, Vec<_>) = owners(topology).partition(is_apart);
+    let mut transfers = isolate(&mut pool, &goal.isolate);
+    transfers.extend(unisolate(apart, &mut pool, &goal.unisolate));
+    // The shares depend on how these end.
+    if let Some(count) = goal.shards.filter(|_| transfers.is_empty()) {
+        return equalize(pool, count as usize);
+    }
+    transfers
+}
+
+fn owners(topology: &Topology) -> impl Iterator<Item = Owner<'_>> {
+    let mut slots: BTreeMap<ShardId, SlotRanges> =
+        topology.stream_shards().map(|shard| (shard.id, shard.slots.clone())).collect();
+    for migration in topology.migrations() {
+        slots.entry(migration.source).and_modify(|own| *own = own.without(&migration.slots));
+        slots.entry(migration.target).and_modify(|own| *own = own.union(&migration.slots));
+    }
+    slots.into_iter().filter(|(_, slots)| !slots.is_empty()).map(|(id, slots)| Owner {
+        id: Target::Shard(id),
+        nodes: topology.replicas(id),
+        count: slots.count(),
+        slots,
+        share: 0,
+    })
+}
+
+fn isolate(pool: &mut [Owner<'_>], wanted: &BTreeSet<Slot>) -> Vec<Transfer> {
+    let transfer = |slot: &Slot| {
+        let owner = pool.iter_mut().find(|owner| owner.count > 1 && owner.slots.contains(*slot))?;
+        let (Target::Shard(source), slots) = (owner.id, SlotRanges::from(*slot)) else { return None };
+        (owner.slots, owner.count) = (owner.slots.without(&slots), owner.count - 1);
+        Some(Transfer { source, target: Target::New, slots })
+    };
+    wanted.iter().filter_map(transfer).collect()
+}
+
+fn unisolate<'a>(apart: Vec<Owner<'a>>, pool: &mut [Owner<'a>], wanted: &BTreeSet<Slot>) -> Vec<Transfer> {
+    let leaving = apart.into_iter().filter(|owner| owner.slots.iter().any(|slot| wanted.contains(&slot)));
+    let merge = |mut owner: Owner<'a>| {
+        let taker = pool
+            .iter_mut()
+            .min_by_key(|taker| Reverse((owner.shared_nodes(taker), touches(&owner, taker))))?;
+        Some(owner.give(taker, 1))
+    };
+    leaving.filter_map(merge).collect()
+}
+
+fn equalize(mut pool: Vec<Owner<'_>>, count: usize) -> Vec<Transfer> {
+    let total: usize = pool.iter().map(|owner| owner.count).sum();
+    let tolerated = tolerated(total, count);
+    pool.sort_by_key(|owner| Reverse(owner.count));
+    let mut shares = (0..count).map(|rank| total / count + usize::from(rank < total % count));
+    pool.iter_mut().zip(&mut shares).for_each(|(owner, share)| owner.share = share);
+    let mut new_shares: Vec<usize> = shares.rev().collect();
+    let (mut givers, mut takers): (Vec<_>, Vec<_>) =
+        pool.into_iter().partition(|owner| owner.count > owner.share);
+    // A shard that has begun to move to its taker keeps that taker.
+    givers.sort_by_cached_key(|giver| {
+        let takes_all = |taker: &&Owner<'_>| giver.share == 0 && fits(giver, taker, &tolerated);
+        (
+            giver.share > 0,
+            Reverse(takers.iter().filter(takes_all).map(|taker| giver.shared_nodes(taker)).max()),
+        )
+    });
+    let mut transfers = Vec::new();
+    for giver in &mut givers {
+        while giver.count > giver.share {
+            let best = best_taker(giver, &takers, &tolerated);
+            let is_beside = best.is_some_and(|best| giver.shared_nodes(&takers[best]) == giver.nodes.len());
+            let index = match (best, new_shares.pop_if(|_| !is_beside)) {
+                (_, Some(share)) => {
+                    let slots = SlotRanges::default();
+                    takers.push(Owner { id: Target::New, nodes: giver.nodes, slots, count: 0, share });
+                    takers.len() - 1
+                }
+                (Some(best), None) => best,
+                (None, None) => break,
+            };
+            let taker = &mut takers[index];
+            let is_whole = giver.share == 0 && fits(giver, taker, &tolerated);
+            let count = if is_whole { giver.count } else { taker.lacks().min(giver.count - giver.share) };
+            transfers.push(giver.give(taker, count));
+        }
+    }
+    transfers
+}
+
+fn tolerated(total: usize, shards: usize) -> RangeInclusive<usize> {
+    let least = (total * (100 - TOLERANCE_PERCENT)).div_ceil(100 * shards);
+    let most = total * (100 + TOLERANCE_PERCENT) / (100 * shards);
+    least.min(total / shards)..=most.max(total.div_ceil(shards))
+}
+
+fn fits(giver: &Owner<'_>, taker: &Owner<'_>, tolerated: &RangeInclusive<usize>) -> bool {
+    taker.lacks() > 0 && taker.count + giver.count <= *tolerated.end()
+}
+
+/// Two shards that are both close enough to their shares are left alone.
+fn best_taker(giver: &Owner<'_>, takers: &[Owner<'_>], tolerated: &RangeInclusive<usize>) -> Option<usize> {
+    let must_give = giver.share == 0 || !tolerated.contains(&giver.count);
+    let is_useful = |taker: &Owner<'_>| taker.lacks() > 0 && (must_give || !tolerated.contains(&taker.count));
+    let useful = takers.iter().enumerate().filter(|(_, taker)| is_useful(taker));
+    let best = useful.min_by_key(|(_, taker)| {
+        let takes_all = giver.share == 0 && fits(giver, taker, tolerated);
+        Reverse((takes_all, giver.shared_nodes(taker), taker.lacks()))
+    });
+    best.map(|(index, _)| index)
+}
+
+fn touches(one: &Owner<'_>, other: &Owner<'_>) -> bool {
+    one.slots.as_slice().iter().any(|range| is_after(*range, &other.slots) || is_before(*range, &other.slots))
+}
+
+fn is_after(range: SlotRange, others: &SlotRanges) -> bool {
+    range.first().get().checked_sub(1).and_then(Slot::new).is_some_and(|slot| others.contains(slot))
+}
+
+fn is_before(range: SlotRange, others: &SlotRanges) -> bool {
+    Slot::new(range.last().get() + 1).is_some_and(|slot| others.contains(slot))
+}
+
+/// Prefers ranges that join those of the taker, then short ones, and cuts at most one. That keeps the slot map small.
+fn choose_slots(own: &SlotRanges, takers: &SlotRanges, mut count: usize) -> SlotRanges {
+    let mut ranges = own.as_slice().to_vec();
+    ranges.sort_by_key(|range| (!is_after(*range, takers) && !is_before(*range, takers), range.count()));
+    let cut = |range: SlotRange| {
+        let taken = count.min(range.count());
+        count -= taken;
+        let (first, last) = (range.first().get(), range.last().get());
+        let span = u16::try_from(taken).ok()?.checked_sub(1)?;
+        match is_after(range, takers) {
+            true => SlotRange::from_numbers(first, first + span),
+            false => SlotRange::from_numbers(last - span, last),
+        }
+    };
+    ranges.into_iter().map_while(cut).collect()
+}
