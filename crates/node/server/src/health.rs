@@ -1,5 +1,6 @@
 //! The health of a cluster and the reasons for it, as status, doctor, INFO and the metrics show them.
 
+mod advice;
 pub mod checks;
 pub mod doctor;
 pub(crate) mod events;
@@ -8,11 +9,16 @@ pub(crate) mod history;
 pub(crate) mod monitor;
 pub(crate) mod pressure;
 pub(crate) mod readiness;
+mod replica_report;
+pub mod resharding;
 pub(crate) mod routers;
 pub(crate) mod serving;
+pub mod shard_changes;
 mod shard_status;
 pub mod status;
+mod storage;
 pub mod usage;
+pub mod workload;
 
 use serde::{Deserialize, Serialize};
 

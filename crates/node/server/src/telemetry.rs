@@ -1,8 +1,10 @@
 //! The node's measurements of client commands, which operators can inspect.
 
+pub(crate) mod colocation;
 pub(crate) mod durations;
 pub(crate) mod latency;
 pub(crate) mod rates;
+pub(crate) mod slot_load;
 pub(crate) mod slow_log;
 pub(crate) mod stats;
 
@@ -15,8 +17,10 @@ use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use crate::clients::Client;
 use crate::clients::monitors::Monitors;
 use crate::process::clock::unix_time;
+use crate::telemetry::colocation::Colocation;
 use crate::telemetry::latency::{LatencyEvent, LatencyMonitor};
 use crate::telemetry::rates::Rates;
+use crate::telemetry::slot_load::SlotLoad;
 use crate::telemetry::slow_log::{SlowLog, SlowLogArgs};
 use crate::telemetry::stats::Stats;
 
@@ -26,6 +30,8 @@ pub struct Telemetry {
     pub rates: Rates,
     pub slow_log: SlowLog,
     pub latency: LatencyMonitor,
+    pub slot_load: SlotLoad,
+    pub colocation: Colocation,
     /// The connections that ran MONITOR.
     pub monitors: Arc<Monitors>,
 }
@@ -38,6 +44,8 @@ impl Telemetry {
             rates: Rates::default(),
             slow_log: SlowLog::default(),
             latency: LatencyMonitor::default(),
+            slot_load: SlotLoad::default(),
+            colocation: Colocation::default(),
             monitors: Arc::default(),
         }
     }

@@ -147,12 +147,19 @@ pub struct Cluster {
     pub findings: Vec<(String, String)>,
     /// The same for what is not wrong, but could be better.
     pub hints: Vec<(String, String)>,
-    /// The goal that the cluster is carrying out: what it is and how much is left, then what blocks it.
+    /// The goal that the cluster is carrying out: what it is and how much is left, then what blocks it and its migrations.
     pub goal: Option<(String, Vec<String>)>,
     pub nodes: Vec<Node>,
     pub shards: Vec<Shard>,
     /// Newest first.
     pub events: Vec<Event>,
+}
+
+impl Cluster {
+    /// The shards that clients depend on.
+    pub(crate) fn active_shards(&self) -> impl Iterator<Item = &Shard> {
+        self.shards.iter().filter(|shard| shard.inactive.is_none())
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -189,6 +196,8 @@ pub struct Shard {
     pub id: u32,
     pub leader: Option<u64>,
     pub replicas: Vec<Replica>,
+    /// `forming` or `retired`, if no client depends on the shard.
+    pub inactive: Option<&'static str>,
 }
 
 #[derive(Clone, Debug, Default)]

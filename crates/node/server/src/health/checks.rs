@@ -34,14 +34,14 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
             "finish the upgrade",
         ));
     }
-    findings.extend(status.shards.iter().flat_map(check_shard));
+    // If a new shard does not form, its goal is blocked.
+    let active = || status.shards.iter().filter(|shard| shard.state.is_active());
+    findings.extend(active().flat_map(check_shard));
     findings.extend(zones::check(status));
     findings.retain(|finding| !goal::explains(status, finding));
     findings.extend(goal::check(status));
     let health = match () {
-        () if status.shards.is_empty() || status.shards.iter().any(|shard| shard.leader.is_none()) => {
-            Health::Down
-        }
+        () if status.shards.is_empty() || active().any(|shard| shard.leader.is_none()) => Health::Down,
         () if findings.is_empty() => Health::Healthy,
         () => Health::Degraded,
     };
@@ -85,7 +85,12 @@ fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> 
             shard.is_full && shard.leader == Some(id)
         }
     };
-    let refusing: Vec<String> = shards.iter().filter(refuses).map(|shard| shard.id.to_string()).collect();
+    let refusing: Vec<String> = shards
+        .iter()
+        .filter(|shard| shard.state.is_active())
+        .filter(refuses)
+        .map(|shard| shard.id.to_string())
+        .collect();
     let effect = match &refusing[..] {
         [] if is_short || node.exceeds_maxmemory => "it refuses writes from its clients".to_owned(),
         [] => return None,
@@ -222,6 +227,7 @@ fn describe_lag(replica: &ReplicaReport) -> String {
 pub(crate) mod tests {
     use super::*;
     use crate::health::pressure::ResourcePressure;
+    use crate::health::resharding::ShardState;
     use crate::health::status::StorageStatus;
 
     /// A healthy cluster of three nodes.
@@ -285,6 +291,21 @@ pub(crate) mod tests {
             let findings =
                 check_health(&status).1.into_iter().filter(|finding| finding.kind == "writes-refused");
             assert_eq!(findings.map(|finding| finding.what).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn only_an_active_shard_needs_its_replicas_and_a_leader() {
+        for (state, expected) in [
+            (ShardState::Forming, Health::Healthy),
+            (ShardState::Retired, Health::Healthy),
+            (ShardState::Active, Health::Down),
+        ] {
+            let mut status = status();
+            let mut shard = ShardStatus { id: 2, leader: None, state, ..status.shards[0].clone() };
+            shard.replicas.iter_mut().for_each(|replica| replica.role = "missing".to_owned());
+            status.shards.push(shard);
+            assert_eq!(check_health(&status).0, expected, "{state:?}");
         }
     }
 

@@ -6,8 +6,10 @@ use rivermark_types::LogIndex;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::handle::ClusterHandle;
-use crate::health::Finding;
 use crate::health::monitor::HealthMonitor;
+use crate::health::resharding::active_shards;
+use crate::health::workload::workloads;
+use crate::health::{Finding, advice};
 
 /// The output of `GET /v1/doctor` and `rivermark doctor`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,8 +46,9 @@ pub struct ReplicaDigest {
 pub async fn diagnose(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -> DoctorReport {
     let topology = cluster.topology();
     let compared =
-        join_all(topology.shards().keys().map(|shard| cluster.raft.compare_replicas(*shard))).await;
-    let status = health_monitor.cluster_status().await;
+        join_all(active_shards(&topology).map(|shard| cluster.raft.compare_replicas(shard.id))).await;
+    let (mut status, responses) = health_monitor.cluster_status_with_workloads().await;
+    status.hints.extend(advice::hints(&status, &workloads(responses.iter())));
     let open: Vec<_> = status.nodes.iter().filter(|node| node.open_to_all).map(|node| node.id).collect();
     let mut findings = status.findings;
     findings.extend(compared.iter().flat_map(check_comparison));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use parking_lot::Mutex;
 use rivermark_console::backend::Event;
 
+use crate::health::shard_changes::SlotLayout;
 use crate::health::status::ClusterStatus;
 use crate::process::clock::unix_ms;
 
@@ -36,6 +37,10 @@ impl Events {
             if state.rebuilt.insert(node, count).unwrap_or(0) < count {
                 state.note(format!("node {node} has rebuilt damaged data from its peers"));
             }
+        }
+        // Checks run concurrently, and one that began earlier would show slots migrating back.
+        if state.status.as_ref().is_some_and(|before| before.epoch > status.epoch) {
+            return;
         }
         // Elections in a cluster that is still starting are not worth reporting.
         if (state.status.is_some() || status.shards.iter().all(|shard| shard.leader.is_some()))
@@ -99,8 +104,12 @@ fn changes(before: &ClusterStatus, now: &ClusterStatus) -> Vec<String> {
             changes.push(format!("node {node} is drained and holds no replicas"));
         }
     }
-    for shard in &now.shards {
-        let has_changed = before.shards.iter().any(|old| old.id == shard.id && old.leader != shard.leader);
+    changes.extend(SlotLayout::from(before).changes_to(&now.into()));
+    for shard in now.shards.iter().filter(|shard| shard.state.is_active()) {
+        let has_changed = before
+            .shards
+            .iter()
+            .any(|old| old.id == shard.id && old.state.is_active() && old.leader != shard.leader);
         if let Some(leader) = shard.leader.filter(|_| has_changed) {
             changes.push(format!("node {leader} became leader of shard {}", shard.id));
         }

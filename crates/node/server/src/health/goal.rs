@@ -1,11 +1,13 @@
 //! Connects the status of a cluster with the planner: the statistics that it needs, and the progress that it reports.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_cluster::Topology;
 use rivermark_cluster::planner::{NodeStatistics, Plan, ShardStatistics, Size, Statistics};
 use rivermark_output::human;
+use rivermark_raft::mutants::{self, Mutant};
 use rivermark_types::{NodeId, ShardId};
+use tokio::time::Instant;
 
 use crate::health::checks::is_membership_settled;
 use crate::health::status::{ClusterStatus, GoalStatus, NodeStatus, ReplicaReport, ShardStatus};
@@ -15,8 +17,16 @@ pub fn progress(topology: &Topology, plan: &Plan) -> GoalStatus {
     let goal = topology.goal();
     let leaving = topology.nodes().keys().filter(|node| goal.departure(**node).is_some());
     GoalStatus {
-        description: goal.to_string(),
+        // Migrations outlive a goal that was cancelled.
+        description: if goal.is_empty() {
+            "finish the migrations in flight".to_owned()
+        } else {
+            goal.to_string()
+        },
         nodes: goal.nodes,
+        shards: goal.shards,
+        isolating: goal.isolate.iter().map(|slot| slot.get()).collect(),
+        unisolating: goal.unisolate.iter().map(|slot| slot.get()).collect(),
         rebalance: goal.rebalance,
         leaving: leaving.map(|node| node.get()).collect(),
         moving: plan.moving.iter().map(|shard| shard.get()).collect(),
@@ -46,6 +56,22 @@ pub fn statistics(status: &ClusterStatus) -> Statistics {
     Statistics {
         nodes: up.map(|node| (NodeId::new(node.id), of_node(node))).collect(),
         shards: status.shards.iter().map(|shard| (ShardId::new(shard.id), of_shard(shard))).collect(),
+    }
+}
+
+/// Since when this node has seen each shard without a leader. A single status cannot tell.
+#[derive(Debug, Default)]
+pub(super) struct Leaderless(BTreeMap<ShardId, Instant>);
+
+impl Leaderless {
+    /// Takes note of fresh statistics, and fills in their `leaderless_ms`.
+    pub(super) fn update(&mut self, statistics: &mut Statistics, now: Instant) {
+        let before = std::mem::take(&mut self.0);
+        for (id, shard) in statistics.shards.iter_mut().filter(|(_, shard)| !shard.has_leader) {
+            let since = before.get(id).copied().unwrap_or(now);
+            shard.leaderless_ms = u64::try_from((now - since).as_millis()).unwrap_or(u64::MAX);
+            self.0.insert(*id, since);
+        }
     }
 }
 
@@ -97,5 +123,28 @@ fn of_shard(shard: &ShardStatus) -> ShardStatistics {
         is_settled: shard.leader.is_some() && follows_topology && is_membership_settled(shard),
         incoming: incoming.collect(),
         outgoing,
+        purged_attach: if mutants::is_on(Mutant::EndBeforePurge) { u64::MAX } else { shard.purged_attach },
+        leaderless_ms: 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_shard_is_leaderless_since_it_was_first_seen_so() {
+        let (mut leaderless, start) = (Leaderless::default(), Instant::now());
+        let leaderless_s = |(at_s, leader)| {
+            let mut status = crate::health::checks::tests::status();
+            status.shards[0].leader = leader;
+            let mut statistics = statistics(&status);
+            leaderless.update(&mut statistics, start + Duration::from_secs(at_s));
+            statistics.shards[&ShardId::new(1)].leaderless_ms / 1000
+        };
+        let checks = [(1, None), (3, None), (7, None), (8, Some(1)), (9, None), (10, None)];
+        assert_eq!(checks.map(leaderless_s), [0, 2, 6, 0, 0, 1]);
     }
 }

@@ -223,6 +223,7 @@ mod tests {
             applied: None,
             snapshot: None,
             purged: None,
+            purged_attach: 0,
             log_bytes: 0,
             followers: Vec::new(),
             lags: false,

@@ -9,33 +9,34 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rivermark_cluster::planner::{self, Plan};
 use rivermark_cluster::{NodeState, Topology};
-use rivermark_commands::StateMachine;
 use rivermark_config::{Config, Role};
-use rivermark_raft::{Replica, ReplicaError, ReplicaStatus, offload};
+use rivermark_raft::{ReplicaStatus, offload};
 use rivermark_shards::stored_by;
-use rivermark_stream::Machine;
 use rivermark_types::versions::PROTOCOL_VERSION;
-use rivermark_types::{NodeId, UnixMillis};
+use rivermark_types::{NodeId, ShardId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
 use rivermark_wire::peer::{self as wire, Router, StatusRequest, StatusResponse};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
-use crate::cluster::handle::{ClusterHandle, position};
+use crate::cluster::handle::ClusterHandle;
 use crate::health::Health;
 use crate::health::checks::{history_off, pressure_findings, zones};
 use crate::health::events::Events;
-use crate::health::goal::{progress, statistics};
+use crate::health::goal::{Leaderless, progress, statistics};
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
 use crate::health::pressure::ResourcePressure;
+use crate::health::replica_report::replica_to_wire;
 use crate::health::routers::Routers;
 use crate::health::shard_status::shard_statuses;
 use crate::health::status::{
-    ClusterStatus, LocalNodeInfo, LostFile, NodeStatus, OtherCluster, RouterStatus, StorageStatus, role_name,
+    ClusterStatus, LocalNodeInfo, LostFile, NodeStatus, OtherCluster, RouterStatus, StorageStatus,
 };
 use crate::health::usage::NodeUsage;
+use crate::health::workload::shard_loads;
 use crate::process::version::VERSION;
+use crate::telemetry::Telemetry;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -44,6 +45,10 @@ pub struct HealthMonitor {
     config: Arc<Config>,
     cluster: Arc<ClusterHandle>,
     clients: Arc<Clients>,
+    telemetry: Arc<Telemetry>,
+    /// The writes of this node's clients between the last two checks.
+    shard_loads: Mutex<Vec<wire::ShardLoad>>,
+    leaderless: Mutex<Leaderless>,
     started: Instant,
     /// The cluster's health over successive checks.
     pub health: HealthHistory,
@@ -61,6 +66,7 @@ impl HealthMonitor {
         config: Arc<Config>,
         cluster: Arc<ClusterHandle>,
         clients: Arc<Clients>,
+        telemetry: Arc<Telemetry>,
         started: Instant,
     ) -> Self {
         let (health, routers) = (HealthHistory::default(), Routers::default());
@@ -68,6 +74,9 @@ impl HealthMonitor {
             config,
             cluster,
             clients,
+            telemetry,
+            shard_loads: Mutex::default(),
+            leaderless: Mutex::default(),
             started,
             health,
             events: Events::default(),
@@ -81,11 +90,14 @@ impl HealthMonitor {
     /// Checks the cluster periodically, until the node stops.
     pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
         let mut ticks = self.cluster.raft.ticks(HEALTH_CHECK_INTERVAL);
+        let mut sampled_at = self.started;
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
                 () = stopping.cancelled() => return,
             }
+            let since = std::mem::replace(&mut sampled_at, Instant::now());
+            self.sample_load(sampled_at - since);
             if let Some(reason) =
                 pressure_findings(&self.cluster_status().await, self.cluster.id().get()).first()
                 && self.cluster.raft.avoid_leadership()
@@ -96,6 +108,21 @@ impl HealthMonitor {
                 );
             }
         }
+    }
+
+    fn sample_load(&self, elapsed: Duration) {
+        let (topology, writes) = (self.cluster.topology(), self.telemetry.slot_load.take());
+        *self.shard_loads.lock() =
+            shard_loads(&writes, elapsed, |slot| topology.shard_of(slot).map(ShardId::get));
+    }
+
+    fn workload(&self) -> wire::Workload {
+        let colocation = self.telemetry.colocation.latest().map(|(age, [one, other])| wire::Colocation {
+            age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+            one: one.into(),
+            other: other.into(),
+        });
+        wire::Workload { node: self.cluster.id().get(), colocation, shards: self.shard_loads.lock().clone() }
     }
 
     /// The role, the addresses and the configuration file of this node.
@@ -115,12 +142,12 @@ impl HealthMonitor {
     /// Handles another node's status request.
     pub fn answer(&self, request: StatusRequest) -> StatusResponse {
         if let Some(router) = request.router {
-            self.routers.record(router);
+            self.routers.record(router, request.workload);
         }
-        self.local()
+        self.local(request.wants_workloads)
     }
 
-    fn local(&self) -> StatusResponse {
+    fn local(&self, with_workloads: bool) -> StatusResponse {
         let (raft, pressure) = (&self.cluster.raft, *self.pressure.lock());
         let stored = stored_by(&raft.replicas());
         let to_wire = |status: &ReplicaStatus| replica_to_wire(status, raft.replica(status.shard).as_deref());
@@ -153,6 +180,8 @@ impl HealthMonitor {
             storage: Some((*self.storage.lock()).into()),
             usage: self.usage.lock().map(Into::into),
             move_bytes_per_second: self.config.move_bytes_per_second(),
+            workload: with_workloads.then(|| self.workload()),
+            router_workloads: if with_workloads { self.routers.workloads() } else { Vec::new() },
         }
     }
 
@@ -165,11 +194,24 @@ impl HealthMonitor {
     /// Polls every node for its status, and runs the health checks on the responses. A node that does not respond in
     /// time is shown as unreachable.
     pub async fn cluster_status(&self) -> ClusterStatus {
-        let (topology, responses) = (self.cluster.topology(), self.poll_nodes().await);
-        let mut status = assemble(&topology, &responses);
-        status.routers = all_routers(self.as_router(), &responses);
-        if !topology.goal().is_empty() {
-            status.goal = Some(progress(&topology, &plan(Arc::clone(&topology), &status).await));
+        self.check(self.cluster.topology(), &self.poll_nodes().await).await
+    }
+
+    /// Also returns the responses, which have the workloads of the nodes and routers.
+    pub(super) async fn cluster_status_with_workloads(&self) -> (ClusterStatus, Vec<StatusResponse>) {
+        let (topology, responses) = (self.cluster.topology(), self.poll(true).await);
+        (self.check(topology, &responses).await, responses.into_values().flatten().collect())
+    }
+
+    async fn check(
+        &self,
+        topology: Arc<Topology>,
+        responses: &BTreeMap<NodeId, Option<StatusResponse>>,
+    ) -> ClusterStatus {
+        let mut status = assemble(&topology, responses);
+        status.routers = all_routers(self.as_router(), responses);
+        if topology.needs_coordinator() {
+            status.goal = Some(progress(&topology, &self.plan_from(Arc::clone(&topology), &status).await));
         }
         self.health.update(&mut status);
         self.events.observe(
@@ -182,19 +224,32 @@ impl HealthMonitor {
     /// Plans the steps to a topology's goal, from what the nodes report now.
     pub async fn plan(&self, topology: Arc<Topology>) -> Plan {
         let status = assemble(&topology, &self.poll_nodes().await);
-        plan(topology, &status).await
+        self.plan_from(topology, &status).await
+    }
+
+    async fn plan_from(&self, topology: Arc<Topology>, status: &ClusterStatus) -> Plan {
+        let mut statistics = statistics(status);
+        self.leaderless.lock().update(&mut statistics, Instant::now());
+        // A plan for a thousand shards takes too long for a thread that serves clients.
+        offload(move || planner::plan(&topology, &statistics)).await.unwrap_or_default()
     }
 
     /// The status of each node; `None` if it does not respond in time.
     pub async fn poll_nodes(&self) -> BTreeMap<NodeId, Option<StatusResponse>> {
+        self.poll(false).await
+    }
+
+    async fn poll(&self, wants_workloads: bool) -> BTreeMap<NodeId, Option<StatusResponse>> {
         let (router, topology, peers) =
             (self.as_router(), self.cluster.topology(), self.cluster.raft.peers());
+        let workload = router.is_some().then(|| self.workload());
         let requests = topology.nodes().keys().map(|id| {
             let channel = peers.control(*id).filter(|_| !self.cluster.raft.is_foreign(*id));
-            let request = StatusRequest { router: router.clone() };
+            let request =
+                StatusRequest { router: router.clone(), workload: workload.clone(), wants_workloads };
             async move {
                 if *id == self.cluster.id() {
-                    return (*id, Some(self.local()));
+                    return (*id, Some(self.local(wants_workloads)));
                 }
                 let answer = async { PeerClient::new(channel?).status(request).await.ok() };
                 let answer = tokio::time::timeout(STATUS_TIMEOUT, answer).await.ok().flatten();
@@ -215,63 +270,6 @@ impl HealthMonitor {
             http_address: addresses.http_address,
             protocol_version: PROTOCOL_VERSION,
         })
-    }
-}
-
-/// A plan for a thousand shards takes too long for a thread that serves clients.
-async fn plan(topology: Arc<Topology>, status: &ClusterStatus) -> Plan {
-    let statistics = statistics(status);
-    offload(move || planner::plan(&topology, &statistics)).await.unwrap_or_default()
-}
-
-/// The limit is replicated, so followers know this too, even if the leader runs a release that does not report it.
-fn is_full(machine: &Machine) -> bool {
-    machine.bounds().bytes_max.is_some_and(|max| machine.memory_bytes() as u64 > max)
-}
-
-fn size_of(replica: &Replica) -> wire::ReplicaSize {
-    let of = replica.with_machine(Machine::footprint);
-    let in_history = if of.has_history { of.cold + of.fresh } else { 0 };
-    wire::ReplicaSize {
-        stored_bytes: of.stored,
-        memory_bytes: of.stored.saturating_sub(in_history),
-        disk_bytes: replica.disk_bytes(),
-    }
-}
-
-/// `running` is `None` for the metadata shard.
-fn replica_to_wire(status: &ReplicaStatus, running: Option<&Replica>) -> wire::ReplicaStatus {
-    wire::ReplicaStatus {
-        shard: status.shard.get(),
-        role: role_name(status.role).to_owned(),
-        term: status.term.get(),
-        leader: status.leader.map_or(0, NodeId::get),
-        last_log: position(status.last_log),
-        committed: position(status.committed),
-        applied: position(status.applied),
-        snapshot: position(status.snapshot),
-        log_bytes: status.log_bytes,
-        followers: status
-            .followers
-            .iter()
-            .map(|follower| wire::FollowerStatus {
-                node: follower.node.get(),
-                matched: position(follower.matched),
-                missing_bytes: follower.missing_bytes,
-            })
-            .collect(),
-        failure: status.failure.as_ref().map(ToString::to_string).unwrap_or_default(),
-        failure_kind: status.failure.as_ref().map(ReplicaError::name).unwrap_or_default().to_owned(),
-        advice: status.failure.as_ref().map(ReplicaError::advice).unwrap_or_default().to_owned(),
-        lags: status.lags,
-        is_full: running.map(|replica| replica.with_machine(is_full)),
-        size: running.map(size_of),
-        membership: Some(wire::Membership {
-            replica: status.id.get(),
-            voters: status.voters.iter().map(|id| id.get()).collect(),
-            learners: status.learners.iter().map(|id| id.get()).collect(),
-            is_committed: status.is_membership_committed,
-        }),
     }
 }
 
@@ -332,6 +330,7 @@ fn assemble(topology: &Topology, responses: &BTreeMap<NodeId, Option<StatusRespo
         last_backup_ms: topology.last_backup().map(UnixMillis::get),
         has_unfinished_restore: !topology.unfinished_restores().is_empty(),
         goal: None,
+        migrations: topology.migrations().iter().map(Into::into).collect(),
     }
 }
 

@@ -6,6 +6,7 @@ use rivermark_types::{NodeId, ShardId};
 
 use crate::cluster::handle::{ClusterHandle, position};
 use crate::health::LAG_READY_MAX;
+use crate::health::resharding::active_shards;
 use crate::health::status::role_name;
 use crate::process::shutdown_signals::ShutdownSignals;
 
@@ -19,12 +20,13 @@ pub fn not_ready_reason(
         return Some(reason);
     }
     let (topology, observation) = (cluster.topology(), cluster.observation());
-    if let Some(shard) = topology.shards().values().find(|shard| observation.leader_of(shard).is_none()) {
+    if let Some(shard) = active_shards(&topology).find(|shard| observation.leader_of(shard).is_none()) {
         return Some(format!("shard {} has no leader: {}", shard.id, cluster.raft.why_leaderless(shard.id)));
     }
     let replicas = cluster.raft.statuses();
     let hosted = |shard: ShardId| replicas.iter().find(|replica| replica.shard == shard);
-    topology.shards_on(cluster.id()).find_map(|shard| replica_not_ready_reason(shard.id, hosted(shard.id)))
+    let mut own = active_shards(&topology).filter(|shard| shard.replicas.contains(&cluster.id()));
+    own.find_map(|shard| replica_not_ready_reason(shard.id, hosted(shard.id)))
 }
 
 /// Why the node cannot serve any shard: it is stopping, or does not know its cluster as a member yet.

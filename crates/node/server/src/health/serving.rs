@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::cluster::handle::ClusterHandle;
 use crate::health::readiness::{not_started_reason, replica_not_ready_reason};
+use crate::health::resharding::active_shards;
 use crate::process::shutdown_signals::ShutdownSignals;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -95,7 +96,7 @@ fn replicas_not_ready_reason(lifetime: &ShutdownSignals, cluster: &ClusterHandle
         replica_not_ready_reason(shard.id, replica)
             .or_else(|| (!is_led).then(|| format!("shard {} has no leader yet", shard.id)))
     };
-    topology.shards_on(cluster.id()).find_map(reason)
+    active_shards(&topology).filter(|shard| shard.replicas.contains(&cluster.id())).find_map(reason)
 }
 
 /// Checks periodically until the node stops, so that the answer does not depend on how often it is asked for.

@@ -6,6 +6,7 @@ use rivermark_cluster::{Shard, Topology};
 use rivermark_types::{NodeId, ReplicaId};
 use rivermark_wire::peer::{self as wire, StatusResponse};
 
+use crate::health::resharding::ShardState;
 use crate::health::status::{Membership, ReplicaReport, ShardMembers, ShardSize, ShardStatus};
 
 type Responses = BTreeMap<NodeId, Option<StatusResponse>>;
@@ -19,12 +20,19 @@ pub(super) fn shard_statuses(topology: &Topology, responses: &Responses) -> Vec<
             by_shard.entry(replica.shard).or_default().insert(*node, replica);
         }
     }
-    let of_shard =
-        |shard: &Shard| shard_status(shard, &by_shard.remove(&shard.id.get()).unwrap_or_default(), responses);
+    let of_shard = |shard: &Shard| {
+        let reports = by_shard.remove(&shard.id.get()).unwrap_or_default();
+        shard_status(shard, ShardState::of(shard, topology), &reports, responses)
+    };
     topology.shards().values().map(of_shard).collect()
 }
 
-fn shard_status(shard: &Shard, reports: &Reports<'_>, responses: &Responses) -> ShardStatus {
+fn shard_status(
+    shard: &Shard,
+    state: ShardState,
+    reports: &Reports<'_>,
+    responses: &Responses,
+) -> ShardStatus {
     // Not only among the nodes that the topology lists: a replica that is moving away may lead.
     let led = reports
         .iter()
@@ -58,7 +66,24 @@ fn shard_status(shard: &Shard, reports: &Reports<'_>, responses: &Responses) -> 
             disk_bytes: size.disk_bytes,
         }),
         members,
+        state,
+        purged_attach: leader.and_then(|leader| purged_attach(leader, reports)).unwrap_or(0),
     }
+}
+
+/// The minimum over the leader's voters and learners. `None` unless each of them reports the same committed membership: the
+/// responses are not simultaneous, and a member that is left out could be sent an Attach whose image is gone.
+fn purged_attach(leader: &wire::ReplicaStatus, reports: &Reports<'_>) -> Option<u64> {
+    let wanted = leader.membership.as_ref()?;
+    let of_member = |id: &u64| {
+        let report = reports.get(&ReplicaId::from(*id).node())?;
+        let known = report.membership.as_ref()?;
+        let agrees = known.is_committed && known.voters == wanted.voters && known.learners == wanted.learners;
+        // The node may have lost its disk, and run the member's successor.
+        (agrees && known.replica == *id).then_some(report.purged_attach)
+    };
+    // `None` is the least.
+    wanted.voters.iter().chain(&wanted.learners).map(of_member).min()?
 }
 
 /// `None` if none of these replicas knows a membership.
@@ -110,5 +135,40 @@ fn membership_from_wire(membership: &wire::Membership) -> Membership {
         voters: membership.voters.iter().map(name).collect(),
         learners: membership.learners.iter().map(name).collect(),
         is_committed: membership.is_committed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn known(reports: &mut [wire::ReplicaStatus], node: usize) -> &mut wire::Membership {
+        reports[node - 1].membership.as_mut().expect("reported")
+    }
+
+    #[test]
+    fn an_attach_counts_as_purged_only_if_every_member_says_so() {
+        type Fault = fn(&mut Vec<wire::ReplicaStatus>);
+        let cases: [(&str, Option<u64>, Fault); 8] = [
+            ("all have purged it", Some(9), |_| {}),
+            ("a voter has not", Some(4), |reports| reports[1].purged_attach = 4),
+            ("a learner has not", Some(0), |reports| reports[2].purged_attach = 0),
+            ("a member is silent", None, |reports| reports.truncate(2)),
+            ("a member has a successor", None, |reports| known(reports, 2).replica = 99),
+            ("the membership is not committed", None, |reports| known(reports, 1).is_committed = false),
+            ("a follower knows another member", None, |reports| known(reports, 2).learners.push(4)),
+            ("an earlier release", None, |reports| reports[1].membership = None),
+        ];
+        for (case, expected, inject) in cases {
+            let report = |replica| {
+                let (voters, learners) = (vec![1, 2], vec![3]);
+                let membership = Some(wire::Membership { replica, voters, learners, is_committed: true });
+                wire::ReplicaStatus { membership, purged_attach: 9, ..wire::ReplicaStatus::default() }
+            };
+            let mut reports = Vec::from([1, 2, 3].map(report));
+            inject(&mut reports);
+            let by_node = (1..).map(NodeId::new).zip(&reports).collect();
+            assert_eq!(purged_attach(&reports[0], &by_node), expected, "{case}");
+        }
     }
 }

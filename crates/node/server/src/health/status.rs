@@ -4,16 +4,14 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use rivermark_config::{AddressView, InitialNode, Role};
-use rivermark_output::human;
 use rivermark_raft::RaftRole;
-use rivermark_wire::peer as wire;
 use serde::{Deserialize, Serialize};
 
 use crate::health::pressure::ResourcePressure;
+use crate::health::resharding::{MigrationStatus, ShardState};
+pub use crate::health::storage::StorageStatus;
 use crate::health::usage::NodeUsage;
 use crate::health::{Finding, Health};
-
-const YEAR_SECONDS: u64 = 365 * 86_400;
 
 /// The output of `GET /v1/status` and `rivermark cluster status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +49,9 @@ pub struct ClusterStatus {
     /// Absent once the cluster has reached it.
     #[serde(default)]
     pub goal: Option<GoalStatus>,
+    /// Those in flight.
+    #[serde(default)]
+    pub migrations: Vec<MigrationStatus>,
 }
 
 /// What operators have asked for, and how much of it is left.
@@ -60,12 +61,21 @@ pub struct GoalStatus {
     pub description: String,
     /// The members are to be nodes 1 to this one.
     pub nodes: Option<u64>,
+    /// The number of stream shards to have, besides isolated ones.
+    #[serde(default)]
+    pub shards: Option<u32>,
+    /// The slots that are getting a shard of their own.
+    #[serde(default)]
+    pub isolating: Vec<u16>,
+    /// The slots that are giving theirs up.
+    #[serde(default)]
+    pub unisolating: Vec<u16>,
     pub rebalance: bool,
     /// The nodes that are being drained or removed.
     pub leaving: Vec<u64>,
     /// The shards with a move in flight.
     pub moving: Vec<u32>,
-    /// Joins, moves and removals. The moves for new nodes count once those have joined.
+    /// Joins, moves, migrations and removals. The moves for new nodes count once those have joined.
     pub steps_left: u64,
     pub bytes_left: u64,
     /// An estimate from the nodes' `move-mib-per-second`.
@@ -77,6 +87,11 @@ pub struct GoalStatus {
 }
 
 impl ClusterStatus {
+    /// The number of shards that own slots.
+    pub fn slot_owners(&self) -> usize {
+        self.shards.iter().filter(|shard| !shard.slots.is_empty()).count()
+    }
+
     /// Replaces the advertised addresses with those that a client can reach.
     pub fn translate(mut self, view: AddressView<'_>) -> Self {
         let of_nodes = self.nodes.iter_mut().flat_map(|node| {
@@ -190,75 +205,6 @@ pub struct NodeStatus {
     pub move_bytes_per_second: Option<u64>,
 }
 
-/// A node's memory for entries, and its disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StorageStatus {
-    /// The entries that are cached, or not written to history files yet.
-    pub history_memory_bytes: u64,
-    /// `history-memory` or its default; less while the machine is low on memory.
-    pub history_memory_max_bytes: u64,
-    /// Since the process started.
-    pub cache_hits: u64,
-    pub cache_misses: u64,
-    /// The data directory, and the entries that are about to be written to it.
-    pub disk_used_bytes: u64,
-    /// `maxdisk`, or what the file system leaves. Absent if neither is known.
-    pub disk_limit_bytes: Option<u64>,
-    /// Writes are refused while less than this is left of the limit.
-    pub disk_reserve_bytes: u64,
-    /// When the reserve is reached, at the rate of the last hour. Absent unless the data grows.
-    pub disk_full_in_seconds: Option<u64>,
-    /// Whether the node refuses writes for lack of disk space.
-    pub is_disk_short: bool,
-}
-
-macro_rules! convert_storage {
-    ($($from:ty => $to:ty),+) => {$(
-        impl From<$from> for $to {
-            fn from(from: $from) -> Self {
-                Self {
-                    history_memory_bytes: from.history_memory_bytes,
-                    history_memory_max_bytes: from.history_memory_max_bytes,
-                    cache_hits: from.cache_hits,
-                    cache_misses: from.cache_misses,
-                    disk_used_bytes: from.disk_used_bytes,
-                    disk_limit_bytes: from.disk_limit_bytes,
-                    disk_reserve_bytes: from.disk_reserve_bytes,
-                    disk_full_in_seconds: from.disk_full_in_seconds,
-                    is_disk_short: from.is_disk_short,
-                }
-            }
-        }
-    )+};
-}
-convert_storage!(wire::Storage => StorageStatus, StorageStatus => wire::Storage);
-
-impl StorageStatus {
-    /// For people: the memory for entries, the cache's hit ratio, the disk, and when it is full.
-    pub fn describe(&self) -> [String; 4] {
-        let share = |used, limit: Option<u64>| match limit {
-            Some(limit) => format!("{} of {}", human::bytes(used), human::bytes(limit)),
-            None => human::bytes(used),
-        };
-        let hits = self
-            .cache_hits
-            .saturating_mul(100)
-            .checked_div(self.cache_hits.saturating_add(self.cache_misses));
-        let full_in = match self.disk_full_in_seconds {
-            _ if self.is_disk_short => "now".to_owned(),
-            Some(seconds) if seconds > YEAR_SECONDS => "over a year".to_owned(),
-            Some(seconds) => human::duration(seconds * 1000),
-            None => "-".to_owned(),
-        };
-        [
-            share(self.history_memory_bytes, Some(self.history_memory_max_bytes)),
-            hits.map_or_else(|| "-".to_owned(), |percent| format!("{percent}%")),
-            share(self.disk_used_bytes, self.disk_limit_bytes),
-            full_in,
-        ]
-    }
-}
-
 /// Another cluster that has a node of this one as a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OtherCluster {
@@ -297,6 +243,11 @@ pub struct ShardStatus {
     /// Absent for shard 0, from earlier releases, and if no replica answered.
     #[serde(default)]
     pub size: Option<ShardSize>,
+    #[serde(default)]
+    pub state: ShardState,
+    /// The id of the last migration to this shard that no member would replay from its log. Zero if that is not certain.
+    #[serde(default)]
+    pub purged_attach: u64,
 }
 
 /// The nodes in the leader's latest membership or, without a leader, in that of any replica.

@@ -20,6 +20,7 @@ use crate::clients::access::Reason;
 use crate::cluster::handle::{ClusterHandle, position};
 use crate::health::Health;
 use crate::health::history::HealthHistory;
+use crate::health::resharding::active_shards;
 use crate::health::status::role_name;
 use crate::node::Node;
 use crate::process::version::VERSION;
@@ -31,6 +32,7 @@ pub fn render(node: &Node) -> String {
     commands(&node.telemetry.stats, &mut out);
     cluster(&node.cluster, &node.health_monitor.health, &mut out);
     disk(&node.cluster, &mut out);
+    out.add("rivermark_colocated_commands_total", &[], node.telemetry.colocation.commands());
     path(node.shards.clients.counters(), &mut out);
     resources(node, &mut out);
     storage(node, &mut out);
@@ -139,7 +141,9 @@ fn cluster(view: &ClusterHandle, history: &HealthHistory, out: &mut Exposition) 
     let last_backup = timestamp(topology.last_backup().map(UnixMillis::get));
     out.add("rivermark_backup_last_success_timestamp_seconds", &[], last_backup);
     health(history, out);
-    for shard in topology.shards().values() {
+    out.add("rivermark_shards", &[], topology.slot_owners().count());
+    out.add("rivermark_migrations", &[], topology.migrations().len());
+    for shard in active_shards(&topology) {
         let known = observation.leader_of(shard).is_some();
         out.add("rivermark_shard_leader_known", &[("shard", &shard.id.to_string())], u8::from(known));
     }

@@ -159,7 +159,8 @@ fn nodes(cluster: &Cluster, may_operate: bool) -> Section {
 fn shards(cluster: &Cluster, may_operate: bool) -> Section {
     let grid = |nodes: &[Node]| {
         let row = |shard: &Shard| {
-            let purpose = Span::Muted(if shard.id == 0 { " metadata" } else { "" }.to_owned());
+            let purpose = if shard.id == 0 { Some("metadata") } else { shard.inactive };
+            let purpose = Span::Muted(purpose.map(|word| format!(" {word}")).unwrap_or_default());
             let mut cells = vec![spans![format!("Shard {}", shard.id), purpose]];
             cells.extend(nodes.iter().map(|node| replica(shard, node.id, may_operate)));
             Row::new(shard.id, cells)
@@ -170,12 +171,18 @@ fn shards(cluster: &Cluster, may_operate: bool) -> Section {
             cluster.shards.iter().map(row),
         ))
     };
-    Section::new("Shards", cluster.nodes.chunks(NODE_COLUMNS_MAX).map(grid))
+    let count = cluster.active_shards().filter(|shard| shard.id != 0).count() as u64;
+    Section::new("Shards", cluster.nodes.chunks(NODE_COLUMNS_MAX).map(grid)).aside(spans![counted(
+        count,
+        "stream shard",
+        "stream shards"
+    )])
 }
 
 fn replica(shard: &Shard, node: u64, may_operate: bool) -> Line {
     let Some(replica) = shard.replicas.iter().find(|replica| replica.node == node) else { return spans![] };
     let (role, tone) = match (&*replica.role, replica.lag) {
+        (role, _) if shard.inactive.is_some() => (role.to_owned(), Tone::Plain),
         ("leader", _) => ("leader".to_owned(), Tone::Good),
         ("follower", Some(lag)) if replica.is_behind => {
             (format!("lags by {}", human::count(lag)), Tone::Warn)

@@ -35,7 +35,7 @@ fn failures_tolerated(shard: &Shard) -> i64 {
 
 pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
     let ids = |is: fn(&Shard) -> bool| -> Vec<u32> {
-        cluster.shards.iter().filter(|shard| is(shard)).map(|shard| shard.id).collect()
+        cluster.active_shards().filter(|shard| is(shard)).map(|shard| shard.id).collect()
     };
     let (stopped, at_risk) =
         (ids(|shard| failures_tolerated(shard) < 0), ids(|shard| failures_tolerated(shard) == 0));
@@ -61,7 +61,7 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
     if !electing.is_empty() {
         say(format!("{} a leader", shards(&electing, "is electing", "are electing")));
     }
-    match cluster.shards.iter().map(failures_tolerated).min() {
+    match cluster.active_shards().map(failures_tolerated).min() {
         _ if cluster.nodes.len() == 1 => say("with a single node, any failure stops the cluster".to_owned()),
         _ if !at_risk.is_empty() => say(format!("{} at the next failure", shards(&at_risk, "stops", "stop"))),
         Some(count @ 1..) => {
@@ -87,7 +87,7 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
 /// The lost node that the most stopped shards need. Among equals, the one seen last has the least to catch up on.
 fn most_needed(cluster: &Cluster) -> Option<u64> {
     let needs = |node: u64| {
-        let stopped = cluster.shards.iter().filter(|shard| failures_tolerated(shard) < 0);
+        let stopped = cluster.active_shards().filter(|shard| failures_tolerated(shard) < 0);
         stopped.filter(|shard| shard.replicas.iter().any(|replica| replica.node == node)).count()
     };
     let lost = cluster.nodes.iter().filter(|node| !node.is_up && needs(node.id) > 0);
@@ -204,12 +204,23 @@ mod tests {
             let role = if lost.contains(&node) { "unreachable" } else { "follower" };
             Replica { node, role: role.to_owned(), ..Replica::default() }
         };
-        let shard =
-            |(id, nodes): (u32, [u64; 3])| Shard { id, leader: Some(1), replicas: nodes.map(replica).into() };
+        let shard = |(id, nodes): (u32, [u64; 3])| Shard {
+            id,
+            leader: Some(1),
+            replicas: nodes.map(replica).into(),
+            inactive: None,
+        };
+        // It has no majority yet, which must not show in any verdict.
+        let forming =
+            Shard { id: 4, replicas: vec![Replica::default(); 3], inactive: Some("forming"), leader: None };
         let cluster = Cluster {
             health,
             nodes: (1..=5).map(|id| Node { id, is_up: !lost.contains(&id), ..Node::default() }).collect(),
-            shards: [(1, [1, 2, 3]), (2, [3, 4, 5]), (3, [5, 1, 2])].map(shard).into(),
+            shards: [(1, [1, 2, 3]), (2, [3, 4, 5]), (3, [5, 1, 2])]
+                .map(shard)
+                .into_iter()
+                .chain([forming])
+                .collect(),
             ..Cluster::default()
         };
         let Banner { headline, lines, commands, .. } = of_cluster(&cluster, 0);

@@ -17,11 +17,16 @@ pub(super) fn check(status: &ClusterStatus) -> Option<Finding> {
         goal.description,
         human::duration(goal.stalled_ms)
     );
-    let cause = goal
-        .blockers
-        .first()
-        .map_or("see the other findings, and the logs of the nodes that receive replicas", |text| text);
-    Some(Finding::new("goal-blocked", what, format!("{cause}. `rivermark cluster cancel` drops the goal")))
+    let migration = status.migrations.first();
+    let cause = goal.blockers.first().cloned().or_else(|| migration.map(ToString::to_string));
+    let cause =
+        cause.as_deref().unwrap_or("see the other findings, and the logs of the nodes that receive replicas");
+    let limit = if migration.is_some() { ", but not the migrations in flight" } else { "" };
+    Some(Finding::new(
+        "goal-blocked",
+        what,
+        format!("{cause}. `rivermark cluster cancel` drops the goal{limit}"),
+    ))
 }
 
 /// Whether a finding only describes a step towards the goal.
@@ -53,6 +58,7 @@ pub(super) fn explains(status: &ClusterStatus, finding: &Finding) -> bool {
 mod tests {
     use super::*;
     use crate::health::checks::check_health;
+    use crate::health::resharding::MigrationStatus;
     use crate::health::status::{GoalStatus, ShardMembers};
 
     /// Node 3 is being drained, and node 4 receives its replica.
@@ -66,6 +72,18 @@ mod tests {
         shard.members =
             Some(ShardMembers { voters: [1, 2, 3].into(), learners: [4].into(), is_committed: true });
         status
+    }
+
+    #[test]
+    fn a_stuck_migration_is_named_as_the_cause() {
+        let mut status = crate::health::checks::tests::status();
+        let (slots, phase) = ("0-9".to_owned(), "switched".to_owned());
+        status.migrations = vec![MigrationStatus { id: 7, source: 1, target: 4, slots, phase }];
+        status.goal = Some(GoalStatus { stalled_ms: STALLED_MS_MAX - 1, ..GoalStatus::default() });
+        assert_eq!(check(&status), None);
+        status.goal = Some(GoalStatus { stalled_ms: STALLED_MS_MAX, ..GoalStatus::default() });
+        let advice = check(&status).expect("blocked").advice;
+        assert!(advice.contains("slots 0-9 from shard 1 to shard 4 waits for a snapshot"), "{advice}");
     }
 
     #[test]

@@ -17,7 +17,8 @@ pub(super) fn check(status: &ClusterStatus) -> Option<Finding> {
         return None;
     }
     let mut stopped: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for shard in status.shards.iter().filter(|shard| shard.replicas.len() >= REPLICAS_MIN) {
+    let active = status.shards.iter().filter(|shard| shard.state.is_active());
+    for shard in active.filter(|shard| shard.replicas.len() >= REPLICAS_MIN) {
         let holds = |zone: &str| {
             shard.replicas.iter().filter(|replica| zones.get(&replica.node) == Some(&zone)).count()
         };

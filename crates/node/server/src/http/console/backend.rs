@@ -146,9 +146,16 @@ impl Backend for NodeBackend {
             since: unix_ms().saturating_sub(status.for_ms),
             findings: findings.map(|finding| (finding.what, finding.advice)).collect(),
             hints: status.hints.into_iter().map(|hint| (hint.what, hint.advice)).collect(),
-            goal: status
-                .goal
-                .map(|goal| (format!("goal: {}; {}", goal.description, describe_left(&goal)), goal.blockers)),
+            goal: status.goal.map(|goal| {
+                let headline = format!("goal: {}; {}", goal.description, describe_left(&goal));
+                (
+                    headline,
+                    goal.blockers
+                        .into_iter()
+                        .chain(status.migrations.iter().map(ToString::to_string))
+                        .collect(),
+                )
+            }),
             nodes: status.nodes.into_iter().map(|node| self.describe(node)).collect(),
             shards: status.shards.into_iter().map(describe_shard).collect(),
             events: self.node.health_monitor.events.latest(),
@@ -163,5 +170,6 @@ fn describe_shard(shard: ShardStatus) -> page::Shard {
         lag: replica.lag,
         is_behind: replica.lags,
     });
-    page::Shard { id: shard.id, leader: shard.leader, replicas: replicas.collect() }
+    let inactive = (!shard.state.is_active()).then(|| shard.state.name());
+    page::Shard { id: shard.id, leader: shard.leader, replicas: replicas.collect(), inactive }
 }
