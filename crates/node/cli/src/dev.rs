@@ -220,14 +220,14 @@ fn prepare_data_dir(arguments: &DevArguments) -> anyhow::Result<PathBuf> {
         Ok(text) => {
             let found: ClusterOptions =
                 toml_edit::de::from_str(&text).with_context(|| format!("cannot read {}", file.display()))?;
-            if found != options {
+            // The number of shards counts only at bootstrap, and the cluster may have been resharded since.
+            if (found.nodes, found.port) != (options.nodes, options.port) {
                 bail!(
-                    "{} contains a cluster created with --nodes {} --port {} --shards {}: use the same options, or \
+                    "{} contains a cluster created with --nodes {} --port {}: use the same options, or \
                      choose another --data-dir",
                     path.display(),
                     found.nodes,
-                    found.port,
-                    found.shards
+                    found.port
                 );
             }
         }

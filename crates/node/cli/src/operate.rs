@@ -1,8 +1,10 @@
-//! The subcommands that change a running cluster. Those that move replicas are in [`goal`].
+//! The subcommands that change a running cluster. Those that move replicas or slots are in [`goal`].
 
 mod goal;
+mod preview;
 mod progress;
 pub mod rpc;
+mod split;
 
 use std::time::Duration;
 
@@ -13,11 +15,12 @@ use rivermark_input::{ConnectionArguments, HttpAddress};
 use rivermark_output::say;
 use rivermark_raft::AdminClient;
 use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo};
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, Slot};
 use tokio::time::Instant;
 
 use self::goal::Pursuit;
 use self::rpc::{POLL_INTERVAL, operator, status, try_connecting};
+use self::split::SplitGuard;
 use crate::admin::{RESPONSE_TIMEOUT, ask, endpoint};
 use crate::args::{OperateArguments, OperateTarget, WaitFor};
 use crate::client::Client;
@@ -55,7 +58,18 @@ impl Operation {
             OperateArguments::TransferLeader { shard, node, .. } => {
                 return self.transfer_leader(ShardId::new(*shard), NodeId::new(*node)).await;
             }
-            OperateArguments::Scale { nodes, goal, .. } => (GoalChange::Scale(*nodes), goal),
+            OperateArguments::Scale { nodes, shards, split, .. } => (
+                self.guard(split.force).await?.scale(*nodes, *shards, split.goal.dry_run).await?,
+                &split.goal,
+            ),
+            OperateArguments::Reshard { shards, split } => {
+                (self.guard(split.force).await?.admit(GoalChange::Reshard(*shards)).await?, &split.goal)
+            }
+            OperateArguments::Isolate { key, undo, split } => {
+                let slot = Slot::of(key.as_encoded_bytes());
+                let change = if *undo { GoalChange::Unisolate(slot) } else { GoalChange::Isolate(slot) };
+                (self.guard(split.force).await?.admit(change).await?, &split.goal)
+            }
             OperateArguments::Rebalance { goal } => (GoalChange::Rebalance, goal),
             OperateArguments::Drain { node, goal } => (depart(node, Departure::Drain), goal),
             OperateArguments::RemoveNode { node, goal } => (depart(node, Departure::Remove), goal),
@@ -65,8 +79,14 @@ impl Operation {
         };
         let ends_at_removal = matches!(arguments, OperateArguments::Scale { wait_for: WaitFor::Removal, .. });
         let Self { operator, client, wait_max } = self;
-        let pursuit = Pursuit { operator, client, wait_max: *wait_max, change, ends_at_removal };
-        if goal.dry_run { pursuit.preview().await } else { pursuit.run().await }
+        if goal.dry_run {
+            return preview::print(&operator.topology().await?, &status(client).await?, change);
+        }
+        Pursuit { operator, client, wait_max: *wait_max, change, ends_at_removal }.run().await
+    }
+
+    async fn guard(&self, is_forced: bool) -> anyhow::Result<SplitGuard<'_>> {
+        Ok(SplitGuard { operator: &self.operator, topology: self.operator.topology().await?, is_forced })
     }
 
     async fn add_node(&self, address: &str, connection: &ConnectionArguments) -> anyhow::Result<()> {
@@ -127,7 +147,8 @@ impl Operation {
             return Ok(());
         }
         self.operator.propose(&Command::SetGoal(GoalChange::Cancel)).await?;
-        say!("cancelled the goal ({}); the moves in flight will finish", topology.goal());
+        let steps = if topology.migrations().is_empty() { "moves" } else { "moves and migrations" };
+        say!("cancelled the goal ({}); the {steps} in flight will finish", topology.goal());
         Ok(())
     }
 

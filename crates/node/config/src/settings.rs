@@ -129,8 +129,7 @@ settings! {
     /// protects a cluster whose initial nodes have all lost their disks while the others are starting.
     "discovery-name" discovery_name: String = String::new(), flag("HOST:PORT");
     /// The number of stream shards in a new cluster.
-    /// It cannot be changed later. With the default, each of three nodes leads one shard.
-    /// More shards help only if the leaders run out of CPU, and otherwise slow writes down.
+    /// Have one for each node. An existing cluster ignores it: use `rivermark cluster reshard`.
     "shards" shards: u32 = 3, min(1), flag("N");
     /// The number of replicas of each shard in a new cluster.
     /// Three replicas survive the loss of one node, and five the loss of two.

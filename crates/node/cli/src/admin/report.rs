@@ -18,13 +18,15 @@ pub(super) fn status(status: &ClusterStatus, render: fn(&Table) -> String) -> St
     if let Some(goal) = &status.goal {
         verdict.push(format!("Goal: {}; {}.", goal.description, describe_left(goal)));
         verdict.extend(goal.blockers.iter().map(|blocker| format!("- {blocker}")));
+        verdict.extend(status.migrations.iter().map(|migration| format!("- {migration}")));
     }
     let last_backup = status.last_backup_ms.map_or("never".to_owned(), |at| format!("{} UTC", utc(at)));
     let tables = [nodes(status), storage(status), addresses(status), routers(status), shards(status)];
     let mut sections = vec![verdict.join("\n")];
     sections.extend(tables.iter().filter(|table| !table.is_empty()).map(render));
+    let (id, epoch, shards) = (&status.cluster_id, status.epoch, status.slot_owners());
     sections
-        .push(format!("cluster {}, epoch {}\nlast backup: {last_backup}", status.cluster_id, status.epoch));
+        .push(format!("cluster {id}, epoch {epoch}\nstream shards: {shards}\nlast backup: {last_backup}"));
     sections.join("\n\n")
 }
 
@@ -130,7 +132,11 @@ fn replicas(shard: &ShardStatus) -> impl Iterator<Item = [String; 11]> {
         let first = |text: String| if index == 0 { text } else { String::new() };
         [
             first(shard.id.to_string()),
-            first(if shard.id == 0 { "metadata".to_owned() } else { shard.slots.clone() }),
+            first(match shard.id {
+                0 => "metadata".to_owned(),
+                _ if !shard.state.is_active() => shard.state.name().to_owned(),
+                _ => shard.slots.clone(),
+            }),
             replica.node.to_string(),
             if index < shard.replicas.len() {
                 replica.role.clone()
@@ -191,6 +197,7 @@ SHARD  SLOTS     NODE  ROLE         LAG  TERM    LOG  COMMITTED  APPLIED  SNAPSH
                  2     unreachable    –            –          –        –         –         –
 
 cluster c0ffee, epoch 3
+stream shards: 0
 last backup: never";
         assert_eq!(status(&serde_json::from_value(cluster).unwrap(), Table::to_string), expected);
     }

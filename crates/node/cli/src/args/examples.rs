@@ -64,7 +64,22 @@ Examples:
   # Start nodes 4 to 6 before or after, with the same initial-nodes as the others.
   rivermark cluster scale --nodes 6
   rivermark cluster scale --nodes 3 --dry-run
-  rivermark cluster scale --nodes 3 --wait-for removal";
+  rivermark cluster scale --nodes 3 --shards 3 --wait-for removal";
+
+pub const RESHARD_EXAMPLES: &str = "\
+Examples:
+  rivermark cluster reshard 6 --dry-run
+  rivermark cluster reshard 6
+
+Have one shard for each node. Clients see a short pause. The first use completes an upgrade: \
+nodes and routers of earlier releases cannot run in the cluster after it.";
+
+pub const ISOLATE_EXAMPLES: &str = "\
+Examples:
+  rivermark cluster isolate orders
+  rivermark cluster isolate orders --undo
+
+All keys with the same hash slot go along. A single stream is still limited by one leader.";
 
 pub const HEALTH_EXAMPLES: &str = "\
 Examples:

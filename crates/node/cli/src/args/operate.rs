@@ -1,9 +1,12 @@
 //! The command lines of the subcommands that change a cluster.
 
+use std::ffi::OsString;
+
 use clap::{Args, Subcommand, ValueEnum};
 use rivermark_input::{ConnectionArguments, duration};
+use rivermark_types::limits::SHARDS_MAX;
 
-use super::examples::{ADD_NODE_EXAMPLES, SCALE_EXAMPLES};
+use super::examples::{ADD_NODE_EXAMPLES, ISOLATE_EXAMPLES, RESHARD_EXAMPLES, SCALE_EXAMPLES};
 
 /// Options shared by the subcommands that change a cluster.
 #[derive(Clone, Debug, Args)]
@@ -23,6 +26,20 @@ pub struct GoalArguments {
     pub dry_run: bool,
     #[command(flatten)]
     pub target: OperateTarget,
+}
+
+/// Options shared by the subcommands that may split shards.
+#[derive(Clone, Debug, Args)]
+pub struct SplitArguments {
+    /// Split shards even if a command of the last day worked only because its keys shared one
+    #[arg(long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub goal: GoalArguments,
+}
+
+fn shard_count() -> clap::builder::RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(1..=SHARDS_MAX as i64)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -52,14 +69,40 @@ pub enum OperateArguments {
         /// Number of nodes
         #[arg(long, value_name = "N")]
         nodes: u64,
+        /// Number of stream shards; without it, shards are only added, up to one for each node
+        #[arg(long, value_name = "M", value_parser = shard_count())]
+        shards: Option<u32>,
         /// When to return; the cluster continues in any case
         #[arg(long, value_enum, value_name = "WHAT", default_value = "goal")]
         wait_for: WaitFor,
         /// How to connect to the cluster.
         #[command(flatten)]
-        goal: GoalArguments,
+        split: SplitArguments,
     },
-    /// Drop the cluster's goal; the moves in flight finish, and nodes that were being drained return to service
+    /// Split or merge shards until there are N, each with an equal share of the slots
+    #[command(after_help = RESHARD_EXAMPLES)]
+    Reshard {
+        /// Number of stream shards, not counting those of isolated slots
+        #[arg(value_name = "N", value_parser = shard_count())]
+        shards: u32,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        split: SplitArguments,
+    },
+    /// Give the hash slot of a busy stream a shard of its own
+    #[command(after_help = ISOLATE_EXAMPLES)]
+    Isolate {
+        /// Name of the stream, which does not have to exist
+        #[arg(value_name = "KEY")]
+        key: OsString,
+        /// Merge the slot back into another shard
+        #[arg(long, conflicts_with = "force")]
+        undo: bool,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        split: SplitArguments,
+    },
+    /// Drop the cluster's goal; the steps in flight finish, and nodes that were being drained return to service
     Cancel {
         /// How to connect to the cluster.
         #[command(flatten)]
@@ -132,8 +175,10 @@ impl OperateArguments {
             | Self::Cancel { target }
             | Self::Undrain { target, .. }
             | Self::TransferLeader { target, .. } => target,
-            Self::Scale { goal, .. }
-            | Self::Drain { goal, .. }
+            Self::Scale { split, .. } | Self::Reshard { split, .. } | Self::Isolate { split, .. } => {
+                &split.goal.target
+            }
+            Self::Drain { goal, .. }
             | Self::RemoveNode { goal, .. }
             | Self::ReplaceNode { goal, .. }
             | Self::Rebalance { goal } => &goal.target,

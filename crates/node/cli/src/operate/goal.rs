@@ -11,6 +11,7 @@ use rivermark_cluster::{Command, Departure, GoalChange, NodeState, Shard, Step, 
 use rivermark_output::say;
 use rivermark_raft::AdminClient;
 use rivermark_server::health::goal::{describe_left, progress, statistics};
+use rivermark_server::health::resharding::ShardState;
 use rivermark_server::health::status::{ClusterStatus, GoalStatus};
 use rivermark_types::NodeId;
 use tokio::time::{Instant, sleep};
@@ -29,47 +30,23 @@ pub(super) struct Pursuit<'a> {
 }
 
 impl Pursuit<'_> {
-    pub(super) async fn preview(&self) -> anyhow::Result<()> {
-        let wanted = self.operator.topology().await?.with_goal(self.change)?;
-        let mut statistics = statistics(&status(self.client).await?);
-        say!("goal: {}", wanted.goal());
-        let (joined, like) = (wanted.with_missing_nodes(), statistics.nodes.values().next().copied());
-        for node in wanted.missing_nodes() {
-            let zone = joined.zone(node);
-            say!(
-                "node {node} joins{}",
-                if zone.is_empty() { String::new() } else { format!(", presumably in zone {zone}") }
-            );
-            statistics.nodes.extend(like.map(|like| (node, like.emptied())));
-        }
-        let plan = plan(&joined, &statistics);
-        for planned in &plan.moves {
-            let bytes = statistics.shards.get(&planned.shard).map_or(0, |shard| shard.size.disk);
-            let bytes = rivermark_output::human::bytes(bytes);
-            say!("shard {} moves from node {} to node {}: {bytes}", planned.shard, planned.from, planned.to);
-        }
-        plan.removals.iter().for_each(|node| say!("node {node} is removed"));
-        plan.blockers.iter().for_each(|blocker| say!("blocked: {blocker}"));
-        let mut left = progress(&joined, &plan);
-        left.steps_left += wanted.missing_nodes().count() as u64;
-        say!("{}; nothing was changed", describe_left(&left));
-        Ok(())
-    }
-
     pub(super) async fn run(&self) -> anyhow::Result<()> {
         let topology = self.operator.topology().await?;
         let wanted = topology.with_goal(self.change)?;
-        let is_scale = matches!(self.change, GoalChange::Scale(_));
-        if is_scale {
-            self.operator.require_version(&topology, versions::GOALS).await?;
+        let is_scale = node_count(self.change).is_some();
+        let needs_version = is_scale || self.change.version() > versions::GOALS;
+        if needs_version {
+            self.operator.require_version(&topology, self.change.version()).await?;
         }
-        let set_at = if is_scale || topology.version() >= versions::GOALS {
+        let set_at = if needs_version || topology.version() >= versions::GOALS {
             Some(self.operator.change(&Command::SetGoal(self.change)).await?)
         } else {
             self.mark_draining().await?;
             None
         };
-        say!("goal: {}", wanted.goal());
+        if !wanted.goal().is_empty() {
+            say!("goal: {}", wanted.goal());
+        }
         let progress = self.follow(&topology, set_at).await?;
         let drained = wanted.nodes().values().filter(|node| node.state == NodeState::Draining);
         for node in drained.map(|node| node.id).filter(|node| is_scale && wanted.goal().includes(*node)) {
@@ -115,15 +92,9 @@ impl Pursuit<'_> {
 
     /// A round while the cluster carries out the goal.
     async fn check(&self, status: &ClusterStatus, set_at: u64) -> anyhow::Result<Round> {
-        let is_pending = |goal: &&GoalStatus| match self.change {
-            GoalChange::Scale(count) if self.ends_at_removal => {
-                goal.nodes == Some(count) && status.nodes.iter().any(|node| node.id > count)
-            }
-            GoalChange::Scale(count) => goal.nodes == Some(count),
-            GoalChange::Depart(node, _) => goal.leaving.contains(&node.get()),
-            GoalChange::Rebalance | GoalChange::Cancel => goal.rebalance,
-        };
-        if let Some(goal) = status.goal.as_ref().filter(is_pending) {
+        if let Some(goal) =
+            status.goal.as_ref().filter(|goal| is_pending(self.change, self.ends_at_removal, goal, status))
+        {
             return Ok(Round::Pending(goal.clone()));
         }
         let Some(topology) =
@@ -131,28 +102,10 @@ impl Pursuit<'_> {
         else {
             return Ok(Round::Unknown);
         };
-        if !self.is_reached(&topology, set_at) {
+        if !is_reached(self.change, self.ends_at_removal, &topology, set_at) {
             bail!("another command has cancelled or replaced the goal: see `rivermark cluster status`");
         }
         Ok(Round::Reached)
-    }
-
-    /// For a goal that is no longer pending.
-    fn is_reached(&self, topology: &Topology, set_at: u64) -> bool {
-        let highest = topology.nodes().keys().max().map_or(0, |node| node.get());
-        let is_cancelled = topology.cancelled_at() > set_at;
-        match self.change {
-            GoalChange::Scale(count) if self.ends_at_removal => highest <= count,
-            GoalChange::Scale(count) => {
-                let is_replaced = topology.goal().nodes.is_some_and(|other| other != count);
-                !is_cancelled && !is_replaced && (highest, topology.nodes().len() as u64) == (count, count)
-            }
-            GoalChange::Depart(node, Departure::Drain) => {
-                topology.active_nodes().all(|active| active != node)
-            }
-            GoalChange::Depart(node, _) => topology.node(node).is_none(),
-            GoalChange::Rebalance | GoalChange::Cancel => !is_cancelled,
-        }
     }
 
     async fn mark_draining(&self) -> anyhow::Result<()> {
@@ -189,7 +142,24 @@ impl Pursuit<'_> {
     fn conclusion(&self, before: &Topology, progress: &Progress) -> String {
         let removed = |node: NodeId| format!("node {node} was removed from the cluster");
         match self.change {
-            GoalChange::Scale(count) if self.ends_at_removal => format!("no member has an id above {count}"),
+            GoalChange::Scale(count) | GoalChange::ScaleWithShards { nodes: count, .. }
+                if self.ends_at_removal =>
+            {
+                format!("no member has an id above {count}")
+            }
+            GoalChange::ScaleWithShards { nodes, shards } => {
+                format!(
+                    "the members are nodes 1 to {nodes}, with {}, and their replicas are balanced",
+                    stream_shards(shards)
+                )
+            }
+            GoalChange::Reshard(shards) => {
+                let isolated =
+                    if before.isolated_slots().is_empty() { "" } else { ", besides those of isolated slots" };
+                format!("the cluster has {}{isolated}", stream_shards(shards))
+            }
+            GoalChange::Isolate(slot) => format!("slot {} has a shard of its own", slot.get()),
+            GoalChange::Unisolate(slot) => format!("slot {} is not isolated", slot.get()),
             GoalChange::Scale(count) => {
                 format!("the members are nodes 1 to {count}, and their replicas are balanced")
             }
@@ -200,7 +170,11 @@ impl Pursuit<'_> {
             GoalChange::Depart(old, Departure::ReplaceWith(new)) => {
                 let took_over =
                     |shard: &Shard| !shard.replicas.contains(&new) && progress.is_on(shard.id, new);
-                if before.shards_on(old).all(took_over) {
+                if before
+                    .shards_on(old)
+                    .filter(|shard| ShardState::of(shard, before).is_active())
+                    .all(took_over)
+                {
                     format!("node {new} took over the replicas of node {old}; {}", removed(old))
                 } else {
                     format!("replicas that node {new} could not take went to other nodes; {}", removed(old))
@@ -211,6 +185,66 @@ impl Pursuit<'_> {
             }
             GoalChange::Rebalance | GoalChange::Cancel => "replicas are balanced".to_owned(),
         }
+    }
+}
+
+fn stream_shards(count: u32) -> String {
+    format!("{count} stream shard{}", if count == 1 { "" } else { "s" })
+}
+
+fn node_count(change: GoalChange) -> Option<u64> {
+    match change {
+        GoalChange::Scale(nodes) | GoalChange::ScaleWithShards { nodes, .. } => Some(nodes),
+        _ => None,
+    }
+}
+
+/// Whether the cluster is still working on this part of its goal.
+fn is_pending(change: GoalChange, ends_at_removal: bool, goal: &GoalStatus, status: &ClusterStatus) -> bool {
+    match change {
+        GoalChange::Scale(count) | GoalChange::ScaleWithShards { nodes: count, .. } if ends_at_removal => {
+            goal.nodes == Some(count) && status.nodes.iter().any(|node| node.id > count)
+        }
+        GoalChange::Scale(count) => goal.nodes == Some(count),
+        GoalChange::ScaleWithShards { nodes, shards } => {
+            (goal.nodes, goal.shards) == (Some(nodes), Some(shards))
+        }
+        GoalChange::Reshard(count) => goal.shards == Some(count),
+        GoalChange::Isolate(slot) => goal.isolating.contains(&slot.get()),
+        GoalChange::Unisolate(slot) => goal.unisolating.contains(&slot.get()),
+        GoalChange::Depart(node, _) => goal.leaving.contains(&node.get()),
+        GoalChange::Rebalance | GoalChange::Cancel => goal.rebalance,
+    }
+}
+
+/// For a goal that was set at the epoch `set_at`, and is no longer pending.
+fn is_reached(change: GoalChange, ends_at_removal: bool, topology: &Topology, set_at: u64) -> bool {
+    let (goal, is_cancelled) = (topology.goal(), topology.cancelled_at() > set_at);
+    let highest = topology.nodes().keys().max().map_or(0, |node| node.get());
+    let has_nodes = |count| {
+        goal.nodes.is_none_or(|wanted| wanted == count)
+            && (highest, topology.nodes().len() as u64) == (count, count)
+    };
+    let has_shards =
+        |count| goal.shards.is_none_or(|wanted| wanted == count) && topology.shard_count() == count;
+    match change {
+        GoalChange::Scale(count) | GoalChange::ScaleWithShards { nodes: count, .. } if ends_at_removal => {
+            highest <= count
+        }
+        GoalChange::Scale(count) => !is_cancelled && has_nodes(count),
+        GoalChange::ScaleWithShards { nodes, shards } => {
+            !is_cancelled && has_nodes(nodes) && has_shards(shards)
+        }
+        GoalChange::Reshard(count) => !is_cancelled && has_shards(count),
+        GoalChange::Isolate(slot) => {
+            !is_cancelled && topology.isolated_slots().contains(&slot) && !goal.unisolate.contains(&slot)
+        }
+        GoalChange::Unisolate(slot) => {
+            !is_cancelled && !topology.isolated_slots().contains(&slot) && !goal.isolate.contains(&slot)
+        }
+        GoalChange::Depart(node, Departure::Drain) => topology.active_nodes().all(|active| active != node),
+        GoalChange::Depart(node, _) => topology.node(node).is_none(),
+        GoalChange::Rebalance | GoalChange::Cancel => !is_cancelled,
     }
 }
 
@@ -232,4 +266,41 @@ fn timed_out(waited: Duration, last: Option<&GoalStatus>, is_stored: bool) -> St
         "Only the moves in flight will finish, because this cluster cannot store goals yet: run the command again to continue"
     };
     format!("timed out after {} s with {left}{blocker}. {next}", waited.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_types::Slot;
+
+    use super::*;
+    use crate::operate::split::tests::cluster;
+
+    #[test]
+    fn a_goal_that_was_replaced_or_cancelled_is_not_reached() {
+        let (idle, slot) = (cluster(versions::RESHARDING), Slot::of(b"orders"));
+        let replaced = idle.with_goal(GoalChange::Reshard(5)).expect("valid");
+        let cancelled = replaced.with_goal(GoalChange::Cancel).expect("valid");
+        let isolating = idle.with_goal(GoalChange::Isolate(slot)).expect("valid");
+        let scale = |nodes, shards| GoalChange::ScaleWithShards { nodes, shards };
+        for (change, topology, expected) in [
+            (GoalChange::Reshard(3), &idle, true),
+            (GoalChange::Reshard(4), &idle, false),
+            (GoalChange::Reshard(3), &replaced, false),
+            (GoalChange::Reshard(3), &cancelled, false),
+            (scale(3, 3), &idle, true),
+            (scale(3, 4), &idle, false),
+            (scale(4, 3), &idle, false),
+            (GoalChange::Isolate(slot), &idle, false),
+            (GoalChange::Unisolate(slot), &idle, true),
+            (GoalChange::Unisolate(slot), &isolating, false),
+        ] {
+            assert_eq!(
+                is_reached(change, false, topology, idle.epoch()),
+                expected,
+                "{change:?} {}",
+                topology.goal()
+            );
+        }
+        assert!(is_reached(scale(3, 5), true, &replaced, idle.epoch()), "a hook does not wait for shards");
+    }
 }

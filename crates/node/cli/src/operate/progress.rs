@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rivermark_cluster::{GoalChange, Topology};
 use rivermark_server::health::goal::describe_left;
+use rivermark_server::health::shard_changes::SlotLayout;
 use rivermark_server::health::status::{ClusterStatus, GoalStatus};
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
@@ -19,6 +20,9 @@ pub(super) struct Progress {
     /// The node whose removal the command's last line reports.
     departing: Option<u64>,
     replicas: BTreeMap<u32, BTreeSet<u64>>,
+    slots: SlotLayout,
+    /// That of the latest status, or of the topology before the first.
+    epoch: u64,
     moves: usize,
     /// Since when each has lasted; `None` once it is printed.
     blockers: BTreeMap<String, Option<Instant>>,
@@ -37,6 +41,8 @@ impl Progress {
             nodes,
             departing,
             replicas: replicas.collect(),
+            slots: topology.into(),
+            epoch: topology.epoch(),
             moves: 0,
             blockers: BTreeMap::new(),
             printed_at: None,
@@ -63,6 +69,12 @@ impl Progress {
         let mut lines: Vec<String> =
             self.nodes.difference(&before).map(|node| format!("node {node} joined the cluster")).collect();
         let suffix = left.map_or_else(String::new, |left| format!(" ({})", describe_left(left)));
+        // A node that has just restarted may know an earlier topology.
+        if status.epoch >= self.epoch {
+            self.epoch = status.epoch;
+            let changes = std::mem::replace(&mut self.slots, status.into()).changes_to(&self.slots);
+            lines.extend(changes.into_iter().map(|change| format!("{change}{suffix}")));
+        }
         for shard in &status.shards {
             let placed: BTreeSet<u64> = shard.replicas.iter().map(|replica| replica.node).collect();
             let Some(known) = self.replicas.insert(shard.id, placed.clone()) else { continue };

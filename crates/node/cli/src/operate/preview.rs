@@ -1,0 +1,67 @@
+//! `--dry-run`: prints the steps to a goal, and changes nothing.
+
+use rivermark_cluster::preview::{Action, preview};
+use rivermark_cluster::{GoalChange, Topology, versions};
+use rivermark_output::{human, say};
+use rivermark_server::health::goal::{describe_left, statistics};
+use rivermark_server::health::resharding::name_slots;
+use rivermark_server::health::status::{ClusterStatus, GoalStatus};
+
+/// # Errors
+/// The cluster would refuse the goal.
+pub(super) fn print(topology: &Topology, status: &ClusterStatus, change: GoalChange) -> anyhow::Result<()> {
+    let (wanted, mut statistics) = (topology.with_goal(change)?, statistics(status));
+    if !wanted.goal().is_empty() {
+        say!("goal: {}", wanted.goal());
+    }
+    if change.version() >= versions::RESHARDING && topology.version() < change.version() {
+        say!(
+            "the cluster's version is raised, which needs all nodes to run this release and stops earlier routers"
+        );
+    }
+    let (joined, like) = (wanted.with_missing_nodes(), statistics.nodes.values().next().copied());
+    for node in wanted.missing_nodes() {
+        let zone = joined.zone(node);
+        say!(
+            "node {node} joins{}",
+            if zone.is_empty() { String::new() } else { format!(", presumably in zone {zone}") }
+        );
+        statistics.nodes.extend(like.map(|like| (node, like.emptied())));
+    }
+    let preview = preview(&joined, &statistics);
+    preview.actions.iter().for_each(|action| say!("{}", describe(action)));
+    preview.blockers.iter().for_each(|blocker| say!("blocked: {blocker}"));
+    // As in the status, a new shard is part of its first migration.
+    let steps = preview.actions.iter().filter(|action| !matches!(action, Action::AddShard { .. }));
+    let left = GoalStatus {
+        steps_left: (wanted.missing_nodes().count() + steps.count()) as u64,
+        bytes_left: preview.bytes,
+        seconds_left: preview.seconds,
+        blockers: preview.blockers.iter().map(ToString::to_string).collect(),
+        ..GoalStatus::default()
+    };
+    say!("{}; nothing was changed", describe_left(&left));
+    Ok(())
+}
+
+fn describe(action: &Action) -> String {
+    match action {
+        Action::Move { shard, from, to, bytes } => {
+            format!("shard {shard} moves from node {from} to node {to}: {}", human::bytes(*bytes))
+        }
+        Action::AddShard { shard, replicas } => {
+            let nodes: Vec<String> = replicas.iter().map(ToString::to_string).collect();
+            format!(
+                "shard {shard} is created on node{} {}",
+                if nodes.len() == 1 { "" } else { "s" },
+                nodes.join(", ")
+            )
+        }
+        Action::Migrate { source, target, slots, bytes } => format!(
+            "shard {source} passes {} to shard {target}: about {}, on the same nodes",
+            name_slots(&slots.to_string()),
+            human::bytes(*bytes)
+        ),
+        Action::RemoveNode(node) => format!("node {node} is removed"),
+    }
+}
