@@ -11,6 +11,7 @@ pub(crate) mod order;
 pub(crate) mod pipeline;
 pub(crate) mod read_batch;
 pub(crate) mod read_pace;
+mod replan;
 mod requests;
 pub(crate) mod run;
 pub(crate) mod stream;

@@ -66,14 +66,16 @@ impl Node {
         let cluster = Arc::new(ClusterHandle::new(raft, config.retry_ms_max));
         let clients = Arc::new(Clients::new(config.redis_version.0));
         let lifetime: Arc<ShutdownSignals> = Arc::default();
+        let telemetry = Arc::new(Telemetry::new(Arc::clone(&config)));
         let health_monitor = Arc::new(HealthMonitor::new(
             Arc::clone(&config),
             Arc::clone(&cluster),
             Arc::clone(&clients),
+            Arc::clone(&telemetry),
             lifetime.started,
         ));
         let access = Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster)));
-        let telemetry = Arc::new(Telemetry::new(Arc::clone(&config)));
+
         let scanner = Arc::new(StatsScanner::new(Arc::clone(&cluster)));
         let responder = Arc::new(Responder {
             cluster: Arc::clone(&cluster),

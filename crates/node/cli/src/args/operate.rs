@@ -93,7 +93,8 @@ pub enum OperateArguments {
     #[command(after_help = ISOLATE_EXAMPLES)]
     Isolate {
         /// Name of the stream, which does not have to exist
-        #[arg(value_name = "KEY")]
+        // The id `key` belongs to the TLS option.
+        #[arg(id = "stream", value_name = "KEY")]
         key: OsString,
         /// Merge the slot back into another shard
         #[arg(long, conflicts_with = "force")]

@@ -78,7 +78,7 @@ impl Pursuit<'_> {
                             .lines(&status, Some(&left), Instant::now())
                             .iter()
                             .for_each(|line| say!("{line}"));
-                        last = Some(left);
+                        last = Some(*left);
                     }
                     Round::Unknown => {}
                 }
@@ -95,7 +95,7 @@ impl Pursuit<'_> {
         if let Some(goal) =
             status.goal.as_ref().filter(|goal| is_pending(self.change, self.ends_at_removal, goal, status))
         {
-            return Ok(Round::Pending(goal.clone()));
+            return Ok(Round::Pending(Box::new(goal.clone())));
         }
         let Some(topology) =
             self.operator.topology().await.ok().filter(|known| known.epoch() >= status.epoch)
@@ -136,7 +136,7 @@ impl Pursuit<'_> {
             self.operator.propose(&command).await?;
         }
         let is_last = plan.steps.iter().any(|step| !matches!(step, Step::Move { .. }));
-        Ok(if is_last { Round::Reached } else { Round::Pending(progress(&wanted, &plan)) })
+        Ok(if is_last { Round::Reached } else { Round::Pending(Box::new(progress(&wanted, &plan))) })
     }
 
     fn conclusion(&self, before: &Topology, progress: &Progress) -> String {
@@ -250,7 +250,7 @@ fn is_reached(change: GoalChange, ends_at_removal: bool, topology: &Topology, se
 
 enum Round {
     Reached,
-    Pending(GoalStatus),
+    Pending(Box<GoalStatus>),
     /// The nodes' answers do not fit together yet.
     Unknown,
 }

@@ -7,7 +7,7 @@ use rivermark_cluster::{Command, Rejection, Topology};
 use rivermark_protocol::ReplyError;
 use rivermark_raft::RaftNode;
 use rivermark_router::Observation;
-use rivermark_types::{LogIndex, NodeId};
+use rivermark_types::{LogIndex, NodeId, ShardId};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -37,6 +37,11 @@ impl ClusterHandle {
 
     pub fn watch_topology(&self) -> watch::Receiver<Arc<Topology>> {
         self.topology.clone()
+    }
+
+    /// Whether this node is the coordinator, as far as it knows.
+    pub fn leads_metadata(&self) -> bool {
+        self.raft.has_caught_up() && self.raft.leader_of(ShardId::METADATA) == Some(self.id())
     }
 
     /// Which node leads each shard, and which nodes do not answer, as far as this node knows.

@@ -177,7 +177,8 @@ async fn reserve(
     // Other shards on the receiver's node may have reserved the same free memory. The last one to check sees all
     // reservations.
     let admission = Query::Admission { shard, keys: Vec::new(), memory };
-    let fits = bytes < RECHECKED_BYTES_MIN || shards.query_shard(shard, admission).await? == Outcome::Done;
+    let fits = bytes < RECHECKED_BYTES_MIN
+        || shards.query_shard(&shards.topology(), shard, admission).await? == Outcome::Done;
     Ok(Some(if fits { target } else { MoveTarget::Refused(Rejection::MoveContended) }))
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use rivermark_cluster::Topology;
 use rivermark_commands::Command;
 use rivermark_commands::command::{Bound, Settings};
+use rivermark_raft::Replica;
 use rivermark_stream::Machine;
 use rivermark_types::{ShardId, Slot, versions};
 use tokio::time::sleep;
@@ -58,7 +59,9 @@ async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
             let version = topology.version();
             let slots = (version >= versions::BOUNDS).then(|| slots_of(&topology, shard));
             let missing = replica.with_machine(|machine: &Machine| {
-                let slots = slots.filter(|slots| *slots != machine.bounds().slots);
+                // After its first migration, only migrations change the slots of a shard.
+                let slots =
+                    slots.filter(|slots| machine.slot_epoch() == 0 && *slots != machine.bounds().slots);
                 let settings = (machine.settings() != wanted).then_some(Command::Configure(wanted));
                 let is_behind = version >= versions::MACHINE_VERSION && machine.version() < version;
                 [
@@ -80,11 +83,15 @@ async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
 }
 
 fn is_initializing(cluster: &ClusterHandle, shards: &Shards) -> bool {
-    let lacks_slots = |machine: &Machine| machine.bounds().slots.is_empty();
+    let topology = cluster.topology();
+    let lacks_slots = |replica: &Arc<Replica>| {
+        topology.slot_epoch(replica.shard()) == 0
+            && topology.shard(replica.shard()).is_some_and(|shard| !shard.slots.is_empty())
+            && replica.with_machine(|machine: &Machine| machine.bounds().slots.is_empty())
+    };
     !cluster.raft.has_caught_up()
-        || cluster.topology().stream_shards().any(|shard| !shard.is_bootstrapped)
-        || (shards.version() >= versions::BOUNDS
-            && cluster.raft.replicas().iter().any(|replica| replica.with_machine(lacks_slots)))
+        || topology.slot_owners().any(|shard| !shard.is_bootstrapped)
+        || (shards.version() >= versions::BOUNDS && cluster.raft.replicas().iter().any(lacks_slots))
 }
 
 fn slots_of(topology: &Topology, shard: ShardId) -> Vec<(Slot, Slot)> {

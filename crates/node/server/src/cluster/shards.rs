@@ -1,9 +1,10 @@
-//! Access to the shards: finds those that a request involves, and joins their outcomes into one.
+//! Access to the shards: finds those that a request involves, and joins their outcomes into one. A request that a migration has
+//! outdated is planned again.
 
 mod key_locks;
 mod leases;
 pub(crate) mod reads;
-pub(crate) mod writes;
+mod writes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,12 +14,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_cluster::{Topology, versions};
 use rivermark_commands::command::{DeliveryPath, InboxMessage, MessageId, OutboxCommand};
-use rivermark_commands::{Command, Outcome, Query};
+use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
-use rivermark_router::{Plan, plan_command, plan_query};
-use rivermark_shards::{LocalWaiters, ShardClients, ShardHost, Unavailable};
+use rivermark_router::{Plan, plan_query, route_of};
+use rivermark_shards::{LocalWaiters, ShardClients, ShardHost, Unavailable, pause_after};
 use rivermark_types::ShardId;
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
 use self::key_locks::KeyLocks;
 use self::reads::Reads;
@@ -81,13 +83,47 @@ impl Shards {
         }
     }
 
-    /// Proposes a command to the shards that it concerns, in slices if it is large, and waits for its outcome.
+    /// Proposes a command as one log entry to the shard that `topology` has assigned it to.
     ///
     /// # Errors
-    /// A shard could not be reached in time.
-    pub async fn propose(&self, command: Command) -> Result<Outcome, ReplyError> {
-        let plan = plan_command(command, &self.topology()).map_err(unroutable)?;
-        writes::propose(&self.clients, self.version(), plan).await
+    /// The shard could not be reached in time.
+    pub async fn propose_to(
+        &self,
+        topology: &Topology,
+        shard: ShardId,
+        command: &Command,
+    ) -> Result<Outcome, Unavailable> {
+        self.clients.propose_routed(shard, &route_of(command, shard, topology), command).await
+    }
+
+    /// If a migration has refused a request that began at `began`, waits until a new plan may succeed. False if the outcome is final.
+    pub async fn may_replan(&self, outcome: &Outcome, planned: &Topology, began: Instant) -> bool {
+        match outcome {
+            Outcome::Rejected(Rejection::Resharded) => {
+                let left = self.clients.timeout().saturating_sub(began.elapsed());
+                timeout(left, self.next_slot_map(planned)).await.is_ok()
+            }
+            // A fence may also be lifted without any change of the slot map.
+            Outcome::Rejected(Rejection::Fenced) if began.elapsed() < self.clients.timeout() => {
+                let _ = timeout(pause_after(began.elapsed()), self.next_slot_map(planned)).await;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Waits until slots have other owners than in this topology. False if that takes longer than a request may wait.
+    pub async fn slot_map_changed(&self, planned: &Topology) -> bool {
+        timeout(self.clients.timeout(), self.next_slot_map(planned)).await.is_ok()
+    }
+
+    /// Like [`Self::slot_map_changed`], without a timeout.
+    pub async fn next_slot_map(&self, planned: &Topology) {
+        let mut topologies = self.topology.clone();
+        let is_newer = |topology: &Arc<Topology>| topology.slot_map_epoch() > planned.slot_map_epoch();
+        if topologies.wait_for(is_newer).await.is_err() {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// Proposes one step in the delivery of an outbox message.
@@ -141,23 +177,31 @@ impl Shards {
     /// # Errors
     /// A shard could not be reached in time.
     pub async fn query(&self, query: Query) -> Result<Outcome, ReplyError> {
-        let Plan { parts, join } = plan_query(query, &self.topology()).map_err(unroutable)?;
-        let parts = parts.into_iter().map(|(shard, query)| (shard, vec![query])).collect();
-        let answers = Reads::new(parts, self.version()).execute(&self.clients).await;
-        let outcomes = answers.into_iter().map(|answers| answers.map(first)).collect::<Result<_, _>>();
-        Ok(join.join(outcomes.map_err(reply_error)?))
+        let began = Instant::now();
+        loop {
+            let topology = self.topology();
+            let Plan { parts, join } = plan_query(query.clone(), &topology).map_err(unroutable)?;
+            let parts = parts.into_iter().map(|(shard, query)| (shard, vec![query])).collect();
+            let answers = Reads::new(parts, &topology).execute(&self.clients).await;
+            let outcomes = answers.into_iter().map(|answers| answers.map(first)).collect::<Result<_, _>>();
+            let outcome = join.join(outcomes.map_err(reply_error)?);
+            if !self.may_replan(&outcome, &topology, began).await {
+                return Ok(outcome);
+            }
+        }
     }
 
-    /// Runs a query on one shard.
+    /// Runs a query on the shard that `topology` has assigned it to.
     ///
     /// # Errors
     /// The shard could not be reached in time.
-    pub async fn query_shard(&self, shard: ShardId, query: Query) -> Result<Outcome, Unavailable> {
-        Reads::new(vec![(shard, vec![query])], self.version())
-            .execute(&self.clients)
-            .await
-            .remove(0)
-            .map(first)
+    pub async fn query_shard(
+        &self,
+        topology: &Topology,
+        shard: ShardId,
+        query: Query,
+    ) -> Result<Outcome, Unavailable> {
+        Reads::new(vec![(shard, vec![query])], topology).execute(&self.clients).await.remove(0).map(first)
     }
 }
 

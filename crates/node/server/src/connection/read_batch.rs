@@ -5,17 +5,20 @@
 
 use std::sync::Arc;
 
+use rivermark_cluster::Topology;
 use rivermark_commands::command::FirstEntry;
-use rivermark_commands::{Outcome, Query};
+use rivermark_commands::{Command, Outcome, Query};
 use rivermark_shards::Unavailable;
 use rivermark_types::{ShardId, versions};
 
 use crate::cluster::shards::Shards;
-use crate::cluster::shards::reads::{Answers, Reads};
+use crate::cluster::shards::reads::{Answers, Reads, is_outdated};
 
 pub struct ReadBatch {
     outcomes: Result<std::vec::IntoIter<Outcome>, Unavailable>,
     request: Option<BatchRequest>,
+    /// Set if a migration has refused requests. For writes, it has the command of each such outcome.
+    refused: Option<std::vec::IntoIter<Command>>,
 }
 
 /// The queries that were sent for a read batch.
@@ -31,23 +34,40 @@ struct BatchRequest {
 
 impl ReadBatch {
     pub fn whole(outcomes: Answers) -> Self {
-        Self { outcomes: outcomes.map(Vec::into_iter), request: None }
+        Self { outcomes: outcomes.map(Vec::into_iter), request: None, refused: None }
+    }
+
+    /// `resharded` has the commands that were planned for another slot epoch.
+    pub fn of_writes(outcomes: Answers, resharded: Vec<Command>) -> Self {
+        let is_refused = outcomes.is_ok() && !resharded.is_empty();
+        Self { refused: is_refused.then(|| resharded.into_iter()), ..Self::whole(outcomes) }
+    }
+
+    pub fn is_refused(&self) -> bool {
+        self.refused.is_some()
+    }
+
+    /// The command whose outcome, just taken, was a refusal.
+    pub fn take_refused(&mut self) -> Command {
+        self.refused.as_mut().and_then(Iterator::next).expect("the session returns each refused command")
     }
 
     /// Returns one read batch per part.
     pub async fn fetch(
         shards: &Shards,
+        topology: &Topology,
         mut parts: Vec<(ShardId, Vec<Query>)>,
         first: FirstEntry,
     ) -> Vec<Self> {
-        let version = shards.version();
+        let version = topology.version();
         let counts: Vec<_> = parts.iter().map(|(_, queries)| queries.len()).collect();
         for (_, queries) in &mut parts {
             queries.extend((version >= versions::BOUNDS).then_some(Query::ReadBatch(first)));
         }
-        let reads = Reads::new(parts, version);
+        let reads = Reads::new(parts, topology);
         let answers = reads.execute(&shards.clients).await;
         let batch = |(((shard, queries), count), mut answer): ((_, usize), Answers)| {
+            let refused = is_outdated(&answer).then(Default::default);
             let mut request = BatchRequest { shard, queries, count, answered: count, weight: 0 };
             if let Ok(outcomes) = &mut answer {
                 if version >= versions::BOUNDS
@@ -58,7 +78,7 @@ impl ReadBatch {
                 outcomes.truncate(count);
                 request.answered = outcomes.len();
             }
-            Self { request: Some(request), ..Self::whole(answer) }
+            Self { request: Some(request), refused, ..Self::whole(answer) }
         };
         reads.parts.into_iter().zip(counts).zip(answers).map(batch).collect()
     }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::{Completion, Connection};
 use crate::connection::order::Footprint;
 use crate::connection::pipeline::{CloseMode, Event, Kind};
+use crate::connection::replan::Replanner;
 use crate::connection::run::{FinishedRun, PendingReply, Source, Work};
 use crate::execute::dispatch::dispatch;
 use crate::execute::exclusive::{FinishedTask, TaskResult, perform};
@@ -41,7 +42,11 @@ impl Connection {
                 self.pipeline.observe(Event::End(CloseMode::Linger));
                 self.input.clear();
                 if let Some(reply) = error.reply() {
-                    self.place(DispatchedRequest::frame(self.state.protocol, Frame::Error(reply)));
+                    self.place(DispatchedRequest::frame(
+                        self.state.protocol,
+                        Frame::Error(reply),
+                        self.node.cluster.topology(),
+                    ));
                 }
             }
         }
@@ -68,18 +73,18 @@ impl Connection {
             self.held = Some(dispatched);
             return;
         }
-        let DispatchedRequest { context, next, .. } = dispatched;
+        let DispatchedRequest { context, next, topology } = dispatched;
         match next {
             Next::Reply(frame) => {
                 self.run.replies.push(PendingReply { context, source: Source::Frame(frame) })
             }
             Next::Propose(shard, command) => {
                 let Kind::Propose(footprint) = kind else { unreachable!("it is a write") };
-                let source = self.run.propose(&self.origin, shard, &command, footprint);
+                let source = self.run.propose(&self.origin, topology, shard, &command, footprint);
                 self.run.replies.push(PendingReply { context, source });
             }
-            Next::Query(plan) => {
-                let source = self.run.query(plan);
+            Next::Query(plan, whole) => {
+                let source = self.run.query(topology, plan, whole);
                 self.run.replies.push(PendingReply { context, source });
             }
             Next::Exclusive(task) => self.begin(context, task, is_write),
@@ -150,6 +155,7 @@ impl Connection {
     pub(super) fn finish(&mut self, answered: Completion) {
         let (telemetry, before) = (&self.node.telemetry, self.output.len());
         match answered {
+            Completion::Run(run, _) if run.is_refused() => return self.replan(run),
             Completion::Run(mut run, _reserved) => {
                 run.write(telemetry, &self.client, &mut self.output);
                 self.count_output();
@@ -175,6 +181,15 @@ impl Connection {
         }
     }
 
+    /// Later runs stay behind it, so runs are planned again one at a time, in order.
+    fn replan(&mut self, mut run: FinishedRun) {
+        let (node, client, origin) = (Arc::clone(&self.node), Arc::clone(&self.client), self.origin.clone());
+        self.in_flight.push_front(Box::pin(async move {
+            Replanner { node, client, origin }.complete(&mut run).await;
+            Completion::Run(run, None)
+        }));
+    }
+
     /// Lets a run fetch its next read batch once the client has read the replies so far and the reply budget has
     /// capacity.
     fn resume_later(&mut self, mut run: FinishedRun, bytes: usize) {
@@ -192,14 +207,15 @@ impl Connection {
     }
 }
 
-fn kind(dispatched: &DispatchedRequest) -> Kind {
-    match &dispatched.next {
+fn kind(DispatchedRequest { next, topology, .. }: &DispatchedRequest) -> Kind {
+    let (order, slot_map) = (topology.settings().pipeline_order(), topology.slot_map_epoch());
+    match next {
         Next::Reply(_) => Kind::Known,
         Next::Propose(shard, command) => {
-            Kind::Propose(Footprint::of_write(*shard, command, dispatched.order))
+            Kind::Propose(Footprint::of_write(*shard, command, order).under(slot_map))
         }
-        Next::Query(plan) => {
-            Kind::Query(Footprint::of_read(plan.parts.iter().map(|(shard, _)| *shard), dispatched.order))
+        Next::Query(plan, _) => {
+            Kind::Query(Footprint::of_read(plan.parts.iter().map(|(shard, _)| *shard), order).under(slot_map))
         }
         Next::Exclusive(_) => Kind::Exclusive,
     }

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use rivermark_cluster::Topology;
 use rivermark_commands::command::FirstEntry;
-use rivermark_commands::{Command, Outcome, Query};
+use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{Frame, Output};
 use rivermark_router::{Join, Plan};
@@ -18,7 +19,8 @@ use rivermark_types::ShardId;
 use tokio::time::Instant;
 
 use crate::clients::Client;
-use crate::cluster::reply;
+use crate::cluster::reply::{self, Answer};
+
 use crate::cluster::shards::Shards;
 use crate::connection::order::Footprint;
 use crate::connection::read_batch::ReadBatch;
@@ -33,8 +35,11 @@ pub enum Source {
     /// The reply is known.
     Frame(Frame),
     Part(usize),
-    /// The next outcome of each of these parts, joined to one.
-    Parts(Vec<usize>, Join),
+    /// The next outcome of each of these parts of the query, joined to one.
+    Parts(Vec<usize>, Join, Box<Query>),
+    Outcome(Outcome),
+    /// A migration has outdated the run, and this query must run again when its turn comes.
+    Again(Box<Query>),
     /// The reply has been written.
     Written,
 }
@@ -43,8 +48,18 @@ impl Source {
     fn parts(&self) -> &[usize] {
         match self {
             Self::Part(part) => std::slice::from_ref(part),
-            Self::Parts(parts, _) => parts,
-            Self::Frame(_) | Self::Written => &[],
+            Self::Parts(parts, ..) => parts,
+            Self::Frame(_) | Self::Outcome(_) | Self::Again(_) | Self::Written => &[],
+        }
+    }
+}
+
+impl From<Answer> for Source {
+    fn from(answer: Answer) -> Self {
+        match answer {
+            Answer::Frame(frame) => Self::Frame(frame),
+            Answer::Outcome(outcome) => Self::Outcome(outcome),
+            Answer::Transaction(_) => unreachable!("a transaction is never part of a run"),
         }
     }
 }
@@ -69,11 +84,13 @@ pub enum Work {
 pub struct Run {
     pub work: Work,
     pub replies: Vec<PendingReply>,
+    /// The one that the work was planned with. All its requests have the same slot map.
+    topology: Option<Arc<Topology>>,
 }
 
 impl Default for Run {
     fn default() -> Self {
-        Self { work: Work::None, replies: Vec::new() }
+        Self { work: Work::None, replies: Vec::new(), topology: None }
     }
 }
 
@@ -82,6 +99,7 @@ impl Run {
     pub fn propose(
         &mut self,
         origin: &Origin,
+        topology: Arc<Topology>,
         shard: ShardId,
         command: &Command,
         footprint: Footprint,
@@ -91,11 +109,14 @@ impl Run {
         }
         let Work::Propose(writes) = &mut self.work else { unreachable!("a run is of one kind") };
         let too_large = |error| Source::Frame(Frame::Error(reply::reply_error(error)));
-        writes.push(shard, command, footprint).map_or_else(too_large, Source::Part)
+        writes
+            .push(self.topology.get_or_insert(topology), shard, command, footprint)
+            .map_or_else(too_large, Source::Part)
     }
 
     /// Adds a read. The run must have no commands.
-    pub fn query(&mut self, plan: Plan<Query>) -> Source {
+    pub fn query(&mut self, topology: Arc<Topology>, plan: Plan<Query>, whole: Option<Box<Query>>) -> Source {
+        self.topology.get_or_insert(topology);
         if matches!(self.work, Work::None) {
             self.work = Work::Query(Vec::new());
         }
@@ -109,8 +130,8 @@ impl Run {
             index
         };
         let Plan { parts: mut items, join } = plan;
-        if items.len() > 1 {
-            return Source::Parts(items.into_iter().map(put).collect(), join);
+        if let Some(whole) = whole.filter(|_| items.len() > 1) {
+            return Source::Parts(items.into_iter().map(put).collect(), join, whole);
         }
         Source::Part(put(items.pop().expect("a request has at least one part")))
     }
@@ -118,16 +139,19 @@ impl Run {
     /// Submits the writes immediately, and returns a future of the outcomes. The caller has checked that the shards
     /// have capacity.
     pub fn start(self, shards: &Arc<Shards>) -> impl Future<Output = FinishedRun> + Send + use<> {
-        let (started, replies) = (Instant::now(), self.replies);
+        let (started, replies, topology) = (Instant::now(), self.replies, self.topology);
         let (mut writing, mut reading) = (None, None);
         match self.work {
             Work::None => {}
             Work::Propose(writes) => writing = Some(writes.start(&shards.clients)),
             Work::Query(parts) => {
-                let shards = Arc::clone(shards);
+                let (shards, topology) =
+                    (Arc::clone(shards), topology.clone().expect("the queries were planned"));
                 // Boxed, because it would make the future of every write large.
-                reading =
-                    Some(async move { ReadBatch::fetch(&shards, parts, FirstEntry::IfItFits).await }.boxed());
+                reading = Some(
+                    async move { ReadBatch::fetch(&shards, &topology, parts, FirstEntry::IfItFits).await }
+                        .boxed(),
+                );
             }
         }
         async move {
@@ -136,7 +160,7 @@ impl Run {
                 (_, Some(reading)) => reading.await,
                 _ => Vec::new(),
             };
-            FinishedRun { replies, parts, started, written: 0, bytes: 0 }
+            FinishedRun { replies, parts, topology, started, written: 0, bytes: 0 }
         }
     }
 }
@@ -145,6 +169,7 @@ impl Run {
 pub struct FinishedRun {
     replies: Vec<PendingReply>,
     parts: Vec<ReadBatch>,
+    topology: Option<Arc<Topology>>,
     started: Instant,
     /// How many replies are written.
     pub written: usize,
@@ -155,21 +180,74 @@ pub struct FinishedRun {
 impl FinishedRun {
     /// The approximate size of the outcomes that the next reply needs, if they have not been fetched yet.
     pub fn missing_bytes(&self) -> Option<usize> {
-        let parts = self.replies.get(self.written)?.source.parts().iter();
-        parts.filter_map(|part| self.parts[*part].missing_bytes()).reduce(usize::saturating_add)
+        let source = &self.replies.get(self.written)?.source;
+        if matches!(source, Source::Again(_)) {
+            return Some(0);
+        }
+        source
+            .parts()
+            .iter()
+            .filter_map(|part| self.parts[*part].missing_bytes())
+            .reduce(usize::saturating_add)
     }
 
     /// Fetches the outcomes that the next reply needs. All of its shards are queried again, so that their answers are
     /// consistent.
     pub async fn refill(&mut self, shards: &Shards) {
-        let parts = self.replies[self.written].source.parts().iter();
+        let source = &mut self.replies[self.written].source;
+        if let Source::Again(query) = source {
+            *source =
+                shards.query(Query::clone(query)).await.map_or_else(Answer::from, Answer::Outcome).into();
+            return;
+        }
+        let (parts, topology) =
+            (source.parts().iter(), self.topology.as_deref().expect("the queries were planned"));
         let (parts, remaining): (Vec<_>, _) =
             parts.filter_map(|part| Some((*part, self.parts[*part].remaining()?))).unzip();
         for (part, batch) in
-            parts.into_iter().zip(ReadBatch::fetch(shards, remaining, FirstEntry::Always).await)
+            parts.into_iter().zip(ReadBatch::fetch(shards, topology, remaining, FirstEntry::Always).await)
         {
             self.parts[part] = batch;
         }
+    }
+
+    /// Whether a migration has refused requests. [`Self::take_refused`] must then be called before [`Self::write`].
+    pub fn is_refused(&self) -> bool {
+        self.parts.iter().any(ReadBatch::is_refused)
+    }
+
+    /// Returns the refused writes, in order, each with the position for [`Self::answer`], and the topology that they were planned
+    /// with. All reads that are left run again, one by one, because an earlier one must not see a later state.
+    pub fn take_refused(&mut self) -> (Vec<(usize, Command)>, Arc<Topology>) {
+        let mut parts = std::mem::take(&mut self.parts);
+        let mut queries: Vec<_> =
+            parts.iter().map(|part| part.remaining().map(|(_, queries)| queries.into_iter())).collect();
+        let mut next_query = |part: usize| queries[part].as_mut().and_then(Iterator::next);
+        let mut writes = Vec::new();
+        for (position, reply) in self.replies.iter_mut().enumerate().skip(self.written) {
+            reply.source = match std::mem::replace(&mut reply.source, Source::Written) {
+                Source::Parts(indexes, _, whole) => {
+                    indexes.into_iter().for_each(|part| drop(next_query(part)));
+                    Source::Again(whole)
+                }
+                Source::Part(part) => match next_query(part) {
+                    Some(query) => Source::Again(Box::new(query)),
+                    None => {
+                        let outcome = parts[part].take();
+                        if outcome == Ok(Outcome::Rejected(Rejection::Resharded)) {
+                            writes.push((position, parts[part].take_refused()));
+                        }
+                        Answer::from(outcome).into()
+                    }
+                },
+                known => known,
+            };
+        }
+        (writes, self.topology.clone().expect("the requests were planned"))
+    }
+
+    pub fn answer(&mut self, position: usize, answer: Answer) {
+        self.replies[position].source = answer.into();
     }
 
     /// Writes the replies in request order, as far as their outcomes are available.
@@ -191,13 +269,18 @@ impl FinishedRun {
                     pending.context.shape,
                     self.parts[part].take(),
                 ),
-                Source::Parts(parts, join) => encode::write(
+                Source::Outcome(outcome) => {
+                    encode::write(&mut writer, client.redis_version, pending.context.shape, Ok(outcome))
+                }
+                Source::Parts(parts, join, _) => encode::write(
                     &mut writer,
                     client.redis_version,
                     pending.context.shape,
                     joined(&mut self.parts, &parts, join),
                 ),
-                Source::Written => unreachable!("each reply is written once"),
+                Source::Again(_) | Source::Written => {
+                    unreachable!("each reply is written once, with its outcome")
+                }
             };
             tally.count(pending.context.spec, code);
         }
@@ -260,12 +343,19 @@ mod tests {
     use super::*;
 
     /// A topology of two shards. Slots: hello 866, bar 5061, foo 12182.
-    fn exists(keys: &[&'static str]) -> Plan<Query> {
+    fn exists(keys: &[&'static str]) -> Query {
         let key = |name: &&'static str| {
             StreamKey::new(DatabaseIndex::default(), Bytes::from_static(name.as_bytes()))
         };
-        let query = Query::Exists(keys.iter().map(key).collect());
+        Query::Exists(keys.iter().map(key).collect())
+    }
+
+    fn plan(query: Query) -> Plan<Query> {
         plan_query(query, &two_shards()).expect("the cluster has shards")
+    }
+
+    fn add(run: &mut Run, keys: &[&'static str]) -> Source {
+        run.query(Arc::new(two_shards()), plan(exists(keys)), Some(Box::new(exists(keys))))
     }
 
     fn two_shards() -> Topology {
@@ -288,7 +378,7 @@ mod tests {
         let answered = Ok(vec![Outcome::Integer(1), Outcome::Integer(2)]);
         let mut batches = [Err(Unavailable::OutcomeUnknown), answered].map(ReadBatch::whole);
         assert_eq!(
-            joined(&mut batches, &[0, 1], exists(&["hello", "foo"]).join),
+            joined(&mut batches, &[0, 1], plan(exists(&["hello", "foo"])).join),
             Err(Unavailable::OutcomeUnknown)
         );
         assert_eq!(batches[1].take(), Ok(Outcome::Integer(2)));
@@ -297,9 +387,9 @@ mod tests {
     #[test]
     fn items_of_a_shard_stay_in_order() {
         let mut run = Run::default();
-        assert!(matches!(run.query(exists(&["foo"])), Source::Part(0)));
-        assert!(matches!(run.query(exists(&["bar"])), Source::Part(1)));
-        let Source::Parts(indexes, _) = run.query(exists(&["hello", "foo"])) else { panic!("two parts") };
+        assert!(matches!(add(&mut run, &["foo"]), Source::Part(0)));
+        assert!(matches!(add(&mut run, &["bar"]), Source::Part(1)));
+        let Source::Parts(indexes, ..) = add(&mut run, &["hello", "foo"]) else { panic!("two parts") };
         assert_eq!(indexes, [1, 0]);
         let Work::Query(parts) = run.work else { panic!("queries") };
         let counts: Vec<_> = parts.iter().map(|(shard, queries)| (shard.get(), queries.len())).collect();

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use rivermark_commands::Command;
+use rivermark_cluster::Topology;
+use rivermark_commands::command::Route;
+use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_shards::{EncodedCommands, Origin, ShardClients, SubmitFuture, Unavailable};
 use rivermark_types::ShardId;
 
@@ -47,6 +49,7 @@ impl Writes {
     /// The command is too large. The others are not affected.
     pub fn push(
         &mut self,
+        topology: &Topology,
         shard: ShardId,
         command: &Command,
         footprint: Footprint,
@@ -54,14 +57,19 @@ impl Writes {
         self.footprint = self.footprint.and(footprint);
         let is_first = footprint.class == Class::Adds && self.footprint.class != Class::Ordered;
         let stage = if is_first { Stage::First } else { Stage::Second };
-        let index = self
-            .parts
-            .iter()
-            .position(|part| (part.stage, part.shard) == (stage, shard))
-            .unwrap_or_else(|| {
-                self.parts.push(Part { stage, shard, commands: EncodedCommands::default(), submitted: None });
-                self.parts.len() - 1
-            });
+        let index =
+            self.parts.iter().position(|part| (part.stage, part.shard) == (stage, shard)).unwrap_or_else(
+                || {
+                    let route = Route { slot_epoch: topology.slot_epoch(shard), receivers: Vec::new() };
+                    self.parts.push(Part {
+                        stage,
+                        shard,
+                        commands: EncodedCommands::routed(route),
+                        submitted: None,
+                    });
+                    self.parts.len() - 1
+                },
+            );
         self.parts[index].commands.try_push(command).map(|()| index)
     }
 
@@ -79,9 +87,15 @@ impl Writes {
         async move {
             let mut batches: Vec<_> = self.parts.iter().map(|_| ReadBatch::whole(Ok(Vec::new()))).collect();
             self.collect(&mut batches).await;
-            if let Some(clients) = held_back {
-                self.submit(Stage::Second, &clients);
-                self.collect(&mut batches).await;
+            match held_back {
+                None => {}
+                Some(_) if batches.iter().any(ReadBatch::is_refused) => {
+                    self.refuse(Stage::Second, &mut batches)
+                }
+                Some(clients) => {
+                    self.submit(Stage::Second, &clients);
+                    self.collect(&mut batches).await;
+                }
             }
             batches
         }
@@ -94,11 +108,22 @@ impl Writes {
         }
     }
 
+    /// Has a stage planned again together with the refused commands that it must not overtake.
+    fn refuse(&mut self, stage: Stage, batches: &mut [ReadBatch]) {
+        for (part, batch) in self.parts.iter_mut().zip(batches).filter(|(part, _)| part.stage == stage) {
+            let commands = std::mem::take(&mut part.commands).into_commands();
+            *batch = ReadBatch::of_writes(
+                Ok(vec![Outcome::Rejected(Rejection::Resharded); commands.len()]),
+                commands,
+            );
+        }
+    }
+
     /// Submitted commands are in flight whether or not they are polled, so they can be awaited sequentially.
     async fn collect(&mut self, batches: &mut [ReadBatch]) {
         for (part, batch) in self.parts.iter_mut().zip(batches) {
             if let Some(submitted) = &mut part.submitted {
-                *batch = ReadBatch::whole(submitted.await);
+                *batch = ReadBatch::of_writes((&mut *submitted).await, submitted.take_resharded());
                 part.submitted = None;
             }
         }

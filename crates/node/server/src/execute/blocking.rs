@@ -7,13 +7,14 @@
 //! While several readers on this node wait for a group, each takes one entry at a time, so that a burst is spread
 //! over all of them.
 //!
-//! A wait follows the leaders of its shards. Dropping the future cancels the wait at all of them, so nothing leaks when
+//! A wait follows its keys to other shards, and the leaders of those. Dropping the future cancels the wait at all of them, so nothing leaks when
 //! a client disconnects.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use rivermark_cluster::Topology;
 use rivermark_commands::command::{GroupReadFrom, ReadBudget, XReadGroup};
 use rivermark_commands::outcome::StreamsRead;
 use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
@@ -30,7 +31,6 @@ use crate::clients::Client;
 use crate::clients::access::{Access, Permit};
 use crate::cluster::reply::{Answer, partly_applied, reply_error, unroutable};
 use crate::cluster::shards::Shards;
-use crate::cluster::shards::writes::propose_in_slices;
 
 /// The reading client, and the signals besides data and the deadline that can end its wait.
 pub struct Reader<'a> {
@@ -53,12 +53,9 @@ pub async fn read(shards: &Shards, reader: Reader<'_>, request: BlockingRead) ->
     if block.is_none() || reader.client.is_gone() {
         return empty_answer();
     }
-    let conditions = match read_conditions(shards, &read, &first.resolved) {
-        Ok(conditions) => conditions,
-        Err(error) => return error.into(),
-    };
-    let waiting = BlockedRead { reader, wait: shards.clients.wait(conditions, deadline), waiter: None };
-    waiting.until_answered(|| attempt_read(shards, &read)).await
+    let conditions = |topology: &Topology| read_conditions(topology, &read, &first.resolved);
+    let waiting = BlockedRead { shards, reader, deadline, waiter: None };
+    waiting.until_answered(conditions, || attempt_read(shards, &read)).await.unwrap_or_else(Answer::from)
 }
 
 /// XREADGROUP with BLOCK, or over several shards, or while others wait for the same entries.
@@ -80,13 +77,12 @@ pub async fn read_group(shards: &Shards, reader: Reader<'_>, request: BlockingRe
     let waiter = shards.local_waiters.join(&read);
     // The leader reserves this many entries for the reader when it wakes, so the reader must never take more.
     let share = fair_share(&read, waiter.is_shared());
-    let conditions = match group_conditions(shards, &share) {
-        Ok(conditions) => conditions,
-        Err(error) => return error.into(),
-    };
-    let wait = shards.clients.wait(conditions, deadline);
-    let waiting = BlockedRead { reader, wait, waiter: Some(&waiter) };
-    waiting.until_answered(|| attempt_read_group(shards, fair_share(&share, waiter.is_shared()))).await
+    let attempt = || attempt_read_group(shards, fair_share(&share, waiter.is_shared()));
+    let waiting = BlockedRead { shards, reader, deadline, waiter: Some(&waiter) };
+    waiting
+        .until_answered(|topology| group_conditions(topology, &share), attempt)
+        .await
+        .unwrap_or_else(Answer::from)
 }
 
 /// The read to submit. If other readers wait for the same entries, it is limited to one entry per stream: in Redis,
@@ -111,32 +107,50 @@ async fn attempt_read(shards: &Shards, read: &XRead) -> Result<Outcome, ReplyErr
     shards.query(Query::XRead(read.clone())).await
 }
 
+async fn attempt_read_group(shards: &Shards, read: XReadGroup) -> Result<Outcome, ReplyError> {
+    let began = Instant::now();
+    loop {
+        let topology = shards.topology();
+        let outcome = read_group_once(shards, &topology, read.clone()).await?;
+        if !shards.may_replan(&outcome, &topology, began).await {
+            return Ok(outcome);
+        }
+    }
+}
+
 /// If several shards are involved, first checks that none of them will reject the read: if any group is missing,
 /// nothing may be read.
-async fn attempt_read_group(shards: &Shards, read: XReadGroup) -> Result<Outcome, ReplyError> {
-    let topology = shards.topology();
+async fn read_group_once(
+    shards: &Shards,
+    topology: &Topology,
+    read: XReadGroup,
+) -> Result<Outcome, ReplyError> {
     let keys: Vec<StreamKey> = read.streams.iter().map(|(key, _)| key.clone()).collect();
-    if keys.len() > 1 && by_shard(keys.clone(), &topology).map_err(unroutable)?.len() > 1 {
+    if keys.len() > 1 && by_shard(keys.clone(), topology).map_err(unroutable)?.len() > 1 {
         let exist = Query::GroupsExist(GroupsExist { group: read.group.clone(), keys });
         let outcome = shards.query(exist).await?;
         if let Outcome::Rejected(_) = outcome {
             return Ok(outcome);
         }
         if read.budget != ReadBudget::UNLIMITED {
-            let sequence = GroupReadSequence::new(read, &topology).map_err(unroutable)?;
-            return read_in_sequence(shards, sequence).await;
+            let sequence = GroupReadSequence::new(read, topology).map_err(unroutable)?;
+            return read_in_sequence(shards, topology, sequence).await;
         }
     }
-    shards.propose(Command::XReadGroup(read)).await
+    shards.propose_once(topology, Command::XReadGroup(read)).await
 }
 
 /// Reads from the shards one at a time, each with the remaining budget. If a shard is down, the reply contains the
 /// entries that the earlier shards delivered. Those already belong to the consumer, and a shorter reply is always
 /// allowed.
-async fn read_in_sequence(shards: &Shards, mut sequence: GroupReadSequence) -> Result<Outcome, ReplyError> {
+async fn read_in_sequence(
+    shards: &Shards,
+    topology: &Topology,
+    mut sequence: GroupReadSequence,
+) -> Result<Outcome, ReplyError> {
     let mut reached = ApplyReport::default();
     while let Some((shard, step)) = sequence.next_step() {
-        let error = match propose_in_slices(&shards.clients, shards.version(), shard, step).await {
+        let error = match shards.propose_in_slices(topology, shard, step).await {
             Ok(outcome) => {
                 reached.applied.extend((!reached.applied.contains(&shard)).then_some(shard));
                 sequence.record_outcome(outcome);
@@ -170,19 +184,17 @@ fn pin_last_id(read: &mut XRead, resolved: &[EntryId]) {
     }
 }
 
-fn read_conditions(
-    shards: &Shards,
-    read: &XRead,
-    resolved: &[EntryId],
-) -> Result<Vec<(ShardId, WaitCondition)>, ReplyError> {
+type Conditions = Result<Vec<(ShardId, WaitCondition)>, ReplyError>;
+
+fn read_conditions(topology: &Topology, read: &XRead, resolved: &[EntryId]) -> Conditions {
     let after = read.streams.iter().zip(resolved).map(|((key, _), id)| (key.clone(), *id));
-    let shares = by_shard(after, &shards.topology()).map_err(unroutable)?;
+    let shares = by_shard(after, topology).map_err(unroutable)?;
     Ok(shares.into_iter().map(|share| (share.shard, WaitCondition::Entries(share.items))).collect())
 }
 
-fn group_conditions(shards: &Shards, read: &XReadGroup) -> Result<Vec<(ShardId, WaitCondition)>, ReplyError> {
+fn group_conditions(topology: &Topology, read: &XReadGroup) -> Conditions {
     let keys = read.streams.iter().map(|(key, _)| key.clone());
-    let shares = by_shard(keys, &shards.topology()).map_err(unroutable)?;
+    let shares = by_shard(keys, topology).map_err(unroutable)?;
     let condition = |keys| WaitCondition::Group(group_wait(read, keys));
     Ok(shares.into_iter().map(|share| (share.shard, condition(share.items))).collect())
 }
@@ -210,36 +222,54 @@ enum WaitResult {
     /// The deadline passed while a shard elected its leader, so it is not known whether there is anything to
     /// read. One more attempt waits for the leader, and its result is the answer.
     FinalAttempt,
+    /// Slots have other owners, which may include those of the reader's keys.
+    Resharded,
     Ended(Answer),
 }
 
 /// A blocked read.
 struct BlockedRead<'a> {
+    shards: &'a Shards,
     reader: Reader<'a>,
-    wait: Wait,
+    deadline: Option<Instant>,
     /// The reader's position among this node's waiters, if it reads a group.
     waiter: Option<&'a LocalWaiter<'a>>,
 }
 
 impl BlockedRead<'_> {
     /// Repeats the read whenever it may find something, until it does or the wait is over.
-    async fn until_answered<F>(mut self, attempt: impl Fn() -> F) -> Answer
+    async fn until_answered<F>(
+        mut self,
+        conditions: impl Fn(&Topology) -> Conditions,
+        attempt: impl Fn() -> F,
+    ) -> Result<Answer, ReplyError>
     where
         F: Future<Output = Result<Outcome, ReplyError>>,
     {
+        let mut planned = self.shards.topology();
+        let mut wait = self.shards.clients.wait(conditions(&planned)?, self.deadline);
         loop {
-            let waited = self.wait_once().await;
+            let waited = self.wait_once(&mut wait, &planned).await;
             if let WaitResult::Ended(answer) = waited {
-                return answer;
+                return Ok(answer);
             }
-            let result = self.submit(attempt()).await;
-            if let Some(answer) = answer_after(&waited, result) {
-                return answer;
+            if !matches!(waited, WaitResult::Resharded)
+                && let Some(answer) = answer_after(&waited, self.submit(attempt()).await)
+            {
+                return Ok(answer);
             }
+            let latest = self.shards.topology();
+            // A reader whose keys have stayed keeps its position in the queues.
+            if latest.slot_map_epoch() != planned.slot_map_epoch()
+                && conditions(&latest) != conditions(&planned)
+            {
+                wait = self.shards.clients.wait(conditions(&latest)?, self.deadline);
+            }
+            planned = latest;
             // The connection cancels a wait when its client disconnects, but not an attempt. If the client disconnected
             // during this attempt, nothing else would end the wait.
             if self.reader.client.is_gone() {
-                return empty_answer();
+                return Ok(empty_answer());
             }
             self.waiter.inspect(|waiter| waiter.rearm());
         }
@@ -257,8 +287,8 @@ impl BlockedRead<'_> {
         }
     }
 
-    async fn wait_once(&mut self) -> WaitResult {
-        let Self { reader: Reader { client, permit, access, stopping }, wait, waiter } = self;
+    async fn wait_once(&mut self, wait: &mut Wait, planned: &Topology) -> WaitResult {
+        let Self { shards, reader: Reader { client, permit, access, stopping }, waiter, .. } = self;
         let blocked = client.block();
         let ready = async {
             let wake = tokio::select! {
@@ -269,25 +299,26 @@ impl BlockedRead<'_> {
             wake
         };
         let next = tokio::select! {
-            wake = ready => match wake {
-                None => WaitResult::YieldedTo,
-                Some(Wake::Woken) => WaitResult::Woken,
-                Some(Wake::TimedOut) => return WaitResult::Ended(empty_answer()),
-                Some(Wake::NoLeader) => WaitResult::FinalAttempt,
-                Some(Wake::NotUnderstood(shard)) => {
-                    return WaitResult::Ended(Unavailable::NotUnderstood(shard).into());
-                }
-            },
-            reason = blocked.unblocked() => return WaitResult::Ended(match reason {
-                UnblockReason::Timeout => empty_answer(),
-                UnblockReason::Error => ReplyError::Unblocked.into(),
-            }),
-            // The user was deleted, and the connection ends after this reply.
-            () = client.killed() => return WaitResult::Ended(ReplyError::AuthenticationRequired.into()),
-            () = stopping.cancelled() => {
-                return WaitResult::Ended(ReplyError::UnblockedByFailover.into());
-            }
-        };
+                    wake = ready => match wake {
+                        None => WaitResult::YieldedTo,
+                        Some(Wake::Woken) => WaitResult::Woken,
+                        Some(Wake::TimedOut) => return WaitResult::Ended(empty_answer()),
+                        Some(Wake::NoLeader) => WaitResult::FinalAttempt,
+                        Some(Wake::NotUnderstood(shard)) => {
+                            return WaitResult::Ended(Unavailable::NotUnderstood(shard).into());
+                        }
+                    },
+                    () = shards.next_slot_map(planned) => WaitResult::Resharded,
+        reason = blocked.unblocked() => return WaitResult::Ended(match reason {
+                        UnblockReason::Timeout => empty_answer(),
+                        UnblockReason::Error => ReplyError::Unblocked.into(),
+                    }),
+                    // The user was deleted, and the connection ends after this reply.
+                    () = client.killed() => return WaitResult::Ended(ReplyError::AuthenticationRequired.into()),
+                    () = stopping.cancelled() => {
+                        return WaitResult::Ended(ReplyError::UnblockedByFailover.into());
+                    }
+                };
         permit.renew(access, client).map_or_else(|error| WaitResult::Ended(error.into()), |()| next)
     }
 }

@@ -13,9 +13,9 @@ use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandSpec, res
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_router as router;
 use rivermark_router::slices::needs_slices;
-use rivermark_router::{plan_move, plan_query};
+use rivermark_router::{plan_move, plan_query, sole_owner};
 use rivermark_stream::Machine;
-use rivermark_types::{Slot, StreamKey, versions};
+use rivermark_types::{Slot, versions};
 
 use crate::clients::Client;
 use crate::clients::access::{Permit, UsersKnown, denied};
@@ -72,11 +72,11 @@ pub fn dispatch(
     let spec = executed.as_ref().map(|(spec, _)| *spec);
     let slow_log_args = executed.filter(|_| node.telemetry.logs_slow_commands());
     let slow_log_args = slow_log_args.map(|(spec, request)| SlowLogArgs::keep(spec, request));
-    let order = topology.settings().pipeline_order();
+
     DispatchedRequest {
         context: ReplyContext { protocol: state.protocol, muted, spec, shape, slow_log_args },
         next,
-        order,
+        topology,
     }
 }
 
@@ -180,12 +180,18 @@ fn plan(
         Parsed::Node(command) => Next::Exclusive(Task::Node(command)),
         Parsed::Connection(command) => execute_connection_command(node, state, client, command)?,
     };
+    if let Next::Propose(_, command) = &next
+        && let Some(key) = command.keys().next()
+    {
+        node.telemetry.slot_load.count(key.slot());
+    }
     Ok((Shape::Plain, next))
 }
 
-fn route_command(cluster: &ClusterHandle, command: Command, topology: &Topology) -> Next {
-    if let Some((shard_pair, moved)) = plan_move(&command, topology) {
-        return Next::Exclusive(Task::Move(shard_pair, moved));
+/// Decides whether a write can join a run.
+pub fn route_command(cluster: &ClusterHandle, command: Command, topology: &Topology) -> Next {
+    if plan_move(&command, topology).is_some() {
+        return Next::Exclusive(Task::Move(command));
     }
     let may_upgrade =
         matches!(command, Command::Copy(_)) && topology.version() < versions::COPY_IDEMPOTENT_IDS;
@@ -195,12 +201,7 @@ fn route_command(cluster: &ClusterHandle, command: Command, topology: &Topology)
     {
         return Next::Exclusive(Task::Write(command));
     }
-    let owner = |key: &StreamKey| topology.shard_of(key.slot());
-    let only_shard = {
-        let mut keys = command.keys();
-        keys.next().and_then(owner).filter(|first| keys.all(|key| owner(key) == Some(*first)))
-    };
-    match only_shard {
+    match sole_owner(&command, topology) {
         Some(shard) => Next::Propose(shard, command),
         None => Next::Exclusive(Task::Write(command)),
     }
@@ -215,7 +216,8 @@ fn is_light_add(cluster: &ClusterHandle, command: &Command, topology: &Topology)
 }
 
 fn route_query(query: Query, topology: &Topology) -> Result<Next, ReplyError> {
-    plan_query(query, topology).map(Next::Query).map_err(unroutable)
+    let whole = (query.keys().take(2).count() != 1).then(|| Box::new(query.clone()));
+    Ok(Next::Query(plan_query(query, topology).map_err(unroutable)?, whole))
 }
 
 /// Runs a command about the connection itself. It takes effect before anything that was sent after it.

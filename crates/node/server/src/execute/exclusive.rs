@@ -118,13 +118,13 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> TaskRe
             }
             node.shards.propose(command).await.map_or_else(Answer::from, Answer::Outcome).into()
         }
-        Task::Move(shard_pair, moved) => moves::execute(&node, shard_pair, moved).await.into(),
+        Task::Move(command) => moves::execute(&node, command).await.into(),
     }
 }
 
 /// Without this, workers that poll for jobs in a transaction would keep missing some after an upgrade.
 async fn enable_printed_times(node: &Node, prepared: &PreparedTransaction) {
-    for step in prepared.plan.parts.iter().flat_map(|(_, part)| &part.steps) {
+    for step in &prepared.transaction.steps {
         if let Step::Query(Query::XRangeByScore(range)) = step {
             try_version_for_keys(node, versions::PRINTED_TIMES, slice::from_ref(&range.key)).await;
         }

@@ -11,9 +11,9 @@ use rivermark_cluster::Topology;
 use rivermark_commands::command::{
     IfExists, MemoryCheck, MessageId, Move, MoveKind, MoveTarget, OutboxCommand, ShardPair,
 };
-use rivermark_commands::{Outcome, Query, Rejection};
+use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
-use rivermark_router::ApplyReport;
+use rivermark_router::{ApplyReport, plan_move};
 use rivermark_shards::{pause_after, poll};
 use rivermark_types::{StreamKey, versions};
 use tokio::time::{Instant, sleep, timeout};
@@ -27,14 +27,34 @@ use crate::node::upgrade::try_version_for_keys;
 /// Without a reservation, a client waits for a stream that moves at least this fast.
 const MOVED_BYTES_PER_MS_MIN: u64 = 1000;
 
-pub async fn execute(node: &Node, shard_pair: ShardPair, moved: Move) -> Answer {
+pub async fn execute(node: &Node, command: Command) -> Answer {
+    let began = Instant::now();
+    loop {
+        let topology = node.shards.topology();
+        let answer = match plan_move(&command, &topology) {
+            Some((shard_pair, moved)) => across(node, &topology, shard_pair, moved).await,
+            // A migration has brought the keys together.
+            None => node
+                .shards
+                .propose_once(&topology, command.clone())
+                .await
+                .map_or_else(Answer::from, Answer::Outcome),
+        };
+        match answer {
+            Answer::Outcome(refusal) if node.shards.may_replan(&refusal, &topology, began).await => {}
+            answer => return answer,
+        }
+    }
+}
+
+async fn across(node: &Node, topology: &Topology, shard_pair: ShardPair, moved: Move) -> Answer {
     let shards = &node.shards;
     let is_ordered = require_outbox(node).await;
     if is_ordered.is_ok() && moved.kind == MoveKind::Copy {
         try_version_for_keys(node, versions::COPY_IDEMPOTENT_IDS, slice::from_ref(&moved.from)).await;
     }
     let ended = match is_ordered {
-        Ok(true) => move_with_reservation(shards, shard_pair, &moved).await,
+        Ok(true) => move_with_reservation(shards, topology, shard_pair, &moved).await,
         Ok(false) => move_without_reservation(shards, shard_pair, &moved).await,
         Err(error) => Err(error.into()),
     };
@@ -43,18 +63,17 @@ pub async fn execute(node: &Node, shard_pair: ShardPair, moved: Move) -> Answer 
 
 async fn move_with_reservation(
     shards: &Shards,
+    topology: &Topology,
     shard_pair: ShardPair,
     moved: &Move,
 ) -> Result<Outcome, Answer> {
-    let (memory, began) = (memory_check(&shards.topology(), shard_pair, moved.kind), Instant::now());
+    let (memory, began) = (memory_check(topology, shard_pair, moved.kind), Instant::now());
     // Only one move at a time can reserve a key, and many concurrent moves would mostly cancel each other.
     let _lock = timeout(shards.clients.timeout(), shards.move_targets.lock(&moved.to)).await;
     loop {
-        admit(shards, shard_pair.to, vec![moved.to.clone()], memory).await?;
-        let outcome = match shards
-            .transfer(OutboxCommand::BeginMove { shard_pair, moved: moved.clone(), memory })
-            .await?
-        {
+        admit(shards, topology, shard_pair.to, vec![moved.to.clone()], memory).await?;
+        let begin = OutboxCommand::BeginMove { shard_pair, moved: moved.clone(), memory }.into();
+        let outcome = match shards.propose_to(topology, shard_pair.from, &begin).await? {
             Outcome::Posted { numbers, .. } => outcome_of(shards, shard_pair, &numbers, &moved.to)
                 .await
                 .ok_or_else(|| unknown(shard_pair))?,
@@ -123,8 +142,13 @@ async fn move_without_reservation(
     let limit =
         shards.clients.timeout() + Duration::from_millis(bytes.unsigned_abs() / MOVED_BYTES_PER_MS_MIN);
     let query_receipt = |_| async move {
-        let outcome =
-            shards.query_shard(shard_pair.from, Query::Receipt(MessageId { shard_pair, number })).await?;
+        let outcome = shards
+            .query_shard(
+                &shards.topology(),
+                shard_pair.from,
+                Query::Receipt(MessageId { shard_pair, number }),
+            )
+            .await?;
         Ok(if outcome == Outcome::Nil { Outcome::Waiting { progress: 0 } } else { outcome })
     };
     let outcome = poll(limit, query_receipt).await.ok();

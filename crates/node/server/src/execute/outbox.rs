@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
+use rivermark_cluster::Topology;
 use rivermark_commands::command::{
     DeliveryPath, MemoryCheck, MessageId, OutboxCommand, ShardPair, Step, Transaction,
 };
@@ -38,11 +39,12 @@ pub async fn require_outbox(node: &Node) -> Result<bool, ReplyError> {
 /// The reply if the shard is down or would refuse.
 pub async fn admit(
     shards: &Shards,
+    topology: &Topology,
     shard: ShardId,
     keys: Vec<StreamKey>,
     memory: MemoryCheck,
 ) -> Result<(), Answer> {
-    match shards.query_shard(shard, Query::Admission { shard, keys, memory }).await? {
+    match shards.query_shard(topology, shard, Query::Admission { shard, keys, memory }).await? {
         Outcome::Done => Ok(()),
         refusal => Err(Answer::Outcome(refusal)),
     }
@@ -54,6 +56,7 @@ pub async fn admit(
 /// The reply if the transaction was refused, or if the outcome of a part is not known.
 pub async fn transact(
     node: &Node,
+    topology: &Topology,
     mut parts: Vec<(ShardId, Transaction)>,
 ) -> Result<Vec<Vec<Outcome>>, Answer> {
     let (shards, is_ordered) = (&node.shards, require_outbox(node).await?);
@@ -63,13 +66,14 @@ pub async fn transact(
         return Err(ReplyError::TransactionTooLarge.into());
     }
     if is_ordered {
-        try_join_all(parts.into_iter().map(|(to, part)| admit_part(shards, to, part))).await?;
+        try_join_all(parts.into_iter().map(|(to, part)| admit_part(shards, topology, to, part))).await?;
     }
     let post = OutboxCommand::Post { from, own, others: others.clone() };
-    let (numbers, own) = match shards.transfer(post).await.map_err(transaction_error)? {
-        Outcome::Posted { numbers, own } => (numbers, own),
-        refusal => return Err(Answer::Outcome(refusal)),
-    };
+    let (numbers, own) =
+        match shards.propose_to(topology, from, &post.into()).await.map_err(transaction_error)? {
+            Outcome::Posted { numbers, own } => (numbers, own),
+            refusal => return Err(Answer::Outcome(refusal)),
+        };
     let deliveries = others.iter().zip(numbers).map(|((to, part), number)| {
         deliver(shards, MessageId { shard_pair: ShardPair { from, to: *to }, number }, part.clone())
     });
@@ -83,12 +87,23 @@ pub async fn transact(
     outcomes.ok_or_else(|| partly_applied(&reached).into())
 }
 
-async fn admit_part(shards: &Shards, shard: ShardId, part: Transaction) -> Result<(), Answer> {
+async fn admit_part(
+    shards: &Shards,
+    topology: &Topology,
+    shard: ShardId,
+    part: Transaction,
+) -> Result<(), Answer> {
     let mut keys: Vec<_> = part.steps.iter().flat_map(Step::keys).cloned().collect();
     keys.sort_unstable();
     keys.dedup();
-    admit(shards, shard, keys, if part.needs_memory() { MemoryCheck::Enforce } else { MemoryCheck::Skip })
-        .await
+    admit(
+        shards,
+        topology,
+        shard,
+        keys,
+        if part.needs_memory() { MemoryCheck::Enforce } else { MemoryCheck::Skip },
+    )
+    .await
 }
 
 async fn deliver(shards: &Shards, message_id: MessageId, part: Bytes) -> Option<Vec<Outcome>> {

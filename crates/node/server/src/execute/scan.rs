@@ -12,6 +12,7 @@ use rivermark_protocol::Frame;
 use rivermark_protocol::commands::parsed::{KeyspaceScan, ScanRequest, ScanTypes};
 use rivermark_shards::Unavailable;
 use rivermark_types::{DatabaseIndex, KeyPosition, SLOT_COUNT, ShardId, Slot, StreamKey};
+use tokio::time::Instant;
 
 use crate::cluster::reply::Answer;
 use crate::cluster::shards::Shards;
@@ -39,14 +40,10 @@ async fn scan(shards: &Shards, request: ScanRequest) -> Result<Answer, Unavailab
     let mut at = request.cursor;
     let mut keys = Vec::new();
     loop {
-        let Some((part, shard_end)) = scan_part(&shards.topology(), &request, at) else {
+        let Some((outcome, shard_end)) = read_page(shards, &request, at).await? else {
             return Ok(scan_page(None, keys));
         };
-        let (shard, query) = part;
-        let page = match shards.query_shard(shard, query).await? {
-            Outcome::ScanPage(page) => page,
-            refusal => return Ok(Answer::Outcome(refusal)),
-        };
+        let Outcome::ScanPage(page) = outcome else { return Ok(Answer::Outcome(outcome)) };
         // A shard may own several ranges of slots. Its keys beyond this range come when the cursor reaches theirs.
         let inside = |position: KeyPosition| shard_end.is_none_or(|end| position < end);
         keys.extend(page.keys.into_iter().filter(|key| inside(key.position())));
@@ -54,6 +51,23 @@ async fn scan(shards: &Shards, request: ScanRequest) -> Result<Answer, Unavailab
             (None, Some(end)) if (keys.len() as u64) < request.count => at = end,
             (None, end) => return Ok(scan_page(end, keys)),
             (next, _) => return Ok(scan_page(next, keys)),
+        }
+    }
+}
+
+/// Asks the shard of [`scan_part`], and returns its outcome with the end of its range.
+async fn read_page(
+    shards: &Shards,
+    request: &ScanRequest,
+    at: KeyPosition,
+) -> Result<Option<(Outcome, Option<KeyPosition>)>, Unavailable> {
+    let began = Instant::now();
+    loop {
+        let topology = shards.topology();
+        let Some(((shard, query), end)) = scan_part(&topology, request, at) else { return Ok(None) };
+        let outcome = shards.query_shard(&topology, shard, query).await?;
+        if !shards.may_replan(&outcome, &topology, began).await {
+            return Ok(Some((outcome, end)));
         }
     }
 }
@@ -93,12 +107,8 @@ async fn random(shards: &Shards, database: DatabaseIndex) -> Result<Answer, Unav
                 pattern: None,
                 types: ScanTypes::Streams,
             };
-            let Some((part, end)) = scan_part(&shards.topology(), &request, position) else { break };
-            let (shard, query) = part;
-            let page = match shards.query_shard(shard, query).await? {
-                Outcome::ScanPage(page) => page,
-                refusal => return Ok(Answer::Outcome(refusal)),
-            };
+            let Some((outcome, end)) = read_page(shards, &request, position).await? else { break };
+            let Outcome::ScanPage(page) = outcome else { return Ok(Answer::Outcome(outcome)) };
             if let Some(key) = page.keys.first() {
                 return Ok(Frame::Bulk(Bytes::clone(key.name())).into());
             }

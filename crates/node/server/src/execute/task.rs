@@ -1,14 +1,16 @@
 //! The state of a request between dispatch and reply.
 
-use rivermark_cluster::settings::PipelineOrder;
-use rivermark_commands::command::{Move, ShardPair};
+use std::sync::Arc;
+
+use rivermark_cluster::Topology;
+use rivermark_commands::command::Transaction;
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::commands::parsed::{
     BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, QueueRequest,
 };
 use rivermark_protocol::{Frame, Parsed, Protocol, ReplyError};
-use rivermark_router::{Plan, TransactionPlan};
+use rivermark_router::Plan;
 use rivermark_types::{ShardId, StreamKey};
 
 use crate::clients::access::Permit;
@@ -35,8 +37,8 @@ pub struct ReplyContext {
 pub struct DispatchedRequest {
     pub context: ReplyContext,
     pub next: Next,
-    /// As it was set when the request arrived.
-    pub order: PipelineOrder,
+    /// The one that it was planned with.
+    pub topology: Arc<Topology>,
 }
 
 #[derive(Debug)]
@@ -45,8 +47,9 @@ pub enum Next {
     Reply(Frame),
     /// Propose this. Other proposals may be in flight together with it.
     Propose(ShardId, Command),
-    /// Run this query. Other queries may be in flight together with it.
-    Query(Plan<Query>),
+    /// Run this query. Other queries may be in flight together with it. If it has several parts, the whole is kept for a new
+    /// plan.
+    Query(Plan<Query>, Option<Box<Query>>),
     /// Run this exclusively, once all earlier requests are answered.
     Exclusive(Task),
 }
@@ -64,7 +67,7 @@ pub enum Task {
     Watch(Vec<StreamKey>),
     Exec(Box<PreparedTransaction>),
     /// RENAME or COPY from one shard to another.
-    Move(ShardPair, Move),
+    Move(Command),
     /// A command that may take several log entries, at one shard or at several.
     Write(Command),
 }
@@ -96,17 +99,17 @@ impl DispatchedRequest {
     }
 
     /// A request whose reply is known.
-    pub fn frame(protocol: Protocol, frame: Frame) -> Self {
+    pub fn frame(protocol: Protocol, frame: Frame, topology: Arc<Topology>) -> Self {
         let context =
             ReplyContext { protocol, muted: false, spec: None, shape: Shape::Plain, slow_log_args: None };
-        Self { context, next: Next::Reply(frame), order: PipelineOrder::Default }
+        Self { context, next: Next::Reply(frame), topology }
     }
 }
 
 /// A transaction that is ready to run.
 #[derive(Debug)]
 pub struct PreparedTransaction {
-    pub(crate) plan: TransactionPlan,
+    pub(crate) transaction: Transaction,
     pub(crate) replies: Vec<(&'static CommandSpec, Protocol, Shape, Source)>,
 }
 

@@ -4,12 +4,14 @@
 //! applied as a whole, or not at all if a watched key has changed. For several shards see [`super::outbox`]. Commands that need no
 //! shard (PING, SELECT, CLIENT …) run in order when EXEC is dispatched, and their replies take their places among the others.
 
+use rivermark_cluster::Topology;
 use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
-use rivermark_router::plan_transaction;
+use rivermark_router::{colocated_keys, plan_transaction};
 use rivermark_types::ShardId;
+use tokio::time::Instant;
 
 use crate::clients::Client;
 use crate::clients::access::{Context, denied_by_exec};
@@ -66,10 +68,10 @@ pub fn refused(
     error
 }
 
-/// Ends the queueing: parses every command, runs those that need no shard, and plans the others.
+/// Ends the queueing: parses every command, and runs those that need no shard.
 ///
 /// # Errors
-/// There was no MULTI, a command could not be queued, or the transaction cannot be split among its shards.
+/// There was no MULTI, or a command could not be queued.
 pub fn prepare(
     node: &Node,
     state: &mut ConnectionState,
@@ -101,11 +103,7 @@ pub fn prepare(
         };
         replies.push((spec, state.protocol, shape, source));
     }
-    let transaction = Transaction { watches, steps };
-    Ok(PreparedTransaction {
-        plan: plan_transaction(transaction, &node.cluster.topology()).map_err(unroutable)?,
-        replies,
-    })
+    Ok(PreparedTransaction { transaction: Transaction { watches, steps }, replies })
 }
 
 /// Adds the step that a shard must take for a command, if there is one, and returns where the reply will come
@@ -129,30 +127,57 @@ fn add(steps: &mut Vec<Step>, parsed: Parsed) -> Result<(Shape, Source), ReplyEr
     Ok((shape, Source::NextStep))
 }
 
-/// Returns the outcomes of each part, or the reply to an EXEC that has none.
-async fn apply(node: &Node, mut parts: Vec<(ShardId, Transaction)>) -> Result<Vec<Vec<Outcome>>, Answer> {
+/// Returns the outcomes of the steps, or the reply to an EXEC that has none.
+async fn plan_and_apply(
+    node: &Node,
+    transaction: &Transaction,
+) -> Result<impl Iterator<Item = Outcome> + use<>, Answer> {
+    let began = Instant::now();
+    loop {
+        let topology = node.shards.topology();
+        let plan = plan_transaction(transaction.clone(), &topology).map_err(unroutable)?;
+        if let Some((one, other)) = colocated_keys(transaction) {
+            node.telemetry.colocation.record(one, other);
+        }
+        match apply(node, &topology, plan.parts).await {
+            Err(Answer::Outcome(refusal)) if node.shards.may_replan(&refusal, &topology, began).await => {}
+            parts => return Ok(plan.join.join(parts?)),
+        }
+    }
+}
+
+/// Returns the outcomes of each part.
+async fn apply(
+    node: &Node,
+    topology: &Topology,
+    mut parts: Vec<(ShardId, Transaction)>,
+) -> Result<Vec<Vec<Outcome>>, Answer> {
     if parts.len() > 1 {
-        return outbox::transact(node, parts).await;
+        return outbox::transact(node, topology, parts).await;
     }
     let Some((shard, only)) = parts.pop() else { return Ok(Vec::new()) };
-    match node.shards.clients.propose(shard, Command::Transaction(only)).await.map_err(transaction_error)? {
+    match node
+        .shards
+        .propose_to(topology, shard, &Command::Transaction(only))
+        .await
+        .map_err(transaction_error)?
+    {
         Outcome::Transaction(outcomes) => Ok(vec![outcomes]),
         refusal => Err(Answer::Outcome(refusal)),
     }
 }
 
 pub async fn execute(node: &Node, client: &Client, prepared: PreparedTransaction) -> Answer {
-    let PreparedTransaction { plan, replies } = prepared;
-    let newer =
-        plan.parts.iter().flat_map(|(_, part)| &part.steps).filter(|step| queue::step_needs_queues(step));
+    let PreparedTransaction { transaction, replies } = prepared;
+    let newer = transaction.steps.iter().filter(|step| queue::step_needs_queues(step));
     let keys: Vec<_> = newer.flat_map(Step::keys).cloned().collect();
     if !keys.is_empty()
         && let Err(error) = queue::enable(node, keys).await
     {
         return error.into();
     }
-    let mut outcomes = match apply(node, plan.parts).await {
-        Ok(parts) => plan.join.join(parts),
+    let mut outcomes = match plan_and_apply(node, &transaction).await {
+        Ok(outcomes) => outcomes,
         Err(answer) => return answer,
     };
     let mut answers = Vec::with_capacity(replies.len());

@@ -12,8 +12,11 @@ const EXPIRY: Duration = Duration::from_secs(15);
 /// Bounds the memory, because anyone who can act as a node could invent routers.
 const ROUTERS_MAX: usize = 1024;
 
+/// When a router last polled, and what it reported.
+type Poll = (Instant, Router, Option<Workload>);
+
 #[derive(Debug, Default)]
-pub struct Routers(Mutex<BTreeMap<u64, (Instant, Router, Option<Workload>)>>);
+pub struct Routers(Mutex<BTreeMap<u64, Poll>>);
 
 impl Routers {
     pub fn record(&self, router: Router, workload: Option<Workload>) {

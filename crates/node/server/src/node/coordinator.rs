@@ -3,14 +3,17 @@
 //! It keeps no state: each round polls the nodes, asks the planner, and proposes the steps that can start. So the next leader
 //! continues wherever this one stops.
 
+mod migrations;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use rivermark_cluster::planner::can_spread;
-use rivermark_cluster::{Command, GoalChange, Outcome};
-use rivermark_types::ShardId;
+use rivermark_cluster::{Command, GoalChange, Outcome, Step};
 use tokio::time::sleep;
 
+use self::migrations::Driver;
 use crate::cluster::handle::ClusterHandle;
 use crate::node::Node;
 
@@ -20,7 +23,8 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs until the node stops.
 pub async fn run(node: Arc<Node>) {
-    let Node { config, cluster, health_monitor, lifetime, .. } = &*node;
+    let Node { config, cluster, shards, health_monitor, lifetime, .. } = &*node;
+    let driver = Driver::new(cluster, shards);
     let (mut ticks, mut changes) = (cluster.raft.ticks(IDLE_INTERVAL), cluster.watch_topology());
     let mut spread_at = 0;
     let rounds = async {
@@ -28,10 +32,12 @@ pub async fn run(node: Arc<Node>) {
             // Every node does this, so that CONFIG SET takes effect.
             cluster.raft.set_move_rate(config.move_bytes_per_second());
             let topology = Arc::clone(&changes.borrow_and_update());
-            let leads = cluster.raft.has_caught_up()
-                && cluster.raft.leader_of(ShardId::METADATA) == Some(cluster.id());
-            if leads && !topology.goal().is_empty() {
-                let steps = health_monitor.plan(Arc::clone(&topology)).await.steps;
+            let leads = cluster.leads_metadata();
+            if leads && topology.needs_coordinator() {
+                let mut steps = health_monitor.plan(Arc::clone(&topology)).await.steps;
+                if driver.is_backing_off() {
+                    steps.retain(|step| !matches!(step, Step::BeginMigration { .. }));
+                }
                 if !steps.is_empty() {
                     propose(cluster, Command::TakeSteps { epoch: topology.epoch(), steps }).await;
                 }
@@ -52,7 +58,7 @@ pub async fn run(node: Arc<Node>) {
             }
         }
     };
-    lifetime.stopping.run_until_cancelled(rounds).await;
+    lifetime.stopping.run_until_cancelled(join(rounds, driver.run())).await;
 }
 
 /// The next round plans again, whatever the outcome.

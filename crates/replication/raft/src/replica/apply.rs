@@ -93,7 +93,7 @@ pub(crate) struct Applier {
     steps: u64,
     /// The machine's next deadline after the last payload.
     deadline: Option<UnixMillis>,
-    /// Set from when a slot image is taken until its Attach is applied.
+    /// Set from when a slot image is taken until its Attach is applied. That may be a later log entry, if the first is refused.
     attaching: Option<(u64, InheritedDamage)>,
 }
 
@@ -174,9 +174,8 @@ impl Applier {
             (machine.take_discarded(), machine.greatest_stamp(), machine.next_change_at())
         };
         self.note_deadline(deadline);
-        if let Some((id, damage)) = self.attaching.take()
-            && self.cell.read(StateMachine::last_attach) == id
-        {
+        let is_applied = |(id, _): &mut (u64, _)| self.cell.read(StateMachine::last_attach) >= *id;
+        if let Some((id, damage)) = self.attaching.take_if(is_applied) {
             self.history.note_attached(LoggedAttach { id, index }, damage);
         }
         if !discarded.is_empty() {

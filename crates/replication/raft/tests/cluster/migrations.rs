@@ -29,6 +29,7 @@ fn two_shards() -> (Cluster, [StreamKey; 2]) {
         (0..).map(key).find(|key| cluster.topology().shard_of(key.slot()) == Some(shard)).unwrap()
     });
     keys.iter().for_each(|key| append(&cluster, key));
+    [ONE, TWO].into_iter().for_each(|shard| _ = cluster.wait_until_equal(shard));
     save(&cluster);
     keys.iter().for_each(|key| append(&cluster, key));
     [ONE, TWO].into_iter().for_each(|shard| _ = cluster.wait_until_equal(shard));

@@ -1,10 +1,13 @@
-//! Keeps RENAME and COPY away from the keys of a request while several shards do their parts of it.
+//! Keeps RENAME and COPY away from the keys of a request while several shards do their parts of it. A migration waits for
+//! leases too, so no slot changes its owner meanwhile.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rivermark_cluster::Topology;
 use rivermark_commands::command::{OutboxCommand, Scope};
 use rivermark_commands::{Command, Outcome};
+use rivermark_router::route_of;
 use rivermark_shards::{ShardClients, Unavailable};
 use rivermark_types::ShardId;
 use rivermark_types::limits::MOVE_LEASE_MS;
@@ -23,7 +26,7 @@ pub struct MoveLease {
 
 /// Why a lease could not be acquired. Nothing has been changed.
 pub enum LeaseError {
-    /// A stream did not arrive in time.
+    /// A stream did not arrive in time, or slots are migrating.
     Refused(Outcome),
     Unavailable(ShardId, Unavailable),
 }
@@ -33,12 +36,18 @@ impl MoveLease {
     ///
     /// # Errors
     /// [`LeaseError`].
-    pub async fn acquire(clients: &ShardClients, scopes: &[(ShardId, Scope)]) -> Result<Self, LeaseError> {
+    pub async fn acquire(
+        clients: &ShardClients,
+        topology: &Topology,
+        scopes: &[(ShardId, Scope)],
+    ) -> Result<Self, LeaseError> {
         let lease = Self { id: rand::random(), shards: scopes.iter().map(|(shard, _)| *shard).collect() };
         for _ in 0..ROUNDS_MAX {
             let began = Instant::now();
-            let granted =
-                join_all(scopes.iter().map(|(shard, scope)| lease.acquire_at(clients, *shard, scope))).await;
+            let granted = join_all(
+                scopes.iter().map(|(shard, scope)| lease.acquire_at(clients, topology, *shard, scope)),
+            )
+            .await;
             if let Some(error) = granted.into_iter().find_map(Result::err) {
                 lease.release_later(clients);
                 return Err(error);
@@ -53,11 +62,12 @@ impl MoveLease {
     async fn acquire_at(
         &self,
         clients: &ShardClients,
+        topology: &Topology,
         shard: ShardId,
         scope: &Scope,
     ) -> Result<(), LeaseError> {
-        let lease = OutboxCommand::Lease { shard, id: self.id, scope: scope.clone() };
-        match clients.propose(shard, lease.into()).await {
+        let lease = Command::from(OutboxCommand::Lease { shard, id: self.id, scope: scope.clone() });
+        match clients.propose_routed(shard, &route_of(&lease, shard, topology), &lease).await {
             Ok(Outcome::Done) => Ok(()),
             Ok(refusal) => Err(LeaseError::Refused(refusal)),
             Err(error) => Err(LeaseError::Unavailable(shard, error)),

@@ -6,8 +6,10 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use rivermark_cluster::Topology;
 use rivermark_commands::command::{MoveWatermarks, Scope};
 use rivermark_commands::{Outcome, Query, Rejection};
+use rivermark_router::needs_new_plan;
 use rivermark_shards::{ShardClients, Unavailable};
 use rivermark_types::{ShardId, versions};
 
@@ -20,27 +22,30 @@ const ATTEMPTS_WITHOUT_LEASE: u32 = 3;
 pub type Answers = Result<Vec<Outcome>, Unavailable>;
 
 /// Queries for some shards.
-pub struct Reads {
+pub struct Reads<'a> {
+    topology: &'a Topology,
     pub parts: Vec<(ShardId, Arc<[Query]>)>,
-    /// Whether each part ends with [`Query::MoveWatermarks`].
+    /// Whether the last query of each part is [`Query::MoveWatermarks`].
     has_watermarks: bool,
 }
 
-impl Reads {
-    pub fn new(parts: Vec<(ShardId, Vec<Query>)>, cluster_version: u32) -> Self {
-        let has_watermarks = parts.len() > 1 && cluster_version >= versions::ORDERED_OUTBOX;
+impl<'a> Reads<'a> {
+    pub fn new(parts: Vec<(ShardId, Vec<Query>)>, topology: &'a Topology) -> Self {
+        let has_watermarks = parts.len() > 1 && topology.version() >= versions::ORDERED_OUTBOX;
         let finish = |(shard, mut queries): (ShardId, Vec<Query>)| {
             queries.extend(has_watermarks.then_some(Query::MoveWatermarks));
+            let slot_epoch = topology.slot_epoch(shard);
+            queries.extend((slot_epoch > 0).then_some(Query::SlotEpoch(slot_epoch)));
             (shard, queries.into())
         };
-        Self { parts: parts.into_iter().map(finish).collect(), has_watermarks }
+        Self { topology, parts: parts.into_iter().map(finish).collect(), has_watermarks }
     }
 
     /// Returns the answers of each part. If a stream does not arrive in time, the rejection stays among them.
     pub async fn execute(&self, clients: &ShardClients) -> Vec<Answers> {
         for _ in 0..ATTEMPTS_WITHOUT_LEASE {
             let (answers, is_consistent) = self.attempt(clients).await;
-            if answers.iter().any(Result::is_err) {
+            if answers.iter().any(|answers| answers.is_err() || is_outdated(answers)) {
                 return answers;
             }
             let reserved = answers.iter().flatten().flatten().find_map(|outcome| match outcome {
@@ -58,7 +63,7 @@ impl Reads {
 
     async fn execute_under_lease(&self, clients: &ShardClients) -> Vec<Answers> {
         let scopes: Vec<_> = self.parts.iter().map(|(shard, queries)| (*shard, scope_of(queries))).collect();
-        match MoveLease::acquire(clients, &scopes).await {
+        match MoveLease::acquire(clients, self.topology, &scopes).await {
             Ok(lease) => {
                 let (answers, _) = self.attempt(clients).await;
                 lease.release_later(clients);
@@ -89,8 +94,14 @@ impl Reads {
     }
 }
 
+/// Whether a migration has refused the queries. That concerns all of a part or none.
+pub fn is_outdated(answers: &Answers) -> bool {
+    answers.as_ref().is_ok_and(|outcomes| outcomes.first().is_some_and(needs_new_plan))
+}
+
 fn scope_of(queries: &[Query]) -> Scope {
-    let is_marker = |query: &Query| matches!(query, Query::ReadBatch(_) | Query::MoveWatermarks);
+    let is_marker =
+        |query: &Query| matches!(query, Query::ReadBatch(_) | Query::MoveWatermarks | Query::SlotEpoch(_));
     if queries.iter().any(|query| !is_marker(query) && query.keys().next().is_none()) {
         return Scope::All;
     }

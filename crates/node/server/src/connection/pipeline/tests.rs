@@ -10,7 +10,7 @@ use super::*;
 /// Simulates a connection from a script, and logs the actions that the pipeline returns.
 ///
 /// In scripts and logs, requests are letters: `k` has a known reply, `w` is XADD, `t` XADD with ACKED, `c` XACK, `d` DEL, `r`
-/// reads, and `a` is a task that runs alone. Capitals go to another shard.
+/// reads, `n` is XADD under a newer slot map, and `a` is a task that runs alone. Capitals go to another shard.
 struct ScriptedConnection {
     pipeline: Pipeline,
     input: VecDeque<char>,
@@ -29,15 +29,16 @@ struct ScriptedConnection {
 
 fn kind(request: char, order: PipelineOrder) -> Kind {
     let shard = ShardId::new(if request.is_uppercase() { 2 } else { 1 });
+    let slot_map = u64::from(request.eq_ignore_ascii_case(&'n'));
     let write = |line: &str| {
         let request = Request::from_arguments(line.split(' ').map(str::as_bytes));
         let parsed = resolve(&request).and_then(|spec| spec.parse(&request, DatabaseIndex::default()));
         let Ok(Parsed::Command(command)) = parsed else { panic!("no command: {line}") };
-        Kind::Propose(Footprint::of_write(shard, &command, order))
+        Kind::Propose(Footprint::of_write(shard, &command, order).under(slot_map))
     };
     match request.to_ascii_lowercase() {
         'k' => Kind::Known,
-        'w' => write("XADD s * f v"),
+        'w' | 'n' => write("XADD s * f v"),
         'c' => write("XACK s g 1"),
         't' => write("XADD s ACKED MAXLEN 1 * f v"),
         'd' => write("DEL s"),
@@ -268,6 +269,15 @@ fn requests_for_different_shards_overlap_only_if_their_order_does_not_matter() {
         ("strict wc w cC answered answered answered", "wc? w? c? >2 >1 C? >1"),
         ("strict rrR answered", "rr? R? >2"),
     ] {
+        assert_eq!(play(script, 1), expected, "{script}");
+    }
+}
+
+#[test]
+fn requests_under_a_newer_slot_map_wait_for_all_earlier_ones() {
+    for (script, expected) in
+        [("wN", "w?"), ("w n", "w?"), ("w W N answered", "w? W? >1"), ("w nN answered n", "w? nN? >1 n?")]
+    {
         assert_eq!(play(script, 1), expected, "{script}");
     }
 }
