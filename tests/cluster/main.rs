@@ -21,6 +21,7 @@ mod overload;
 mod quickstart;
 mod recovery;
 mod released;
+mod reshard;
 mod secret;
 mod shutdown;
 mod slow_leader;

@@ -1,0 +1,154 @@
+//! The number of shards changes while clients work, and while nodes fail.
+
+mod clients;
+
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rivermark_tests::cluster::binary;
+use rivermark_tests::{Cluster, environment_number};
+
+use self::clients::with_clients;
+use crate::history::stream::{Stream, VALUE_BYTES, ok, save};
+use crate::keys::words;
+use crate::load::{Load, verify};
+use crate::membership::{expect_success, nodes_with_replicas};
+
+/// The stream shards that own slots.
+fn shard_count(cluster: &Cluster) -> usize {
+    let status = cluster.status(0);
+    let shards = status["shards"].as_array().expect("shards");
+    shards.iter().skip(1).filter(|shard| shard["state"] == "active").count()
+}
+
+/// Runs a command, which must leave this many shards.
+fn operate(cluster: &Cluster, line: &str, shards: usize) {
+    let started = Instant::now();
+    let arguments: Vec<&str> = line.split(' ').chain(["--wait-seconds", "90"]).collect();
+    expect_success(&cluster.operate(&arguments));
+    println!("{line}: {:.1?}", started.elapsed());
+    cluster.wait_until("the status has the shards", |cluster| shard_count(cluster) == shards);
+}
+
+/// Sets the goal, and kills the command once a migration is in flight.
+fn interrupt_reshard(cluster: &Cluster, shards: &str) {
+    let address = format!("127.0.0.1:{}", cluster.http_port(0));
+    let mut command = Command::new(binary());
+    command.args(["cluster", "reshard", shards, "--force", "--address", &address]);
+    let mut child = command.stdout(Stdio::null()).spawn().expect("the binary runs");
+    cluster.wait_until("a migration is in flight", |cluster| cluster.status(0)["migrations"][0].is_object());
+    child.kill().expect("the process is ours");
+    child.wait().expect("it ends");
+}
+
+fn wait_for_goal(cluster: &Cluster, shards: usize) {
+    cluster.wait_until("the goal is reached", |cluster| {
+        cluster.status(0)["goal"].is_null() && shard_count(cluster) == shards
+    });
+}
+
+/// Runs `change` with streams whose entries are in history files, and checks them afterwards.
+fn with_history(cluster: &mut Cluster, change: impl FnOnce(&mut Cluster)) {
+    let mut streams = ["a", "b", "c", "d"].map(Stream::new);
+    streams.iter_mut().for_each(|stream| stream.add(cluster, 600));
+    (0..3).for_each(|node| save(cluster, node));
+    change(cluster);
+    streams.iter().for_each(|stream| stream.verify(cluster, 2));
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn shards_split_and_merge_without_an_error() {
+    with_history(&mut Cluster::start(3, 3), |cluster| {
+        expect_success(&cluster.operate(&["reshard", "8", "--dry-run"]));
+        assert_eq!((shard_count(cluster), cluster.status(0)["goal"].is_null()), (3, true));
+        with_clients(cluster, |cluster| {
+            operate(cluster, "reshard 8", 8);
+            operate(cluster, "reshard 2", 2);
+        });
+    });
+}
+
+#[test]
+fn resharding_survives_a_killed_node_and_a_lost_disk() {
+    with_history(&mut Cluster::start(3, 3), |cluster| {
+        with_clients(cluster, |cluster| {
+            interrupt_reshard(cluster, "5");
+            cluster.kill(2);
+            cluster.restart(2);
+            wait_for_goal(cluster, 5);
+
+            interrupt_reshard(cluster, "2");
+            cluster.kill(2);
+            cluster.wait_for_exit(2);
+            std::fs::remove_dir_all(cluster.data().join("node-3")).expect("the directory is ours");
+            cluster.restart(2);
+            wait_for_goal(cluster, 2);
+        });
+    });
+}
+
+#[test]
+fn resharding_continues_after_all_nodes_were_killed() {
+    with_history(&mut Cluster::start(3, 3), |cluster| {
+        let load = Load::start(8, &[cluster.port(0), cluster.port(1)]);
+        interrupt_reshard(cluster, "5");
+        cluster.kill_all();
+        let written = load.finish();
+        cluster.restart_all();
+        wait_for_goal(cluster, 5);
+        written.iter().for_each(|(key, written)| verify(&mut cluster.connect(0), key, written));
+    });
+}
+
+#[test]
+fn a_key_is_isolated_and_returns() {
+    with_clients(&mut Cluster::start(3, 2), |cluster| {
+        operate(cluster, "isolate mail", 3);
+        operate(cluster, "isolate mail --undo", 2);
+    });
+}
+
+#[test]
+fn shards_are_added_with_nodes_and_merge_across_them() {
+    with_history(&mut Cluster::start(3, 3), |cluster| {
+        (4..=6).for_each(|id| _ = cluster.start_node(id));
+        with_clients(cluster, |cluster| {
+            operate(cluster, "scale --nodes 6", 6);
+            assert_eq!(nodes_with_replicas(cluster), (1..=6).collect());
+            operate(cluster, "reshard 2", 2);
+        });
+    });
+}
+
+#[test]
+#[ignore = "a measurement: RESHARD_MIB sets the size of the shard"]
+fn a_large_shard_is_split() {
+    let cluster = Cluster::start(3, 1);
+    let mut connection = cluster.connect(0);
+    let value = "v".repeat(VALUE_BYTES as usize);
+    let entries = ((environment_number("RESHARD_MIB", 100) << 20) / VALUE_BYTES).max(100_000);
+    for first in (0..entries).step_by(500) {
+        let adds = (first..first + 500).map(|at| words(&format!("XADD key:{} * f {value}", at % 100_000)));
+        let replies = connection.pipeline(&adds.collect::<Vec<_>>()).expect("answers");
+        assert!(!replies.iter().any(|reply| reply.is_error()));
+    }
+    (0..3).for_each(|node| save(&cluster, node));
+    let keys = ok(&mut connection, "DBSIZE");
+    let resident_kib = || {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(0))).expect("it runs");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("a resident size");
+        line.trim_end_matches("kB").trim().parse::<u64>().expect("a number")
+    };
+    let (load, before) = (Load::start(8, &[cluster.port(0)]), resident_kib());
+    let mut peak = before;
+    interrupt_reshard(&cluster, "2");
+    cluster.wait_until("the goal is reached", |cluster| {
+        peak = peak.max(resident_kib());
+        cluster.status(0)["goal"].is_null()
+    });
+    let pause: Option<Duration> = load.finish().iter().map(|(_, written)| written.longest_pause).max();
+    println!("longest pause: {pause:.1?}; resident memory: {before} KiB before, {peak} KiB at most");
+    (0..8).for_each(|number| _ = ok(&mut connection, &format!("DEL load:{number}")));
+    assert_eq!((shard_count(&cluster), ok(&mut connection, "DBSIZE")), (2, keys));
+}
