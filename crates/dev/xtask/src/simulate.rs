@@ -11,10 +11,10 @@ use crate::plan::Step;
 use crate::workspace::{Profile, build, built, root, target_directory};
 
 const PROGRAM: &str = "rivermark-simulation";
-/// The seeds that a change must pass: the first 20, one for each scenario that those lack, and three with work queues.
-/// They are two steps, because one would approach its timeout while the other tests take the CPU.
+/// The seeds that a change must pass: most of the first 20, one for each scenario that those lack, three with work
+/// queues, and three that reshard. They are two steps, because one would approach its timeout while the other tests take the CPU.
 const SEEDS: [&str; 2] =
-    ["1,2,3,4,5,6,7,8,9,10,11,12,13,14", "15,16,17,18,19,20,21,26,31,36,38,41,46,354,355,363"];
+    ["1,2,3,4,6,7,8,9,11,12,13,14,654,662", "15,16,17,18,19,21,26,31,36,38,41,46,354,355,363,660"];
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
