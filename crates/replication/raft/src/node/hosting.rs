@@ -73,7 +73,7 @@ impl HostingController {
                     self.retire(shard).await;
                 }
             } else {
-                is_moving |= reconcile_placement(&replica, placed, &legacy_nodes).await;
+                is_moving |= reconcile_placement(&self.view, &replica, placed, &legacy_nodes).await;
             }
         }
         Ok(is_moving)
@@ -150,12 +150,19 @@ impl HostingController {
 }
 
 /// A membership change returns once it is applied. So it must not be awaited behind an Attach, whose source this task may have to
-/// start first. A later round finishes it.
-async fn reconcile_placement(replica: &Replica, placed: &[NodeId], legacy_nodes: &BTreeSet<NodeId>) -> bool {
-    let mut awaited_image = replica.history.awaited_image.subscribe();
+/// start first. A later round finishes it. In a shard that is removed meanwhile, it never commits.
+async fn reconcile_placement(
+    view: &ClusterView,
+    replica: &Replica,
+    placed: &[NodeId],
+    legacy_nodes: &BTreeSet<NodeId>,
+) -> bool {
+    let (mut awaited_image, mut topology) =
+        (replica.history.awaited_image.subscribe(), view.follow_topology());
     tokio::select! {
-        biased;
-        _ = awaited_image.wait_for(Option::is_some) => false,
-        is_moving = replica.reconcile_placement(placed, legacy_nodes) => is_moving,
-    }
+            biased;
+            _ = awaited_image.wait_for(Option::is_some) => false,
+            _ = topology.wait_for(|topology| topology.is_shard_removed(replica.shard())) => false,
+    is_moving = replica.reconcile_placement(placed, legacy_nodes) => is_moving,
+        }
 }
