@@ -100,7 +100,8 @@ impl Trials {
             recorder,
             spec,
             dump: dump.into(),
-            wants_large: Cell::new(random.random_ratio(1, 8)),
+            // Its XADD exceeds a simulated log segment and stops nodes, which a run without faults must not do.
+            wants_large: Cell::new(random.random_ratio(1, 8) && !spec.is_resharded),
             random: RefCell::new(random),
             free_databases: RefCell::new(PRIVATE_DATABASES.collect()),
             started: RefCell::default(),

@@ -22,7 +22,7 @@ const EVERY_SEED: &str = "1";
 const SAME_SCENARIO: &str = "50";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 21] = [
+const MUTANTS: [(&str, &str, &str); 24] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -44,6 +44,9 @@ const MUTANTS: [(&str, &str, &str); 21] = [
     ("ignore-cluster", "76", SAME_SCENARIO),
     ("found-by-majority", "121", SAME_SCENARIO),
     ("count-starts-from-one", "181", SAME_SCENARIO),
+    ("ignore-slot-epoch", "662", EVERY_SEED),
+    ("skip-drain", "662", EVERY_SEED),
+    ("found-shard-again", "651", EVERY_SEED),
 ];
 
 #[derive(Args)]

@@ -8,7 +8,8 @@ use rivermark_cluster::planner::{
 };
 use rivermark_cluster::preview::{Action, preview};
 use rivermark_cluster::{
-    Command, Departure, GoalChange, Machine, MigrationPhase, Outcome, Rejection, Step, invariants, versions,
+    Command, Departure, GoalChange, Machine, MigrationPhase, Outcome, Rejection, Step, Topology, invariants,
+    versions,
 };
 use rivermark_types::limits::NODES_MAX;
 use rivermark_types::{NodeId, ShardId, Slot};
@@ -66,6 +67,7 @@ impl Model {
     }
 
     fn apply(&mut self, command: &Command) {
+        assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(command));
         let outcome = self.machine.apply(command);
         assert!(!matches!(outcome, Outcome::Rejected(_)), "{command:?}: {outcome:?}");
     }
@@ -445,6 +447,9 @@ proptest! {
         for (change, rounds) in changes {
             let _ = model.set(change);
             rounds.into_iter().for_each(|finished| model.round(|shard| (finished | finished >> 1) >> (shard % 31) & 1 == 1));
+            let topology = model.machine.topology();
+            prop_assert_eq!(Topology::decode(&topology.encode()), Ok((*topology).clone()));
+            prop_assert_eq!(Machine::restore(&model.machine.snapshot()).map(|restored| restored.digest()), Ok(model.machine.digest()));
         }
         model.finish();
         model.reach(GoalChange::Reshard(last));
