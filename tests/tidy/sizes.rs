@@ -42,6 +42,10 @@ fn functions(text: &str) -> Vec<(usize, String, usize)> {
     let mut found = Vec::new();
     for (start, line) in lines.iter().enumerate() {
         let Some(name) = function_name(line) else { continue };
+        // A method of a trait may have no body.
+        if line.ends_with(';') {
+            continue;
+        }
         let indentation = &line[..line.len() - line.trim_start().len()];
         let closing = format!("{indentation}}}");
         if let Some(length) = lines[start..].iter().position(|l| *l == closing) {

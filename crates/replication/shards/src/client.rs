@@ -143,17 +143,6 @@ impl ShardClients {
         queries::query(Arc::clone(&client.tracker), queries.into(), self.options, Arc::clone(&self.counters))
     }
 
-    /// Like [`Self::query`], for queries that were planned for this slot epoch.
-    pub fn query_at(
-        &self,
-        shard: ShardId,
-        slot_epoch: u64,
-        mut queries: Vec<Query>,
-    ) -> impl Future<Output = Result<Vec<Outcome>, Unavailable>> + Send + use<> {
-        queries.extend((slot_epoch > 0).then_some(Query::SlotEpoch(slot_epoch)));
-        self.query(shard, queries)
-    }
-
     /// Starts waiting until one of the conditions holds. Several may refer to the same shard. Dropping the [`Wait`]
     /// cancels it at every leader. Without a deadline it waits forever.
     pub fn wait(&self, conditions: Vec<(ShardId, WaitCondition)>, deadline: Option<Instant>) -> Wait {

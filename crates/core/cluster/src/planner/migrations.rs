@@ -1,4 +1,4 @@
-//! Turns transfers of slots into the steps that can be taken now: new shards, migrations, and moves that bring a shard to its taker.
+//! Derives from the transfers of slots the steps that can be taken now: new shards, migrations, and moves for merges.
 //!
 //! A migration needs both shards on the same nodes. Otherwise a source that gives everything moves to the target's nodes, and any
 //! other first splits the slots off into a shard that then does so.
@@ -118,7 +118,7 @@ impl<'a> Scheduler<'a> {
             && self.topology.shards().len() + (self.added as usize) <= STREAM_SHARDS_MAX
         {
             let shard = ShardId::new(self.topology.next_shard_id().get().saturating_add(self.added));
-            // The first node founds and leads it, so new shards take turns.
+            // The first node founds and leads it, so new shards rotate through the nodes.
             let mut replicas = source.replicas.clone();
             replicas.sort_unstable();
             replicas.rotate_left(shard.get() as usize % source.replicas.len());

@@ -9,7 +9,6 @@ use rivermark_types::{ShardId, Slot, StreamKey};
 
 use super::Machine;
 use crate::migration::pending_attach;
-use crate::outbox::outgoing::OutboxMessage;
 
 /// The first and the last slot.
 type SlotRange = (Slot, Slot);
@@ -27,13 +26,6 @@ impl Machine {
     /// Whether the key's slot is the shard's. Until its slots are set, any is.
     pub fn owns(&self, key: &StreamKey) -> bool {
         self.bounds.own(std::iter::once(key))
-    }
-
-    /// Whether a RENAME or a COPY is in the outbox, or has reserved a key here.
-    pub fn is_moving_streams(&self) -> bool {
-        let mut messages = self.cross_shard.outbox.oldest(usize::MAX);
-        self.cross_shard.reservations.iter().next().is_some()
-            || messages.any(|(_, message)| !matches!(message, OutboxMessage::Part(_)))
     }
 
     /// The dead letters that wait for a slot map, oldest first: the slot of each one's stream, and its outbox message. Those in

@@ -113,7 +113,7 @@ fn a_held_letter_waits_for_the_reservation_of_its_stream() {
         deliver(InboxMessage::Reserve(Reservation { key: key("dead"), bytes: 0, memory: MemoryCheck::Skip })),
     );
     cluster.set_maps(None, None);
-    assert_eq!((cluster.machine(1).held_letters().len(), cluster.machine(1).is_moving_streams()), (1, true));
+    assert_eq!(cluster.machine(1).held_letters().len(), 1);
     cluster.housekeep(1, deliver(InboxMessage::Cancel));
     assert_eq!(letters(&mut cluster), (vec![1], 0));
 }

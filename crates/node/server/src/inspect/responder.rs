@@ -162,13 +162,8 @@ impl Responder {
             return Err(Status::failed_precondition("has a replica that is incomplete or damaged"));
         }
         let applied_at = replica.with_machine(Machine::last_stamp).get();
-        Ok(Freshness {
-            leads,
-            applied: position(status.applied),
-            applied_at,
-            node: self.cluster.id().get(),
-            slot_epoch: 0,
-        })
+        let (applied, node) = (position(status.applied), self.cluster.id().get());
+        Ok(Freshness { leads, applied, applied_at, node, slot_epoch: 0 })
     }
 }
 

@@ -94,14 +94,14 @@ struct Coalescer<S> {
 
 impl<S: Stream<Item = AppendRequest> + Unpin> Coalescer<S> {
     async fn next(&mut self) -> Option<AppendRequest> {
-        let told = self.held.told.map_or(0, |id| id.index);
+        let known_commit = self.held.told.map_or(0, |id| id.index);
         // If the engine were asked now, the commit would wake this task, only to build a request that is held back.
         if let Some(sent) = self.sent.take() {
             tokio::select! {
                 biased;
                 _ = self.log_end.wait_until(|end| *end > sent) => {}
                 () = &mut self.until => {}
-                _ = self.urgent.wait_until(|urgent| *urgent > told) => {}
+                _ = self.urgent.wait_until(|urgent| *urgent > known_commit) => {}
             }
         }
         loop {
@@ -110,7 +110,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Coalescer<S> {
                 biased;
                 request = self.requests.next() => request,
                 () = &mut self.until, if is_holding => None,
-                _ = self.urgent.wait_until(|urgent| *urgent > told), if is_holding => None,
+                _ = self.urgent.wait_until(|urgent| *urgent > known_commit), if is_holding => None,
             };
             let Some(request) = request else { return self.held.release() };
             if !is_holding {
