@@ -38,7 +38,7 @@ impl Topology {
     }
 
     /// The first slot of each range with its owner, in order.
-    fn range_owners(&self) -> Vec<(Slot, ShardId)> {
+    pub fn range_owners(&self) -> Vec<(Slot, ShardId)> {
         let mut owners: Vec<(Slot, ShardId)> = self
             .slot_owners()
             .flat_map(|shard| shard.slots.as_slice().iter().map(|range| (range.first(), shard.id)))

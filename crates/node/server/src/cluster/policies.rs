@@ -15,11 +15,7 @@ use crate::cluster::shards::Shards;
 const SUSPENSION_MS_MIN: u64 = 2000;
 
 pub fn cluster_info(topology: &Topology) -> ClusterInfo {
-    let ranges = topology
-        .stream_shards()
-        .flat_map(|shard| shard.slots.as_slice().iter().map(|range| (range.first(), shard.id)));
-    let mut owners: Vec<_> = ranges.collect();
-    owners.sort_unstable();
+    let owners = topology.range_owners();
     ClusterInfo { epoch: topology.epoch(), owners, defaults: topology.default_policies().to_vec() }
 }
 
