@@ -9,6 +9,7 @@ use rivermark_types::{BlobId, Roots};
 use crate::file::{HistoryFile, by_frame};
 use crate::mark::{BlocksOf, Marker};
 use crate::shard::ShardHistory;
+use crate::table::TableEntry;
 use crate::writer::HistoryWriter;
 
 /// A file is small if it has less than this share of the full size.
@@ -109,6 +110,40 @@ impl ShardHistory {
         self.files_to_merge().map_or(Ok(()), |files| self.rewrite(&files, |_| true))
     }
 
+    /// Splits each file that has blobs both up to `id` and above it. Neither a collection nor [`Self::retire_above`] can remove any
+    /// part of such a file. No collection or merge may run at the same time.
+    ///
+    /// # Errors
+    /// A file cannot be written. Nothing is lost.
+    pub fn split_files_at(self: &Arc<Self>, id: BlobId) -> Result<(), StoreError> {
+        for file in self.files_across(id) {
+            let Some(open) = self.guarded(&file, || self.open(&file)) else { continue };
+            let is_lower = |(_, entry): &(usize, TableEntry)| entry.blob.id <= id;
+            let count_lower =
+                |number| Some(self.guarded(&file, || open.page(number))?.entries().filter(is_lower).count());
+            let Some(lower) = (0..open.footer.pages()).map(count_lower).sum::<Option<usize>>() else {
+                continue;
+            };
+            let file = std::slice::from_ref(&file);
+            if self.copy_entries(file, |position| position < lower)? {
+                self.rewrite(file, |position| position >= lower)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether [`Self::split_files_at`] has anything to do. Does not block.
+    pub fn has_files_across(&self, id: BlobId) -> bool {
+        !self.files_across(id).is_empty()
+    }
+
+    fn files_across(&self, id: BlobId) -> Vec<Arc<HistoryFile>> {
+        let is_across = |file: &&Arc<HistoryFile>| {
+            file.name.first <= id && id < file.name.last && !file.is_damaged() && !file.is_borrowed()
+        };
+        self.files().iter().filter(is_across).cloned().collect()
+    }
+
     /// Neighbours in the order of ids, so that the ranges of files stay apart.
     fn files_to_merge(&self) -> Option<Vec<Arc<HistoryFile>>> {
         let is_small = |file: &Arc<HistoryFile>| {
@@ -167,9 +202,21 @@ impl ShardHistory {
         files: &[Arc<HistoryFile>],
         is_live: impl Fn(usize) -> bool,
     ) -> Result<(), StoreError> {
+        if self.copy_entries(files, is_live)? {
+            self.retire(|file| files.iter().any(|replaced| replaced.number == file.number));
+        }
+        Ok(())
+    }
+
+    /// Writes the entries at the positions that are live to a new file. Returns false if one of them cannot be read.
+    fn copy_entries(
+        self: &Arc<Self>,
+        files: &[Arc<HistoryFile>],
+        is_live: impl Fn(usize) -> bool,
+    ) -> Result<bool, StoreError> {
         let mut writer = HistoryWriter::new(Arc::clone(self));
         for file in files {
-            let Some(open) = self.guarded(file, || self.open(file)) else { return Ok(()) };
+            let Some(open) = self.guarded(file, || self.open(file)) else { return Ok(false) };
             let pages =
                 (0..open.footer.pages()).filter_map(|number| self.guarded(file, || open.page(number)));
             let mut entries = Vec::new();
@@ -177,10 +224,10 @@ impl ShardHistory {
                 entries.extend(page.entries().filter(|(at, _)| is_live(*at)).map(|(_, entry)| entry))
             });
             if entries.len() != (0..open.footer.entries).filter(|position| is_live(*position)).count() {
-                return Ok(());
+                return Ok(false);
             }
             for live in by_frame(&mut entries) {
-                let Some(frame) = self.guarded(file, || open.raw.frame(live)) else { return Ok(()) };
+                let Some(frame) = self.guarded(file, || open.raw.frame(live)) else { return Ok(false) };
                 if frame.labels().count() == live.len() {
                     writer.push_frame(&frame, |_| true)?;
                     continue;
@@ -190,7 +237,7 @@ impl ShardHistory {
                         .unpack()
                         .ok_or_else(|| open.raw.corruption(&live[0], "the frame cannot be unpacked"))
                 };
-                let Some(mut blobs) = self.guarded(file, unpack) else { return Ok(()) };
+                let Some(mut blobs) = self.guarded(file, unpack) else { return Ok(false) };
                 blobs.retain(|(blob, _)| live.iter().any(|entry| entry.blob == *blob));
                 blobs
                     .iter()
@@ -198,8 +245,6 @@ impl ShardHistory {
                     .try_for_each(|(at, (blob, bytes))| writer.push(*blob, bytes, at > 0))?;
             }
         }
-        writer.finish()?;
-        self.retire(|file| files.iter().any(|replaced| replaced.number == file.number));
-        Ok(())
+        writer.finish().map(|()| true)
     }
 }

@@ -244,6 +244,26 @@ fn pins_and_later_blobs_survive_a_collection() {
 }
 
 #[test]
+fn a_file_with_earlier_and_later_blobs_can_be_removed_once_it_is_split() {
+    let fs = SimulatedFileSystem::new();
+    let (_, shard) = open(&fs, Options { file_bytes: 1 << 20, ..OPTIONS });
+    let (last_id, all) = (BlobId::new(333), BTreeSet::from_iter(1..1000));
+    let remove_all = || {
+        collect(&shard, &Roots { last_id, ..Roots::default() }).expect("collected");
+        shard.retire_above(last_id);
+        shard.remove_retired().expect("removed");
+    };
+    write(&shard, all.clone()).expect("written");
+    remove_all();
+    assert!(shard.has_files_across(last_id));
+    shard.split_files_at(last_id).and_then(|()| Ok(shard.remove_retired()?)).expect("split");
+    assert!(!shard.has_files_across(last_id));
+    assert_eq!((readable(&open(&fs, OPTIONS).1, 0..1001), files(&fs).len()), (all, 2));
+    remove_all();
+    assert_eq!(files(&fs), [] as [PathBuf; 0]);
+}
+
+#[test]
 fn the_power_may_fail_at_any_operation() {
     let live: BTreeSet<u64> = (1..120).filter(|id| id % 5 == 0).collect();
     let options = Options { file_bytes: 16_000, ..OPTIONS };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rivermark_history::{Collection, ShardHistory};
 use rivermark_store::StoreError;
+use rivermark_types::BlobId;
 use tokio::time::Instant;
 
 use super::fetch::Gaps;
@@ -93,7 +94,7 @@ impl Maintenance {
             stopping.run_until_cancelled(self.repair_if_due()).await;
             self.history.collect_after_release();
             self.collect_if_due().await;
-            self.retire_strays();
+            self.retire_strays().await;
             let files = &self.history.files;
             if files.has_files_to_merge() || files.has_removable_files() {
                 self.change_files(|files| {
@@ -216,18 +217,32 @@ impl Maintenance {
         self.next_collection = Instant::now() + began.elapsed() * PAUSE_FACTOR;
     }
 
-    /// Files with ids that the machine has not reached are left from a predecessor, from a transfer that was not needed in
-    /// the end, or from before a restart.
-    fn retire_strays(&mut self) {
+    /// Blobs with ids that the machine has not reached are left from a predecessor, from a transfer that was not needed in
+    /// the end, or from before a restart. Or the source of a migration made them after its Detach.
+    async fn retire_strays(&mut self) {
         self.caught_up_checks = if (self.has_caught_up)() { self.caught_up_checks + 1 } else { 0 };
-        if self.caught_up_checks >= CAUGHT_UP_CHECKS {
-            self.caught_up_checks = 0;
-            let (last_attach, last_blob) = self.history.last_blob();
-            let state = self.history.state.lock();
-            if state.fills == 0 && last_attach >= state.files_attach {
-                self.history.files.retire_above(last_blob.max(state.claimed));
-            }
+        if self.caught_up_checks < CAUGHT_UP_CHECKS {
+            return;
         }
+        self.caught_up_checks = 0;
+        let history = Arc::clone(&self.history);
+        let across = self.with_last_needed(|id| history.files.has_files_across(id).then_some(id)).flatten();
+        if let Some(id) = across
+            && self.change_files(move |files| files.split_files_at(id)).await
+        {
+            // Earlier collections had to keep those files whole.
+            let mut state = history.state.lock();
+            (state.wants_snapshot, state.must_collect, state.shares_files) = (true, true, true);
+        }
+        self.with_last_needed(|id| history.files.retire_above(id));
+    }
+
+    /// Calls `act` with the highest id for which the replica may rely on a file, and keeps that from rising meanwhile. `None` while
+    /// it is not known.
+    fn with_last_needed<T>(&self, act: impl FnOnce(BlobId) -> T) -> Option<T> {
+        let (last_attach, last_blob) = self.history.last_blob();
+        let state = self.history.state.lock();
+        (state.fills == 0 && last_attach >= state.files_attach).then(|| act(last_blob.max(state.claimed)))
     }
 
     /// Returns whether it succeeded.
