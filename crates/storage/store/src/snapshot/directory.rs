@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -147,10 +148,11 @@ impl SnapshotStore {
             remove_if_present(&*self.0.fs, &self.path(FileIdentity { shard, rank: *rank }))?;
             files.finished.remove(0);
         }
-        self.0
-            .fs
-            .sync_directory(&shard_directory)
-            .map_err(StorageError::at("sync directory", &shard_directory))
+        match self.0.fs.sync_directory(&shard_directory) {
+            // A writer that outlived the directory has listed the shard again.
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            synced => synced.map_err(StorageError::at("sync directory", &shard_directory)),
+        }
     }
 
     /// Gives a complete, durable and verified file its final name, and removes the files it replaces. Returns

@@ -365,3 +365,15 @@ proptest! {
         prop_assert_eq!(content(&snapshot).unwrap(), chunks);
     }
 }
+
+#[test]
+fn a_shard_can_be_removed_again_after_a_writer_has_outlived_its_directory() {
+    let (_, store) = simulated();
+    let writer = store.writer(SHARD, LogIndex::new(1), b"").unwrap();
+    let verified = writer.verify(|_| Ok::<_, StoreError>(())).unwrap();
+    store.remove_directory(SHARD).unwrap();
+    assert!(verified.0.publish().is_err());
+    store.remove(SHARD).unwrap();
+    store.remove_directory(SHARD).unwrap();
+    assert_eq!(store.directories(), []);
+}
