@@ -1,5 +1,7 @@
 //! Backups, restores, listings and `maxmemory` while the number of shards changes.
 
+use std::fs::File;
+use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{scope, sleep};
 use std::time::Duration;
@@ -114,6 +116,34 @@ fn live_backups_are_whole_while_shards_split_and_merge() {
     let restored = Cluster::start(1, 2);
     operator.succeeds(&restored, "restore full next", "restored");
     assert_equal(&cluster, &restored, STREAMS + 5);
+}
+
+#[test]
+fn an_interrupted_backup_continues_on_nodes_that_have_joined_since_it_began() {
+    let (mut cluster, operator) = (Cluster::start(3, 1), Operator::new());
+    // More than the buffers between the leader and the pipe hold.
+    add_noise(&cluster, "s0", 40, 1_000_000);
+    let reading = cluster.status(0)["shards"][1]["leader"].as_u64().expect("a leader") as u16 - 1;
+    let mut backup =
+        operator.command(&cluster, "backup - --wait-seconds 20").spawn().expect("the binary runs");
+    let (mut pipe, mut first) = (backup.stdout.take().expect("it is piped"), vec![0; 1 << 20]);
+    pipe.read_exact(&mut first).expect("the backup has begun");
+    (4..=6).for_each(|id| _ = cluster.start_node(id));
+    assert!(cluster.operate(&["scale", "--nodes", "6", "--wait-seconds", "90"]).status.success());
+    cluster.wait_until("a new node leads a shard", |cluster| {
+        let status = cluster.status(0);
+        status["shards"].as_array().expect("shards").iter().any(|shard| shard["leader"].as_u64() > Some(3))
+    });
+    cluster.kill(reading);
+    cluster.restart(reading);
+    let mut file = File::create(operator.path("file")).expect("a new file");
+    file.write_all(&first).and_then(|()| io::copy(&mut pipe, &mut file)).expect("copied");
+    let output = backup.wait_with_output().expect("it ends");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && printed.contains("the backup continues"), "{printed}");
+    let target = Cluster::start(1, 1);
+    operator.succeeds(&target, "restore file", "restored");
+    assert_eq!(integer(&target, "XLEN s0"), 40);
 }
 
 #[test]

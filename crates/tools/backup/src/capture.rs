@@ -59,8 +59,9 @@ pub(crate) async fn take_images(
         };
         sleep(began.elapsed().min(WRITE_PAUSE_MAX) * RECOVERY_FACTOR).await;
         retry_timeout.pause(&failure).await?;
-        // Replicas and slots may have moved.
+        // Replicas and slots may have moved, also to new nodes.
         if let Ok(latest) = remote.operator.topology().await {
+            remote.operator.add_nodes_of(&latest);
             *topology = latest;
         }
     }

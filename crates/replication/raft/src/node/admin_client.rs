@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rivermark_cluster::{Command, Node, Outcome, Rejection, Topology};
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{NodeId, ShardId};
@@ -29,7 +30,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct AdminClient {
     dialer: Arc<dyn Dialer>,
     peers: Peers,
-    addresses: BTreeMap<NodeId, String>,
+    addresses: Mutex<BTreeMap<NodeId, String>>,
     /// The low half of the cluster's id.
     cluster: u64,
 }
@@ -69,7 +70,16 @@ impl AdminClient {
         // The program is not a node, so it has no id.
         let peers = Peers::new(NodeId::default(), Arc::clone(&dialer), Arc::new(AtomicU64::new(cluster)));
         peers.update(nodes.iter().map(|(node, address)| (*node, address.as_str())));
-        Self { dialer, peers, addresses: nodes.clone(), cluster }
+        Self { dialer, peers, addresses: nodes.clone().into(), cluster }
+    }
+
+    /// Adds the nodes that have joined since the client was created, at the addresses that they advertise.
+    pub fn add_nodes_of(&self, topology: &Topology) {
+        let mut addresses = self.addresses.lock();
+        for node in topology.nodes().values() {
+            addresses.entry(node.id).or_insert_with(|| node.rpc_address.clone());
+        }
+        self.peers.update(addresses.iter().map(|(node, address)| (*node, address.as_str())));
     }
 
     /// Checks that the cluster's nodes will be able to talk to a node that has not joined yet. Returns its protocol
@@ -105,7 +115,7 @@ impl AdminClient {
             return Ok(());
         }
         let probes = topology.nodes().values().map(|node| async {
-            let rpc_address = self.addresses.get(&node.id)?.clone();
+            let rpc_address = self.addresses.lock().get(&node.id)?.clone();
             let (supported, _) = self.probe_node(&Node { rpc_address, ..node.clone() }).await.ok()?;
             Some((node.id, supported))
         });
@@ -144,13 +154,13 @@ impl AdminClient {
 
     /// Finds out why no node responds. gRPC errors do not distinguish a failed connection from rejected credentials.
     async fn diagnose(&self) -> AdminError {
-        let attempts = self
-            .addresses
+        let addresses = self.addresses.lock().clone();
+        let attempts = addresses
             .values()
             .map(|address| tokio::time::timeout(RESPONSE_TIMEOUT, self.dialer.connect(address.clone())));
         let attempts = futures_util::future::join_all(attempts).await;
         let mut causes = String::new();
-        for ((node, address), attempt) in self.addresses.iter().zip(attempts) {
+        for ((node, address), attempt) in addresses.iter().zip(attempts) {
             let cause = match attempt {
                 Ok(Ok(_)) => return AdminError::NotAdmitted(address.clone()),
                 Ok(Err(error)) => error.to_string(),
