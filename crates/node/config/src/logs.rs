@@ -50,8 +50,15 @@ pub fn filter(level: &str) -> Result<Targets, String> {
     let filter: Targets =
         level.parse().map_err(|_| format!("`{level}` is not a valid log filter: {levels}"))?;
     // The consensus engine logs every step of every election, so it must be named explicitly.
-    let asks_for_engine = level.contains("openraft");
-    Ok(if asks_for_engine { filter } else { filter.with_target("openraft", LevelFilter::ERROR) })
+    if level.contains("openraft") {
+        return Ok(filter);
+    }
+    // These log the errors that they return, such as a refused membership change or a message for a replica that was just removed.
+    // The callers log those that matter.
+    let routine = ["openraft::raft::api::management", "openraft::raft::raft_inner"];
+    Ok(filter
+        .with_target("openraft", LevelFilter::ERROR)
+        .with_targets(routine.map(|target| (target, LevelFilter::OFF))))
 }
 
 #[cfg(test)]
@@ -68,6 +75,8 @@ mod tests {
         assert!(enables("info", "rivermark_server", Level::INFO));
         assert!(!enables("info", "rivermark_server", Level::DEBUG));
         assert!(!enables("debug", "openraft::engine", Level::WARN));
+        assert!(enables("info", "openraft::engine", Level::ERROR));
+        assert!(!enables("info", "openraft::raft::api::management", Level::ERROR));
         assert!(enables("info,openraft=debug", "openraft::engine", Level::DEBUG));
         assert!(enables("info,rivermark_raft=debug", "rivermark_raft::heal", Level::DEBUG));
         assert!(!enables("info,rivermark_raft=debug", "rivermark_server", Level::DEBUG));

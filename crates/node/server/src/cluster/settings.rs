@@ -56,6 +56,12 @@ async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
             let topology = cluster.topology();
             let wanted = shard_settings(&topology);
             let shard = replica.shard();
+            // A proposal could outlast such a shard, and would hold up the others until it times out.
+            if topology.shard(shard).is_some_and(|shard| shard.is_retired())
+                || topology.is_shard_removed(shard)
+            {
+                continue;
+            }
             let version = topology.version();
             let slots = (version >= versions::BOUNDS).then(|| slots_of(&topology, shard));
             let missing = replica.with_machine(|machine: &Machine| {

@@ -160,9 +160,9 @@ async fn reconcile_placement(
     let (mut awaited_image, mut topology) =
         (replica.history.awaited_image.subscribe(), view.follow_topology());
     tokio::select! {
-            biased;
-            _ = awaited_image.wait_for(Option::is_some) => false,
-            _ = topology.wait_for(|topology| topology.is_shard_removed(replica.shard())) => false,
-    is_moving = replica.reconcile_placement(placed, legacy_nodes) => is_moving,
-        }
+        biased;
+        _ = awaited_image.wait_for(Option::is_some) => false,
+        _ = topology.wait_for(|topology| topology.is_shard_removed(replica.shard())) => false,
+        is_moving = replica.reconcile_placement(placed, legacy_nodes) => is_moving,
+    }
 }

@@ -298,7 +298,9 @@ fn membership_error(error: WriteError) -> MembershipError {
             MembershipError::NotLeader { leader: forward.leader_id.map(ReplicaId::node) }
         }
         RaftError::APIError(
-            ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))
+            ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+            )
             | ClientWriteError::PreconditionFailed(_),
         ) => MembershipError::InProgress,
         error => MembershipError::OutcomeUnknown(error.to_string()),
