@@ -34,7 +34,9 @@ impl Topology {
             }
             GoalChange::Reshard(count) => (goal.shards, goal.rebalance) = (Some(count), true),
             GoalChange::Isolate(slot) => {
-                if goal.unisolate.remove(&slot) || !self.isolated.contains(&slot) {
+                // The merge of a cancelled undo still finishes.
+                let is_migrating = self.migrations.iter().any(|migration| migration.slots.contains(slot));
+                if goal.unisolate.remove(&slot) || !self.isolated.contains(&slot) || is_migrating {
                     goal.isolate.insert(slot);
                 }
             }

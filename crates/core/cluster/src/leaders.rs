@@ -19,7 +19,7 @@ use crate::topology::{NodeState, Shard, Topology};
 /// Returns the shards whose leadership should move, in order of their ids, each with its new leader.
 ///
 /// `current` contains the leaders as far as they are known. A shard without a known or healthy leader gets a
-/// target too, for callers that can trigger an election. Shards without a healthy replica are left out. A
+/// target too, for callers that can trigger an election. Shards without slots or without a healthy replica are left out. A
 /// draining node gets leadership only if no other healthy node has a replica. Leading the metadata shard
 /// causes hardly any load, so it goes to its first eligible replica and does not count towards the balance.
 pub fn leader_targets(
@@ -85,7 +85,7 @@ impl Balance {
         let mut loads = vec![0; nodes.len()];
         let mut candidates = Vec::new();
         let mut leaderless = Vec::new();
-        for shard in topology.stream_shards() {
+        for shard in topology.slot_owners() {
             let eligible: Vec<usize> = eligible(topology, shard, healthy).iter().filter_map(index).collect();
             let Some(&first) = eligible.first() else { continue };
             let preferred = shard.replicas.first().and_then(index).filter(|node| eligible.contains(node));

@@ -89,11 +89,12 @@ pub fn plan(topology: &Topology, statistics: &Statistics) -> Plan {
         blockers
             .extend(placement.evacuate(*node, *departure).map(|shard| Blocker::NoEligibleNode(shard, *node)));
     }
-    let (transfers, are_nodes_final) =
-        (shares::transfers(topology), joins.is_empty() && placement.moves.is_empty());
-    let mut migrations = Scheduler::run(topology, statistics, if are_nodes_final { &transfers } else { &[] });
+    let (transfers, ready) = shares::transfers(topology);
+    let are_nodes_final = joins.is_empty() && placement.moves.is_empty();
+    let mut migrations =
+        Scheduler::run(topology, statistics, if are_nodes_final { &transfers[..ready] } else { &[] });
     blockers.append(&mut migrations.blockers);
-    migrations.merges.iter().for_each(|(shard, taker)| placement.gather(*shard, *taker));
+    migrations.merges.iter().for_each(|(shard, recipient)| placement.gather(*shard, *recipient));
     let are_slots_final = transfers.is_empty() && topology.migrations().is_empty();
     let isolating = || goal.isolate.iter().filter_map(|slot| topology.shard_of(*slot));
     if goal.rebalance && joins.is_empty() && are_slots_final {
@@ -175,9 +176,11 @@ fn describe(topology: &Topology, statistics: &Statistics, transfer: Transfer) ->
 /// Whether the topology's goal separates slots that share a shard now.
 pub fn splits(topology: &Topology) -> bool {
     let is_part = |transfer: &Transfer| {
-        topology.shard(transfer.source).is_some_and(|source| source.slots != transfer.slots)
+        topology
+            .shard(transfer.source)
+            .is_some_and(|source| !source.slots.without(&transfer.slots).is_empty())
     };
-    shares::transfers(topology).iter().any(is_part)
+    shares::transfers(topology).0.iter().any(is_part)
 }
 
 /// Whether a rebalance would spread some shard better over the zones. The coordinator then starts one.

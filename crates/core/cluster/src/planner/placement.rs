@@ -107,9 +107,9 @@ impl<'a> Placement<'a> {
     }
 
     /// Moves a shard to the nodes of the shard that it merges into, each replica within its zone if it can.
-    pub(super) fn gather(&mut self, moved: ShardId, taker: ShardId) {
-        let (Some(shard), Some(taker)) = (self.index_of(moved), self.index_of(taker)) else { return };
-        let wanted = self.shards[taker].replicas.clone();
+    pub(super) fn gather(&mut self, moved: ShardId, recipient: ShardId) {
+        let (Some(shard), Some(recipient)) = (self.index_of(moved), self.index_of(recipient)) else { return };
+        let wanted = self.shards[recipient].replicas.clone();
         loop {
             let sources = self.shards[shard].replicas.iter().copied().filter(|node| !wanted.contains(node));
             let pairs = sources.flat_map(|from| {

@@ -57,24 +57,24 @@ impl Owner<'_> {
         self.share.saturating_sub(self.count)
     }
 
-    fn give(&mut self, taker: &mut Self, count: usize) -> Transfer {
+    fn give(&mut self, recipient: &mut Self, count: usize) -> Transfer {
         let Target::Shard(source) = self.id else { unreachable!("a new shard has no surplus") };
-        let slots = choose_slots(&self.slots, &taker.slots, count);
+        let slots = choose_slots(&self.slots, &recipient.slots, count);
         (self.slots, self.count) = (self.slots.without(&slots), self.count - count);
-        (taker.slots, taker.count) = (taker.slots.union(&slots), taker.count + count);
-        let target = taker.id;
+        (recipient.slots, recipient.count) = (recipient.slots.union(&slots), recipient.count + count);
+        let target = recipient.id;
         if target == Target::New {
-            taker.id = Target::Later;
+            recipient.id = Target::Later;
         }
         Transfer { source, target, slots }
     }
 }
 
-/// The transfers to the topology's goal, beyond the migrations in flight.
-pub(super) fn transfers(topology: &Topology) -> Vec<Transfer> {
+/// The transfers to the topology's goal, beyond the migrations in flight, and how many of them may begin before the others.
+pub(super) fn transfers(topology: &Topology) -> (Vec<Transfer>, usize) {
     let goal = topology.goal();
     if goal.shards.is_none() && goal.isolate.is_empty() && goal.unisolate.is_empty() {
-        return Vec::new();
+        return (Vec::new(), 0);
     }
     let is_apart = |owner: &Owner<'_>| {
         let sets = [&topology.isolated, &goal.isolate, &goal.unisolate];
@@ -83,11 +83,11 @@ pub(super) fn transfers(topology: &Topology) -> Vec<Transfer> {
     let (apart, mut pool): (Vec<_>, Vec<_>) = owners(topology).partition(is_apart);
     let mut transfers = isolate(&mut pool, &goal.isolate);
     transfers.extend(unisolate(apart, &mut pool, &goal.unisolate));
-    // The shares depend on how these end.
-    if let Some(count) = goal.shards.filter(|_| transfers.is_empty()) {
-        return equalize(pool, count as usize);
-    }
-    transfers
+    let isolations = transfers.len();
+    transfers.extend(goal.shards.map(|count| equalize(pool, count as usize)).unwrap_or_default());
+    // The shares depend on how the isolations end.
+    let ready = if isolations > 0 { isolations } else { transfers.len() };
+    (transfers, ready)
 }
 
 fn owners(topology: &Topology) -> impl Iterator<Item = Owner<'_>> {
@@ -119,10 +119,10 @@ fn isolate(pool: &mut [Owner<'_>], wanted: &BTreeSet<Slot>) -> Vec<Transfer> {
 fn unisolate<'a>(apart: Vec<Owner<'a>>, pool: &mut [Owner<'a>], wanted: &BTreeSet<Slot>) -> Vec<Transfer> {
     let leaving = apart.into_iter().filter(|owner| owner.slots.iter().any(|slot| wanted.contains(&slot)));
     let merge = |mut owner: Owner<'a>| {
-        let taker = pool
+        let recipient = pool
             .iter_mut()
-            .min_by_key(|taker| Reverse((owner.shared_nodes(taker), touches(&owner, taker))))?;
-        Some(owner.give(taker, 1))
+            .min_by_key(|recipient| Reverse((owner.shared_nodes(recipient), touches(&owner, recipient))))?;
+        Some(owner.give(recipient, 1))
     };
     leaving.filter_map(merge).collect()
 }
@@ -134,34 +134,35 @@ fn equalize(mut pool: Vec<Owner<'_>>, count: usize) -> Vec<Transfer> {
     let mut shares = (0..count).map(|rank| total / count + usize::from(rank < total % count));
     pool.iter_mut().zip(&mut shares).for_each(|(owner, share)| owner.share = share);
     let mut new_shares: Vec<usize> = shares.rev().collect();
-    let (mut givers, mut takers): (Vec<_>, Vec<_>) =
+    let (mut donors, mut recipients): (Vec<_>, Vec<_>) =
         pool.into_iter().partition(|owner| owner.count > owner.share);
-    // A shard that has begun to move to its taker keeps that taker.
-    givers.sort_by_cached_key(|giver| {
-        let takes_all = |taker: &&Owner<'_>| giver.share == 0 && fits(giver, taker, &tolerated);
+    // A shard that has begun to move to its recipient keeps that recipient.
+    donors.sort_by_cached_key(|donor| {
+        let takes_all = |recipient: &&Owner<'_>| donor.share == 0 && fits(donor, recipient, &tolerated);
         (
-            giver.share > 0,
-            Reverse(takers.iter().filter(takes_all).map(|taker| giver.shared_nodes(taker)).max()),
+            donor.share > 0,
+            Reverse(recipients.iter().filter(takes_all).map(|recipient| donor.shared_nodes(recipient)).max()),
         )
     });
     let mut transfers = Vec::new();
-    for giver in &mut givers {
-        while giver.count > giver.share {
-            let best = best_taker(giver, &takers, &tolerated);
-            let is_beside = best.is_some_and(|best| giver.shared_nodes(&takers[best]) == giver.nodes.len());
+    for donor in &mut donors {
+        while donor.count > donor.share {
+            let best = best_recipient(donor, &recipients, &tolerated);
+            let is_beside =
+                best.is_some_and(|best| donor.shared_nodes(&recipients[best]) == donor.nodes.len());
             let index = match (best, new_shares.pop_if(|_| !is_beside)) {
                 (_, Some(share)) => {
                     let slots = SlotRanges::default();
-                    takers.push(Owner { id: Target::New, nodes: giver.nodes, slots, count: 0, share });
-                    takers.len() - 1
+                    recipients.push(Owner { id: Target::New, nodes: donor.nodes, slots, count: 0, share });
+                    recipients.len() - 1
                 }
                 (Some(best), None) => best,
                 (None, None) => break,
             };
-            let taker = &mut takers[index];
-            let is_whole = giver.share == 0 && fits(giver, taker, &tolerated);
-            let count = if is_whole { giver.count } else { taker.lacks().min(giver.count - giver.share) };
-            transfers.push(giver.give(taker, count));
+            let recipient = &mut recipients[index];
+            let is_whole = donor.share == 0 && fits(donor, recipient, &tolerated);
+            let count = if is_whole { donor.count } else { recipient.lacks().min(donor.count - donor.share) };
+            transfers.push(donor.give(recipient, count));
         }
     }
     transfers
@@ -173,18 +174,23 @@ fn tolerated(total: usize, shards: usize) -> RangeInclusive<usize> {
     least.min(total / shards)..=most.max(total.div_ceil(shards))
 }
 
-fn fits(giver: &Owner<'_>, taker: &Owner<'_>, tolerated: &RangeInclusive<usize>) -> bool {
-    taker.lacks() > 0 && taker.count + giver.count <= *tolerated.end()
+fn fits(donor: &Owner<'_>, recipient: &Owner<'_>, tolerated: &RangeInclusive<usize>) -> bool {
+    recipient.lacks() > 0 && recipient.count + donor.count <= *tolerated.end()
 }
 
 /// Two shards that are both close enough to their shares are left alone.
-fn best_taker(giver: &Owner<'_>, takers: &[Owner<'_>], tolerated: &RangeInclusive<usize>) -> Option<usize> {
-    let must_give = giver.share == 0 || !tolerated.contains(&giver.count);
-    let is_useful = |taker: &Owner<'_>| taker.lacks() > 0 && (must_give || !tolerated.contains(&taker.count));
-    let useful = takers.iter().enumerate().filter(|(_, taker)| is_useful(taker));
-    let best = useful.min_by_key(|(_, taker)| {
-        let takes_all = giver.share == 0 && fits(giver, taker, tolerated);
-        Reverse((takes_all, giver.shared_nodes(taker), taker.lacks()))
+fn best_recipient(
+    donor: &Owner<'_>,
+    recipients: &[Owner<'_>],
+    tolerated: &RangeInclusive<usize>,
+) -> Option<usize> {
+    let must_give = donor.share == 0 || !tolerated.contains(&donor.count);
+    let is_useful =
+        |recipient: &Owner<'_>| recipient.lacks() > 0 && (must_give || !tolerated.contains(&recipient.count));
+    let useful = recipients.iter().enumerate().filter(|(_, recipient)| is_useful(recipient));
+    let best = useful.min_by_key(|(_, recipient)| {
+        let takes_all = donor.share == 0 && fits(donor, recipient, tolerated);
+        Reverse((takes_all, donor.shared_nodes(recipient), recipient.lacks()))
     });
     best.map(|(index, _)| index)
 }
@@ -201,16 +207,18 @@ fn is_before(range: SlotRange, others: &SlotRanges) -> bool {
     Slot::new(range.last().get() + 1).is_some_and(|slot| others.contains(slot))
 }
 
-/// Prefers ranges that join those of the taker, then short ones, and cuts at most one. That keeps the slot map small.
-fn choose_slots(own: &SlotRanges, takers: &SlotRanges, mut count: usize) -> SlotRanges {
+/// Prefers ranges that join those of the recipient, then short ones, and cuts at most one. That keeps the slot map small.
+fn choose_slots(own: &SlotRanges, recipients: &SlotRanges, mut count: usize) -> SlotRanges {
     let mut ranges = own.as_slice().to_vec();
-    ranges.sort_by_key(|range| (!is_after(*range, takers) && !is_before(*range, takers), range.count()));
+    ranges.sort_by_key(|range| {
+        (!is_after(*range, recipients) && !is_before(*range, recipients), range.count())
+    });
     let cut = |range: SlotRange| {
         let taken = count.min(range.count());
         count -= taken;
         let (first, last) = (range.first().get(), range.last().get());
         let span = u16::try_from(taken).ok()?.checked_sub(1)?;
-        match is_after(range, takers) {
+        match is_after(range, recipients) {
             true => SlotRange::from_numbers(first, first + span),
             false => SlotRange::from_numbers(last - span, last),
         }

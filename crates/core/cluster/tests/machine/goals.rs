@@ -402,6 +402,30 @@ fn an_isolated_slot_goes_to_idle_nodes_and_is_neither_counted_nor_touched() {
 }
 
 #[test]
+fn a_slot_is_isolated_again_while_a_cancelled_undo_merges_it() {
+    let (mut model, slot) = (Model::new(3, 2, 0), Slot::of(b"hot"));
+    model.reach(GoalChange::Isolate(slot));
+    model.set(GoalChange::Unisolate(slot)).expect("possible");
+    model.round(|_| false);
+    assert_eq!(model.machine.topology().migrations().len(), 1);
+    model.set(GoalChange::Cancel).expect("possible");
+    model.reach(GoalChange::Isolate(slot));
+    assert!(model.machine.topology().isolated_slots().contains(&slot));
+    model.assert_equal_shares(2);
+}
+
+#[test]
+fn a_split_behind_an_undo_counts_before_it_can_begin() {
+    let (mut model, slot) = (Model::new(3, 2, 0), Slot::of(b"hot"));
+    model.reach(GoalChange::Isolate(slot));
+    model.set(GoalChange::Unisolate(slot)).expect("possible");
+    assert!(!splits(&model.machine.topology()));
+    model.set(GoalChange::Reshard(4)).expect("possible");
+    assert!(splits(&model.machine.topology()));
+    assert_eq!((model.plan().steps_left(), model.plan().steps.len()), (3, 1));
+}
+
+#[test]
 fn a_split_waits_for_its_nodes_and_for_disk_space_and_survives_the_replacement_of_a_node() {
     let mut model = Model::new(3, 1, 0);
     model.set(GoalChange::Reshard(2)).expect("possible");

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use rivermark_cluster::{Command, NodeState, Topology, leader_targets};
-use rivermark_types::{NodeId, ShardId};
+use rivermark_cluster::{Command, NodeState, Step, Topology, leader_targets};
+use rivermark_types::{NodeId, ShardId, versions};
 
-use crate::strategies::machine;
+use crate::strategies::{machine, raise_version};
 
 type Leaders = BTreeMap<ShardId, NodeId>;
 
@@ -52,6 +52,18 @@ fn shards_without_a_healthy_replica_get_no_target() {
     assert_eq!(targets(&topology, &[(1, 2)], &[1]), [(0, 1), (3, 1)]);
     assert_eq!(targets(&topology, &[(1, 2)], &[]), []);
     assert_eq!(targets(&Topology::default(), &[], &[1]), []);
+}
+
+#[test]
+fn shards_without_slots_do_not_count() {
+    let mut machine = machine(3, 2, 3);
+    machine.apply(&raise_version(versions::RESHARDING, 3));
+    let add =
+        |shard| Step::AddShard { shard: ShardId::new(shard), replicas: [2, 3, 1].map(NodeId::new).into() };
+    machine.apply(&Command::TakeSteps { epoch: machine.topology().epoch(), steps: vec![add(3), add(4)] });
+    assert_eq!(machine.topology().stream_shards().count(), 4);
+    let current = [(0, 1), (1, 3), (2, 3), (3, 2), (4, 2)];
+    assert_eq!(targets(&machine.topology(), &current, &[1, 2, 3]), [(1, 2)]);
 }
 
 #[test]
