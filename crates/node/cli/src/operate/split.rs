@@ -21,7 +21,7 @@ impl SplitGuard<'_> {
     pub(super) async fn admit(&self, change: GoalChange) -> anyhow::Result<GoalChange> {
         if let Some(keys) = self.objection(change).await? {
             bail!(
-                "the goal was refused, because it splits shards: {}. Such commands get CROSSSLOT once their keys are in \
+                "the goal was refused, because it separates slots that share a shard: {}. Such commands get CROSSSLOT once their keys are in \
                  different shards. Give the keys the same hash tag, or pass --force",
                 describe(&keys)
             );

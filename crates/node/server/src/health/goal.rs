@@ -38,7 +38,7 @@ pub fn progress(topology: &Topology, plan: &Plan) -> GoalStatus {
     }
 }
 
-/// For people: `12 steps and 3.0 GB left, about 50 s`.
+/// For people: `12 steps left, 3.0 GB to copy, about 50 s`.
 pub fn describe_left(goal: &GoalStatus) -> String {
     let steps = if goal.steps_left == 1 {
         "1 step".to_owned()
@@ -46,8 +46,14 @@ pub fn describe_left(goal: &GoalStatus) -> String {
         format!("{} steps", human::count(goal.steps_left))
     };
     let time = human::duration(goal.seconds_left.max(1).saturating_mul(1000));
-    let time = if goal.blockers.is_empty() { format!(", about {time}") } else { String::new() };
-    format!("{steps} and {} left{time}", human::bytes(goal.bytes_left))
+    let has_estimate = goal.blockers.is_empty() && goal.steps_left > 0;
+    let time = if has_estimate { format!(", about {time}") } else { String::new() };
+    let bytes = if goal.bytes_left > 0 {
+        format!(", {} to copy", human::bytes(goal.bytes_left))
+    } else {
+        String::new()
+    };
+    format!("{steps} left{bytes}{time}")
 }
 
 /// Also works with the status of an earlier release, which has no sizes and no memberships.
@@ -133,6 +139,17 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn bytes_and_time_are_named_only_if_there_are_any() {
+        let left = |(steps_left, bytes_left)| {
+            describe_left(&GoalStatus { steps_left, bytes_left, seconds_left: 50, ..GoalStatus::default() })
+        };
+        assert_eq!(
+            [(12, 3_000_000_000), (1, 0), (0, 0)].map(left),
+            ["12 steps left, 3.0 GB to copy, about 50 s", "1 step left, about 50 s", "0 steps left"]
+        );
+    }
 
     #[test]
     fn a_shard_is_leaderless_since_it_was_first_seen_so() {
