@@ -112,10 +112,10 @@ pub fn endpoint(file: &Path) -> anyhow::Result<Endpoint> {
 /// The node cannot be reached, or is not ready. The error has its reason.
 pub async fn health(arguments: &HealthArguments) -> anyhow::Result<()> {
     let client = Client::open(&arguments.connection, endpoint).await?;
-    let deadline = Instant::now() + Duration::from_secs(arguments.wait_seconds);
+    let (began, wait_max) = (Instant::now(), Duration::from_secs(arguments.wait_seconds));
     let (path, state) = if arguments.serving { ("/servingz", "serving") } else { ("/readyz", "ready") };
     while let Err(error) = probe(&client, path, state).await {
-        if Instant::now() >= deadline {
+        if began.elapsed() >= wait_max {
             return Err(error);
         }
         tokio::time::sleep(READY_POLL_INTERVAL).await;
