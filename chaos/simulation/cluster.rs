@@ -63,6 +63,8 @@ pub struct ClusterSpec {
     pub is_observed: bool,
     /// Whether shards come and go, and slots move between them.
     pub is_resharded: bool,
+    /// Whether a stream of several chunks is renamed. Each chunk must fit into a segment of the log.
+    pub has_large_move: bool,
 }
 
 impl ClusterSpec {
@@ -312,7 +314,7 @@ impl Machine {
             http: listen(HTTP_PORT)?,
         };
         let log = Options {
-            segment_bytes: 256 * KIB,
+            segment_bytes: if self.spec.has_large_move { 2048 * KIB } else { 256 * KIB },
             spare_segments_max: 1,
             cache_bytes: 32 * KIB,
             writer: WriterMode::Inline,

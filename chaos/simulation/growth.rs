@@ -59,6 +59,7 @@ pub fn run(arguments: GrowthArguments) -> Result<()> {
         zones: 3,
         is_observed: false,
         is_resharded: false,
+        has_large_move: false,
     };
     let machines: Vec<Arc<Machine>> = (1..=arguments.nodes).map(|id| Machine::new(id, spec)).collect();
     let mut sim = new_sim(arguments.seed, LATENCY_MAX);

@@ -13,6 +13,8 @@ use crate::{goals, resharding};
 
 /// How many stream shards a cluster has. Each of these is equally likely.
 const SHARDS: [u32; 10] = [1, 2, 2, 2, 2, 2, 2, 2, 3, 3];
+/// One seed in this many renames a large stream, which costs a lot of CPU time.
+const LARGE_MOVE_ONE_IN: u64 = 8;
 
 /// The parameters that are drawn from the seed before the run starts.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +60,8 @@ impl Plan {
             zones: 0,
             is_observed: true,
             is_resharded: resharding::is_in_seed(seed),
+            // Its log segments would take most of `maxdisk`.
+            has_large_move: seed % LARGE_MOVE_ONE_IN == 6 && !limits_disk,
         };
         let spec = if goals::are_in_seed(seed) { goals::fit(spec) } else { spec };
         let scenario = Scenario::of(seed);

@@ -1,5 +1,6 @@
 //! Resharding under faults: random goals while faults are injected, and the check that the last one leaves nothing behind.
 
+pub mod pipelines;
 pub mod progress;
 pub mod scans;
 
@@ -14,17 +15,19 @@ use anyhow::Result;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
-use rivermark_cluster::{Command, GoalChange, Topology, versions};
+use rivermark_cluster::{Command, GoalChange, SlotRanges, Step, Topology, versions};
 use rivermark_fs::FileSystem;
 use rivermark_raft::{AdminClient, AdminError};
 use rivermark_types::{SLOT_COUNT, ShardId, Slot};
 use tokio::time::{Instant, sleep};
 
-use crate::clients::STREAMS;
+use crate::clients::{STREAMS, connect};
 use crate::cluster::{ClusterSpec, DATA_DIRECTORY, Machine, name};
+use crate::final_checks::ask;
 use crate::goals;
 use crate::operator::{cluster_id, operator};
 use crate::trials::{CHANGING_TAGS, hash_tag};
+use crate::world::TICK;
 
 /// These of every thousand seeds reshard.
 const SEEDS: Range<u64> = 650..800;
@@ -47,6 +50,23 @@ pub fn is_reached(topology: &Topology, shards: u32) -> bool {
         && topology.slot_owners().count() == shards as usize
 }
 
+/// A key with this prefix in one of the slots.
+fn key_in(prefix: &str, slots: &SlotRanges) -> String {
+    let mut keys = (0u64..).map(|number| format!("{prefix}:{number}"));
+    keys.find(|key| slots.contains(Slot::of(key.as_bytes()))).expect("every slot has keys")
+}
+
+/// What a scenario asks of the [`Resharder`].
+#[derive(Clone, Copy, Debug)]
+pub enum Request {
+    /// The goal of this many shards.
+    Reshard(u32),
+    /// Ends a migration, whichever replicas still need its slot image.
+    EndMigration(u64),
+    /// A write to a slot through a node, which must succeed.
+    Write { node: u64, slot: Slot },
+}
+
 pub struct Resharder {
     operator: AdminClient,
     random: StdRng,
@@ -54,6 +74,7 @@ pub struct Resharder {
     nodes: RangeInclusive<u64>,
     /// The slots whose isolation it has asked for, and not undone.
     isolated: BTreeSet<Slot>,
+    failed_write: Option<String>,
 }
 
 impl Resharder {
@@ -69,7 +90,7 @@ impl Resharder {
         operator.require_version(&operator.topology().await?, versions::RESHARDING).await?;
         let nodes = spec.nodes - u64::from(goals::are_in_seed(seed))..=spec.nodes;
         let random = StdRng::seed_from_u64(seed.rotate_left(47));
-        Ok(Some(Self { operator, random, nodes, isolated: BTreeSet::new() }))
+        Ok(Some(Self { operator, random, nodes, isolated: BTreeSet::new(), failed_write: None }))
     }
 
     /// Changes the goal, and waits for a while. Refusals and timeouts are ignored.
@@ -81,14 +102,35 @@ impl Resharder {
         sleep(Duration::from_millis(self.random.random_range(PAUSE_MS))).await;
     }
 
-    /// Sets the goal that a scenario requests, if there is one, and sends no other command.
-    pub async fn reshard_on_request(&self, request: &Cell<Option<u32>>) {
-        sleep(POLL_INTERVAL).await;
-        if let Some(shards) = request.get()
-            && self.set_goal(GoalChange::Reshard(shards)).await.is_ok()
-        {
+    /// Does what a scenario requests, if anything, and sends no other command.
+    pub async fn serve(&mut self, request: &Cell<Option<Request>>) {
+        sleep(TICK).await;
+        let is_done = match request.get() {
+            None => return,
+            Some(Request::Reshard(shards)) => self.set_goal(GoalChange::Reshard(shards)).await.is_ok(),
+            Some(Request::EndMigration(id)) => {
+                self.end_migration(id).await.is_ok_and(|has_changed| has_changed)
+            }
+            Some(Request::Write { node, slot }) => {
+                let key = key_in("requested", &slot.into());
+                let write = async { ask(&mut connect(node).await?, &["XADD", &key, "*", "f", "v"]).await };
+                self.failed_write = write
+                    .await
+                    .err()
+                    .map(|error| format!("a write through {} failed: {error:#}", name(node)));
+                true
+            }
+        };
+        if is_done {
             request.set(None);
+        } else {
+            sleep(POLL_INTERVAL).await;
         }
+    }
+
+    async fn end_migration(&self, id: u64) -> Result<bool, AdminError> {
+        let epoch = self.operator.change(&Command::noop()).await?;
+        self.operator.propose(&Command::TakeSteps { epoch, steps: vec![Step::EndMigration(id)] }).await
     }
 
     /// Sets a last goal, whatever the earlier ones have left.
@@ -96,6 +138,7 @@ impl Resharder {
     /// # Errors
     /// The cluster does not get there, or keeps something that it needed only on the way.
     pub async fn finish(mut self, machines: &[Arc<Machine>]) -> Result<(), String> {
+        self.failed_write.take().map_or(Ok(()), Err)?;
         let (shards, deadline) = (self.random.random_range(SHARDS), Instant::now() + FINISH_TIMEOUT);
         let undoing = busy_slots().map(GoalChange::Unisolate);
         for change in undoing.chain([GoalChange::Reshard(shards)]) {

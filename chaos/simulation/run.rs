@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, join3};
+use futures_util::future::join3;
 use rivermark_oracle::Observation;
 use rivermark_oracle::observation::Healed;
 use rivermark_oracle::queues::Queue;
@@ -27,8 +27,8 @@ use crate::operator::ReplicaMover;
 use crate::outcome::{Failure, FailureKind, Outcome};
 use crate::plan::Plan;
 use crate::queues::{self, SimulatedQueues};
-use crate::resharding::Resharder;
 use crate::resharding::scans::Scanner;
+use crate::resharding::{Resharder, pipelines};
 use crate::scenario::Scenario;
 use crate::trials::{Trials, hash_tags};
 use crate::world::{CLIENTS, Requests, TICK, World, new_sim};
@@ -351,14 +351,17 @@ async fn run_operators(
         while let Some(resharder) = &mut resharder {
             match shared.stage.get() {
                 Stage::Scenario(scenario) if !scenario.has_random_resharding() => {
-                    resharder.reshard_on_request(&requests.reshard).await;
+                    resharder.serve(&requests.resharding).await;
                 }
                 Stage::Scenario(_) | Stage::Faults => resharder.step().await,
                 _ => break,
             }
         }
     };
-    join(moving, resharding).await;
+    let writing =
+        pipelines::run(&shared.machines, || !shared.plan.spec.is_resharded || shared.are_faults_over());
+    let ((), (), found) = join3(moving, resharding, writing).await;
+    shared.findings.borrow_mut().extend(found);
     let found = mover.restore().await;
     shared.findings.borrow_mut().extend(found);
     if let Some(resharder) = resharder {

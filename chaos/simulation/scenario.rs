@@ -9,6 +9,7 @@ mod damage;
 mod disks;
 mod goal;
 mod history;
+mod lagging;
 mod migration;
 mod outage;
 mod rollback;
@@ -54,6 +55,8 @@ pub enum Scenario {
     InterruptedGoal,
     InterruptedMigration,
     CalmResharding,
+    WithheldImage,
+    CutOffRouter,
 }
 
 impl Scenario {
@@ -72,7 +75,7 @@ impl Scenario {
     ];
 
     /// Seeds 1, 6, 11 and so on have the general scenarios in turn, seeds 13, 38 and so on those for history, and seeds 9, 19 and so on that
-    /// for goals. So any 50 seeds in a row have all of them. Seeds that reshard have two more.
+    /// for goals. So any 50 seeds in a row have all of them. Seeds that reshard have four more.
     pub fn of(seed: u64) -> Option<Self> {
         let in_turn = |all: &[Self], one_in: u64, first: u64| {
             (seed % one_in == first).then(|| all[(seed / one_in) as usize % all.len()])
@@ -82,7 +85,8 @@ impl Scenario {
             .or_else(|| in_turn(&[Self::InterruptedGoal], 10, 9))
             .or_else(|| {
                 let of_resharding = in_turn(&[Self::InterruptedMigration], ONE_IN, 0)
-                    .or_else(|| in_turn(&[Self::CalmResharding], 10, 2));
+                    .or_else(|| in_turn(&[Self::CalmResharding], 10, 2))
+                    .or_else(|| in_turn(&[Self::CutOffRouter, Self::WithheldImage], 10, 8));
                 of_resharding.filter(|_| resharding::is_in_seed(seed))
             })
     }
@@ -96,6 +100,8 @@ impl Scenario {
             Self::Rollback => ClusterSpec { nodes: 3, replication: 3, ..spec },
             Self::HistoryPowerCuts => ClusterSpec { history: spec.history.cold(), ..spec },
             Self::HistoryRot => ClusterSpec { history: spec.history.cold(), scrubs: true, ..spec },
+            Self::WithheldImage => ClusterSpec { nodes: 5, replication: 5, shards: 1, ..spec },
+            Self::CutOffRouter => ClusterSpec { nodes: 4, replication: 3, shards: 2, ..spec },
             _ => spec,
         }
     }
@@ -138,6 +144,8 @@ impl Scenario {
             Self::HistoryRot => history::rot_all_replicas(world),
             Self::InterruptedMigration => migration::interrupt_steps(world, spec, seed / ONE_IN),
             Self::CalmResharding => migration::grow_and_shrink(world),
+            Self::WithheldImage => lagging::withhold_the_image(world),
+            Self::CutOffRouter => lagging::cut_off_a_router(world),
         }?;
         world.heal();
         wait(world, SETTLE_TIME)?;

@@ -53,8 +53,7 @@ pub struct Trials {
     /// The DUMP that RESTORE sends.
     dump: Rc<[u8]>,
     random: RefCell<StdRng>,
-    /// Whether a stream of several chunks still has to be moved. One per run is enough, since it costs a lot of CPU
-    /// time.
+    /// Whether a stream of several chunks still has to be moved. One per run is enough.
     wants_large: Cell<bool>,
     /// Databases that are empty, and that no command is in flight to.
     free_databases: RefCell<Vec<u8>>,
@@ -95,14 +94,12 @@ impl Trials {
             // The other nodes learn of a setting a moment later.
             sleep(FINAL_READ_PAUSE).await;
         }
-        let mut random = StdRng::seed_from_u64(seed.rotate_left(29));
         Ok(Self {
             recorder,
             spec,
             dump: dump.into(),
-            // Its XADD exceeds a simulated log segment and stops nodes, which a run without faults must not do.
-            wants_large: Cell::new(random.random_ratio(1, 8) && !spec.is_resharded),
-            random: RefCell::new(random),
+            wants_large: Cell::new(spec.has_large_move),
+            random: RefCell::new(StdRng::seed_from_u64(seed.rotate_left(29))),
             free_databases: RefCell::new(PRIVATE_DATABASES.collect()),
             started: RefCell::default(),
             unsettled: RefCell::default(),

@@ -14,7 +14,7 @@ use turmoil::{Builder, Sim};
 use crate::cluster::{Machine, latest_topology, name};
 use crate::determinism;
 use crate::history::power::{PowerCut, Trigger};
-use crate::resharding::progress::MigrationLog;
+use crate::resharding::{self, progress::MigrationLog};
 
 /// The time resolution of the network, and of the clocks of all programs.
 pub const TICK: Duration = Duration::from_millis(2);
@@ -46,8 +46,7 @@ pub struct Requests {
     pub probe: Cell<Option<usize>>,
     /// The goal of this many nodes.
     pub scale: Cell<Option<u64>>,
-    /// The goal of this many shards.
-    pub reshard: Cell<Option<u32>>,
+    pub resharding: Cell<Option<resharding::Request>>,
 }
 
 pub fn new_sim(seed: u64, latency_max: Duration) -> Sim<'static> {

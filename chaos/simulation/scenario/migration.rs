@@ -12,18 +12,18 @@ use rivermark_types::ShardId;
 use super::{ScenarioResult, expect, is_healthy, leader_of, slow_down, wait};
 use crate::cluster::{ClusterSpec, can_lose_disk, latest_topology};
 use crate::copies::{DiskCopy, WATERMARK_DELAY};
-use crate::resharding::is_reached;
+use crate::resharding::{Request, is_reached};
 use crate::world::{RESTART_DELAY, Repair, World};
 
 const ROUNDS: u64 = 2;
 /// Messages take this long, so that each step lasts until the nodes are polled.
-const LATENCY_MS: u64 = 10;
+pub(super) const LATENCY_MS: u64 = 10;
 /// Longer than an election, and shorter than nodes retry a command.
 const DEAF_FOR: Duration = Duration::from_millis(2_500);
 
 /// What has just happened, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Step {
+pub(super) enum Step {
     /// Only in a split: the first replica of the new shard runs.
     Create,
     Begin,
@@ -76,9 +76,9 @@ impl Interruption {
 
 /// The shards of the migration that has reached a step.
 #[derive(Clone, Copy)]
-struct Pair {
-    source: ShardId,
-    target: ShardId,
+pub(super) struct Pair {
+    pub(super) source: ShardId,
+    pub(super) target: ShardId,
 }
 
 pub(super) fn grow_and_shrink(world: &mut World) -> ScenarioResult {
@@ -123,23 +123,31 @@ pub(super) fn interrupt_steps(world: &mut World, spec: ClusterSpec, number: u64)
 
 fn set_goal(world: &mut World, shards: u32) -> ScenarioResult {
     world.log(&format!("the goal is {shards} shards"));
-    world.requests.reshard.set(Some(shards));
-    expect(world, "the goal is set", |world| world.requests.reshard.get().is_none().then_some(()))
+    request(world, Request::Reshard(shards))
 }
 
-fn wait_until_reached(world: &mut World, shards: u32) -> ScenarioResult {
+pub(super) fn request(world: &mut World, request: Request) -> ScenarioResult {
+    world.requests.resharding.set(Some(request));
+    wait_until_served(world)
+}
+
+pub(super) fn wait_until_served(world: &mut World) -> ScenarioResult {
+    expect(world, "the request is served", |world| world.requests.resharding.get().is_none().then_some(()))
+}
+
+pub(super) fn wait_until_reached(world: &mut World, shards: u32) -> ScenarioResult {
     expect(world, &format!("the cluster has {shards} healthy shards"), |world| {
         (is_reached(&latest_topology(&world.machines), shards) && is_healthy(world)).then_some(())
     })
 }
 
-fn reshard(world: &mut World, shards: u32) -> ScenarioResult {
+pub(super) fn reshard(world: &mut World, shards: u32) -> ScenarioResult {
     set_goal(world, shards)?;
     wait_until_reached(world, shards)
 }
 
 /// Sets a goal, and advances time until a moment after one of its migrations has reached a step.
-fn run_until(world: &mut World, shards: u32, step: Step) -> ScenarioResult<Pair> {
+pub(super) fn run_until(world: &mut World, shards: u32, step: Step) -> ScenarioResult<Pair> {
     set_goal(world, shards)?;
     let followed = RefCell::new(None);
     let pair = expect(world, &format!("a migration reaches the step {step:?}"), |world| {

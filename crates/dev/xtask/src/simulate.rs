@@ -12,9 +12,9 @@ use crate::workspace::{Profile, build, built, root, target_directory};
 
 const PROGRAM: &str = "rivermark-simulation";
 /// The seeds that a change must pass: most of the first 20, one for each scenario that those lack, three with work
-/// queues, and three that reshard. They are two steps, because one would approach its timeout while the other tests take the CPU.
+/// queues, and five that reshard. They are two steps, because one would approach its timeout while the other tests take the CPU.
 const SEEDS: [&str; 2] =
-    ["1,2,3,4,6,7,8,9,11,12,13,14,654,662", "15,16,17,18,19,21,26,31,36,38,41,46,354,355,363,660"];
+    ["1,2,3,4,6,7,8,9,11,12,13,14,654,658,662", "15,16,17,18,19,21,26,31,36,38,41,46,354,355,363,660,668"];
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
@@ -22,7 +22,7 @@ const EVERY_SEED: &str = "1";
 const SAME_SCENARIO: &str = "50";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 24] = [
+const MUTANTS: [(&str, &str, &str); 28] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -47,6 +47,10 @@ const MUTANTS: [(&str, &str, &str); 24] = [
     ("ignore-slot-epoch", "662", EVERY_SEED),
     ("skip-drain", "662", EVERY_SEED),
     ("found-shard-again", "651", EVERY_SEED),
+    ("overtake-refused", "672", SAME_SCENARIO),
+    ("remove-retired-at-once", "668", "20"),
+    ("end-before-purge", "658", "20"),
+    ("wait-for-released-image", "658", "20"),
 ];
 
 #[derive(Args)]
