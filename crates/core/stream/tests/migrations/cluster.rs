@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use bytes::Bytes;
 use rivermark_commands::command::{
     DeliveryPath, InboxMessage, MigrationCommand, OutboxCommand, Route, Settings, SlotMap,
 };
@@ -13,13 +12,13 @@ use rivermark_commands::{
     Answer, Batch, Command, ImageLookup, MachineKind, NoBlobs, Outcome, PartBuilder, PartOutcome, Query,
     SlotImage, StateMachine,
 };
-use rivermark_protocol::commands::resolve;
-use rivermark_protocol::{Parsed, Request};
+use rivermark_protocol::Parsed;
 use rivermark_stream::invariants::check;
 use rivermark_stream::{Machine, OutboxMessage, streams_with_sections_of};
-use rivermark_types::{DatabaseIndex, SLOT_COUNT, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
+use rivermark_types::{SLOT_COUNT, SessionId, ShardId, Slot, UnixMillis, versions};
 
 use crate::host::{Host, downcast};
+use crate::text::{command, parse};
 
 pub const START: u64 = 1_800_000_000_000;
 pub const KIND: MachineKind = streams_with_sections_of::<2>();
@@ -47,24 +46,6 @@ pub struct Migration {
     pub source: u32,
     pub target: u32,
     owners_after: Vec<u32>,
-}
-
-pub fn key(name: &str) -> StreamKey {
-    StreamKey::new(DatabaseIndex::default(), Bytes::copy_from_slice(name.as_bytes()))
-}
-
-pub fn parse(text: &str) -> Parsed {
-    let request = Request::from_arguments(text.split(' '));
-    let parsed = resolve(&request).and_then(|spec| spec.parse(&request, DatabaseIndex::default()));
-    parsed.unwrap_or_else(|error| panic!("{text}: {error}"))
-}
-
-pub fn command(text: &str) -> Command {
-    match parse(text) {
-        Parsed::Command(command) => command,
-        Parsed::ReadGroup(read) => Command::XReadGroup(read.read),
-        other => panic!("not a command: {other:?}"),
-    }
 }
 
 pub fn batch(stamp: u64, route: &Route, commands: &[Command]) -> Batch {

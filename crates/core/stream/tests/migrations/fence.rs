@@ -9,7 +9,8 @@ use rivermark_stream::{Readiness, WaitCondition};
 use rivermark_types::limits::MOVE_LEASE_MS;
 use rivermark_types::{DatabaseIndex, EntryId, KeyPosition, SessionId, ShardId, UnixMillis};
 
-use crate::cluster::{Cluster, HIGH, batch, command, key, slot};
+use crate::cluster::{Cluster, HIGH, batch, slot};
+use crate::text::{command, key};
 
 const RESHARDED: Outcome = Outcome::Rejected(Rejection::Resharded);
 const FENCED: Outcome = Outcome::Rejected(Rejection::Fenced);

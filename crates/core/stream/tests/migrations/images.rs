@@ -12,8 +12,9 @@ use rivermark_stream::invariants::check;
 use rivermark_types::limits::LEASE_HOLD_MS;
 use rivermark_types::{ShardId, versions};
 
-use crate::cluster::{Cluster, HIGH, KIND, START, batch, command, image_of, key, slot};
+use crate::cluster::{Cluster, HIGH, KIND, START, batch, image_of, slot};
 use crate::host::Host;
+use crate::text::{command, key};
 
 fn detach_all() -> Command {
     MigrationCommand::Detach { id: 5, kept: Vec::new() }.into()

@@ -8,7 +8,8 @@ use rivermark_commands::dead_letter::original_id;
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::{EntryId, GroupName, ShardId};
 
-use crate::cluster::{Cluster, HIGH, LOW, key};
+use crate::cluster::{Cluster, HIGH, LOW};
+use crate::text::key;
 
 fn source() -> GroupRef {
     GroupRef { key: key("j"), group: GroupName::new("g".into()) }

@@ -7,3 +7,5 @@ mod host;
 mod images;
 mod letters;
 mod random;
+#[path = "../support/text.rs"]
+mod text;

@@ -9,7 +9,8 @@ use proptest::test_runner::{RngAlgorithm, TestRng};
 use rivermark_commands::Outcome;
 use rivermark_types::{EntryId, SLOT_COUNT};
 
-use crate::cluster::{Cluster, key, slot};
+use crate::cluster::{Cluster, slot};
+use crate::text::key;
 
 const CASES: u64 = 30;
 const STEPS: u64 = 150;

@@ -7,7 +7,8 @@ use rivermark_stream::backup::prefix_dead_letters;
 use rivermark_stream::{dead_letters_in_dump, dump_needs_queues};
 use rivermark_types::versions;
 
-use crate::shards::{START, Shards, key};
+use crate::shards::{START, Shards};
+use crate::text::key;
 
 /// It has a leased, a waiting, a ready and a delayed entry.
 fn busy() -> Shards {

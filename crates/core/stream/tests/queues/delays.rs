@@ -6,7 +6,8 @@ use rivermark_protocol::Parsed;
 use rivermark_protocol::commands::parsed::{NodeCommand, QueueRequest};
 use rivermark_types::EntryId;
 
-use crate::shards::{START, Shards, cluster_info, ids, parse};
+use crate::shards::{START, Shards, cluster_info, ids};
+use crate::text::parse;
 
 fn delaying() -> Shards {
     let mut shards = Shards::new();

@@ -6,7 +6,8 @@ use rivermark_stream::{Readiness, WaitCondition};
 use rivermark_types::limits::{CONSUMER_IDLE_MS_MAX, LEASE_HOLD_MS};
 use rivermark_types::{ConsumerName, GroupName, UnixMillis};
 
-use crate::shards::{Shards, command, key};
+use crate::shards::Shards;
+use crate::text::{command, key};
 
 const NONE: [u64; 0] = [];
 

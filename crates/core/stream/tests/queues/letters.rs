@@ -4,7 +4,8 @@ use rivermark_commands::command::{GroupRef, QueueCommand};
 use rivermark_commands::{Command, Outcome};
 use rivermark_types::{GroupName, versions};
 
-use crate::shards::{Shards, cluster_info, ids, key};
+use crate::shards::{Shards, cluster_info, ids};
+use crate::text::key;
 
 /// On the stream's own shard, and on the other.
 const TARGETS: [&str; 2] = ["{j}dead", "dead"];

@@ -11,3 +11,5 @@ mod random;
 mod retention;
 mod scale;
 mod shards;
+#[path = "../support/text.rs"]
+mod text;

@@ -10,7 +10,8 @@ use rivermark_commands::{Command, NoBlobs, Outcome};
 use rivermark_types::{EntryId, GroupName, UnixMillis};
 
 use crate::letters::redrive;
-use crate::shards::{Shards, command, ids, key};
+use crate::shards::{Shards, ids};
+use crate::text::{command, key};
 
 const CASES: u64 = 60;
 const BATCHES: u64 = 80;

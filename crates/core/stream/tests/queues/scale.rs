@@ -7,7 +7,8 @@ use rivermark_stream::Machine;
 use rivermark_types::limits::ALARM_STEPS_PER_BATCH;
 use rivermark_types::{UnixMillis, versions};
 
-use crate::shards::{START, batch, cluster_info, command, parse};
+use crate::shards::{START, batch, cluster_info};
+use crate::text::{command, parse};
 
 const MANY: u64 = 20 * ALARM_STEPS_PER_BATCH;
 

@@ -1,20 +1,19 @@
 //! Two shards with an outbox relay. Each has a replica that keeps every blob, and one that keeps none and restarts from a
 //! snapshot after every batch. So every test also shows that they agree, and that no blob is read unforeseen.
 
-use bytes::Bytes;
 use rivermark_commands::command::{ClusterInfo, DeliveryPath, InboxMessage, OutboxCommand, Settings};
 use rivermark_commands::outcome::{Claimed, GroupPolicyInfo, StreamPolicyInfo};
 use rivermark_commands::{
     Answer, Batch, Command, Entries, MachineKind, NoBlobs, Outcome, PartBuilder, PartOutcome, Query,
     StateMachine,
 };
-use rivermark_protocol::commands::resolve;
-use rivermark_protocol::{Parsed, Request};
+use rivermark_protocol::Parsed;
 use rivermark_stream::invariants::check;
 use rivermark_stream::{Machine, OutboxMessage, streams_with_sections_of};
-use rivermark_types::{DatabaseIndex, EntryId, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
+use rivermark_types::{EntryId, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
 
 use crate::host::{Host, downcast};
+use crate::text::{command, parse};
 
 /// A multiple of an hour.
 pub const START: u64 = 1_800_000_000_000;
@@ -32,24 +31,6 @@ pub struct Shards {
     pub now: u64,
     /// While this is set, messages stay in their outboxes.
     pub is_relay_down: bool,
-}
-
-pub fn key(name: &str) -> StreamKey {
-    StreamKey::new(DatabaseIndex::default(), Bytes::copy_from_slice(name.as_bytes()))
-}
-
-pub fn parse(text: &str) -> Parsed {
-    let request = Request::from_arguments(text.split(' '));
-    let parsed = resolve(&request).and_then(|spec| spec.parse(&request, DatabaseIndex::default()));
-    parsed.unwrap_or_else(|error| panic!("{text}: {error}"))
-}
-
-pub fn command(text: &str) -> Command {
-    match parse(text) {
-        Parsed::Command(command) => command,
-        Parsed::ReadGroup(read) => Command::XReadGroup(read.read),
-        other => panic!("not a command: {other:?}"),
-    }
 }
 
 pub fn batch(stamp: u64, commands: &[Command]) -> Batch {
