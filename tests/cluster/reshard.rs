@@ -1,17 +1,20 @@
 //! The number of shards changes while clients work, and while nodes fail.
 
 mod clients;
+mod steps;
 
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rand::rngs::SmallRng;
+use rand::{RngCore, SeedableRng};
 use rivermark_tests::cluster::binary;
+use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, environment_number};
 
 use self::clients::with_clients;
 use crate::history::stream::{Stream, VALUE_BYTES, ok, save};
-use crate::keys::words;
-use crate::load::{Load, verify};
+use crate::load::Load;
 use crate::membership::{expect_success, nodes_with_replicas};
 
 /// The stream shards that own slots.
@@ -30,15 +33,12 @@ fn operate(cluster: &Cluster, line: &str, shards: usize) {
     cluster.wait_until("the status has the shards", |cluster| shard_count(cluster) == shards);
 }
 
-/// Sets the goal, and kills the command once a migration is in flight.
-fn interrupt_reshard(cluster: &Cluster, shards: &str) {
+/// Starts the command, and does not wait for it.
+fn start_reshard(cluster: &Cluster, shards: usize) -> Child {
     let address = format!("127.0.0.1:{}", cluster.http_port(0));
     let mut command = Command::new(binary());
-    command.args(["cluster", "reshard", shards, "--force", "--address", &address]);
-    let mut child = command.stdout(Stdio::null()).spawn().expect("the binary runs");
-    cluster.wait_until("a migration is in flight", |cluster| cluster.status(0)["migrations"][0].is_object());
-    child.kill().expect("the process is ours");
-    child.wait().expect("it ends");
+    command.args(["cluster", "reshard", &shards.to_string(), "--force", "--address", &address]);
+    command.stdout(Stdio::null()).spawn().expect("the binary runs")
 }
 
 fn wait_for_goal(cluster: &Cluster, shards: usize) {
@@ -70,38 +70,6 @@ fn shards_split_and_merge_without_an_error() {
 }
 
 #[test]
-fn resharding_survives_a_killed_node_and_a_lost_disk() {
-    with_history(&mut Cluster::start(3, 3), |cluster| {
-        with_clients(cluster, |cluster| {
-            interrupt_reshard(cluster, "5");
-            cluster.kill(2);
-            cluster.restart(2);
-            wait_for_goal(cluster, 5);
-
-            interrupt_reshard(cluster, "2");
-            cluster.kill(2);
-            cluster.wait_for_exit(2);
-            std::fs::remove_dir_all(cluster.data().join("node-3")).expect("the directory is ours");
-            cluster.restart(2);
-            wait_for_goal(cluster, 2);
-        });
-    });
-}
-
-#[test]
-fn resharding_continues_after_all_nodes_were_killed() {
-    with_history(&mut Cluster::start(3, 3), |cluster| {
-        let load = Load::start(8, &[cluster.port(0), cluster.port(1)]);
-        interrupt_reshard(cluster, "5");
-        cluster.kill_all();
-        let written = load.finish();
-        cluster.restart_all();
-        wait_for_goal(cluster, 5);
-        written.iter().for_each(|(key, written)| verify(&mut cluster.connect(0), key, written));
-    });
-}
-
-#[test]
 fn a_key_is_isolated_and_returns() {
     with_clients(&mut Cluster::start(3, 2), |cluster| {
         operate(cluster, "isolate mail", 3);
@@ -126,11 +94,16 @@ fn shards_are_added_with_nodes_and_merge_across_them() {
 fn a_large_shard_is_split() {
     let cluster = Cluster::start(3, 1);
     let mut connection = cluster.connect(0);
-    let value = "v".repeat(VALUE_BYTES as usize);
+    let (mut value, mut random) = (vec![0; VALUE_BYTES as usize], SmallRng::seed_from_u64(0));
     let entries = ((environment_number("RESHARD_MIB", 100) << 20) / VALUE_BYTES).max(100_000);
     for first in (0..entries).step_by(500) {
-        let adds = (first..first + 500).map(|at| words(&format!("XADD key:{} * f {value}", at % 100_000)));
-        let replies = connection.pipeline(&adds.collect::<Vec<_>>()).expect("answers");
+        let add = |at: u64| {
+            // Half of it compresses.
+            random.fill_bytes(&mut value[..VALUE_BYTES as usize / 2]);
+            encode(&[b"XADD", format!("key:{}", at % 100_000).as_bytes(), b"*", b"f", &value])
+        };
+        connection.send(&(first..first + 500).map(add).collect::<Vec<_>>().concat()).expect("sent");
+        let replies: Vec<_> = (0..500).map(|_| connection.reply().expect("an answer")).collect();
         assert!(!replies.iter().any(|reply| reply.is_error()));
     }
     (0..3).for_each(|node| save(&cluster, node));
@@ -142,11 +115,11 @@ fn a_large_shard_is_split() {
     };
     let (load, before) = (Load::start(8, &[cluster.port(0)]), resident_kib());
     let mut peak = before;
-    interrupt_reshard(&cluster, "2");
-    cluster.wait_until("the goal is reached", |cluster| {
+    let mut command = start_reshard(&cluster, 2);
+    while command.try_wait().expect("the process is ours").is_none() {
         peak = peak.max(resident_kib());
-        cluster.status(0)["goal"].is_null()
-    });
+        std::thread::sleep(Duration::from_millis(10));
+    }
     let pause: Option<Duration> = load.finish().iter().map(|(_, written)| written.longest_pause).max();
     println!("longest pause: {pause:.1?}; resident memory: {before} KiB before, {peak} KiB at most");
     (0..8).for_each(|number| _ = ok(&mut connection, &format!("DEL load:{number}")));

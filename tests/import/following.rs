@@ -106,6 +106,31 @@ fn random_command(random: &mut StdRng, step: u64) -> String {
 }
 
 #[test]
+fn the_target_is_resharded_during_the_copy_and_while_following() {
+    let (server, cluster) = (RedisServer::start(&[]), Cluster::start(3, 2));
+    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
+    let keys: Vec<String> = (0..12).map(|number| format!("s{number}")).collect();
+    for key in &keys {
+        old.fill(key, 1..=300);
+        old.run(&format!("XGROUP CREATE {key} g 0; XREADGROUP GROUP g c COUNT 50 STREAMS {key} >"));
+    }
+    let load = Load::start(old.port, |client, step| {
+        if step % 10 == 0 {
+            client.run(&format!("XADD s{} * f v", step / 10 % 12));
+        }
+    });
+    let reshard = |shards| assert!(cluster.operate(&["reshard", shards]).status.success());
+    let mut running = import(&old, &new, "--follow --rate 100kB");
+    reshard("5");
+    running.prints("press Enter");
+    reshard("1");
+    load.stop();
+    running.press_enter();
+    running.exits_with(0, &["Equal: 12 streams"]);
+    old.assert_copied(&mut new, &keys.join(" "));
+}
+
+#[test]
 fn random_changes_survive_a_broken_link_and_a_dead_node() {
     let (server, cluster) = (RedisServer::start(&[]), Cluster::start(3, 3));
     let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));

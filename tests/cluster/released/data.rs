@@ -10,6 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{Release, for_releases, run};
+use crate::membership::expect_success;
 
 /// MEMORY USAGE of two streams in the releases, which replicas of different releases must agree on. It counts
 /// idempotent ids however old they are.
@@ -80,7 +81,7 @@ fn assert_dumps_restore(connection: &mut Connection, recording: &Value) {
 }
 
 #[test]
-fn stored_data_opens_and_gives_the_recorded_replies() {
+fn stored_data_gives_the_recorded_replies_before_and_after_resharding() {
     let _ports = lock_released_ports();
     for_releases(|_| true, open_data);
 }
@@ -92,7 +93,7 @@ fn open_data(release: &Release) {
     let recording = recording(release);
     let number = |key: &str| recording[key].as_u64().and_then(|n| u16::try_from(n).ok()).expect(key);
     let nodes = number("nodes");
-    let cluster = Cluster::resume(directory, number("port"), nodes, number("shards"));
+    let mut cluster = Cluster::resume(directory, number("port"), nodes, number("shards"));
     for node in 0..nodes {
         assert_recorded_replies(&cluster, node, &recording);
         for (key, bytes) in MEMORY_USAGE {
@@ -101,6 +102,14 @@ fn open_data(release: &Release) {
         }
     }
     // Replies come from leaders, so they say nothing about the data of the other replicas.
+    cluster.assert_replicas_agree();
+    for shards in ["5", "1"] {
+        expect_success(&cluster.operate(&["reshard", shards, "--wait-seconds", "60"]));
+        assert_recorded_replies(&cluster, 0, &recording);
+    }
+    cluster.kill_all();
+    cluster.restart_all();
+    assert_recorded_replies(&cluster, nodes - 1, &recording);
     cluster.assert_replicas_agree();
     assert_dumps_restore(&mut cluster.connect(0), &recording);
 }

@@ -110,11 +110,14 @@ impl<'a> Driver<'a> {
             }
             *self.backoff.lock() = Backoff::default();
             self.change(ClusterCommand::CommitMigration(id)).await?;
+            tracing::debug!(id, "committed a migration");
         }
         if migration.phase != MigrationPhase::Switched {
             let began = Instant::now();
             self.propose(source, topology.detach_command(migration)).await?;
+            tracing::debug!(id, %source, "detached slots");
             self.propose(target, topology.attach_command(migration)).await?;
+            tracing::debug!(id, %target, "attached slots");
             self.change(ClusterCommand::SwitchSlots(id)).await?;
             let pause_ms = began.elapsed().as_millis();
             tracing::info!(id, %source, %target, slots = %migration.slots, pause_ms, "migrated slots");
