@@ -116,7 +116,7 @@ impl ShardClients {
         Ok(self.submit(shard, encoded).await?.pop().expect("a shard answers every command it was given"))
     }
 
-    /// Ends the sessions with shards that no longer exist.
+    /// Ends the sessions with shards that no longer exist. Their commands are refused as outdated, unless they may have been applied.
     pub fn retain(&self, exists: impl Fn(ShardId) -> bool) {
         self.shards.write().retain(|shard, _| exists(*shard));
     }

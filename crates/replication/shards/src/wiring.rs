@@ -44,11 +44,12 @@ impl LinkOptions {
 impl ShardDirectory {
     fn of_node(raft: &Arc<RaftNode>, host: &Arc<ShardHost>, links: Links) -> Self {
         let local = raft.node_id();
-        let (topology, known) = (raft.topology(), raft.topology());
+        let (topology, known, removals) = (raft.topology(), raft.topology(), raft.topology());
         let (hinting, diagnosing, leaders) = (Arc::clone(raft), Arc::clone(raft), raft.leaders());
         let host = Arc::clone(host);
         Self {
             replicas: Box::new(move |shard| topology.borrow().replicas(shard).to_vec()),
+            is_removed: Box::new(move |shard| removals.borrow().is_shard_removed(shard)),
             leader: Box::new(move |shard| hinting.leader_of(shard)),
             leaders: Box::new(move |shard: ShardId| {
                 let of_shard = WatchStream::new(leaders.clone()).map(move |all| all.get(&shard).copied());

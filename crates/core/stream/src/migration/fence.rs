@@ -17,7 +17,10 @@ impl MigrationState {
 
     #[inline]
     pub fn refusal(&self, bounds: &Bounds, route: &Route, command: &Command) -> Option<Rejection> {
-        if route.slot_epoch != bounds.slot_epoch && depends_on_slots(bounds, command) {
+        if route.slot_epoch != bounds.slot_epoch
+            && depends_on_slots(command)
+            && !is_own_suspension(bounds, command)
+        {
             return Some(Rejection::Resharded);
         }
         let Command::Outbox(command) = command else { return None };
@@ -66,19 +69,22 @@ fn is_open(map: &SlotMap, shard: ShardId) -> bool {
     !map.is_fenced(shard) && map.owners.iter().any(|(_, owner)| *owner == shard)
 }
 
-/// False for housekeeping, and for the steps that finish cross-shard work.
+/// A leader suspends its own streams, without a route.
+fn is_own_suspension(bounds: &Bounds, command: &Command) -> bool {
+    matches!(command, Command::Queue(queue) if matches!(**queue, QueueCommand::Suspend { .. }))
+        && bounds.own(command.keys())
+}
+
+/// Whether a shard refuses the command if it was planned for another slot epoch. False for housekeeping, and for the steps that
+/// finish cross-shard work.
 #[cold]
-fn depends_on_slots(bounds: &Bounds, command: &Command) -> bool {
+pub fn depends_on_slots(command: &Command) -> bool {
     match command {
         Command::Configure(_)
         | Command::Bound(_)
         | Command::Version(_)
         | Command::ClusterInfo(_)
         | Command::Migration(_) => false,
-        // A leader suspends its own streams, without a route.
-        Command::Queue(queue) if matches!(**queue, QueueCommand::Suspend { .. }) => {
-            !bounds.own(command.keys())
-        }
         Command::Outbox(command) => matches!(
             **command,
             OutboxCommand::Post { .. }

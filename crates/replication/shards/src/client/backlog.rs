@@ -17,6 +17,7 @@ use futures_util::stream::FuturesUnordered;
 
 use rivermark_commands::command::MessageId;
 use rivermark_commands::{Outcome, Rejection};
+use rivermark_stream::depends_on_slots;
 use tokio::time::Instant;
 
 use super::encoded::{decode, skip};
@@ -177,8 +178,23 @@ impl Backlog {
         Some(())
     }
 
-    /// Fails all submissions that are kept here.
-    pub(super) fn close(&mut self, error: &Unavailable) {
+    /// Answers the submissions from the window, and all that wait. None of them was applied. If their shard was removed, those
+    /// that it would have refused as a retired shard get that refusal, so that they are planned again.
+    pub(super) fn close(
+        &mut self,
+        from_window: Vec<Submission<Reply>>,
+        is_removed: bool,
+        error: &Unavailable,
+    ) {
+        for submission in from_window.into_iter().chain(self.intake.take_all()) {
+            let commands = || decode(Bytes::copy_from_slice(&submission.commands), submission.count);
+            if is_removed && commands().iter().all(depends_on_slots) {
+                let refusals = vec![Outcome::Rejected(Rejection::Resharded); submission.count as usize];
+                self.take_back(0, vec![submission], refusals);
+            } else {
+                self.fail(vec![submission.into()], error);
+            }
+        }
         let returned = std::mem::take(&mut self.returned).into_values().map(|(submission, _)| submission);
         for submission in returned.chain(self.parked.drain(..).flat_map(|(_, of)| of)) {
             submission.caller.fail(submission.count, error.clone());

@@ -124,8 +124,8 @@ impl Intake {
         queue.submissions.drain(..expired).map(Caller::from).collect()
     }
 
-    pub(super) fn take_all(&self) -> Vec<Caller<Reply>> {
-        self.queue.lock().submissions.drain(..).map(Caller::from).collect()
+    pub(super) fn take_all(&self) -> Vec<Submission<Reply>> {
+        self.queue.lock().submissions.drain(..).collect()
     }
 
     /// Counts submissions again that were released without an answer.

@@ -25,6 +25,8 @@ const BACKOFF_MAX: Duration = Duration::from_millis(200);
 pub struct ShardDirectory {
     /// The replicas of a shard. The preferred leader comes first.
     pub replicas: Box<dyn Fn(ShardId) -> Vec<NodeId> + Send + Sync>,
+    /// Whether the cluster has removed a shard.
+    pub is_removed: Box<dyn Fn(ShardId) -> bool + Send + Sync>,
     /// The best guess at the leader of a shard.
     pub leader: Box<dyn Fn(ShardId) -> Option<NodeId> + Send + Sync>,
     /// The leaders of a shard, as this node learns of them. `None` if it does not.
@@ -51,6 +53,10 @@ impl LeaderTracker {
 
     pub(crate) fn shard(&self) -> ShardId {
         self.shard
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        (self.directory.is_removed)(self.shard)
     }
 
     /// The error for callers that found no leader.

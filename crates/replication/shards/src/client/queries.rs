@@ -14,6 +14,7 @@ use super::polling::poll;
 use super::submitted::{ClientOptions, Unavailable};
 use crate::counters::Counters;
 use crate::endpoint::Refusal;
+use crate::leader::queries::refusal_of_outdated;
 
 /// Retries until a leader answers. A query changes nothing, so every failure may be retried.
 pub(super) async fn query(
@@ -96,6 +97,9 @@ async fn query_leader(
                 search.unreachable(tracker)
             }
         };
+        if tracker.is_removed() {
+            return refusal_of_outdated(queries).ok_or_else(|| tracker.unavailable());
+        }
         let Some(pause) = pause else { continue };
         tokio::select! {
             () = sleep(pause) => {}

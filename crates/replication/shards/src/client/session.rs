@@ -14,7 +14,7 @@ use futures_util::{FutureExt, StreamExt};
 use rivermark_types::NodeId;
 use rivermark_types::limits::{BATCHES_IN_FLIGHT_MAX, SESSION_REFRESH_MS};
 use tokio::sync::watch;
-use tokio::time::{Instant, Sleep};
+use tokio::time::{Instant, Sleep, timeout};
 
 use super::backlog::Backlog;
 use super::intake::Intake;
@@ -159,7 +159,7 @@ impl Task {
                 SessionEvent::Timer => self.timer_fired(),
             }
         }
-        self.close();
+        self.close().await;
     }
 
     async fn next(&mut self) -> SessionEvent {
@@ -365,13 +365,16 @@ impl Task {
         }
     }
 
-    fn close(&mut self) {
+    async fn close(&mut self) {
+        let is_removed = self.tracker.is_removed();
+        // A refusal that is on its way would show that its part can be planned again.
+        while is_removed && let Ok(Some(next)) = timeout(LEADER_SILENCE_TIMEOUT, self.in_flight.next()).await
+        {
+            self.answered(next.0, next.1);
+        }
         let (not_applied, unknown) = self.window.close();
-        self.backlog.fail(not_applied, &self.tracker.unavailable());
         self.backlog.fail(unknown, &Unavailable::OutcomeUnknown);
-        let queued = self.intake.take_all();
-        self.backlog.fail(queued, &self.tracker.unavailable());
-        self.backlog.close(&self.tracker.unavailable());
+        self.backlog.close(not_applied, is_removed, &self.tracker.unavailable());
     }
 }
 

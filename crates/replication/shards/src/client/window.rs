@@ -312,12 +312,16 @@ impl<R> Window<R> {
         (not_applied, unknown)
     }
 
-    /// Returns all callers when the session ends: first those whose commands were certainly not applied.
-    pub(super) fn close(&mut self) -> (Vec<Caller<R>>, Vec<Caller<R>>) {
-        let (unknown, not_applied): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.parts).into_iter().partition(Pending::may_be_applied);
-        let callers = |parts: Vec<Pending<R>>| parts.into_iter().flat_map(|part| part.callers).collect();
-        (callers(not_applied), callers(unknown))
+    /// Ends the session. Returns the submissions that were certainly not applied, and the other callers.
+    pub(super) fn close(&mut self) -> (Vec<Submission<R>>, Vec<Caller<R>>) {
+        let mut unknown = std::mem::take(&mut self.parts);
+        // The machine applies nothing behind a gap, and this one is never filled.
+        let gap = unknown.iter().position(|part| part.count > 0 && !part.may_be_applied());
+        let not_applied = unknown.split_off(gap.unwrap_or(unknown.len()));
+        (
+            not_applied.into_iter().flat_map(Pending::into_submissions).collect(),
+            unknown.into_iter().flat_map(|part| part.callers).collect(),
+        )
     }
 
     fn renumber(&mut self, session: SessionId) {

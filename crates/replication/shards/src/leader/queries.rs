@@ -22,20 +22,27 @@ static COLD_READS: Semaphore = Semaphore::const_new(32);
 /// Refuses all queries unless the shard has the slot epoch that they were planned for. It is checked last: a router is never ahead
 /// of the shard, so an epoch that is right then was right for each query.
 pub(super) async fn answer(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
-    let (planned, queries) = match queries.split_last() {
-        Some((Query::SlotEpoch(epoch), queries)) => (*epoch, queries),
-        _ => (0, queries),
-    };
-    let answer = answer_with_watermarks(replica, queries, counters).await;
-    let needs_no_slots =
-        |query: &Query| matches!(query, Query::Drained { .. } | Query::Receipt(_) | Query::Reservation(_));
-    if replica.with_machine(Machine::slot_epoch) == planned
-        || queries.iter().all(needs_no_slots)
-        || mutants::is_on(Mutant::IgnoreSlotEpoch)
-    {
+    let (planned, asked) = split_slot_epoch(queries);
+    let answer = answer_with_watermarks(replica, asked, counters).await;
+    if replica.with_machine(Machine::slot_epoch) == planned || mutants::is_on(Mutant::IgnoreSlotEpoch) {
         return answer;
     }
-    Ok(vec![Outcome::Rejected(Rejection::Resharded); queries.len()])
+    refusal_of_outdated(queries).map_or(answer, Ok)
+}
+
+/// The answer to queries that were planned for another slot epoch. `None` if they do not depend on slots.
+pub(crate) fn refusal_of_outdated(queries: &[Query]) -> Option<Vec<Outcome>> {
+    let (_, asked) = split_slot_epoch(queries);
+    let needs_no_slots =
+        |query: &Query| matches!(query, Query::Drained { .. } | Query::Receipt(_) | Query::Reservation(_));
+    (!asked.iter().all(needs_no_slots)).then(|| vec![Outcome::Rejected(Rejection::Resharded); asked.len()])
+}
+
+fn split_slot_epoch(queries: &[Query]) -> (u64, &[Query]) {
+    match queries.split_last() {
+        Some((Query::SlotEpoch(epoch), asked)) => (*epoch, asked),
+        _ => (0, queries),
+    }
 }
 
 async fn answer_with_watermarks(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {

@@ -56,6 +56,7 @@ struct State {
     script: VecDeque<(LeaderAction, u8)>,
     kept: Vec<Part>,
     proposals: u64,
+    is_removed: bool,
 }
 
 impl Cluster {
@@ -70,14 +71,16 @@ impl Cluster {
             script: script.into_iter().collect(),
             kept: Vec::new(),
             proposals: 0,
+            is_removed: false,
         };
         Arc::new(Self { state: Mutex::new(state), leader: watch::Sender::new(Some(NodeId::new(1))) })
     }
 
     pub(super) fn directory(self: &Arc<Self>, has_replica: bool) -> ShardDirectory {
-        let (cluster, watched) = (Arc::clone(self), Arc::clone(self));
+        let (cluster, watched, listed) = (Arc::clone(self), Arc::clone(self), Arc::clone(self));
         ShardDirectory {
             replicas: Box::new(|_| (1..=NODES).map(NodeId::new).collect()),
+            is_removed: Box::new(move |_| listed.state.lock().is_removed),
             leader: Box::new(|_| None),
             leaders: Box::new(move |_| {
                 has_replica.then(|| WatchStream::new(watched.leader.subscribe()).boxed_leaders())
@@ -91,6 +94,11 @@ impl Cluster {
 
     pub(super) fn set_leader(&self, leader: Option<u64>) {
         self.leader.send_replace(leader.map(NodeId::new));
+    }
+
+    pub(super) fn remove_shard(&self) {
+        self.set_leader(None);
+        self.state.lock().is_removed = true;
     }
 
     /// Moves the clock that stamps the commands forward.

@@ -7,6 +7,7 @@ mod damage;
 mod leaders;
 mod link;
 mod readers;
+mod removed;
 mod reserved;
 mod session;
 mod waiters;
