@@ -24,6 +24,8 @@ pub(super) struct Progress {
     /// That of the latest status, or of the topology before the first.
     epoch: u64,
     moves: usize,
+    /// The migrations that were last seen fencing, each with its source and the source's slots.
+    fencing: BTreeMap<u64, (u32, String)>,
     /// Since when each has lasted; `None` once it is printed.
     blockers: BTreeMap<String, Option<Instant>>,
     printed_at: Option<Instant>,
@@ -44,6 +46,7 @@ impl Progress {
             slots: topology.into(),
             epoch: topology.epoch(),
             moves: 0,
+            fencing: BTreeMap::new(),
             blockers: BTreeMap::new(),
             printed_at: None,
         }
@@ -74,6 +77,7 @@ impl Progress {
             self.epoch = status.epoch;
             let changes = std::mem::replace(&mut self.slots, status.into()).changes_to(&self.slots);
             lines.extend(changes.into_iter().map(|change| format!("{change}{suffix}")));
+            lines.extend(self.aborted_migrations(status));
         }
         for shard in &status.shards {
             let placed: BTreeSet<u64> = shard.replicas.iter().map(|replica| replica.node).collect();
@@ -103,5 +107,45 @@ impl Progress {
             self.printed_at = Some(now);
         }
         lines
+    }
+
+    fn aborted_migrations(&mut self, status: &ClusterStatus) -> Vec<String> {
+        let slots_of = |id: u32| status.shards.iter().find(|shard| shard.id == id).map(|shard| &shard.slots);
+        let fencing = status.migrations.iter().filter(|migration| migration.phase == "fencing");
+        let fencing = fencing.filter_map(|of| Some((of.id, (of.source, slots_of(of.source)?.clone()))));
+        let before = std::mem::replace(&mut self.fencing, fencing.collect());
+        let aborted = before.into_iter().filter(|(id, (source, slots))| {
+            status.migrations.iter().all(|migration| migration.id != *id) && slots_of(*source) == Some(slots)
+        });
+        let cause = "cross-shard work, such as a large RENAME, has not finished in time";
+        aborted
+            .map(|(_, (source, _))| format!("the migration from shard {source} will be retried: {cause}"))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_cluster::versions;
+    use serde_json::json;
+
+    use super::*;
+    use crate::operate::split::tests::cluster;
+
+    #[test]
+    fn only_a_migration_that_ends_without_moving_slots_is_reported_as_retried() {
+        let mut progress = Progress::new(&cluster(versions::RESHARDING), GoalChange::Reshard(4));
+        let mut aborts = |(id, slots): (Option<u64>, &str)| {
+            let migrations =
+                id.map(|id| json!({"id": id, "source": 1, "target": 4, "slots": "9", "phase": "fencing"}));
+            let shard = json!({"id": 1, "slots": slots, "leader": 1, "term": 1, "replicas": []});
+            let status = json!({
+                "cluster_id": "1", "epoch": 1, "healthy": true, "nodes": [],
+                "shards": [shard], "migrations": migrations.as_slice(),
+            });
+            progress.aborted_migrations(&serde_json::from_value(status).expect("a status")).len()
+        };
+        let statuses = [(Some(5), "0-9"), (Some(5), "0-9"), (None, "0-9"), (Some(7), "0-9"), (None, "0-8")];
+        assert_eq!(statuses.map(&mut aborts), [0, 0, 1, 0, 0]);
     }
 }

@@ -47,7 +47,7 @@ pub(super) struct Gaps {
     pub(super) blobs: BTreeSet<BlobRef>,
     /// See [`Unrepaired::is_certain`].
     pub(super) is_certain: bool,
-    /// The time that was spent on asking in vain, which is mostly waiting for nodes that are down.
+    /// The time that was spent on asking peers, which is mostly waiting for those that are down.
     pub(super) waited: Duration,
 }
 
@@ -173,8 +173,9 @@ impl ReplicaHistory {
             let salvaged = offload(move || files.salvage(missing)).await.map_err(internal)?;
             let mut missing = salvaged.map_err(|error| self.write_failed(error))?;
             let asked_at = Instant::now();
-            if let Err(unrepaired) = self.fetch(&mut missing, purpose).await {
-                gaps.waited += asked_at.elapsed();
+            let fetched = self.fetch(&mut missing, purpose).await;
+            gaps.waited += asked_at.elapsed();
+            if let Err(unrepaired) = fetched {
                 gaps.is_certain &= unrepaired.is_certain;
                 gaps.blobs.extend(missing.into_iter().take(GAPS_MAX.saturating_sub(gaps.blobs.len())));
             }
