@@ -55,7 +55,8 @@ pub fn filter(level: &str) -> Result<Targets, String> {
     }
     // These log the errors that they return, such as a refused membership change or a message for a replica that was just removed.
     // The callers log those that matter.
-    let routine = ["openraft::raft::api::management", "openraft::raft::raft_inner"];
+    let routine =
+        ["openraft::raft::api::management", "openraft::raft::raft_inner", "openraft::raft::stream_append"];
     Ok(filter
         .with_target("openraft", LevelFilter::ERROR)
         .with_targets(routine.map(|target| (target, LevelFilter::OFF))))

@@ -45,7 +45,7 @@ use rivermark_raft_log::{RaftLog, ShardLog};
 use rivermark_types::{LogIndex, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{ProposeError, ReadError, ReplicaError};
@@ -73,6 +73,8 @@ use crate::replica::stamps::Stamps;
 use crate::runtime::spawn;
 use crate::type_config::LogId;
 
+/// A long backlog of log entries must not hold up a shutdown.
+const APPLIER_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// If a leader has not heard from a majority for longer than this, another leader may have been elected.
 const QUORUM_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -366,6 +368,8 @@ impl Replica {
         if let Err(error) = self.raft.shutdown().await {
             tracing::error!(shard = %self.shard, %error, "the Raft engine panicked");
         }
+        // The engine does not wait for its worker, which would read a log that the caller is about to remove.
+        let _ = timeout(APPLIER_STOP_TIMEOUT, self.cell.applier_dropped.cancelled()).await;
         self.history.stop().await;
     }
 }

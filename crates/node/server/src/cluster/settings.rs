@@ -78,7 +78,10 @@ async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
                 ]
             });
             for command in missing.into_iter().flatten() {
-                tracing::info!(%shard, wanted = ?command, "applying cluster settings to shard");
+                // Every migration changes the cluster's info, which lists all slot ranges, in every shard.
+                if !matches!(command, Command::ClusterInfo(_)) {
+                    tracing::info!(%shard, wanted = ?command, "applying cluster settings to shard");
+                }
                 if let Err(error) = shards.clients.propose(shard, command).await {
                     tracing::warn!(%shard, %error, "could not apply cluster settings to shard; will retry");
                 }

@@ -260,6 +260,12 @@ fn invalid(error: ApplyError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
+impl Drop for Applier {
+    fn drop(&mut self) {
+        self.cell.applier_dropped.cancel();
+    }
+}
+
 impl RaftStateMachine<TypeConfig> for Applier {
     type SnapshotData = SnapshotData;
     type SnapshotBuilder = SnapshotBuilder;

@@ -6,6 +6,7 @@ use parking_lot::RwLock;
 use rivermark_commands::{MachineKind, StateMachine};
 use rivermark_types::UnixMillis;
 use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
 
 use crate::offload::drop_in_background;
 use crate::replica::checkpoints::Checkpoints;
@@ -28,6 +29,8 @@ pub(crate) struct MachineCell {
     leads: AtomicBool,
     /// Images taken at checkpoints while replicas are being compared.
     pub(crate) checkpoints: Checkpoints,
+    /// Cancelled once the engine has dropped its applier.
+    pub(super) applier_dropped: CancellationToken,
 }
 
 impl MachineCell {
@@ -42,6 +45,7 @@ impl MachineCell {
             changes_saved: AtomicU64::new(0),
             leads: AtomicBool::new(false),
             checkpoints: Checkpoints::default(),
+            applier_dropped: CancellationToken::new(),
         }
     }
 

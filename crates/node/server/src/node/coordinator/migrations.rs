@@ -165,9 +165,12 @@ impl<'a> Driver<'a> {
         let ask = |_| async move {
             Ok(self.shards.clients.query(shard, [Query::Drained { epoch }]).await?.remove(0))
         };
-        match poll(self.shards.clients.timeout(), ask).await.map_err(|error| error.to_string())? {
-            Outcome::Done => Ok(()),
-            _ => Err(format!("the cross-shard work of shard {shard} did not drain")),
+        match poll(self.shards.clients.timeout(), ask).await {
+            Ok(Outcome::Done) => Ok(()),
+            // A retired shard is removed only once it has drained, and a new one has never had any work.
+            _ if self.cluster.topology().is_shard_removed(shard) => Ok(()),
+            Ok(_) => Err(format!("the cross-shard work of shard {shard} did not drain")),
+            Err(error) => Err(error.to_string()),
         }
     }
 
