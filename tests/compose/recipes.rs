@@ -29,6 +29,8 @@ fn the_lines_of_the_manual_do_what_it_says() {
     operate(&compose, &mut page);
     inject_faults(&compose, &mut page);
     add_and_remove_a_node(&compose, &mut page);
+    assert!(page.run("reshard").contains("the cluster has 2 stream shards"));
+    assert_eq!(length(&compose, ROUTER, "orders"), 4);
 
     page.run("down");
     let has_data = |page: &Page<'_>| page.output("docker volume inspect rivermark_node-1").status.success();
