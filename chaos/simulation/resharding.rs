@@ -15,7 +15,7 @@ use anyhow::Result;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
-use rivermark_cluster::{Command, GoalChange, SlotRanges, Step, Topology, versions};
+use rivermark_cluster::{Command, GoalChange, Step, Topology, versions};
 use rivermark_fs::FileSystem;
 use rivermark_raft::{AdminClient, AdminError};
 use rivermark_types::{SLOT_COUNT, ShardId, Slot};
@@ -26,7 +26,7 @@ use crate::cluster::{ClusterSpec, DATA_DIRECTORY, Machine, name};
 use crate::final_checks::ask;
 use crate::goals;
 use crate::operator::{cluster_id, operator};
-use crate::trials::{CHANGING_TAGS, hash_tag};
+use crate::trials::{CHANGING_TAGS, hash_tag, hash_tag_where};
 use crate::world::TICK;
 
 /// These of every thousand seeds reshard.
@@ -48,12 +48,6 @@ pub fn is_reached(topology: &Topology, shards: u32) -> bool {
     topology.goal().is_empty()
         && topology.migrations().is_empty()
         && topology.slot_owners().count() == shards as usize
-}
-
-/// A key with this prefix in one of the slots.
-fn key_in(prefix: &str, slots: &SlotRanges) -> String {
-    let mut keys = (0u64..).map(|number| format!("{prefix}:{number}"));
-    keys.find(|key| slots.contains(Slot::of(key.as_bytes()))).expect("every slot has keys")
 }
 
 /// What a scenario asks of the [`Resharder`].
@@ -112,7 +106,7 @@ impl Resharder {
                 self.end_migration(id).await.is_ok_and(|has_changed| has_changed)
             }
             Some(Request::Write { node, slot }) => {
-                let key = key_in("requested", &slot.into());
+                let key = format!("{}requested", hash_tag_where(|other| other == slot));
                 let write = async { ask(&mut connect(node).await?, &["XADD", &key, "*", "f", "v"]).await };
                 self.failed_write = write
                     .await

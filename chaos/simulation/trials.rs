@@ -75,7 +75,7 @@ pub fn hash_tags(topology: &Topology) -> Vec<String> {
     topology.slot_owners().map(|shard| hash_tag_where(|slot| shard.slots.contains(slot))).collect()
 }
 
-fn hash_tag_where(is_wanted: impl Fn(Slot) -> bool) -> String {
+pub fn hash_tag_where(is_wanted: impl Fn(Slot) -> bool) -> String {
     let tag = (0u32..).map(|number| number.to_string()).find(|tag| is_wanted(Slot::of(tag.as_bytes())));
     format!("{{{}}}", tag.expect("the shard has slots"))
 }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use rivermark_cluster::{Migration, MigrationPhase};
 use rivermark_tests::resp::encode;
+use rivermark_types::EntryId;
 use rivermark_workload::Nodes;
 use tokio::time::sleep;
 
-use super::key_in;
 use crate::clients::SimulatedNodes;
 use crate::cluster::{Machine, POLL_INTERVAL, latest_topology};
+use crate::trials::hash_tag_where;
 
 const WRITE_INTERVAL: Duration = Duration::from_millis(6);
 /// Ends the pipeline of a migration that a fault holds up.
@@ -37,8 +38,8 @@ pub async fn run(machines: &[Arc<Machine>], is_over: impl Fn() -> bool) -> Vec<S
 }
 
 /// Returns the ids of the entries that were acknowledged, in the order of their commands.
-async fn write_during(migration: &Migration, machines: &[Arc<Machine>]) -> Vec<(u64, u64)> {
-    let key = key_in(&format!("pipelined:{}", migration.id), &migration.slots);
+async fn write_during(migration: &Migration, machines: &[Arc<Machine>]) -> Vec<EntryId> {
+    let key = format!("{}pipelined:{}", hash_tag_where(|slot| migration.slots.contains(slot)), migration.id);
     let Some(mut connection) = SimulatedNodes(machines.len() as u64).connect_any(migration.id).await else {
         return Vec::new();
     };
@@ -58,14 +59,9 @@ async fn write_during(migration: &Migration, machines: &[Arc<Machine>]) -> Vec<(
     }
     for _ in 0..sent {
         let Ok(reply) = connection.reply().await else { return ids };
-        ids.extend(reply.text().as_deref().and_then(parse_id));
+        ids.extend(reply.text().and_then(|id| EntryId::parse(id.as_bytes(), 0).ok()));
     }
     // After a failure, the key stays until the FLUSHALL at the end of the run.
     let _ = connection.command(&["DEL", &key]).await;
     ids
-}
-
-fn parse_id(text: &str) -> Option<(u64, u64)> {
-    let (ms, sequence) = text.split_once('-')?;
-    Some((ms.parse().ok()?, sequence.parse().ok()?))
 }

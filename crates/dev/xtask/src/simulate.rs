@@ -20,6 +20,8 @@ const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
 /// Seeds that are this far apart have the same scenario.
 const SAME_SCENARIO: &str = "50";
+/// The same for the two scenarios in which a node lags behind a merge.
+const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
 const MUTANTS: [(&str, &str, &str); 28] = [
@@ -48,9 +50,9 @@ const MUTANTS: [(&str, &str, &str); 28] = [
     ("skip-drain", "662", EVERY_SEED),
     ("found-shard-again", "651", EVERY_SEED),
     ("overtake-refused", "672", SAME_SCENARIO),
-    ("remove-retired-at-once", "668", "20"),
-    ("end-before-purge", "658", "20"),
-    ("wait-for-released-image", "658", "20"),
+    ("remove-retired-at-once", "668", SAME_LAGGING_SCENARIO),
+    ("end-before-purge", "658", SAME_LAGGING_SCENARIO),
+    ("wait-for-released-image", "658", SAME_LAGGING_SCENARIO),
 ];
 
 #[derive(Args)]
