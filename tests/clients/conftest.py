@@ -47,6 +47,24 @@ def free_base_port(nodes=NODES):
     raise RuntimeError("no free ports")
 
 
+def require(is_installed: object, what: str) -> None:
+    """A test that cannot run fails, so that it is not taken for one that passed."""
+    if not is_installed:
+        pytest.fail(f"{what} is missing: `cargo xtask setup` installs it", pytrace=False)
+
+
+def program_path(name: str) -> str:
+    # Debian installs servers outside of an ordinary user's PATH.
+    path = shutil.which(name) or shutil.which(name, path="/usr/sbin")
+    require(path, f"`{name}`")
+    return path
+
+
+@pytest.fixture
+def redis_cli() -> None:
+    program_path("redis-cli")
+
+
 def wait_until(condition):
     deadline = time.monotonic() + 60
     while not condition():

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from conftest import BINARY, ROOT, wait_until
+from conftest import BINARY, ROOT, require, wait_until
 
 EXAMPLES = ROOT / "docs/examples"
 README = (EXAMPLES / "README.md").read_text()
@@ -28,7 +28,7 @@ ENVIRONMENT = {
     "GO111MODULE": "off",
     "GOPATH": "/usr/share/gocode",
 }
-# A program and a library for each language. The tests of a language are skipped without them.
+# A program and a library for each language.
 PREREQUISITES = {
     "python": ("python3", "/"),
     "node": ("node", "/usr/share/nodejs/redis"),
@@ -44,9 +44,10 @@ class Language:
     producer: str
     worker: str
 
-    def is_installed(self) -> bool:
+    def require_tools(self) -> None:
         program, library = PREREQUISITES[self.name]
-        return shutil.which(program, path=ENVIRONMENT["PATH"]) is not None and Path(library).exists()
+        require(shutil.which(program, path=ENVIRONMENT["PATH"]), f"`{program}`")
+        require(Path(library).exists(), library)
 
     def build_in(self, parent: Path) -> Path:
         """Builds a copy of the language's directory, unless an earlier test has."""

@@ -172,6 +172,7 @@ def test_what_users_do_past_the_proxies_is_not_blamed_on_rivermark(port: int, tm
     assert "Node 2 was stopped or killed from outside" in stopped.stdout and "`rivermark restore`" in stopped.stdout
 
 
+@pytest.mark.usefixtures("redis_cli")
 def test_a_script_drives_a_run(port: int) -> None:
     script = SUITE.replace("rivermark ", f"{BINARY} ").replace("redis-cli ", f"redis-cli -p {port} ")
     environment = {**os.environ, "RIVERMARK_CHAOS_PORT": str(port)}
@@ -181,6 +182,7 @@ def test_a_script_drives_a_run(port: int) -> None:
     assert "It wrote 2 entries" in result.stdout and "through 1 fault without a finding" in result.stdout
 
 
+@pytest.mark.usefixtures("redis_cli")
 @pytest.mark.parametrize(
     ("script", "status", "message"),
     [
@@ -208,6 +210,7 @@ def test_a_program_that_tests_nothing_does_not_pass(
         assert not pathlib.Path("/proc", pid.read_text().strip()).exists()
 
 
+@pytest.mark.usefixtures("redis_cli")
 def test_a_killed_run_takes_its_program_and_its_nodes_with_it(port: int, tmp_path: pathlib.Path) -> None:
     script = "sleep 600 & echo $! > pid.new; redis-cli -u $REDIS_URL PING; mv pid.new pid; wait"
     with in_background(port, "--data-dir", tmp_path, "--", "sh", "-c", script, cwd=tmp_path):

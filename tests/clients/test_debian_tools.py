@@ -8,20 +8,19 @@ import os
 import pty
 import re
 import select
-import shutil
 import subprocess
 import threading
 import time
 
 import pytest
-from conftest import wait_until
+from conftest import program_path, wait_until
 
-pytestmark = pytest.mark.skipif(shutil.which("redis-cli") is None, reason="redis-tools is not installed")
+pytestmark = pytest.mark.usefixtures("redis_cli")
 
 
 def run(program, port, *arguments, timeout=60, **options):
     """The output of a tool that must succeed."""
-    command = [program, "-h", "127.0.0.1", "-p", str(port), *map(str, arguments)]
+    command = [program_path(program), "-h", "127.0.0.1", "-p", str(port), *map(str, arguments)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, **options)
     assert done.returncode == 0, f"{command}: {done.stdout} {done.stderr}"
     return done.stdout

@@ -33,8 +33,7 @@ def builds(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(params=LANGUAGES, ids=lambda language: language.name)
 def language(request: pytest.FixtureRequest) -> Language:
-    if not request.param.is_installed():
-        pytest.skip(f"the tools for {request.param.name} are not installed")
+    request.param.require_tools()
     return request.param
 
 
@@ -128,7 +127,8 @@ def test_the_node_is_paused_and_the_next_one_restarted(builds: Path, shared_clus
     cluster, client = shared_cluster, shared_cluster.client(2)
     with ExitStack() as stack:
         apps = []
-        for language in filter(Language.is_installed, LANGUAGES):
+        for language in LANGUAGES:
+            language.require_tools()
             stream = f"{key}:{language.name}"
             client.xgroup_create(stream, "workers", mkstream=True)
             # The XADD that the paused node applies late must be recognized however many orders have followed it.

@@ -4,7 +4,6 @@ Only the ports of the nodes are replaced, and the duration of the chaos run.
 """
 
 import re
-import shutil
 import textwrap
 from collections.abc import Iterator
 
@@ -59,7 +58,7 @@ def test_a_snippet_that_runs_twice_adds_one_entry(block: str, shared_cluster: Cl
     assert client.xlen("orders") == 1
 
 
-@pytest.mark.skipif(shutil.which("redis-cli") is None, reason="redis-tools is not installed")
+@pytest.mark.usefixtures("redis_cli")
 def test_idmp_replies_as_the_comments_say(shared_cluster: Cluster, client: redis.Redis) -> None:
     with running(IDMP_COMMANDS.replace("redis-cli", f"redis-cli -p {shared_cluster.ports[0]}"), ROOT) as shell:
         assert shell.process.wait(60) == 0

@@ -5,13 +5,12 @@ Each habit is tried on one node, on three nodes, and through a cluster client th
 
 import functools
 import pathlib
-import shutil
 import subprocess
 from collections.abc import Iterator
 
 import pytest
 import redis
-from conftest import Cluster, run_cluster, set_redirects, wait_until
+from conftest import Cluster, program_path, run_cluster, set_redirects, wait_until
 from redis.cluster import RedisCluster
 
 Client = redis.Redis | RedisCluster
@@ -155,10 +154,8 @@ def test_the_map_has_every_leader_and_no_dead_node(cluster: Cluster, client: Cli
 
 @pytest.fixture
 def real_redis(tmp_path: pathlib.Path) -> Iterator[redis.Redis]:
-    if not shutil.which("redis-server"):
-        pytest.skip("redis-server is not installed")
     path = tmp_path / "socket"
-    command = ["redis-server", "--port", "0", "--unixsocket", path, "--save", "", "--dir", tmp_path]
+    command = [program_path("redis-server"), "--port", "0", "--unixsocket", path, "--save", "", "--dir", tmp_path]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:
         try:
             wait_until(path.exists)

@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import signal
 import socket
 import time
@@ -12,17 +11,15 @@ from pathlib import Path
 
 import pytest
 import redis
-from conftest import ROOT, Cluster, wait_until
+from conftest import ROOT, Cluster, program_path, require, wait_until
 from manual import Terminal, as_shell, blocks, promised_output
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 ENTRY_ID = r"\b\d{13}-\d+\b"
 NGINX_STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
-# Debian installs the load balancers outside of an ordinary user's PATH.
-HAPROXY, NGINX = (shutil.which(name) or shutil.which(name, path="/usr/sbin") for name in ("haproxy", "nginx"))
 
-needs_redis_cli = pytest.mark.skipif(shutil.which("redis-cli") is None, reason="redis-tools is not installed")
+needs_redis_cli = pytest.mark.usefixtures("redis_cli")
 
 
 @pytest.fixture
@@ -88,6 +85,7 @@ def test_work_queues(terminal: Terminal) -> None:
 
 @needs_redis_cli
 def test_tls_from_nothing(terminal: Terminal) -> None:
+    program_path("openssl")
     script = "".join(as_shell(*block) for block in blocks("docs/tls.md"))
     output = terminal.run(script)
     # redis-cli exits with 0 after an error reply, so only the last client shows that the entry was added.
@@ -133,11 +131,10 @@ def check_that_a_dead_node_is_skipped(cluster: Cluster, port: int, key: str) -> 
         cluster.restart(2)
 
 
-@pytest.mark.skipif(HAPROXY is None, reason="haproxy is not installed")
 def test_haproxy(shared_cluster: Cluster, terminal: Terminal, key: str) -> None:
     port = terminal.base
     (terminal.directory / "haproxy.cfg").write_text(balancer_configuration("haproxy", shared_cluster, port))
-    terminal.start(f"exec {HAPROXY} -db -n 100 -f haproxy.cfg")
+    terminal.start(f"exec {program_path('haproxy')} -db -n 100 -f haproxy.cfg")
     check_that_a_dead_node_is_skipped(shared_cluster, port, key)
 
     # A frozen node closes no connection, so only the health check can free its blocked reader.
@@ -156,12 +153,12 @@ def test_haproxy(shared_cluster: Cluster, terminal: Terminal, key: str) -> None:
             os.kill(frozen, signal.SIGCONT)
 
 
-@pytest.mark.skipif(NGINX is None or not NGINX_STREAM_MODULE.exists(), reason="libnginx-mod-stream is not installed")
 def test_nginx(shared_cluster: Cluster, terminal: Terminal, key: str) -> None:
-    port = terminal.base
+    nginx, port = program_path("nginx"), terminal.base
+    require(NGINX_STREAM_MODULE.exists(), "the stream module of nginx")
     frame = f"load_module {NGINX_STREAM_MODULE};\ndaemon off;\npid nginx.pid;\nevents {{}}\n"
     (terminal.directory / "nginx.conf").write_text(frame + balancer_configuration("nginx", shared_cluster, port))
-    terminal.start(f'exec {NGINX} -e stderr -p "$PWD" -c nginx.conf')
+    terminal.start(f'exec {nginx} -e stderr -p "$PWD" -c nginx.conf')
     check_that_a_dead_node_is_skipped(shared_cluster, port, key)
 
 

@@ -3,11 +3,10 @@
 import json
 import os
 import pathlib
-import shutil
 import subprocess
 
 import pytest
-from conftest import wait_until
+from conftest import program_path, require, wait_until
 
 PROGRAM = pathlib.Path(__file__).parent / "node_redis" / "writer.js"
 # Where Debian installs modules.
@@ -16,13 +15,10 @@ STREAMS = 12
 ROUNDS = 40
 
 
-def is_installed():
-    if shutil.which("node") is None:
-        return False
-    return subprocess.run(["node", "-e", "require('redis')"], env=ENVIRONMENT, capture_output=True).returncode == 0
-
-
-pytestmark = pytest.mark.skipif(not is_installed(), reason="node-redis is not installed")
+@pytest.fixture(scope="module", autouse=True)
+def node_redis() -> None:
+    command = [program_path("node"), "-e", "require('redis')"]
+    require(subprocess.run(command, env=ENVIRONMENT, capture_output=True).returncode == 0, "node-redis")
 
 
 def redirections(cluster):

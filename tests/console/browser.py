@@ -2,11 +2,11 @@
 
 import importlib.metadata
 import os
-import shutil
 import time
 from collections.abc import Callable
 from pathlib import Path
 
+from clients.conftest import program_path
 from selenium import webdriver
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
@@ -29,9 +29,9 @@ FLAGS = [
 
 class Browser:
     def __init__(self) -> None:
-        driver = shutil.which("chromedriver")
         # Without a path, Selenium would download a driver.
-        assert driver, "install chromium and chromium-driver"
+        driver = program_path("chromedriver")
+        program_path("chromium")
         options = webdriver.ChromeOptions()
         for flag in FLAGS:
             options.add_argument(flag)

@@ -3,6 +3,7 @@
 import subprocess
 
 from browser import Browser
+from clients.conftest import program_path
 from nodes import PASSWORD, Nodes, add_user, fill
 from redis import Redis
 
@@ -157,6 +158,7 @@ def test_a_group_is_changed_without_the_script(page: Browser, nodes: Nodes, db: 
 
 
 def test_users_text_stays_text(page: Browser, nodes: Nodes, db: Redis) -> None:
+    program_path("redis-cli")
     markup = "<img src=x onerror=alert(1)>"
     name = markup.encode() + b"\"'&db=1#\n\xff$(echo)"
     entry = db.xadd(name, {markup: markup, "binary": b"\0\xff"})

@@ -7,17 +7,19 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "deploy/helm"
-HELM = ["kubernetes-helm"]
-CONTROL_PLANE = ["kubernetes-server=1.34", "kubernetes-client=1.34", "etcd"]
+CONDA = Path(os.environ.get("RIVERMARK_TEST_CONDA", ROOT / "target/conda"))
+HELM = CONDA / "kubernetes-helm/bin/helm"
+CONTROL_PLANE = [
+    CONDA / "kubernetes-server/bin" / name
+    for name in ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "etcd")
+]
 
 
-def install(program: str, packages: list[str]) -> Path | None:
-    """Returns the directory of `program`, after installing the packages from conda-forge if it is missing."""
-    prefix = Path(os.environ.get("RIVERMARK_TEST_CONDA", ROOT / "target/conda")) / packages[0].split("=")[0]
-    if not (prefix / "bin" / program).exists() and shutil.which("micromamba"):
-        create = ["micromamba", "create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix", str(prefix)]
-        subprocess.run([*create, *packages], timeout=300, check=False)
-    return prefix / "bin" if (prefix / "bin" / program).exists() else None
+def require(*programs: str | Path) -> None:
+    """Each is a path, or a name to look for in PATH."""
+    for program in programs:
+        if not shutil.which(program):
+            raise FileNotFoundError(f"`{program}` is missing: `cargo xtask setup` installs it")
 
 
 def binary() -> Path:
@@ -33,6 +35,7 @@ def run(*command: str | Path, stdin: str | None = None) -> str:
 
 def issue_certificate(directory: Path, names: list[str]) -> None:
     """Writes ca.crt, and tls.crt and tls.key for these DNS names."""
+    require("openssl")
     request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc"]
     authority, key = directory / "ca.crt", directory / "ca.key"
     run(*request, "-subj", "/CN=CA", "-addext", "keyUsage=keyCertSign", "-keyout", key, "-out", authority)

@@ -10,7 +10,7 @@ import pytest
 import yaml
 from containers import IMAGE_VARIABLES, expand
 from control_plane import Resource
-from programs import CHART, HELM, ROOT, binary, install, issue_certificate, run
+from programs import CHART, HELM, ROOT, binary, issue_certificate, require, run
 
 TEXT = "a\"b' #c: {{ d }} $(POD_NAME) $$ \\ <é>"
 VALUES: dict[str, Resource] = {
@@ -43,10 +43,8 @@ VALUES: dict[str, Resource] = {
 
 @pytest.fixture(scope="module")
 def helm() -> Path:
-    directory = install("helm", HELM)
-    if directory is None:
-        pytest.skip("`micromamba` is missing, or cannot install Helm from conda-forge")
-    return directory / "helm"
+    require(HELM)
+    return HELM
 
 
 def render(helm: Path, values: Resource, *flags: str) -> list[Resource]:

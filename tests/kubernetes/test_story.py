@@ -1,6 +1,5 @@
 """The life of a release on a real control plane. story.py runs it; the tests build on each other."""
 
-import os
 import time
 from pathlib import Path
 
@@ -11,7 +10,6 @@ from control_plane import CORE, NAMESPACE, ZONE_LABEL, Api, ApiError, wait_until
 from programs import issue_certificate, run
 from release import WAIT, Load, Release
 
-pytestmark = pytest.mark.skipif("RIVERMARK_TEST_ISOLATED" not in os.environ, reason="run story.py")
 VALUES = ["shards=6", "backup.enabled=true", "backup.suspend=true"]
 
 

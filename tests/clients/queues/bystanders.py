@@ -9,7 +9,6 @@
 
 import copy
 import re
-import shutil
 import subprocess
 import urllib.request
 from typing import Any
@@ -20,10 +19,10 @@ import test_coredis
 import test_faststream
 import test_uses
 import test_walrus
-from conftest import Disturbance, free_base_port, wait_until
+from conftest import Disturbance, free_base_port, program_path, wait_until
 from stage import FIELDS, GROUP, HOUR_MS, TIMEOUT, Stage, add, in_background, now_ms, read, set_policy
 
-EXPORTER = shutil.which("prometheus-redis-exporter")
+EXPORTER = "prometheus-redis-exporter"
 # None of these limits is reached. RETAIN-AGE is 50 years, because some programs choose ids in the past.
 GROUP_OPTIONS = "MAXDELIVER 20 DEADLETTER {dead} MAXPENDING 5000 PREFETCH 1000 CLOSEWAIT 600000"
 STREAM_OPTIONS = "RETAIN-AGE 1576800000 RETAIN-BYTES 1gb RETAIN-ACKED 0 DELAY-FIELD run_at GAP-ERROR 1"
@@ -155,7 +154,8 @@ def later_exporters_get_lag_and_nacked_entries(stage: Stage) -> None:
 def redis_exporter_reports_the_stream(stage: Stage) -> None:
     stream, address = stream_in_every_state(stage, "exporter"), f"127.0.0.1:{free_base_port(1)}"
     node = f"redis://127.0.0.1:{stage.ports[0]}"
-    command = [EXPORTER, "-redis.addr", node, "-web.listen-address", address, "-check-single-streams", stream]
+    command = [program_path(EXPORTER), "-redis.addr", node, "-web.listen-address", address]
+    command += ["-check-single-streams", stream]
     pages = []
 
     def scrape() -> bool:
@@ -189,5 +189,5 @@ BYSTANDERS = [
     go_redis_knows_every_field,
     keda_gets_its_three_metrics,
     later_exporters_get_lag_and_nacked_entries,
-    *([redis_exporter_reports_the_stream] if EXPORTER else []),
+    redis_exporter_reports_the_stream,
 ]

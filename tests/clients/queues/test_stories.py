@@ -11,8 +11,8 @@ import traceback
 import pytest
 import redis
 import test_taskiq
-from bystanders import BYSTANDERS
-from conftest import NODES, wait_until
+from bystanders import BYSTANDERS, EXPORTER
+from conftest import NODES, program_path, wait_until
 from stage import (
     FIELDS,
     GROUP,
@@ -331,6 +331,7 @@ CLUSTERS = [
 @pytest.mark.parametrize("kills", [False, True], ids=["undisturbed", "leader killed"])
 def test_stories(kills: bool) -> None:
     """One test for all of them, because they mostly wait. A failure names its story."""
+    program_path(EXPORTER)
 
     def run(nodes: int, shards: int, rounds: list[list[Story]]) -> None:
         with new_cluster(nodes, shards) as cluster:
