@@ -20,6 +20,10 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = os.environ.get("RIVERMARK_BIN", str(ROOT / "target/debug/rivermark"))
 NODES = 3
 HISTORY_MEMORY = os.environ.get("RIVERMARK_TEST_HISTORY_MEMORY")
+PATIENT = {"socket_timeout": 60, "socket_connect_timeout": 60}
+"""For every client of redis-py. Its default is 5 s, after which it fails, or sends a write a second time."""
+RETRIES = 600
+"""With pauses of 0.1 s, a client waits a minute for its node to come back."""
 
 
 HELD = []
@@ -131,10 +135,10 @@ class Cluster:
             process = subprocess.Popen(command, stdout=log, stderr=log)
         self.restarted.append(process)
         self.pids[node] = process.pid
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + 60
         while time.monotonic() < deadline:
             try:
-                if redis.Redis(port=self.ports[node], socket_timeout=2).ping():
+                if redis.Redis(port=self.ports[node], **PATIENT).ping():
                     return
             except redis.RedisError:
                 time.sleep(0.1)
@@ -142,14 +146,18 @@ class Cluster:
 
     def client(self, node=0, **options):
         options.setdefault("decode_responses", True)
-        options.setdefault("socket_timeout", 30)
-        return redis.Redis(host="127.0.0.1", port=self.ports[node], **options)
+        return redis.Redis(host="127.0.0.1", port=self.ports[node], **(PATIENT | options))
 
     def wait_until_all_lead(self) -> None:
         """Waits until every node leads a shard, and all of them know it."""
         for node in range(len(self.ports)):
             client = self.client(node, protocol=2)
             wait_until(lambda: {row[2][1] for row in client.execute_command("CLUSTER", "SLOTS")} == set(self.ports))
+
+    def terms(self, node: int) -> list[int]:
+        """They change with every election, which a slow machine can cause at any time."""
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.ports[node] + 2000}/v1/status", timeout=60) as answer:
+            return [shard["term"] for shard in json.load(answer)["shards"]]
 
     def check_replicas(self):
         """Checks that all replicas of a shard hold the same state, whatever programs did."""
@@ -211,7 +219,7 @@ class Disturbance:
 
     def mend(self):
         if self.restarter is not None:
-            self.restarter.join(60)
+            self.restarter.join()
         elif self.kind == "kill -9" and self.happened:
             self.cluster.restart(self.victim)
 

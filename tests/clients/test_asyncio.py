@@ -4,19 +4,20 @@ import asyncio
 
 import pytest
 import redis.asyncio
+from conftest import PATIENT, RETRIES, wait_until
 from redis.backoff import ConstantBackoff
 from redis.asyncio.retry import Retry
 
 
 def client_of(cluster, node, protocol, **options):
     return redis.asyncio.Redis(
-        port=cluster.ports[node], protocol=protocol, decode_responses=True, socket_timeout=30, **options
+        port=cluster.ports[node], protocol=protocol, decode_responses=True, **PATIENT, **options
     )
 
 
 def patient_client(cluster, node, protocol):
     """A client that retries for long enough to see its node come back."""
-    return client_of(cluster, node, protocol, retry=Retry(ConstantBackoff(0.1), 200))
+    return client_of(cluster, node, protocol, retry=Retry(ConstantBackoff(0.1), RETRIES))
 
 
 def entries_of(answer):
@@ -131,18 +132,21 @@ def test_a_cancelled_wait_leaves_nothing_behind(disturbed, key):
     """A coroutine that is cancelled in XREADGROUP gives up its wait: later entries go to other consumers."""
     cluster, disturbance = disturbed
 
+    def is_waiting() -> bool:
+        return any(row["name"] == "gone" and "b" in row["flags"] for row in cluster.client(0).client_list())
+
     async def program():
-        async with client_of(cluster, 0, 3) as client, client_of(cluster, 1, 3) as other:
+        async with client_of(cluster, 0, 3, client_name="gone") as client, client_of(cluster, 1, 3) as other:
             await client.xgroup_create(key, "group", id="0", mkstream=True)
             waiting = asyncio.create_task(client.xreadgroup("group", "gone", {key: ">"}, block=0))
-            await asyncio.sleep(0.2)
+            await asyncio.to_thread(wait_until, is_waiting)
             waiting.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await waiting
-            await asyncio.sleep(0.2)
+            await asyncio.to_thread(wait_until, lambda: not is_waiting())
             disturbance.strike()
             entry_id = await client.xadd(key, {"n": 1})
-            answer = await other.xreadgroup("group", "here", {key: ">"}, block=10000)
+            answer = await other.xreadgroup("group", "here", {key: ">"}, block=30000)
             assert [read for read, _ in entries_of(answer)] == [entry_id]
             consumers = {row["name"]: row["pending"] for row in await other.xinfo_consumers(key, "group")}
             assert consumers.get("gone", 0) == 0 and consumers["here"] == 1

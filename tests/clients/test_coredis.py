@@ -6,7 +6,7 @@ import collections
 import coredis
 import coredis.exceptions
 import pytest
-from conftest import Cluster
+from conftest import RETRIES, Cluster
 from coredis.patterns.streams import Consumer, GroupConsumer
 from coredis.retry import ConstantRetryPolicy
 
@@ -15,7 +15,7 @@ LOST = (coredis.exceptions.ConnectionError, TimeoutError, OSError)
 
 
 def client_of(cluster, node):
-    patience = ConstantRetryPolicy(LOST, retries=200, delay=0.1)
+    patience = ConstantRetryPolicy(LOST, retries=RETRIES, delay=0.1)
     return coredis.Redis(port=cluster.ports[node], decode_responses=True, retry_policy=patience)
 
 
@@ -23,10 +23,13 @@ def test_a_consumer_sees_everything_in_order(cut_off, key):
     """A consumer of two streams; both in the order of their entries."""
     cluster, disturbance = cut_off
     streams, numbers, seen = [f"{key}:a", f"{key}:b"], 60, collections.defaultdict(list)
+    # A consumer begins after the entries that exist when it starts.
+    started = asyncio.Event()
 
     async def consume():
         async with client_of(cluster, 0) as client:
             async with Consumer(client, streams, buffer_size=9, timeout=300) as consumer:
+                started.set()
                 while sum(map(len, seen.values())) < 2 * numbers:
                     stream, entry = await consumer.get_entry()
                     if entry:
@@ -34,7 +37,7 @@ def test_a_consumer_sees_everything_in_order(cut_off, key):
 
     async def program():
         consuming = asyncio.create_task(consume())
-        await asyncio.sleep(0.3)
+        await started.wait()
         async with client_of(cluster, 1) as client:
             for number in range(numbers):
                 if number == numbers // 2:
@@ -96,7 +99,7 @@ def test_its_cluster_client_follows_a_failover(cut_off, redirects, key):
     keys, rounds = [f"{key}:{n}" for n in range(6)], 20
 
     async def program():
-        patience = ConstantRetryPolicy((*LOST, coredis.exceptions.ClusterDownError), retries=200, delay=0.1)
+        patience = ConstantRetryPolicy((*LOST, coredis.exceptions.ClusterDownError), retries=RETRIES, delay=0.1)
         options = {"decode_responses": True, "retry_policy": patience}
         async with coredis.RedisCluster("127.0.0.1", cluster.ports[1], **options) as client:
             for number in range(rounds):

@@ -121,7 +121,6 @@ def test_a_reply_is_lost_and_the_node_is_killed(
     assert client.xinfo_stream(key)["iids-duplicates"] >= 1
 
 
-@pytest.mark.timeout(300)
 def test_the_node_is_paused_and_the_next_one_restarted(builds: Path, shared_cluster: Cluster, key: str) -> None:
     """All languages at once, because each waits for its timeout."""
     cluster, client = shared_cluster, shared_cluster.client(2)

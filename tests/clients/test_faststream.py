@@ -8,12 +8,17 @@ import collections
 
 import pytest
 import redis.exceptions
+from conftest import PATIENT, Cluster
 from faststream import AckPolicy
 from faststream.redis import RedisBroker, RedisStreamMessage, StreamSub
 
 
 def broker_of(cluster, node):
-    return RedisBroker(f"redis://127.0.0.1:{cluster.ports[node]}", logger=None)
+    return RedisBroker(f"redis://127.0.0.1:{cluster.ports[node]}", logger=None, **PATIENT)
+
+
+def is_all_acked(cluster: Cluster, key: str) -> bool:
+    return cluster.client(1).xpending(key, "workers")["pending"] == 0
 
 
 async def until(condition):
@@ -48,7 +53,7 @@ def test_a_group_claims_what_failed(cut_off, key):
                 if job == jobs // 2:
                     disturbance.strike()
                 await producer.publish(job, stream=key)
-            await until(lambda: len(done) == jobs)
+            await until(lambda: len(done) == jobs and is_all_acked(cluster, key))
 
     asyncio.run(program())
     assert sorted(done) == list(range(jobs)) and len(failed) == jobs // 25
@@ -102,7 +107,7 @@ def test_a_second_consumer_takes_over_by_autoclaim(disturbed, key):
             assert len(crashed[0][1]) == 20
             disturbance.strike()
             await broker.start()
-            await until(lambda: len(taken) == 20)
+            await until(lambda: len(taken) >= 20 and is_all_acked(cluster, key))
 
     asyncio.run(program())
     # Not in order: a scan that begins just before the entries have been idle for long enough continues with
@@ -123,7 +128,7 @@ def test_one_entry_at_a_time(disturbed, key):
             await broker.publish("one", stream=key, headers={"source": "test"})
             disturbance.strike()
             await broker.publish("two", stream=key)
-            first, second = await subscriber.get_one(timeout=10), await subscriber.get_one(timeout=10)
+            first, second = await subscriber.get_one(timeout=30), await subscriber.get_one(timeout=30)
             assert (await first.decode(), first.headers["source"]) == ("one", "test")
             assert await second.decode() == "two"
             assert await subscriber.get_one(timeout=0.2) is None

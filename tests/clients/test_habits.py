@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 import redis
-from conftest import Cluster, program_path, run_cluster, set_redirects, wait_until
+from conftest import PATIENT, Cluster, program_path, run_cluster, set_redirects, wait_until
 from redis.cluster import RedisCluster
 
 Client = redis.Redis | RedisCluster
@@ -40,7 +40,7 @@ def client(cluster: Cluster, way: str) -> Iterator[Client]:
         yield cluster.client()
         return
     set_redirects(cluster, "yes")
-    with RedisCluster("127.0.0.1", cluster.ports[0], decode_responses=True, socket_timeout=30) as routed:
+    with RedisCluster("127.0.0.1", cluster.ports[0], decode_responses=True, **PATIENT) as routed:
         yield routed
     set_redirects(cluster, "no")
 
@@ -159,7 +159,7 @@ def real_redis(tmp_path: pathlib.Path) -> Iterator[redis.Redis]:
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:
         try:
             wait_until(path.exists)
-            yield redis.Redis(unix_socket_path=str(path), decode_responses=True)
+            yield redis.Redis(unix_socket_path=str(path), decode_responses=True, **PATIENT)
         finally:
             server.kill()
 

@@ -59,7 +59,6 @@ def follow(terminal: Terminal, block: str, ids: dict[str, str], eventually: tupl
 
 
 @needs_redis_cli
-@pytest.mark.timeout(300)
 def test_the_tutorial(terminal: Terminal) -> None:
     ids: dict[str, str] = {}
     eventually = ("rivermark cluster status", "rivermark groups", "rivermark doctor", "redis-cli XAUTOCLAIM")

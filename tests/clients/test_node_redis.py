@@ -35,7 +35,7 @@ def leaders(cluster):
 def test_cluster_client_follows_a_failover(cut_off, redirects, key):
     cluster, disturbance = cut_off
     wait_until(lambda: leaders(cluster) == set(cluster.ports))
-    before = redirections(cluster)
+    before, terms = redirections(cluster), cluster.terms(1)
     command = ["node", str(PROGRAM), str(cluster.ports[1]), key, str(STREAMS), str(ROUNDS)]
     with subprocess.Popen(command, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as program:
         assert program.stdout.readline() == "half\n"
@@ -47,5 +47,5 @@ def test_cluster_client_follows_a_failover(cut_off, redirects, key):
     disturbance.mend()
     moved = redirections(cluster) - before
     # Every redirection leads straight to the leader. A client that was sent in circles would count hundreds.
-    bound = 8 * STREAMS if redirects and disturbance.happened and disturbance.kind == "kill -9" else 0
+    bound = 8 * STREAMS if redirects and cluster.terms(1) != terms else 0
     assert moved <= bound, moved

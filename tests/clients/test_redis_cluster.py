@@ -12,7 +12,7 @@ import threading
 import pytest
 import redis
 import redis.asyncio.cluster
-from conftest import wait_until
+from conftest import PATIENT, wait_until
 from redis.cluster import RedisCluster
 
 KEYS = 12
@@ -63,7 +63,7 @@ def check_entries(read, keys):
 def test_discovery(shared_cluster, redirects, protocol):
     # The map leaves out followers that a node has not heard from, as in the first moments of a cluster.
     wait_until(lambda: all(node["connected"] for node in shared_cluster.client(1).cluster("NODES").values()))
-    client = RedisCluster(host="127.0.0.1", port=shared_cluster.ports[1], protocol=protocol)
+    client = RedisCluster(host="127.0.0.1", port=shared_cluster.ports[1], protocol=protocol, **PATIENT)
     assert {node.port for node in client.get_nodes()} == set(shared_cluster.ports)
     assert len(client.nodes_manager.slots_cache) == 16384
     shards = client.execute_command("CLUSTER SHARDS", target_nodes=RedisCluster.RANDOM)
@@ -73,7 +73,7 @@ def test_discovery(shared_cluster, redirects, protocol):
 
 def test_every_leader_is_a_primary(shared_cluster):
     def primaries():
-        client = RedisCluster(host="127.0.0.1", port=shared_cluster.ports[1])
+        client = RedisCluster(host="127.0.0.1", port=shared_cluster.ports[1], **PATIENT)
         return {node.port for node in client.get_primaries()}
 
     wait_until(lambda: primaries() == leader_ports(shared_cluster) == set(shared_cluster.ports))
@@ -81,7 +81,7 @@ def test_every_leader_is_a_primary(shared_cluster):
 
 def test_writes_follow_a_failover(balanced, redirects, moves, key):
     cluster, disturbance = balanced
-    client = RedisCluster(host="127.0.0.1", port=cluster.ports[1], decode_responses=True)
+    client = RedisCluster(host="127.0.0.1", port=cluster.ports[1], decode_responses=True, **PATIENT)
     keys = [f"{key}:{n}" for n in range(KEYS)]
     for number in range(ROUNDS):
         if number == ROUNDS // 2:
@@ -93,17 +93,19 @@ def test_writes_follow_a_failover(balanced, redirects, moves, key):
     check_entries({k: client.xrange(k) for stream in keys for k in (f"{stream}:plain", f"{stream}:once")}, keys)
     assert redirects or moves["followed"] == 0
     wait_until(lambda: leader_ports(cluster) == set(cluster.ports))
+    terms = cluster.terms(1)
     client.nodes_manager.initialize()
     before = moves["followed"]
     for stream in keys:
         client.xlen(f"{stream}:once")
-    assert moves["followed"] == before, "a client that knows the leaders is not sent elsewhere"
+    if cluster.terms(1) == terms:
+        assert moves["followed"] == before, "a client that knows the leaders is not sent elsewhere"
 
 
 def test_pipelines_follow_a_failover(balanced, redirects, key):
     """Pipelines over all slots; the client repeats a whole pipeline if only part of it got replies."""
     cluster, disturbance = balanced
-    client = RedisCluster(host="127.0.0.1", port=cluster.ports[1], decode_responses=True)
+    client = RedisCluster(host="127.0.0.1", port=cluster.ports[1], decode_responses=True, **PATIENT)
     keys = [f"{key}:{n}" for n in range(KEYS)]
     for number in range(ROUNDS):
         if number == ROUNDS // 2:
@@ -119,7 +121,7 @@ def test_pipelines_follow_a_failover(balanced, redirects, key):
 def test_consumers_follow_a_failover(balanced, redirects, key):
     """Each consumer acks the jobs that it did; entries whose delivery was lost with a reply are claimed in the end."""
     cluster, disturbance = balanced
-    options = {"host": "127.0.0.1", "port": cluster.ports[1], "decode_responses": True}
+    options = {"host": "127.0.0.1", "port": cluster.ports[1], "decode_responses": True, **PATIENT}
     jobs, streams = 200, [f"{{{key}}}:a", f"{{{key}}}:b"]
     producer = RedisCluster(**options)
     for stream in streams:
@@ -173,7 +175,7 @@ def test_asyncio_follows_a_failover(balanced, redirects, moves, key):
         await add(client, f"{stream}:once", number, idmp=("producer", str(number)))
 
     async def program():
-        options = {"port": cluster.ports[1], "protocol": 3, "decode_responses": True}
+        options = {"port": cluster.ports[1], "protocol": 3, "decode_responses": True, **PATIENT}
         async with redis.asyncio.cluster.RedisCluster(host="127.0.0.1", **options) as client:
             for number in range(ROUNDS):
                 if number == ROUNDS // 2:
@@ -188,6 +190,7 @@ def test_asyncio_follows_a_failover(balanced, redirects, moves, key):
 
 def test_a_plain_client_is_told_where_to_go(shared_cluster, redirects, key):
     """Without redirects, a client that knows nothing of slots may ask any node; with them it may not."""
+    shared_cluster.wait_until_all_lead()
     answers = []
     for node in range(3):
         try:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from conftest import BINARY, Cluster, run_cluster, set_redirects
+from conftest import BINARY, PATIENT, Cluster, run_cluster, set_redirects
 from redis.cluster import RedisCluster
 
 KEYS = 16
@@ -53,7 +53,7 @@ def test_no_client_sees_an_error(cluster: Cluster, redirects: str, key: str) -> 
     is_over = threading.Event()
 
     def repeat(one_round: Callable[[RedisCluster, list[str], int], None]) -> None:
-        client = RedisCluster(host="127.0.0.1", port=cluster.ports[1], decode_responses=True, protocol=2)
+        client = RedisCluster(host="127.0.0.1", port=cluster.ports[1], decode_responses=True, protocol=2, **PATIENT)
         keys, rounds = [f"{key}:{one_round.__name__}:{n}" for n in range(KEYS)], 0
         while not is_over.is_set():
             rounds += 1
@@ -71,4 +71,4 @@ def test_no_client_sees_an_error(cluster: Cluster, redirects: str, key: str) -> 
             is_over.set()
         for finished in clients:
             finished.result()
-    assert len(RedisCluster(host="127.0.0.1", port=cluster.ports[1]).nodes_manager.slots_cache) == 16384
+    assert len(RedisCluster(host="127.0.0.1", port=cluster.ports[1], **PATIENT).nodes_manager.slots_cache) == 16384

@@ -4,7 +4,7 @@ import asyncio
 from functools import partial
 
 import redis.asyncio.sentinel
-from conftest import Cluster, Disturbance, wait_until
+from conftest import PATIENT, Cluster, Disturbance, wait_until
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from redis.sentinel import Sentinel
@@ -26,7 +26,7 @@ def try_to_add(master: redis.Redis, key: str, number: int) -> bool:
 
 
 def test_a_producer_goes_on_when_its_master_is_killed(shared_cluster: Cluster, protocol: int, key: str) -> None:
-    options = {"protocol": protocol, "socket_timeout": 30, "retry": Retry(NoBackoff(), 0)}
+    options = {"protocol": protocol, "retry": Retry(NoBackoff(), 0), **PATIENT}
     sentinel = Sentinel(addresses(shared_cluster), min_other_sentinels=2, sentinel_kwargs=options)
     options = {**options, "decode_responses": True}
     master = sentinel.master_for("mymaster", **options)
@@ -47,7 +47,7 @@ def test_a_producer_goes_on_when_its_master_is_killed(shared_cluster: Cluster, p
 
 def test_the_client_for_asyncio_finds_a_master(shared_cluster: Cluster, key: str) -> None:
     async def program() -> int:
-        sentinel = redis.asyncio.sentinel.Sentinel(addresses(shared_cluster))
+        sentinel = redis.asyncio.sentinel.Sentinel(addresses(shared_cluster), **PATIENT)
         async with sentinel.master_for("mymaster") as master:
             await master.xadd(key, {"field": "value"})
             return await master.xlen(key)

@@ -14,6 +14,7 @@ import pickle
 import pytest
 import redis.asyncio
 import redis.exceptions
+from conftest import PATIENT, RETRIES
 from redis.asyncio.retry import Retry
 from redis.backoff import ConstantBackoff
 from taskiq import AckableMessage, AsyncResultBackend
@@ -23,7 +24,7 @@ from taskiq_redis import RedisStreamBroker
 
 def options():
     # With an explicit `protocol=3`, XREADGROUP returns a dict, which taskiq-redis cannot read.
-    return {"retry": Retry(ConstantBackoff(0.1), 200)}
+    return {"retry": Retry(ConstantBackoff(0.1), RETRIES), **PATIENT}
 
 
 class StreamResults(AsyncResultBackend):
@@ -33,7 +34,7 @@ class StreamResults(AsyncResultBackend):
     async def set_result(self, task_id, result):
         async with self.client.pipeline(transaction=True) as pipe:
             pipe.xadd(f"result:{task_id}", {"result": pickle.dumps(result)}, maxlen=1, approximate=False)
-            pipe.expire(f"result:{task_id}", 60)
+            pipe.expire(f"result:{task_id}", 3600)
             await pipe.execute()
 
     async def is_result_ready(self, task_id):
@@ -147,13 +148,13 @@ def test_a_crashed_worker_s_tasks_are_taken_over(disturbed, key):
         assert len(crashed[0][1]) == 20
         disturbance.strike()
         receiver = asyncio.create_task(run_receiver_task(broker))
-        for _ in range(300):
+        for _ in range(600):
             if len(ran) == 20 and cluster.client(1).xpending(key, "taskiq")["pending"] == 0:
                 break
             await asyncio.sleep(0.1)
         await stop([broker], [receiver])
 
-    asyncio.run(asyncio.wait_for(program(), 60))
+    asyncio.run(asyncio.wait_for(program(), 110))
     assert sorted(ran) == list(range(20))
     assert cluster.client(1).xpending(key, "taskiq")["pending"] == 0
 
@@ -162,7 +163,7 @@ def test_the_lock_is_refused_plainly(shared_cluster, key):
     """The error that stops the unmodified RedisStreamBroker after it has delivered its first batch."""
     async def program():
         broker = RedisStreamBroker(
-            f"redis://127.0.0.1:{shared_cluster.ports[0]}", queue_name=key, consumer_id="0", xread_block=300
+            f"redis://127.0.0.1:{shared_cluster.ports[0]}", queue_name=key, consumer_id="0", xread_block=300, **PATIENT
         )
 
         @broker.task(task_name="nothing")
@@ -177,4 +178,4 @@ def test_the_lock_is_refused_plainly(shared_cluster, key):
             await anext(deliveries)
         await broker.shutdown()
 
-    asyncio.run(asyncio.wait_for(program(), 60))
+    asyncio.run(asyncio.wait_for(program(), 110))

@@ -5,7 +5,7 @@ import ssl
 
 import pytest
 import redis
-from conftest import NODES, Cluster, run_cluster
+from conftest import NODES, PATIENT, Cluster, run_cluster
 
 
 class TlsCluster(Cluster):
@@ -21,7 +21,7 @@ class TlsCluster(Cluster):
             "ssl_ca_certs": str(self.certificates / "ca.crt"),
             "ssl_check_hostname": True,
             "decode_responses": True,
-            "socket_timeout": 30,
+            **PATIENT,
         }
         if certificate:
             options["ssl_certfile"] = str(self.certificates / f"{certificate}.crt")
@@ -80,7 +80,7 @@ def test_no_certificate_no_service(tls_cluster):
     with pytest.raises(redis.ConnectionError):
         tls_cluster.tls_client(0, certificate=None).ping()
     with pytest.raises(redis.ConnectionError):
-        redis.Redis(host="127.0.0.1", port=tls_cluster.tls_ports[0], socket_timeout=10).ping()
+        redis.Redis(host="127.0.0.1", port=tls_cluster.tls_ports[0], **PATIENT).ping()
 
 
 def test_a_node_dies_and_returns(tls_cluster, key):

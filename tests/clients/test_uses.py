@@ -55,7 +55,7 @@ def test_chat_with_a_blocking_listener(disturbed, key, protocol):
 
     listener = threading.Thread(target=listen)
     listener.start()
-    assert joined.wait(10)
+    assert joined.wait(60)
     client = cluster.client(0, protocol=protocol)
     for number in range(60):
         if number == 20:

@@ -9,13 +9,14 @@ import datetime
 import threading
 
 import redis
+from conftest import PATIENT, RETRIES
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 from walrus import Database
 
 
 def database(cluster, node, **options):
-    return Database(host="127.0.0.1", port=cluster.ports[node], socket_timeout=30, **options)
+    return Database(host="127.0.0.1", port=cluster.ports[node], **PATIENT, **options)
 
 
 def test_a_stream_as_a_container(disturbed, key):
@@ -48,7 +49,7 @@ def test_consumers_of_a_group(cut_off, key):
 
     def work(name):
         try:
-            patient = Retry(ConstantBackoff(0.1), 200)
+            patient = Retry(ConstantBackoff(0.1), RETRIES)
             group = database(cluster, 0, retry=patient).consumer_group("workers", streams, consumer=name)
             while len(done) < jobs:
                 batches = group.read(count=4, block=300)

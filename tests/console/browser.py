@@ -37,6 +37,8 @@ class Browser:
             options.add_argument(flag)
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         self.driver = webdriver.Chrome(options, webdriver.ChromeService(driver))
+        # For axe, which takes seconds even on an idle machine.
+        self.driver.set_script_timeout(100)
         self.open, self.run = self.driver.get, self.driver.execute_script
 
     def reset(self) -> None:

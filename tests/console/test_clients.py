@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from browser import Browser
-from clients.conftest import wait_until
+from clients.conftest import PATIENT, wait_until
 from nodes import PASSWORD, Nodes, add_user, fill
 from redis import Redis
 
@@ -23,7 +23,8 @@ def blocked_reader(nodes: Nodes, node: int, name: str) -> socket.socket:
 
 def test_a_connection_to_another_node_is_found_and_closed(page: Browser, nodes: Nodes, db: Redis) -> None:
     add_user(db, "shop")
-    producers = [Redis(port=port, client_name="checkout", username="shop", password=PASSWORD) for port in nodes.ports]
+    options = {"client_name": "checkout", "username": "shop", "password": PASSWORD, **PATIENT}
+    producers = [Redis(port=port, **options) for port in nodes.ports]
     for producer in producers:
         fill(producer, f"orders:{producer.client_id()}:{id(producer)}", 40)
     with blocked_reader(nodes, 2, "billing-<b>1") as doomed, blocked_reader(nodes, 1, "billing-2") as other:

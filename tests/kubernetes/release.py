@@ -53,13 +53,13 @@ class Release:
 
     def client(self, address: str) -> redis.Redis:
         retry = Retry(NoBackoff(), 0)
-        return redis.Redis(address, password=self.password(), socket_timeout=15, retry=retry, protocol=2)
+        return redis.Redis(address, password=self.password(), socket_timeout=30, retry=retry, protocol=2)
 
     def status(self) -> Resource:
         endpoints = self.endpoints()
         if not endpoints:
             raise ConnectionError("no pod is ready")
-        with urllib.request.urlopen(f"http://{endpoints[min(endpoints)]}:8379/v1/status", timeout=10) as response:
+        with urllib.request.urlopen(f"http://{endpoints[min(endpoints)]}:8379/v1/status", timeout=30) as response:
             return json.load(response)
 
     def settle(self, nodes: int) -> None:
@@ -118,7 +118,7 @@ class Load:
             self.endpoints = self.release.endpoints()
             for node, address in self.endpoints.items():
                 try:
-                    urllib.request.urlopen(f"http://{address}:8379/servingz", timeout=2).close()
+                    urllib.request.urlopen(f"http://{address}:8379/servingz", timeout=30).close()
                 except OSError:
                     self.not_serving.append(node)
 

@@ -88,7 +88,7 @@ def test_a_node_accepts_its_configuration(helm: Path, name: str, tmp_path: Path)
         variables[variable["name"]] = f"{tmp_path}{value}" if value.startswith("/") else value
     # A node opens its data directory after it has checked its settings, and before it uses the network.
     (tmp_path / "data/node").touch()
-    result = subprocess.run([binary(), *container["args"]], env=variables, capture_output=True, text=True, timeout=20)
+    result = subprocess.run([binary(), *container["args"]], env=variables, capture_output=True, text=True, timeout=60)
     assert result.returncode != 0
     assert f"{tmp_path}/data/node" in result.stderr.splitlines()[-1]
 

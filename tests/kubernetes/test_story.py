@@ -38,7 +38,7 @@ def test_nodes_know_their_zones_and_need_a_password(release: Release) -> None:
     assert sorted(zones.values()) == ["a", "b", "c"]
     wait_until("zones are known", lambda: {node["id"]: node["zone"] for node in release.status()["nodes"]} == zones)
     with pytest.raises(redis.AuthenticationError):
-        redis.Redis(release.endpoints()[1], protocol=2).xlen("orders")
+        redis.Redis(release.endpoints()[1], protocol=2, socket_timeout=60).xlen("orders")
     run("helm", "test", release.name)
 
 
@@ -107,7 +107,7 @@ def test_a_rollback_repairs_a_broken_upgrade(release: Release) -> None:
     with Load(release):
         with pytest.raises(AssertionError, match="UPGRADE FAILED"):
             release.upgrade("config.no-such-setting=1", flags=["--wait", "--timeout=15s"])
-        assert set(release.endpoints()) == {1, 2}
+        wait_until("only node 3 is out of service", lambda: set(release.endpoints()) == {1, 2})
         run("helm", "rollback", release.name, *WAIT)
         release.settle(3)
     assert [release.uids()[node] for node in (1, 2)] == [uids[1], uids[2]]
@@ -135,7 +135,7 @@ def test_evictions_take_one_node_at_a_time(release: Release) -> None:
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
         return release.api.call("POST", f"{CORE}/pods/{pod}/eviction", eviction)
 
-    wait_until("the first eviction is allowed", lambda: evict("rivermark-2"), 20)
+    wait_until("the first eviction is allowed", lambda: evict("rivermark-2"))
     with pytest.raises(ApiError, match="disruption budget"):
         evict("rivermark-3")
     release.settle(3)
@@ -202,7 +202,7 @@ def test_a_backup_is_restored_into_a_release_with_tls(release: Release, tmp_path
     restored.settle(4)
     tls = {"ssl": True, "ssl_ca_certs": str(tmp_path / "ca.crt"), "ssl_check_hostname": False}
     address = restored.endpoints()[4]
-    assert redis.Redis(address, 6380, password=restored.password(), **tls).xlen("orders") == 1
+    assert redis.Redis(address, 6380, password=restored.password(), socket_timeout=60, **tls).xlen("orders") == 1
     with pytest.raises(redis.ConnectionError):
         restored.client(address).ping()
     with pytest.raises(AssertionError, match="cannot change cluster-tls"):

@@ -10,7 +10,7 @@ const { createCluster } = require('redis');
 
 const [port, key, streams, rounds] = [process.argv[2], process.argv[3], Number(process.argv[4]), Number(process.argv[5])];
 const PASSING = /^(LOADING|CLUSTERDOWN|TRYAGAIN|TIMEOUT) /;
-const ATTEMPTS_MAX = 200;
+const ATTEMPTS_MAX = 600;
 
 async function persist(command) {
   for (let attempt = 1; ; attempt++) {

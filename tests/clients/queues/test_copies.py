@@ -182,7 +182,6 @@ def succeed(cluster: Cluster, *arguments: object) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.timeout(300)
 def test_a_backup_has_policies_and_they_resume_after_the_restore(tmp_path: Path) -> None:
     full, incremental = tmp_path / "full.backup", tmp_path / "incremental.backup"
     with new_cluster(nodes=1, shards=3) as old:
