@@ -16,8 +16,9 @@ URL = os.environ["REDIS_URL"]
 PROTOCOL = int(os.environ.get("PROTOCOL", "2"))
 
 
-def connect() -> redis.Redis:
-    return redis.Redis.from_url(URL, protocol=PROTOCOL, socket_timeout=2)
+def connect(timeout: float = 2) -> redis.Redis:
+    """The short timeout frees the loops from a node that is cut off."""
+    return redis.Redis.from_url(URL, protocol=PROTOCOL, socket_timeout=timeout)
 
 
 def producer() -> None:
@@ -58,6 +59,6 @@ def quitter() -> None:
 
 if __name__ == "__main__":
     for command in os.environ.get("SETUP", "").splitlines():
-        connect().execute_command(*command.split())
+        connect(timeout=60).execute_command(*command.split())
     for part in sys.argv[1:]:
         threading.Thread(target={"producer": producer, "worker": worker, "quitter": quitter}[part]).start()

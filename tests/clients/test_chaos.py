@@ -13,12 +13,12 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 import redis
 import tomllib
-from conftest import BINARY, ROOT, free_base_port, wait_until
+from conftest import BINARY, PATIENT, ROOT, free_base_port, wait_until
 
 CARELESS = pathlib.Path(__file__).with_name("careless_program.py")
 FIRST_COMMAND, SUITE = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/chaos.md").read_text(), re.S)
@@ -55,6 +55,10 @@ def in_background(port: int, *arguments: object, binary: str = BINARY, **options
             run.kill()
 
 
+def connect(port: int) -> redis.Redis:
+    return redis.Redis(port=port, **PATIENT)
+
+
 def reply(port: int, command: str, timeout: float = 60) -> bytes | None:
     """The beginning of the reply: empty if the connection is refused or closed, None if it stays silent."""
     try:
@@ -84,9 +88,34 @@ def test_the_usual_mistakes_are_found_and_each_has_its_cure(port: int, tmp_path:
     assert page.index("findings in the program") < page.index("<svg")
 
 
+def worker_with_lost_replies(port: int, *options: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    """The verdict on the careless worker. Its progress paces the fault, which a schedule would not wait for."""
+
+    def wait_for_reads() -> None:
+        """Until two deliveries have followed the first, so that the worker has sent a read and seen its outcome."""
+        cursors = set()
+
+        def has_moved_on() -> bool:
+            assert run.poll() is None, run.stdout.read()
+            # The stream may not exist yet.
+            with suppress(redis.ResponseError):
+                cursors.update(group["last-delivered-id"] for group in observer.xinfo_groups("orders"))
+            return len(cursors) > 3
+
+        wait_until(has_moved_on)
+
+    arguments = [*options, "--feed", "orders", "--", sys.executable, CARELESS, "worker"]
+    with in_background(port, *arguments, env=os.environ | variables) as run, connect(port + 1) as observer:
+        wait_for_reads()
+        control(port, "inject", "lost-reply", "--node", 1)
+        wait_for_reads()
+        control(port, "heal")
+        wait_for_reads()
+        return chaos(port, "stop")
+
+
 def test_a_feed_serves_a_worker_that_speaks_resp3(port: int) -> None:
-    options = ["--faults", "lost-reply", "--duration", "1s", "--settle", "2s", "--feed", "orders"]
-    result = chaos(port, *options, "--", sys.executable, CARELESS, "worker", env={"PROTOCOL": "3"})
+    result = worker_with_lost_replies(port, "--settle", "2s", PROTOCOL="3")
     assert result.returncode == 1, result.stdout + result.stderr
     assert "Rivermark: passed" in result.stdout and "never acknowledged" in result.stdout
     assert "1 finding in the program" in result.stdout
@@ -99,8 +128,7 @@ def test_a_worker_that_never_claims_is_correct_under_a_policy(port: int, retenti
         "XGROUP CREATE orders billing 0 MKSTREAM",
         f"XCFGSET orders {retention}",
     ]
-    options = ["--faults", "lost-reply", "--duration", "1s", "--feed", "orders"]
-    result = chaos(port, *options, "--", sys.executable, CARELESS, "worker", env={"SETUP": "\n".join(commands)})
+    result = worker_with_lost_replies(port, SETUP="\n".join(commands))
     assert result.returncode == 0, result.stdout + result.stderr
     assert "does not model group policies" in " ".join(result.stdout.split())
 
@@ -140,7 +168,7 @@ def test_each_fault_takes_effect_without_root_and_rivermark_keeps_its_promises(p
             control(port, "inject", "kill-all")
             assert [reply(port + node, "PING") for node in range(3)] == [b""] * 3
             control(port, "heal")
-            processes = [redis.Redis(port=port + node).info()["process_id"] for node in range(3)]
+            processes = [connect(port + node).info()["process_id"] for node in range(3)]
             control(port, "inject", "rolling-restart")
             assert not any(pathlib.Path(f"/proc/{process}").exists() for process in processes)
             stopped = chaos(port, "stop")
@@ -150,9 +178,9 @@ def test_each_fault_takes_effect_without_root_and_rivermark_keeps_its_promises(p
 
 def test_an_entry_that_disappears_fails_rivermark(port: int, tmp_path: pathlib.Path) -> None:
     with in_background(port, "--no-load", "--data-dir", tmp_path):
-        entry_id = redis.Redis(port=port).xadd("orders", {"f": "v"}).decode()
+        entry_id = connect(port).xadd("orders", {"f": "v"}).decode()
         [config] = tmp_path.glob("*/node-1.toml")
-        assert redis.Redis(port=tomllib.loads(config.read_text())["port"]).xdel("orders", entry_id) == 1
+        assert connect(tomllib.loads(config.read_text())["port"]).xdel("orders", entry_id) == 1
         stopped = chaos(port, "stop")
     assert stopped.returncode == 1 and "Rivermark: FAILED" in stopped.stdout, stopped.stdout + stopped.stderr
     assert f"entry {entry_id}" in stopped.stdout and entry_id in config.with_name("history.jsonl").read_text()
@@ -160,12 +188,12 @@ def test_an_entry_that_disappears_fails_rivermark(port: int, tmp_path: pathlib.P
 
 def test_what_users_do_past_the_proxies_is_not_blamed_on_rivermark(port: int, tmp_path: pathlib.Path) -> None:
     with in_background(port, "--no-load"):
-        client, backup = redis.Redis(port=port), tmp_path / "backup"
+        client, backup = connect(port), tmp_path / "backup"
         client.xadd("orders", {"f": "v"})
         for command in (["backup", backup], ["restore", "--into", "old:", backup]):
             subprocess.run([BINARY, *command, "--address", f"127.0.0.1:{port + 2000}"], check=True, timeout=TIMEOUT)
         assert len(client.xrange("old:orders")) == 1
-        os.kill(redis.Redis(port=port + 1).info()["process_id"], signal.SIGKILL)
+        os.kill(connect(port + 1).info()["process_id"], signal.SIGKILL)
         wait_until(lambda: reply(port + 1, "XLEN orders") == b":1\r\n")
         stopped = chaos(port, "stop")
     assert stopped.returncode == 0, stopped.stdout + stopped.stderr
@@ -215,7 +243,7 @@ def test_a_killed_run_takes_its_program_and_its_nodes_with_it(port: int, tmp_pat
     script = "sleep 600 & echo $! > pid.new; redis-cli -u $REDIS_URL PING; mv pid.new pid; wait"
     with in_background(port, "--data-dir", tmp_path, "--", "sh", "-c", script, cwd=tmp_path):
         wait_until((tmp_path / "pid").exists)
-        processes = [(tmp_path / "pid").read_text().strip(), redis.Redis(port=port).info()["process_id"]]
+        processes = [(tmp_path / "pid").read_text().strip(), connect(port).info()["process_id"]]
     # A zombie has no executable.
     wait_until(lambda: not any(pathlib.Path(f"/proc/{process}/exe").exists() for process in processes))
 
