@@ -155,7 +155,7 @@ def redis_exporter_reports_the_stream(stage: Stage) -> None:
     stream, address = stream_in_every_state(stage, "exporter"), f"127.0.0.1:{free_base_port(1)}"
     node = f"redis://127.0.0.1:{stage.ports[0]}"
     command = [program_path(EXPORTER), "-redis.addr", node, "-web.listen-address", address]
-    command += ["-check-single-streams", stream]
+    command += ["-check-single-streams", stream, "-connection-timeout", f"{TIMEOUT}s"]
     pages = []
 
     def scrape() -> bool:

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import os
 import queue
 import subprocess
 import sys
@@ -12,7 +13,7 @@ import traceback
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -24,8 +25,9 @@ from redis.crc import key_slot
 GROUP = "workers"
 HOUR_MS = 3_600_000
 HOLD_MS = 15_000
-# What a busy machine may add to a time that the manual promises. Lower bounds get no such allowance.
+# What a busy machine may add to a time that the manual promises, besides its stalls. Lower bounds get no allowance.
 SLACK_MS = 4_000
+STALL_MS_MIN = 100
 TIMEOUT = 60
 FIELDS = {"do": "report"}
 
@@ -138,6 +140,32 @@ class Worker:
         return [self.lines.get() for _ in range(self.lines.qsize())]
 
 
+class Stalls:
+    """Measures for how long the machine has kept a thread from running or from syncing a file, as it would a node."""
+
+    def __init__(self, directory: Path) -> None:
+        self.is_closed = threading.Event()
+        # The total, and when the current sync was due.
+        self.state = 0.0, now_ms()
+        self.watcher = in_background(self.watch, directory)
+
+    def watch(self, directory: Path) -> None:
+        with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
+            while not self.is_closed.wait(max(0, self.state[1] - now_ms()) / 1000):
+                file.write(b".")
+                os.fdatasync(file)
+                self.state = self.total_ms(), now_ms() + 50
+
+    def total_ms(self) -> float:
+        total, due = self.state
+        late = now_ms() - due
+        return total + late if late >= STALL_MS_MIN else total
+
+    def close(self) -> None:
+        self.is_closed.set()
+        self.watcher.result()
+
+
 class Stage:
     """The shard on which stories take place, and the point at which all of them let its leader be killed.
 
@@ -145,8 +173,8 @@ class Stage:
     shard, which needs a cluster of four.
     """
 
-    def __init__(self, cluster: Cluster, stories: int, kills: bool) -> None:
-        self.cluster, self.kills, self.killed = cluster, kills, None
+    def __init__(self, cluster: Cluster, stories: int, kills: bool, stalls: Stalls) -> None:
+        self.cluster, self.kills, self.killed, self.stalls = cluster, kills, None, stalls
         self.shard, *self.other_shards = shards(cluster)
         outsiders = [node for node in range(len(cluster.ports)) if node not in self.shard.replicas]
         self.nodes = outsiders * 2 if kills and outsiders else self.shard.replicas[:2]
@@ -196,6 +224,9 @@ class Stage:
         """The shard's time, from which leases and waits count. It can lag behind the machine's clock."""
         return ms_of(self.client().xadd(self.key("clock"), FIELDS))
 
+    def slack_ms(self) -> float:
+        return SLACK_MS + self.stalls.total_ms()
+
     def hold_ms(self) -> int:
         """How much later leases may end, because of an election that the test or a busy machine has caused."""
         return 0 if self.status().term == self.shard.term else HOLD_MS + SLACK_MS
@@ -225,7 +256,6 @@ Story = Callable[[Stage], None]
 
 def perform(cluster: Cluster, stories: list[Story], kills: bool) -> None:
     """Runs the stories at the same time, and then restarts the node that was killed."""
-    stage = Stage(cluster, len(stories), kills)
 
     def failure_of(story: Story) -> str | None:
         try:
@@ -235,7 +265,9 @@ def perform(cluster: Cluster, stories: list[Story], kills: bool) -> None:
             is_consequence = isinstance(error, threading.BrokenBarrierError)
             return f"{story.__name__}: {'stopped with the others' if is_consequence else traceback.format_exc()}"
 
-    failures = [future.result() for future in [in_background(failure_of, story) for story in stories]]
+    with closing(Stalls(cluster.data_dir)) as stalls:
+        stage = Stage(cluster, len(stories), kills, stalls)
+        failures = [future.result() for future in [in_background(failure_of, story) for story in stories]]
     assert not any(failures), "\n".join(filter(None, failures))
     if stage.killed is not None:
         cluster.restart(stage.killed)

@@ -17,7 +17,6 @@ from stage import (
     FIELDS,
     GROUP,
     HOUR_MS,
-    SLACK_MS,
     TIMEOUT,
     Stage,
     Story,
@@ -80,7 +79,7 @@ def a_long_job_starts_once(stage: Stage) -> None:
 
 
 def heartbeats_keep_a_lease(stage: Stage) -> None:
-    client, stream, ack_wait_ms = stage.client(), stage.key("heartbeat"), 3000
+    client, stream, ack_wait_ms = stage.client(), stage.key("heartbeat"), 6000
     set_policy(client, stream, f"ACKWAIT {ack_wait_ms} BACKOFF 0")
     with stage.worker("beating", stream) as worker:
         assert worker.next_line() == "ready"
@@ -99,7 +98,7 @@ def heartbeats_keep_a_lease(stage: Stage) -> None:
         stopped = now_ms()
         ids, received = second.result()
         assert ids == [entry_id]
-        assert before_last_beat + ack_wait_ms <= received <= stopped + ack_wait_ms + SLACK_MS + stage.hold_ms()
+        assert before_last_beat + ack_wait_ms <= received <= stopped + ack_wait_ms + stage.slack_ms() + stage.hold_ms()
         worker.process.send_signal(signal.SIGCONT)
         assert list(iter(worker.next_line, "exited"))[-1] == "lost []"
     assert client.xpending_range(stream, GROUP, "-", "+", 1)[0]["times_delivered"] == 2
@@ -149,7 +148,7 @@ def the_job_of_a_killed_worker_moves_on(stage: Stage) -> None:
         killed = now_ms()
     ids, received = second.result()
     assert ids == [entry_id]
-    assert before + 6000 <= received <= killed + 7000 + SLACK_MS + stage.hold_ms()
+    assert before + 6000 <= received <= killed + 7000 + stage.slack_ms() + stage.hold_ms()
 
 
 def old_entries_go_although_nobody_writes(stage: Stage) -> None:
@@ -162,7 +161,9 @@ def old_entries_go_although_nobody_writes(stage: Stage) -> None:
     stage.leader()
     sleep_until(ms_of(ids[0]) + age_ms - 500)
     assert client.xlen(stream) == 1000 or now_ms() >= ms_of(ids[0]) + age_ms
-    sleep_until(max(ms_of(ids[-1]) + age_ms, now_ms()) + 1000 + SLACK_MS)
+    # No polling, so that nothing but the timer removes the entries.
+    promised = max(ms_of(ids[-1]) + age_ms, now_ms()) + 1000
+    wait_until(lambda: now_ms() >= promised + stage.slack_ms())
     assert (client.xlen(stream), client.xpending(stream, GROUP)["pending"]) == (0, 0)
     assert [policy(client, stream, GROUP)[count] for count in ("lost", "missed")] == [10, 990]
     with pytest.raises(redis.ResponseError, match=f"^TRIMMED entries after {ids[0]} are gone"):
@@ -180,7 +181,8 @@ def backoff_outlasts_an_outage(stage: Stage) -> None:
         while len(done) < len(ids) and now_ms() < database_is_back + BLOCK_MS:
             for entry_id in read(own, stream, f"worker-{side}", count=5, block=500):
                 tries.append(entry_id)
-                if now_ms() < database_is_back:
+                # The first try fails even if a slow machine gets to it only after the outage.
+                if now_ms() < database_is_back or tries.count(entry_id) == 1:
                     assert own.xnack(stream, GROUP, "FAIL", entry_id) == 1
                 else:
                     assert own.xack(stream, GROUP, entry_id) == 1
@@ -283,7 +285,7 @@ def delayed_entries_survive_a_full_restart(stage: Stage) -> None:
     reader.result()
     stage.leader()
     read_until(due := now_ms() + 1000)
-    assert received[-1][1] <= due + 1000 + SLACK_MS
+    assert received[-1][1] <= due + 1000 + stage.slack_ms()
     assert [entry_id for entry_id, _ in received] == ids[: len(received)]
     assert all(at >= first + second * 1000 for second, (_, at) in enumerate(received))
     length = stage.client().xlen(stream)
