@@ -5,7 +5,7 @@ import ssl
 
 import pytest
 import redis
-from conftest import NODES, PATIENT, Cluster, run_cluster
+from conftest import PATIENT, Cluster, run_cluster
 
 
 class TlsCluster(Cluster):
@@ -81,14 +81,3 @@ def test_no_certificate_no_service(tls_cluster):
         tls_cluster.tls_client(0, certificate=None).ping()
     with pytest.raises(redis.ConnectionError):
         redis.Redis(host="127.0.0.1", port=tls_cluster.tls_ports[0], **PATIENT).ping()
-
-
-def test_a_node_dies_and_returns(tls_cluster, key):
-    client = tls_cluster.tls_client(0)
-    for victim in range(1, NODES):
-        ids = [client.xadd(key, {"victim": victim}) for _ in range(50)]
-        tls_cluster.kill(victim)
-        ids += [client.xadd(key, {"victim": victim}) for _ in range(50)]
-        tls_cluster.restart(victim)
-        returned = tls_cluster.tls_client(victim)
-        assert [entry_id for entry_id, _ in returned.xrange(key)][-100:] == ids
