@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_backup::InMemoryBackup;
 use rivermark_commands::{NoBlobs, Outcome, Query};
 use rivermark_oracle::queues::Queue;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rivermark_cluster::{Command, Departure, GoalChange, NodeState, Shard, Topology};
 use rivermark_raft::AdminClient;

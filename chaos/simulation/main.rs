@@ -1,7 +1,7 @@
 //! Deterministic simulation: whole nodes and their clients run in one thread, on simulated time, network and disks. A
 //! seed determines the faults and everything else, and the oracle checks the result.
 //!
-//! `cargo xtask simulate` runs many seeds; docs/contributing/simulation.md says what it covers. Start reading at [`run::simulate`].
+//! `cargo test` runs a few seeds, and `cargo xtask simulate` many; docs/contributing/simulation.md says what it covers. Start reading at [`run::simulate`].
 
 mod backup;
 mod campaign;
@@ -23,6 +23,7 @@ mod operator;
 mod outcome;
 mod plan;
 mod queues;
+mod quick;
 mod resharding;
 mod run;
 mod scenario;
@@ -35,7 +36,7 @@ use std::process::ExitCode;
 use std::{io, panic};
 
 use anyhow::{Context, Result};
-use clap::Parser;
+use clap::{Parser, Subcommand};
 use parking_lot::Mutex;
 use rivermark_raft::mutants::{self, Mutant};
 use rustix::process::{Resource, Rlimit, setrlimit};
@@ -51,9 +52,9 @@ use crate::outcome::{Failure, FailureKind};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// CPU time after which a simulation counts as hung. Simulations take seconds, however busy the machine is. Those with
-/// queues or goals get as much again, and so do those that reshard.
-const CPU_SECONDS_MAX: u64 = 30;
+/// CPU time after which a simulation counts as hung. Most take seconds, and those with queues, goals or migrations up to a minute on a
+/// slow CPU.
+const CPU_SECONDS_MAX: u64 = 300;
 /// Deep enough for a debug build's futures.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
 
@@ -85,6 +86,9 @@ struct OneArguments {
 }
 
 fn main() -> Result<ExitCode> {
+    if !std::env::args().nth(1).is_some_and(|word| Arguments::has_subcommand(&word)) {
+        return Ok(quick::run());
+    }
     match Arguments::parse() {
         Arguments::One(arguments) => one(arguments),
         Arguments::Many(arguments) => campaign::run(&arguments),
@@ -104,9 +108,7 @@ static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 fn one(arguments: OneArguments) -> Result<ExitCode> {
     let OneArguments { seed, mutant, out, log } = arguments;
-    let extras = [queues::are_in_seed(seed) || goals::are_in_seed(seed), resharding::is_in_seed(seed)];
-    let cpu_seconds = CPU_SECONDS_MAX * (1 + extras.map(u64::from).iter().sum::<u64>());
-    setrlimit(Resource::Cpu, Rlimit { current: Some(cpu_seconds), maximum: None })?;
+    setrlimit(Resource::Cpu, Rlimit { current: Some(CPU_SECONDS_MAX), maximum: None })?;
     // Tasks swallow panics, but this hook still sees them.
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_cluster::{Command, GoalChange, Topology};
 use rivermark_raft::AdminClient;
 use rivermark_server::health::status::ClusterStatus;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::Result;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_cluster::{Command, GoalChange, Step, Topology, versions};
 use rivermark_fs::FileSystem;
 use rivermark_raft::{AdminClient, AdminError};

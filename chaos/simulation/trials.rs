@@ -16,7 +16,7 @@ use anyhow::{Result, bail};
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_cluster::{Topology, assign_slots};
 use rivermark_oracle::keyspace::{Action, Command, Key, Layout, Outcome, PipelineOrder, Trial};
 use rivermark_tests::Reply as Wire;
@@ -170,7 +170,7 @@ impl Trials {
         }
         let random = &mut *self.random.borrow_mut();
         let count = random.random_range(2..=3);
-        let chosen = (0..CHANGING_TAGS).choose_multiple(random, count);
+        let chosen = (0..CHANGING_TAGS).sample(random, count);
         (Layout::Changing, chosen.into_iter().map(|number| hash_tag(number, CHANGING_TAGS)).collect())
     }
 

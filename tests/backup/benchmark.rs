@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use rivermark_tests::{Cluster, Connection, environment_number, resp};
 
-use crate::contents::EVERYTHING;
-use crate::operator::{Operator, assert_equal, send};
+use crate::backup::contents::EVERYTHING;
+use crate::backup::operator::{Operator, assert_equal, send};
 
 const GROUPS: u64 = 1000;
 const PENDING_EACH: u64 = 100;

@@ -8,9 +8,9 @@ use rivermark_tests::cluster::binary;
 use rivermark_tests::ports::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::contents::{EVERYTHING, add_noise};
-use crate::operator::{Operator, ends, send};
-use crate::seaweedfs::{SECRET, SeaweedFs};
+use crate::backup::contents::{EVERYTHING, add_noise};
+use crate::backup::operator::{Operator, ends, send};
+use crate::backup::seaweedfs::{SECRET, SeaweedFs};
 
 struct Setup {
     store: SeaweedFs,

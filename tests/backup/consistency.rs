@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rivermark_tests::{Cluster, Connection, Reply};
 
-use crate::operator::{Operator, send};
+use crate::backup::operator::{Operator, send};
 
 const JOBS: i64 = 20_000;
 pub const TRANSACTION: &str = "MULTI \n XADD b * f v \n XADD a * f v \n EXEC";

@@ -1,7 +1,7 @@
 //! Data to back up.
 
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rivermark_tests::Cluster;
 
 /// Commands that leave five streams, with a sample of every kind of state that a cluster stores.

@@ -2,8 +2,8 @@
 
 use rivermark_tests::{Cluster, Reply};
 
-use crate::contents::add_noise;
-use crate::operator::{Operator, assert_equal, ends, send, set_maxmemory};
+use crate::backup::contents::add_noise;
+use crate::backup::operator::{Operator, assert_equal, ends, send, set_maxmemory};
 
 #[test]
 fn the_streams_of_a_lost_shard_are_filled_in_from_an_earlier_backup() -> anyhow::Result<()> {

@@ -10,8 +10,8 @@ use std::time::SystemTime;
 
 use rivermark_tests::{Cluster, Reply};
 
-use crate::contents::{EVERYTHING, add_noise};
-use crate::operator::{Operator, assert_equal, send};
+use crate::backup::contents::{EVERYTHING, add_noise};
+use crate::backup::operator::{Operator, assert_equal, send};
 
 /// More mebibytes than fit into the buffers between a node and the file.
 const ENTRIES: usize = 28;

@@ -1,13 +1,12 @@
 //! Migration from one cluster to another.
 
 use std::fs;
-use std::path::Path;
 
 use rivermark_tests::{Cluster, Reply};
 
-use crate::compare::compare;
-use crate::contents::{EVERYTHING, add_noise};
-use crate::operator::{Operator, assert_equal, ends, send};
+use crate::backup::compare::compare;
+use crate::backup::contents::{EVERYTHING, add_noise};
+use crate::backup::operator::{Operator, assert_equal, ends, send};
 
 /// The largest value that XADD accepts with the key and the field that are used here.
 const VALUE_BYTES_MAX: usize = (16 << 20) - 1065;
@@ -60,7 +59,7 @@ fn a_pipe_carries_an_entry_of_the_maximum_size() {
 #[test]
 fn a_backup_of_the_first_format_restores() {
     let (cluster, operator) = (Cluster::start(1, 2), Operator::new());
-    fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("backup/format-1.backup"), operator.path("kept"))
+    fs::copy(rivermark_tests::root().join("tests/backup/format-1.backup"), operator.path("kept"))
         .expect("it is kept");
     operator.succeeds(
         &cluster,

@@ -7,7 +7,7 @@ use rivermark_tests::cluster::binary;
 use rivermark_tests::{Cluster, Reply};
 use tempfile::TempDir;
 
-use crate::compare::compare;
+use crate::backup::compare::compare;
 
 pub struct Operator(TempDir);
 

@@ -4,8 +4,8 @@ use std::fs;
 
 use rivermark_tests::{Cluster, Reply};
 
-use crate::contents::{EVERYTHING, add_noise};
-use crate::operator::{Operator, send};
+use crate::backup::contents::{EVERYTHING, add_noise};
+use crate::backup::operator::{Operator, send};
 
 #[test]
 fn a_restore_into_a_cluster_with_data_accepts_only_new_streams() {

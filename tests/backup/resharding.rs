@@ -10,9 +10,9 @@ use rivermark_tests::cluster::http_get;
 use rivermark_tests::{Cluster, Reply};
 use rustix::process::Signal;
 
-use crate::consistency::{StopOnDrop, TRANSACTION, copy, integer, pipeline, restore};
-use crate::contents::add_noise;
-use crate::operator::{Operator, assert_equal, send, set_maxmemory};
+use crate::backup::consistency::{StopOnDrop, TRANSACTION, copy, integer, pipeline, restore};
+use crate::backup::contents::add_noise;
+use crate::backup::operator::{Operator, assert_equal, send, set_maxmemory};
 
 /// Enough for every shard to have some.
 const STREAMS: usize = 200;

@@ -54,7 +54,7 @@ impl SeaweedFs {
         }
         let log = File::create(directory.path().join("log")).expect("writable");
         command.stdout(log.try_clone().expect("a file")).stderr(log);
-        let process = command.spawn().expect("SeaweedFS starts; `cargo xtask test backup` installs it");
+        let process = command.spawn().expect("SeaweedFS starts; `cargo xtask setup` installs it");
         Self { process, directory, port: ports[0], sockets }
     }
 

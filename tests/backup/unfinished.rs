@@ -2,8 +2,8 @@
 
 use rivermark_tests::{Cluster, Reply};
 
-use crate::contents::add_noise;
-use crate::operator::{Operator, finding_kinds, send, set_maxmemory};
+use crate::backup::contents::add_noise;
+use crate::backup::operator::{Operator, finding_kinds, send, set_maxmemory};
 
 const INCOMPLETE: &str = "a restore into its cluster was unfinished";
 

@@ -13,7 +13,7 @@ INSTALL = "cargo install --locked --path crates/node/cli"
 # Each command, the file that runs it or its equivalent, and the text there that does so. tests/compose runs the lines
 # of docs/docker-compose.md.
 RUN_ELSEWHERE = {
-    "cargo xtask test": (".ci/run", "xtask test"),
+    "cargo test": (".ci/run", "\ncargo test\n"),
     "docker compose up -d --wait": ("docs/docker-compose.md", "\ndocker compose up -d --wait\n"),
     "cargo run --release -- chaos": ("tests/clients/test_chaos.py", '"chaos"'),
     "cargo xtask package": ("crates/dev/xtask/src/test/steps.rs", '["package", "--trial"'),

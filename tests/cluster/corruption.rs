@@ -5,7 +5,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_chaos::all_vote;
 use rivermark_chaos::disk::damage;
 use rivermark_tests::{Cluster, Connection};
@@ -15,7 +15,7 @@ use rustix::process::Signal;
 const VICTIM: u16 = 2;
 const STREAMS: u64 = 6;
 
-/// `RIVERMARK_FLIPS=200 cargo test --workspace --test cluster corruption -- --ignored --nocapture` does it 200 times.
+/// `RIVERMARK_FLIPS=200 cargo test --test extended corruption -- --ignored --nocapture` does it 200 times.
 /// The tests of the `raft` crate rebuild one replica for each kind of damage.
 #[test]
 #[ignore = "restarts a node for each flip: run by hand"]

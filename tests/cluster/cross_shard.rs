@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rivermark_tests::{Cluster, Connection, Reply, environment_number};
 
-use crate::keys::words;
+use rivermark_tests::keys::words;
 
 const STREAMS: usize = 100;
 const CLIENTS: u16 = 16;

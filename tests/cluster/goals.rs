@@ -9,10 +9,11 @@ use rivermark_tests::cluster::{ExtraNode, binary, http_get};
 use rivermark_tests::{Cluster, Connection};
 use serde_json::Value;
 
-use crate::cross_shard::StopOnDrop;
-use crate::history::stream::{ok, save};
-use crate::load::{Load, verify};
-use crate::membership::{expect_success, nodes_with_replicas};
+use crate::cluster::cross_shard::StopOnDrop;
+use crate::cluster::history::stream::{ok, save};
+use crate::cluster::membership::nodes_with_replicas;
+use rivermark_tests::cluster::expect_success;
+use rivermark_tests::load::{Load, verify};
 
 fn zone(id: u16) -> String {
     format!("zone-{}", id % 3)

@@ -10,7 +10,7 @@ use rivermark_tests::{Cluster, Reply};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::keys::run;
+use rivermark_tests::keys::run;
 
 fn finding(cluster: &Cluster, kind: &str) -> Option<Value> {
     cluster.status(0)["findings"].as_array()?.iter().find(|finding| finding["kind"] == kind).cloned()

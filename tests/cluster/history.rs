@@ -8,12 +8,12 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_chaos::all_vote;
 use rivermark_tests::{Cluster, Reply};
 
 use self::stream::{Stream, VALUE_BYTES, history_bytes, history_files, ok, save};
-use crate::load::{Load, verify};
+use rivermark_tests::load::{Load, verify};
 
 const MIB: u64 = 1 << 20;
 const NODES: u16 = 3;

@@ -1,11 +1,11 @@
 //! Nodes that join and leave while clients keep writing.
 
 use std::collections::BTreeSet;
-use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
+use rivermark_tests::cluster::expect_success;
 use rivermark_tests::{Cluster, Connection, Reply};
 
 /// Adds to streams of every shard until it is stopped. Returns how many entries were acknowledged for each
@@ -32,12 +32,6 @@ const KEYS: usize = 12;
 
 fn key(number: usize) -> String {
     format!("moved:{number}")
-}
-
-pub fn expect_success(output: &Output) -> String {
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
-    printed
 }
 
 pub fn nodes_with_replicas(cluster: &Cluster) -> BTreeSet<u64> {

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rivermark_tests::{Cluster, Connection, Reply};
 
-use crate::cross_shard::StopOnDrop;
-use crate::keys::{exec, pipeline, run};
+use crate::cluster::cross_shard::StopOnDrop;
+use rivermark_tests::keys::{exec, pipeline, run};
 
 const ENTRIES: i64 = 20;
 

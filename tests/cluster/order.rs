@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rivermark_tests::{Cluster, Connection, Reply};
 use rustix::process::Signal;
 
-use crate::keys::{exec, is_error, key_in, pipeline, run};
+use rivermark_tests::keys::{exec, is_error, key_in, pipeline, run};
 
 fn node_of(number: &serde_json::Value) -> Option<u16> {
     u16::try_from(number.as_u64()?.checked_sub(1)?).ok()

@@ -7,8 +7,6 @@ use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Reply};
 use rustix::process::Signal;
 
-use crate::failover::wait_until_caught_up;
-
 const MIB: usize = 1024 * 1024;
 /// A connection that queues more is served by another thread.
 const LIGHT_TRANSACTION_COMMANDS_MAX: usize = 4096;
@@ -142,7 +140,7 @@ fn a_paused_follower_does_not_fill_the_memory_of_its_leader() {
         assert!(now < before + GROWTH_MIB_MAX, "the leader grew from {before} to {now} MiB");
     }
     cluster.signal(follower, Signal::CONT);
-    wait_until_caught_up(&cluster, follower);
+    cluster.wait_until_caught_up(follower);
 }
 
 #[test]

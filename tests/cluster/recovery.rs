@@ -12,7 +12,7 @@ const STREAMS: u64 = 8;
 const PIPELINE: u64 = 500;
 const VALUE_BYTES: usize = 100;
 
-/// `RIVERMARK_ENTRIES=10000000 RIVERMARK_BIN=… cargo test --release --workspace --test cluster recovery -- --ignored --nocapture`
+/// `RIVERMARK_ENTRIES=10000000 RIVERMARK_BIN=… cargo test --release --test extended recovery -- --ignored --nocapture`
 /// is what docs/growth/README.md quotes.
 #[test]
 #[ignore = "writes gigabytes: run by hand, with a release build"]

@@ -7,15 +7,16 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rivermark_tests::cluster::binary;
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, environment_number};
 
 use self::clients::with_clients;
-use crate::history::stream::{Stream, VALUE_BYTES, ok, save};
-use crate::load::Load;
-use crate::membership::{expect_success, nodes_with_replicas};
+use crate::cluster::history::stream::{Stream, VALUE_BYTES, ok, save};
+use crate::cluster::membership::nodes_with_replicas;
+use rivermark_tests::cluster::expect_success;
+use rivermark_tests::load::Load;
 
 /// The stream shards that own slots.
 fn shard_count(cluster: &Cluster) -> usize {

@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 
 use rivermark_tests::{Cluster, Connection};
 
-use crate::failover::wait_until_caught_up;
-use crate::load::{Load, verify};
+use rivermark_tests::load::{Load, verify};
 
 #[test]
 fn shutdown_causes_no_errors_on_other_nodes() {
@@ -30,5 +29,5 @@ fn shutdown_causes_no_errors_on_other_nodes() {
         verify(&mut connection, &key, &written);
     }
     cluster.restart(1);
-    wait_until_caught_up(&cluster, 1);
+    cluster.wait_until_caught_up(1);
 }

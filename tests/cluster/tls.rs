@@ -9,8 +9,7 @@ use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rivermark_tests::{Cluster, Connection, Reply};
 
-use crate::failover::wait_until_caught_up;
-use crate::load::{Load, verify};
+use rivermark_tests::load::{Load, verify};
 
 /// The output of `redis-cli --tls`.
 fn redis_cli(cluster: &Cluster, node: u16, certificate: &str, command: &[&str]) -> String {
@@ -24,7 +23,7 @@ fn redis_cli(cluster: &Cluster, node: u16, certificate: &str, command: &[&str]) 
         .arg(file(format!("{certificate}.key")))
         .args(command)
         .output()
-        .expect("redis-cli is installed: cargo xtask test sees to it");
+        .expect("redis-cli is installed: `cargo xtask setup` does that");
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
@@ -45,7 +44,7 @@ fn nodes_that_trust_certificates_fail_over_like_others() {
             verify(&mut cluster.connect(survivor), &key, &written);
         }
         cluster.restart(victim);
-        wait_until_caught_up(&cluster, victim);
+        cluster.wait_until_caught_up(victim);
         cluster.connect(0).command(&["DEL", "load:0", "load:1", "load:2"]).expect("an answer");
         assert_eq!(redis_cli(&cluster, victim, "client", &["XLEN", "s"]).trim(), "1");
     }

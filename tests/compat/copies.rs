@@ -5,10 +5,10 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_tests::{Cluster, Connection, RedisServer, Reply};
 
-use crate::environment_number;
+use crate::compat::environment_number;
 
 type Words = Vec<Vec<u8>>;
 
@@ -84,12 +84,12 @@ fn groups(random: &mut StdRng, key: &str, ids: &[String], at_least: u32) -> Vec<
             if random.random() {
                 commands.push(words(&format!("{read} >")));
             }
-            for id in ids.choose_multiple(random, 5) {
+            for id in ids.sample(random, 5) {
                 let command = if random.random() { "XACK" } else { "XDEL" };
                 let group = if command == "XACK" { format!(" {group}") } else { String::new() };
                 commands.push(words(&format!("{command} {key}{group} {id}")));
             }
-            for id in ids.choose_multiple(random, 5) {
+            for id in ids.sample(random, 5) {
                 commands.push(words(&format!(
                     "XCLAIM {key} {group} {name} 0 {id} TIME 5 RETRYCOUNT 1000 JUSTID"
                 )));

@@ -13,12 +13,12 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rivermark_tests::{Cluster, Flavor, RedisServer};
 
-use crate::client::{Outcome, TIMEOUT};
-use crate::environment_number;
-use crate::player::{End, Pair, Playback};
-use crate::report::script;
-use crate::sequence::{Sequence, sequence};
-use crate::shrink::shortest;
+use crate::compat::client::{Outcome, TIMEOUT};
+use crate::compat::environment_number;
+use crate::compat::player::{End, Pair, Playback};
+use crate::compat::report::script;
+use crate::compat::sequence::{Sequence, sequence};
+use crate::compat::shrink::shortest;
 
 /// One thread per numbered database, so that KEYS, DBSIZE and FLUSHDB see only one sequence.
 const THREADS: usize = 16;

@@ -11,10 +11,10 @@ use std::time::Duration;
 use rivermark_tests::notation::variables::Variables;
 use rivermark_tests::notation::words::Word;
 
-use crate::client::{Client, Outcome, TIMEOUT};
-use crate::differences;
-use crate::normalise::Normaliser;
-use crate::sequence::{CLIENTS, Sequence, Step};
+use crate::compat::client::{Client, Outcome, TIMEOUT};
+use crate::compat::differences;
+use crate::compat::normalise::Normaliser;
+use crate::compat::sequence::{CLIENTS, Sequence, Step};
 
 type Command = Vec<Vec<u8>>;
 

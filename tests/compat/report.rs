@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use rivermark_tests::notation::render::shown;
 use rivermark_tests::notation::words::Word;
 
-use crate::client::Outcome;
-use crate::player::{End, Exchange, Playback};
-use crate::sequence::{CLIENTS, Sequence};
+use crate::compat::client::Outcome;
+use crate::compat::player::{End, Exchange, Playback};
+use crate::compat::sequence::{CLIENTS, Sequence};
 
 /// The script, which can be kept in tests/scripts once the difference is understood.
 pub fn script(title: &str, sequence: &Sequence, playback: &Playback) -> String {

@@ -1,12 +1,12 @@
 //! Random command sequences of up to three clients. The clients wait for each other's entries, watch each other's keys,
 //! and interfere with each other's transactions.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rivermark_tests::notation::words::Word;
 
-use crate::generator::{Generator, block};
+use crate::compat::generator::{Generator, block};
 
 /// The clients' names in scripts.
 pub const CLIENTS: [&str; 3] = ["alice", "bob", "carol"];

@@ -1,6 +1,6 @@
 //! Removes everything from a sequence that is not needed for a difference.
 
-use crate::sequence::Sequence;
+use crate::compat::sequence::Sequence;
 
 /// The most sequences that are tried.
 const TRIES_MAX: usize = 1500;
@@ -82,7 +82,7 @@ mod tests {
     use rivermark_tests::notation::words::split;
 
     use super::*;
-    use crate::sequence::Step;
+    use crate::compat::sequence::Step;
 
     #[test]
     fn shrinking_keeps_what_causes_the_difference() {

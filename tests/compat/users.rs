@@ -5,13 +5,13 @@
 //! from what the user may run, while 7.2 and later keep the rules as given. So what a user may run is
 //! compared command by command, and how the rules are written is not.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rivermark_tests::{Cluster, Connection, RedisServer, Reply};
 
-use crate::environment_number;
+use crate::compat::environment_number;
 
 const RULES: &[&str] = &[
     "on",

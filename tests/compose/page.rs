@@ -1,7 +1,7 @@
 //! Runs the shell lines of `docs/docker-compose.md`, with the ports, the names and the image of a test.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use regex::{Captures, Regex};
@@ -10,7 +10,7 @@ use rivermark_tests::cluster::binary;
 use rivermark_tests::compose::{SPARE, has_plugin};
 use tempfile::TempDir;
 
-use crate::{ROUTER, image};
+use crate::compose::{ROUTER, image};
 
 const LINE_SECONDS_MAX: &str = "300";
 const WITHOUT_PLUGIN: &str =
@@ -27,7 +27,7 @@ pub struct Page<'a> {
 
 impl<'a> Page<'a> {
     pub fn read(compose: &'a Compose) -> Self {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let root = rivermark_tests::root();
         let text = fs::read_to_string(root.join("docs/docker-compose.md")).expect("the page");
         let blocks = text.split("```sh\n").skip(1).map(|rest| rest.split_once("```").expect("an end").0);
         let directory = tempfile::tempdir().expect("a directory");

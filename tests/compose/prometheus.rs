@@ -6,7 +6,7 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use rivermark_tests::compose::SERVICES;
 use rivermark_tests::ports::free_ports;
 use serde_json::Value;
 
-use crate::{ROUTER, add, image};
+use crate::compose::{ROUTER, add, image};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -69,7 +69,7 @@ impl Drop for Prometheus {
 }
 
 fn deployed(name: &str) -> String {
-    let path: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/compose").join(name);
+    let path: PathBuf = rivermark_tests::root().join("deploy/compose").join(name);
     fs::read_to_string(path).expect(name)
 }
 

@@ -9,8 +9,8 @@ use rivermark_tests::compose::{SERVICES, SPARE};
 use rivermark_tests::{Compose, Connection, Reply};
 use serde_json::Value;
 
-use crate::page::Page;
-use crate::{ROUTER, add, image};
+use crate::compose::page::Page;
+use crate::compose::{ROUTER, add, image};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -85,13 +85,14 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a cluster at the port and with the data of an earlier one. The data is in the subdirectory `data`
-    /// of `directory`.
-    pub fn resume(directory: TempDir, base: u16, nodes: u16, shards: u16) -> Self {
-        let (dev, restarted, pids) = (None, Vec::new(), Vec::new());
-        let (program, settings) = (binary(), toml::Table::new());
-        let mut cluster =
-            Self { base, nodes, tls: false, dev, restarted, pids, directory, program, settings };
+    /// Starts a cluster with the data of an earlier one, which `unpack` writes to the subdirectory `data` of its argument. The
+    /// ports are free ones, so the nodes find each other at new addresses.
+    pub fn resume(nodes: u16, shards: u16, unpack: impl FnOnce(&Path)) -> Self {
+        let mut cluster = Self::prepare(nodes, false, binary());
+        unpack(cluster.directory.path());
+        // With this file, `dev` would insist on the earlier ports.
+        let options = format!("nodes = {nodes}\nport = {}\nshards = {shards}\n", cluster.base);
+        fs::write(cluster.data().join("dev.toml"), options).expect("the directory is ours");
         cluster.run_dev(shards);
         cluster
     }
@@ -119,7 +120,7 @@ impl Cluster {
             .stdout(Stdio::piped())
             .stderr(log)
             .spawn()
-            .expect("the binary is built: run cargo xtask test");
+            .expect("the binary is built");
         let stdout = dev.stdout.take().expect("stdout is piped");
         self.dev = Some(dev);
         let (sender, ready) = mpsc::channel();
@@ -398,6 +399,27 @@ impl Cluster {
         );
     }
 
+    /// Waits until `cluster status` shows that the replicas of a restarted node have caught up.
+    pub fn wait_until_caught_up(&self, node: u16) {
+        self.wait_until("the restarted node catches up", |cluster| {
+            let status = cluster.status((node + 1) % cluster.nodes);
+            let Some(shards) = status["shards"].as_array() else { return false };
+            shards.iter().all(|shard| {
+                let Some(replicas) = shard["replicas"].as_array() else { return false };
+                let applied = |id: u64| {
+                    replicas
+                        .iter()
+                        .find(|r| r["node"].as_u64() == Some(id))
+                        .and_then(|r| r["applied"].as_u64())
+                };
+                shard["leader"]
+                    .as_u64()
+                    .and_then(applied)
+                    .is_some_and(|a| applied(u64::from(node) + 1) == Some(a))
+            })
+        });
+    }
+
     /// Waits for a condition for at most 30 seconds.
     ///
     /// # Panics
@@ -490,12 +512,23 @@ pub fn http_get(port: u16, route: &str) -> io::Result<String> {
     }
 }
 
-/// The binary under test.
+/// The binary under test: `RIVERMARK_BIN`, or else the one that cargo built with the running program.
 pub fn binary() -> PathBuf {
-    std::env::var_os("RIVERMARK_BIN").map_or_else(
-        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/debug/rivermark"),
-        PathBuf::from,
-    )
+    let built = || {
+        let mut directory = std::env::current_exe().expect("the path of this program").with_file_name("");
+        if directory.ends_with("deps") {
+            directory.pop();
+        }
+        directory.join("rivermark")
+    };
+    std::env::var_os("RIVERMARK_BIN").map_or_else(built, PathBuf::from)
+}
+
+/// The standard output of a command that must have succeeded.
+pub fn expect_success(output: &Output) -> String {
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
+    printed
 }
 
 /// The text of a reply.

@@ -1,6 +1,6 @@
 //! The cluster of `deploy/compose`, in containers.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -191,7 +191,7 @@ pub fn has_plugin() -> bool {
 }
 
 fn file() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/compose/docker-compose.yml")
+    crate::root().join("deploy/compose/docker-compose.yml")
 }
 
 fn expect_success(what: &str, output: &Output) {

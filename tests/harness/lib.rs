@@ -4,16 +4,26 @@
 mod clock;
 pub mod cluster;
 pub mod compose;
+pub mod keys;
+pub mod load;
 pub mod notation;
 pub mod ports;
 pub mod redis_server;
+pub mod releases;
 pub mod resp;
+
+use std::path::Path;
 
 pub use clock::SystemClock;
 pub use cluster::{Cluster, ExtraNode};
 pub use compose::Compose;
 pub use redis_server::{Flavor, RedisServer};
 pub use resp::{Connection, Reply};
+
+/// The repository's root.
+pub fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ has a parent")
+}
 
 /// A size or seed that the environment may set.
 ///

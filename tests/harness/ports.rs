@@ -2,9 +2,8 @@
 
 use std::net::TcpListener;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
-use rand::Rng;
+use rand::RngExt;
 
 /// The ports that this process has handed out. Each is held until the process ends, by a listener on the same
 /// port of [`RESERVATION_ADDRESS`].
@@ -13,27 +12,6 @@ static RESERVED: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
 /// it before a node has bound it. `tests/clients/conftest.py` does the same.
 const RESERVATION_ADDRESS: &str = "127.0.0.2";
 
-/// The ports of the nodes whose data is in `tests/released`, which know each other by them.
-const RELEASED_DATA_PORTS: std::ops::RangeInclusive<u16> = 16_479..=16_481;
-
-/// Waits until no other test, in any process, uses the ports of the data in `tests/released`. They are
-/// reserved until the result is dropped.
-///
-/// # Panics
-/// If that takes longer than five minutes.
-pub fn lock_released_ports() -> TcpListener {
-    let deadline = Instant::now() + Duration::from_secs(300);
-    loop {
-        match TcpListener::bind((RESERVATION_ADDRESS, *RELEASED_DATA_PORTS.start())) {
-            Ok(lock) => return lock,
-            Err(error) => {
-                assert!(Instant::now() < deadline, "cannot reserve {RELEASED_DATA_PORTS:?}: {error}")
-            }
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
-
 /// A free port on loopback, for which the port at each given offset is free too. With offsets up to slightly
 /// more than 10,000, all of them are below the range from which the kernel takes ports for outgoing
 /// connections, which could otherwise occupy one before a node does. No two calls share a port, even in
@@ -41,9 +19,6 @@ pub fn lock_released_ports() -> TcpListener {
 pub fn free_base(offsets: &[u16]) -> u16 {
     for _ in 0..1000 {
         let base = rand::rng().random_range(12_000..22_000u16);
-        if offsets.iter().any(|offset| RELEASED_DATA_PORTS.contains(&(base + offset))) {
-            continue;
-        }
         let hold = |offset: &u16| TcpListener::bind((RESERVATION_ADDRESS, base + offset)).ok();
         let Some(held) = offsets.iter().map(hold).collect::<Option<Vec<_>>>() else { continue };
         if offsets.iter().all(|offset| TcpListener::bind(("127.0.0.1", base + offset)).is_ok()) {

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::ports::free_base;
 
-/// Which server to run. `cargo xtask test` installs them and sets the variables.
+/// Which server to run. `cargo xtask setup` installs them, and `cargo xtask test` sets the variables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flavor {
     /// The `redis-server` on the `PATH`. Debian 12 has 7.0.
@@ -80,7 +80,7 @@ impl RedisServer {
 }
 
 fn spawn(command: &mut Command, port: u16) -> Child {
-    let child = command.spawn().expect("the server is installed: run cargo xtask test");
+    let child = command.spawn().expect("the server is installed: `cargo xtask setup` does that");
     let deadline = Instant::now() + Duration::from_secs(10);
     while TcpStream::connect(("127.0.0.1", port)).is_err() {
         assert!(Instant::now() < deadline, "{} does not answer", command.get_program().display());

@@ -2,8 +2,8 @@
 
 use rivermark_tests::ports::free_base;
 
-use crate::client::both_sides;
-use crate::program::{Import, import};
+use crate::import::client::both_sides;
+use crate::import::program::{Import, import};
 
 #[test]
 fn unrelated_streams_are_overwritten_only_on_request() {

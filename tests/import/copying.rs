@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use rivermark_tests::Reply;
 
-use crate::client::{Client, both_sides, fields, number, wait_until};
-use crate::program::{Import, import};
+use crate::import::client::{Client, both_sides, fields, number, wait_until};
+use crate::import::program::{Import, import};
 
 #[test]
 fn streams_are_copied_with_their_groups_counters_and_ttls() {

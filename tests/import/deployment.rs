@@ -1,12 +1,12 @@
 //! Redis deployment types, and the faults that can be injected into each.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rivermark_tests::{Flavor, RedisServer, Reply};
 
-use crate::client::{Client, wait_until};
-use crate::link::Link;
-use crate::redis_cluster::{Migration, RedisCluster};
+use crate::import::client::{Client, wait_until};
+use crate::import::link::Link;
+use crate::import::redis_cluster::{Migration, RedisCluster};
 
 pub const TAGS: [&str; 3] = ["a", "b", "c"];
 

@@ -5,8 +5,8 @@ use std::process::Command;
 use rivermark_tests::cluster::binary;
 use rivermark_tests::{Cluster, Flavor, RedisServer};
 
-use crate::client::{Client, number, wait_until};
-use crate::program::Import;
+use crate::import::client::{Client, number, wait_until};
+use crate::import::program::Import;
 
 /// Keys of each type and encoding, and records that are not keys. Errors for unsupported commands are ignored.
 fn add_other_keys(old: &mut Client) -> i64 {

@@ -5,12 +5,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_tests::{Cluster, RedisServer};
 
-use crate::client::{Client, both_sides, wait_until};
-use crate::link::Link;
-use crate::program::{Import, import};
+use crate::import::client::{Client, both_sides, wait_until};
+use crate::import::link::Link;
+use crate::import::program::{Import, import};
 
 /// Simulates applications at the source: a step every millisecond until it is stopped or dropped.
 pub struct Load {

@@ -59,7 +59,7 @@ impl Link {
     /// Holds the link at the next request for this command, and returns when that has happened.
     pub fn hold_at(&self, command: &'static str) {
         *self.state.trigger.lock().expect("no thread panics") = Some(command.as_bytes());
-        crate::client::wait_until(command, || self.state.held.load(SeqCst) > 0);
+        crate::import::client::wait_until(command, || self.state.held.load(SeqCst) > 0);
     }
 
     pub fn hold_open_connections(&self) {

@@ -2,9 +2,9 @@
 
 use rivermark_tests::{Cluster, RedisServer};
 
-use crate::client::{Client, both_sides, wait_until};
-use crate::link::Link;
-use crate::program::{Import, import};
+use crate::import::client::{Client, both_sides, wait_until};
+use crate::import::link::Link;
+use crate::import::program::{Import, import};
 
 const STOPPED: [&str; 3] =
     ["the source seems to have lost data", "has deleted none of that data", "You can:"];

@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use rivermark_tests::{Cluster, RedisServer, environment_number};
 
-use crate::client::Client;
-use crate::following::Load;
-use crate::link::Link;
-use crate::program::{Import, import};
+use crate::import::client::Client;
+use crate::import::following::Load;
+use crate::import::link::Link;
+use crate::import::program::{Import, import};
 
 const ENTRIES_PER_STREAM: u64 = 20_000;
 /// The size of an entry in the reply to XRANGE.

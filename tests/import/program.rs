@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use rivermark_tests::cluster::binary;
 use tempfile::NamedTempFile;
 
-use crate::client::{Client, wait_until};
+use crate::import::client::{Client, wait_until};
 
 /// A running import, killed when this value is dropped.
 pub struct Import {

@@ -2,7 +2,7 @@
 
 use rivermark_tests::{Flavor, RedisServer, Reply};
 
-use crate::client::{Client, number, wait_until};
+use crate::import::client::{Client, number, wait_until};
 
 pub struct RedisCluster {
     pub servers: Vec<RedisServer>,

@@ -3,9 +3,9 @@
 use rivermark_tests::ports::free_base;
 use rivermark_tests::{Cluster, Flavor, RedisServer};
 
-use crate::client::{Client, both_sides, wait_until};
-use crate::program::{Import, import};
-use crate::redis_cluster::RedisCluster;
+use crate::import::client::{Client, both_sides, wait_until};
+use crate::import::program::{Import, import};
+use crate::import::redis_cluster::RedisCluster;
 
 fn add_stream(client: &mut Client, key: &str) {
     client.fill(key, 1..=5);
@@ -114,11 +114,6 @@ fn users_need_only_the_documented_permissions() {
 
 #[test]
 fn certificates_are_verified_on_both_sides() {
-    let probe = RedisServer::start(&[]);
-    if Client::open(probe.port()).send("CONFIG GET tls-port").items().is_empty() {
-        println!("skipped: this redis-server was built without TLS");
-        return;
-    }
     let cluster = Cluster::start_tls(1, 1);
     let file = |name| cluster.data().join("tls").join(name).display().to_string();
     let [authority, cert, key, server_cert, server_key] =

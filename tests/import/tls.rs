@@ -6,8 +6,8 @@ use rivermark_tests::ports::free_base;
 use rivermark_tests::{Cluster, RedisServer};
 use tempfile::TempDir;
 
-use crate::client::{Client, wait_until};
-use crate::program::Import;
+use crate::import::client::{Client, wait_until};
+use crate::import::program::Import;
 
 /// OpenSSL before 3.2 writes version 1 if there are no extensions.
 const CERTIFICATES: &str = "

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_tests::{Cluster, Flavor, Reply, environment_number};
 
-use crate::client::{Client, fields};
-use crate::deployment::{Deployment, TAGS};
-use crate::program::Import;
+use crate::import::client::{Client, fields};
+use crate::import::deployment::{Deployment, TAGS};
+use crate::import::program::Import;
 
 const SEEDS_AT_ONCE: u64 = 4;
 const STEPS: u64 = 120;

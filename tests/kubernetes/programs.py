@@ -7,10 +7,10 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "deploy/helm"
-CONDA = Path(os.environ.get("RIVERMARK_TEST_CONDA", ROOT / "target/conda"))
-HELM = CONDA / "kubernetes-helm/bin/helm"
+TOOLS = Path(os.environ.get("RIVERMARK_TEST_TOOLS", ROOT / "target/tools"))
+HELM = TOOLS / "helm/bin/helm"
 CONTROL_PLANE = [
-    CONDA / "kubernetes-server/bin" / name
+    TOOLS / "kubernetes/bin" / name
     for name in ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "etcd")
 ]
 

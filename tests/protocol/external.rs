@@ -3,7 +3,7 @@
 use rivermark_tests::ports::free_ports;
 use rivermark_tests::{Cluster, Connection, Reply};
 
-use crate::ask;
+use crate::protocol::ask;
 
 /// All that a reply contains, as words.
 fn words(reply: &Reply) -> String {

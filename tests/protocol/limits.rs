@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 
 use rivermark_tests::Cluster;
 
-use crate::TIMEOUT;
+use crate::protocol::TIMEOUT;
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Reply};
 
-use crate::{resident_mib, still_serves};
+use crate::protocol::{resident_mib, still_serves};
 
 /// More than a monitor may leave unread, in the kernel's buffers and the node's together.
 const SHOWN_BYTES: usize = 64 * 1024 * 1024;

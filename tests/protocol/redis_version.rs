@@ -2,7 +2,7 @@
 
 use rivermark_tests::{Cluster, Connection, Flavor, RedisServer, Reply};
 
-use crate::{ask, router_with};
+use crate::protocol::{ask, router_with};
 
 /// The names of all fields in a reply of RESP3, also in nested maps.
 fn field_names(reply: &Reply) -> Vec<String> {
@@ -24,6 +24,7 @@ fn with_pending_entry(port: u16) -> Connection {
 
 /// Valkey was forked from Redis 7.2, and has added nothing to XINFO since.
 #[test]
+#[ignore = "needs Valkey: `cargo xtask test` runs it"]
 fn with_7_2_replies_have_the_fields_of_valkey() {
     let (mut cluster, valkey) = (Cluster::start(1, 1), RedisServer::start_flavor(Flavor::Valkey, &[]));
     let port = router_with(&mut cluster, "redis-version", "7.2".into());

@@ -6,7 +6,7 @@ use rivermark_tests::ports::free_base;
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Flavor, RedisServer, Reply};
 
-use crate::{TIMEOUT, ask, router_with};
+use crate::protocol::{TIMEOUT, ask, router_with};
 
 /// Each client's master name, and its commands to a sentinel. The last one is its subscription.
 const CONVERSATIONS: &[(&str, &[&str])] = &[
@@ -232,6 +232,7 @@ fn is_like(ours: &Reply, real: &Reply) -> bool {
 }
 
 #[test]
+#[ignore = "needs Redis: `cargo xtask test` runs it"]
 fn replies_have_the_form_of_a_sentinel_of_the_newest_redis() {
     let (cluster, redis) = (Cluster::start(1, 1), RedisServer::start_flavor(Flavor::Newest, &[]));
     let sentinel = RealSentinel::monitoring(&redis, &cluster);

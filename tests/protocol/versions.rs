@@ -6,7 +6,6 @@
 //! separated by one space.
 
 use std::fs;
-use std::path::Path;
 
 use rivermark_tests::{Cluster, Connection, Reply};
 
@@ -19,7 +18,7 @@ struct Step {
 
 #[test]
 fn every_version_of_streams_is_answered_in_both_protocols() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("protocol/versions");
+    let directory = rivermark_tests::root().join("tests/protocol/versions");
     let mut scripts: Vec<_> =
         fs::read_dir(directory).expect("the scripts").map(|file| file.expect("a file").path()).collect();
     scripts.sort();

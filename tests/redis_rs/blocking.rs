@@ -9,7 +9,7 @@ use redis::streams::{
 use redis::{Client, Commands, Connection, ProtocolVersion, RedisResult};
 use rivermark_tests::Cluster;
 
-use crate::program::{Deadline, Disturbance, number_of, numbers_of};
+use crate::redis_rs::program::{Deadline, Disturbance, number_of, numbers_of};
 
 fn connect(cluster: &Cluster, node: u16, protocol: ProtocolVersion) -> Connection {
     let number = if protocol == ProtocolVersion::RESP3 { "resp3" } else { "resp2" };

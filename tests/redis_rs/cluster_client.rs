@@ -8,7 +8,7 @@ use redis::streams::{StreamPendingReply, StreamReadOptions, StreamReadReply};
 use redis::{AsyncCommands, Commands, RedisResult};
 use rivermark_tests::{Cluster, Reply};
 
-use crate::program::{Deadline, Disturbance, number_of, numbers_of, once};
+use crate::redis_rs::program::{Deadline, Disturbance, number_of, numbers_of, once};
 
 const KEYS: u32 = 12;
 const ROUNDS: u32 = 20;

@@ -8,7 +8,7 @@ use redis::{AsyncCommands, Client};
 use rivermark_tests::Cluster;
 use tokio::time::sleep;
 
-use crate::program::{Deadline, Disturbance, number_of, numbers_of, once};
+use crate::redis_rs::program::{Deadline, Disturbance, number_of, numbers_of, once};
 
 fn client_of(cluster: &Cluster, node: u16) -> Client {
     Client::open(format!("redis://127.0.0.1:{}/?protocol=resp3", cluster.port(node))).expect("a valid URL")

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::sources::root;
+use rivermark_tests::root;
 
 /// A crate below `crates/`.
 pub struct Crate {

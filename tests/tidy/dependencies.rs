@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::crates::{crate_named, crates};
-use crate::sources::{root, rust_files};
+use crate::tidy::crates::{crate_named, crates};
+use crate::tidy::sources::rust_files;
+use rivermark_tests::root;
 
 /// The directories of `crates/`. A crate uses only crates of its own group and of the groups before it.
 const GROUPS: [&str; 6] = ["core", "storage", "replication", "tools", "node", "dev"];

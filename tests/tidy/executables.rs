@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::process::Command;
 
-use crate::sources::root;
+use rivermark_tests::root;
 
 const TAR_BLOCK: u64 = 512;
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";

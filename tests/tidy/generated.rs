@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::sources::root;
+use rivermark_tests::root;
 
 #[test]
 fn messages_are_generated_from_the_files_that_describe_them() {

@@ -5,8 +5,9 @@ use std::fs;
 
 use regex::Regex;
 
-use crate::crates::{crate_named, crates};
-use crate::sources::{all_rust_files, files, root, rust_files};
+use crate::tidy::crates::{crate_named, crates};
+use crate::tidy::sources::{all_rust_files, files, rust_files};
+use rivermark_tests::root;
 
 const FILES_PER_DIRECTORY_MAX: usize = 25;
 

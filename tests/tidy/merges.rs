@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::sources::root;
+use rivermark_tests::root;
 
 #[test]
 fn no_merge_was_left_undone() {

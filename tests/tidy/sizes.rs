@@ -1,6 +1,6 @@
 //! Files and functions stay readable.
 
-use crate::sources::all_rust_files;
+use crate::tidy::sources::all_rust_files;
 
 const FILE_LINES_MAX: usize = 700;
 /// Without its tests a file longer than this needs a reason here.

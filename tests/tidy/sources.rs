@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rivermark_tests::root;
+
 /// A text file of the repository.
 pub struct Source {
     /// Path from the repository's root, with forward slashes.
@@ -21,11 +23,6 @@ impl Source {
     pub fn without_tests(&self) -> &str {
         self.text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default()
     }
-}
-
-/// The repository's root.
-pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ has a parent").to_owned()
 }
 
 /// Every Rust file below a directory of the repository, sorted.
@@ -48,7 +45,7 @@ pub fn files(directory: &str, extension: &str) -> Vec<Source> {
         .into_iter()
         .map(|path| Source {
             text: fs::read_to_string(&path).expect("a listed file is readable"),
-            path: path.strip_prefix(&root).expect("below the root").to_string_lossy().into_owned(),
+            path: path.strip_prefix(root).expect("below the root").to_string_lossy().into_owned(),
         })
         .collect()
 }

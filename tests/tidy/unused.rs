@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use regex::Regex;
 
-use crate::sources::{Source, rust_files};
+use crate::tidy::sources::{Source, rust_files};
 
 /// Files that exist for tests of other crates, or for openraft.
 const FOR_TESTS: &[&str] = &[

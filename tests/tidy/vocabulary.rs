@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use crate::sources::{all_rust_files, rust_files};
+use crate::tidy::sources::{all_rust_files, rust_files};
 
 /// A word that must not name a thing, where it may stand all the same, and what to say instead.
 struct Banned {

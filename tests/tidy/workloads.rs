@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use regex::Regex;
 
-use crate::sources::rust_files;
+use crate::tidy::sources::rust_files;
 
 /// Commands with the WRITE flag that no workload sends, with the reason.
 const EXCUSED: &[(&str, &str)] = &[

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rivermark_tests::Reply as Wire;
 use rivermark_workload::Connection;
 use tokio::time::{Instant, sleep};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 use rivermark_tests::Reply as Wire;
 use rivermark_workload::Connection;

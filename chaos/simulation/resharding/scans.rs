@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use futures_util::future::join3;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_oracle::scans::{Change, KeyLifetime, Scan, Scans};
 use rivermark_tests::Reply as Wire;
 use rivermark_workload::{Connection, Nodes, Recorder};

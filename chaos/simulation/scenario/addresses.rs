@@ -1,6 +1,6 @@
 //! A scenario in which nodes restart with different addresses.
 
-use rand::Rng;
+use rand::RngExt;
 use rivermark_fs::Unsynced;
 
 use super::{SETTLE_TIME, ScenarioResult, expect, is_healthy, random_machines, wait};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rivermark_fs::{FileSystem, SimulatedFileSystem, Unsynced};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rivermark_fs::Unsynced;
 use rivermark_raft::ReplicaError;
 

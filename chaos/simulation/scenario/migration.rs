@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rivermark_cluster::{Migration, MigrationPhase};
 use rivermark_fs::Unsynced;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rivermark_fs::{FileSystem, SimulatedFileSystem, Unsynced};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 use rivermark_server::health::status::ClusterStatus;

@@ -1,7 +1,7 @@
 //! The commands that the clients of a trial send. A plan is drawn from the seed beforehand, and does not depend on
 //! replies.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rivermark_oracle::keyspace::{Action, Command, ExpireForm, Key, Layout, MoveKind};
 use rivermark_types::limits::SNAPSHOT_CHUNK_BYTES_MAX;

@@ -8,7 +8,7 @@ use rivermark_tests::{Cluster, Reply};
 
 use super::stream::{Stream, ok, save};
 use super::{MIB, NODES, start};
-use crate::keys::run;
+use rivermark_tests::keys::run;
 
 /// For each node, an entry in a frame of its own.
 const FLIPPED: [u64; 3] = [1500, 1900, 2300];

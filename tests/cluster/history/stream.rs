@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Reply};
 
-use crate::keys::run;
+use rivermark_tests::keys::run;
 
 pub const VALUE_BYTES: u64 = 1000;
 /// Entries in a pipeline or a reply.

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Reply};
 
-use crate::cross_shard::StopOnDrop;
-use crate::history::stream::ok;
-use crate::keys::words;
-use crate::load::{Load, verify};
+use crate::cluster::cross_shard::StopOnDrop;
+use crate::cluster::history::stream::ok;
+use rivermark_tests::keys::words;
+use rivermark_tests::load::{Load, verify};
 
 const TRANSACTION_KEYS: usize = 6;
 const SCANNED_KEYS: usize = 100;

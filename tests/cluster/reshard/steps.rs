@@ -8,9 +8,9 @@ use rivermark_tests::Cluster;
 
 use super::clients::with_clients;
 use super::{start_reshard, wait_for_goal, with_history};
-use crate::history::stream::ok;
-use crate::load::{Load, verify};
-use crate::membership::expect_success;
+use crate::cluster::history::stream::ok;
+use rivermark_tests::cluster::expect_success;
+use rivermark_tests::load::{Load, verify};
 
 /// The clients use the other two nodes.
 const COORDINATOR: u16 = 2;

@@ -1,6 +1,6 @@
 //! The commands that came with Redis 8.2 to 8.8.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::Generator;
 

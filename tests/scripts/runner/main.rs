@@ -1,9 +1,9 @@
 //! Scripts as specification: every directory next to this one specifies a command, as commands and expected replies.
 //! They run against a three-node cluster, in RESP2 and RESP3, with all commands on one node and with each on the next
-//! node. For RESP2, that one node keeps no entries in memory. They also run against a real redis-server whose version has
-//! the feature. The README.md there explains the notation. Start reading at [`check`].
+//! node. For RESP2, that one node keeps no entries in memory. The ignored trials, which `cargo xtask test` runs, send them to a real
+//! redis-server whose version has the feature. The README.md there explains the notation. Start reading at [`check`].
 //!
-//! `cargo test -p rivermark-tests --test scripts -- xadd` runs the scripts whose name contains the word. With
+//! `cargo test --test scripts -- xadd` runs the scripts whose name contains the word. With
 //! `UPDATE_SCRIPTS=1`, the actual replies are written into the files.
 
 mod notation_trials;
@@ -20,6 +20,7 @@ use libtest_mimic::{Arguments, Failed, Trial};
 use rivermark_tests::notation::expected::Expected;
 use rivermark_tests::notation::matching::Protocol;
 use rivermark_tests::notation::render::shown;
+use rivermark_tests::root;
 use similar::TextDiff;
 
 use crate::run::{StepResult, expectation};
@@ -33,7 +34,7 @@ fn main() -> ExitCode {
     // Every script empties the servers it runs against.
     arguments.test_threads = Some(1);
     let servers = Servers::default();
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
+    let directory = root().join("tests/scripts");
     let updates = std::env::var_os("UPDATE_SCRIPTS").is_some();
     let trials = files(&directory).and_then(|files| {
         let trials = files.into_iter().map(|(name, path)| match updates {
@@ -99,10 +100,11 @@ fn trials_of(name: &str, path: &Path, servers: &Servers) -> Result<Vec<Trial>> {
             }
             let (path, servers) = (path.to_owned(), servers.clone());
             let name = format!("{name} [{target}, RESP{}]", protocol.number());
-            trials.push(Trial::test(name, move || {
+            let trial = Trial::test(name, move || {
                 let script = Script::read(&path).map_err(failed)?;
                 check(&script, target, protocol, &servers)
-            }));
+            });
+            trials.push(trial.with_ignored_flag(matches!(target, Target::Redis | Target::NewestRedis)));
         }
     }
     Ok(trials)
@@ -151,7 +153,7 @@ fn report(
     got: &StepResult,
     place: (Target, Protocol),
 ) -> String {
-    let path = script.path.strip_prefix(env!("CARGO_MANIFEST_DIR")).unwrap_or(&script.path);
+    let path = script.path.strip_prefix(root()).unwrap_or(&script.path);
     let line = &script.lines[step.line - 1];
     let expected = match &step.outcome {
         Outcome::Unwritten => "no expected reply".to_owned(),
@@ -167,7 +169,7 @@ fn report(
         StepResult::Error(text) => text.clone(),
         StepResult::Expected => String::new(),
     };
-    let head = format!("tests/{}:{}: {}\n{line}", path.display(), step.line, section.title);
+    let head = format!("{}:{}: {}\n{line}", path.display(), step.line, section.title);
     if expected.contains('\n') && got.contains('\n') {
         let diff = TextDiff::from_lines(&expected, &got);
         return format!("{head}\n{}", diff.unified_diff().context_radius(3).header("expected", "got"));

@@ -15,6 +15,8 @@ pub mod password;
 mod permissions;
 pub mod rules;
 mod selector_rules;
+#[cfg(test)]
+mod tests;
 
 pub use permissions::{AllowedKeys, Denial, Permissions};
 pub use rules::{RuleError, RuleFault};

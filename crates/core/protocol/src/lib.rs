@@ -19,6 +19,8 @@ mod redis_version;
 pub mod reply;
 mod reply_error;
 pub mod resp;
+#[cfg(test)]
+mod tests;
 
 pub use commands::{CommandSpec, Parsed};
 pub use redis_version::RedisVersion;

@@ -5,12 +5,14 @@ use std::process::Command;
 use anyhow::{Result, bail};
 use clap::Args;
 
+use crate::compile::{Kind, build_binary, build_for_tests};
 use crate::image::{self, ImageArguments, ImageProfile, has_compose, has_container_engine};
-use crate::prerequisites::{ensure_debian_package, ensure_debian_program, succeeds};
-use crate::workspace::{Profile, build, built, target_directory};
+use crate::tools::{IPROUTE, NFTABLES, require};
+use crate::workspace::target_directory;
 
 /// Differs from the name of any image that the user may have built.
 const IMAGE: &str = "rivermark-chaos";
+const RUNNER: &str = "rivermark-containers";
 /// Leaves the usual ports to a `rivermark dev` or a Redis that may be running.
 const PORT: &str = "7379";
 
@@ -33,16 +35,17 @@ pub struct ChaosArguments {
 /// # Errors
 /// If a build fails, or the run found a violation or was inconclusive.
 pub fn run(arguments: &ChaosArguments) -> Result<()> {
-    let (containers, out) = (build(Profile::Dev, "rivermark-containers")?, target_directory().join("chaos"));
+    let out = target_directory().join("chaos");
     let seed = arguments.seed.into_iter().flat_map(|seed| ["--seed".to_owned(), seed.to_string()]);
     let mut runner;
     if arguments.processes || !containers_can_be_tested() {
-        runner = Command::new(built(Profile::Dev, "rivermark"));
+        runner = Command::new(build_binary()?);
         runner.args(["chaos", "--faults", "all", "--duration", &format!("{}m", arguments.minutes)]);
         runner.args(["--port", PORT]).arg("--report").arg(out.join("report.html")).arg("--data-dir");
     } else {
         image::run(&ImageArguments { tag: IMAGE.to_owned(), profile: ImageProfile::Dev, binary: None })?;
-        runner = Command::new(containers);
+        let built = build_for_tests(&["--bin", RUNNER, "--test", "quick"])?;
+        runner = Command::new(&built.find(Kind::Binary, RUNNER)?.path);
         runner.args(["--image", IMAGE, "--minutes", &arguments.minutes.to_string(), "--out"]);
     }
     runner.arg(out).args(seed);
@@ -54,10 +57,8 @@ pub fn run(arguments: &ChaosArguments) -> Result<()> {
 
 fn containers_can_be_tested() -> bool {
     let is_root = rustix::process::geteuid().is_root();
-    let tc = || ensure_debian_package("tc", "iproute2", || succeeds("tc", &["-Version"]));
-    let tools = ensure_debian_program("nft", "nftables").and_then(|()| tc());
-    let missing = match tools {
-        Err(reason) => Some(reason),
+    let missing = match require(&[NFTABLES, IPROUTE]) {
+        Err(reason) => Some(reason.to_string()),
         Ok(()) if !is_root => Some("mounting file systems and filtering packets need root".to_owned()),
         Ok(()) if !has_container_engine() || !has_compose() => {
             Some("there is no container engine with docker-compose".to_owned())

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Result, bail};
 use clap::Args;
 
-use crate::compile::{build_and_lint, run_tests};
-use crate::prerequisites::ensure_conda_program;
-use crate::workspace::{Profile, build, root, target_directory};
+use crate::compile::{Kind, build_for_tests, test_program};
+use crate::tools::NEWEST_REDIS;
+use crate::workspace::build_release;
 
 #[derive(Args)]
 pub struct FuzzArguments {
@@ -31,24 +31,20 @@ pub struct FuzzArguments {
 /// # Errors
 /// If a build fails, replies differ, or a decoder fails.
 pub fn run(arguments: &FuzzArguments) -> Result<()> {
-    let root = root();
     let seed = arguments.seed.to_string();
     if let Some(seconds) = arguments.decoders {
-        let found = build_and_lint(&root, &["--workspace", "--tests"])?;
-        for program in found.tests.iter().filter(|program| !program.name.starts_with("tests ")) {
-            let mut tests = run_tests(program);
+        let found = build_for_tests(&["--tests"])?;
+        for program in found.0.iter().filter(|artifact| artifact.kind == Kind::Test) {
+            let mut tests = program.tests();
             tests.args(["damage", "--nocapture"]);
             run_checked(tests.env("FUZZ_SECONDS", seconds.to_string()).env("FUZZ_SEED", &seed))?;
         }
         return Ok(());
     }
-    let redis = ensure_conda_program(&target_directory().join("conda"), "redis-server")
-        .map_err(|reason| anyhow!(reason))?;
+    let redis = NEWEST_REDIS.find()?;
     // With a debug build, each conversation takes three times as long.
-    let binary = build(Profile::Release, "rivermark")?;
-    let found = build_and_lint(&root, &["--workspace", "--test", "compat"])?;
-    let program = found.test("tests compat").context("the differential test was not built")?;
-    let mut test = run_tests(program);
+    let binary = build_release()?;
+    let mut test = test_program("extended")?.tests();
     test.args(["random_sequences", "--nocapture"])
         .env("RIVERMARK_BIN", binary)
         .env("RIVERMARK_TEST_REDIS", redis);

@@ -5,11 +5,11 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 
+use crate::compile::{Artifacts, Kind};
 use crate::measure::servers::{rivermark_target, start_rivermark};
-use crate::prerequisites::succeeds;
-use crate::workspace::{cargo_with_flags, remove_directory, root, static_target, target_directory};
+use crate::workspace::{remove_directory, root, static_cargo, target_directory};
 
 /// The loads that the first build serves, as arguments of `rivermark bench`.
 const LOADS: [&str; 3] = [
@@ -35,7 +35,7 @@ pub fn run() -> Result<()> {
 /// Makes the guided build and returns the program's path.
 ///
 /// # Errors
-/// If a build or the load fails, or the tools that merge profiles are missing and cannot be installed.
+/// If a build or the load fails, or the tools that merge profiles are missing.
 pub fn build() -> Result<PathBuf> {
     let directory = target_directory().join("guided");
     build_with_profile(
@@ -64,19 +64,16 @@ pub fn build_with_profile(
 /// Builds the program with the profile of everything that is shipped, and with more flags for the compiler.
 /// Returns its path.
 pub fn build_shipped(directory: &Path, flags: &[&str]) -> Result<PathBuf> {
-    build_as_shipped("rivermark", "rivermark", directory, flags)
+    let built = build_as_shipped(&["--package", "rivermark", "--bin", "rivermark"], directory, flags)?;
+    Ok(built.find(Kind::Binary, "rivermark")?.path.clone())
 }
 
-/// Like [`build_shipped`], for any program of the workspace.
-pub fn build_as_shipped(package: &str, program: &str, directory: &Path, flags: &[&str]) -> Result<PathBuf> {
-    let mut command = cargo_with_flags(&root(), flags);
-    command.args(["build", "--profile", "shipped", "--package", package, "--bin", program]);
-    if !command.arg("--target-dir").arg(directory).status()?.success() {
-        bail!("cannot build {program} with {flags:?}");
-    }
-    let mut path = directory.to_owned();
-    path.extend(static_target());
-    Ok(path.join("shipped").join(program))
+/// Like [`build_shipped`], for the targets that cargo's arguments name.
+pub fn build_as_shipped(targets: &[&str], directory: &Path, flags: &[&str]) -> Result<Artifacts> {
+    let mut command = static_cargo(&root(), flags);
+    Artifacts::of(
+        command.args(["build", "--profile", "shipped"]).args(targets).arg("--target-dir").arg(directory),
+    )
 }
 
 /// Runs the loads on a cluster. Its nodes write their profiles as they exit.
@@ -103,12 +100,12 @@ fn profile_merger() -> Result<PathBuf> {
     let libraries = Command::new("rustc").args(["--print", "target-libdir"]).current_dir(root()).output()?;
     let libraries = PathBuf::from(String::from_utf8(libraries.stdout)?.trim());
     let merger = libraries.with_file_name("bin").join("llvm-profdata");
-    if !merger.exists() && !succeeds("rustup", &["component", "add", "llvm-tools"]) {
+    if !merger.exists() {
         bail!(
-            "{} is missing, and `rustup component add llvm-tools` did not work: set LLVM_PROFDATA to an llvm-profdata of \
+            "{} is missing: run `rustup component add llvm-tools`, or set LLVM_PROFDATA to an llvm-profdata of \
              the LLVM version that `rustc -vV` names",
             merger.display()
         );
     }
-    merger.exists().then_some(merger).context("rustup's llvm-tools have no llvm-profdata")
+    Ok(merger)
 }

@@ -9,9 +9,10 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 
+use crate::compile::build_binary;
 use crate::guided::{self, build_shipped};
-use crate::prerequisites::{has_program, succeeds};
-use crate::workspace::{Profile, build, built, remove_directory, root, static_target, target_directory};
+use crate::tools::succeeds;
+use crate::workspace::{release_directory, remove_directory, root, static_target, target_directory};
 
 /// Where Debian and Fedora keep them. Backups to a bucket need them.
 const CA_BUNDLES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
@@ -56,7 +57,7 @@ pub fn run(arguments: &ImageArguments) -> Result<()> {
         (None, ImageProfile::Built) => find_built()?,
         (None, ImageProfile::Guided) => guided::build()?,
         (None, ImageProfile::Shipped) => build_shipped(&target_directory(), &[])?,
-        (None, ImageProfile::Dev) => build(Profile::Dev, "rivermark")?,
+        (None, ImageProfile::Dev) => build_binary()?,
     };
     build_image(&binary, &arguments.tag)?;
     println!("{}", arguments.tag);
@@ -65,11 +66,13 @@ pub fn run(arguments: &ImageArguments) -> Result<()> {
 
 /// Cargo's own builds are beside those of `cargo xtask`, which name a target.
 fn find_built() -> Result<PathBuf> {
-    let latest = |(profile, directory): (Profile, &str)| {
-        let paths = [target_directory().join(directory).join("rivermark"), built(profile, "rivermark")];
-        paths.into_iter().filter_map(|path| Some((path.metadata().ok()?.modified().ok()?, path))).max()
+    let latest = |directories: &[PathBuf]| {
+        let paths = directories.iter().map(|directory| directory.join("rivermark"));
+        paths.filter_map(|path| Some((path.metadata().ok()?.modified().ok()?, path))).max()
     };
-    let found = [(Profile::Release, "release"), (Profile::Dev, "debug")].into_iter().find_map(latest);
+    let target = target_directory();
+    let found = latest(&[target.join("release"), release_directory(target.clone())])
+        .or_else(|| latest(&[target.join("debug")]));
     let (modified, path) = found.context("no binary is built yet: run `cargo build --release` first")?;
     let minutes = modified.elapsed().unwrap_or_default().as_secs() / 60;
     eprintln!("using {}, built {} h {} min ago", path.display(), minutes / 60, minutes % 60);
@@ -81,7 +84,7 @@ pub fn has_container_engine() -> bool {
 }
 
 pub fn has_compose() -> bool {
-    succeeds("docker", &["compose", "version"]) || has_program("docker-compose")
+    succeeds("docker", &["compose", "version"]) || succeeds("docker-compose", &["--version"])
 }
 
 /// Lays out the image's root directory with the binary in it, and builds the image.

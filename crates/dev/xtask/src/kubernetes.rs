@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Error, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 
-use crate::prerequisites::{ensure_conda_package, ensure_debian_package, ensure_python, succeeds};
-use crate::workspace::{Profile, build, root, target_directory};
+use crate::compile::build_binary;
+use crate::tools::{self, CONTROL_PLANE, HELM, IPROUTE, OPENSSL, PYTHON_KUBERNETES, require};
+use crate::workspace::root;
 
 #[derive(Args)]
 pub struct KubernetesArguments {
@@ -20,12 +21,12 @@ pub struct KubernetesArguments {
 }
 
 /// # Errors
-/// A program cannot be built or installed, or a test fails.
+/// A program is missing or cannot be built, or a test fails.
 pub fn run(arguments: &KubernetesArguments) -> Result<()> {
     ensure!(rustix::process::geteuid().is_root(), "the pods need namespaces of their own: run this as root");
-    ensure_debian_package("ip", "iproute2", || succeeds("ip", &["-V"])).map_err(Error::msg)?;
-    let binary = arguments.binary.clone().map_or_else(|| build(Profile::Dev, "rivermark"), Ok)?;
-    let mut story = python(&std::path::absolute(binary)?).map_err(Error::msg)?;
+    require(&[IPROUTE, CONTROL_PLANE])?;
+    let binary = arguments.binary.clone().map_or_else(build_binary, Ok)?;
+    let mut story = python(&std::path::absolute(binary)?)?;
     ensure!(story.arg("story.py").args(&arguments.rest).status()?.success(), "the chart's tests failed");
     Ok(())
 }
@@ -33,19 +34,17 @@ pub fn run(arguments: &KubernetesArguments) -> Result<()> {
 /// The command that renders and validates the chart.
 ///
 /// # Errors
-/// Why it cannot run here, as a sentence for the report.
-pub fn rendering_tests(binary: &Path) -> Result<Command, String> {
+/// If a tool is missing.
+pub fn rendering_tests(binary: &Path) -> Result<Command> {
     let mut command = python(binary)?;
     command.args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "test_chart.py"]);
     Ok(command)
 }
 
-fn python(binary: &Path) -> Result<Command, String> {
-    let (directory, conda) = (root().join("tests/kubernetes"), target_directory().join("conda"));
-    ensure_conda_package(&conda, "kubernetes-helm", "helm")?;
-    let environment = target_directory().join("python-kubernetes");
-    let mut command = Command::new(ensure_python(&environment, &directory.join("requirements.txt"))?);
-    command.env("RIVERMARK_BIN", binary).env("RIVERMARK_TEST_CONDA", conda);
-    command.env("PYTHONDONTWRITEBYTECODE", "1").current_dir(directory);
+fn python(binary: &Path) -> Result<Command> {
+    require(&[HELM, OPENSSL, PYTHON_KUBERNETES])?;
+    let mut command = Command::new(PYTHON_KUBERNETES.path());
+    command.env("RIVERMARK_BIN", binary).env("RIVERMARK_TEST_TOOLS", tools::directory());
+    command.env("PYTHONDONTWRITEBYTECODE", "1").current_dir(root().join("tests/kubernetes"));
     Ok(command)
 }

@@ -1,4 +1,4 @@
-//! The developer's commands. Continuous integration runs `cargo xtask test` and nothing else.
+//! The developer's commands. Continuous integration runs `cargo xtask setup`, `cargo test` and `cargo xtask test`.
 //!
 //! Start at [`Command`], which lists them. Each has a module of its name, here or in [`measure`].
 
@@ -8,19 +8,19 @@ mod fuzz;
 mod guided;
 mod image;
 mod kubernetes;
-mod linters;
 pub(crate) mod measure;
 mod model;
 mod package;
 mod plan;
-mod prerequisites;
 mod proto;
 mod release_check;
 mod releases;
+mod setup;
 mod simulate;
 mod suites;
 mod test;
 mod timeout;
+mod tools;
 mod workspace;
 
 use clap::{Parser, Subcommand};
@@ -36,7 +36,9 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run all tests that a change must pass, and install what they need.
+    /// List and install what `cargo xtask test` needs. No other command installs anything.
+    Setup(setup::SetupArguments),
+    /// Run the tests that a change must pass beside those of `cargo test`.
     Test(test::TestArguments),
     /// Run the test suites of client libraries against a cluster: docs/contributing/testing.md.
     Clients(suites::ClientsArguments),
@@ -85,8 +87,8 @@ enum Command {
 }
 
 fn main() -> anyhow::Result<()> {
-    compile::wrap_compiler()?;
     match Arguments::parse().command {
+        Command::Setup(arguments) => setup::run(&arguments),
         Command::Test(arguments) => test::run(&arguments),
         Command::Clients(arguments) => suites::run(&arguments),
         Command::Releases => releases::run(),

@@ -6,7 +6,6 @@ use std::process::Command;
 use anyhow::{Result, bail};
 use clap::Args;
 
-use crate::plan::Step;
 use crate::workspace::{root, target_directory};
 
 #[derive(Args)]
@@ -33,13 +32,6 @@ pub fn run(arguments: &ModelArguments) -> Result<()> {
         bail!("a search had an unexpected result");
     }
     Ok(())
-}
-
-/// The model's step in `cargo xtask test`.
-pub fn step() -> Step {
-    let mut command = Command::new("nice");
-    command.args(["-n", "19"]).arg(std::env::current_exe().unwrap_or_default()).args(["model", "--quick"]);
-    Step { name: "model".to_owned(), command }
 }
 
 /// The model needs no library, so the compiler alone can build it, optimised, within seconds.

@@ -15,7 +15,7 @@ use clap::{Args, ValueEnum};
 
 use crate::guided;
 use crate::image::has_container_engine;
-use crate::prerequisites::succeeds;
+use crate::tools::succeeds;
 use crate::workspace::{remove_directory, root, target_directory};
 
 use self::trial::DebianImage;

@@ -21,7 +21,8 @@ enum Verdict {
     Passed,
     /// With the step's output.
     Failed(String),
-    Skipped(String),
+    /// Only at the caller's request.
+    Skipped,
 }
 
 /// A command that passes or fails.
@@ -37,12 +38,6 @@ pub struct Cost {
     /// CPU time that the step's processes used, if known. `took` also depends on steps that run at the
     /// same time, because they compete for CPUs.
     busy: Option<Duration>,
-}
-
-impl From<Duration> for Cost {
-    fn from(took: Duration) -> Self {
-        Self { took, busy: None }
-    }
 }
 
 /// The steps of a run so far. Several threads may add to them.
@@ -93,17 +88,21 @@ impl Plan {
         self.logs.join(name.replace([' ', '/'], "-"))
     }
 
-    /// Records the result of a step that was run elsewhere, and has printed `output`.
-    pub fn note(&self, name: &str, passed: bool, cost: impl Into<Cost>, output: String) {
+    fn note(&self, name: &str, passed: bool, cost: Cost, output: String) {
         let verdict = if passed { Verdict::Passed } else { Verdict::Failed(output) };
-        self.add(name, verdict, cost.into());
+        self.add(name, verdict, cost);
     }
 
-    /// Records that a step was left out, and why.
-    pub fn skip(&self, name: &str, reason: impl Into<String>) {
-        let reason = reason.into();
-        println!("\n=== {name}\nskipped: {reason}");
-        self.add(name, Verdict::Skipped(reason), Cost::default());
+    /// Records that a step cannot run, which is a failure.
+    pub fn fail(&self, name: &str, reason: &anyhow::Error) {
+        let output = format!("cannot run: {reason:#}\n");
+        print!("\n=== {name}\n{output}");
+        self.note(name, false, Cost::default(), output);
+    }
+
+    /// Records that the caller has left out a step.
+    pub fn skip(&self, name: &str) {
+        self.add(name, Verdict::Skipped, Cost::default());
     }
 
     fn add(&self, name: &str, verdict: Verdict, cost: Cost) {
@@ -128,9 +127,9 @@ impl Plan {
                     failed.push((name.as_str(), output));
                     "FAILED".to_owned()
                 }
-                Verdict::Skipped(reason) => {
+                Verdict::Skipped => {
                     skipped += 1;
-                    format!("skipped: {reason}")
+                    "skipped, as asked".to_owned()
                 }
             };
             let busy = cost.busy.map(|busy| format!("{:.1}", busy.as_secs_f64())).unwrap_or_default();
@@ -245,7 +244,8 @@ mod tests {
         let misformatted = shell("format", "echo misplaced brace >&2; exit 1");
         plan.run_in_parallel(1, vec![shell("fine", "echo all is well"), misformatted]);
         plan.run("absent", &mut Command::new("/no/such/program"));
-        plan.note("clippy", false, Duration::ZERO, "warning: unused\n".to_owned());
+        plan.fail("browser", &anyhow::anyhow!("no Chromium"));
+        plan.skip("helm");
         plan.run("packages", &mut shell("packages", "echo no tarball; exit 1").command);
         plan.run("long", &mut shell("long", "seq 302; exit 1").command);
         let mut report = Vec::new();
@@ -253,14 +253,14 @@ mod tests {
             plan.finish(&mut report, |steps| format!("again {}", steps.join(" "))).expect_err("failed");
         assert_eq!(
             error.to_string(),
-            "5 step(s) failed. To repeat them, run:\n    again format absent clippy packages long"
+            "5 step(s) failed. To repeat them, run:\n    again format absent browser packages long"
         );
         let report = String::from_utf8(report).expect("text");
-        let (_, ending) = report.split_once("1 passed, 5 failed, 0 skipped\n").expect("the totals");
+        let (_, ending) = report.split_once("1 passed, 5 failed, 1 skipped\n").expect("the totals");
         for expected in [
             "=== FAILED: format\nmisplaced brace\n",
             "=== FAILED: absent\ncannot start \"/no/such/program\"",
-            "=== FAILED: clippy\nwarning: unused\n",
+            "=== FAILED: browser\ncannot run: no Chromium\n",
             "=== FAILED: packages\nno tarball\n",
             "=== FAILED: long\n(2 earlier lines are above, under \"=== long\")\n3\n",
         ] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::plan::Plan;
-use crate::prerequisites::{ensure_conda_program, has_program};
+use crate::tools::{CARGO_DENY, succeeds};
 use crate::workspace::{cargo, root, target_directory};
 
 const TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -20,11 +20,8 @@ pub fn run() -> Result<()> {
     doc.args(["doc", "--workspace", "--no-deps", "--document-private-items", "--keep-going"]);
     // The documentation is for those who work on the code, so it includes private items and may link to them.
     plan.run("doc", doc.env("RUSTDOCFLAGS", "--deny warnings --allow rustdoc::private-intra-doc-links"));
-    let deny = if has_program("cargo-deny") {
-        "cargo-deny".into()
-    } else {
-        ensure_conda_program(&target_directory().join("conda"), "cargo-deny").map_err(anyhow::Error::msg)?
-    };
+    let deny =
+        if succeeds("cargo-deny", &["--version"]) { "cargo-deny".into() } else { CARGO_DENY.find()? };
     for check in ["licenses", "bans", "sources", "advisories"] {
         plan.run(&format!("deny {check}"), Command::new(&deny).args(["check", check]).current_dir(root()));
     }

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::workspace::{Profile, built_in, cargo, remove_directory, root, target_directory};
+use crate::workspace::{release_directory, remove_directory, root, static_cargo, target_directory};
 
 /// Names a directory that the tests use instead of `target/releases`.
 const VARIABLE: &str = "RIVERMARK_RELEASES";
@@ -30,16 +30,15 @@ pub fn run() -> Result<()> {
     Releases::of_workspace().build_missing()
 }
 
-/// Why the upgrade tests cannot run, as a sentence for the report.
-pub fn reason_to_skip_upgrades() -> Option<String> {
-    Releases::of_workspace().reason_to_skip(std::env::var_os(VARIABLE).as_deref())
+/// # Errors
+/// If the upgrade tests lack the build of a release.
+pub fn require() -> Result<()> {
+    Releases::of_workspace().require(std::env::var_os(VARIABLE).as_deref())
 }
 
 impl Releases {
     fn of_workspace() -> Self {
-        let repository = root();
-        // Joined, because the builds run in other directories and CARGO_TARGET_DIR may be relative.
-        Self { builds: repository.join(target_directory()).join("releases"), repository }
+        Self { repository: root(), builds: target_directory().join("releases") }
     }
 
     fn executable(&self, commit: &str) -> PathBuf {
@@ -61,14 +60,13 @@ impl Releases {
         Ok(commits)
     }
 
-    /// Nothing is skipped if the variable is set, so that CI fails if a build is missing.
-    fn reason_to_skip(&self, variable: Option<&OsStr>) -> Option<String> {
-        if variable.is_some_and(|directory| !directory.is_empty()) {
-            return None;
+    /// If the variable is set, the tests themselves say which build is missing there.
+    fn require(&self, variable: Option<&OsStr>) -> Result<()> {
+        if variable.is_none_or(OsStr::is_empty) {
+            let missing = self.missing()?;
+            ensure!(missing.is_empty(), "no build of {}: run `cargo xtask releases`", missing.join(", "));
         }
-        // If the releases cannot be listed, the tests run and fail for the same reason.
-        let missing = self.missing().ok().filter(|missing| !missing.is_empty())?;
-        Some(format!("no build of {}: run `cargo xtask releases`", missing.join(", ")))
+        Ok(())
     }
 
     fn build_missing(&self) -> Result<()> {
@@ -101,14 +99,14 @@ impl Releases {
         let scratch = self.builds.join(commit).join("build");
         let (source, target) = (scratch.join("source"), scratch.join("target"));
         self.export(commit, &source)?;
-        let mut command = cargo(&source);
+        let mut command = static_cargo(&source, &[]);
         command.args(["build", "--release", "--locked", "--bin", PROGRAM, "--target-dir"]).arg(&target);
         ensure!(
             command.status().context("starting cargo")?.success(),
             "cargo failed in {}",
             source.display()
         );
-        fs::rename(built_in(target, Profile::Release, PROGRAM), self.executable(commit))?;
+        fs::rename(release_directory(target).join(PROGRAM), self.executable(commit))?;
         remove_directory(&scratch)
     }
 
@@ -205,7 +203,7 @@ mod tests {
             let files = fs::read_dir(releases.builds.join(commit)).expect("it exists").count();
             assert_eq!(files, 1, "only the executable stays");
         }
-        assert_eq!(releases.reason_to_skip(None), None);
+        releases.require(None).expect("all are built");
         let first = releases.executable(&commits[0].0);
         fs::write(&first, "kept").expect("written");
         releases.build_missing().expect("nothing to build");
@@ -241,12 +239,13 @@ mod tests {
     }
 
     #[test]
-    fn missing_builds_skip_the_upgrade_tests_unless_the_variable_is_set() {
-        let repository = TestRepository::new("releases-skipped");
+    fn missing_builds_are_reported_unless_the_variable_names_others() {
+        let repository = TestRepository::new("releases-missing");
         let commit = repository.release("first", "1.0.0");
-        let skipped = Some(format!("no build of {commit}: run `cargo xtask releases`"));
-        for (variable, expected) in [(None, &skipped), (Some(""), &skipped), (Some("/no/builds"), &None)] {
-            assert_eq!(&repository.0.reason_to_skip(variable.map(OsStr::new)), expected, "{variable:?}");
+        let missing = Some(format!("no build of {commit}: run `cargo xtask releases`"));
+        for (variable, expected) in [(None, &missing), (Some(""), &missing), (Some("/no/builds"), &None)] {
+            let error = repository.0.require(variable.map(OsStr::new)).err();
+            assert_eq!(&error.map(|error| error.to_string()), expected, "{variable:?}");
         }
     }
 }

@@ -6,15 +6,18 @@ use std::process::Command;
 use anyhow::Result;
 use clap::Args;
 
+use crate::compile::{Kind, test_program};
 use crate::guided::{build_as_shipped, build_with_profile};
-use crate::plan::Step;
-use crate::workspace::{Profile, build, built, root, target_directory};
+use crate::workspace::{root, target_directory};
 
-const PROGRAM: &str = "rivermark-simulation";
-/// The seeds that a change must pass: most of the first 20, one for each scenario that those lack, three with work
-/// queues, and five that reshard. They are two steps, because one would approach its timeout while the other tests take the CPU.
+pub const PROGRAM: &str = "simulation";
+/// The `getrandom` crate has to call the C library's function directly, because the simulation replaces that
+/// function. By default it looks the function up at run time, which fails in a statically linked program.
+const DIRECT_GETRANDOM: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
+/// The seeds that a change must pass, together with those in `chaos/simulation/quick.rs`: most of the first 20, one for each
+/// scenario that those lack, three with work queues, and five that reshard. They are two steps, because one would approach its timeout while the other tests take the CPU.
 const SEEDS: [&str; 2] =
-    ["1,2,3,4,6,7,8,9,11,12,13,14,654,658,662", "15,16,17,18,19,21,26,31,36,38,41,46,354,355,363,660,668"];
+    ["1,4,6,7,8,9,11,12,13,14,658,662", "15,16,17,18,19,21,26,31,36,38,41,46,355,363,660,668"];
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
@@ -86,7 +89,7 @@ pub struct SimulateArguments {
 /// Builds the simulation and runs it. The exit code says how a seed failed: 11 if a node's code panicked, 12
 /// if something was late or never done, 13 if a promise to clients was broken.
 pub fn run(arguments: &SimulateArguments) -> Result<()> {
-    let program = if arguments.guided { build_guided()? } else { build(Profile::Dev, PROGRAM)? };
+    let program = if arguments.guided { build_guided()? } else { test_program(PROGRAM)?.path };
     let mut command = Command::new(program);
     match arguments.seed {
         _ if arguments.growth => _ = command.arg("grow"),
@@ -111,12 +114,10 @@ pub fn run(arguments: &SimulateArguments) -> Result<()> {
 fn build_guided() -> Result<PathBuf> {
     let directory = target_directory().join("guided-simulation");
     let compile = |flag: &str| {
-        build_as_shipped(
-            "rivermark-chaos-tests",
-            PROGRAM,
-            &directory,
-            &[flag, "-Ctarget-cpu=native", "-Cdebuginfo=0"],
-        )
+        let flags = [flag, DIRECT_GETRANDOM, "-Ctarget-cpu=native", "-Cdebuginfo=0"];
+        let built =
+            build_as_shipped(&["--package", "rivermark-simulation", "--test", PROGRAM], &directory, &flags)?;
+        Ok(built.find(Kind::Test, PROGRAM)?.path.clone())
     };
     let profile = directory.join("profile");
     if profile.exists() {
@@ -132,19 +133,17 @@ fn build_guided() -> Result<PathBuf> {
     })
 }
 
-/// The simulation's steps in `cargo xtask test`. The first checks that a seed sends the same bytes every
-/// time: without that, no failure could be investigated. The steps run at low priority, since nothing in them
-/// depends on how long they take.
-pub fn steps() -> Vec<Step> {
+/// The names and arguments of the simulation's steps in `cargo xtask test`. The first checks that a seed sends the same bytes every
+/// time: without that, no failure could be investigated.
+pub fn steps() -> Vec<(String, Vec<String>)> {
+    let out = output_directory().display().to_string();
     let step = |name: &str, arguments: &[&str]| {
-        let mut command = Command::new("nice");
-        command.args(["-n", "19"]).arg(built(Profile::Dev, PROGRAM)).arg("many");
-        command.args(arguments).arg("--out").arg(output_directory());
-        Step { name: name.to_owned(), command }
+        let arguments = [&["many", "--out", &out], arguments].concat();
+        (name.to_owned(), arguments.into_iter().map(str::to_owned).collect())
     };
     let mut steps = vec![
         step("simulation repeats", &["--twice", "--seeds", "1"]),
-        step("simulation", &["--only", SEEDS[0]]),
+        step("simulation of seeds", &["--only", SEEDS[0]]),
         step("simulation of more seeds", &["--only", SEEDS[1]]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];

@@ -32,6 +32,8 @@ mod segment_pool;
 mod shard_log;
 mod shared;
 mod store;
+#[cfg(test)]
+mod tests;
 mod writer;
 
 pub use counters::{Counters, SYNC_BUCKETS, SyncTimes};

@@ -1,13 +1,13 @@
 //! From a machine through a file into another machine, without a cluster.
 
-#[path = "../../../core/stream/tests/model/commands.rs"]
+#[path = "../../../core/stream/tests/stream/model/commands.rs"]
 mod commands;
 mod damage;
 mod files;
-#[path = "../../../core/stream/tests/support/fresh.rs"]
+#[path = "../../../core/stream/tests/stream/fresh.rs"]
 mod fresh;
 mod history;
-#[path = "../../../core/stream/tests/support/host.rs"]
+#[path = "../../../core/stream/tests/stream/host.rs"]
 mod host;
 mod loading;
 mod resharding;
@@ -134,7 +134,7 @@ fn contents(machine: &Machine) -> Vec<(StreamKey, [Outcome; 2])> {
 
 /// Bytes that do not compress.
 fn noise(seed: u64, length: usize) -> Bytes {
-    use rand::{RngCore, SeedableRng};
+    use rand::{Rng, SeedableRng};
     let mut bytes = vec![0; length];
     rand::rngs::SmallRng::seed_from_u64(seed).fill_bytes(&mut bytes);
     bytes.into()

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
-use rand::Rng;
+use rand::RngExt;
 use rivermark_types::EntryId;
 
 use crate::arguments::Depth;

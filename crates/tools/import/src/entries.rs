@@ -255,7 +255,7 @@ pub(crate) async fn delete(writer: &Writer<'_>, source: &Stream, surplus: Option
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -21,6 +21,8 @@ mod request;
 mod row;
 mod series;
 mod table;
+#[cfg(test)]
+mod tests;
 mod text;
 mod trend;
 

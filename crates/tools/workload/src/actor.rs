@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_oracle::Operation;
 use rivermark_oracle::operation::{
     Acknowledgement, ClaimForm, Cursor, Delivery, GroupFrom, Idempotence, ReadFrom, Reply, Wait,

@@ -19,7 +19,9 @@ use clap::{Args, ValueEnum};
 use self::report::Window;
 use self::targets::{Target, Targets};
 use crate::measure::launchers::{Disk, SYNC_DELAY};
-use crate::workspace::{Profile, build, built, cargo, remove_directory, root, target_directory};
+use crate::workspace::{
+    build_release, release_directory, remove_directory, root, static_cargo, target_directory,
+};
 
 #[derive(Args)]
 pub struct BenchArguments {
@@ -73,7 +75,7 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
     // Builds differ in speed by up to a third, so a result means little unless its build is known.
     let (binary, build_kind) = match &arguments.binary {
         Some(binary) => (binary.clone(), "as given"),
-        None => (build(Profile::Release, "rivermark")?, "a release build; shipped builds are faster"),
+        None => (build_release()?, "a release build; shipped builds are faster"),
     };
     let generator = match &arguments.generator {
         Some(generator) => generator.clone(),
@@ -153,8 +155,8 @@ fn measure(generator: &Path, targets: &[Target], rest: &[String], prints_json: b
 }
 
 fn build_peers() -> Result<PathBuf> {
-    let mut command = cargo(&root());
+    let mut command = static_cargo(&root(), &[]);
     command.args(["build", "--release", "-p", "rivermark-bench", "--example", "peers", "--all-features"]);
     ensure!(command.status()?.success(), "cannot build the example peers");
-    Ok(built(Profile::Release, "examples/peers"))
+    Ok(release_directory(target_directory()).join("examples/peers"))
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde_json::Value;
 
-use crate::workspace::{Profile, build, target_directory};
+use crate::workspace::{build_release, target_directory};
 
 const NODES: usize = 3;
 /// Load before each fault and during it.
@@ -38,7 +38,7 @@ pub struct FailoverArguments {
 /// # Errors
 /// If the build fails, a client of another node got an error, or Rivermark broke a promise.
 pub fn run(arguments: &FailoverArguments) -> Result<()> {
-    let binary = arguments.binary.clone().map_or_else(|| build(Profile::Release, "rivermark"), Ok)?;
+    let binary = arguments.binary.clone().map_or_else(build_release, Ok)?;
     let (mut rows, mut failed) = (Vec::new(), 0);
     for fault in &arguments.faults {
         let report = measure(&binary, fault, arguments)?;

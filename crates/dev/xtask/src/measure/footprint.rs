@@ -12,8 +12,8 @@ use clap::{Args, ValueEnum};
 use crate::measure::servers::{
     REDIS_PORT, RIVERMARK_PORT, info, rivermark_target, start_redis, start_rivermark, xadds,
 };
-use crate::prerequisites::ensure_debian_program;
-use crate::workspace::{Profile, build, remove_directory, target_directory};
+use crate::tools::REDIS;
+use crate::workspace::{build_release, remove_directory, target_directory};
 
 #[derive(Args)]
 pub struct FootprintArguments {
@@ -53,7 +53,7 @@ const SECTOR_BYTES: u64 = 512;
 
 /// Builds the server, takes each measurement on new data, and prints a line for it.
 pub fn run(arguments: &FootprintArguments) -> Result<()> {
-    let binary = arguments.binary.clone().map_or_else(|| build(Profile::Release, "rivermark"), Ok)?;
+    let binary = arguments.binary.clone().map_or_else(build_release, Ok)?;
     let is_wanted = |what| arguments.only.is_empty() || arguments.only.contains(&what);
     let data = target_directory().join("footprint-data");
     if is_wanted(Footprint::Idle) {
@@ -99,7 +99,7 @@ fn idle(binary: &Path, data: &Path, shards: u16) -> Result<f64> {
 
 /// Resident bytes of the largest node, and of a redis-server with the same entries.
 fn memory(binary: &Path, data: &Path, entries: u64) -> Result<(u64, u64)> {
-    ensure_debian_program("redis-server", "redis-server").map_err(anyhow::Error::msg)?;
+    REDIS.find()?;
     let fill = ["--streams", "1", "--maxlen", "100000000", "--fill", &entries.to_string()];
     let resident = |port| number::<u64>(&info(port, "memory")?, "used_memory_rss");
     remove_directory(data)?;

@@ -10,7 +10,7 @@ use clap::Args;
 use plotters::prelude::*;
 
 use crate::measure::servers::{rivermark_target, start_rivermark};
-use crate::workspace::{Profile, build, remove_directory, root, target_directory};
+use crate::workspace::{build_release, remove_directory, root, target_directory};
 
 #[derive(Args)]
 pub struct GrowthArguments {
@@ -78,7 +78,7 @@ const DIMENSIONS: &[Dimension] = &[
 
 /// Measures each step on a new cluster, prints a table, and draws the results in docs/growth.
 pub fn run(arguments: &GrowthArguments) -> Result<()> {
-    let binary = arguments.binary.clone().map_or_else(|| build(Profile::Release, "rivermark"), Ok)?;
+    let binary = arguments.binary.clone().map_or_else(build_release, Ok)?;
     let directory = root().join("docs/growth");
     std::fs::create_dir_all(&directory)?;
     let mut table =

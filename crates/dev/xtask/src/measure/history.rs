@@ -22,8 +22,8 @@ use clap::{Args, ValueEnum};
 use self::broker::{Broker, Kind};
 use self::table::Table;
 use self::values::Values;
-use crate::prerequisites::{ensure_conda_program, ensure_debian_program};
-use crate::workspace::{Profile, build, remove_directory, target_directory};
+use crate::tools::{NATS, REDIS};
+use crate::workspace::{build_release, remove_directory, target_directory};
 
 #[derive(Args)]
 pub struct HistoryArguments {
@@ -103,12 +103,11 @@ pub fn run(arguments: &HistoryArguments) -> Result<()> {
         arguments.baseline.is_some() || !arguments.only.contains(&Part::Rates),
         "--only rates needs --baseline"
     );
-    let binary = arguments.binary.clone().map_or_else(|| build(Profile::Release, "rivermark"), Ok)?;
+    let binary = arguments.binary.clone().map_or_else(build_release, Ok)?;
     let mut programs = vec![(Kind::Rivermark, binary.clone())];
     if !arguments.no_peers {
-        ensure_debian_program("redis-server", "redis-server").map_err(anyhow::Error::msg)?;
-        programs.push((Kind::Redis, "redis-server".into()));
-        programs.push((Kind::JetStream, arguments.nats_server.clone().map_or_else(install_nats, Ok)?));
+        programs.push((Kind::Redis, REDIS.find()?));
+        programs.push((Kind::JetStream, arguments.nats_server.clone().map_or_else(|| NATS.find(), Ok)?));
     }
     let versions = programs.iter().map(|(_, program)| version(program)).collect::<Result<Vec<_>>>()?;
     let (data, start) = (target_directory().join("history-data"), Instant::now());
@@ -150,13 +149,6 @@ fn measure_stored(run: &Run<'_>, programs: &[(Kind, PathBuf)]) {
             });
         }
     });
-}
-
-fn install_nats() -> Result<PathBuf> {
-    let from_debian = |_| ensure_debian_program("nats-server", "nats-server").map(|()| "nats-server".into());
-    ensure_conda_program(&target_directory().join("conda"), "nats-server")
-        .or_else(from_debian)
-        .map_err(anyhow::Error::msg)
 }
 
 fn version(program: &Path) -> Result<String> {

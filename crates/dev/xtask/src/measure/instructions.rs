@@ -19,8 +19,9 @@ use self::cluster::Callgrind;
 use self::load::Shape;
 use self::profile::{Costs, allocations, costs_by_library, files_called, task_polls};
 use self::record::{Build, Records};
-use crate::prerequisites::{ensure_debian_program, succeeds};
-use crate::workspace::{Profile, build, remove_directory, root, target_directory};
+use crate::compile::{Artifacts, Kind, build_binary};
+use crate::tools::{STRACE, VALGRIND, require, succeeds};
+use crate::workspace::{build_release, cargo, remove_directory, root, target_directory};
 
 /// Libraries with a smaller share of the instructions in every shape get no row.
 const SHARE_MIN: f64 = 0.003;
@@ -33,13 +34,13 @@ pub struct InstructionsArguments {
     /// Measure this binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// List the files that each XADD passes through instead. This uses the build for tests, and the shape 1x1.
+    /// List the files that each XADD passes through instead. This uses a debug build, and the shape 1x1.
     #[arg(long, group = "mode", conflicts_with = "shapes")]
     files: bool,
     /// Compare the instructions of the build for tests at 1x1 with the recorded figure, as `cargo xtask test` does.
     #[arg(long, group = "mode", conflicts_with = "shapes")]
     check: bool,
-    /// Record the figure that `--check` compares with. The build of CI has its own: set `CI=true` for it.
+    /// Record the figure that `--check` compares with.
     #[arg(long, group = "mode", conflicts_with = "shapes")]
     record: bool,
 }
@@ -47,16 +48,22 @@ pub struct InstructionsArguments {
 /// Builds the server, counts, and prints the tables or checks the recorded figure.
 ///
 /// # Errors
-/// If valgrind is missing and cannot be installed, something cannot be built or started, or the check fails.
+/// If valgrind is missing, something cannot be built or started, or the check fails.
 pub fn run(arguments: &InstructionsArguments) -> Result<()> {
-    ensure_tools().map_err(anyhow::Error::msg)?;
-    let uses_test_build = arguments.files || arguments.check || arguments.record;
-    let profile = if uses_test_build { Profile::Dev } else { Profile::Release };
-    let binary = arguments.binary.clone().map_or_else(|| build(profile, "rivermark"), Ok)?;
+    require_tools()?;
+    let uses_test_build = arguments.check || arguments.record;
+    let binary = match &arguments.binary {
+        Some(binary) => binary.clone(),
+        None if uses_test_build => build_binary()?,
+        None if arguments.files => {
+            Artifacts::of(cargo(&root()).arg("build"))?.find(Kind::Binary, "rivermark")?.path.clone()
+        }
+        None => build_release()?,
+    };
     let directory = target_directory().join("instructions");
     remove_directory(&directory)?;
     std::fs::create_dir_all(&directory)?;
-    if !uses_test_build {
+    if !uses_test_build && !arguments.files {
         return print_tables(&binary, &directory, &arguments.shapes);
     }
     let (profiles, writes) = Callgrind::start(&binary, &directory)?.profile(Shape::SINGLE)?;
@@ -71,29 +78,25 @@ pub fn run(arguments: &InstructionsArguments) -> Result<()> {
         records.set(build, instructions);
         return records.write();
     }
-    let recorded = records.get(&build).map_err(anyhow::Error::msg)?;
-    println!("{}", record::check(instructions, recorded, &build)?);
+    let recorded = records.get(&build)?;
+    println!("{}", record::check(instructions, recorded)?);
     Ok(())
 }
 
-/// Installs what `--check` needs.
-///
 /// # Errors
-/// Why it cannot run here, as a sentence for the report.
-pub fn prepare_check() -> Result<(), String> {
-    let describe = |error: anyhow::Error| format!("{error:#}");
-    Records::read().map_err(describe)?.get(&Build::current().map_err(describe)?)?;
-    ensure_tools()?;
-    ensure_debian_program("strace", "strace")?;
-    let may_trace = succeeds("strace", &["-o", "/dev/null", "true"]);
-    may_trace.then_some(()).ok_or_else(|| "ptrace is not permitted here".to_owned())
+/// If `--check` cannot run here.
+pub fn require_for_check() -> Result<()> {
+    require_tools()?;
+    Records::read()?.get(&Build::current()?)?;
+    require(&[STRACE])?;
+    ensure!(succeeds("strace", &["-o", "/dev/null", "true"]), "ptrace is not permitted here");
+    Ok(())
 }
 
-fn ensure_tools() -> Result<(), String> {
-    if !cfg!(all(target_os = "linux", target_arch = "x86_64")) {
-        return Err("instructions are counted only on Linux on x86-64".to_owned());
-    }
-    ensure_debian_program("valgrind", "valgrind")
+fn require_tools() -> Result<()> {
+    let is_supported = cfg!(all(target_os = "linux", target_arch = "x86_64"));
+    ensure!(is_supported, "instructions are counted only on Linux on x86-64");
+    require(&[VALGRIND])
 }
 
 fn total_costs(profiles: &[String]) -> Costs {

@@ -10,14 +10,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::prerequisites::ensure_debian_program;
 use crate::workspace::{root, target_directory};
 
 /// The time that a slow disk adds to each sync, as cloud disks do.
 pub const SYNC_DELAY: Duration = Duration::from_millis(1);
 
 fn compile(name: &str) -> Result<PathBuf> {
-    ensure_debian_program("cc", "gcc").map_err(anyhow::Error::msg)?;
     let source = root().join(format!("crates/dev/xtask/src/measure/launchers/{name}.c"));
     let program = target_directory().join(name);
     let status = Command::new("cc")

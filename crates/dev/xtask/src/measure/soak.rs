@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
 use crate::measure::servers::{RIVERMARK_PORT, start_rivermark};
-use crate::workspace::{Profile, build, remove_directory, target_directory};
+use crate::workspace::{build_release, remove_directory, target_directory};
 
 #[derive(Args)]
 pub struct SoakArguments {
@@ -36,7 +36,7 @@ const DISK_MIB_MAX: u64 = 1024;
 /// # Errors
 /// If a bound is exceeded or an entry is refused.
 pub fn run(arguments: &SoakArguments) -> Result<()> {
-    let binary = build(Profile::Release, "rivermark")?;
+    let binary = build_release()?;
     let data = target_directory().join("soak-data");
     remove_directory(&data)?;
     let cluster = start_rivermark(&binary, &data, 3, 3)?;

@@ -6,11 +6,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Result, bail};
 
 use super::{output_of, run_tool, tarball};
-use crate::prerequisites::{ensure_debian_package, succeeds};
+use crate::tools::{DEBIAN_IMAGE, require, succeeds};
 use crate::workspace::root;
-
-/// The packages that the Debian image has beside the essential ones.
-const DEBIAN_PACKAGES: [&str; 3] = ["adduser", "redis-tools", "systemd"];
 
 /// An image of Debian with systemd and redis-cli, removed when this value is dropped.
 pub struct DebianImage(Image);
@@ -28,12 +25,11 @@ impl DebianImage {
     pub fn make(root_filesystem: Option<&Path>, staging: &Path) -> Result<Self> {
         let made = staging.join("debian-root.tar");
         if root_filesystem.is_none() {
-            for package in DEBIAN_PACKAGES {
-                ensure_debian_package(package, package, || succeeds("dpkg", &["--status", package]))
-                    .map_err(anyhow::Error::msg)?;
-            }
+            require(&DEBIAN_IMAGE)?;
             let script = root().join("tests/package/debian-root.sh");
-            run_tool(Command::new("sh").arg(script).arg(&made).args(DEBIAN_PACKAGES))?;
+            run_tool(
+                Command::new("sh").arg(script).arg(&made).args(DEBIAN_IMAGE.map(|package| package.name)),
+            )?;
         }
         Image::import(root_filesystem.unwrap_or(&made), "debian").map(Self)
     }

@@ -1,275 +1,315 @@
-//! The steps that need other programs than ours. Those are installed here, while ours are still being built.
+//! The steps of `cargo xtask test`: what each needs, and its command.
 
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::TestArguments;
-use crate::compile::{BuildOutput, run_tests};
+use anyhow::{Context, Result, ensure};
+
+use crate::compile::{Artifacts, Kind, binary};
 use crate::fuzz::in_memory;
-use crate::linters::python;
 use crate::measure::instructions;
-use crate::plan::{Plan, Step};
-use crate::prerequisites::{
-    add_newest_servers, add_seaweedfs, allow_open_files, ensure_debian_package, ensure_debian_program,
-    ensure_python, leave_out, npm_is_reachable, succeeds,
-};
-use crate::workspace::{Profile, built, target_directory};
-use crate::{image, kubernetes, releases, suites};
+use crate::tools::*;
+use crate::workspace::{cargo, root};
+use crate::{image, kubernetes, releases, simulate, suites};
 
 /// Named apart from any image that the user may have built.
 const TEST_IMAGE: &str = "rivermark-test";
-/// How many tests of one program run at the same time, in the programs with the most tests.
+/// How many tests of one step run at the same time, in the steps with the most tests. Each starts a cluster of its own.
 const TESTS_AT_ONCE: &str = "2";
-/// For the programs of docs/examples and docs/load-balancers.md: each of Debian's packages, with a test of whether it is there.
-/// Without one, its tests skip themselves.
-const FOR_THE_MANUAL: [(&str, &str); 6] = [
-    ("golang-go", "go version"),
-    ("golang-github-gomodule-redigo-dev", "test -d /usr/share/gocode/src/github.com/gomodule/redigo"),
-    ("default-jdk-headless", "javac -version"),
-    ("haproxy", "PATH=$PATH:/usr/sbin haproxy -v"),
-    ("nginx", "PATH=$PATH:/usr/sbin nginx -v"),
-    ("libnginx-mod-stream", "test -f /usr/lib/nginx/modules/ngx_stream_module.so"),
-];
+/// The modules of `tests/extended.rs` that are steps. A test belongs to the first that contains it.
+const MODULES: [&str; 8] =
+    ["cluster::upgrade", "cluster", "backup", "compat", "compose", "import", "redis_rs", "tidy"];
+const SERVERS: [Tool; 3] = [REDIS, NEWEST_REDIS, VALKEY];
 
-/// Tests that start clusters of real processes.
-pub struct BlackBox {
-    pub step: &'static str,
-    /// The name of the test target in `tests/`.
-    pub target: &'static str,
-    needs_redis: bool,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    Clusters,
+    /// These share an image and ports, and mostly wait for the container engine.
+    Containers,
+    /// Nothing in these depends on how long they take, so they run at low priority.
+    Background,
 }
 
-pub const BLACK_BOX: &[BlackBox] = &[
-    BlackBox { step: "cluster", target: "cluster", needs_redis: false },
-    BlackBox { step: "scripts", target: "scripts", needs_redis: true },
-    BlackBox { step: "differential", target: "compat", needs_redis: true },
-    BlackBox { step: "import", target: "import", needs_redis: true },
-    BlackBox { step: "backup", target: "backup", needs_redis: false },
-    BlackBox { step: "protocol", target: "protocol", needs_redis: false },
-    BlackBox { step: "clients redis-rs", target: "redis-rs", needs_redis: false },
-];
-
-/// Steps whose prerequisites are installed. The longest come first.
-pub struct Prepared {
-    clusters: Vec<Step>,
-    containers: Vec<Step>,
+/// What must be built for a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    Binary,
+    Test(&'static str),
+    AllTests,
 }
 
-pub fn prepare(arguments: &TestArguments, root: &Path, plan: &Plan) -> Prepared {
-    let mut clusters = black_box(arguments, plan);
-    let mut others = clients(arguments, root, plan);
-    if arguments.wants("browser") {
-        others.extend(browser(root).map_err(|reason| plan.skip("browser", reason)));
-    }
-    if arguments.wants("helm") {
-        match kubernetes::rendering_tests(&binary()) {
-            Ok(command) => others.push(Step { name: "helm".to_owned(), command }),
-            Err(reason) => plan.skip("helm", reason),
-        }
-    }
-    let after_cluster = clusters.len().min(1);
-    clusters.splice(after_cluster..after_cluster, others);
-    if arguments.wants("instructions") {
-        match instructions::prepare_check() {
-            // Its ports are fixed, so it starts before other steps can occupy them.
-            Ok(()) => clusters.insert(
-                0,
-                Step { name: "instructions".to_owned(), command: xtask(&["instructions", "--check"]) },
-            ),
-            Err(reason) => plan.skip("instructions", reason),
-        }
-    }
-    Prepared { clusters, containers: containers(arguments, plan) }
+type MakeCommand = Box<dyn Fn(&Artifacts) -> Result<Command>>;
+
+pub struct Definition {
+    pub name: String,
+    pub lane: Lane,
+    pub targets: Vec<Target>,
+    tools: Vec<Tool>,
+    /// Checks what it needs beside tools.
+    precondition: fn() -> Result<()>,
+    pub command: MakeCommand,
 }
 
-impl Prepared {
-    /// Returns the steps without containers, and those with them.
-    pub fn into_steps(self, found: &BuildOutput) -> (Vec<Step>, Vec<Step>) {
-        let resolve = |step: Step| {
-            let Some(program) = step.command.get_program().to_str().and_then(|name| found.test(name)) else {
-                return step;
-            };
-            let mut command = run_tests(program);
-            let variables = step.command.get_envs().filter_map(|(name, value)| Some((name, value?)));
-            command.args(step.command.get_args()).envs(variables);
-            Step { command, ..step }
-        };
-        (self.clusters.into_iter().map(resolve).collect(), self.containers.into_iter().map(resolve).collect())
+impl Definition {
+    /// # Errors
+    /// If the step cannot run on this machine.
+    pub fn check(&self) -> Result<()> {
+        require(&self.tools).and_then(|()| (self.precondition)())
+    }
+
+    fn needs(mut self, tools: &[Tool]) -> Self {
+        self.tools.extend(tools);
+        self
+    }
+
+    fn provided(self, precondition: fn() -> Result<()>) -> Self {
+        Self { precondition, ..self }
+    }
+
+    fn builds(mut self, target: Target) -> Self {
+        self.targets.push(target);
+        self
+    }
+
+    fn lane(self, lane: Lane) -> Self {
+        Self { lane, ..self }
+    }
+
+    /// Changes the command once it is made.
+    fn with(self, change: impl Fn(&mut Command) -> &mut Command + 'static) -> Self {
+        let make = self.command;
+        let command = Box::new(move |artifacts: &Artifacts| {
+            let mut command = make(artifacts)?;
+            change(&mut command);
+            Ok(command)
+        });
+        Self { command, ..self }
     }
 }
 
-/// A test target in `tests/`. Its path is known only after the build, when [`Prepared::into_steps`] puts it in.
-fn test_target(target: &str) -> Command {
-    let mut command = Command::new(format!("tests {target}"));
-    command.env("RIVERMARK_BIN", binary());
-    command
-}
-
-fn black_box(arguments: &TestArguments, plan: &Plan) -> Vec<Step> {
-    let mut steps = Vec::new();
-    for BlackBox { step, target, needs_redis } in BLACK_BOX.iter().filter(|tests| arguments.wants(tests.step))
-    {
-        if *needs_redis && let Err(reason) = ensure_debian_program("redis-server", "redis-server") {
-            plan.skip(step, reason);
-            continue;
-        }
-        let mut command = test_target(target);
-        // Each test starts a cluster of its own.
-        let at_once = if matches!(*step, "cluster" | "import" | "backup") { TESTS_AT_ONCE } else { "1" };
-        command.args(["--test-threads", at_once]);
-        if *needs_redis {
-            add_newest_servers(&mut command, plan);
-        }
-        match *step {
-            "cluster" => prepare_cluster(&mut command, plan),
-            "backup" => add_seaweedfs(&mut command, plan),
-            "protocol" => {
-                add_newest_servers(&mut command, plan);
-                if let Err(reason) = allow_open_files(12_000) {
-                    leave_out("ten_thousand_connections", reason, &mut command, plan);
-                }
-            }
-            "differential" => {
-                in_memory(&mut command);
-            }
-            _ => {}
-        }
-        steps.push(Step { name: (*step).to_owned(), command });
+fn step(name: &str, command: impl Fn(&Artifacts) -> Result<Command> + 'static) -> Definition {
+    let (name, command) = (name.to_owned(), Box::new(command));
+    Definition {
+        name,
+        lane: Lane::Background,
+        targets: vec![],
+        tools: vec![],
+        precondition: || Ok(()),
+        command,
     }
-    steps
 }
 
-fn prepare_cluster(command: &mut Command, plan: &Plan) {
-    let strace = ensure_debian_program("strace", "strace").and_then(|()| {
-        let may_trace = succeeds("strace", &["-o", "/dev/null", "true"]);
-        may_trace.then_some(()).ok_or_else(|| "strace may not trace here".to_owned())
+/// A step that starts nodes.
+fn black_box(name: &str, command: impl Fn(&Artifacts) -> Result<Command> + 'static) -> Definition {
+    step(name, command).lane(Lane::Clusters).builds(Target::Binary).with(|command| {
+        command.env("RIVERMARK_BIN", binary()).env("RIVERMARK_TEST_SEAWEEDFS", SEAWEEDFS.path());
+        command.env("RIVERMARK_TEST_REDIS", NEWEST_REDIS.path()).env("RIVERMARK_TEST_VALKEY", VALKEY.path())
+    })
+}
+
+/// In each lane, the longest come first.
+pub fn all() -> Vec<Definition> {
+    [clusters(), containers(), lints(), searches()].into_iter().flatten().collect()
+}
+
+fn clusters() -> Vec<Definition> {
+    vec![
+        // Its ports are fixed, so it starts before other steps can occupy them.
+        black_box("instructions", |_| xtask_with_binary(&["instructions", "--check"]))
+            .provided(instructions::require_for_check),
+        module("cluster", "cluster", TESTS_AT_ONCE).needs(&[STRACE, REDIS_CLI]),
+        pytest("clients python", PYTHON, "tests/clients")
+            .needs(&[REDIS, REDIS_CLI, OPENSSL])
+            .needs(&CLIENTS)
+            .with(|command| command.args(["--numprocesses", TESTS_AT_ONCE, "--dist", "worksteal"])),
+        module("upgrades", "cluster::upgrade", TESTS_AT_ONCE).provided(releases::require),
+        pytest("browser", PYTHON_CONSOLE, "tests/console").needs(&[CHROMIUM, REDIS_CLI]),
+        module("import", "import", TESTS_AT_ONCE).needs(&SERVERS).needs(&[OPENSSL]),
+        module("backup", "backup", TESTS_AT_ONCE).needs(&[SEAWEEDFS]),
+        module("differential", "compat", "1").needs(&SERVERS).with(in_memory),
+        black_box("clients redis-py", |_| suites::command(&binary())).with(|command| command.arg("--quick")),
+        module("clients redis-rs", "redis_rs", "1"),
+        black_box("clients ioredis", |_| {
+            Ok(in_directory("tests/clients/ioredis", &["npm", "test", "--silent"]))
+        })
+        .needs(&[IOREDIS]),
+        black_box("helm", |_| kubernetes::rendering_tests(&binary())),
+        black_box("scripts on redis", |built| ignored(built, "scripts"))
+            .builds(Target::Test("scripts"))
+            .needs(&SERVERS),
+        black_box("protocol", |built| ignored(built, "quick")).builds(Target::Test("quick")).needs(&SERVERS),
+        black_box("namespaces", |built| ignored(built, "node").map(as_root))
+            .builds(Target::Test("node"))
+            .needs(&[IPROUTE]),
+    ]
+}
+
+fn containers() -> Vec<Definition> {
+    let steps = [
+        black_box("packages", |_| xtask_with_binary(&["package", "--trial"])).needs(&DEBIAN_IMAGE),
+        black_box("compose image", |_| xtask_with_binary(&["image", "--tag", TEST_IMAGE])),
+        module("compose", "compose", "1")
+            .needs(&[PROMETHEUS])
+            .with(|command| command.env("RIVERMARK_IMAGE", TEST_IMAGE)),
+    ];
+    let has_engine = || {
+        ensure!(
+            image::has_container_engine() && image::has_compose(),
+            "install Docker with Compose, and start it"
+        );
+        Ok(())
+    };
+    steps.map(|step| step.lane(Lane::Containers).provided(has_engine)).into()
+}
+
+fn lints() -> Vec<Definition> {
+    let with_cargo = |name: &str, arguments: &'static str| {
+        step(name, |_| Ok(cargo(&root()))).with(move |command| command.args(arguments.split(' ')))
+    };
+    // `ruff.toml` lists older files as exceptions.
+    let ruff = |name: &str, arguments: &'static str| {
+        step(name, |_| Ok(python(PYTHON, "ruff")))
+            .needs(&[PYTHON])
+            .with(move |command| command.args(arguments.split(' ')))
+    };
+    let promtool = |action: &'static str, file: &'static str| {
+        let command =
+            move |_: &_| Ok(in_directory("deploy/prometheus", &["promtool", action, "rules", file]));
+        step(&format!("alerts {action}"), command).needs(&[PROMTOOL])
+    };
+    let unit = |name: &str, program: &'static str| {
+        step(name, move |built| Ok(built.find(Kind::Test, program)?.tests())).builds(Target::AllTests)
+    };
+    vec![
+        with_cargo("format", "fmt --all --check"),
+        ruff("python lint", "check ."),
+        ruff("python format", "format --check ."),
+        promtool("check", "rivermark.rules.yml"),
+        promtool("test", "rivermark.rules.test.yml"),
+        step("tidy", |built| tests_in(built, "tidy")).builds(Target::Test("extended")),
+        unit("unit xtask", "xtask"),
+        unit("unit fuzz", "rivermark_fuzz"),
+        unit("unit containers", "rivermark-containers"),
+        with_cargo("clippy", "clippy --quiet --workspace --all-targets -- --deny warnings"),
+        with_cargo("clippy extended", "clippy --quiet --workspace --test extended -- --deny warnings"),
+    ]
+}
+
+fn searches() -> Vec<Definition> {
+    let simulations = simulate::steps().into_iter().map(|(name, arguments)| {
+        step(&name, |built| Ok(Command::new(&built.find(Kind::Test, simulate::PROGRAM)?.path)))
+            .builds(Target::Test(simulate::PROGRAM))
+            .with(move |command| command.args(&arguments))
     });
-    if let Err(reason) = strace {
-        leave_out("slow_leader::a_slow_disk", reason.clone(), command, plan);
-        leave_out("durability::a_quorum_syncs_before_the_reply", reason, command, plan);
+    simulations.chain([step("model", |_| xtask(&["model", "--quick"]))]).collect()
+}
+
+fn module(name: &str, module: &'static str, threads: &'static str) -> Definition {
+    black_box(name, move |built| tests_in(built, module))
+        .builds(Target::Test("extended"))
+        .with(move |command| command.args(["--test-threads", threads]))
+}
+
+/// Names each test, because a filter such as `cluster::` would also match inside other modules.
+fn tests_in(built: &Artifacts, module: &str) -> Result<Command> {
+    let program = built.find(Kind::Test, "extended")?;
+    let list = String::from_utf8(program.tests().arg("--list").output()?.stdout)?;
+    let mut command = program.tests();
+    command.arg("--exact").args(names_in(&list, module)?);
+    Ok(command)
+}
+
+/// The tests of one of [`MODULES`], from the output of `--list`.
+fn names_in<'a>(list: &'a str, module: &str) -> Result<Vec<&'a str>> {
+    let mut names = Vec::new();
+    for name in list.lines().filter_map(|line| line.strip_suffix(": test")) {
+        let owner = MODULES.iter().find(|module| name.starts_with(&format!("{module}::")));
+        if *owner.with_context(|| format!("no step runs {name}: add one for its module"))? == module {
+            names.push(name);
+        }
     }
-    if let Err(reason) = ensure_debian_program("zstd", "zstd") {
-        leave_out("released::", reason, command, plan);
-    }
-    if let Some(reason) = releases::reason_to_skip_upgrades() {
-        leave_out("released::upgrade::", reason, command, plan);
-    }
-    if let Err(reason) = ensure_debian_program("redis-cli", "redis-tools") {
-        leave_out("tls::", reason, command, plan);
+    ensure!(!names.is_empty(), "there are no tests in {module}");
+    Ok(names)
+}
+
+/// The tests of a program that `cargo test` leaves out.
+fn ignored(built: &Artifacts, program: &str) -> Result<Command> {
+    let mut command = built.find(Kind::Test, program)?.tests();
+    command.arg("--ignored");
+    Ok(command)
+}
+
+fn as_root(command: Command) -> Command {
+    if rustix::process::geteuid().is_root() {
+        command
+    } else {
+        run_by(&["unshare", "--map-root-user"], &command)
     }
 }
 
-fn clients(arguments: &TestArguments, root: &Path, plan: &Plan) -> Vec<Step> {
-    let directory = root.join("tests/clients");
-    let mut steps = Vec::new();
-    if arguments.wants("clients python") {
-        // Tests that run Debian's redis-cli, redis-benchmark or node-redis skip themselves if it is missing.
-        if let Err(reason) = ensure_debian_program("redis-benchmark", "redis-tools") {
-            plan.skip("clients redis-tools", reason);
-        }
-        if let Err(reason) = ensure_debian_program("redis-server", "redis-server") {
-            plan.skip("clients with dumps of Redis", reason);
-        }
-        let exporter = "prometheus-redis-exporter";
-        if let Err(reason) = ensure_debian_program(exporter, exporter) {
-            plan.skip("clients with redis_exporter", reason);
-        }
-        // Debian's Node modules find each other only through this path.
-        let node_redis =
-            || succeeds("sh", &["-c", "NODE_PATH=/usr/share/nodejs node -e \"require('redis')\""]);
-        if let Err(reason) = ensure_debian_package("node-redis", "node-redis", node_redis) {
-            plan.skip("clients node-redis", reason);
-        }
-        for (package, test) in FOR_THE_MANUAL {
-            if let Err(reason) = ensure_debian_package(package, package, || succeeds("sh", &["-c", test])) {
-                plan.skip(&format!("clients with {package}"), reason);
-            }
-        }
-        match python(root) {
-            Ok(python) => {
-                let mut command = Command::new(python);
-                command
-                    .args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "--durations=10"])
-                    .arg(&directory);
-                // Each worker has a cluster of its own.
-                command.args(["--numprocesses", TESTS_AT_ONCE, "--dist", "worksteal"]);
-                command.env("RIVERMARK_BIN", binary()).env("PYTHONDONTWRITEBYTECODE", "1");
-                steps.push(Step { name: "clients python".to_owned(), command });
-            }
-            Err(reason) => plan.skip("clients python", reason),
-        }
+/// A command that a launcher such as `nice` runs.
+pub fn run_by(launcher: &[&str], command: &Command) -> Command {
+    let mut outer = Command::new(launcher[0]);
+    outer.args(&launcher[1..]).arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => outer.env(name, value),
+            None => outer.env_remove(name),
+        };
     }
-    if arguments.wants("clients redis-py") {
-        match suites::prepare(&binary()) {
-            Ok(mut command) => {
-                command.arg("--quick");
-                steps.push(Step { name: "clients redis-py".to_owned(), command });
-            }
-            Err(reason) => plan.skip("clients redis-py", reason),
-        }
-    }
-    if arguments.wants("clients ioredis") {
-        if npm_is_reachable() {
-            let mut command = Command::new("sh");
-            command
-                .args(["-c", "npm ci --silent && npm test --silent"])
-                .current_dir(directory.join("ioredis"));
-            command.env("RIVERMARK_BIN", binary());
-            steps.push(Step { name: "clients ioredis".to_owned(), command });
-        } else {
-            plan.skip("clients ioredis", "the npm registry is not reachable from here");
-        }
-    }
-    steps
+    outer.current_dir(command.get_current_dir().unwrap_or(&root()));
+    outer
 }
 
-/// Tests the console in headless Chromium.
-fn browser(root: &Path) -> Result<Step, String> {
-    ensure_debian_program("chromium", "chromium")?;
-    ensure_debian_program("chromedriver", "chromium-driver")?;
-    ensure_debian_program("redis-cli", "redis-tools")?;
-    let directory = root.join("tests/console");
-    let python =
-        ensure_python(&target_directory().join("python-console"), &directory.join("requirements.txt"))?;
-    let mut command = Command::new(python);
-    command.args(["-m", "pytest", "-q", "-p", "no:cacheprovider"]).arg(directory);
-    command.env("RIVERMARK_BIN", binary()).env("PYTHONDONTWRITEBYTECODE", "1");
-    Ok(Step { name: "browser".to_owned(), command })
-}
-
-/// Tests the packages and the Compose file with the debug binary.
-fn containers(arguments: &TestArguments, plan: &Plan) -> Vec<Step> {
-    let mut steps = Vec::new();
-    if !arguments.wants("compose") && !arguments.wants("packages") {
-        return steps;
-    }
-    if !image::has_container_engine() || !image::has_compose() {
-        plan.skip("packages and compose", "there is no container engine with docker-compose here");
-        return steps;
-    }
-    if arguments.wants("packages") {
-        steps.push(Step { name: "packages".to_owned(), command: xtask(&["package", "--trial"]) });
-    }
-    if arguments.wants("compose") {
-        steps
-            .push(Step { name: "compose image".to_owned(), command: xtask(&["image", "--tag", TEST_IMAGE]) });
-        let mut command = test_target("compose");
-        command.arg("--test-threads=1").env("RIVERMARK_IMAGE", TEST_IMAGE);
-        if let Err(reason) = ensure_debian_program("prometheus", "prometheus") {
-            leave_out("prometheus::", reason, &mut command, plan);
-        }
-        steps.push(Step { name: "compose".to_owned(), command });
-    }
-    steps
-}
-
-/// This program with the debug binary, so that its work runs as a process with a timeout.
-fn xtask(arguments: &[&str]) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap_or_default());
-    command.args(arguments).arg("--binary").arg(binary());
+fn in_directory(directory: &str, words: &[&str]) -> Command {
+    let mut command = Command::new(words[0]);
+    command.args(&words[1..]).current_dir(root().join(directory));
     command
 }
 
-fn binary() -> PathBuf {
-    built(Profile::Dev, "rivermark")
+fn python(environment: Tool, module: &str) -> Command {
+    let mut command = Command::new(environment.path());
+    command.args(["-m", module]).env("PYTHONDONTWRITEBYTECODE", "1").current_dir(root());
+    command
+}
+
+fn pytest(name: &str, environment: Tool, directory: &'static str) -> Definition {
+    black_box(name, move |_| Ok(python(environment, "pytest")))
+        .needs(&[environment])
+        .with(move |command| command.args(["-q", "-p", "no:cacheprovider", "--durations=10", directory]))
+}
+
+/// This program, so that its work runs as a process with a timeout.
+fn xtask(arguments: &[&str]) -> Result<Command> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(arguments);
+    Ok(command)
+}
+
+fn xtask_with_binary(arguments: &[&str]) -> Result<Command> {
+    let mut command = xtask(arguments)?;
+    command.arg("--binary").arg(binary());
+    Ok(command)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_test_belongs_to_exactly_one_step() {
+        let list = "cluster::goals::a: test\ncluster::upgrade::b: test\nimport::redis_cluster::c: test\n";
+        assert_eq!(names_in(list, "cluster").expect("found"), ["cluster::goals::a"]);
+        assert_eq!(names_in(list, "cluster::upgrade").expect("found"), ["cluster::upgrade::b"]);
+        assert!(names_in(list, "backup").is_err(), "a step without tests would pass");
+        let error = names_in(&format!("{list}new::d: test\n"), "cluster").expect_err("nobody runs it");
+        assert!(error.to_string().contains("new::d"), "{error}");
+    }
+
+    #[test]
+    fn setup_installs_what_the_steps_need() {
+        let installed = for_tests();
+        for step in all() {
+            assert!(step.tools.iter().all(|tool| installed.contains(tool)), "{}", step.name);
+        }
+    }
 }

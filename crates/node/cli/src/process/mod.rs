@@ -2,7 +2,7 @@
 
 pub mod allocator;
 pub mod freed_memory;
-#[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+#[cfg(target_env = "gnu")]
 pub mod name_service;
 pub mod redis_directory;
 pub mod runtime;

@@ -7,6 +7,7 @@ use crate::process::Server;
 use crate::shell::{Running, run};
 
 #[test]
+#[ignore = "needs namespaces: `cargo xtask test` runs it"]
 fn beyond_loopback_dev_keeps_the_password_of_its_environment() {
     in_namespaces(|directory| {
         let dev = format!("rivermark dev --nodes 1 --shards 1 --data-dir {}", directory.display());

@@ -43,6 +43,7 @@ fn a_hangup_does_not_end_a_node_that_reads_its_configuration() {
 }
 
 #[test]
+#[ignore = "needs namespaces: `cargo xtask test` runs it"]
 fn hangups_do_not_end_a_node_that_restarts_and_waits_for_disk_space() {
     in_namespaces(|directory| {
         let path = directory.display();

@@ -51,6 +51,7 @@ fn silent_listener(port: u16) -> (Socket, TcpStream) {
 }
 
 #[test]
+#[ignore = "needs namespaces: `cargo xtask test` runs it"]
 fn a_silent_first_name_server_only_delays_nodes_and_commands() {
     in_namespaces(|directory| {
         let [_silent, working] =
@@ -67,6 +68,7 @@ fn a_silent_first_name_server_only_delays_nodes_and_commands() {
 }
 
 #[test]
+#[ignore = "needs namespaces: `cargo xtask test` runs it"]
 fn an_unresponsive_first_address_is_skipped() {
     in_namespaces(|directory| {
         override_etc_file(directory, "hosts", "127.0.0.1 node-1 node-2\n127.0.0.4 node-1 node-2\n");
@@ -80,6 +82,7 @@ fn an_unresponsive_first_address_is_skipped() {
 }
 
 #[test]
+#[ignore = "needs namespaces: `cargo xtask test` runs it"]
 fn an_unresolvable_host_name_is_explained() {
     in_namespaces(|directory| {
         override_etc_file(directory, "hosts", "");
@@ -99,7 +102,7 @@ fn an_unresolvable_host_name_is_explained() {
 }
 
 #[test]
-#[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+#[ignore = "needs namespaces and a static binary: `cargo xtask test` runs it"]
 fn the_static_program_loads_no_nss_module() {
     in_namespaces(|directory| {
         // Like libnss-myhostname in a static program, this module crashes whoever uses it.

@@ -143,9 +143,11 @@ impl Drop for Server {
 }
 
 fn spawn(arguments: &[String]) -> Child {
-    Command::new(env!("CARGO_BIN_EXE_rivermark"))
+    Command::new(rivermark_tests::cluster::binary())
         .args(arguments)
         .env_remove("RIVERMARK_PORT")
+        // There is no other cluster that could call.
+        .env("RIVERMARK_BOOTSTRAP_DELAY_MS", "0")
         .stdin(Stdio::null())
         .spawn()
         .expect("the binary was built")

@@ -1,10 +1,11 @@
 //! Runs command lines as people type them.
 
 use std::io::{Read, Write};
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
+
+use rivermark_tests::cluster::binary;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -32,7 +33,7 @@ impl CommandOutput {
 
 /// A bash with `pipefail` that finds the `rivermark` under test.
 pub fn bash(line: &str) -> Command {
-    let directory = Path::new(env!("CARGO_BIN_EXE_rivermark")).parent().expect("a directory");
+    let directory = binary().with_file_name("");
     let path = format!("{}:{}", directory.display(), std::env::var("PATH").unwrap_or_default());
     let mut command = Command::new("bash");
     command.args(["-o", "pipefail", "-c", line]).env_clear().env("PATH", path).stdin(Stdio::null());

@@ -6,7 +6,7 @@
 use std::slice;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{
     IfExists, MemoryCheck, MessageId, Move, MoveKind, MoveTarget, OutboxCommand, ShardPair,

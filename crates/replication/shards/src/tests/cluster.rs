@@ -40,8 +40,9 @@ struct TestNode {
 }
 
 struct Cluster {
-    _directory: TempDir,
     nodes: Vec<Option<TestNode>>,
+    /// Dropped after the nodes, which would otherwise create files while it is removed.
+    _directory: TempDir,
 }
 
 impl Cluster {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_oracle::operation::{ClaimForm, Reply, Wait};
 use rivermark_oracle::queues::{NackMode, Request, Source};
 use rivermark_types::EntryId;

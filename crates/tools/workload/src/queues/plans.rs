@@ -1,7 +1,7 @@
 //! The queues of a run, and their policies.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rivermark_oracle::queues::{Policy, Queue, Retention};
 
 /// A group without workers, which holds one lease for the whole run. So its shard holds all leases after every leader change.

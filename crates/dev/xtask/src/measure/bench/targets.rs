@@ -11,8 +11,7 @@ use crate::measure::servers::{
     NATS_PORT, NatsSync, REDIS_PORT, REPLICATED_REDIS_PORT, RIVERMARK_PORT, Server, info, start_cluster_at,
     start_nats, start_rabbitmq, start_redis_with, start_replicated_redis, xadds,
 };
-use crate::prerequisites::{ensure_python, newest_redis};
-use crate::workspace::{root, target_directory};
+use crate::tools::{NEWEST_REDIS, PYTHON_BENCH};
 
 /// A server or a cluster, stopped when this value is dropped.
 pub struct Target {
@@ -96,7 +95,7 @@ impl Targets {
     }
 
     pub fn start_redis(&mut self) -> Result<()> {
-        let program = newest_redis().map_err(anyhow::Error::msg)?;
+        let program = NEWEST_REDIS.find()?;
         let command = || self.disk.command(&program);
         let single = start_redis_with(command(), &self.data.join("redis"), REDIS_PORT, &[])?;
         let port = REPLICATED_REDIS_PORT;
@@ -110,9 +109,7 @@ impl Targets {
     }
 
     pub fn start_nats(&mut self) -> Result<()> {
-        let requirements = root().join("crates/tools/bench/requirements.txt");
-        let python = ensure_python(&target_directory().join("bench-python"), &requirements);
-        let program = python.map_err(anyhow::Error::msg)?.with_file_name("nats-server");
+        let program = PYTHON_BENCH.find()?.with_file_name("nats-server");
         let kinds = [
             ("jetstream-1-disk", 1, NatsSync::Always),
             ("jetstream-3-lazy", 3, NatsSync::Lazy),

@@ -11,7 +11,7 @@ use super::cluster::{PORT, start};
 use super::load::{Load, NODES, Shape};
 use crate::measure::leaders::{sleep, wait_for_balance};
 use crate::measure::process::Process;
-use crate::prerequisites::{ensure_debian_program, succeeds};
+use crate::tools::{PERF, succeeds};
 
 const WARM_UP: Duration = Duration::from_millis(200);
 const MEASURED: Duration = Duration::from_secs(2);
@@ -29,10 +29,9 @@ pub struct KernelCounts {
 }
 
 pub fn measure(binary: &Path, directory: &Path, shapes: &[Shape]) -> Result<Vec<KernelCounts>> {
-    let has_perf = ensure_debian_program("perf", "linux-perf").is_ok()
-        && succeeds("perf", &[&PERF_STAT[..], &["true"]].concat());
+    let has_perf = PERF.is_installed() && succeeds("perf", &[&PERF_STAT[..], &["true"]].concat());
     if !has_perf {
-        println!("cannot count system calls: perf is missing, or may not read tracepoints; run this as root");
+        println!("counting system calls needs root, and perf: `cargo xtask setup {}`", PERF.name);
     }
     let mut dev = Command::new(binary);
     dev.arg("dev");

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::workspace::root;
 
+const RECORD_COMMAND: &str = "cargo xtask instructions --record";
 const RISE_PERCENT_MAX: u64 = 5;
 /// After a larger fall, the limit would let a large regression through.
 const FALL_PERCENT_MAX: u64 = 10;
@@ -18,8 +19,6 @@ const FALL_PERCENT_MAX: u64 = 10;
 pub struct Build {
     architecture: String,
     rustc: String,
-    /// With `CI` set, crates have fewer codegen units, so more functions are inlined.
-    ci: bool,
 }
 
 impl Build {
@@ -29,19 +28,13 @@ impl Build {
         Ok(Self {
             architecture: std::env::consts::ARCH.to_owned(),
             rustc: version.split(' ').nth(1).context("`rustc --version` printed no version")?.to_owned(),
-            ci: std::env::var_os("CI").is_some(),
         })
-    }
-
-    fn record_command(&self) -> String {
-        format!("{}cargo xtask instructions --record", if self.ci { "CI=true " } else { "" })
     }
 }
 
 impl fmt::Display for Build {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.ci { "CI" } else { "local" };
-        write!(f, "the {kind} build on {} with Rust {}", self.architecture, self.rustc)
+        write!(f, "the build on {} with Rust {}", self.architecture, self.rustc)
     }
 }
 
@@ -70,12 +63,10 @@ impl Records {
     }
 
     /// # Errors
-    /// If this build has no figure, as a sentence for the report.
-    pub fn get(&self, build: &Build) -> Result<u64, String> {
+    /// If this build has no figure.
+    pub fn get(&self, build: &Build) -> Result<u64> {
         let found = self.0.iter().find(|record| record.build == *build).map(|record| record.instructions);
-        found.ok_or_else(|| {
-            format!("no figure is recorded for {build}; `{}` records one", build.record_command())
-        })
+        found.with_context(|| format!("no figure is recorded for {build}; `{RECORD_COMMAND}` records one"))
     }
 
     /// Also drops the figures of other compilers, since the repository pins one.
@@ -90,21 +81,20 @@ impl Records {
 ///
 /// # Errors
 /// If the measured one is outside the limits.
-pub fn check(measured: u64, recorded: u64, build: &Build) -> Result<String> {
+pub fn check(measured: u64, recorded: u64) -> Result<String> {
     let highest = recorded * (100 + RISE_PERCENT_MAX) / 100;
     let lowest = recorded * (100 - FALL_PERCENT_MAX) / 100;
     let change = 100.0 * (measured as f64 / recorded as f64 - 1.0);
     let summary =
         format!("a write takes {measured} instructions, {change:+.1} % from the recorded {recorded}");
-    let command = build.record_command();
     ensure!(
         measured <= highest,
         "{summary}, and the limit is {highest} (+{RISE_PERCENT_MAX} %). `cargo xtask instructions` shows where they \
-         go. If the rise is intended, run `{command}` and commit the new figure"
+         go. If the rise is intended, run `{RECORD_COMMAND}` and commit the new figure"
     );
     ensure!(
         measured >= lowest,
-        "{summary}, which is below {lowest} (-{FALL_PERCENT_MAX} %). To keep the gain, run `{command}` and commit \
+        "{summary}, which is below {lowest} (-{FALL_PERCENT_MAX} %). To keep the gain, run `{RECORD_COMMAND}` and commit \
          the new figure"
     );
     Ok(format!("{summary}; the limit is {highest}"))
@@ -114,20 +104,18 @@ pub fn check(measured: u64, recorded: u64, build: &Build) -> Result<String> {
 mod tests {
     use super::*;
 
-    fn build(architecture: &str, rustc: &str, ci: bool) -> Build {
-        Build { architecture: architecture.to_owned(), rustc: rustc.to_owned(), ci }
+    fn build(architecture: &str, rustc: &str) -> Build {
+        Build { architecture: architecture.to_owned(), rustc: rustc.to_owned() }
     }
 
     #[test]
     fn a_figure_may_rise_by_five_percent_and_fall_by_ten() {
-        let build = build("x86_64", "1.0.0", true);
         for (measured, passes) in [(899, false), (900, true), (1000, true), (1050, true), (1051, false)] {
-            assert_eq!(check(measured, 1000, &build).is_ok(), passes, "{measured}");
+            assert_eq!(check(measured, 1000).is_ok(), passes, "{measured}");
         }
         for (measured, limit) in [(1200, "1050"), (800, "900")] {
-            let message = check(measured, 1000, &build).expect_err("outside the limits").to_string();
-            for part in [&measured.to_string(), "1000", limit, "`CI=true cargo xtask instructions --record`"]
-            {
+            let message = check(measured, 1000).expect_err("outside the limits").to_string();
+            for part in [&measured.to_string(), "1000", limit, "`cargo xtask instructions --record`"] {
                 assert!(message.contains(part), "{part} is not in: {message}");
             }
         }
@@ -135,27 +123,16 @@ mod tests {
 
     #[test]
     fn each_build_has_its_own_figure() {
-        let (local, ci) = (build("x86_64", "1.0.0", false), build("x86_64", "1.0.0", true));
+        let (x86, arm) = (build("x86_64", "1.0.0"), build("aarch64", "1.0.0"));
         let mut records = Records(Vec::new());
-        for (build, instructions) in [(&local, 1), (&ci, 2), (&local, 3)] {
+        for (build, instructions) in [(&x86, 1), (&arm, 2), (&x86, 3)] {
             records.set(build.clone(), instructions);
         }
-        assert_eq!((records.get(&local), records.get(&ci)), (Ok(3), Ok(2)));
-        assert!(records.get(&build("aarch64", "1.0.0", true)).is_err());
-        let newer = build("x86_64", "1.1.0", true);
+        assert_eq!((records.get(&x86).ok(), records.get(&arm).ok()), (Some(3), Some(2)));
+        assert!(records.get(&build("riscv64", "1.0.0")).is_err());
+        let newer = build("x86_64", "1.1.0");
         assert!(records.get(&newer).is_err());
         records.set(newer, 4);
-        assert!(records.get(&local).is_err());
-    }
-
-    /// Otherwise CI would skip the check after an update of the compiler.
-    #[test]
-    fn ci_has_a_figure_for_the_pinned_compiler() {
-        let toolchain = std::fs::read_to_string(root().join("rust-toolchain.toml")).expect("the file");
-        let pinned = toolchain.lines().find_map(|line| line.strip_prefix("channel = ")).expect("a channel");
-        Records::read()
-            .expect("the records")
-            .get(&build("x86_64", pinned.trim_matches('"'), true))
-            .expect("a figure");
+        assert!(records.get(&x86).is_err());
     }
 }

@@ -88,7 +88,6 @@ impl RunningNode {
 }
 
 pub struct Cluster {
-    pub directory: TempDir,
     pub initial: InitialCluster,
     pub snapshot_log_bytes: u64,
     pub scrub: ScrubOptions,
@@ -98,6 +97,8 @@ pub struct Cluster {
     pub links: Option<Links>,
     pub fs: SharedFileSystem,
     pub nodes: Vec<Option<RunningNode>>,
+    /// Dropped after the nodes, which would otherwise create files while it is removed.
+    pub directory: TempDir,
 }
 
 pub const KEY: &str = "k";

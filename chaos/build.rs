@@ -1,6 +1,0 @@
-//! Exports the simulation's replacements for libc functions, so that code which looks them up at run time finds them.
-
-fn main() {
-    println!("cargo:rerun-if-changed=build.rs");
-    println!("cargo:rustc-link-arg-bin=rivermark-simulation=-Wl,--export-dynamic-symbol=getrandom");
-}

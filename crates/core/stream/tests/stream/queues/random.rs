@@ -1,0 +1,142 @@
+//! Random batches under changing policies. Besides what [`Shards`] checks, every entry and every letter is accounted for.
+//!
+//! `QUEUE_CASES` sets the number of cases, and `QUEUE_SEED` the seed of the first.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use proptest::prelude::Rng;
+use proptest::test_runner::{RngAlgorithm, TestRng};
+use rivermark_commands::{Command, NoBlobs, Outcome};
+use rivermark_types::{EntryId, GroupName, UnixMillis};
+
+use crate::queues::letters::redrive;
+use crate::queues::shards::{Shards, ids};
+use crate::text::{command, key};
+
+const CASES: u64 = 60;
+const BATCHES: u64 = 80;
+const TARGETS: [&str; 2] = ["{j}dead", "dead"];
+
+struct Case {
+    random: TestRng,
+    shards: Shards,
+    known: Vec<EntryId>,
+    redriven: u64,
+}
+
+impl Case {
+    fn below(&mut self, bound: usize) -> usize {
+        self.random.next_u32() as usize % bound
+    }
+
+    fn pick(&mut self, choices: &str) -> String {
+        let choices: Vec<&str> = choices.split('|').collect();
+        choices[self.below(choices.len())].to_owned()
+    }
+
+    /// Mostly a recent one.
+    fn id(&mut self) -> EntryId {
+        let back = self.below(12).min(self.known.len() - 1);
+        self.known[self.known.len() - 1 - back]
+    }
+
+    fn command(&mut self) -> Command {
+        let (group, consumer, id, other) = (self.pick("g|g|g|h"), self.pick("a|b"), self.id(), self.id());
+        command(&match self.below(32) {
+            0..8 => format!(
+                "XADD j {}* n 1",
+                self.pick("||||MAXLEN 9 |MAXLEN ~ 6 |ACKED MAXLEN 4 |DELREF MAXLEN 8 ")
+            ),
+            8..10 => format!("XADD j * at {}", self.shards.now + self.below(300) as u64),
+            10..16 => format!(
+                "XREADGROUP GROUP {group} {consumer} {} STREAMS j >",
+                self.pick("COUNT 1|COUNT 4|COUNT 2 NOACK|CLAIM 5")
+            ),
+            16 => format!("XREADGROUP GROUP {group} {consumer} COUNT 2 STREAMS j 0"),
+            17..20 => format!("XACK j {group} {id} {other}"),
+            20..23 => format!("XNACK j {group} {} IDS 2 {id} {other}", self.pick("FAIL|FAIL|SILENT|FATAL")),
+            23 => format!(
+                "XCLAIM j {group} {consumer} {} {id} {other}{}",
+                self.pick("0|1"),
+                self.pick("| JUSTID| IDLE 500| RETRYCOUNT 9")
+            ),
+            24 => format!("XAUTOCLAIM j {group} {consumer} 0 0 COUNT 2"),
+            25 => self
+                .pick(&format!("XDEL j {id}|XACKDEL j {group} DELREF IDS 1 {id}|XDELEX j ACKED IDS 1 {id}")),
+            26 => format!("XGROUP DELCONSUMER j {group} {consumer}"),
+            27 => format!(
+                "XGROUP SETPOLICY j g DEADLETTER {} MAXDELIVER {}",
+                self.pick(&TARGETS.join("|")),
+                self.pick("0|1|2")
+            ),
+            28 => format!(
+                "XGROUP SETPOLICY j g {}",
+                self.pick("BACKOFF 0|BACKOFF 30,90|PREFETCH 2|PREFETCH 0|MAXPENDING 5|PAUSE 40")
+            ),
+            29 => format!("XGROUP SETPOLICY j h ACKWAIT {}", self.pick("0|150")),
+            30 => format!(
+                "XCFGSET j {}",
+                self.pick("RETAIN-ACKED 0|RETAIN-ACKED 1|RETAIN-AGE 1|RETAIN-AGE 0|GAP-ERROR 1")
+            ),
+            _ => format!("XCFGSET j RETAIN-BYTES {}", self.pick("0|0|400")),
+        })
+    }
+
+    fn step(&mut self) {
+        let commands: Vec<_> = (0..=self.below(4)).map(|_| self.command()).collect();
+        for outcome in self.shards.apply_at(0, &commands) {
+            self.known.extend(matches!(outcome, Outcome::EntryId(_)).then(|| ids(&outcome)[0]));
+        }
+        self.shards.is_relay_down = self.below(4) == 0;
+        self.shards.relay();
+        let ms = self.below(120) as u64;
+        match self.below(24) {
+            0..8 => self.shards.wait(ms),
+            8..16 => self.shards.now += ms,
+            16 => {
+                self.redriven +=
+                    TARGETS.map(|name| redrive(&mut self.shards, name).unsigned_abs()).iter().sum::<u64>()
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the totals of what became of entries, to show that the cases do something.
+    fn check(&mut self) -> [u64; 4] {
+        let (stream, machine) = (key("j"), &self.shards.both[0].fresh);
+        let view = machine.view_of(&stream, UnixMillis::default(), &NoBlobs).expect("the stream");
+        for name in ["g", "h"].map(|name| GroupName::new(name.into())) {
+            let group = view.group(&name).expect("the group");
+            let totals = group.totals().expect("counts");
+            assert_eq!(
+                totals.delivered + totals.missed + view.count_after(group.cursor),
+                view.added,
+                "{name:?}"
+            );
+            let finished = totals.acked + totals.lost + group.dead_lettered() + group.pending;
+            assert!(self.redriven > 0 || finished <= totals.delivered, "{name:?}");
+        }
+        let info = self.shards.group("j g");
+        let letters: i64 = TARGETS.map(|name| self.shards.integer(&format!("XLEN {name}"))).iter().sum();
+        assert_eq!(letters.unsigned_abs() + info.owed + self.redriven, info.dead_lettered);
+        [info.dead_lettered, info.redelivered, info.lost, info.missed.unwrap_or(0)]
+    }
+}
+
+#[test]
+fn every_entry_and_letter_is_accounted_for() {
+    let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse().expect(name));
+    let (first, mut totals) = (setting("QUEUE_SEED", 0), [0; 4]);
+    for seed in first..first + setting("QUEUE_CASES", CASES) {
+        let mut shards = Shards::with_queue("ACKWAIT 100 BACKOFF 20", 0);
+        shards.ok("XGROUP CREATE j h 0");
+        shards.ok("XCFGSET j DELAY-FIELD at");
+        let random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
+        let mut case = Case { random, shards, known: vec![EntryId::new(1, 0)], redriven: 0 };
+        let run = || (0..BATCHES).map(|_| (case.step(), case.check()).1).last().unwrap_or_default();
+        let counts =
+            catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| panic!("QUEUE_SEED={seed} fails"));
+        totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
+    }
+    assert!(totals.iter().all(|total| *total > 50), "some cases are rare: {totals:?}");
+}

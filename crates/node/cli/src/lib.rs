@@ -1,0 +1,149 @@
+//! The command line and its subcommands. They are a library, so that cargo compiles them before its dependencies are optimised, and
+//! so that tests can link them a second time, statically.
+//!
+//! Start at [`args`], which defines the command line, and at [`perform`], which calls the module of each subcommand. The node
+//! itself is the crate `rivermark_server`; [`server`] only prepares the process for it.
+
+// These macros panic at a closed pipe: use `rivermark_output`.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
+mod admin;
+mod args;
+mod backup;
+mod client;
+mod dev;
+mod fork;
+mod inspect;
+mod lost_writes;
+mod manual;
+mod operate;
+mod policy;
+mod process;
+mod secret;
+mod server;
+mod table;
+
+use std::process::ExitCode;
+
+use rivermark_import::ImportArguments;
+use rivermark_output::{say_err, with_causes};
+use rivermark_server::health::Health;
+use rivermark_server::process::sighup;
+
+use crate::args::{Action, Arguments, ClusterAction};
+use crate::process::redis_directory;
+use crate::process::runtime::{on_one_thread, runtime};
+
+// The unit tests link an allocator that counts.
+#[cfg(not(test))]
+#[global_allocator]
+static ALLOCATOR: process::allocator::Allocator = process::allocator::Allocator;
+
+/// Runs the process's command line. `is_static` says whether the C library is linked into the program.
+pub fn run(is_static: bool) -> ExitCode {
+    // Even parsing the arguments takes a while. Other subcommands should end when their terminal closes.
+    if std::env::args_os().nth(1).is_some_and(|subcommand| subcommand == "server") {
+        sighup::ignore();
+    }
+    let performed =
+        perform(Arguments::from_env().action, is_static).and_then(|code| match rivermark_output::failure() {
+            Some(error) if code == ExitCode::SUCCESS => {
+                anyhow::bail!("cannot write the output: {error}")
+            }
+            _ => Ok(code),
+        });
+    match performed {
+        Ok(code) => code,
+        Err(error) => {
+            say_err!("rivermark: {}", with_causes(&*error));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
+    if is_static {
+        #[cfg(target_env = "gnu")]
+        process::name_service::use_built_in_sources()?;
+    }
+    match action {
+        Action::Dev(arguments) => {
+            redis_directory::refuse(&arguments.data_dir)?;
+            // There is only one thread, because the kernel ties child processes to the thread that started them.
+            on_one_thread(dev::run(arguments))?
+        }
+        Action::Server(arguments) => server::run(&arguments),
+        Action::Chaos(arguments) => Ok(rivermark_chaos::run(&arguments)),
+        Action::Inspect(look) => Ok(inspect::run(&look, admin::endpoint)),
+        Action::Policy(command) => Ok(policy::run(&command, admin::endpoint)),
+        Action::DeadLetters(command) => Ok(policy::run_dead_letters(&command, admin::endpoint)),
+        Action::Bench(arguments) => {
+            // The load generator should take as little CPU time as possible from the servers that it measures.
+            runtime(1)?.block_on(rivermark_bench::run(&arguments))?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::Doctor(arguments) => {
+            let is_sound = on_one_thread(admin::doctor(&arguments))??;
+            Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        }
+        Action::Health(arguments) => {
+            on_one_thread(admin::health(&arguments))??;
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::Cluster { action: ClusterAction::Operate(arguments) } => {
+            on_one_thread(operate::run(&arguments))??;
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::Cluster { action: ClusterAction::Status(arguments) } => {
+            let health = match on_one_thread(admin::status(&arguments))? {
+                // For a script, a cluster that cannot be queried is down. The usual code for errors would mean
+                // "degraded".
+                Err(error) if arguments.exit_code => {
+                    say_err!("rivermark: {error:#}");
+                    Health::Down
+                }
+                health => health?,
+            };
+            Ok(match health {
+                Health::Degraded if arguments.exit_code => ExitCode::from(1),
+                Health::Down if arguments.exit_code => ExitCode::from(2),
+                _ => ExitCode::SUCCESS,
+            })
+        }
+        Action::Backup(arguments) => on_one_thread(backup::backup(&arguments))?.map(|()| ExitCode::SUCCESS),
+        Action::Restore(arguments) => on_one_thread(backup::restore(&arguments))?.map(|()| ExitCode::SUCCESS),
+        Action::LostWrites { file } => lost_writes::print(&file).map(|()| ExitCode::SUCCESS),
+        Action::Import(arguments) => import(*arguments),
+        Action::Fork { name, directories } => {
+            fork::run(&name, &directories)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::Secret { show: true, .. } => secret::show().map(|()| ExitCode::SUCCESS),
+        Action::Secret { file, .. } => {
+            secret::run(file.as_deref())?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::Completions { shell } => {
+            manual::print_completions(shell);
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::ManPages { directory } => {
+            manual::write_pages(&directory)?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+fn import(mut arguments: ImportArguments) -> anyhow::Result<ExitCode> {
+    if let Some(node) = arguments.target_node() {
+        match on_one_thread(admin::client_url(&node))? {
+            Ok(url) => arguments.to = Some(url),
+            // The usual code for errors would mean that both sides differ.
+            Err(error) => {
+                say_err!("rivermark: {error:#}");
+                return Ok(ExitCode::from(2));
+            }
+        }
+    }
+    Ok(rivermark_import::run(&arguments))
+}

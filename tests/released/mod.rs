@@ -1,0 +1,4 @@
+//! Compatibility with what earlier releases stored and offered. Rolling upgrades need their builds: see `cluster/upgrade.rs`.
+
+mod data;
+mod surface;
