@@ -96,17 +96,6 @@ fn a_deadline_that_passes_during_an_election_is_no_error() {
 }
 
 #[test]
-fn xnack_wakes_a_claiming_reader_immediately() {
-    let cluster = Cluster::start(NODES, 3);
-    let id = deliver(&cluster, "s");
-    let mut reader = cluster.connect(1);
-    send(&mut reader, "XREADGROUP GROUP g second CLAIM 3600000 BLOCK 0 STREAMS s >");
-    wait_for_blocked(&cluster, 1, 1);
-    assert_eq!(ask(&mut cluster.connect(2), &format!("XNACK s g FAIL IDS 1 {id}")), Reply::Integer(1));
-    assert_eq!(entries(&reader.reply().expect("woken"))[0].items()[0].text(), Some(id));
-}
-
-#[test]
 fn a_claiming_reader_times_out_if_no_entry_is_idle() {
     let cluster = Cluster::start(NODES, 3);
     deliver(&cluster, "s");

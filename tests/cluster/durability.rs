@@ -9,6 +9,8 @@ use rivermark_tests::Cluster;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+use super::slow_leader::is_traced;
+
 /// Attaches strace to every node, and compares its timestamps with the client's: between sending an XADD and
 /// getting its reply, fdatasync must return on at least two of the three nodes.
 #[test]
@@ -26,7 +28,7 @@ fn a_quorum_syncs_before_the_reply() {
                 .expect("strace is installed")
         })
         .collect();
-    sleep(Duration::from_secs(2));
+    cluster.wait_until("strace has attached", |cluster| (0..3).all(|node| is_traced(cluster.pid(node))));
     let mut connection = cluster.connect(0);
     let mut writes = Vec::new();
     for number in 0..20 {

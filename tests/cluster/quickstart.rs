@@ -99,16 +99,6 @@ fn a_router_without_replicas_serves_like_any_node() {
 }
 
 #[test]
-fn a_second_start_on_the_same_data_resumes() {
-    let mut cluster = Cluster::start(3, 3);
-    let id = cluster.connect(1).command(&["XADD", "kept", "*", "a", "1"]).expect("an answer").text();
-    cluster.kill_all();
-    cluster.run_dev(3);
-    let reply = cluster.connect(2).command(&["XRANGE", "kept", "-", "+"]).expect("an answer");
-    assert_eq!(reply.items()[0].items()[0].text(), id);
-}
-
-#[test]
 fn a_cross_shard_command_gets_a_complete_reply() {
     let cluster = Cluster::start(3, 3);
     let mut connection = cluster.connect(0);

@@ -72,7 +72,7 @@ fn stop(mut strace: Child) {
     strace.wait().expect("it was a child");
 }
 
-fn is_traced(pid: u32) -> bool {
+pub fn is_traced(pid: u32) -> bool {
     let mut threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the node runs").flatten();
     threads.all(|thread| {
         std::fs::read_to_string(thread.path().join("status"))

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rivermark_tests::{Connection, Reply};
 
 /// How long any expected event may take on a busy machine.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The polling interval.
 const PAUSE: Duration = Duration::from_micros(200);

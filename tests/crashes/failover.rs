@@ -1,6 +1,5 @@
 //! When a node dies, clients of the others notice a pause and nothing else.
 
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use rivermark_tests::{Cluster, Connection, Reply};
@@ -11,25 +10,32 @@ use rivermark_tests::load::{Load, verify};
 /// The design allows about a second. Here it is twice that, because the load and the tests share the machine.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
+/// A failover takes several syncs and round trips, and a busy machine may delay each as much as a write elsewhere.
+const FAILOVER_STEPS: u32 = 5;
+
 /// Entries that each writer must add before something happens to a node, and again after it.
 const ENTRIES: u64 = 20;
 
 #[test]
 fn killing_a_node_only_pauses_clients_of_other_nodes() {
-    let mut cluster = Cluster::start(3, 3);
+    let (mut cluster, undisturbed) = (Cluster::start(3, 3), Cluster::start(1, 1));
     for victim in [1, 0, 2] {
         let survivors: Vec<u16> = (0..3).filter(|node| *node != victim).collect();
         let ports: Vec<u16> = survivors.iter().map(|node| cluster.port(*node)).collect();
         let mut connection = cluster.connect(survivors[0]);
         connection.command(&["FLUSHALL"]).expect("an answer");
+        let control = Load::start(1, &[undisturbed.port(0)]);
         let load = Load::start(6, &ports);
         load.wait_for_acks(ENTRIES);
         cluster.kill(victim);
-        assert_reads_continue(&mut connection);
+        let read_time = time_of_read(&mut connection);
         load.wait_for_acks(ENTRIES);
-        for (key, written) in load.finish() {
+        let writers = load.finish();
+        let pause_max = PAUSE_MAX + control.finish()[0].1.longest_pause * FAILOVER_STEPS;
+        assert!(read_time < pause_max, "a read took {read_time:?}");
+        for (key, written) in writers {
             assert_eq!(written.errors, Vec::<String>::new(), "{key}");
-            assert!(written.longest_pause < PAUSE_MAX, "{key} paused for {:?}", written.longest_pause);
+            assert!(written.longest_pause < pause_max, "{key} paused for {:?}", written.longest_pause);
             verify(&mut connection, &key, &written);
         }
         cluster.restart(victim);
@@ -37,11 +43,11 @@ fn killing_a_node_only_pauses_clients_of_other_nodes() {
     }
 }
 
-fn assert_reads_continue(connection: &mut Connection) {
+fn time_of_read(connection: &mut Connection) -> Duration {
     let start = Instant::now();
     let reply = connection.command(&["XLEN", "load:0"]).expect("an answer");
     assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
-    assert!(start.elapsed() < PAUSE_MAX, "a read took {:?}", start.elapsed());
+    start.elapsed()
 }
 
 #[test]
@@ -52,9 +58,12 @@ fn a_blocked_reader_survives_the_death_of_the_leader() {
         let reader_node = (victim + 1) % 3;
         let key = format!("blocked:{victim}");
         let mut reader = cluster.connect(reader_node);
-        let request = rivermark_tests::resp::encode(&["XREAD", "BLOCK", "30000", "STREAMS", &key, "$"]);
+        let request = rivermark_tests::resp::encode(&["XREAD", "BLOCK", "60000", "STREAMS", &key, "$"]);
         reader.send(&request).expect("sent");
-        sleep(Duration::from_millis(300));
+        cluster.wait_until("the reader is blocked", |cluster| {
+            let info = cluster.connect(reader_node).command(&["INFO", "clients"]).expect("an answer");
+            info.text().is_some_and(|text| text.contains("blocked_clients:1\r\n"))
+        });
         cluster.kill(victim);
         let mut writer = cluster.connect((victim + 2) % 3);
         let id = writer.command(&["XADD", &key, "*", "a", "1"]).expect("an answer").text().expect("an id");
@@ -89,8 +98,12 @@ fn failover_skips_the_election_timeout_when_the_leader_process_dies() {
             status["shards"].as_array()?.iter().skip(1).filter_map(|shard| shard["leader"].as_u64());
         leaders.into_iter().find(|leader| *leader != 1)
     };
-    cluster.wait_until("another node leads a shard", |cluster| other_leader(cluster).is_some());
-    let victim = u16::try_from(other_leader(&cluster).expect("there is one")).expect("a node") - 1;
+    let mut leader = None;
+    cluster.wait_until("another node leads a shard", |cluster| {
+        leader = other_leader(cluster);
+        leader.is_some()
+    });
+    let victim = u16::try_from(leader.expect("there is one")).expect("a node") - 1;
     cluster.kill(victim);
     let start = Instant::now();
     for number in 0..32 {

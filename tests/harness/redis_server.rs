@@ -47,7 +47,7 @@ impl RedisServer {
     }
 
     /// # Panics
-    /// If the server is not installed, or does not answer within ten seconds.
+    /// If the server is not installed, or does not answer within a minute.
     pub fn start_flavor(flavor: Flavor, extra: &[&str]) -> Self {
         let directory = TempDir::new().expect("a temporary directory");
         // In cluster mode, Redis also listens 10,000 ports higher.
@@ -81,7 +81,7 @@ impl RedisServer {
 
 fn spawn(command: &mut Command, port: u16) -> Child {
     let child = command.spawn().expect("the server is installed: `cargo xtask setup` does that");
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while TcpStream::connect(("127.0.0.1", port)).is_err() {
         assert!(Instant::now() < deadline, "{} does not answer", command.get_program().display());
         std::thread::sleep(Duration::from_millis(5));

@@ -2,12 +2,11 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Reply};
 
-use crate::protocol::{resident_mib, still_serves};
+use crate::protocol::{TIMEOUT, resident_mib, still_serves};
 
 /// More than a monitor may leave unread, in the kernel's buffers and the node's together.
 const SHOWN_BYTES: usize = 64 * 1024 * 1024;
@@ -35,7 +34,7 @@ fn a_monitor_that_does_not_read_is_disconnected_without_harming_others() {
     let grown = resident_mib(cluster.pid(0)).saturating_sub(before);
     assert!(grown < 100, "{SHOWN_BYTES} bytes shown to a monitor that does not read cost {grown} MiB");
     // Everything that had already been sent arrives in whole lines, then the connection ends.
-    lazy.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
+    lazy.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let mut shown = Vec::new();
     let _ = lazy.read_to_end(&mut shown);
     assert!(shown.len() < SHOWN_BYTES / 2 && shown.starts_with(b"+"), "{} bytes", shown.len());

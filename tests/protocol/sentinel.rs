@@ -110,7 +110,7 @@ fn agreed_master(cluster: &Cluster, sentinels: &[u16]) -> u16 {
 fn the_survivors_announce_a_killed_master_to_every_client() {
     let mut cluster = Cluster::start(3, 1);
     cluster.wait_until_healthy();
-    let router = router_with(&mut cluster, "timeout", 1.into());
+    let router = router_with(&mut cluster, "timeout", 5.into());
     let mut ports = vec![cluster.port(0), cluster.port(1), cluster.port(2), router];
     let old = agreed_master(&cluster, &ports);
     ports.retain(|port| *port != old);
@@ -119,7 +119,7 @@ fn the_survivors_announce_a_killed_master_to_every_client() {
         subscribers.extend(ports.iter().map(|port| (*name, subscriber(*port, commands))));
     }
     // The router's timeout closes this idle connection, and must spare the subscribers, which are older.
-    assert!(open(router).reply().is_err());
+    assert!(open(router).reply().is_err_and(|error| error.kind() != std::io::ErrorKind::WouldBlock));
 
     let victim = old - cluster.port(0);
     cluster.kill(victim);

@@ -97,7 +97,7 @@ fn message_of(encoded_bytes: usize) -> Bytes {
     (0..encoded_bytes - header).map(|at| (at % 251) as u8).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn messages_of_every_size_arrive_whole_and_in_order() {
     let pair = pair();
     let calls = connect(&pair.client).await;
@@ -110,7 +110,7 @@ async fn messages_of_every_size_arrive_whole_and_in_order() {
     assert!(first.unwrap() == messages && second.unwrap() == messages);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_beyond_the_limit_ends_only_its_call() {
     let pair = pair();
     let calls = connect(&pair.client).await;
@@ -120,7 +120,7 @@ async fn a_message_beyond_the_limit_ends_only_its_call() {
     assert!(echo(&calls, longest.clone()).await.unwrap() == longest);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_short_message_overtakes_a_long_one_of_another_call() {
     let pair = pair();
     let calls = connect(&pair.client).await;
@@ -146,7 +146,7 @@ async fn a_stalled_reader_stops_its_sender_and_no_other() {
     assert_eq!(pair.readers.recv().await.unwrap().count().await, 39, "the first one was the handler's");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn statuses_arrive_after_the_messages_before_them() {
     let pair = pair();
     let calls = connect(&pair.client).await;
@@ -160,7 +160,7 @@ async fn statuses_arrive_after_the_messages_before_them() {
     assert!(responses.next().await.is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn dropping_the_responses_cancels_the_call_at_both_ends() {
     let mut pair = pair();
     let (requests, outgoing) = mpsc::unbounded_channel::<Bytes>();

@@ -28,7 +28,7 @@ fn clients_beyond_maxclients_get_an_error() {
         if third.read_to_end() == "+OK\r\n" {
             break;
         }
-        assert!(began.elapsed() < Duration::from_secs(10), "the place was not given up");
+        assert!(began.elapsed() < Duration::from_secs(60), "the place was not given up");
     }
 }
 

@@ -50,7 +50,7 @@ fn a_redis_directory_is_refused_unless_a_node_has_used_it() {
     std::fs::write(&dump, "REDIS0011").expect("written");
     let dev = format!("rivermark dev --port {} --data-dir {}", ports[0], directory.path().display());
     for line in [&server, &dev] {
-        run(&format!("timeout 20 {line}")).ends(1, "`rivermark import redis://");
+        run(&format!("timeout 60 {line}")).ends(1, "`rivermark import redis://");
     }
     assert_eq!(directory.path().read_dir().expect("readable").count(), 1);
 
@@ -64,7 +64,7 @@ fn a_redis_directory_is_refused_unless_a_node_has_used_it() {
 fn clients_cannot_take_the_last_open_files() {
     let (directory, ports) = (tempfile::tempdir().expect("a directory"), free_ports());
     let server = server_line(directory.path(), ports);
-    run(&format!("ulimit -n 63; timeout 20 {server}"))
+    run(&format!("ulimit -n 63; timeout 60 {server}"))
         .ends(1, "at least 64: raise the limit with `ulimit -n 10256`");
 
     let mut node = Running::start(&format!("ulimit -Sn 20; ulimit -Hn 64; exec {server} 2>&1"));
@@ -84,8 +84,8 @@ fn clients_cannot_take_the_last_open_files() {
 fn an_unknown_log_level_is_answered_with_the_known_ones() {
     let (directory, ports) = (tempfile::tempdir().expect("a directory"), free_ports());
     let (server, levels) = (server_line(directory.path(), ports), "error, warn, info, debug or trace");
-    run(&format!("timeout 20 {server} --log-level notice")).ends(1, levels);
+    run(&format!("timeout 60 {server} --log-level notice")).ends(1, levels);
     let dev = format!("rivermark dev --port {} --data-dir {}", ports[0], directory.path().display());
-    run(&format!("timeout 20 {dev} --log-level notice")).ends(2, levels);
+    run(&format!("timeout 60 {dev} --log-level notice")).ends(2, levels);
     Running::start(&format!("RUST_LOG=notice exec {server} 2>&1")).until(levels);
 }

@@ -50,7 +50,7 @@ fn at_maxdisk_producers_are_refused_and_consumers_go_on() {
     loop {
         client.send("XADD s 3 f v");
         match client.line() {
-            refusal if refusal == DISK_SHORT => assert!(began.elapsed() < Duration::from_secs(10)),
+            refusal if refusal == DISK_SHORT => assert!(began.elapsed() < Duration::from_secs(60)),
             reply => break assert_eq!(reply, "$3"),
         }
         std::thread::sleep(Duration::from_millis(50));

@@ -5,10 +5,18 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::process::Server;
+use crate::tools::configured;
+
+/// So long that only a stop that waits for its timeout takes this time.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(120);
+
+fn patient_server() -> (Server, tempfile::NamedTempFile) {
+    configured(&format!("shutdown-ms-max = {}\n", SHUTDOWN_TIMEOUT.as_millis()))
+}
 
 #[test]
 fn acknowledged_writes_survive_a_kill_and_a_stop() {
-    let mut server = Server::start();
+    let (mut server, _file) = patient_server();
     let mut client = server.connect();
     client.check("XADD s 1-1 f v", "$3 1-1");
     server.kill();
@@ -17,7 +25,7 @@ fn acknowledged_writes_survive_a_kill_and_a_stop() {
     client.check("XADD s 2-1 f v", "$3 2-1");
     let (status, took) = server.terminate();
     assert!(status.success(), "{status}");
-    assert!(took < Duration::from_secs(20), "{took:?}");
+    assert!(took < SHUTDOWN_TIMEOUT, "{took:?}");
     assert_eq!(client.read_to_end(), "");
     server.restart();
     server.connect().check("XRANGE s - +", "*2 *2 $3 1-1 *2 $1 f $1 v *2 $3 2-1 *2 $1 f $1 v");
@@ -33,12 +41,12 @@ fn a_hangup_does_not_end_a_node() {
 
 #[test]
 fn a_stop_unblocks_readers() {
-    let mut server = Server::start();
+    let (mut server, _file) = patient_server();
     let (mut reader, mut other) = (server.connect(), server.connect());
     reader.send("XREAD BLOCK 0 STREAMS s $");
     other.wait_for_blocked(1);
     let (status, took) = server.terminate();
-    assert!(status.success() && took < Duration::from_secs(5), "{status} {took:?}");
+    assert!(status.success() && took < SHUTDOWN_TIMEOUT, "{status} {took:?}");
     assert!(reader.read_to_end().starts_with("-UNBLOCKED "));
 }
 

@@ -9,8 +9,8 @@ use rivermark_tests::Connection;
 use rivermark_tests::ports::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
 
-const READY_TIMEOUT: Duration = Duration::from_secs(30);
-const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with a data directory of its own.
 pub struct Server {

@@ -19,7 +19,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use crate::process::Server;
 use crate::shell::run;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 
@@ -262,9 +262,9 @@ fn a_blocked_client_that_goes_away_is_noticed() {
 #[test]
 fn half_a_handshake_ends_and_does_not_hold_up_others() {
     let node = TlsServer::start(&[]);
+    let began = Instant::now();
     let mut silent = node.raw();
     silent.write_all(b"\x16\x03\x01").expect("sent");
-    let began = Instant::now();
     assert_eq!(ask(&mut node.connect(), "PING"), "+PONG");
     assert_eq!(silent.read(&mut [0; 16]).expect("closed in order"), 0);
     assert!(began.elapsed() >= Duration::from_millis(TLS_HANDSHAKE_MS_MAX));
@@ -275,13 +275,13 @@ fn handshakes_beyond_the_limit_wait_for_their_turn() {
     let node = TlsServer::start(&[]);
     let mut client = node.connect();
     assert_eq!(ask(&mut client, "PING"), "+PONG");
+    let began = Instant::now();
     let silent: Vec<TcpStream> = (1..TLS_HANDSHAKES_MAX).map(|_| node.raw()).collect();
     assert_eq!(ask(&mut node.connect(), "PING"), "+PONG");
     let last = node.raw();
     // All handshake permits are taken, so this client waits until the silent ones are disconnected.
-    let began = Instant::now();
     assert_eq!(ask(&mut node.connect(), "PING"), "+PONG");
-    assert!(began.elapsed() >= Duration::from_millis(TLS_HANDSHAKE_MS_MAX / 2), "{:?}", began.elapsed());
+    assert!(began.elapsed() >= Duration::from_millis(TLS_HANDSHAKE_MS_MAX), "{:?}", began.elapsed());
     assert_eq!(ask(&mut client, "PING"), "+PONG");
     drop((silent, last));
 }

@@ -46,9 +46,9 @@ type SlowEntry = (u64, u64, u64, Vec<String>, String, String);
 
 #[test]
 fn the_slow_log_records_slow_commands_without_secrets() {
-    let server = Server::start();
+    let (server, _file) = configured("slowlog-log-slower-than = 60000000\n");
     let mut connection = connect(&server);
-    assert_eq!(get::<u64>(&mut connection, "SLOWLOG LEN"), 0, "nothing takes a tenth of a second");
+    assert_eq!(get::<u64>(&mut connection, "SLOWLOG LEN"), 0, "nothing takes a minute");
     let () = get(&mut connection, "CLIENT SETNAME operator");
     let () = get(&mut connection, "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 3");
     let () = get(&mut connection, "XADD s 1-1 f v");
@@ -88,14 +88,15 @@ fn a_pipeline_enters_the_slow_log_in_order_and_bounded() {
 fn waiting_for_data_is_not_slow() {
     let server = Server::start();
     let mut connection = connect(&server);
-    let () = get(&mut connection, "CONFIG SET slowlog-log-slower-than 300000 latency-monitor-threshold 300");
-    let () = get(&mut connection, "XREAD BLOCK 700 STREAMS s $");
+    let () =
+        get(&mut connection, "CONFIG SET slowlog-log-slower-than 4000000 latency-monitor-threshold 4000");
+    let () = get(&mut connection, "XREAD BLOCK 5000 STREAMS s $");
     assert_eq!(get::<Vec<SlowEntry>>(&mut connection, "SLOWLOG GET"), []);
     assert_eq!(get::<Vec<Value>>(&mut connection, "LATENCY HISTORY command"), []);
     let stats = info(&mut connection, "commandstats");
     let micros =
         fields(&stats["cmdstat_xread"].replace(',', " "), '=')["usec"].parse::<u64>().expect("a number");
-    assert!(micros < 300_000, "a read that waits is not at work: {micros}");
+    assert!(micros < 4_000_000, "a read that waits is not at work: {micros}");
 }
 
 #[test]
@@ -103,11 +104,13 @@ fn latency_events_are_recorded_graphed_and_reset() {
     let (server, _file) = configured("enable-debug-command = \"yes\"\nlatency-monitor-threshold = 20\n");
     let mut connection = connect(&server);
     let () = get(&mut connection, "DEBUG SLEEP 0.03");
+    // On a busy machine, any other command may be as slow.
+    let () = get(&mut connection, "CONFIG SET latency-monitor-threshold 60000");
     let latest: Vec<(String, u64, u64, u64)> = get(&mut connection, "LATENCY LATEST");
     let command = latest.iter().find(|event| event.0 == "command").expect("a slow command");
     assert!(command.2 >= 30 && command.3 >= command.2 && command.1 > 1_600_000_000, "{command:?}");
     let history: Vec<(u64, u64)> = get(&mut connection, "LATENCY HISTORY command");
-    assert_eq!(history, [(command.1, command.2)]);
+    assert_eq!(history.last(), Some(&(command.1, command.2)));
     assert_eq!(get::<Vec<Value>>(&mut connection, "LATENCY HISTORY fork"), []);
     assert!(get::<String>(&mut connection, "LATENCY GRAPH command").starts_with("command - high"));
     assert!(get::<String>(&mut connection, "LATENCY DOCTOR").contains("1. command"));
@@ -287,7 +290,7 @@ fn info_counts_lookups_and_expired_keys() {
     let () = get(&mut connection, "PEXPIRE s 1");
     let began = Instant::now();
     while counted(&mut connection)[2] == "0" {
-        assert!(began.elapsed() < Duration::from_secs(20), "the key does not expire");
+        assert!(began.elapsed() < Duration::from_secs(60), "the key does not expire");
         std::thread::sleep(Duration::from_millis(10));
     }
     assert_eq!(counted(&mut connection), ["3", "1", "1"]);
@@ -314,7 +317,7 @@ fn saves_take_snapshots() {
     assert_eq!(get::<String>(&mut connection, "BGSAVE"), "Background saving started");
     let began = Instant::now();
     while info(&mut connection, "persistence")["rdb_bgsave_in_progress"] != "0" {
-        assert!(began.elapsed() < Duration::from_secs(20), "the save does not end");
+        assert!(began.elapsed() < Duration::from_secs(60), "the save does not end");
         std::thread::sleep(Duration::from_millis(10));
     }
     assert_eq!(info(&mut connection, "persistence")["rdb_last_bgsave_status"], "ok");

@@ -47,7 +47,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
             tokio::task::yield_now().await;
             began.send(()).unwrap();
-            released.recv_timeout(Duration::from_secs(10))
+            released.recv_timeout(Duration::from_secs(60))
         })));
         has_begun.await.unwrap();
         release.send(7).unwrap();

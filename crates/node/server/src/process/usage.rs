@@ -56,10 +56,8 @@ mod tests {
         let real = real_memory().expect("Linux");
         assert!((real.available_bytes..=system_bytes()).contains(&real.limit_bytes), "{real:?}");
         let spin = std::time::Instant::now();
-        while spin.elapsed() < Duration::from_millis(50) {
-            std::hint::spin_loop();
+        while cpu_time() == (Duration::ZERO, Duration::ZERO) {
+            assert!(spin.elapsed() < Duration::from_secs(60), "no CPU time is counted");
         }
-        let (user, system) = cpu_time();
-        assert!(user + system > Duration::ZERO);
     }
 }

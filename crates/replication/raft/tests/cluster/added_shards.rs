@@ -1,16 +1,14 @@
 //! Shards are added to a running cluster, and removed from it.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use rivermark_cluster::Command;
 use rivermark_raft::RaftRole;
 use rivermark_types::{ReplicaId, ShardId};
 
 use crate::lost_disks::copy;
-use crate::support::{Cluster, wait};
-
-const TIMEOUT: Duration = Duration::from_secs(20);
+use crate::support::{Cluster, TIMEOUT, wait};
 
 #[test]
 fn a_shard_is_added_and_removed_even_on_a_node_that_was_down() {
@@ -44,7 +42,7 @@ fn cluster_with_a_lone_founder() -> (Cluster, ShardId, ReplicaId) {
     [4, 5].into_iter().for_each(|id| cluster.kill(id));
     let shard = cluster.add_shard([1, 4, 5]);
     let has_begun = || cluster.leader_replica(shard).filter(|leader| leader.status().applied.is_some());
-    let founder = wait("the founder leads", TIMEOUT, has_begun).status().id;
+    let founder = wait("the founder leads", has_begun).status().id;
     (cluster, shard, founder)
 }
 
@@ -57,7 +55,7 @@ fn a_shard_whose_founder_restarts_or_loses_its_disk_before_the_others_vote_is_re
             std::fs::remove_dir_all(cluster.data_dir(1)).unwrap();
         }
         cluster.start_node(1);
-        wait("the shard is removed", TIMEOUT, || {
+        wait("the shard is removed", || {
             assert!(cluster.node(1).node.replica(shard).is_none(), "the founder runs again");
             cluster.topology().is_shard_removed(shard).then_some(())
         });
@@ -77,7 +75,7 @@ fn a_copy_of_a_lone_founder_starts_no_second_group() {
     std::fs::remove_dir_all(cluster.data_dir(1)).unwrap();
     std::fs::rename(saved, cluster.data_dir(1)).unwrap();
     cluster.start_node(1);
-    wait("a successor votes", TIMEOUT, || {
+    wait("a successor votes", || {
         let status = cluster.node(1).node.replica(shard)?.status();
         assert_ne!(status.id, founder, "the copy runs");
         matches!(status.role, RaftRole::Follower | RaftRole::Leader).then_some(())

@@ -12,8 +12,6 @@ use crate::lost_disks::{
 };
 use crate::support::{Cluster, Links, Session, add, length, wait};
 
-const LIMIT: Duration = Duration::from_secs(30);
-
 /// Three stopped nodes with one entry, and a copy of one of them.
 struct Fork {
     cluster: Cluster,
@@ -73,7 +71,7 @@ impl Fork {
     fn assert_the_loss_is_saved(&mut self, entries: i64) {
         self.cluster.start_node(self.witness);
         let node = &self.cluster.node(self.witness).node;
-        let file = wait("the witness reports the loss", LIMIT, || node.lost_files().pop());
+        let file = wait("the witness reports the loss", || node.lost_files().pop());
         assert_eq!(file.shard, SHARD);
         assert!(contains(&file.path, "precious") && !contains(&file.path, "common"));
         wait_until_fully_replicated(&self.cluster);
@@ -113,7 +111,7 @@ fn a_loss_is_noticed_after_the_majority_has_purged_its_log_and_restarted() {
     let mut session = Session::new(101);
     (0..100).for_each(|_| session.write(&fork.cluster, SHARD, &[b'v'; 1024]));
     let majority = [fork.restored, fork.absent];
-    wait("the logs are purged", LIMIT, || {
+    wait("the logs are purged", || {
         majority.iter().all(|id| fork.status(*id).purged.is_some_and(|index| index.get() > 50)).then_some(())
     });
     // The history is saved once a second.
@@ -132,19 +130,19 @@ fn a_replica_whose_lost_entries_are_in_its_snapshot_keeps_its_data() {
     fork.start_with(fork.witness);
     let mut session = Session::new(2);
     (0..100).for_each(|_| session.write(&fork.cluster, SHARD, &[b'v'; 1024]));
-    wait("the log is purged", LIMIT, || fork.status(fork.witness).purged.filter(|index| index.get() > 50));
+    wait("the log is purged", || fork.status(fork.witness).purged.filter(|index| index.get() > 50));
     [fork.restored, fork.witness].into_iter().for_each(|id| fork.cluster.stop(id));
     fork.cluster.snapshot_log_bytes = log_bytes;
     fork.begin_second_history();
     fork.cluster.start_node(fork.witness);
-    wait("the witness says that it keeps its data", LIMIT, || match fork.status(fork.witness).failure? {
+    wait("the witness says that it keeps its data", || match fork.status(fork.witness).failure? {
         ReplicaError::Diverged(what) => what.contains("only in its snapshot").then_some(()),
         _ => None,
     });
     assert_eq!(length(&fork.cluster, SHARD), 2);
     // The restored node may have to rebuild its replica of the metadata, which needs the witness's.
     std::thread::sleep(Duration::from_secs(2));
-    wait("the metadata shard can spare a replica", LIMIT, || {
+    wait("the metadata shard can spare a replica", || {
         let is_voter = |of: ReplicaStatus| {
             of.failure.is_none()
                 && of.is_membership_committed
@@ -163,14 +161,14 @@ fn a_replica_whose_lost_entries_are_in_its_snapshot_keeps_its_data() {
 fn an_ordinary_failover_saves_the_uncommitted_tail_and_reports_no_loss() {
     let links = Links::new();
     let mut cluster = Cluster::start_linked(&links);
-    let leader = wait_for_preferred_leader(&cluster);
     Session::new(1).write(&cluster, SHARD, b"common");
     cluster.wait_until_equal(SHARD);
+    let leader = wait_for_preferred_leader(&cluster);
     links.hold(all_directions(leader));
     let replica = cluster.node(leader).node.replica(SHARD).unwrap();
     let before = replica.status().last_log;
     drop(replica.submit(Session::new(2).part(&[add(b"never acknowledged")])));
-    wait("the entry is in the leader's log", LIMIT, || (replica.status().last_log > before).then_some(()));
+    wait("the entry is in the leader's log", || (replica.status().last_log > before).then_some(()));
     drop(replica);
     cluster.stop(leader);
     Session::new(3).write(&cluster, SHARD, b"later");
@@ -191,13 +189,15 @@ fn an_idle_shard_commits_empty_entries_only_while_a_voter_is_down() {
     let mut cluster = Cluster::start(3, 1, 3);
     let leader = wait_for_preferred_leader(&cluster);
     Session::new(1).write(&cluster, SHARD, b"first");
-    std::thread::sleep(Duration::from_secs(2));
     let replica = cluster.node(leader).node.replica(SHARD).unwrap();
     let committed = || replica.status().committed.unwrap().get();
-    let before = committed();
-    std::thread::sleep(Duration::from_millis(2500));
-    assert_eq!(committed(), before);
+    // An election commits an entry too, and a voter that stalls counts as down.
+    let before = wait("nothing is committed for several ticks", || {
+        let before = committed();
+        std::thread::sleep(Duration::from_millis(2500));
+        (committed() == before).then_some(before)
+    });
     cluster.kill(leader % 3 + 1);
-    wait("empty entries are committed", LIMIT, || (committed() >= before + 3).then_some(()));
+    wait("empty entries are committed", || (committed() >= before + 3).then_some(()));
     assert_eq!(length(&cluster, SHARD), 1);
 }

@@ -11,7 +11,7 @@ use rivermark_fs::{CrashOptions, SimulatedFileSystem};
 use rivermark_raft::{EncodedPart, FatalError, ProposeError, RaftRole, ScrubOptions};
 use rivermark_types::ShardId;
 
-use crate::support::{Cluster, RunningNode, Session, add, length, wait};
+use crate::support::{Cluster, RunningNode, Session, TIMEOUT, add, length, wait};
 
 const SHARD: ShardId = ShardId::new(1);
 
@@ -34,10 +34,9 @@ fn a_failed_sync_stops_the_node() {
     // One would not be enough, because the log's next segment is synced in the background too, and created again if that fails.
     disk.fail_next_syncs(8);
     let answer = running.node.replica(SHARD).unwrap().submit(session.part(&[add(b"lost")]));
-    let limit = Duration::from_secs(5);
-    let fatal = running.block_on(async { tokio::time::timeout(limit, fatal).await }).unwrap();
+    let fatal = running.block_on(fatal);
     assert!(matches!(fatal, FatalError::Log(_) | FatalError::Replica { .. }), "{fatal:?}");
-    let answer = running.block_on(async { tokio::time::timeout(limit, answer).await }).unwrap();
+    let answer = running.block_on(answer);
     assert_eq!(answer.unwrap(), Err(ProposeError::OutcomeUnknown), "never acknowledged");
 }
 
@@ -48,8 +47,7 @@ fn an_undecodable_payload_stops_the_node() {
     let fatal = running.node.fatal();
     let nonsense = EncodedPart { bytes: vec![0xff; 40].into(), count: 1 };
     let answer = running.node.replica(SHARD).unwrap().submit(nonsense);
-    let limit = Duration::from_secs(5);
-    let fatal = running.block_on(async { tokio::time::timeout(limit, fatal).await }).unwrap();
+    let fatal = running.block_on(fatal);
     assert!(matches!(fatal, FatalError::Replica { shard: SHARD, .. }), "{fatal:?}");
     assert_eq!(running.block_on(answer).unwrap(), Err(ProposeError::OutcomeUnknown));
 }
@@ -87,10 +85,8 @@ fn out_of_service(running: &RunningNode) -> Vec<ShardId> {
 fn wait_until_rebuilt(cluster: &Cluster, node: u64, entries: i64) {
     let running = cluster.node(node);
     let counters = running.node.scrub_counters();
-    wait("the replica is rebuilt", Duration::from_secs(30), || {
-        (counters.rebuilt.load(Relaxed) > 0).then_some(())
-    });
-    wait("the replica votes again", Duration::from_secs(30), || {
+    wait("the replica is rebuilt", || (counters.rebuilt.load(Relaxed) > 0).then_some(()));
+    wait("the replica votes again", || {
         let voters = cluster.leader_replica(SHARD)?.voters();
         (out_of_service(running).is_empty() && voters.len() == 3).then_some(())
     });
@@ -130,9 +126,7 @@ fn a_damaged_log_stays_until_the_number_of_its_successor_is_on_disk() {
     std::fs::create_dir_all(in_the_way.join("taken")).unwrap();
     cluster.start_node(damaged);
     let failure = || cluster.node(damaged).node.statuses().into_iter().find_map(|status| status.failure);
-    wait("it says what is in the way", Duration::from_secs(20), || {
-        failure()?.to_string().contains("replicas.tmp").then_some(())
-    });
+    wait("it says what is in the way", || failure()?.to_string().contains("replicas.tmp").then_some(()));
     let mut damaged_mark = MARK.to_vec();
     damaged_mark[0] ^= 1;
     assert!(find(&damaged_mark, &directory.join("log")).is_some(), "the old log is gone");
@@ -157,23 +151,17 @@ fn damage_found_while_running_is_repaired() {
 
     // A damaged snapshot is replaced by one of the machine in memory.
     let running = cluster.node(damaged);
-    running.block_on(running.node.save(Duration::from_secs(10))).unwrap();
+    running.block_on(running.node.save(TIMEOUT)).unwrap();
     let counters = running.node.scrub_counters();
     let (rebuilt, found) = (counters.rebuilt.load(Relaxed), counters.snapshot_damage.load(Relaxed));
     flip_a_bit_of(MARK, &cluster.data_dir(damaged).join("snapshots").join(SHARD.to_string()));
-    wait("it is found", Duration::from_secs(10), || {
-        (counters.snapshot_damage.load(Relaxed) > found).then_some(())
-    });
+    wait("it is found", || (counters.snapshot_damage.load(Relaxed) > found).then_some(()));
     let passes = counters.passes.load(Relaxed);
-    wait("it is valid again", Duration::from_secs(20), || {
-        (counters.passes.load(Relaxed) > passes + 2).then_some(())
-    });
+    wait("it is valid again", || (counters.passes.load(Relaxed) > passes + 2).then_some(()));
     assert_eq!(counters.rebuilt.load(Relaxed), rebuilt, "nothing had to be fetched");
     let found = counters.snapshot_damage.load(Relaxed);
     let passes = counters.passes.load(Relaxed);
-    wait("another search", Duration::from_secs(20), || {
-        (counters.passes.load(Relaxed) > passes + 1).then_some(())
-    });
+    wait("another search", || (counters.passes.load(Relaxed) > passes + 1).then_some(()));
     assert_eq!(counters.snapshot_damage.load(Relaxed), found, "the damage is gone");
 }
 
@@ -189,7 +177,7 @@ fn a_shard_with_a_damaged_majority_refuses_and_says_why() {
     }
     cluster.start_node(1);
     cluster.start_node(2);
-    wait("each tells of the other", Duration::from_secs(20), || {
+    wait("each tells of the other", || {
         let failures = [1, 2].map(|id| {
             let statuses = cluster.node(id).node.statuses();
             let of_shard = statuses.iter().find(|status| status.shard == SHARD)?;

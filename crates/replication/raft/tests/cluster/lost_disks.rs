@@ -23,7 +23,7 @@ pub fn lose_disk(cluster: &mut Cluster, node: u64) {
 
 /// Waits until every node has a replica that votes, and no former replicas are left.
 pub fn wait_until_fully_replicated(cluster: &Cluster) {
-    wait_or_show("every node votes", Duration::from_secs(30), || {
+    wait_or_show("every node votes", || {
         let shards = [ShardId::METADATA, SHARD];
         let statuses: Vec<_> = cluster.running().flat_map(|running| running.node.statuses()).collect();
         let is_whole = shards.iter().all(|shard| {
@@ -101,16 +101,21 @@ fn nodes_that_lost_their_disks_do_not_bootstrap_while_one_is_down() {
     std::thread::sleep(SEVERAL_ELECTIONS);
     for id in [2, 3] {
         assert_eq!(cluster.node(id).node.topology().borrow().cluster_id(), None);
-        let obstacles = cluster.node(id).node.bootstrap_blockers();
-        assert!(obstacles[0].starts_with("node 1 has not answered"), "{obstacles:?}");
+        wait_or_show("it says what it waits for", || {
+            let obstacles = cluster.node(id).node.bootstrap_blockers();
+            let is_named = obstacles.first().is_some_and(|it| it.starts_with("node 1 has not answered"));
+            if is_named { Ok(()) } else { Err(obstacles) }
+        });
     }
     // This is the only node left that knows anything, and it must not decide alone.
     cluster.start_node(1);
     std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None);
-    let replica = cluster.node(1).node.replica(SHARD).expect("its data is where it was");
-    assert_eq!(replica.with_machine(|machine: &Machine| machine.key_count()), 1);
-    wait("it says what is lost", Duration::from_secs(10), || {
+    let replica = wait("its data is where it was", || {
+        let replica = cluster.node(1).node.replica(SHARD)?;
+        (replica.with_machine(|machine: &Machine| machine.key_count()) == 1).then_some(replica)
+    });
+    wait("it says what is lost", || {
         let message = replica.status().failure?.to_string();
         message.contains("lost for good, those on nodes 2, 3").then_some(())
     });
@@ -118,7 +123,7 @@ fn nodes_that_lost_their_disks_do_not_bootstrap_while_one_is_down() {
 
 /// Waits until the preferred node leads. Otherwise leadership could move there during the test.
 pub fn wait_for_preferred_leader(cluster: &Cluster) -> u64 {
-    wait("the preferred node leads", Duration::from_secs(30), || {
+    wait("the preferred node leads", || {
         let preferred = cluster.node(1).node.topology().borrow().replicas(SHARD).first()?.get();
         // After the bootstrap, a candidate with a greater id can still win the same term. It recognizes no leader until then.
         let leaders = cluster.running().filter_map(|running| running.node.replica(SHARD)?.status().leader);
@@ -167,11 +172,9 @@ fn a_directory_restored_from_a_copy_does_not_vote_away_what_was_acknowledged_sin
     cluster.wait_until_equal(SHARD);
     // The node that will be down must first learn and persist the others' ack watermarks.
     std::thread::sleep(Duration::from_secs(5));
-    wait(
-        "the preferred node leads again, should an election have come between",
-        Duration::from_secs(30),
-        || (cluster.leader(SHARD) == Some(leader)).then_some(()),
-    );
+    wait("the preferred node leads again, should an election have come between", || {
+        (cluster.leader(SHARD) == Some(leader)).then_some(())
+    });
     links.hold(all_directions(away));
     session.write(&cluster, SHARD, b"on two of three");
 
@@ -216,8 +219,8 @@ fn directories_copied_at_different_moments_begin_no_second_history() {
     std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None, "the two older copies lack the last write");
     cluster.start_node(3);
-    let newest = wait("the replica starts", Duration::from_secs(10), || cluster.node(3).node.replica(SHARD));
-    wait_or_show("it says what is lost", Duration::from_secs(20), || {
+    let newest = wait("the replica starts", || cluster.node(3).node.replica(SHARD));
+    wait_or_show("it says what is lost", || {
         assert_eq!(cluster.leader(SHARD), None);
         let message = newest.status().failure.map(|failure| failure.to_string()).unwrap_or_default();
         if message.contains("lost for good, those on nodes 1, 2") { Ok(()) } else { Err(message) }
@@ -253,9 +256,8 @@ fn a_directory_of_another_cluster_takes_part_in_nothing() {
     session.write(&cluster, SHARD, b"second");
     assert_eq!(length(&cluster, SHARD), 2);
     let fatal = cluster.node(2).node.fatal();
-    let fatal =
-        cluster.node(2).block_on(async { tokio::time::timeout(Duration::from_secs(10), fatal).await });
-    assert!(fatal.unwrap().to_string().contains("Keep this directory"));
+    let fatal = cluster.node(2).block_on(fatal);
+    assert!(fatal.to_string().contains("Keep this directory"));
     lose_disk(&mut cluster, 2);
     cluster.start_node(2);
     wait_until_fully_replicated(&cluster);
@@ -312,9 +314,7 @@ fn a_node_that_a_shard_has_left_does_not_vote_for_one_that_missed_it() {
     let proposer = cluster.node(leader);
     let command = Command::SetReplicas { shard: SHARD, replicas };
     proposer.block_on(proposer.node.propose_metadata(command)).unwrap();
-    wait("the shard has left the node", Duration::from_secs(30), || {
-        cluster.node(left).node.replica(SHARD).is_none().then_some(())
-    });
+    wait("the shard has left the node", || cluster.node(left).node.replica(SHARD).is_none().then_some(()));
     session.write(&cluster, SHARD, b"without both");
     let moved = cluster.node(free).node.replica(SHARD).unwrap().status().id;
     assert_ne!(moved.number(), 0, "a copy of the directory from before the move would use this id again");
@@ -325,9 +325,7 @@ fn a_node_that_a_shard_has_left_does_not_vote_for_one_that_missed_it() {
     std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None, "nobody who answers has the last write");
     [leader, free].into_iter().for_each(|id| cluster.start_node(id));
-    wait("the shard is whole", Duration::from_secs(30), || {
-        (cluster.leader_replica(SHARD)?.voters().len() == 3).then_some(())
-    });
+    wait("the shard is whole", || (cluster.leader_replica(SHARD)?.voters().len() == 3).then_some(()));
     cluster.wait_until_equal(SHARD);
     assert_eq!(length(&cluster, SHARD), 2);
 }
@@ -342,16 +340,14 @@ fn a_leader_whose_transfer_failed_steps_down() {
     let replica = running.node.replica(SHARD).unwrap();
     let directions = all_directions(leader);
     let mut session = Session::new(7);
-    wait("a leadership transfer begins that reaches no follower", Duration::from_secs(60), || {
+    wait("a leadership transfer begins that reaches no follower", || {
         directions.iter().for_each(|direction| links.release(*direction));
         session.write(&cluster, SHARD, b"before");
         cluster.wait_until_equal(SHARD);
         links.hold(directions.clone());
         running.block_on(replica.transfer_leadership(NodeId::new(leader % 3 + 1))).ok()
     });
-    wait("it resigns", Duration::from_secs(20), || {
-        (!replica.leadership().borrow().is_local_leader).then_some(())
-    });
+    wait("it resigns", || (!replica.leadership().borrow().is_local_leader).then_some(()));
     directions.into_iter().for_each(|direction| links.release(direction));
     session.write(&cluster, SHARD, b"after");
     cluster.wait_until_equal(SHARD);

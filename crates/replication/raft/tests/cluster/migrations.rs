@@ -12,17 +12,16 @@ use rivermark_stream::Machine;
 use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{DatabaseIndex, SessionId, ShardId, StreamKey};
 
-use crate::support::{Cluster, RunningNode, add, wait, wait_or_show};
+use crate::support::{Cluster, RunningNode, TIMEOUT, add, wait, wait_or_show};
 
 const ONE: ShardId = ShardId::new(1);
 const TWO: ShardId = ShardId::new(2);
-const TIMEOUT: Duration = Duration::from_secs(20);
 const ENTRIES: usize = 50;
 
 /// Two shards on three nodes, each with a stream of which half is in files. So both have issued the same blob ids.
 fn two_shards() -> (Cluster, [StreamKey; 2]) {
     let cluster = Cluster::start(3, 2, 3);
-    wait("the topology is known", TIMEOUT, || cluster.topology().cluster_id());
+    wait("the topology is known", || cluster.topology().cluster_id());
     let keys = [ONE, TWO].map(|shard| {
         let key = |number: u32| StreamKey::new(DatabaseIndex::default(), Bytes::from(number.to_string()));
         propose(&cluster, shard, &[Command::Version(PROTOCOL_VERSION)]);
@@ -44,7 +43,7 @@ fn part(cluster: &Cluster, shard: ShardId, commands: &[Command]) -> EncodedPart 
 }
 
 fn propose(cluster: &Cluster, shard: ShardId, commands: &[Command]) {
-    let outcomes = wait("the commands are applied", TIMEOUT, || {
+    let outcomes = wait("the commands are applied", || {
         let running = cluster.node(cluster.leader(shard)?);
         match running.block_on(running.node.replica(shard)?.submit(part(cluster, shard, commands))) {
             Ok(Ok(PartOutcome::Applied(outcomes))) => Some(outcomes),
@@ -110,7 +109,7 @@ fn finish(cluster: &Cluster, migration: &Migration) {
 
 fn wait_until_purged(cluster: &Cluster, migration: &Migration) {
     for running in cluster.running() {
-        wait_or_show("the Attach is purged", TIMEOUT, || {
+        wait_or_show("the Attach is purged", || {
             let status = running.node.replica(migration.target).map(|replica| replica.status());
             if status.as_ref().is_some_and(|status| status.purged_attach == migration.id) {
                 Ok(())
@@ -129,7 +128,7 @@ fn end(cluster: &Cluster, migration: &Migration) {
 /// Commits the Attach before the Detach, so that every replica of the target has to wait.
 fn commit_attach(cluster: &Cluster, migration: &Migration) {
     let (target, attach) = (migration.target, cluster.topology().attach_command(migration));
-    wait("the Attach is committed everywhere", TIMEOUT, || {
+    wait("the Attach is committed everywhere", || {
         let waits = |running: &RunningNode| {
             let status = running.node.replica(target).unwrap().status();
             status.committed > status.applied
@@ -156,7 +155,7 @@ fn a_stream_leaves_for_a_new_shard_and_returns() {
     end(&cluster, &split);
     for node in 1..=3 {
         let files = || std::fs::read_dir(cluster.data_dir(node).join("entries/1")).unwrap().count();
-        wait("the source has collected its files", TIMEOUT, || (files() == 0).then_some(()));
+        wait("the source has collected its files", || (files() == 0).then_some(()));
     }
     restart_all(&mut cluster);
     assert_everywhere(&cluster, added, &key, &before);
@@ -183,7 +182,7 @@ fn a_target_that_waits_for_its_image_holds_up_neither_start_nor_shutdown() {
     commit_attach(&cluster, &merge);
     (1..=3).for_each(|id| cluster.stop(id));
     (1..=3).for_each(|id| cluster.start_node(id));
-    wait("the topology is known", TIMEOUT, || cluster.topology().migration_of(ONE).map(drop));
+    wait("the topology is known", || cluster.topology().migration_of(ONE).map(drop));
     finish(&cluster, &merge);
     end(&cluster, &merge);
     cluster.change(|| Change::RemoveShard(TWO));
@@ -232,7 +231,7 @@ fn a_source_file_that_is_lost_on_one_node_is_repaired_from_the_other_replicas_of
     let merge = begin_merge(&cluster, TWO, ONE);
     std::fs::remove_dir_all(cluster.data_dir(3).join("entries/2")).unwrap();
     finish(&cluster, &merge);
-    wait("the blobs are back", TIMEOUT, || {
+    wait("the blobs are back", || {
         let node = &cluster.node(3).node;
         let is_repaired =
             node.history_stats().damage_found > 0 && node.replica(ONE)?.status().failure.is_none();

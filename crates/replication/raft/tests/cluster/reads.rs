@@ -17,7 +17,7 @@ fn led_cluster(links: &Links, timing: Timing) -> (Cluster, u64) {
     cluster.links = Some(links.clone());
     cluster.timing = timing;
     (1..=3).for_each(|id| cluster.start_node(id));
-    let leader = wait("the preferred node leads", Duration::from_secs(30), || {
+    let leader = wait("the preferred node leads", || {
         let preferred = cluster.node(1).node.topology().borrow().replicas(SHARD).first()?.get();
         (cluster.leader(SHARD) == Some(preferred)).then_some(preferred)
     });
@@ -48,12 +48,12 @@ fn late_answers_do_not_confirm_a_read() {
             Direction::Responses { by: to, to: by },
         ]
     }));
-    let new = wait("the others have a leader", Duration::from_secs(15), || {
-        others.iter().copied().find(|id| cluster.leads(*id, SHARD))
+    let after = Session::new(2).part(&[add(b"after")]);
+    let new = wait("a leader of the others accepts a write", || {
+        let new = cluster.node(others.iter().copied().find(|id| cluster.leads(*id, SHARD))?);
+        let written = new.node.replica(SHARD)?.submit(after.clone());
+        new.block_on(written).unwrap().is_ok().then_some(new)
     });
-    let new = cluster.node(new);
-    let written = new.node.replica(SHARD).unwrap().submit(Session::new(2).part(&[add(b"after")]));
-    new.block_on(written).unwrap().expect("a majority is together");
     let digest = |replica: &Replica| replica.with_machine(|machine: &Machine| machine.digest());
 
     let read = old.spawn({
@@ -78,10 +78,15 @@ fn a_lease_serves_reads_until_it_ends() {
     let (cluster, leader) = led_cluster(&links, slow);
     let replica = cluster.node(leader).node.replica(SHARD).unwrap();
     let read = || cluster.node(leader).block_on(replica.read_barrier());
-    wait("the leader is confirmed", Duration::from_secs(10), || read().ok());
-    let others = (1..=3).filter(|id| *id != leader);
-    links.hold(others.map(|to| Direction::Requests { by: leader, to }));
-    assert_eq!(read(), Ok(()), "the others have promised to elect nobody");
+    let others = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    let directions = others.map(|to| Direction::Requests { by: leader, to });
+    // On a busy machine, the lease may end between the two reads.
+    wait("a read is served without the others, who have promised to elect nobody", || {
+        directions.into_iter().for_each(|direction| links.release(direction));
+        read().ok()?;
+        links.hold(directions);
+        read().ok()
+    });
     std::thread::sleep(Duration::from_millis(2_100));
     assert!(read().is_err(), "they may have elected another by now");
 }

@@ -33,7 +33,7 @@ fn cluster_that_left_a_follower_behind() -> (Cluster, Session, u64) {
     for _ in 1..WRITES {
         session.write(&cluster, SHARD, &value);
     }
-    let status = wait("what the follower lacks is purged", Duration::from_secs(10), || {
+    let status = wait("what the follower lacks is purged", || {
         let status = cluster.leader_replica(SHARD)?.status();
         (status.purged > had).then_some(status)
     });
@@ -73,7 +73,7 @@ fn an_inconsistent_replica_stops_and_keeps_its_data() {
     mutants::switch_on(Mutant::HalfSnapshot);
     cluster.start_node(follower);
     let running = cluster.node(follower);
-    let stopped = wait("the leader notices", Duration::from_secs(20), || {
+    let stopped = wait("the leader notices", || {
         let statuses = running.node.statuses().into_iter();
         statuses.filter(|status| status.shard == SHARD).find(|status| status.role == RaftRole::Stopped)
     });

@@ -28,7 +28,7 @@ fn a_node_that_gets_its_disk_back_leaves_no_learner_behind() {
     let directions = [leader, node % 3 + 1].map(|by| Direction::Requests { by, to: node });
     links.hold(directions);
     cluster.start_node(node);
-    wait("it is a learner", Duration::from_secs(20), || {
+    wait("it is a learner", || {
         cluster.leader_replica(SHARD)?.learners().contains(&NodeId::new(node)).then_some(())
     });
 
@@ -42,13 +42,13 @@ fn a_node_that_gets_its_disk_back_leaves_no_learner_behind() {
 #[test]
 fn a_leader_whose_followers_have_no_disks_says_what_is_lost() {
     let mut cluster = Cluster::start(3, 1, 3);
-    let leader = wait_for_preferred_leader(&cluster);
     Session::new(1).write(&cluster, SHARD, b"first");
+    let leader = wait_for_preferred_leader(&cluster);
     let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
     followers.into_iter().for_each(|node| lose_disk(&mut cluster, node));
     followers.into_iter().for_each(|node| cluster.start_node(node));
     let replica = cluster.node(leader).node.replica(SHARD).unwrap();
-    wait("it says what is lost", Duration::from_secs(20), || {
+    wait("it says what is lost", || {
         replica.status().failure?.to_string().contains("lost for good").then_some(())
     });
 }
@@ -59,6 +59,8 @@ fn a_directory_from_an_unfinished_bootstrap_takes_part_in_no_other_cluster() {
     let mut cluster = Cluster::start(3, 1, 3);
     Session::new(1).write(&cluster, SHARD, b"first");
     lose_disk(&mut cluster, 2);
+    let is_up = |cluster: &Cluster| cluster.node(1).node.peers_up().borrow().contains(&NodeId::new(2));
+    wait("the node counts as down", || (!is_up(&cluster)).then_some(()));
     let directory = cluster.data_dir(2);
     let mut identity =
         NodeIdentity::open(&OsFileSystem, &directory, NodeId::new(2), UnixMillis::new(0)).unwrap();
@@ -67,11 +69,10 @@ fn a_directory_from_an_unfinished_bootstrap_takes_part_in_no_other_cluster() {
     numbers.save(&OsFileSystem, &directory, &mut identity).unwrap();
     cluster.start_node(2);
     let fatal = cluster.node(2).node.fatal();
-    let fatal =
-        cluster.node(2).block_on(async { tokio::time::timeout(Duration::from_secs(10), fatal).await });
-    assert!(fatal.unwrap().to_string().contains("but nodes 1, 3 belong to cluster"));
+    let fatal = cluster.node(2).block_on(fatal);
+    assert!(fatal.to_string().contains("but nodes 1, 3 belong to cluster"));
     assert_eq!(length(&cluster, SHARD), 1);
     // Node 2 still responds, but the leaders that it reports must be ignored.
     std::thread::sleep(RECONNECT_WITHIN);
-    assert!(!cluster.node(1).node.peers_up().borrow().contains(&NodeId::new(2)));
+    assert!(!is_up(&cluster));
 }

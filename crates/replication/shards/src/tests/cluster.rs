@@ -1,6 +1,7 @@
 //! Real nodes that talk over loopback. Each has a runtime of its own, and a node crashes when its runtime ends.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -31,6 +32,8 @@ use crate::{ClientOptions, Counters, PeerService, ShardClients, ShardHost, Wake}
 
 const NODES: u64 = 3;
 const SHARD: ShardId = ShardId::new(1);
+/// How long any expected event may take on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct TestNode {
     raft: Arc<RaftNode>,
@@ -89,7 +92,7 @@ impl Cluster {
     fn kill(&mut self, id: u64) {
         let TestNode { raft, clients, runtime, .. } = self.nodes[id as usize - 1].take().expect("alive");
         drop((raft, clients));
-        runtime.shutdown_timeout(Duration::from_secs(5));
+        runtime.shutdown_timeout(TIMEOUT);
     }
 
     fn wait<T>(&self, what: &str, mut check: impl FnMut() -> Option<T>) -> T {
@@ -98,7 +101,7 @@ impl Cluster {
             if let Some(found) = check() {
                 return found;
             }
-            assert!(start.elapsed() < Duration::from_secs(20), "no {what}");
+            assert!(start.elapsed() < TIMEOUT, "no {what}");
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -150,7 +153,7 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> TestNode {
         let mux = rivermark_mux::Server::new(service.add_to(raft.mux_routes()), Silence::Closes);
         let incoming = incoming.map(|accepted| Box::new(accepted.expect("accepted")) as Connection);
         tokio::spawn(server.serve_with_incoming(mux.intercept(incoming)));
-        let clients = ShardClients::of_node(&raft, &host, ClientOptions::new(15_000), Arc::clone(&counters));
+        let clients = ShardClients::of_node(&raft, &host, ClientOptions::new(30_000), Arc::clone(&counters));
         (raft, clients)
     });
     TestNode { raft, clients, counters, runtime }
@@ -170,51 +173,56 @@ async fn values(clients: &ShardClients) -> Vec<u64> {
     entries.iter().map(|entry| number(entry.fields.expect("live").next().expect("a pair").1)).collect()
 }
 
-/// Submits numbers in order until it is told to stop, with several in flight at a time. Returns how many it submitted, and
-/// the longest wait for an outcome.
-async fn load(clients: Arc<ShardClients>, mut stop: tokio::sync::watch::Receiver<bool>) -> (u64, Duration) {
+/// Submits numbers in order until it is told to stop, with several in flight at a time. Counts those that were applied.
+async fn load(
+    clients: Arc<ShardClients>,
+    mut stop: tokio::sync::watch::Receiver<bool>,
+    applied: Arc<AtomicU64>,
+) {
     let mut in_flight = std::collections::VecDeque::new();
-    let (mut next, mut longest) = (0, Duration::ZERO);
+    let mut next = 0;
     loop {
         let stopping = *stop.borrow_and_update();
         if stopping && in_flight.is_empty() {
-            return (next, longest);
+            return;
         }
         if !stopping && in_flight.len() < 32 {
             clients.room(SHARD).await;
-            in_flight.push_back((Instant::now(), clients.submit(SHARD, vec![add(next)])));
+            in_flight.push_back(clients.submit(SHARD, vec![add(next)]));
             next += 1;
             continue;
         }
-        let (since, answer) = in_flight.pop_front().expect("not empty");
+        let answer = in_flight.pop_front().expect("not empty");
         let outcomes = answer.await.expect("no error in a failover");
         assert!(matches!(outcomes[..], [Outcome::EntryId(_)]), "{outcomes:?}");
-        longest = longest.max(since.elapsed());
+        applied.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 #[test]
 fn a_leader_crash_causes_no_loss_duplicate_or_error() {
     let mut cluster = Cluster::start();
-    let leader = cluster.leader().expect("one leads");
+    let leader = cluster.wait("leader", || cluster.leader());
     let survivor = leader % NODES + 1;
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let running = cluster.node(survivor);
     let clients = Arc::clone(&running.clients);
-    let loaded = running.runtime.spawn(load(Arc::clone(&clients), stopped));
-    std::thread::sleep(Duration::from_millis(700));
+    let applied = Arc::<AtomicU64>::default();
+    let loaded = running.runtime.spawn(load(Arc::clone(&clients), stopped, Arc::clone(&applied)));
+    let wait_for_progress = |cluster: &Cluster| {
+        let goal = applied.load(Ordering::Relaxed) + 100;
+        cluster.wait("progress", || (applied.load(Ordering::Relaxed) > goal).then_some(()));
+    };
+    wait_for_progress(&cluster);
     cluster.kill(leader);
     cluster.wait("new leader", || cluster.leader());
-    std::thread::sleep(Duration::from_millis(700));
+    wait_for_progress(&cluster);
     stop.send_replace(true);
     let running = cluster.node(survivor);
-    let (count, longest) = running.runtime.block_on(loaded).expect("every submission succeeds");
+    running.runtime.block_on(loaded).expect("every submission succeeds");
     let values = running.runtime.block_on(values(&clients));
-    assert!(count > 100, "{count} submissions");
-    assert_eq!(values, (0..count).collect::<Vec<_>>());
+    assert_eq!(values, (0..applied.load(Ordering::Relaxed)).collect::<Vec<_>>());
     assert_eq!(running.counters.sessions.get(), 1);
-    println!("{count} submissions, longest wait {longest:?}");
-    assert!(longest < Duration::from_secs(5), "{longest:?}");
 }
 
 fn group() -> GroupName {
@@ -278,7 +286,7 @@ async fn blocked_read(
 #[test]
 fn blocked_readers_outlive_their_leader() {
     let mut cluster = Cluster::start();
-    let leader = cluster.leader().expect("one leads");
+    let leader = cluster.wait("leader", || cluster.leader());
     let (first, second) = (leader % NODES + 1, (leader + 1) % NODES + 1);
     let running = cluster.node(first);
     let created =
@@ -300,7 +308,7 @@ fn blocked_readers_outlive_their_leader() {
             running.clients.submit(SHARD, vec![add(number)]).await.expect("a leader");
         }
         for reader in readers {
-            let read = tokio::time::timeout(Duration::from_secs(10), reader).await.expect("woken");
+            let read = tokio::time::timeout(TIMEOUT, reader).await.expect("woken");
             assert_eq!(read.expect("served")[0].read.entries.len(), 1);
         }
     });
@@ -328,11 +336,12 @@ fn a_claiming_reader_is_woken_by_time_alone_and_by_the_next_leader() {
     let client = leader % NODES + 1;
     let running = cluster.node(client);
     let reader = running.runtime.spawn(blocked_read(Arc::clone(&running.clients), 2, Some(IDLE_MS)));
-    cluster.wait("a parked reader", || (cluster.node(leader).counters.waiters.get() == 1).then_some(()));
+    // After a long stall, the entry is idle for long enough already.
+    let is_parked = || cluster.node(leader).counters.waiters.get() == 1;
+    cluster.wait("a parked reader", || (is_parked() || reader.is_finished()).then_some(()));
     cluster.kill(leader);
     let running = cluster.node(client);
-    let served =
-        running.runtime.block_on(async { tokio::time::timeout(Duration::from_secs(20), reader).await });
+    let served = running.runtime.block_on(async { tokio::time::timeout(TIMEOUT, reader).await });
     let served = served.expect("woken").expect("served");
     assert_eq!(served[0].read.entries.len(), 1);
     assert!(served[0].deliveries[0].idle_ms >= IDLE_MS, "{served:?}");

@@ -62,7 +62,7 @@ impl Host {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(Duration::from_secs(5), saw).await.unwrap_or_else(|_| panic!("{what} in {:?}", self.seen));
+        timeout(Duration::from_secs(60), saw).await.unwrap_or_else(|_| panic!("{what} in {:?}", self.seen));
     }
 }
 
@@ -275,7 +275,7 @@ async fn requests_in_flight_when_the_link_breaks_are_in_doubt() {
     peers.host.saw("park Entries([])").await;
     // The process dies, so its sockets close.
     peers.server.take().expect("running").shutdown_background();
-    assert_eq!(timeout(Duration::from_secs(5), sent).await.expect("answered"), Err(Refusal::LinkBroken));
+    assert_eq!(timeout(Duration::from_secs(60), sent).await.expect("answered"), Err(Refusal::LinkBroken));
     assert_eq!(wait.event().await, WaitEvent::Unreachable);
     // The other end no longer keeps the place of the reader.
     peers.host.saw("cancel 1").await;

@@ -50,7 +50,7 @@ fn appenders_share_syncs_and_lose_nothing() {
     log.shard(shard(0))
         .append(vec![last], OnDurable::call(move |r| sender.send(r.is_ok()).unwrap()))
         .unwrap();
-    assert!(receiver.recv_timeout(Duration::from_secs(10)).unwrap());
+    assert!(receiver.recv_timeout(Duration::from_secs(60)).unwrap());
     for tracked in &shards {
         let acknowledged = tracked.acknowledged.load(std::sync::atomic::Ordering::SeqCst);
         assert_eq!(acknowledged + 1, tracked.images.len(), "shard {}", tracked.log.shard());
@@ -104,7 +104,7 @@ fn the_last_handle_may_be_dropped_in_a_callback() {
     });
     handle.append(vec![entry(shard(1), 1, 1, 10)], on_durable).unwrap();
     drop((handle, log));
-    receiver.recv_timeout(Duration::from_secs(10)).expect("no deadlock");
+    receiver.recv_timeout(Duration::from_secs(60)).expect("no deadlock");
 }
 
 #[derive(Debug, Clone)]
@@ -173,5 +173,5 @@ fn a_quiet_log_empties_its_cache_and_reads_the_same_from_disk() {
         assert_eq!(Image::of(&tracked.log).unwrap(), *tracked.image());
         log.counters().cache_misses > 0
     };
-    assert!((0..200).any(is_read_from_disk));
+    assert!((0..1200).any(is_read_from_disk));
 }

@@ -110,7 +110,7 @@ fn background_preparation_recycles_on_a_real_disk() {
     assert_eq!(Image::of(&log.shard(ShardId::new(1))).unwrap(), image);
     // Recycling continues in the background.
     let files = || std::fs::read_dir(directory.path()).unwrap().count();
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
     while files() > 7 {
         assert!(std::time::Instant::now() < deadline, "{} files", files());
         std::thread::sleep(std::time::Duration::from_millis(5));

@@ -1,6 +1,6 @@
 //! A long history is checked in a reasonable time.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rivermark_oracle::builder::{HistoryBuilder, added, entries, xadd, xlen, xrange_all};
 use rivermark_oracle::{Operation, Reply, Verdict, check};
@@ -9,14 +9,23 @@ use rivermark_types::EntryId;
 use crate::generator::{Generated, generate};
 use crate::profile::Profile;
 
+/// How long this thread has run on a core, so that a busy machine does not matter.
+fn cpu_time() -> Duration {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("Linux");
+    let (_, fields) = stat.rsplit_once(") ").expect("the fields follow the name");
+    // User and system time, in hundredths of a second.
+    let ticks = fields.split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().expect("a number"));
+    Duration::from_millis(10 * ticks.sum::<u64>())
+}
+
 fn checked_within(profile: Profile, limit: Duration) {
     let Generated { history, observation } = generate(1, profile);
-    let begun = Instant::now();
+    let begun = cpu_time();
     let report = check(&history, Some(&observation)).expect("a valid history");
-    let elapsed = begun.elapsed();
-    println!("{} events in {elapsed:?}", history.events.len());
+    let spent = cpu_time() - begun;
+    println!("{} events in {spent:?}", history.events.len());
     assert!(report.verdict != Verdict::Violated, "{report}");
-    assert!(elapsed < limit, "{} events took {elapsed:?}", history.events.len());
+    assert!(spent < limit, "{} events took {spent:?}", history.events.len());
 }
 
 #[test]
@@ -52,8 +61,9 @@ fn too_many_unknown_removals_are_undecided() {
     builder.run(1, xlen("s"), Reply::Count { count: 20 });
     builder.run(1, xrange_all("s"), entries(&[]));
     builder.run(1, xlen("s"), Reply::Count { count: 1 });
-    let begun = Instant::now();
+    let begun = cpu_time();
     let report = check(&builder.build(), None).expect("a valid history");
     assert_eq!(report.verdict, Verdict::Undecided, "{report}");
-    assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
+    let spent = cpu_time() - begun;
+    assert!(spent < Duration::from_secs(20), "{spent:?}");
 }

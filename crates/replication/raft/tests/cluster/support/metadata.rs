@@ -2,14 +2,11 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use rivermark_cluster::{Command, Step, Topology};
 use rivermark_types::{NodeId, ShardId};
 
 use super::{Cluster, wait, wait_or_show};
-
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Cluster {
     /// That of the first running node.
@@ -20,11 +17,11 @@ impl Cluster {
     /// Repeats a command until it is accepted, and returns once [`Self::topology`] shows it.
     pub fn change(&self, command: impl Fn() -> Command) {
         let running = self.running().next().unwrap();
-        let epoch = wait_or_show("the change is accepted", TIMEOUT, || {
+        let epoch = wait_or_show("the change is accepted", || {
             let outcome = running.block_on(running.node.propose_metadata(command()));
             outcome.map_err(|error| error.to_string())?.into_result().map_err(|error| error.to_string())
         });
-        wait("the change is known", TIMEOUT, || (self.topology().epoch() >= epoch).then_some(()));
+        wait("the change is known", || (self.topology().epoch() >= epoch).then_some(()));
     }
 
     pub fn take_step(&self, step: Step) {
@@ -33,7 +30,7 @@ impl Cluster {
 
     pub fn add_shard(&self, nodes: [u64; 3]) -> ShardId {
         let known = || self.topology().shards().len() > 1;
-        wait("the cluster is bootstrapped", TIMEOUT, || known().then_some(()));
+        wait("the cluster is bootstrapped", || known().then_some(()));
         let shard = self.topology().next_shard_id();
         self.take_step(Step::AddShard { shard, replicas: nodes.map(NodeId::new).to_vec() });
         shard
@@ -41,14 +38,14 @@ impl Cluster {
 
     pub fn wait_until_formed(&self, shard: ShardId) {
         let is_formed = || self.topology().shard(shard).unwrap().is_bootstrapped;
-        wait("all replicas of the new shard vote", TIMEOUT, || is_formed().then_some(()));
+        wait("all replicas of the new shard vote", || is_formed().then_some(()));
     }
 
     /// Waits until no running node has a trace of the shard.
     pub fn wait_until_deleted(&self, shard: ShardId) {
         for node in self.running().map(|running| &running.node) {
             let directory = self.data_dir(node.node_id().get());
-            wait_or_show("the shard is deleted", TIMEOUT, || {
+            wait_or_show("the shard is deleted", || {
                 let has_status = node.statuses().iter().any(|status| status.shard == shard);
                 let files = ["snapshots", "entries"]
                     .map(|name| directory.join(name).join(shard.to_string()).exists());

@@ -5,4 +5,4 @@ mod metadata;
 mod nodes;
 
 pub use links::{Direction, Links};
-pub use nodes::{Cluster, RunningNode, Session, add, key, length, wait, wait_or_show};
+pub use nodes::{Cluster, RunningNode, Session, TIMEOUT, add, key, length, wait, wait_or_show};

@@ -61,7 +61,8 @@ impl EffectSink for Sink {
     }
 }
 
-const BLOCK_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long any expected event may take on a busy machine.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct RunningNode {
     pub node: Arc<RaftNode>,
@@ -75,7 +76,7 @@ impl RunningNode {
     #[track_caller]
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime
-            .block_on(async { tokio::time::timeout(BLOCK_TIMEOUT, future).await })
+            .block_on(async { tokio::time::timeout(TIMEOUT, future).await })
             .expect("a result in time")
     }
 
@@ -233,13 +234,13 @@ impl Cluster {
     pub fn kill(&mut self, id: u64) {
         let RunningNode { node, sink, runtime } = self.nodes[id as usize - 1].take().unwrap();
         drop((node, sink));
-        runtime.shutdown_timeout(Duration::from_secs(5));
+        runtime.shutdown_timeout(TIMEOUT);
     }
 
     pub fn stop(&mut self, id: u64) {
         let running = self.nodes[id as usize - 1].take().unwrap();
         running.block_on(running.node.shutdown());
-        running.runtime.shutdown_timeout(Duration::from_secs(5));
+        running.runtime.shutdown_timeout(TIMEOUT);
     }
 
     pub fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
@@ -247,7 +248,7 @@ impl Cluster {
     }
 
     pub fn wait_for_leaders(&self) {
-        wait("every shard has a leader", Duration::from_secs(15), || {
+        wait("every shard has a leader", || {
             self.shards().all(|shard| self.leader(shard).is_some()).then_some(())
         });
     }
@@ -265,7 +266,7 @@ impl Cluster {
 
     /// Like [`Self::leader`], but waits until there is one.
     pub fn wait_for_leader(&self, shard: ShardId) -> u64 {
-        wait("the shard has a leader", Duration::from_secs(15), || self.leader(shard))
+        wait("the shard has a leader", || self.leader(shard))
     }
 
     pub fn leader_replica(&self, shard: ShardId) -> Option<Arc<Replica>> {
@@ -275,7 +276,7 @@ impl Cluster {
 
     /// Waits until all running replicas of a shard have the same state.
     pub fn wait_until_equal(&self, shard: ShardId) -> u64 {
-        wait("replicas are equal", Duration::from_secs(15), || {
+        wait("replicas are equal", || {
             let hosts = self
                 .running()
                 .filter(|r| r.node.topology().borrow().replicas(shard).contains(&r.node.node_id()));
@@ -292,19 +293,19 @@ impl Cluster {
     }
 }
 
-pub fn wait<T>(what: &str, limit: Duration, mut check: impl FnMut() -> Option<T>) -> T {
-    wait_or_show(what, limit, || check().ok_or("nothing yet"))
+pub fn wait<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    wait_or_show(what, || check().ok_or("nothing yet"))
 }
 
 /// Waits until `check` succeeds. If that takes too long, the panic shows its last error.
-pub fn wait_or_show<T, E: Debug>(what: &str, limit: Duration, mut check: impl FnMut() -> Result<T, E>) -> T {
+pub fn wait_or_show<T, E: Debug>(what: &str, mut check: impl FnMut() -> Result<T, E>) -> T {
     let start = Instant::now();
     loop {
         let instead = match check() {
             Ok(found) => return found,
             Err(instead) => instead,
         };
-        assert!(start.elapsed() < limit, "not within {limit:?}: {what}, but {instead:#?}");
+        assert!(start.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}, but {instead:#?}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -344,7 +345,7 @@ impl Session {
     /// Repeats a write until a leader has acknowledged it, like a router.
     pub fn write(&mut self, cluster: &Cluster, shard: ShardId, value: &[u8]) {
         let part = self.part(&[add(value)]);
-        wait("a write is acknowledged", Duration::from_secs(10), || {
+        wait("a write is acknowledged", || {
             let leader = cluster.leader(shard)?;
             let running = cluster.node(leader);
             let receiver = running.node.replica(shard)?.submit(part.clone());
@@ -366,7 +367,7 @@ impl Session {
 
 /// Reads the length of the stream at the leader, linearizably.
 pub fn length(cluster: &Cluster, shard: ShardId) -> i64 {
-    wait("a read is served", Duration::from_secs(5), || {
+    wait("a read is served", || {
         let running = cluster.node(cluster.leader(shard)?);
         let replica = running.node.replica(shard)?;
         running.block_on(replica.read_barrier()).ok()?;
