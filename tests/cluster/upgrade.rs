@@ -93,7 +93,7 @@ fn upgrade_from_version_1(old: &Path) {
 
 #[test]
 fn a_dead_node_is_replaced_before_the_cluster_can_store_goals() {
-    for_builds(|_| true, replace_and_scale);
+    for_builds(|release| release.protocol_version <= 2, replace_and_scale);
 }
 
 fn replace_and_scale(old: &Path) {
@@ -185,7 +185,41 @@ fn list_groups_across_releases(old: &Path) {
 fn nodes_are_upgraded_one_by_one_under_load_and_go_back_until_history_begins() {
     // In the first release, `maxmemory` limits the memory of the process.
     for_builds(|release| release.protocol_version == 1, |old| upgrade_and_downgrade(old, false));
-    for_builds(|release| release.protocol_version > 1, |old| upgrade_and_downgrade(old, true));
+    for_builds(|release| release.protocol_version == 2, |old| upgrade_and_downgrade(old, true));
+}
+
+#[test]
+fn history_queues_and_migrated_slots_outlast_an_upgrade_and_a_downgrade_under_load() {
+    for_builds(|release| release.protocol_version >= 8, upgrade_with_all_features);
+}
+
+fn upgrade_with_all_features(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 3, 2);
+    let mut kept = Stream::new("kept");
+    ok(&mut cluster.connect(0), "XGROUP CREATE jobs g 0 MKSTREAM");
+    ok(&mut cluster.connect(0), "XGROUP SETPOLICY jobs g ACKWAIT 100 MAXDELIVER 1 DEADLETTER dead");
+    let mut failed_jobs = 0;
+    for (build, name, shards) in [(binary(), "upgraded", "3"), (old.to_owned(), "back", "2")] {
+        kept.add(&cluster, 500);
+        (0..3).for_each(|node| save(&cluster, node));
+        assert!((0..3).all(|node| !history_files(&cluster, node).is_empty()), "{name}: no history");
+        cluster.use_build(&build);
+        for node in 0..3 {
+            ok(&mut cluster.connect(node), "XADD jobs * n 1");
+            ok(&mut cluster.connect(node), "XREADGROUP GROUP g c STREAMS jobs >");
+            failed_jobs += 1;
+            replace_under_load(&mut cluster, node, name);
+            // With nodes of both releases.
+            if node == 0 {
+                expect_success(&cluster.operate(&["reshard", shards, "--wait-seconds", "120"]));
+            }
+            cluster.wait_until("each failed job is one dead letter", |cluster| {
+                ok(&mut cluster.connect(node), "XLEN dead") == Reply::Integer(failed_jobs)
+            });
+            kept.verify(&cluster, node);
+            cluster.assert_replicas_agree();
+        }
+    }
 }
 
 fn upgrade_and_downgrade(old: &Path, compares_maxmemory: bool) {
