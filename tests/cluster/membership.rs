@@ -81,11 +81,14 @@ fn rebalance_drain_and_transfer_leader_work_under_load() {
     assert!(expect_success(&cluster.operate(&["rebalance"])).contains("already balanced"));
     expect_success(&cluster.operate(&["drain", "3"]));
     assert!(!nodes_with_replicas(&cluster).contains(&3));
-    let status = cluster.status(0);
+    let mut status = serde_json::Value::Null;
+    cluster.wait_until("every shard has a leader again", |cluster| {
+        status = cluster.status(0);
+        status["health"] != "down"
+    });
     assert_eq!(status["health"], "degraded", "{status:#}");
     assert!(status["findings"][0]["what"].as_str().expect("a text").contains("node 3 is drained"));
 
-    let status = cluster.status(0);
     let shard = &status["shards"][1];
     let leader = shard["leader"].as_u64().expect("a leader");
     let replicas = shard["replicas"].as_array().expect("replicas");

@@ -72,7 +72,7 @@ fn named_paths(own: &Module, code: &str) -> Vec<Module> {
     let code: String =
         code.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n");
     let mut found = Vec::new();
-    for (start, root) in [("crate::tidy::", 0), ("super::", own.len().saturating_sub(1))] {
+    for (start, root) in [("crate::", 0), ("super::", own.len().saturating_sub(1))] {
         for (at, _) in code.match_indices(start) {
             let is_whole = !code[..at].ends_with(|before: char| before.is_alphanumeric() || before == '_');
             if is_whole && !code[..at].ends_with("super::") {
@@ -159,7 +159,7 @@ fn imports_follow_the_order_of_layers() {
 #[test]
 fn imports_are_found_however_they_are_written() {
     let own = ["net", "listener"].map(str::to_owned).to_vec();
-    let code = "use crate::tidy::{a::{self, B as C}, d};\nuse super::socket::Socket; // crate::tidy::no\nsuper::super::e::f(); mycrate::g";
+    let code = "use crate::{a::{self, B as C}, d};\nuse super::socket::Socket; // crate::no\nsuper::super::e::f(); mycrate::g";
     let found: BTreeSet<String> = named_paths(&own, code).iter().map(|path| path.join("::")).collect();
     let expected = ["a::B", "a::self", "d", "e::f", "net::socket::Socket"].map(str::to_owned);
     assert_eq!(found, BTreeSet::from(expected));

@@ -62,10 +62,8 @@ pub fn run(is_static: bool) -> ExitCode {
 }
 
 fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
-    if is_static {
-        #[cfg(target_env = "gnu")]
-        process::name_service::use_built_in_sources()?;
-    }
+    #[cfg(target_env = "gnu")]
+    is_static.then(process::name_service::use_built_in_sources).transpose()?;
     match action {
         Action::Dev(arguments) => {
             redis_directory::refuse(&arguments.data_dir)?;
