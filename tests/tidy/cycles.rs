@@ -13,7 +13,6 @@ const CYCLES: &[(&str, &[usize])] = &[
     ("router", &[2]),
     ("store", &[4, 2]),
     ("types", &[2]),
-    ("xtask", &[2]),
 ];
 
 /// The layers of a crate, from the lowest. Files import from their own layer and from those below it. A module in no layer may be
