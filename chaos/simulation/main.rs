@@ -55,6 +55,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// CPU time after which a simulation counts as hung. Most take seconds, and those with queues, goals or migrations up to a minute on a
 /// slow CPU.
 const CPU_SECONDS_MAX: u64 = 300;
+/// Some mutants are found by a hang, which takes all the time that is allowed. A slow CPU cannot fail such a search.
+const MUTANT_CPU_SECONDS_MAX: u64 = 60;
 /// Deep enough for a debug build's futures.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
 
@@ -108,7 +110,8 @@ static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 fn one(arguments: OneArguments) -> Result<ExitCode> {
     let OneArguments { seed, mutant, out, log } = arguments;
-    setrlimit(Resource::Cpu, Rlimit { current: Some(CPU_SECONDS_MAX), maximum: None })?;
+    let cpu_seconds = if mutant.is_some() { MUTANT_CPU_SECONDS_MAX } else { CPU_SECONDS_MAX };
+    setrlimit(Resource::Cpu, Rlimit { current: Some(cpu_seconds), maximum: None })?;
     // Tasks swallow panics, but this hook still sees them.
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

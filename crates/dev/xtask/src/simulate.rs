@@ -50,7 +50,7 @@ const MUTANTS: [(&str, &str, &str); 28] = [
     ("found-by-majority", "121", SAME_SCENARIO),
     ("count-starts-from-one", "181", SAME_SCENARIO),
     ("ignore-slot-epoch", "662", EVERY_SEED),
-    ("skip-drain", "662", EVERY_SEED),
+    ("skip-drain", "670", EVERY_SEED),
     ("found-shard-again", "651", EVERY_SEED),
     ("overtake-refused", "672", SAME_SCENARIO),
     ("remove-retired-at-once", "668", SAME_LAGGING_SCENARIO),
