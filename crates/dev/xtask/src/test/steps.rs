@@ -177,7 +177,10 @@ fn lints() -> Vec<Definition> {
         step(&format!("alerts {action}"), command).needs(&[PROMTOOL])
     };
     let unit = |name: &str, program: &'static str| {
-        step(name, move |built| Ok(built.find(Kind::Test, program)?.tests())).builds(Target::AllTests)
+        // Some of these start processes under a timeout, so they must not run at low priority.
+        step(name, move |built| Ok(built.find(Kind::Test, program)?.tests()))
+            .builds(Target::AllTests)
+            .lane(Lane::Clusters)
     };
     vec![
         with_cargo("format", "fmt --all --check"),
