@@ -63,6 +63,17 @@ impl Fork {
         self.status(self.restored).term.get()
     }
 
+    /// Returns the number of entries. No fixed number is enough on every machine, because snapshots are taken in the background.
+    fn write_until_purged(&self, session: &mut Session, nodes: &[u64]) -> i64 {
+        let is_purged = |node: &u64| self.status(*node).purged.is_some_and(|index| index.get() > 50);
+        let mut written = 0;
+        wait("the logs are purged", || {
+            (0..20).for_each(|_| session.write(&self.cluster, SHARD, &[b'v'; 1024]));
+            written += 20;
+            (written >= 100 && nodes.iter().all(is_purged)).then_some(written)
+        })
+    }
+
     fn status(&self, node: u64) -> ReplicaStatus {
         self.cluster.node(node).node.replica(SHARD).unwrap().status()
     }
@@ -109,18 +120,15 @@ fn a_loss_is_noticed_after_the_majority_has_purged_its_log_and_restarted() {
     let witness_log_bytes = std::mem::replace(&mut fork.cluster.snapshot_log_bytes, 4096);
     fork.begin_second_history();
     let mut session = Session::new(101);
-    (0..100).for_each(|_| session.write(&fork.cluster, SHARD, &[b'v'; 1024]));
     let majority = [fork.restored, fork.absent];
-    wait("the logs are purged", || {
-        majority.iter().all(|id| fork.status(*id).purged.is_some_and(|index| index.get() > 50)).then_some(())
-    });
+    let written = fork.write_until_purged(&mut session, &majority);
     // The history is saved once a second.
     std::thread::sleep(Duration::from_secs(2));
     majority.into_iter().for_each(|id| fork.cluster.stop(id));
     majority.into_iter().for_each(|id| fork.cluster.start_node(id));
     session.write(&fork.cluster, SHARD, b"after the restart");
     fork.cluster.snapshot_log_bytes = witness_log_bytes;
-    fork.assert_the_loss_is_saved(103);
+    fork.assert_the_loss_is_saved(3 + written);
 }
 
 #[test]
@@ -128,9 +136,7 @@ fn a_replica_whose_lost_entries_are_in_its_snapshot_keeps_its_data() {
     let mut fork = Fork::new();
     let log_bytes = std::mem::replace(&mut fork.cluster.snapshot_log_bytes, 4096);
     fork.start_with(fork.witness);
-    let mut session = Session::new(2);
-    (0..100).for_each(|_| session.write(&fork.cluster, SHARD, &[b'v'; 1024]));
-    wait("the log is purged", || fork.status(fork.witness).purged.filter(|index| index.get() > 50));
+    fork.write_until_purged(&mut Session::new(2), &[fork.witness]);
     [fork.restored, fork.witness].into_iter().for_each(|id| fork.cluster.stop(id));
     fork.cluster.snapshot_log_bytes = log_bytes;
     fork.begin_second_history();
