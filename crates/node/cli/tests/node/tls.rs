@@ -243,6 +243,28 @@ fn a_client_that_only_writes_is_still_answered() {
 }
 
 #[test]
+fn a_close_notify_that_arrives_with_the_handshake_ends_the_connection() {
+    let node = TlsServer::start(&[]);
+    let mut client = node.connect();
+    let StreamOwned { conn, sock } = client.get_mut();
+    while conn.is_handshaking() {
+        conn.write_tls(sock).expect("sent");
+        assert_ne!(conn.read_tls(sock).expect("received"), 0);
+        conn.process_new_packets().expect("a handshake");
+    }
+    conn.writer().write_all(b"PING\r\n").expect("buffered");
+    conn.send_close_notify();
+    let mut last_flight = Vec::new();
+    while conn.wants_write() {
+        conn.write_tls(&mut last_flight).expect("buffered");
+    }
+    sock.write_all(&last_flight).expect("sent");
+    let mut all = String::new();
+    client.read_to_string(&mut all).expect("closed in order");
+    assert_eq!(all, "+PONG\r\n");
+}
+
+#[test]
 fn a_blocked_client_that_goes_away_is_noticed() {
     let node = TlsServer::start(&[]);
     let mut watcher = node.server.connect();

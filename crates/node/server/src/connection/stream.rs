@@ -28,7 +28,7 @@ impl ClientStream {
     /// The client sent something that is not TLS.
     pub fn after_handshake(stream: TlsStream<AnySocket>) -> io::Result<(Self, BytesMut)> {
         let (socket, session) = stream.into_inner();
-        let mut tls = Box::new(TlsSocket { socket, session });
+        let mut tls = Box::new(TlsSocket { socket, session, has_ended: false });
         let mut early = BytesMut::new();
         tls.decrypt(&mut early)?;
         Ok((Self::Tls(tls), early))
@@ -55,6 +55,8 @@ impl ClientStream {
     pub async fn ready(&mut self, interest: Interest) -> io::Result<Ready> {
         let socket = match self {
             Self::Plain(socket) => socket,
+            // The socket has nothing more to report if `close_notify` was read together with the handshake or a request.
+            Self::Tls(tls) if tls.has_ended && interest.is_readable() => return Ok(Ready::READABLE),
             Self::Tls(tls) => &mut tls.socket,
         };
         poll_fn(|context| socket.poll_ready(interest, context)).await
@@ -118,16 +120,18 @@ impl ClientStream {
 pub struct TlsSocket {
     socket: AnySocket,
     session: ServerConnection,
+    /// Whether the client has sent `close_notify`.
+    has_ended: bool,
 }
 
 impl TlsSocket {
     fn read(&mut self, input: &mut BytesMut) -> io::Result<usize> {
         loop {
             let received = self.session.read_tls(&mut Nonblocking(&mut *self.socket))?;
-            let Decrypted { bytes, is_last } = self.decrypt(input)?;
+            let bytes = self.decrypt(input)?;
             // A client may disconnect without `close_notify`. Every request is length-prefixed, so a truncated one
             // cannot be mistaken for a complete one.
-            if received == 0 || bytes > 0 || is_last {
+            if received == 0 || bytes > 0 || self.has_ended {
                 return Ok(bytes);
             }
         }
@@ -144,13 +148,14 @@ impl TlsSocket {
         }
     }
 
-    /// Appends everything that can be decrypted to `input`.
-    fn decrypt(&mut self, input: &mut BytesMut) -> io::Result<Decrypted> {
+    /// Appends everything that can be decrypted to `input`, and returns how much that was.
+    fn decrypt(&mut self, input: &mut BytesMut) -> io::Result<usize> {
         let state = self.session.process_new_packets().map_err(|error| {
             // Sends the TLS alert, as far as the socket accepts it.
             let _ = self.push();
             io::Error::new(io::ErrorKind::InvalidData, error)
         })?;
+        self.has_ended = state.peer_has_closed();
         let before = input.len();
         let mut reader = self.session.reader();
         loop {
@@ -163,7 +168,7 @@ impl TlsSocket {
                 Err(error) => return Err(error),
             };
             if taken == 0 {
-                return Ok(Decrypted { bytes: input.len() - before, is_last: state.peer_has_closed() });
+                return Ok(input.len() - before);
             }
             reader.consume(taken);
         }
@@ -176,12 +181,6 @@ impl TlsSocket {
         }
         Ok(())
     }
-}
-
-struct Decrypted {
-    bytes: usize,
-    /// Whether the client has sent `close_notify`.
-    is_last: bool,
 }
 
 /// Whether nothing has arrived, or the client disconnected without `close_notify`.
