@@ -7,9 +7,9 @@ use rivermark_commands::varint::put_varint;
 use rivermark_types::{KeyPosition, StreamKey};
 
 use super::outline::{Outline, totals};
-use crate::snapshot::RestoreError;
 use crate::snapshot::record::tag;
 use crate::snapshot::stream_restore::{ExtendedGroup, StreamRestore};
+use crate::snapshot::{RestoreError, split_records};
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
 use crate::stream::policy::PolicyHead;
@@ -32,7 +32,7 @@ impl StreamValidator {
     /// # Errors
     /// There are more or fewer, or a shard would refuse one.
     pub fn take(mut self, records: &Bytes, count: u32) -> Result<Self, RestoreError> {
-        let records = split_records(records)?;
+        let records = split_records(records).collect::<Result<Vec<_>, _>>()?;
         if records.len() != count as usize {
             return Err(RestoreError::Contradiction("wrong number of records"));
         }
@@ -80,7 +80,7 @@ pub fn prefix_dead_letters(records: &Bytes, prefix: &[u8]) -> Result<Bytes, Deco
         return Ok(records.clone());
     }
     let mut out = Vec::with_capacity(records.len());
-    for mut record in split_records(records)? {
+    for mut record in split_records(records).collect::<Result<Vec<_>, _>>()? {
         let mut reader = Reader::new(&record);
         if reader.byte()? == tag::GROUP_EXTENDED {
             let (head, (counts, mut policy)) = ExtendedGroup::decode(&mut reader)?;
@@ -95,11 +95,6 @@ pub fn prefix_dead_letters(records: &Bytes, prefix: &[u8]) -> Result<Bytes, Deco
         out.extend_from_slice(&record);
     }
     Ok(out.into())
-}
-
-pub(crate) fn split_records(records: &Bytes) -> Result<Vec<Bytes>, DecodeError> {
-    let mut reader = Reader::new(records);
-    std::iter::from_fn(|| (!reader.is_empty()).then(|| reader.bytes())).collect()
 }
 
 pub(crate) fn empty_stream(counters: StreamCounters) -> Stream {

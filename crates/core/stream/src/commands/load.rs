@@ -8,12 +8,12 @@ use rivermark_types::versions;
 
 use super::rename::put;
 use super::{Change, integer};
-use crate::backup::{counters, empty_stream, extend, record_count, split_records, totals};
-use crate::snapshot::records_need_queues;
+use crate::backup::{counters, empty_stream, extend, record_count, totals};
+use crate::snapshot::{records_need_queues, split_records};
 use crate::stream::Stream;
 
 pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> BlobResult<Outcome> {
-    let Ok(records) = split_records(&load.records) else {
+    let Ok(records) = split_records(&load.records).collect::<Result<Vec<_>, _>>() else {
         return Ok(Outcome::Rejected(Rejection::PayloadInvalid));
     };
     let end = load.position.saturating_add(records.len() as u64);

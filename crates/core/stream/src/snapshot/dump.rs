@@ -85,7 +85,7 @@ pub fn dump_needs_queues(payload: &Bytes) -> bool {
 
 /// The same for records with their lengths, as a backup has them.
 pub fn records_need_queues(records: &Bytes) -> bool {
-    each_record(records).any(|record| record.first().is_some_and(|kind| *kind >= tag::GROUP_EXTENDED))
+    split_records(records).map_while(Result::ok).any(|record| record.first() >= Some(&tag::GROUP_EXTENDED))
 }
 
 /// The dead-letter streams that the groups in a payload would write to.
@@ -96,7 +96,7 @@ pub fn dead_letters_in_dump(payload: &Bytes) -> Vec<Bytes> {
         let (_, (_, policy)) = ExtendedGroup::decode(&mut reader).ok()?;
         policy?.options.dead_letter
     };
-    each_record(&records_of(payload)).filter_map(of_record).collect()
+    split_records(&records_of(payload)).map_while(Result::ok).filter_map(of_record).collect()
 }
 
 /// Empty if the payload is no dump. Its hash is not checked.
@@ -105,9 +105,10 @@ fn records_of(payload: &Bytes) -> Bytes {
     records.map_or_else(Bytes::new, |(records, _)| payload.slice_ref(records))
 }
 
-fn each_record(records: &Bytes) -> impl Iterator<Item = Bytes> {
+/// Callers must stop at the first error, because no record can be found behind it.
+pub(crate) fn split_records(records: &Bytes) -> impl Iterator<Item = Result<Bytes, DecodeError>> {
     let mut reader = Reader::new(records);
-    std::iter::from_fn(move || reader.bytes().ok())
+    std::iter::from_fn(move || (!reader.is_empty()).then(|| reader.bytes()))
 }
 
 fn hash(bytes: &[u8]) -> [u8; HASH_BYTES] {

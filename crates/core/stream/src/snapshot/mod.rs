@@ -25,7 +25,7 @@ pub(crate) mod stream_restore;
 
 pub use chunks::Chunks;
 pub use dump::{dead_letters_in_dump, dump_needs_queues, records_need_queues};
-pub(crate) use dump::{dump, undump};
+pub(crate) use dump::{dump, split_records, undump};
 pub use error::RestoreError;
 pub use image::Snapshot;
 pub use redis_dump::{RdbError, convert_dump};
