@@ -19,19 +19,24 @@ pub trait Wire: Sized {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
-/// Encodes a struct as its fields, in the order listed.
+/// Encodes a struct as its fields, in the order listed. Within this crate, `connection: marked` writes a client's
+/// connection behind a mark, and nothing if there is none.
 #[macro_export]
 macro_rules! wire_struct {
-    ($($type:ty { $($field:ident),+ $(,)? })+) => {$(
+    (@encode $value:expr, $out:ident) => { $crate::codec::WireValue::encode(&$value, $out) };
+    (@encode $value:expr, $out:ident, marked) => { $crate::codec::encode_connection($value, $out) };
+    (@decode $reader:ident) => { $crate::codec::WireValue::decode($reader)? };
+    (@decode $reader:ident, marked) => { $crate::codec::decode_connection($reader)? };
+    ($($type:ty { $($field:ident $(: $marker:ident)?),+ $(,)? })+) => {$(
         impl $crate::codec::WireValue for $type {
             fn encode(&self, out: &mut Vec<u8>) {
-                $($crate::codec::WireValue::encode(&self.$field, out);)+
+                $($crate::wire_struct!(@encode self.$field, out $(, $marker)?);)+
             }
 
             fn decode(
                 reader: &mut $crate::codec::Reader<'_>,
             ) -> Result<Self, $crate::codec::DecodeError> {
-                Ok(Self { $($field: $crate::codec::WireValue::decode(reader)?),+ })
+                Ok(Self { $($field: $crate::wire_struct!(@decode reader $(, $marker)?)),+ })
             }
         }
     )+};

@@ -3,9 +3,7 @@
 use rivermark_types::EntryId;
 
 use super::{ConsumerRef, GroupRef};
-use crate::codec::{
-    DecodeError, Reader, WireValue as Wire, decode_connection, encode_connection, wire_enum, wire_struct,
-};
+use crate::codec::{wire_enum, wire_struct};
 
 /// The delivery time that a claim records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,56 +96,9 @@ wire_enum! {
     Force { 0 => No, 1 => Yes }
 }
 
-wire_struct! { XNack { target, mode, ids, retry_count, force } }
-
-/// A connection comes before the reply, behind a mark that is not one of its tags.
-impl Wire for XClaim {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.target.encode(out);
-        self.min_idle_ms.encode(out);
-        self.ids.encode(out);
-        self.delivery_time.encode(out);
-        self.retry_count.encode(out);
-        self.force.encode(out);
-        encode_connection(self.connection, out);
-        self.reply.encode(out);
-        self.last_id.encode(out);
-    }
-
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            target: Wire::decode(reader)?,
-            min_idle_ms: Wire::decode(reader)?,
-            ids: Wire::decode(reader)?,
-            delivery_time: Wire::decode(reader)?,
-            retry_count: Wire::decode(reader)?,
-            force: Wire::decode(reader)?,
-            connection: decode_connection(reader)?,
-            reply: Wire::decode(reader)?,
-            last_id: Wire::decode(reader)?,
-        })
-    }
-}
-
-/// The connection is written as in [`XClaim`].
-impl Wire for XAutoClaim {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.target.encode(out);
-        self.min_idle_ms.encode(out);
-        self.start.encode(out);
-        self.count.encode(out);
-        encode_connection(self.connection, out);
-        self.reply.encode(out);
-    }
-
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            target: Wire::decode(reader)?,
-            min_idle_ms: Wire::decode(reader)?,
-            start: Wire::decode(reader)?,
-            count: Wire::decode(reader)?,
-            connection: decode_connection(reader)?,
-            reply: Wire::decode(reader)?,
-        })
-    }
+// A connection comes before the reply, because its mark is not one of the reply's tags.
+wire_struct! {
+    XClaim { target, min_idle_ms, ids, delivery_time, retry_count, force, connection: marked, reply, last_id }
+    XAutoClaim { target, min_idle_ms, start, count, connection: marked, reply }
+    XNack { target, mode, ids, retry_count, force }
 }
