@@ -16,7 +16,7 @@ use crate::clock::{human_time, seconds};
 use crate::cluster::status::Leaders;
 use crate::fault::FaultSpan;
 use crate::recording::{Outcome, Record};
-use crate::verdict::{BrokerVerdict, Finding, fail_over, impacts};
+use crate::verdict::{BrokerVerdict, Finding, Impact, fail_over, impacts};
 
 /// Errors are grouped by this many characters at their beginning.
 const ERROR_CHARS_MAX: usize = 100;
@@ -61,6 +61,9 @@ pub struct Report {
     notes: Vec<String>,
     #[serde(skip)]
     timeline: Timeline,
+    /// One for each fault. The program's verdict is based on them too.
+    #[serde(skip)]
+    pub(crate) impacts: Vec<Impact>,
 }
 
 #[derive(Default, Serialize)]
@@ -103,14 +106,15 @@ impl Report {
     /// `records` are those of the clients that the report is about.
     pub fn new(run: RunSummary<'_>, records: &[&Record], rivermark: BrokerVerdict) -> Self {
         let ms = |ns: u64| ns / 1_000_000;
-        let faults = run.faults.iter().zip(impacts(records, run.faults)).map(|(span, impact)| FaultRow {
+        let impacts = impacts(records, run.faults);
+        let faults = run.faults.iter().zip(&impacts).map(|(span, impact)| FaultRow {
             fault: span.name.clone(),
             description: span.description.clone(),
             node: span.node,
             injected_ms: ms(span.injected_ns),
             healed_ms: ms(span.healed_ns),
             longest_stall_ms: impact.stall_ns().map(ms),
-            stalled_stream: impact.stall.map(|stall| stall.stream),
+            stalled_stream: impact.stall.as_ref().map(|stall| stall.stream.clone()),
             waited_for_node: impact.waited_for_node && run.has_program,
             failed: impact.failed,
             other_nodes: OtherNodes {
@@ -137,6 +141,7 @@ impl Report {
             timeline: Timeline::new(&run, &records),
             command: run.command,
             notes: run.notes,
+            impacts,
         }
     }
 

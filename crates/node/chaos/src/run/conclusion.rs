@@ -20,7 +20,7 @@ use crate::recording::{Record, Recording};
 use crate::report::{Report, RunSummary};
 use crate::verdict::final_state::{FinalState, Reader};
 use crate::verdict::recovery::idle_producers;
-use crate::verdict::{BrokerVerdict, ProgramRun, check_broker, check_program, impacts, moment};
+use crate::verdict::{BrokerVerdict, ProgramRun, check_broker, check_program, moment};
 
 /// Commands may still take effect this long after their client has gone.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(1);
@@ -62,21 +62,6 @@ impl Run<'_> {
         drop(history);
         let records: Vec<&Record> =
             if has_program { recording.of_program().collect() } else { recording.records.iter().collect() };
-        let crash = self
-            .exit
-            .filter(|(_, status)| !status.success())
-            .map(|(at_ns, status)| (at_ns, status.to_string()));
-        let run = ProgramRun {
-            faults: &self.faults,
-            impacts: &impacts(&records, &self.faults),
-            healed_ns: settled.healed_ns,
-            cursors: settled.cursors,
-            observed_ns,
-            has_settled: settled.is_complete,
-            crash,
-            stall_ns_max: self.arguments.max_stall.map(nanoseconds),
-        };
-        let findings = check_program(&recording, &state, &run);
         let invalid = self.reason_without_verdict(&recording).filter(|_| broker.has_passed());
         if let Some(reason) = invalid {
             bail!(reason);
@@ -92,8 +77,23 @@ impl Run<'_> {
             leaders: &leaders,
             notes: std::mem::take(&mut self.notes),
         };
-        let report = Report::new(summary, &records, broker).with_findings(findings);
-        Ok(publish(&report, files))
+        let report = Report::new(summary, &records, broker);
+        let crash = self
+            .exit
+            .filter(|(_, status)| !status.success())
+            .map(|(at_ns, status)| (at_ns, status.to_string()));
+        let run = ProgramRun {
+            faults: &self.faults,
+            impacts: &report.impacts,
+            healed_ns: settled.healed_ns,
+            cursors: settled.cursors,
+            observed_ns,
+            has_settled: settled.is_complete,
+            crash,
+            stall_ns_max: self.arguments.max_stall.map(nanoseconds),
+        };
+        let findings = check_program(&recording, &state, &run);
+        Ok(publish(&report.with_findings(findings), files))
     }
 
     /// Other clients may have changed the built-in queues, so they are checked only if there were none.
