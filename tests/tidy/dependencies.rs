@@ -48,7 +48,7 @@ const MAP: &[(&str, &[&str])] = &[
     ),
     ("openraft-rt", &[]),
     ("output", &[]),
-    ("bench", &["output", "dial"]),
+    ("bench", &["output", "dial", "resp"]),
     (
         "backup",
         &["output", "types", "commands", "stream", "cluster", "fs", "wire", "raft", "inspect", "input"],
@@ -64,7 +64,7 @@ const MAP: &[(&str, &[&str])] = &[
         &["types", "commands", "protocol", "dial", "input", "output", "resp", "oracle", "workload", "config"],
     ),
     ("fuzz", &[]),
-    ("xtask", &[]),
+    ("xtask", &["resp"]),
 ];
 
 /// The crates whose code must give the same result on every replica, and all they may depend on. Of chrono they use the

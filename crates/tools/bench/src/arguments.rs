@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
-
-use crate::connection::command;
+use rivermark_resp::encode;
 
 /// Measures one or more servers in turn and prints throughput, latency and ratios.
 ///
@@ -155,7 +154,7 @@ impl Target {
     pub fn wait(&self) -> Vec<u8> {
         match self.wait_replicas {
             0 => Vec::new(),
-            replicas => command(&["WAIT", &replicas.to_string(), "0"]),
+            replicas => encode(&["WAIT", &replicas.to_string(), "0"]),
         }
     }
 }

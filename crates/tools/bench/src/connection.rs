@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Buf, Bytes, BytesMut};
+use rivermark_resp::encode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -44,7 +45,7 @@ impl Connection {
     /// # Errors
     /// If the reply is an error, or the connection breaks.
     pub async fn call(&mut self, words: &[&str]) -> Result<Bytes> {
-        self.send(&command(words)).await?;
+        self.send(&encode(words)).await?;
         let (length, is_error) = self.front().await?;
         let reply = self.buffer.split_to(length).freeze();
         ensure!(!is_error, "{}: {}", words[0], reply.escape_ascii());
@@ -64,13 +65,4 @@ impl Connection {
             }
         }
     }
-}
-
-/// Encodes a command.
-pub fn command(words: &[&str]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        bytes.extend(format!("${}\r\n{word}\r\n", word.len()).bytes());
-    }
-    bytes
 }

@@ -123,11 +123,11 @@ async fn consume(
 
 #[cfg(test)]
 mod tests {
+    use rivermark_resp::encode;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::connection::command;
 
     #[tokio::test]
     async fn latency_counts_from_the_schedule_also_after_the_window() {
@@ -136,7 +136,7 @@ mod tests {
         let connection = Connection::open(&address).await.expect("connected");
         let (mut server, _) = listener.accept().await.expect("accepted");
         // One entry of the warm-up, and one of a window that ended a second ago.
-        let reply = command(&["k", "1-0", "f", "000000500000", "2-0", "f", "000001500000x"]);
+        let reply = encode(&["k", "1-0", "f", "000000500000", "2-0", "f", "000001500000x"]);
         server.write_all(&reply).await.expect("sent");
         let second = Duration::from_secs(1);
         let epoch = Instant::now() - 3 * second;

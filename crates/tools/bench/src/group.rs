@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use rivermark_resp::encode;
 use tokio::task::JoinSet;
 
 use crate::arguments::{BenchArguments, Shape, Target};
-use crate::connection::{Connection, command};
+use crate::connection::Connection;
 use crate::measurement::{Measurement, Part, Window};
 use crate::placement::Placement;
 use crate::prepare::make_group;
@@ -93,7 +94,7 @@ async fn work(number: usize, key: &str, target: &Target, shared: &Shared) -> Res
             ack.push(std::str::from_utf8(entry[0])?);
             timestamps.push(timestamp_us(entry[2])?);
         }
-        let mut request = command(&ack);
+        let mut request = encode(&ack);
         request.extend(&wait);
         connection.send(&request).await?;
         let errors = connection.skip(1 + usize::from(!wait.is_empty())).await?;

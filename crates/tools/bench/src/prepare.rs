@@ -1,9 +1,10 @@
 //! Fills streams before a measurement begins.
 
 use anyhow::{Context, Result};
+use rivermark_resp::encode;
 
 use crate::arguments::{BenchArguments, Target};
-use crate::connection::{Connection, command};
+use crate::connection::Connection;
 use crate::reply::{number, strings};
 
 /// Commands sent before waiting for their replies.
@@ -19,7 +20,7 @@ pub async fn fill(target: &Target, arguments: &BenchArguments, entries: u64) -> 
         let key = arguments.key(stream);
         let length =
             number(&connection.call(&["XLEN", &key]).await?).context("XLEN did not return a number")?;
-        let entry = command(&["XADD", &key, "*", "f", &value]);
+        let entry = encode(&["XADD", &key, "*", "f", &value]);
         let mut missing = entries.saturating_sub(length);
         while missing > 0 {
             let count = missing.min(PIPELINE);
@@ -30,7 +31,7 @@ pub async fn fill(target: &Target, arguments: &BenchArguments, entries: u64) -> 
         for group in 0..arguments.groups {
             // The group may exist from an earlier round.
             let name = format!("idle-{group}");
-            connection.send(&command(&["XGROUP", "CREATE", &key, &name, "$", "MKSTREAM"])).await?;
+            connection.send(&encode(&["XGROUP", "CREATE", &key, &name, "$", "MKSTREAM"])).await?;
             connection.skip(1).await?;
         }
     }
@@ -44,7 +45,7 @@ pub async fn make_group(target: &Target, arguments: &BenchArguments, group: &str
     let mut connection = Connection::open(target.address(0)).await?;
     for stream in 0..arguments.streams {
         let key = arguments.key(stream);
-        connection.send(&command(&["XGROUP", "DESTROY", &key, group])).await?;
+        connection.send(&encode(&["XGROUP", "DESTROY", &key, group])).await?;
         connection.skip(1).await?;
         connection.call(&["XGROUP", "CREATE", &key, group, "0", "MKSTREAM"]).await?;
         let mut taken = 0;

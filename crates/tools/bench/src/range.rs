@@ -1,10 +1,10 @@
 //! Measures reads of the newest entries.
 
 use anyhow::Result;
+use rivermark_resp::encode;
 use tokio::task::JoinSet;
 
 use crate::arguments::{BenchArguments, Shape, Target};
-use crate::connection::command;
 use crate::measurement::{Measurement, Window};
 use crate::placement::Placement;
 use crate::prepare::fill;
@@ -25,7 +25,7 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
     for connection in 0..shape.connections {
         let keys = (0..shape.pipeline).map(|position| placement.key(connection, position));
         let request =
-            keys.flat_map(|key| command(&["XREVRANGE", key, "+", "-", "COUNT", &COUNT.to_string()]));
+            keys.flat_map(|key| encode(&["XREVRANGE", key, "+", "-", "COUNT", &COUNT.to_string()]));
         let readers = Target { wait_replicas: 0, ..target.clone() };
         let load = Load::new(vec![request.collect()], shape.pipeline, COUNT, &readers);
         let address = target.address(connection).to_owned();

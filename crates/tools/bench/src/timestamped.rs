@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use rivermark_resp::encode;
 
 use crate::arguments::{BenchArguments, Shape, Target};
-use crate::connection::{Connection, command};
+use crate::connection::Connection;
 
 const TIMESTAMP_BYTES: usize = 12;
 
@@ -32,7 +33,7 @@ impl Writer {
     /// Sends one pipeline and waits for its replies. Returns how many of them were errors.
     pub async fn write(&self, connection: &mut Connection, timestamp: Duration) -> Result<u64> {
         let value = format!("{:0TIMESTAMP_BYTES$}{}", timestamp.as_micros(), self.filler);
-        let entry = command(&["XADD", &self.key, "MAXLEN", "~", &self.maxlen, "*", "f", &value]);
+        let entry = encode(&["XADD", &self.key, "MAXLEN", "~", &self.maxlen, "*", "f", &value]);
         let mut pipeline = entry.repeat(self.pipeline);
         pipeline.extend(&self.wait);
         connection.send(&pipeline).await?;

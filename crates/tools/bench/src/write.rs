@@ -7,10 +7,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use rivermark_resp::encode;
 use tokio::task::JoinSet;
 
 use crate::arguments::{BenchArguments, Shape, Target};
-use crate::connection::{Connection, command};
+use crate::connection::Connection;
 use crate::measurement::{Measurement, Part, Window};
 use crate::placement::Placement;
 use crate::prepare::fill;
@@ -66,7 +67,7 @@ fn pipelines(
     let at_once = shape.connections * shape.pipeline;
     let pipeline = |number: usize| {
         let keys = (0..shape.pipeline).map(|position| placement.key(connection, number * at_once + position));
-        keys.flat_map(|key| command(&["XADD", key, "MAXLEN", "~", &maxlen, "*", "f", &value])).collect()
+        keys.flat_map(|key| encode(&["XADD", key, "MAXLEN", "~", &maxlen, "*", "f", &value])).collect()
     };
     (0..arguments.streams.div_ceil(at_once).clamp(1, PIPELINES_MAX)).map(pipeline).collect()
 }

@@ -1,4 +1,4 @@
-//! RESP as a client sees it, for the chaos tool and the tests. Start reading at [`Reply`].
+//! RESP as a client sees it, for our own tools and the tests. Start reading at [`Reply`].
 //!
 //! It shares no code with the server's side of the protocol, which it is used to check. Unlike a client library, it keeps
 //! every distinction between replies, and tells where each one ends in the byte stream.

@@ -75,15 +75,7 @@ impl Connection {
 
 /// Encodes a command whose words are separated by blanks.
 pub fn command(line: &str) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", line.split(' ').count()).into_bytes();
-    line.split(' ').for_each(|word| push_bulk(&mut bytes, word.as_bytes()));
-    bytes
-}
-
-pub fn push_bulk(bytes: &mut Vec<u8>, word: &[u8]) {
-    bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-    bytes.extend_from_slice(word);
-    bytes.extend_from_slice(b"\r\n");
+    rivermark_resp::encode(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// The beginning of an XADD, up to its key.

@@ -79,10 +79,7 @@ fn write_pipeline(
         let key = format!("soak:{}", number % arguments.streams.max(1));
         let value = number.to_string();
         let words = ["XADD", &key, "MAXLEN", "=", &maxlen, "*", "n", &value];
-        write!(request, "*{}\r\n", words.len())?;
-        for word in words {
-            write!(request, "${}\r\n{word}\r\n", word.len())?;
-        }
+        request.extend_from_slice(&rivermark_resp::encode(&words));
     }
     connection.get_mut().write_all(&request)?;
     let mut line = String::new();

@@ -13,7 +13,7 @@ use super::Run;
 use super::broker::{Kind, in_parallel};
 use super::table::Row;
 use super::values::Values;
-use crate::measure::resp::{Connection, push_bulk};
+use crate::measure::resp::Connection;
 use crate::measure::servers::{RIVERMARK_PORT, start_cluster_at};
 
 /// The first port of the build under test, and of the baseline.
@@ -68,11 +68,9 @@ fn prepare(values: &Values, connection: u64, pipeline: u64) -> Vec<Vec<u8>> {
         let mut bytes = Vec::new();
         for number in first..first + pipeline {
             let key = format!("rate:{}", (connection + number) % STREAMS);
-            bytes.extend_from_slice(b"*8\r\n");
-            for word in ["XADD", &key, "MAXLEN", "~", MAXLEN, "*", "f"] {
-                push_bulk(&mut bytes, word.as_bytes());
-            }
-            push_bulk(&mut bytes, values.get(connection * PREPARED + number, VALUE_BYTES));
+            let mut words = ["XADD", key.as_str(), "MAXLEN", "~", MAXLEN, "*", "f"].map(str::as_bytes).to_vec();
+            words.push(values.get(connection * PREPARED + number, VALUE_BYTES));
+            bytes.extend_from_slice(&rivermark_resp::encode(&words));
         }
         bytes
     };

@@ -9,7 +9,7 @@ use super::Run;
 use super::broker::{Broker, HISTORY_MEMORY, Kind};
 use super::table::{Row, size};
 use crate::measure::process::evict;
-use crate::measure::resp::{Connection, command, push_bulk, push_entry};
+use crate::measure::resp::{Connection, command, push_entry};
 
 const PREFIX: &str = "{replay}";
 const KEY: &str = "{replay}:0";
@@ -84,17 +84,16 @@ pub fn compare_with_memory(run: &Run<'_>, broker: &Broker, cold: &Reading) -> Re
 }
 
 fn exchange(run: &Run<'_>, batch: u64) -> (Vec<u8>, Vec<u8>) {
-    let mut request = command(&format!("XREADGROUP GROUP g c COUNT {COUNT} STREAMS {KEY} >"));
-    request.extend_from_slice(format!("*{}\r\n", COUNT + 3).as_bytes());
-    ["XACK", KEY, "g"].iter().for_each(|word| push_bulk(&mut request, word.as_bytes()));
+    let read = command(&format!("XREADGROUP GROUP g c COUNT {COUNT} STREAMS {KEY} >"));
+    let mut ack = format!("XACK {KEY} g");
     let mut reply = format!("*1\r\n*2\r\n${}\r\n{KEY}\r\n*{COUNT}\r\n", KEY.len()).into_bytes();
     for number in batch * COUNT..(batch + 1) * COUNT {
         let id = id(number);
-        push_bulk(&mut request, id.as_bytes());
+        ack.extend([" ", id.as_str()]);
         push_entry(&mut reply, &id, run.random.get(number, VALUE_BYTES));
     }
     reply.extend_from_slice(format!(":{COUNT}\r\n").as_bytes());
-    (request, reply)
+    ([read, command(&ack)].concat(), reply)
 }
 
 /// Returns the entries read per second, and the neighbour's longest wait.
