@@ -16,13 +16,14 @@ use rivermark_backup::InMemoryBackup;
 use rivermark_commands::{NoBlobs, Outcome, Query};
 use rivermark_oracle::queues::Queue;
 use rivermark_oracle::{EventKind, History, Operation};
-use rivermark_stream::Machine;
+use rivermark_stream::{Machine, invariants};
 use rivermark_tests::Reply as Wire;
 use rivermark_workload::Recorder;
 use tokio::time::{sleep, timeout};
 
 use crate::clients::{STREAMS, connect, note_failure};
-use crate::final_checks::ask;
+use crate::cluster;
+use crate::final_checks::{ask, check_invariants};
 use crate::operator::{cluster_id, operator};
 use crate::queues::backup::{self as of_queues, all, key, wait_until_resumed};
 
@@ -83,7 +84,7 @@ impl Backups {
     ///
     /// # Errors
     /// If the repaired cluster cannot be backed up or restored into.
-    pub async fn check(&self, queues: &[Queue]) -> Result<Vec<String>> {
+    pub async fn check(&self, queues: &[Queue], machines: &[Arc<cluster::Machine>]) -> Result<Vec<String>> {
         if self.taken.borrow().is_empty() {
             self.take().await.context("cannot back up the repaired cluster")?;
         }
@@ -92,6 +93,9 @@ impl Backups {
         for (span_ns, backup) in &taken {
             let (contents, began_ns) = (backup.contents()?, span_ns.start);
             let mut found = Vec::from_iter(violation(&writes, began_ns, &entries(&contents)?));
+            if let Err(broken) = invariants::check(&contents, &NoBlobs) {
+                found.push(format!("breaks an invariant: {broken}"));
+            }
             for queue in queues {
                 found.extend(of_queues::violations(&contents, span_ns, queue)?);
             }
@@ -99,12 +103,17 @@ impl Backups {
                 .extend(found.iter().map(|what| format!("the backup that began at {began_ns} ns {what}")));
         }
         if let Some((_, last)) = taken.last() {
-            findings.extend(self.restore(last, queues).await?);
+            findings.extend(self.restore(last, queues, machines).await?);
         }
         Ok(findings)
     }
 
-    async fn restore(&self, backup: &InMemoryBackup, queues: &[Queue]) -> Result<Vec<String>> {
+    async fn restore(
+        &self,
+        backup: &InMemoryBackup,
+        queues: &[Queue],
+        machines: &[Arc<cluster::Machine>],
+    ) -> Result<Vec<String>> {
         let keys: Vec<_> =
             STREAMS.iter().copied().chain(queues.iter().map(|queue| &*queue.key)).map(key).collect();
         let restored =
@@ -119,6 +128,7 @@ impl Backups {
                 (Outcome::Bytes(saved), Wire::Bulk(restored)) if saved == restored => {}
                 _ => findings.push(format!("{copy} differs from {name} in the backup")),
             }
+            check_invariants(machines, "after a restore");
             ask(&mut connection, &["DEL", &copy]).await?;
         }
         // Their dumps change as soon as their policies resume.

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU16, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,7 +11,7 @@ use rivermark_cluster::Topology;
 use rivermark_config::{Config, DebugAccess, InitialNode, Live};
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
 use rivermark_oracle::keyspace::PipelineOrder;
-use rivermark_raft::{RaftNode, RaftRole, ReplicaStatus, ScrubOptions};
+use rivermark_raft::{RaftNode, RaftRole, Replica, ReplicaStatus, ScrubOptions};
 use rivermark_raft_log::{Options, SegmentPreparation, WriterMode};
 use rivermark_server::process::clock::unix_ms;
 use rivermark_server::startup::platform::{Listeners, Platform};
@@ -21,6 +21,7 @@ use rivermark_types::{Clock, ShardId, UnixMillis};
 use tokio::time::timeout;
 
 use crate::disk::Disk;
+use crate::final_checks::broken_invariant;
 use crate::history::power::{PowerCut, TriggeringDisk};
 use crate::history::{HistoryObserver, HistorySizes};
 use crate::network::{SimulatedDialer, listen};
@@ -102,6 +103,8 @@ pub struct Machine {
     topology: Mutex<Arc<Topology>>,
     /// What its replicas of stream shards know about migrations, as last seen.
     pub slot_states: Mutex<BTreeMap<ShardId, SlotState>>,
+    /// Its running replicas of stream shards, as last seen. Weak, so that they end with their process.
+    running: Mutex<Vec<Weak<Replica>>>,
     pub disk: Mutex<Disk>,
     pub history: Mutex<HistoryObserver>,
     pub power_cut: Arc<Mutex<PowerCut>>,
@@ -153,6 +156,7 @@ impl Machine {
             violation,
             topology,
             slot_states: Mutex::default(),
+            running: Mutex::default(),
         })
     }
 
@@ -219,6 +223,7 @@ impl Machine {
     pub fn crash(&self, unsynced: CrashOptions) {
         self.disk.lock().crash(unsynced);
         self.exit_reason.lock().take();
+        self.running.lock().clear();
         self.history.lock().end_incarnation();
         if *self.power_cut.lock() == PowerCut::Triggered {
             *self.power_cut.lock() = PowerCut::None;
@@ -257,10 +262,27 @@ impl Machine {
         self.disk.lock().replicas.clone()
     }
 
+    /// Records a violation if the stream machine of a running replica breaks an invariant.
+    pub fn check_invariants(&self, when: &str) {
+        let replicas: Vec<_> = self.running.lock().iter().filter_map(Weak::upgrade).collect();
+        if let Some(what) = broken_invariant(&replicas, self.files()) {
+            self.violation.lock().get_or_insert(format!("{when}, on {}, {what}", name(self.id)));
+        }
+    }
+
     fn observe(&self, raft: &RaftNode) {
-        let replicas = raft.statuses();
+        let (replicas, mut running) = (raft.statuses(), raft.replicas());
+        // A replica that has stopped may have done so in the middle of a batch.
+        running.retain(|replica| {
+            replicas.iter().any(|of| of.shard == replica.shard() && of.role != RaftRole::Stopped)
+        });
+        *self.running.lock() = running.iter().map(Arc::downgrade).collect();
         if self.spec.is_resharded {
-            *self.slot_states.lock() = SlotState::of_replicas(raft);
+            let states = SlotState::of_replicas(raft);
+            if *self.slot_states.lock() != states {
+                self.check_invariants("after a step of a migration");
+            }
+            *self.slot_states.lock() = states;
         }
         // Without power every read fails, which the node takes for damage.
         let has_power = !self.files().is_powered_off();

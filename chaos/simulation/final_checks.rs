@@ -1,14 +1,18 @@
 //! The final checks of a run: what clients see once faults are healed and groups drained, and what the replicas hold.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rivermark_dial::http::get_over;
+use rivermark_fs::SimulatedFileSystem;
 use rivermark_oracle::Observation;
 use rivermark_oracle::observation::{Drained, FinalGroup, FinalPending, FinalStream, ReplicaDigest};
 use rivermark_oracle::operation::Entry;
+use rivermark_raft::Replica;
 use rivermark_server::health::doctor::DoctorReport;
+use rivermark_stream::invariants;
 use rivermark_tests::Reply as Wire;
 use rivermark_types::EntryId;
 use rivermark_workload::commands::{entries, field, id, pending_entry};
@@ -17,7 +21,8 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clients::{STREAMS, connect};
-use crate::cluster::{ClusterSpec, HTTP_PORT, host};
+use crate::cluster::{ClusterSpec, HTTP_PORT, Machine, host};
+use crate::history::blobs::DiskBlobs;
 use crate::network::SimulatedSocket;
 
 const PAGE: &str = "1000";
@@ -41,6 +46,26 @@ pub async fn observe(nodes: u64) -> Result<(Observation, Vec<String>)> {
         );
     }
     Ok((Observation { streams: first, ..Observation::default() }, differences))
+}
+
+/// Checks the stream machine of every running replica. A violation is recorded on its node, and ends the run.
+pub fn check_invariants(machines: &[Arc<Machine>], when: &str) {
+    for machine in machines {
+        machine.check_invariants(when);
+    }
+}
+
+/// Describes the first invariant that one of a node's replicas breaks, if any.
+pub fn broken_invariant(replicas: &[Arc<Replica>], disk: SimulatedFileSystem) -> Option<String> {
+    let blobs = DiskBlobs::new(disk);
+    replicas.iter().find_map(|replica| {
+        let checked =
+            replica.with_machine(|machine: &rivermark_stream::Machine| invariants::check(machine, &blobs));
+        // Faults damage and remove blobs. Whether a node may lack one is for its `HistoryObserver` to say.
+        let has_missed = blobs.take_missed();
+        let violation = checked.err().filter(|_| !has_missed)?;
+        Some(format!("shard {} breaks an invariant: {violation}", replica.shard()))
+    })
 }
 
 /// The sets of nodes whose loss a healed cluster must tolerate: each node alone or, with five replicas, together with

@@ -1,6 +1,7 @@
 //! History on the simulated disk: its sizes, and the invariants that hold in every run.
 
 pub mod archive;
+pub mod blobs;
 pub mod disk_limit;
 pub mod files;
 pub mod loss;

@@ -292,8 +292,9 @@ async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Bac
     shared.findings.borrow_mut().extend(differences);
     observation.replicas = final_checks::run_doctor().await?;
     trials.settle().await?;
+    final_checks::check_invariants(&shared.machines, "after the repair");
     if let Some(backups) = backups {
-        let found = backups.check(&shared.recorded_queues()).await?;
+        let found = backups.check(&shared.recorded_queues(), &shared.machines).await?;
         shared.findings.borrow_mut().extend(found);
     }
     let tags = hash_tags(&latest_topology(&shared.machines));
@@ -318,6 +319,8 @@ async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Bac
         shared.down.take();
         tokio::time::sleep(VOTE_DELAY).await;
     }
+    // What follows deletes every key.
+    final_checks::check_invariants(&shared.machines, "at the end");
     let found = [
         trials.check_expiry().await?,
         trials.flush_all().await?,

@@ -51,6 +51,11 @@ impl HistoryFile {
         paths.into_iter().filter_map(|path| Self::parse(disk.file_bytes(&path)?, path)).collect()
     }
 
+    /// Like [`Self::of_shard`], for all shards.
+    pub fn all(disk: &SimulatedFileSystem) -> Vec<Self> {
+        all_paths(disk).into_iter().filter_map(|path| Self::parse(disk.file_bytes(&path)?, path)).collect()
+    }
+
     pub fn blobs(&self) -> impl Iterator<Item = u64> {
         self.frames.iter().flat_map(|frame| frame.blobs.iter().copied())
     }

@@ -9,7 +9,7 @@ use rivermark_raft::RaftNode;
 use rivermark_types::ShardId;
 
 /// A replica's part in its shard's last migration.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SlotState {
     /// The id of the last migration whose Detach or Attach it has applied.
     pub slot_epoch: u64,

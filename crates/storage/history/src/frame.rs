@@ -43,7 +43,7 @@ impl Frame {
 
     /// The blobs, each in an allocation of its own, so that one does not keep the others in memory. `None` if the body does
     /// not match the labels.
-    pub(crate) fn unpack(&self) -> Option<Vec<(BlobRef, Bytes)>> {
+    pub fn unpack(&self) -> Option<Vec<(BlobRef, Bytes)>> {
         thread_local! {
             static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
         }
