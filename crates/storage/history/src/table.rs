@@ -34,6 +34,7 @@ pub(crate) struct Footer {
 
 /// Encodes the table and the footer that follow `table_offset` bytes of frames. The entries must be sorted.
 pub(crate) fn encode(entries: &[TableEntry], table_offset: u64) -> Vec<u8> {
+    debug_assert!(entries.is_sorted_by(|a, b| a.blob < b.blob), "a table lists each blob once, in order");
     let mut out = Vec::with_capacity(entries.len() * (ENTRY_BYTES + 1) + TRAILER_BYTES);
     let seal = |out: &mut Vec<u8>, start: usize| out.put_u32_le(crc32c::crc32c(&out[start..]));
     for page in entries.chunks(PAGE_ENTRIES) {

@@ -140,6 +140,7 @@ impl UnfinishedFile {
     }
 
     fn finish(mut self, history: &ShardHistory) -> Result<(), StoreError> {
+        debug_assert!(!self.entries.is_empty(), "a file is only begun for a blob");
         self.entries.sort_unstable();
         self.entries.dedup_by_key(|entry| entry.blob);
         let table = table::encode(&self.entries, self.length());

@@ -35,7 +35,7 @@ impl LogRange {
     }
 
     pub(crate) fn append(&mut self, index: u64) {
-        debug_assert!(self.accepts(index));
+        debug_assert!(self.accepts(index), "log indexes are contiguous");
         if self.next.is_none() {
             self.first = index;
         }

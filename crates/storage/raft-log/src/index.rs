@@ -79,11 +79,13 @@ impl ShardIndex {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         self.cached.push_back(Cached { ticket, payload });
+        debug_assert!(self.cached.len() <= self.places.len(), "every cached entry has a place");
         ticket
     }
 
     /// Adds an entry found on disk.
     pub(crate) fn append_stored(&mut self, id: LogId, place: EntryLocation) {
+        debug_assert!(self.cached.is_empty(), "recovery ends before the first append");
         self.push(id, place);
     }
 

@@ -24,6 +24,7 @@ struct Run {
 impl Run {
     /// Keeps only part of the run and a proportional share of its bytes.
     fn keep(&mut self, first: u64, last: u64) {
+        debug_assert!(self.first <= first && first <= last && last <= self.last, "a run only shrinks");
         let (entries, kept) = (self.last - self.first + 1, last - first + 1);
         self.bytes = (u128::from(self.bytes) * u128::from(kept) / u128::from(entries)) as u64;
         (self.first, self.last) = (first, last);

@@ -163,6 +163,10 @@ impl<R> Window<R> {
                 commands.extend_from_slice(&own);
             }
         }
+        debug_assert!(
+            self.parts.back().is_none_or(|last| last.first_sequence + u64::from(last.count) <= self.next_sequence),
+            "parts are in the order of their sequence numbers"
+        );
         self.parts.push_back(Pending {
             first_sequence: self.next_sequence,
             count,
@@ -194,6 +198,7 @@ impl<R> Window<R> {
         let acknowledged_below =
             self.suspended_at.map_or(acknowledged_below, |at| at.min(acknowledged_below));
         let part = self.parts.iter_mut().find(|part| part.attempt.is_none())?;
+        debug_assert!(acknowledged_below <= part.first_sequence, "an unanswered part is not acknowledged");
         let attempt = Attempt(self.next_attempt);
         self.next_attempt += 1;
         part.attempt = Some(attempt);

@@ -40,6 +40,7 @@ impl VerifiedSnapshot {
     /// The file cannot be named.
     pub fn publish(self) -> Result<Snapshot, StoreError> {
         let Self { mut writer, snapshot } = self;
+        debug_assert!(writer.progress == Progress::Writing, "only a completely written snapshot is named");
         let SnapshotWriter { store, identity, temporary, progress, .. } = &mut writer;
         Ok(match store.publish(*identity, temporary, || *progress = Progress::Renamed)? {
             Some(path) => snapshot.renamed(path),

@@ -83,7 +83,9 @@ impl SnapshotScheduler {
                     return;
                 }
             }
-            if let Some(upto) = policy.purge_upto(&log, &pressure)
+            let upto = policy.purge_upto(&log, &pressure);
+            debug_assert!(upto <= log.snapshot, "a snapshot covers whatever is purged");
+            if let Some(upto) = upto
                 && self.raft.trigger().purge_log(upto).await.is_err()
             {
                 return;
