@@ -9,7 +9,9 @@ use rivermark_commands::command::{
     GroupReadFrom, InboxMessage, MigrationCommand, OutboxCommand, QueueCommand, References, Slice, Step,
     Transaction, Trim, TrimKeep, XAdd, XReadGroup,
 };
-use rivermark_commands::query::{ReadFrom, XRangeByScore, XRead};
+use rivermark_commands::query::{
+    KeysInSlot, PendingSummary, ReadFrom, Scan, XInfoConsumers, XRangeByScore, XRead,
+};
 use rivermark_commands::{Batch, Command, Query};
 use rivermark_types::limits::{
     ALARM_STEPS_PER_BATCH, LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX, SLICE_ENTRIES,
@@ -21,6 +23,7 @@ use crate::queues::Due;
 use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::entries::Span;
+use crate::stream::group::Group;
 use crate::stream::trim::{lowest_cursor, removed_max};
 
 /// How many bytes are decoded or copied in a step.
@@ -218,21 +221,65 @@ pub(crate) fn of_query(view: &View<'_>, query: &Query) -> usize {
             at_most(range.count.unwrap_or(u64::MAX), state.delayed().len()) * each
         }),
         Query::XRead(read) => of_read(view, read),
+        Query::XInfoStream(key) => {
+            of(key, &|stream| of_entries(view, stream, Span::FIRST) + of_entries(view, stream, Span::LAST))
+        }
         Query::XInfoStreamFull(info) => of(&info.key, &|stream| {
             let span = Span::from(info);
-            let groups =
-                span.count.saturating_mul((stream.groups.len() * (sizes::GROUP + sizes::PENDING)) as u64);
-            of_entries(view, stream, span) + at_most(groups, stream.groups.memory_bytes())
+            // COUNT limits the pending entries of the group and those of each consumer, but not the consumers.
+            let of_group = |group: &Group| {
+                let listed = span.count.saturating_mul(1 + group.consumers.len() as u64);
+                group.consumers.memory_bytes() + of_pending(group, listed)
+            };
+            of_entries(view, stream, span) + of_groups(stream, of_group)
         }),
-        Query::XInfoGroups(key) => of(key, &|stream| stream.groups.len() * sizes::GROUP),
-        Query::Dump(key) => of(key, &Stream::memory_bytes),
-        Query::XPendingRange(range) => {
-            at_most(range.count, pending_count(view, &range.key, &range.group)) * sizes::PENDING
+        Query::XInfoGroups(key) => of(key, &|stream| of_groups(stream, |_| 0)),
+        Query::XInfoConsumers(XInfoConsumers { key, group })
+        | Query::XPendingSummary(PendingSummary { key, group }) => {
+            of(key, &|stream| stream.group(group).map_or(0, |group| group.consumers.memory_bytes()))
         }
+        Query::Dump(key) => of(key, &Stream::memory_bytes),
+        Query::XPendingRange(range) => of(&range.key, &|stream| {
+            stream.group(&range.group).map_or(0, |group| of_pending(group, range.count))
+        }),
         Query::Keys(_) => view.keyspace.len() * sizes::KEY,
-        Query::Scan(scan) => at_most(scan.count, view.keyspace.len()) * sizes::KEY,
-        _ => 0,
+        Query::Scan(Scan { count, .. }) | Query::KeysInSlot(KeysInSlot { count, .. }) => {
+            at_most(*count, view.keyspace.len()) * sizes::KEY
+        }
+        Query::KeyVersions(keys) => keys.len() * sizes::KEY,
+        // Their outcomes have a small, fixed size.
+        Query::XLen(_)
+        | Query::XInfoPolicy(..)
+        | Query::GroupsExist(_)
+        | Query::Exists(_)
+        | Query::KeyType(_)
+        | Query::TimeToLive(_)
+        | Query::KeyCount(_)
+        | Query::KeyspaceCounts
+        | Query::CountKeysInSlot(_)
+        | Query::KeyProperty(_)
+        | Query::Receipt(_)
+        | Query::ReadBatch(_)
+        | Query::Admission { .. }
+        | Query::Reservation(_)
+        | Query::MoveWatermarks
+        | Query::Drained { .. }
+        | Query::SlotEpoch(_) => 0,
     }
+}
+
+/// The groups with their names, and what is listed for each. Beyond a number that is heavy anyway, they are only counted.
+fn of_groups(stream: &Stream, listed: impl Fn(&Group) -> usize) -> usize {
+    let examined = stream.groups.iter().take(LIGHT_ANSWERS_BYTES_MAX / sizes::GROUP);
+    let details: usize = examined.map(|(name, group)| name.as_bytes().len() + listed(group)).sum();
+    stream.groups.len() * sizes::GROUP + details
+}
+
+/// Each pending entry repeats the name of its consumer, which is taken to be of average length.
+fn of_pending(group: &Group, count: u64) -> usize {
+    let name =
+        (group.consumers.memory_bytes() / group.consumers.len().max(1)).saturating_sub(sizes::CONSUMER);
+    count.min(group.pending.len() as u64) as usize * (sizes::PENDING + name)
 }
 
 /// The first read scans the whole stream to build an index.

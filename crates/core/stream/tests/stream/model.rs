@@ -4,6 +4,7 @@
 mod cold;
 mod commands;
 mod damage;
+mod estimates;
 mod naive;
 mod newer;
 mod reading;
@@ -56,7 +57,7 @@ fn same_state(machine: &Machine, model: &Naive, now: u64) {
 }
 
 fn same_stream(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
-    let ask = |query: Query| machine.query(UnixMillis::new(now), &query);
+    let ask = |query: Query| estimates::answer(machine, now, &query);
     let Some(stream) = model.keys.get(key) else {
         assert_eq!(ask(Query::Exists(vec![key.clone()])), Outcome::Integer(0));
         return;
@@ -94,7 +95,7 @@ fn same_stream(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
 }
 
 fn same_groups(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
-    let ask = |query: Query| machine.query(UnixMillis::new(now), &query);
+    let ask = |query: Query| estimates::answer(machine, now, &query);
     let Some(stream) = model.keys.get(key) else { return };
     let describe = |(name, group): (&_, &naive::Group)| GroupInfo {
         name: Clone::clone(name),
