@@ -45,6 +45,10 @@ impl Answer {
         };
         matches!(code, "CLUSTERDOWN" | "TIMEOUT" | "TRYAGAIN")
     }
+
+    pub fn outcome(&self) -> Option<&Outcome> {
+        if let Self::Outcome(outcome) = self { Some(outcome) } else { None }
+    }
 }
 
 impl From<Frame> for Answer {

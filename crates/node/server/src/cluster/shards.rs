@@ -16,7 +16,7 @@ use rivermark_cluster::{Topology, versions};
 use rivermark_commands::command::{DeliveryPath, InboxMessage, MessageId, OutboxCommand};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
-use rivermark_router::{Plan, plan_query, route_of};
+use rivermark_router::{Plan, needs_new_plan, plan_query, route_of};
 use rivermark_shards::{LocalWaiters, ShardClients, ShardHost, Unavailable, pause_after};
 use rivermark_types::ShardId;
 use tokio::sync::watch;
@@ -96,8 +96,27 @@ impl Shards {
         self.clients.propose_routed(shard, &route_of(command, shard, topology), command).await
     }
 
+    /// Runs an attempt with the latest topology, and again while a migration refuses it. `outcome_of` finds the outcome in a result.
+    pub async fn with_replanning<T, F: Future<Output = T>>(
+        &self,
+        attempt: impl Fn(Arc<Topology>) -> F,
+        outcome_of: fn(&T) -> Option<&Outcome>,
+    ) -> T {
+        let began = Instant::now();
+        loop {
+            let topology = self.topology();
+            let result = attempt(Arc::clone(&topology)).await;
+            let Some(refusal) = outcome_of(&result).filter(|outcome| needs_new_plan(outcome)).cloned() else {
+                return result;
+            };
+            if !self.may_replan(&refusal, &topology, began).await {
+                return result;
+            }
+        }
+    }
+
     /// If a migration has refused a request that began at `began`, waits until a new plan may succeed. False if the outcome is final.
-    pub async fn may_replan(&self, outcome: &Outcome, planned: &Topology, began: Instant) -> bool {
+    async fn may_replan(&self, outcome: &Outcome, planned: &Topology, began: Instant) -> bool {
         match outcome {
             Outcome::Rejected(Rejection::Resharded) => {
                 let left = self.clients.timeout().saturating_sub(began.elapsed());
@@ -177,18 +196,15 @@ impl Shards {
     /// # Errors
     /// A shard could not be reached in time.
     pub async fn query(&self, query: Query) -> Result<Outcome, ReplyError> {
-        let began = Instant::now();
-        loop {
-            let topology = self.topology();
+        let query = &query;
+        let attempt = move |topology: Arc<Topology>| async move {
             let Plan { parts, join } = plan_query(query.clone(), &topology).map_err(unroutable)?;
             let parts = parts.into_iter().map(|(shard, query)| (shard, vec![query])).collect();
             let answers = Reads::new(parts, &topology).execute(&self.clients).await;
             let outcomes = answers.into_iter().map(|answers| answers.map(first)).collect::<Result<_, _>>();
-            let outcome = join.join(outcomes.map_err(reply_error)?);
-            if !self.may_replan(&outcome, &topology, began).await {
-                return Ok(outcome);
-            }
-        }
+            Ok::<_, ReplyError>(join.join(outcomes.map_err(reply_error)?))
+        };
+        self.with_replanning(attempt, |result| result.as_ref().ok()).await
     }
 
     /// Runs a query on the shard that `topology` has assigned it to.

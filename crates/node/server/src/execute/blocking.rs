@@ -11,6 +11,7 @@
 //! a client disconnects.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -108,14 +109,10 @@ async fn attempt_read(shards: &Shards, read: &XRead) -> Result<Outcome, ReplyErr
 }
 
 async fn attempt_read_group(shards: &Shards, read: XReadGroup) -> Result<Outcome, ReplyError> {
-    let began = Instant::now();
-    loop {
-        let topology = shards.topology();
-        let outcome = read_group_once(shards, &topology, read.clone()).await?;
-        if !shards.may_replan(&outcome, &topology, began).await {
-            return Ok(outcome);
-        }
-    }
+    let read = &read;
+    let attempt =
+        move |topology: Arc<Topology>| async move { read_group_once(shards, &topology, read.clone()).await };
+    shards.with_replanning(attempt, |result| result.as_ref().ok()).await
 }
 
 /// If several shards are involved, first checks that none of them will reject the read: if any group is missing,

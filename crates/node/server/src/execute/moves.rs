@@ -4,6 +4,7 @@
 //! further steps, so the move completes even if this node dies.
 
 use std::slice;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -28,10 +29,9 @@ use crate::node::upgrade::try_version_for_keys;
 const MOVED_BYTES_PER_MS_MIN: u64 = 1000;
 
 pub async fn execute(node: &Node, command: Command) -> Answer {
-    let began = Instant::now();
-    loop {
-        let topology = node.shards.topology();
-        let answer = match plan_move(&command, &topology) {
+    let command = &command;
+    let attempt = move |topology: Arc<Topology>| async move {
+        match plan_move(command, &topology) {
             Some((shard_pair, moved)) => across(node, &topology, shard_pair, moved).await,
             // A migration has brought the keys together.
             None => node
@@ -39,12 +39,9 @@ pub async fn execute(node: &Node, command: Command) -> Answer {
                 .propose_once(&topology, command.clone())
                 .await
                 .map_or_else(Answer::from, Answer::Outcome),
-        };
-        match answer {
-            Answer::Outcome(refusal) if node.shards.may_replan(&refusal, &topology, began).await => {}
-            answer => return answer,
         }
-    }
+    };
+    node.shards.with_replanning(attempt, Answer::outcome).await
 }
 
 async fn across(node: &Node, topology: &Topology, shard_pair: ShardPair, moved: Move) -> Answer {

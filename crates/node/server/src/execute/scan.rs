@@ -4,6 +4,8 @@
 //! SCAN cursor is a position in the order of all keys. That order sorts by slot first, so the cursor stays valid when
 //! slots move.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use rivermark_cluster::Topology;
 use rivermark_commands::query::Scan;
@@ -12,7 +14,6 @@ use rivermark_protocol::Frame;
 use rivermark_protocol::commands::parsed::{KeyspaceScan, ScanRequest, ScanTypes};
 use rivermark_shards::Unavailable;
 use rivermark_types::{DatabaseIndex, KeyPosition, SLOT_COUNT, ShardId, Slot, StreamKey};
-use tokio::time::Instant;
 
 use crate::cluster::reply::Answer;
 use crate::cluster::shards::Shards;
@@ -61,15 +62,11 @@ async fn read_page(
     request: &ScanRequest,
     at: KeyPosition,
 ) -> Result<Option<(Outcome, Option<KeyPosition>)>, Unavailable> {
-    let began = Instant::now();
-    loop {
-        let topology = shards.topology();
+    let attempt = move |topology: Arc<Topology>| async move {
         let Some(((shard, query), end)) = scan_part(&topology, request, at) else { return Ok(None) };
-        let outcome = shards.query_shard(&topology, shard, query).await?;
-        if !shards.may_replan(&outcome, &topology, began).await {
-            return Ok(Some((outcome, end)));
-        }
-    }
+        shards.query_shard(&topology, shard, query).await.map(|outcome| Some((outcome, end)))
+    };
+    shards.with_replanning(attempt, |result| Some(&result.as_ref().ok()?.as_ref()?.0)).await
 }
 
 /// Returns the query for the shard at the cursor, and the end of its range of slots. The end is `None` after the last slot.

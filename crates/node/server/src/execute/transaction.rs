@@ -4,6 +4,8 @@
 //! applied as a whole, or not at all if a watched key has changed. For several shards see [`super::outbox`]. Commands that need no
 //! shard (PING, SELECT, CLIENT …) run in order when EXEC is dispatched, and their replies take their places among the others.
 
+use std::sync::Arc;
+
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::{Command, Outcome, Query};
@@ -11,7 +13,6 @@ use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_router::{colocated_keys, plan_transaction};
 use rivermark_types::ShardId;
-use tokio::time::Instant;
 
 use crate::clients::Client;
 use crate::clients::access::{Context, denied_by_exec};
@@ -132,18 +133,16 @@ async fn plan_and_apply(
     node: &Node,
     transaction: &Transaction,
 ) -> Result<impl Iterator<Item = Outcome> + use<>, Answer> {
-    let began = Instant::now();
-    loop {
-        let topology = node.shards.topology();
+    let attempt = move |topology: Arc<Topology>| async move {
         let plan = plan_transaction(transaction.clone(), &topology).map_err(unroutable)?;
         if let Some((one, other)) = colocated_keys(transaction) {
             node.telemetry.colocation.record(one, other);
         }
-        match apply(node, &topology, plan.parts).await {
-            Err(Answer::Outcome(refusal)) if node.shards.may_replan(&refusal, &topology, began).await => {}
-            parts => return Ok(plan.join.join(parts?)),
-        }
-    }
+        Ok::<_, Answer>((plan.join, apply(node, &topology, plan.parts).await?))
+    };
+    let (join, parts) =
+        node.shards.with_replanning(attempt, |result| result.as_ref().err()?.outcome()).await?;
+    Ok(join.join(parts))
 }
 
 /// Returns the outcomes of each part.

@@ -12,7 +12,6 @@ use rivermark_router::slices::{SliceError, in_slices, needs_slices};
 use rivermark_router::{IncompleteWrite, PartResult, Plan, plan_command, route_of, sole_owner};
 use rivermark_shards::{EncodedCommands, Unavailable};
 use rivermark_types::{ShardId, versions};
-use tokio::time::Instant;
 
 use super::Shards;
 use super::leases::{LeaseError, MoveLease};
@@ -26,14 +25,10 @@ impl Shards {
     /// # Errors
     /// A shard could not be reached in time.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ReplyError> {
-        let began = Instant::now();
-        loop {
-            let topology = self.topology();
-            let outcome = self.propose_once(&topology, command.clone()).await?;
-            if !self.may_replan(&outcome, &topology, began).await {
-                return Ok(outcome);
-            }
-        }
+        let command = &command;
+        let attempt =
+            move |topology: Arc<Topology>| async move { self.propose_once(&topology, command.clone()).await };
+        self.with_replanning(attempt, |result| result.as_ref().ok()).await
     }
 
     /// Like [`Self::propose`], for callers that plan a refused command again themselves.
