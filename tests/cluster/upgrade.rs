@@ -499,3 +499,96 @@ fn upgrade_with_pending_entries(old: &Path) {
     assert_eq!(info.last(), Some(&Reply::Integer(2)), "missed");
     cluster.assert_replicas_agree();
 }
+
+/// A cluster of a release with version 2, whose nodes have since been replaced by another build.
+fn upgraded(old: &Path, new: &Path) -> Cluster {
+    let mut cluster = Cluster::start_build(old, 3, 1);
+    replace_all(&mut cluster, new);
+    cluster
+}
+
+fn replace_all(cluster: &mut Cluster, build: &Path) {
+    cluster.use_build(build);
+    for node in 0..3 {
+        cluster.signal(node, Signal::TERM);
+        cluster.restart(node);
+    }
+}
+
+fn wait_for_version(cluster: &Cluster, version: u32) {
+    cluster.wait_until(&format!("every node reports version {version}"), |cluster| {
+        (0..3).all(|node| {
+            let info = ok(&mut cluster.connect(node), "INFO server").text().expect("a text");
+            info.contains(&format!("rivermark_cluster_version:{version}\r\n"))
+                && cluster.status(node)["cluster_version"] == version
+                && cluster.metric(node, "rivermark_cluster_version") == f64::from(version)
+        })
+    });
+}
+
+fn set_pipeline_order(cluster: &Cluster) {
+    cluster.wait_until("the setting is accepted", |cluster| {
+        !keys::run(&mut cluster.connect(0), "CONFIG SET pipeline-order strict").is_error()
+    });
+}
+
+#[test]
+fn a_feature_of_an_intermediate_version_completes_the_whole_upgrade() {
+    for_builds(
+        |release| release.protocol_version == 2,
+        |old| {
+            let cluster = upgraded(old, &binary());
+            wait_for_version(&cluster, 2);
+            set_pipeline_order(&cluster);
+            wait_for_version(&cluster, 8);
+        },
+    );
+}
+
+#[test]
+fn a_cluster_that_was_left_at_an_intermediate_version_rises_by_itself() {
+    let left_by = |old: &Path, next: &Path| {
+        let mut cluster = upgraded(old, next);
+        set_pipeline_order(&cluster);
+        let info = ok(&mut cluster.connect(0), "INFO everything").text().expect("a text");
+        assert!(info.contains("history_enabled:0"), "{info}");
+        replace_all(&mut cluster, &binary());
+        wait_for_version(&cluster, 8);
+    };
+    for_builds(
+        |release| release.protocol_version == 2,
+        |old| for_builds(|release| release.commit == "f92eeea", |next| left_by(old, next)),
+    );
+}
+
+#[test]
+fn finish_upgrade_names_what_runs_an_earlier_release() {
+    for_builds(|release| release.protocol_version == 2, finish_upgrade);
+}
+
+fn finish_upgrade(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 3, 1);
+    let is_refused = |cluster: &Cluster, reason: &str| {
+        let output = cluster.operate(&["finish-upgrade"]);
+        assert!(!output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains(reason)
+    };
+    assert!(is_refused(&cluster, "the node at this address runs an earlier release"));
+    cluster.use_build(&binary());
+    cluster.signal(0, Signal::TERM);
+    cluster.restart(0);
+    cluster
+        .wait_until("an old node is named", |cluster| is_refused(cluster, "node 2 runs an earlier release"));
+    cluster.use_build(old);
+    let router = cluster.start_router();
+    replace_all(&mut cluster, &binary());
+    cluster.wait_until("the router is known", |cluster| cluster.status(0)["routers"][0].is_object());
+    assert!(is_refused(&cluster, "router 100 runs an earlier release"));
+    wait_for_version(&cluster, 2);
+    let _ = Connection::open(router).and_then(|mut connection| connection.command(&["SHUTDOWN"]));
+    cluster.wait_until("the upgrade is complete", |cluster| {
+        cluster.operate(&["finish-upgrade"]).status.success()
+    });
+    wait_for_version(&cluster, 8);
+    assert!(expect_success(&cluster.operate(&["finish-upgrade"])).contains("already complete"));
+}

@@ -3,9 +3,18 @@
 //! The metadata records the version, and the leader of each shard then copies it to the shard's log. Routers use the
 //! metadata. Machines use their log, so that all replicas change their behaviour at the same entry.
 
-/// The protocol version of this release, which nodes report to each other. Raise it with every new message, command or setting
-/// that earlier releases do not understand, and with every change to the digests of machines.
+/// The protocol version of this release, which nodes report to each other. Raise it once for a release that has a new message,
+/// command or setting, or changes the digests of machines, and keep the former one in [`RELEASED`].
 pub const PROTOCOL_VERSION: u32 = 8;
+
+/// The versions to which a cluster is raised: at most one for each release. Release 0.3.0 has also recorded 3 to 7, so machines
+/// still tell those apart. Every node that supports one of them supports 8.
+pub const RELEASED: [u32; 3] = [1, 2, PROTOCOL_VERSION];
+
+/// The version of the first release that has the features of this one.
+pub fn first_release_with(version: u32) -> u32 {
+    RELEASED.into_iter().find(|released| *released >= version).unwrap_or(version)
+}
 
 /// The first release, which added replica numbers.
 pub const FIRST: u32 = 1;

@@ -15,6 +15,7 @@ use rivermark_input::{ConnectionArguments, HttpAddress};
 use rivermark_output::say;
 use rivermark_raft::AdminClient;
 use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo};
+use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ShardId, Slot};
 use tokio::time::Instant;
 
@@ -54,6 +55,7 @@ impl Operation {
                 return self.add_node(node, &target.connection).await;
             }
             OperateArguments::Cancel { .. } => return self.cancel().await,
+            OperateArguments::FinishUpgrade { .. } => return self.finish_upgrade().await,
             OperateArguments::Undrain { node, .. } => return self.undrain(NodeId::new(*node)).await,
             OperateArguments::TransferLeader { shard, node, .. } => {
                 return self.transfer_leader(ShardId::new(*shard), NodeId::new(*node)).await;
@@ -137,6 +139,25 @@ impl Operation {
         })
         .await?;
         say!("it has no replicas yet: assign some with `rivermark cluster rebalance` or `replace-node`");
+        Ok(())
+    }
+
+    async fn finish_upgrade(&self) -> anyhow::Result<()> {
+        let topology = self.operator.current_topology().await?;
+        if topology.version() >= PROTOCOL_VERSION {
+            say!("the upgrade is already complete: the cluster has version {}", topology.version());
+            return Ok(());
+        }
+        let ClusterStatus { cluster_version, routers, .. } = status(&self.client).await?;
+        anyhow::ensure!(
+            cluster_version.is_some(),
+            "the node at this address runs an earlier release: upgrade it, or give the --address of an upgraded node"
+        );
+        if let Some(router) = routers.iter().find(|router| router.protocol_version < PROTOCOL_VERSION) {
+            bail!("router {} runs an earlier release and would stop: upgrade or stop it first", router.id);
+        }
+        self.operator.require_version(&topology, PROTOCOL_VERSION).await?;
+        say!("the upgrade is complete: the cluster has version {PROTOCOL_VERSION}");
         Ok(())
     }
 

@@ -24,8 +24,7 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
     let mut connections = JoinSet::new();
     for connection in 0..shape.connections {
         let keys = (0..shape.pipeline).map(|position| placement.key(connection, position));
-        let request =
-            keys.flat_map(|key| encode(&["XREVRANGE", key, "+", "-", "COUNT", &COUNT.to_string()]));
+        let request = keys.flat_map(|key| encode(&["XREVRANGE", key, "+", "-", "COUNT", &COUNT.to_string()]));
         let readers = Target { wait_replicas: 0, ..target.clone() };
         let load = Load::new(vec![request.collect()], shape.pipeline, COUNT, &readers);
         let address = target.address(connection).to_owned();

@@ -25,8 +25,11 @@ pub(super) fn status(status: &ClusterStatus, render: fn(&Table) -> String) -> St
     let mut sections = vec![verdict.join("\n")];
     sections.extend(tables.iter().filter(|table| !table.is_empty()).map(render));
     let (id, epoch, shards) = (&status.cluster_id, status.epoch, status.slot_owners());
-    sections
-        .push(format!("cluster {id}, epoch {epoch}\nstream shards: {shards}\nlast backup: {last_backup}"));
+    let version =
+        status.cluster_version.map(|version| format!("cluster version: {version}\n")).unwrap_or_default();
+    sections.push(format!(
+        "cluster {id}, epoch {epoch}\n{version}stream shards: {shards}\nlast backup: {last_backup}"
+    ));
     sections.join("\n\n")
 }
 
@@ -170,7 +173,7 @@ mod tests {
             })
         };
         let cluster = json!({
-            "cluster_id": "c0ffee", "epoch": 3, "healthy": false, "health": "degraded", "for_ms": 5000,
+            "cluster_id": "c0ffee", "epoch": 3, "cluster_version": 8, "healthy": false, "health": "degraded", "for_ms": 5000,
             "findings": [{"what": "node 2 is unreachable", "advice": "start it", "for_ms": 4000}],
             "hints": [{"what": "there is no secret", "advice": "set one"}],
             "nodes": [node(1, true), node(2, false)],
@@ -197,6 +200,7 @@ SHARD  SLOTS     NODE  ROLE         LAG  TERM    LOG  COMMITTED  APPLIED  SNAPSH
                  2     unreachable    –            –          –        –         –         –
 
 cluster c0ffee, epoch 3
+cluster version: 8
 stream shards: 0
 last backup: never";
         assert_eq!(status(&serde_json::from_value(cluster).unwrap(), Table::to_string), expected);

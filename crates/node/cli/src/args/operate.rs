@@ -103,6 +103,12 @@ pub enum OperateArguments {
         #[command(flatten)]
         split: SplitArguments,
     },
+    /// Complete a rolling upgrade: switch on the features of this release, after which nodes cannot go back to earlier ones
+    FinishUpgrade {
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
     /// Drop the cluster's goal; the steps in flight finish, and nodes that were being drained return to service
     Cancel {
         /// How to connect to the cluster.
@@ -174,6 +180,7 @@ impl OperateArguments {
         match self {
             Self::AddNode { target, .. }
             | Self::Cancel { target }
+            | Self::FinishUpgrade { target }
             | Self::Undrain { target, .. }
             | Self::TransferLeader { target, .. } => target,
             Self::Scale { split, .. } | Self::Reshard { split, .. } | Self::Isolate { split, .. } => {

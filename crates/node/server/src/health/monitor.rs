@@ -319,6 +319,7 @@ fn assemble(topology: &Topology, responses: &BTreeMap<NodeId, Option<StatusRespo
     ClusterStatus {
         cluster_id: topology.cluster_id().map_or_else(String::new, |id| format!("{id:032x}")),
         epoch: topology.epoch(),
+        cluster_version: topology.cluster_id().map(|_| topology.version()),
         healthy: false,
         health: Health::Down,
         for_ms: 0,
@@ -348,6 +349,7 @@ fn all_routers(
             resp_address: router.resp_address,
             http_address: router.http_address,
             version: router.version,
+            protocol_version: router.protocol_version,
         })
         .collect();
     statuses.into_iter().collect()

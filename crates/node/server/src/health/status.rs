@@ -20,6 +20,9 @@ pub struct ClusterStatus {
     pub cluster_id: String,
     /// The version of the topology.
     pub epoch: u64,
+    /// The least protocol version that nodes must support. It rises when an upgrade is completed. Earlier releases report none.
+    #[serde(default)]
+    pub cluster_version: Option<u32>,
     /// Whether there are no findings.
     pub healthy: bool,
     /// Like `healthy`, and also tells whether the cluster still serves.
@@ -118,6 +121,9 @@ pub struct RouterStatus {
     pub resp_address: String,
     pub http_address: String,
     pub version: String,
+    /// The highest cluster version that it supports, or 0 if it reports none.
+    #[serde(default)]
+    pub protocol_version: u32,
 }
 
 /// The response of `GET /v1/node`, whether or not the node belongs to a cluster.

@@ -136,6 +136,7 @@ fn cluster(view: &ClusterHandle, history: &HealthHistory, out: &mut Exposition) 
     let topology = view.topology();
     let observation = view.observation();
     out.add("rivermark_topology_epoch", &[], topology.epoch());
+    out.add("rivermark_cluster_version", &[], u64::from(topology.version()));
     out.add("rivermark_topology_received_bytes_total", &[], view.raft.topology_received_bytes());
     out.add("rivermark_peers_unreachable", &[], observation.unreachable.len());
     let last_backup = timestamp(topology.last_backup().map(UnixMillis::get));

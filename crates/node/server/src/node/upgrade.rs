@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rivermark_router::by_shard;
-use rivermark_types::StreamKey;
-use rivermark_types::versions::{self, PROTOCOL_VERSION};
+use rivermark_types::versions::{self, RELEASED, first_release_with};
+use rivermark_types::{ShardId, StreamKey};
 use rivermark_wire::peer::StatusResponse;
 
 use crate::cluster::handle::ClusterHandle;
@@ -22,7 +22,7 @@ const DEMAND_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Raises the cluster's version if all nodes and routers support it. Returns whether the cluster has the version.
 ///
-/// It advances to the latest version that they all support, so that one request completes the whole upgrade.
+/// It advances to the latest release that they all support, so that one request completes the whole upgrade.
 pub async fn try_version(cluster: &ClusterHandle, health_monitor: &HealthMonitor, version: u32) -> bool {
     if cluster.topology().version() >= version {
         return true;
@@ -32,7 +32,8 @@ pub async fn try_version(cluster: &ClusterHandle, health_monitor: &HealthMonitor
     let is_supported = |version: &u32| {
         cluster.raft.all_support(*version) && routers.iter().all(|router| router.protocol_version >= *version)
     };
-    let candidates: Vec<u32> = (version..=PROTOCOL_VERSION).rev().filter(is_supported).collect();
+    let candidates: Vec<u32> =
+        RELEASED.into_iter().rev().filter(|released| *released >= version).filter(is_supported).collect();
     if candidates.is_empty() {
         return false;
     }
@@ -56,37 +57,37 @@ pub async fn try_version_for_keys(node: &Node, version: u32, keys: &[StreamKey])
     }
 }
 
-/// Records the version of history once this node needs it. Until then, nodes can go back to an earlier release.
-pub async fn enable_history_on_demand(node: Arc<Node>) {
+/// Completes the upgrade once this node needs history or has a zone. Until then, nodes can go back to an earlier release.
+///
+/// Release 0.3.0 may have left the cluster between two releases. There is no way back from there, so the leader of the metadata goes on to
+/// the later one.
+pub async fn complete_on_demand(node: Arc<Node>) {
     let Node { config, cluster, shards, memory, health_monitor, lifetime, .. } = &*node;
     let mut rounds = cluster.raft.ticks(DEMAND_CHECK_INTERVAL);
-    let until_enabled = async {
-        while shards.version() < versions::HISTORY {
+    let until_complete = async {
+        while shards.version() < first_release_with(versions::HISTORY) {
             rounds.tick().await;
-            let is_configured = config.history_memory.get() > 0 || config.maxdisk.get() > 0;
+            if !cluster.raft.has_caught_up() {
+                continue;
+            }
+            let (version, release) = (shards.version(), first_release_with(shards.version()));
+            let is_configured =
+                config.history_memory.get() > 0 || config.maxdisk.get() > 0 || !config.zone.trim().is_empty();
             // Only an operator may stop routers of the first release: see `try_version_for_keys`.
-            let is_needed = memory.is_short() && shards.version() > versions::FIRST;
-            if (is_configured || is_needed) && cluster.raft.has_caught_up() {
+            let is_needed = memory.is_short() && version > versions::FIRST;
+            if version < release {
+                if cluster.raft.leader_of(ShardId::METADATA) == Some(cluster.id())
+                    && cluster.raft.all_support(release)
+                    && let Err(reason) = cluster.require_version(release).await
+                {
+                    tracing::warn!(%reason, "could not complete the upgrade of the cluster; will retry");
+                }
+            } else if is_configured || is_needed {
                 try_version(cluster, health_monitor, versions::HISTORY).await;
             }
         }
     };
-    lifetime.stopping.run_until_cancelled(until_enabled).await;
-}
-
-/// Records the version of zones if this node has one.
-pub async fn enable_zones_on_demand(node: Arc<Node>) {
-    let Node { config, cluster, health_monitor, lifetime, .. } = &*node;
-    let mut rounds = cluster.raft.ticks(DEMAND_CHECK_INTERVAL);
-    let until_enabled = async {
-        while !config.zone.trim().is_empty() && cluster.topology().version() < versions::GOALS {
-            rounds.tick().await;
-            if cluster.raft.has_caught_up() {
-                try_version(cluster, health_monitor, versions::GOALS).await;
-            }
-        }
-    };
-    lifetime.stopping.run_until_cancelled(until_enabled).await;
+    lifetime.stopping.run_until_cancelled(until_complete).await;
 }
 
 fn all_routers_support(statuses: &[StatusResponse], version: u32) -> bool {

@@ -179,8 +179,7 @@ fn spawn_loops(node: &Arc<Node>, services: &TaskTracker) {
         Arc::clone(health_monitor),
         stopping.clone(),
     ));
-    services.spawn(upgrade::enable_history_on_demand(Arc::clone(node)));
-    services.spawn(upgrade::enable_zones_on_demand(Arc::clone(node)));
+    services.spawn(upgrade::complete_on_demand(Arc::clone(node)));
     services.spawn(coordinator::run(Arc::clone(node)));
     services.spawn(serving::follow(
         Arc::clone(&node.serving),

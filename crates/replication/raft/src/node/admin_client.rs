@@ -106,7 +106,7 @@ impl AdminClient {
         }
     }
 
-    /// Raises the cluster's version to this one, unless it has it. Nodes and routers of earlier releases stop then.
+    /// Raises the cluster to the first release with this version, unless it has the version. Nodes and routers of earlier releases stop then.
     ///
     /// # Errors
     /// A member does not respond, or does not support the version.
@@ -121,10 +121,9 @@ impl AdminClient {
         });
         let reported: BTreeMap<NodeId, u32> =
             futures_util::future::join_all(probes).await.into_iter().flatten().collect();
-        let supported_by: BTreeSet<NodeId> = topology.nodes().keys().copied().collect();
-        version::check(&supported_by, |node| reported.get(&node).copied(), version)
-            .map_err(AdminError::VersionUnsupported)?;
-        self.propose(&Command::RaiseVersion { version, supported_by }).await.map(drop)
+        let nodes: BTreeSet<NodeId> = topology.nodes().keys().copied().collect();
+        let raise = version::plan(nodes, |node| reported.get(&node).copied(), version);
+        self.propose(&raise.map_err(AdminError::VersionUnsupported)?).await.map(drop)
     }
 
     /// Returns the newest topology that any node knows.

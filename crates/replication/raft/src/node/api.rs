@@ -189,7 +189,7 @@ impl RaftNode {
     /// Whether all nodes are reachable and support this version, so that [`Self::require_version`] would not have to
     /// wait.
     pub fn all_support(&self, version: u32) -> bool {
-        version::check_nodes(&self.view, self.metadata.caller.node, version).is_ok()
+        version::plan_from_view(&self.view, self.metadata.caller.node, version).is_ok()
     }
 
     pub fn scrub_counters(&self) -> Arc<ScrubCounters> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rivermark_cluster::Command;
 use rivermark_types::NodeId;
-use rivermark_types::versions::PROTOCOL_VERSION;
+use rivermark_types::versions::{PROTOCOL_VERSION, first_release_with};
 use tokio::time::timeout;
 
 use crate::node::cluster_view::ClusterView;
@@ -36,11 +36,11 @@ pub(crate) async fn require(
         _ = topology.wait_for(|topology| topology.version() >= version) => return Ok(()),
         _ = timeout(PEERS_UP_TIMEOUT, up.wait_for(all_up)) => {}
     }
-    let supported_by = check_nodes(view, own, version)?;
-    let outcome = metadata.propose(&Command::RaiseVersion { version, supported_by }).await;
+    let outcome = metadata.propose(&plan_from_view(view, own, version)?).await;
     let outcome =
         outcome.map_err(|error| format!("the upgrade of the cluster could not be recorded: {error}"))?;
     outcome.into_result().map_err(|rejection| rejection.to_string())?;
+    let version = first_release_with(version);
     tracing::info!(version, "cluster version raised; nodes of earlier releases will be refused");
     match timeout(PROPAGATION_TIMEOUT, topology.wait_for(|topology| topology.version() >= version)).await {
         Ok(Ok(_)) => Ok(()),
@@ -48,9 +48,8 @@ pub(crate) async fn require(
     }
 }
 
-/// Returns the nodes if all of them support the version.
-pub(crate) fn check_nodes(view: &ClusterView, own: NodeId, version: u32) -> Result<BTreeSet<NodeId>, String> {
-    let supported_by: BTreeSet<NodeId> = view.topology().nodes().keys().copied().collect();
+/// [`plan`], with what this node knows of the others.
+pub(crate) fn plan_from_view(view: &ClusterView, own: NodeId, needed: u32) -> Result<Command, String> {
     // The version that a node reported before it stopped does not count: the node may be in the middle of a downgrade.
     let protocol_version = |node| {
         if node == own {
@@ -59,14 +58,16 @@ pub(crate) fn check_nodes(view: &ClusterView, own: NodeId, version: u32) -> Resu
             view.peers.protocol_version(node).filter(|_| view.peers.is_up(node))
         }
     };
-    check(&supported_by, protocol_version, version).map(|()| supported_by)
+    plan(view.topology().nodes().keys().copied().collect(), protocol_version, needed)
 }
 
-pub(crate) fn check(
-    nodes: &BTreeSet<NodeId>,
+/// The command that raises the cluster to the first release that has a feature, if all nodes support that.
+pub(crate) fn plan(
+    nodes: BTreeSet<NodeId>,
     protocol_version: impl Fn(NodeId) -> Option<u32>,
-    version: u32,
-) -> Result<(), String> {
+    needed: u32,
+) -> Result<Command, String> {
+    let version = first_release_with(needed);
     if nodes.is_empty() {
         return Err("this node does not know its cluster yet: try again".to_owned());
     }
@@ -76,7 +77,8 @@ pub(crate) fn check(
         None => Err(format!(
             "node {node} does not answer, and may run an earlier release: upgrade and start it, or remove it"
         )),
-    })
+    })?;
+    Ok(Command::RaiseVersion { version, supported_by: nodes })
 }
 
 #[cfg(test)]
@@ -86,10 +88,20 @@ mod tests {
     #[test]
     fn an_outdated_or_unreachable_node_is_named() {
         let nodes = BTreeSet::from([1, 2].map(NodeId::new));
-        let with_second = |second| check(&nodes, |node| if node.get() == 2 { second } else { Some(2) }, 2);
+        let with_second =
+            |second| plan(nodes.clone(), |node| if node.get() == 2 { second } else { Some(2) }, 2).map(drop);
         assert_eq!((with_second(Some(2)), with_second(Some(3))), (Ok(()), Ok(())));
         assert_eq!(with_second(Some(0)), Err("node 2 runs an earlier release: upgrade it".to_owned()));
         assert!(with_second(None).is_err_and(|reason| reason.starts_with("node 2 does not answer")));
-        assert!(check(&BTreeSet::new(), |_| Some(2), 2).is_err());
+        assert!(plan(BTreeSet::new(), |_| Some(2), 2).is_err());
+    }
+
+    #[test]
+    fn only_the_versions_of_releases_are_recorded() {
+        let nodes = BTreeSet::from([NodeId::new(1)]);
+        for (needed, version) in [(2, 2), (3, 8), (4, 8), (6, 8), (7, 8), (8, 8)] {
+            let expected = Command::RaiseVersion { version, supported_by: nodes.clone() };
+            assert_eq!(plan(nodes.clone(), |_| Some(PROTOCOL_VERSION), needed), Ok(expected));
+        }
     }
 }

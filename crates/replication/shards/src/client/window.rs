@@ -164,7 +164,9 @@ impl<R> Window<R> {
             }
         }
         debug_assert!(
-            self.parts.back().is_none_or(|last| last.first_sequence + u64::from(last.count) <= self.next_sequence),
+            self.parts
+                .back()
+                .is_none_or(|last| last.first_sequence + u64::from(last.count) <= self.next_sequence),
             "parts are in the order of their sequence numbers"
         );
         self.parts.push_back(Pending {

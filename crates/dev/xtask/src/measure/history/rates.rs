@@ -68,7 +68,8 @@ fn prepare(values: &Values, connection: u64, pipeline: u64) -> Vec<Vec<u8>> {
         let mut bytes = Vec::new();
         for number in first..first + pipeline {
             let key = format!("rate:{}", (connection + number) % STREAMS);
-            let mut words = ["XADD", key.as_str(), "MAXLEN", "~", MAXLEN, "*", "f"].map(str::as_bytes).to_vec();
+            let mut words =
+                ["XADD", key.as_str(), "MAXLEN", "~", MAXLEN, "*", "f"].map(str::as_bytes).to_vec();
             words.push(values.get(connection * PREPARED + number, VALUE_BYTES));
             bytes.extend_from_slice(&rivermark_resp::encode(&words));
         }

@@ -27,6 +27,7 @@ pub(super) fn server(config: &Config, lifetime: &ShutdownSignals, cluster: &Clus
         ("redis_build_id", "0".to_owned()),
         ("redis_mode", "cluster".to_owned()),
         ("rivermark_version", VERSION.to_owned()),
+        ("rivermark_cluster_version", cluster.topology().version().to_string()),
         ("os", std::env::consts::OS.to_owned()),
         ("arch_bits", usize::BITS.to_string()),
         ("multiplexing_api", "epoll".to_owned()),

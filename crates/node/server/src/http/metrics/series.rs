@@ -44,6 +44,7 @@ pub const SERIES: &[Series] = &[
         "Time from submission to reply, excluding the time that a read blocks.",
     ),
     gauge("rivermark_topology_epoch", "Version of the cluster topology known to this node."),
+    gauge("rivermark_cluster_version", "Version of the cluster, which rises when an upgrade is completed."),
     counter("rivermark_topology_received_bytes_total", "Bytes of topologies received from other nodes."),
     gauge("rivermark_peers_unreachable", "Peers that this node cannot reach."),
     gauge("rivermark_cluster_health", "1 for the cluster's health state at this node's last check."),
