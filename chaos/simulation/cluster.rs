@@ -352,6 +352,7 @@ impl Machine {
             snapshot_log_bytes: 2 * KIB,
             scrub: if self.spec.scrubs { SCRUB } else { ScrubOptions::OFF },
             compare_every: if self.spec.is_observed { COMPARE_EVERY } else { Duration::ZERO },
+            protocol_version: rivermark_types::versions::PROTOCOL_VERSION,
             cache: None,
             history: self.spec.history.options,
             streams: self.spec.history.streams(),

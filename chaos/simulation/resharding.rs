@@ -17,7 +17,7 @@ use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 use rivermark_cluster::{Command, GoalChange, Step, Topology, versions};
 use rivermark_fs::FileSystem;
-use rivermark_raft::{AdminClient, AdminError};
+use rivermark_raft::{AdminClient, AdminError, Need, complete_upgrade};
 use rivermark_types::{SLOT_COUNT, ShardId, Slot};
 use tokio::time::{Instant, sleep};
 
@@ -81,7 +81,9 @@ impl Resharder {
             return Ok(None);
         }
         let operator = operator(cluster_id().await?, spec.nodes);
-        operator.require_version(&operator.topology().await?, versions::RESHARDING).await?;
+        complete_upgrade(&operator, Need::Required(versions::RESHARDING))
+            .await
+            .map_err(anyhow::Error::msg)?;
         let nodes = spec.nodes - u64::from(goals::are_in_seed(seed))..=spec.nodes;
         let random = StdRng::seed_from_u64(seed.rotate_left(47));
         Ok(Some(Self { operator, random, nodes, isolated: BTreeSet::new(), failed_write: None }))

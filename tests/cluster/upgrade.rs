@@ -540,7 +540,7 @@ fn a_feature_of_an_intermediate_version_completes_the_whole_upgrade() {
             let cluster = upgraded(old, &binary());
             wait_for_version(&cluster, 2);
             set_pipeline_order(&cluster);
-            wait_for_version(&cluster, 8);
+            wait_for_version(&cluster, 9);
         },
     );
 }
@@ -559,6 +559,50 @@ fn a_cluster_that_was_left_at_an_intermediate_version_rises_by_itself() {
         |release| release.protocol_version == 2,
         |old| for_builds(|release| release.commit == "f92eeea", |next| left_by(old, next)),
     );
+}
+
+#[test]
+fn a_refused_policy_does_not_complete_the_upgrade() {
+    for_builds(|release| release.protocol_version == 2, refuse_policies);
+}
+
+fn refuse_policies(old: &Path) {
+    let cluster = upgraded(old, &binary());
+    ok(&mut cluster.connect(0), "XGROUP CREATE jobs g 0 MKSTREAM");
+    let lines = [
+        "XGROUP SETPOLICY missing g ACKWAIT 100",
+        "XGROUP SETPOLICY jobs missing ACKWAIT 100",
+        "XGROUP SETPOLICY jobs g PREFETCH 1",
+        "XGROUP SETPOLICY jobs g ACKWAIT 100 MAXDELIVER 1",
+        "XGROUP SETPOLICY jobs g ACKWAIT 100 DEADLETTER jobs",
+        "XCFGSET missing RETAIN-AGE 10",
+    ];
+    let replies = || lines.map(|line| keys::run(&mut cluster.connect(0), line));
+    let before = replies();
+    assert!(before.iter().all(Reply::is_error), "{before:?}");
+    assert_eq!(cluster.status(0)["cluster_version"], 2);
+    set_pipeline_order(&cluster);
+    assert_eq!(replies(), before, "the shard refuses them in the same words");
+}
+
+#[test]
+fn a_cluster_stays_at_version_8_until_its_upgrade_is_finished() {
+    for_builds(|release| release.protocol_version == 8, stay_at_version_8);
+}
+
+fn stay_at_version_8(old: &Path) {
+    let cluster = upgraded(old, &binary());
+    let has_hint = || cluster.status(0)["hints"].to_string().contains("upgrade-unfinished");
+    set_pipeline_order(&cluster);
+    for line in ["XGROUP CREATE s g 0 MKSTREAM", "XGROUP SETPOLICY s g ACKWAIT 100", "WATCH s", "COPY s t"] {
+        ok(&mut cluster.connect(0), line);
+    }
+    wait_for_version(&cluster, 8);
+    assert!(has_hint());
+    expect_success(&cluster.operate(&["finish-upgrade"]));
+    wait_for_version(&cluster, 9);
+    assert!(!has_hint());
+    cluster.assert_replicas_agree();
 }
 
 #[test]
@@ -589,6 +633,6 @@ fn finish_upgrade(old: &Path) {
     cluster.wait_until("the upgrade is complete", |cluster| {
         cluster.operate(&["finish-upgrade"]).status.success()
     });
-    wait_for_version(&cluster, 8);
+    wait_for_version(&cluster, 9);
     assert!(expect_success(&cluster.operate(&["finish-upgrade"])).contains("already complete"));
 }

@@ -5,11 +5,11 @@
 
 /// The protocol version of this release, which nodes report to each other. Raise it once for a release that has a new message,
 /// command or setting, or changes the digests of machines, and keep the former one in [`RELEASED`].
-pub const PROTOCOL_VERSION: u32 = 8;
+pub const PROTOCOL_VERSION: u32 = 9;
 
 /// The versions to which a cluster is raised: at most one for each release. Release 0.3.0 has also recorded 3 to 7, so machines
 /// still tell those apart. Every node that supports one of them supports 8.
-pub const RELEASED: [u32; 3] = [1, 2, PROTOCOL_VERSION];
+pub const RELEASED: [u32; 4] = [1, 2, 8, PROTOCOL_VERSION];
 
 /// The version of the first release that has the features of this one.
 pub fn first_release_with(version: u32) -> u32 {
@@ -52,3 +52,5 @@ pub const QUEUES: u32 = 6;
 pub const GOALS: u32 = 7;
 /// Slots migrate between shards, and commands carry the slot epoch for which they were planned.
 pub const RESHARDING: u32 = 8;
+/// All commands and records that release 0.4.0 adds.
+pub const ACCOUNTS: u32 = 9;

@@ -13,7 +13,7 @@ use rivermark_cluster::{Command, Departure, GoalChange, Node, NodeState, prefer_
 use rivermark_config::{InitialNode, Role};
 use rivermark_input::{ConnectionArguments, HttpAddress};
 use rivermark_output::say;
-use rivermark_raft::AdminClient;
+use rivermark_raft::{AdminClient, Need, complete_upgrade};
 use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo};
 use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ShardId, Slot};
@@ -148,15 +148,13 @@ impl Operation {
             say!("the upgrade is already complete: the cluster has version {}", topology.version());
             return Ok(());
         }
-        let ClusterStatus { cluster_version, routers, .. } = status(&self.client).await?;
         anyhow::ensure!(
-            cluster_version.is_some(),
+            status(&self.client).await?.cluster_version.is_some(),
             "the node at this address runs an earlier release: upgrade it, or give the --address of an upgraded node"
         );
-        if let Some(router) = routers.iter().find(|router| router.protocol_version < PROTOCOL_VERSION) {
-            bail!("router {} runs an earlier release and would stop: upgrade or stop it first", router.id);
-        }
-        self.operator.require_version(&topology, PROTOCOL_VERSION).await?;
+        complete_upgrade(&self.operator, Need::Requested(PROTOCOL_VERSION))
+            .await
+            .map_err(anyhow::Error::msg)?;
         say!("the upgrade is complete: the cluster has version {PROTOCOL_VERSION}");
         Ok(())
     }

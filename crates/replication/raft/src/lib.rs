@@ -41,6 +41,7 @@ pub use node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_BYTES_DE
 pub use node::repair::comparison::Comparison;
 pub use node::repair::damage::ScrubCounters;
 pub use node::session_seed::SESSION_SEED_FREE_BITS;
+pub use node::version::{Need, ROUTERS_KNOWN_AFTER, Upgradable, Versions, complete_upgrade};
 pub use offload::{
     disable_offloading, drop_in_background, is_offloading_disabled, offload, offload_detached,
 };

@@ -3,6 +3,7 @@
 use futures_util::future::BoxFuture;
 use rivermark_cluster::Topology;
 use rivermark_commands::{Command, Outcome, Query};
+use rivermark_raft::Need;
 use rivermark_types::ShardId;
 
 /// Sends commands and queries to the leaders of shards. Errors are human-readable, and a failed call may be retried.
@@ -17,8 +18,8 @@ pub trait ShardAccess: Send + Sync + 'static {
     /// Waits until the node knows a later slot map than this topology has. False if that takes too long.
     fn slot_map_changed<'a>(&'a self, topology: &'a Topology) -> BoxFuture<'a, bool>;
     fn query(&self, query: Query) -> BoxFuture<'_, Result<Outcome, String>>;
-    /// Whether the cluster has reached a version. Completes the upgrade to it if all nodes support it.
-    fn try_version(&self, version: u32) -> BoxFuture<'_, bool>;
+    /// See [`rivermark_raft::complete_upgrade`].
+    fn complete_upgrade(&self, need: Need) -> BoxFuture<'_, Result<(), String>>;
 
     /// Makes sure that a shard's machine has the cluster's version.
     fn announce_version(&self, shard: ShardId) -> BoxFuture<'_, ()>;

@@ -10,7 +10,7 @@ use rivermark_cluster::versions;
 use rivermark_commands::command::{MessageId, OutboxCommand, Scope, ShardPair};
 use rivermark_commands::{Blobs, Outcome, Rejection};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_raft::{PinnedBlobs, RaftNode, ReadColdError, Replica, is_offloading_disabled};
+use rivermark_raft::{Need, PinnedBlobs, RaftNode, ReadColdError, Replica, is_offloading_disabled};
 use rivermark_stream::{Machine, OutboxMessage};
 use rivermark_types::limits::MOVE_LEASE_MS;
 use rivermark_types::{ShardId, UnixMillis};
@@ -192,7 +192,7 @@ impl Export {
 ///
 /// A migration's fence refuses the lease until the slots have arrived, and the lease keeps the next migration from beginning.
 async fn stop_moves(shards: &Arc<dyn ShardAccess>, replica: &Replica) -> Result<Option<MoveLease>, Status> {
-    if !shards.try_version(versions::ORDERED_OUTBOX).await {
+    if shards.complete_upgrade(Need::Preferred(versions::ORDERED_OUTBOX)).await.is_err() {
         return Ok(None);
     }
     let (shard, id, mut is_migrating) = (replica.shard(), rand::random(), false);

@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 use rivermark_cluster::{Topology, versions};
 use rivermark_commands::command::Load;
 use rivermark_commands::{Command, Outcome, Query, Rejection};
-use rivermark_raft::RaftNode;
+use rivermark_raft::{Need, RaftNode};
 use rivermark_stream::records_need_queues;
 use rivermark_types::ShardId;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
@@ -44,8 +44,8 @@ impl Service {
         }
     }
 
-    async fn require_version(&self) -> Result<(), Status> {
-        self.raft.require_version(versions::BACKUPS).await.map_err(Status::failed_precondition)
+    async fn require(&self, version: u32) -> Result<(), Status> {
+        self.shards.complete_upgrade(Need::Required(version)).await.map_err(Status::failed_precondition)
     }
 }
 
@@ -85,9 +85,9 @@ impl Backup for Service {
 
     async fn enable(&self, request: Request<wire::EnableRequest>) -> Reply<wire::EnableResponse> {
         self.check_cluster(&request.get_ref().cluster)?;
-        self.require_version().await?;
+        self.require(versions::BACKUPS).await?;
         // The backup to restore may have default policies.
-        self.shards.try_version(versions::QUEUES).await;
+        let _ = self.shards.complete_upgrade(Need::Preferred(versions::QUEUES)).await;
         Ok(Response::new(wire::EnableResponse {}))
     }
 
@@ -105,7 +105,7 @@ impl Backup for Service {
     async fn load(&self, request: Request<wire::LoadRequest>) -> Reply<wire::LoadResponse> {
         let wire::LoadRequest { cluster, loads } = request.into_inner();
         self.check_cluster(&cluster)?;
-        self.require_version().await.map_err(|status| Status::unavailable(status.message()))?;
+        self.require(versions::BACKUPS).await.map_err(|status| Status::unavailable(status.message()))?;
         if loads.iter().any(|load| load.len() > LOAD_BYTES_MAX) {
             return Err(invalid(format!(
                 "an entry and the name of its stream take more than {LOAD_BYTES_MAX} bytes"
@@ -113,7 +113,7 @@ impl Backup for Service {
         }
         let loads: Vec<Load> = loads.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
         if loads.iter().any(|load| records_need_queues(&load.records)) {
-            self.raft.require_version(versions::QUEUES).await.map_err(Status::failed_precondition)?;
+            self.require(versions::QUEUES).await?;
         }
         let outcomes =
             propose_loads(&*self.shards, || Arc::clone(&self.raft.topology().borrow()), &loads).await?;

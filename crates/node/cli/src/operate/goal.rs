@@ -9,7 +9,7 @@ use anyhow::bail;
 use rivermark_cluster::planner::plan;
 use rivermark_cluster::{Command, Departure, GoalChange, NodeState, Shard, Step, Topology, versions};
 use rivermark_output::say;
-use rivermark_raft::AdminClient;
+use rivermark_raft::{AdminClient, Need, complete_upgrade};
 use rivermark_server::health::goal::{describe_left, progress, statistics};
 use rivermark_server::health::resharding::ShardState;
 use rivermark_server::health::status::{ClusterStatus, GoalStatus};
@@ -36,7 +36,8 @@ impl Pursuit<'_> {
         let is_scale = node_count(self.change).is_some();
         let needs_version = is_scale || self.change.version() > versions::GOALS;
         if needs_version {
-            self.operator.require_version(&topology, self.change.version()).await?;
+            let need = Need::Required(self.change.version());
+            complete_upgrade(self.operator, need).await.map_err(anyhow::Error::msg)?;
         }
         let set_at = if needs_version || topology.version() >= versions::GOALS {
             Some(self.operator.change(&Command::SetGoal(self.change)).await?)

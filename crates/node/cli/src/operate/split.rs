@@ -6,7 +6,7 @@ use anyhow::bail;
 use rivermark_cluster::planner::splits;
 use rivermark_cluster::{GoalChange, Topology, versions};
 use rivermark_output::{human, say, say_err};
-use rivermark_raft::{AdminClient, AdminError};
+use rivermark_raft::{AdminClient, Need, complete_upgrade};
 use rivermark_server::health::workload::{ColocatedKeys, find_colocation};
 
 pub(super) struct SplitGuard<'a> {
@@ -45,11 +45,9 @@ impl SplitGuard<'_> {
                 format!("{}. `rivermark cluster reshard {nodes} --force` adds them anyway", describe(&keys))
             }
             None if is_dry_run => return Ok(change),
-            None => match self.operator.require_version(&self.topology, change.version()).await {
-                Err(error @ AdminError::VersionUnsupported(_)) => {
-                    format!("{error}. Then run `rivermark cluster reshard {nodes}`")
-                }
-                raised => return Ok(raised.map(|()| change)?),
+            None => match complete_upgrade(self.operator, Need::Required(change.version())).await {
+                Ok(()) => return Ok(change),
+                Err(reason) => format!("{reason}. Then run `rivermark cluster reshard {nodes}`"),
             },
         };
         say!("no shards are added: {reason}");

@@ -61,17 +61,6 @@ impl ClusterHandle {
         self.raft.statuses().iter().map(|replica| position(replica.applied)).sum()
     }
 
-    /// Ensures that commands of this version may enter the logs. The first call enables the version permanently.
-    ///
-    /// # Errors
-    /// A message that names the node to upgrade or to start.
-    pub async fn require_version(&self, version: u32) -> Result<(), String> {
-        if self.topology.borrow().version() >= version {
-            return Ok(());
-        }
-        self.raft.require_version(version).await
-    }
-
     /// Changes the cluster's metadata. Returns the epoch of the change once this node knows a topology that has it.
     ///
     /// # Errors

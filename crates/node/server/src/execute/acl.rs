@@ -13,14 +13,16 @@ use rivermark_cluster::{Command, Rejection, Topology};
 use rivermark_protocol::commands::parsed::{AclCommand, UserChange};
 use rivermark_protocol::commands::resolve;
 use rivermark_protocol::{Frame, ReplyError, Request};
+use rivermark_raft::{Need, complete_upgrade};
+use rivermark_types::DatabaseIndex;
 use rivermark_types::limits::USER_BYTES_MAX;
-use rivermark_types::{DatabaseIndex, versions};
 use tokio::time::timeout;
 
 use crate::clients::Client;
 use crate::clients::access::{Access, Entry, denied_in_dry_run};
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::internal;
+use crate::node::Node;
 use crate::process::clock::unix_ms;
 
 /// How often a change is attempted if it conflicts with concurrent changes.
@@ -28,15 +30,11 @@ const ATTEMPTS_MAX: usize = 16;
 /// How long a change waits to propagate to the other nodes.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub async fn execute(
-    access: &Access,
-    cluster: &ClusterHandle,
-    client: &Client,
-    command: AclCommand,
-) -> Result<Frame, ReplyError> {
+pub async fn execute(node: &Node, client: &Client, command: AclCommand) -> Result<Frame, ReplyError> {
+    let Node { access, cluster, .. } = node;
     Ok(match command {
         AclCommand::SetUser(change) => {
-            change_user(access, cluster, &change).await?;
+            change_user(node, &change).await?;
             Frame::OK
         }
         AclCommand::DeleteUsers(names) => Frame::Integer(delete_users(cluster, &names).await?),
@@ -68,11 +66,8 @@ pub async fn execute(
 ///
 /// # Errors
 /// A rule is invalid, the definition is too large, or the cluster has no leader.
-pub async fn change_user(
-    access: &Access,
-    cluster: &ClusterHandle,
-    change: &UserChange,
-) -> Result<(), ReplyError> {
+pub async fn change_user(node: &Node, change: &UserChange) -> Result<(), ReplyError> {
+    let Node { access, cluster, .. } = node;
     if !rules::is_user_name(&change.name) {
         return Err(ReplyError::UserNameInvalid);
     }
@@ -89,10 +84,8 @@ pub async fn change_user(
         if !user.fits(&change.name) {
             return Err(ReplyError::UserTooLarge);
         }
-        if user.version() > versions::FIRST {
-            let refused = |reason: String| ReplyError::AclModifier(Bytes::from_static(b"db="), reason.into());
-            cluster.require_version(user.version()).await.map_err(refused)?;
-        }
+        let refused = |reason: String| ReplyError::AclModifier(Bytes::from_static(b"db="), reason.into());
+        complete_upgrade(&*node.health_monitor, Need::Required(user.version())).await.map_err(refused)?;
         let set = SetUser { name: change.name.clone(), replaces, user };
         match propose(cluster, Command::SetUser(set)).await? {
             Ok(()) => return Ok(()),

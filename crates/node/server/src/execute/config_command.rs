@@ -9,20 +9,18 @@ use rivermark_commands::Command;
 use rivermark_config::{Config, NodeSetting, plain, rewrite};
 use rivermark_protocol::commands::parsed::UserChange;
 use rivermark_protocol::{Frame, ReplyError};
-use rivermark_raft::offload;
+use rivermark_raft::{Need, complete_upgrade, offload};
 use rivermark_router::ApplyReport;
+use rivermark_types::ShardId;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::{DATABASES, REQUEST_BYTES_MAX};
 use rivermark_types::size::{self, Units};
-use rivermark_types::{ShardId, versions};
 
-use crate::clients::access::Access;
-use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::{internal, partly_applied};
 use crate::cluster::settings::shard_settings;
-use crate::cluster::shards::Shards;
 use crate::execute::acl;
 use crate::execute::info::PERCENTILES;
+use crate::node::Node;
 use crate::process::open_files;
 
 pub fn get(config: &Config, topology: &Topology, patterns: &[Bytes]) -> Frame {
@@ -135,13 +133,8 @@ fn is_equivalent(known: &str, text: &str) -> bool {
 /// # Errors
 /// A parameter does not exist or cannot be changed, a value is invalid, or a shard cannot be reached. In the
 /// last case some shards may have the new settings, and the others get them once they are back.
-pub async fn set(
-    config: &Config,
-    cluster: &ClusterHandle,
-    access: &Access,
-    shards: &Shards,
-    pairs: &[(Bytes, Bytes)],
-) -> Result<Frame, ReplyError> {
+pub async fn set(node: &Node, pairs: &[(Bytes, Bytes)]) -> Result<Frame, ReplyError> {
+    let config = &*node.config;
     let changes = plan(config, pairs)?;
     let is_set = |name| changes.node_settings.iter().any(|setting| setting.name == name);
     if is_set("maxclients") {
@@ -150,12 +143,12 @@ pub async fn set(
     }
     let is_replicated = !changes.cluster_settings.is_empty();
     if is_replicated {
-        replicate(cluster, shards, changes.cluster_settings).await?;
+        replicate(node, changes.cluster_settings).await?;
     }
     if is_set("requirepass") {
         let password = changes.config.requirepass.get();
         let change = default_password(password.reveal().unwrap_or_default());
-        let changed = acl::change_user(access, cluster, &change).await;
+        let changed = acl::change_user(node, &change).await;
         changed.map_err(|error| if is_replicated { as_partly_applied(error) } else { error })?;
     }
     for setting in changes.node_settings {
@@ -173,14 +166,11 @@ fn default_password(value: &str) -> UserChange {
 }
 
 /// Changes the cluster's settings, then sends every shard those that affect how it applies commands.
-async fn replicate(
-    cluster: &ClusterHandle,
-    shards: &Shards,
-    settings: BTreeMap<Setting, u64>,
-) -> Result<(), ReplyError> {
-    for setting in settings.keys().filter(|setting| setting.version() > versions::FIRST) {
+async fn replicate(node: &Node, settings: BTreeMap<Setting, u64>) -> Result<(), ReplyError> {
+    let Node { cluster, shards, .. } = node;
+    for setting in settings.keys() {
         let refused = |reason: String| ReplyError::ConfigRefused(setting.spec().name.into(), reason.into());
-        cluster.require_version(setting.version()).await.map_err(refused)?;
+        complete_upgrade(&*node.health_monitor, Need::Required(setting.version())).await.map_err(refused)?;
     }
     let concerns_shards = settings.keys().any(|setting| *setting != Setting::PipelineOrder);
     cluster.change(ClusterCommand::SetSettings(settings)).await?.map_err(internal)?;

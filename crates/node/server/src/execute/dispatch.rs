@@ -24,10 +24,9 @@ use crate::cluster::external::translate_redirect;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::{Shape, redirected, unroutable};
 use crate::execute::queue::close_wait::Marker;
-use crate::execute::queue::needs_queues;
 use crate::execute::task::{DispatchedRequest, Next, ReplyContext, Task, complete};
 use crate::execute::{connection, debug, pubsub, transaction};
-use crate::node::Node;
+use crate::node::{Node, upgrade};
 use crate::telemetry::Telemetry;
 use crate::telemetry::slow_log::SlowLogArgs;
 
@@ -196,7 +195,7 @@ pub fn route_command(cluster: &ClusterHandle, command: Command, topology: &Topol
     let may_upgrade =
         matches!(command, Command::Copy(_)) && topology.version() < versions::COPY_IDEMPOTENT_IDS;
     if may_upgrade
-        || needs_queues(&command)
+        || upgrade::needed_by(&command) > versions::FIRST
         || (needs_slices(&command) && !is_light_add(cluster, &command, topology))
     {
         return Next::Exclusive(Task::Write(command));

@@ -1,13 +1,12 @@
 //! Tasks with exclusive use of their connection: they start when every earlier request is answered, and nothing runs
 //! concurrently with them.
 
-use std::slice;
 use std::sync::Arc;
 
-use rivermark_commands::command::Step;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::CommandSpec;
-use rivermark_protocol::{Frame, Output};
+use rivermark_protocol::{Frame, Output, ReplyError};
+use rivermark_raft::Need;
 use rivermark_types::{StreamKey, versions};
 use tokio::time::Instant;
 
@@ -15,10 +14,9 @@ use crate::clients::Client;
 use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::Answer;
 use crate::execute::blocking::{self, Reader};
-use crate::execute::task::{PreparedTransaction, ReplyContext, Task};
+use crate::execute::task::{ReplyContext, Task};
 use crate::execute::{encode, moves, node_command, queue, scan, transaction};
-use crate::node::Node;
-use crate::node::upgrade::try_version_for_keys;
+use crate::node::{Node, upgrade};
 use crate::telemetry::Telemetry;
 
 #[derive(Debug)]
@@ -103,36 +101,28 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> TaskRe
         Task::KeyspaceScan(command) => scan::execute(&node.shards, command).await.into(),
         Task::Node(command) => node_command::execute(&node, &client, command).await.into(),
         Task::Watch(keys) => watch(&node, keys).await,
-        Task::Exec(prepared) => {
-            enable_printed_times(&node, &prepared).await;
-            transaction::execute(&node, &client, *prepared).await.into()
-        }
-        Task::Write(command) => {
-            if queue::needs_queues(&command)
-                && let Err(error) = queue::enable(&node, command.keys().cloned().collect()).await
-            {
-                return error.into();
-            }
-            if let Command::Copy(copy) = &command {
-                try_version_for_keys(&node, versions::COPY_IDEMPOTENT_IDS, slice::from_ref(&copy.from)).await;
-            }
-            node.shards.propose(command).await.map_or_else(Answer::from, Answer::Outcome).into()
-        }
+        Task::Exec(prepared) => transaction::execute(&node, &client, *prepared).await.into(),
+        Task::Write(command) => write(&node, command).await.map_or_else(Answer::from, Answer::Outcome).into(),
         Task::Move(command) => moves::execute(&node, command).await.into(),
     }
 }
 
-/// Without this, workers that poll for jobs in a transaction would keep missing some after an upgrade.
-async fn enable_printed_times(node: &Node, prepared: &PreparedTransaction) {
-    for step in &prepared.transaction.steps {
-        if let Step::Query(Query::XRangeByScore(range)) = step {
-            try_version_for_keys(node, versions::PRINTED_TIMES, slice::from_ref(&range.key)).await;
-        }
+/// Proposes a command once the cluster has the version that it needs.
+pub async fn write(node: &Node, command: Command) -> Result<Outcome, ReplyError> {
+    let needed = upgrade::needed_by(&command);
+    if let Some(refusal) = queue::refusal_of_first_policy(node, &command).await? {
+        return Ok(Outcome::Rejected(refusal));
+    } else if needed > versions::FIRST {
+        upgrade::prepare(node, Need::Required(needed), command.keys().cloned().collect()).await?;
+    } else if let Command::Copy(copy) = &command {
+        let need = Need::Preferred(versions::COPY_IDEMPOTENT_IDS);
+        let _ = upgrade::prepare(node, need, vec![copy.from.clone()]).await;
     }
+    node.shards.propose(command).await
 }
 
 async fn watch(node: &Node, keys: Vec<StreamKey>) -> TaskResult {
-    try_version_for_keys(node, versions::WATCH_IGNORES_METADATA, &keys).await;
+    let _ = upgrade::prepare(node, Need::Preferred(versions::WATCH_IGNORES_METADATA), keys.clone()).await;
     match node.shards.query(Query::KeyVersions(keys.clone())).await {
         Ok(Outcome::KeyVersions(versions)) => TaskResult::Watched(keys.into_iter().zip(versions).collect()),
         Ok(other) => TaskResult::Answer(Answer::Outcome(other)),

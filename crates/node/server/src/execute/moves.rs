@@ -3,7 +3,6 @@
 //! The router starts a move at the source shard, and waits. The outbox relay on that shard's leader performs all
 //! further steps, so the move completes even if this node dies.
 
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use rivermark_commands::command::{
 };
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
+use rivermark_raft::Need;
 use rivermark_router::{ApplyReport, plan_move};
 use rivermark_shards::{pause_after, poll};
 use rivermark_types::{StreamKey, versions};
@@ -22,8 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::cluster::reply::{Answer, partly_applied};
 use crate::cluster::shards::Shards;
 use crate::execute::outbox::{admit, require_outbox};
-use crate::node::Node;
-use crate::node::upgrade::try_version_for_keys;
+use crate::node::{Node, upgrade};
 
 /// Without a reservation, a client waits for a stream that moves at least this fast.
 const MOVED_BYTES_PER_MS_MIN: u64 = 1000;
@@ -48,7 +47,8 @@ async fn across(node: &Node, topology: &Topology, shard_pair: ShardPair, moved: 
     let shards = &node.shards;
     let is_ordered = require_outbox(node).await;
     if is_ordered.is_ok() && moved.kind == MoveKind::Copy {
-        try_version_for_keys(node, versions::COPY_IDEMPOTENT_IDS, slice::from_ref(&moved.from)).await;
+        let need = Need::Preferred(versions::COPY_IDEMPOTENT_IDS);
+        let _ = upgrade::prepare(node, need, vec![moved.from.clone()]).await;
     }
     let ended = match is_ordered {
         Ok(true) => move_with_reservation(shards, topology, shard_pair, &moved).await,

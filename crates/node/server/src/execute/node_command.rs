@@ -38,7 +38,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
     let result = match command {
         NodeCommand::ConfigGet(patterns) => Ok(config_command::get(config, &cluster.topology(), &patterns)),
         NodeCommand::ConfigSet(pairs) => {
-            let set = config_command::set(config, cluster, access, shards, &pairs).await;
+            let set = config_command::set(node, &pairs).await;
             telemetry.shorten_slow_log();
             enforce_changed_limits(node, &pairs).await;
             set
@@ -84,7 +84,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::Cluster(command) => Ok(cluster::execute(cluster, client.transport, view, &command)),
         NodeCommand::PubSub(command) => Ok(pubsub::execute(clients, command)),
         NodeCommand::Sentinel(command) => sentinel::execute(&node.sentinel, cluster, client, view, command),
-        NodeCommand::Acl(command) => acl::execute(access, cluster, client, command).await,
+        NodeCommand::Acl(command) => acl::execute(node, client, command).await,
     };
     result.unwrap_or_else(Frame::Error).into()
 }

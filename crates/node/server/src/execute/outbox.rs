@@ -11,6 +11,7 @@ use rivermark_commands::command::{
 };
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::ReplyError;
+use rivermark_raft::{Need, complete_upgrade};
 use rivermark_router::ApplyReport;
 use rivermark_shards::poll;
 use rivermark_types::limits::OUTBOX_MESSAGE_BYTES_MAX;
@@ -20,16 +21,15 @@ use crate::cluster::outbox::OVERDUE_AFTER;
 use crate::cluster::reply::{Answer, partly_applied, transaction_error};
 use crate::cluster::shards::Shards;
 use crate::node::Node;
-use crate::node::upgrade::try_version;
 
 /// Returns whether the outbox preserves order, which it does once the cluster upgrade is complete.
 ///
 /// # Errors
 /// A node does not support the outbox at all.
 pub async fn require_outbox(node: &Node) -> Result<bool, ReplyError> {
-    let required = node.cluster.require_version(versions::OUTBOX).await;
+    let required = complete_upgrade(&*node.health_monitor, Need::Required(versions::OUTBOX)).await;
     required.map_err(|reason| ReplyError::CrossShardUnsupported(reason.into()))?;
-    Ok(try_version(&node.cluster, &node.health_monitor, versions::ORDERED_OUTBOX).await)
+    Ok(complete_upgrade(&*node.health_monitor, Need::Preferred(versions::ORDERED_OUTBOX)).await.is_ok())
 }
 
 /// A receiver cannot refuse what its sender has decided, so it is checked first. This also waits for its reserved keys,

@@ -1,4 +1,4 @@
-//! The router's share of policies: the cluster version that they need, default policies, redrive and CLOSEWAIT.
+//! The router's share of policies: default policies, redrive and CLOSEWAIT.
 
 pub(crate) mod close_wait;
 mod redrive;
@@ -6,50 +6,44 @@ mod redrive;
 use std::sync::Arc;
 
 use rivermark_cluster::{Command as ClusterCommand, Rejection, Topology};
-use rivermark_commands::command::Step;
-use rivermark_commands::{Command, Query};
+use rivermark_commands::command::QueueCommand;
+use rivermark_commands::query::GroupsExist;
+use rivermark_commands::{Command, Outcome, Query, Rejection as Refusal};
 use rivermark_protocol::commands::parsed::QueueRequest;
 use rivermark_protocol::reply::policy::defaults;
 use rivermark_protocol::{Frame, ReplyError};
-use rivermark_router::by_shard;
-use rivermark_stream::dump_needs_queues;
+use rivermark_raft::Need;
 use rivermark_types::limits::DEFAULT_POLICIES_MAX;
-use rivermark_types::{StreamKey, versions};
+use rivermark_types::versions;
 
 use crate::cluster::policies::cluster_info;
-use crate::cluster::reply::{internal, unroutable};
+use crate::cluster::reply::internal;
 use crate::execute::config_command::as_partly_applied;
-use crate::node::Node;
+use crate::node::{Node, upgrade};
 
-/// Whether a replica of an earlier release would stop at a command, or apply it differently.
-#[inline]
-pub fn needs_queues(command: &Command) -> bool {
-    match command {
-        Command::Queue(_) => true,
-        Command::Restore(restore) => dump_needs_queues(&restore.payload),
-        _ => false,
+/// Why the shard would refuse the cluster's first policy. Such a command must not end the option to downgrade.
+pub async fn refusal_of_first_policy(node: &Node, command: &Command) -> Result<Option<Refusal>, ReplyError> {
+    let Command::Queue(command) = command else { return Ok(None) };
+    if node.shards.version() >= versions::QUEUES
+        || current_topology(node).await?.version() >= versions::QUEUES
+    {
+        return Ok(None);
     }
-}
-
-/// A query of a transaction enters the log as well.
-pub fn step_needs_queues(step: &Step) -> bool {
-    match step {
-        Step::Command(command) => needs_queues(command),
-        Step::Query(query) => matches!(query, Query::XInfoPolicy(..) | Query::XRangeDelayed(_)),
-    }
-}
-
-/// Completes the cluster's upgrade if necessary, also at the shards of these keys.
-///
-/// # Errors
-/// A node runs an earlier release, or does not answer.
-pub async fn enable(node: &Node, keys: Vec<StreamKey>) -> Result<(), ReplyError> {
-    let required = node.cluster.require_version(versions::QUEUES).await;
-    required.map_err(|reason| ReplyError::UpgradeIncomplete(reason.into()))?;
-    for share in by_shard(keys, &node.shards.topology()).map_err(unroutable)? {
-        node.shards.announce_version(share.shard).await;
-    }
-    Ok(())
+    let keys = vec![command.key().clone()];
+    let is_missing = node.shards.query(Query::Exists(keys.clone())).await? == Outcome::Integer(0);
+    let QueueCommand::SetGroupPolicy { target, change } = &**command else {
+        return Ok(is_missing.then_some(Refusal::NoSuchKey));
+    };
+    let group = Query::GroupsExist(GroupsExist { keys, group: target.group.clone() });
+    Ok(if is_missing {
+        Some(Refusal::KeyRequiredByXGroup)
+    } else if matches!(node.shards.query(group).await?, Outcome::Rejected(_)) {
+        Some(Refusal::NoGroup(target.key.clone(), target.group.clone()))
+    } else if change.dead_letter.as_ref().is_some_and(|name| !name.is_empty() && name == target.key.name()) {
+        Some(Refusal::DeadLetterIsSource)
+    } else {
+        change.applied_to(None).err()
+    })
 }
 
 pub async fn execute(node: &Node, request: QueueRequest) -> Result<Frame, ReplyError> {
@@ -78,7 +72,7 @@ async fn current_topology(node: &Node) -> Result<Arc<Topology>, ReplyError> {
 
 /// Changes the cluster's metadata, then tells every shard, so that the change holds for whatever is created after the reply.
 async fn change_defaults(node: &Node, command: ClusterCommand) -> Result<(), ReplyError> {
-    enable(node, Vec::new()).await?;
+    upgrade::prepare(node, Need::Required(versions::QUEUES), Vec::new()).await?;
     match node.cluster.change(command).await? {
         Ok(_) => {}
         Err(Rejection::TooManyDefaultPolicies) => {

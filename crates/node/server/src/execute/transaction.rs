@@ -11,8 +11,9 @@ use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
+use rivermark_raft::Need;
 use rivermark_router::{colocated_keys, plan_transaction};
-use rivermark_types::ShardId;
+use rivermark_types::{ShardId, versions};
 
 use crate::clients::Client;
 use crate::clients::access::{Context, denied_by_exec};
@@ -20,8 +21,8 @@ use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::{Answer, AnsweredStep, Shape, transaction_error, unroutable};
 use crate::execute::queue::close_wait::Marker;
 use crate::execute::task::{Next, PreparedTransaction, Source, complete};
-use crate::execute::{connection, node_command, outbox, queue};
-use crate::node::Node;
+use crate::execute::{connection, node_command, outbox};
+use crate::node::{Node, upgrade};
 
 pub fn queues(state: &ConnectionState, spec: &CommandSpec) -> bool {
     let runs_anyway = ["multi", "exec", "discard", "watch", "quit", "reset"];
@@ -168,12 +169,16 @@ async fn apply(
 
 pub async fn execute(node: &Node, client: &Client, prepared: PreparedTransaction) -> Answer {
     let PreparedTransaction { transaction, replies } = prepared;
-    let newer = transaction.steps.iter().filter(|step| queue::step_needs_queues(step));
-    let keys: Vec<_> = newer.flat_map(Step::keys).cloned().collect();
-    if !keys.is_empty()
-        && let Err(error) = queue::enable(node, keys).await
-    {
-        return error.into();
+    for step in &transaction.steps {
+        let (needed, keys) = (upgrade::needed_by_step(step), || step.keys().cloned().collect());
+        if matches!(step, Step::Query(Query::XRangeByScore(_))) {
+            // Without this, workers that poll for jobs in a transaction would keep missing some after an upgrade.
+            let _ = upgrade::prepare(node, Need::Preferred(versions::PRINTED_TIMES), keys()).await;
+        } else if needed > versions::FIRST
+            && let Err(error) = upgrade::prepare(node, Need::Required(needed), keys()).await
+        {
+            return error.into();
+        }
     }
     let mut outcomes = match plan_and_apply(node, &transaction).await {
         Ok(outcomes) => outcomes,

@@ -57,12 +57,15 @@ pub fn pressure_findings(status: &ClusterStatus, id: u64) -> Vec<Finding> {
 }
 
 /// The hint for an upgraded cluster that has not used any feature of this release yet.
-pub(crate) fn history_off(topology: &Topology) -> Option<Finding> {
-    let what = "history is off, so every entry is kept in memory";
-    let advice = "once all nodes and routers are upgraded, switch it on with `rivermark cluster finish-upgrade`. \
+pub(crate) fn unfinished_upgrade(topology: &Topology) -> Option<Finding> {
+    let (kind, what) = match topology.version() {
+        ..versions::HISTORY => ("history-off", "history is off, so every entry is kept in memory"),
+        versions::PROTOCOL_VERSION.. => return None,
+        _ => ("upgrade-unfinished", "the cluster still has the version of an earlier release"),
+    };
+    let advice = "once all nodes and routers are upgraded, run `rivermark cluster finish-upgrade`. \
         After that, nodes cannot go back to an earlier release";
-    (topology.cluster_id().is_some() && topology.version() < versions::HISTORY)
-        .then(|| Finding::new("history-off", what, advice))
+    topology.cluster_id().map(|_| Finding::new(kind, what, advice))
 }
 
 fn unfinished_restore() -> Finding {

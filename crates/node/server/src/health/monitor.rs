@@ -12,7 +12,6 @@ use rivermark_cluster::{NodeState, Topology};
 use rivermark_config::{Config, Role};
 use rivermark_raft::{ReplicaStatus, offload};
 use rivermark_shards::stored_by;
-use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
 use rivermark_wire::peer::{self as wire, Router, StatusRequest, StatusResponse};
@@ -22,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clients::Clients;
 use crate::cluster::handle::ClusterHandle;
 use crate::health::Health;
-use crate::health::checks::{history_off, pressure_findings, zones};
+use crate::health::checks::{pressure_findings, unfinished_upgrade, zones};
 use crate::health::events::Events;
 use crate::health::goal::{Leaderless, progress, statistics};
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
@@ -43,7 +42,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Reports this node's status, and monitors the cluster's health by polling the other nodes.
 pub struct HealthMonitor {
     config: Arc<Config>,
-    cluster: Arc<ClusterHandle>,
+    pub(crate) cluster: Arc<ClusterHandle>,
     clients: Arc<Clients>,
     telemetry: Arc<Telemetry>,
     /// The writes of this node's clients between the last two checks.
@@ -268,7 +267,7 @@ impl HealthMonitor {
             version: VERSION.to_owned(),
             resp_address: addresses.resp_address,
             http_address: addresses.http_address,
-            protocol_version: PROTOCOL_VERSION,
+            protocol_version: self.cluster.raft.protocol_version(self.cluster.id())?,
         })
     }
 }
@@ -324,7 +323,7 @@ fn assemble(topology: &Topology, responses: &BTreeMap<NodeId, Option<StatusRespo
         health: Health::Down,
         for_ms: 0,
         findings: Vec::new(),
-        hints: history_off(topology).into_iter().chain(zones::hint(&nodes)).collect(),
+        hints: unfinished_upgrade(topology).into_iter().chain(zones::hint(&nodes)).collect(),
         nodes,
         shards,
         routers: Vec::new(),

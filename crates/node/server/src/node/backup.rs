@@ -7,17 +7,15 @@ use rivermark_backup::ShardAccess;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::Route;
 use rivermark_commands::{Command, Outcome, Query};
+use rivermark_raft::{Need, complete_upgrade};
 use rivermark_shards::EncodedCommands;
 use rivermark_types::ShardId;
 
-use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
 use crate::health::monitor::HealthMonitor;
-use crate::node::upgrade::try_version;
 
 /// The parts of a node that the backup service needs.
 pub struct NodeAccess {
-    pub cluster: Arc<ClusterHandle>,
     pub health_monitor: Arc<HealthMonitor>,
     pub shards: Arc<Shards>,
 }
@@ -49,7 +47,7 @@ impl ShardAccess for NodeAccess {
         Box::pin(self.shards.announce_version(shard))
     }
 
-    fn try_version(&self, version: u32) -> BoxFuture<'_, bool> {
-        Box::pin(try_version(&self.cluster, &self.health_monitor, version))
+    fn complete_upgrade(&self, need: Need) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(complete_upgrade(&*self.health_monitor, need))
     }
 }

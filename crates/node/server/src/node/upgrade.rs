@@ -1,60 +1,83 @@
-//! Completes the upgrade of a cluster when a request would be served better by the new version.
-//!
-//! Clients send such requests throughout a rolling upgrade, so none of them may fail or wait for it, and it must not
-//! stop any router.
+//! When a node completes the upgrade of its cluster: for a request, or because it needs history.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rivermark_commands::command::Step;
+use rivermark_commands::{Command, Query};
+use rivermark_protocol::ReplyError;
+use rivermark_raft::{Need, ROUTERS_KNOWN_AFTER, Upgradable, Versions, complete_upgrade};
 use rivermark_router::by_shard;
-use rivermark_types::versions::{self, RELEASED, first_release_with};
-use rivermark_types::{ShardId, StreamKey};
+use rivermark_stream::dump_needs_queues;
+use rivermark_types::versions::{self, first_release_with};
+use rivermark_types::{NodeId, StreamKey};
 use rivermark_wire::peer::StatusResponse;
 
-use crate::cluster::handle::ClusterHandle;
 use crate::health::history::HEALTH_CHECK_INTERVAL;
 use crate::health::monitor::HealthMonitor;
 use crate::node::Node;
 
-/// A node that has run for this long has heard from every router.
-const ROUTERS_KNOWN_AFTER: Duration = HEALTH_CHECK_INTERVAL.saturating_add(Duration::from_millis(1_500));
 const DEMAND_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+// Nodes learn of routers from their health checks.
+const _: () = assert!(HEALTH_CHECK_INTERVAL.as_millis() < ROUTERS_KNOWN_AFTER.as_millis());
 
-/// Raises the cluster's version if all nodes and routers support it. Returns whether the cluster has the version.
-///
-/// It advances to the latest release that they all support, so that one request completes the whole upgrade.
-pub async fn try_version(cluster: &ClusterHandle, health_monitor: &HealthMonitor, version: u32) -> bool {
-    if cluster.topology().version() >= version {
-        return true;
+impl Upgradable for HealthMonitor {
+    async fn versions(&self, needed: u32) -> Result<Versions, String> {
+        let topology = self.cluster.topology();
+        let mut versions = Versions { cluster: topology.version(), nodes: [].into(), routers: Vec::new() };
+        if versions.cluster < needed {
+            let supported = |node: &NodeId| (*node, self.cluster.raft.protocol_version(*node));
+            versions.nodes = topology.nodes().keys().map(supported).collect();
+            versions.routers = self.routers.recent();
+        }
+        Ok(versions)
     }
-    // Checking local knowledge first avoids querying the other nodes for every request.
-    let routers = health_monitor.routers.recent();
-    let is_supported = |version: &u32| {
-        cluster.raft.all_support(*version) && routers.iter().all(|router| router.protocol_version >= *version)
-    };
-    let candidates: Vec<u32> =
-        RELEASED.into_iter().rev().filter(|released| *released >= version).filter(is_supported).collect();
-    if candidates.is_empty() {
-        return false;
+
+    async fn statuses(&self) -> BTreeMap<NodeId, Option<StatusResponse>> {
+        self.poll_nodes().await
     }
-    let statuses: Option<Vec<_>> = Box::pin(health_monitor.poll_nodes()).await.into_values().collect();
-    let Some(statuses) = statuses else { return false };
-    match candidates.into_iter().find(|version| all_routers_support(&statuses, *version)) {
-        Some(latest) => cluster.require_version(latest).await.is_ok(),
-        None => false,
+
+    async fn record(&self, command: rivermark_cluster::Command) -> Result<(), String> {
+        let changed = self.cluster.change(command).await.map_err(|_| "shard 0 does not answer: try again")?;
+        changed.map(drop).map_err(|rejection| rejection.to_string())
     }
 }
 
-/// [`try_version`] for a change in how commands are applied. It also makes sure that the shards of these keys know the version.
-pub async fn try_version_for_keys(node: &Node, version: u32, keys: &[StreamKey]) {
-    let shards = &node.shards;
-    // Routers of the first release do not report which version they support, and a command that they know must not stop
-    // them.
-    if shards.version() > versions::FIRST && try_version(&node.cluster, &node.health_monitor, version).await {
-        for share in by_shard(keys.iter().cloned(), &shards.topology()).into_iter().flatten() {
-            shards.announce_version(share.shard).await;
-        }
+/// The version below which a replica would stop at a client's command, or apply it differently.
+#[inline]
+pub fn needed_by(command: &Command) -> u32 {
+    match command {
+        Command::Queue(_) => versions::QUEUES,
+        Command::Restore(restore) if dump_needs_queues(&restore.payload) => versions::QUEUES,
+        _ => versions::FIRST,
     }
+}
+
+/// A query of a transaction enters the log as well.
+pub fn needed_by_step(step: &Step) -> u32 {
+    match step {
+        Step::Command(command) => needed_by(command),
+        Step::Query(Query::XInfoPolicy(..) | Query::XRangeDelayed(_)) => versions::QUEUES,
+        Step::Query(_) => versions::FIRST,
+    }
+}
+
+/// Completes the upgrade for a request if necessary, and makes sure that the shards of its keys know the version.
+///
+/// # Errors
+/// The cluster lacks the version. A request that only prefers it goes ahead.
+pub async fn prepare(node: &Node, need: Need, keys: Vec<StreamKey>) -> Result<(), ReplyError> {
+    // Routers of the first release are not known, and a command that they support must not stop them.
+    if matches!(need, Need::Preferred(_)) && node.shards.version() == versions::FIRST {
+        return Ok(());
+    }
+    let completed = complete_upgrade(&*node.health_monitor, need).await;
+    completed.map_err(|reason| ReplyError::UpgradeIncomplete(reason.into()))?;
+    for share in by_shard(keys, &node.shards.topology()).into_iter().flatten() {
+        node.shards.announce_version(share.shard).await;
+    }
+    Ok(())
 }
 
 /// Completes the upgrade once this node needs history or has a zone. Until then, nodes can go back to an earlier release.
@@ -64,33 +87,25 @@ pub async fn try_version_for_keys(node: &Node, version: u32, keys: &[StreamKey])
 pub async fn complete_on_demand(node: Arc<Node>) {
     let Node { config, cluster, shards, memory, health_monitor, lifetime, .. } = &*node;
     let mut rounds = cluster.raft.ticks(DEMAND_CHECK_INTERVAL);
+    let with_history = first_release_with(versions::HISTORY);
     let until_complete = async {
-        while shards.version() < first_release_with(versions::HISTORY) {
+        while shards.version() < with_history {
             rounds.tick().await;
-            if !cluster.raft.has_caught_up() {
-                continue;
-            }
-            let (version, release) = (shards.version(), first_release_with(shards.version()));
             let is_configured =
                 config.history_memory.get() > 0 || config.maxdisk.get() > 0 || !config.zone.trim().is_empty();
-            // Only an operator may stop routers of the first release: see `try_version_for_keys`.
-            let is_needed = memory.is_short() && version > versions::FIRST;
-            if version < release {
-                if cluster.raft.leader_of(ShardId::METADATA) == Some(cluster.id())
-                    && cluster.raft.all_support(release)
-                    && let Err(reason) = cluster.require_version(release).await
-                {
-                    tracing::warn!(%reason, "could not complete the upgrade of the cluster; will retry");
-                }
-            } else if is_configured || is_needed {
-                try_version(cluster, health_monitor, versions::HISTORY).await;
+            // Only an operator may stop routers of the first release: see `prepare`.
+            let is_needed = memory.is_short() && shards.version() > versions::FIRST;
+            let need = if !versions::RELEASED.contains(&shards.version()) && cluster.leads_metadata() {
+                Need::Required(with_history)
+            } else if (is_configured || is_needed) && cluster.raft.has_caught_up() {
+                Need::Preferred(with_history)
+            } else {
+                continue;
+            };
+            if let Err(reason) = complete_upgrade(&**health_monitor, need).await {
+                tracing::debug!(%reason, "could not complete the upgrade of the cluster; will retry");
             }
         }
     };
     lifetime.stopping.run_until_cancelled(until_complete).await;
-}
-
-fn all_routers_support(statuses: &[StatusResponse], version: u32) -> bool {
-    statuses.iter().any(|status| Duration::from_millis(status.uptime_ms) >= ROUTERS_KNOWN_AFTER)
-        && statuses.iter().flat_map(|status| &status.routers).all(|router| router.protocol_version >= version)
 }

@@ -55,6 +55,8 @@ pub struct Platform {
     pub scrub: ScrubOptions,
     /// The shortest time between two comparisons of replicas by a leader. Zero means never.
     pub compare_every: Duration,
+    /// The latest cluster version that the node supports. A simulation lowers it to act as an earlier release.
+    pub protocol_version: u32,
     /// Makes starts faster, and keeps charts and events. Needs threads.
     pub cache: Option<Arc<Cache>>,
 }
@@ -95,6 +97,7 @@ impl Platform {
                 interval: Duration::from_secs(config.scrub_interval_seconds),
             },
             compare_every: COMPARE_EVERY,
+            protocol_version: rivermark_types::versions::PROTOCOL_VERSION,
             cache: open_cache(config),
         }
     }

@@ -100,11 +100,8 @@ fn peer_service(port: &PeerPort) -> Arc<PeerService> {
 }
 
 fn router(port: &PeerPort, peer: &Arc<PeerService>) -> Router {
-    let access = NodeAccess {
-        cluster: Arc::clone(&port.cluster),
-        health_monitor: Arc::clone(&port.health_monitor),
-        shards: Arc::clone(&port.shards),
-    };
+    let access =
+        NodeAccess { health_monitor: Arc::clone(&port.health_monitor), shards: Arc::clone(&port.shards) };
     tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(1)))
         .http2_keepalive_timeout(Some(Duration::from_secs(2)))

@@ -215,19 +215,8 @@ async fn run_until_stopped(config: Config) -> anyhow::Result<()> {
 }
 
 fn raft_options(config: &Config, host: &Arc<ShardHost>, platform: Platform) -> NodeOptions {
-    let Platform {
-        fs,
-        clock,
-        dialer,
-        log,
-        snapshot_log_bytes,
-        history,
-        streams,
-        scrub,
-        compare_every,
-        cache,
-        secret: _,
-    } = platform;
+    let Platform { fs, clock, dialer, log, snapshot_log_bytes, history, streams, scrub, cache, .. } =
+        platform;
     let as_member = |node: InitialNode| cluster::Node {
         id: NodeId::new(node.id),
         rpc_address: node.rpc_address,
@@ -264,7 +253,8 @@ fn raft_options(config: &Config, host: &Arc<ShardHost>, platform: Platform) -> N
         log,
         snapshot_log_bytes,
         scrub,
-        compare_every,
+        compare_every: platform.compare_every,
+        protocol_version: platform.protocol_version,
         history: HistoryOptions { memory_bytes: history_memory(config, history.memory_bytes), ..history },
         streams,
         effect_sink: Arc::clone(host) as _,

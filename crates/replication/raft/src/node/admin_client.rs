@@ -3,15 +3,18 @@
 //! The client connects to the nodes' RPC port, and is trusted like a node. If the nodes use TLS between them, it needs
 //! one of their certificates.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rivermark_cluster::{Command, Node, Outcome, Rejection, Topology};
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{NodeId, ShardId};
+use rivermark_wire::peer::peer_client::PeerClient;
+use rivermark_wire::peer::{StatusRequest, StatusResponse};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
 use tonic::transport::Channel;
@@ -19,7 +22,7 @@ use tonic::transport::Channel;
 use crate::error::ProposeError;
 use crate::node::metadata::{propose_over, propose_round_robin};
 use crate::node::peers::node_info::NodeInfo;
-use crate::node::version;
+use crate::node::version::{Upgradable, Versions};
 use crate::replica::convert::low_half;
 use crate::transport::Peers;
 use crate::transport::dialer::Dialer;
@@ -44,9 +47,6 @@ pub enum AdminError {
     Unreachable(ProposeError),
     #[error("the reachable nodes have not received the latest topology yet; try again")]
     Outdated,
-    /// Names the node to upgrade or to start.
-    #[error("{0}")]
-    VersionUnsupported(String),
     /// Contains the cause for each node.
     #[error(
         "this command needs a node's RPC port, and this machine reaches none at the addresses that the nodes advertise. Run it \
@@ -61,6 +61,34 @@ pub enum AdminError {
          `rivermark secret --show` prints in a node's container"
     )]
     NotAdmitted(String),
+}
+
+impl Upgradable for AdminClient {
+    async fn versions(&self, needed: u32) -> Result<Versions, String> {
+        let topology = self.topology().await.map_err(|error| error.to_string())?;
+        let probes = topology.nodes().values().filter(|_| topology.version() < needed).map(|node| async {
+            let rpc_address = self.addresses.lock().get(&node.id).unwrap_or(&node.rpc_address).clone();
+            let probed = self.probe_node(&Node { rpc_address, ..node.clone() }).await;
+            (node.id, probed.ok().map(|(supported, _)| supported))
+        });
+        let nodes = join_all(probes).await.into_iter().collect();
+        Ok(Versions { cluster: topology.version(), nodes, routers: Vec::new() })
+    }
+
+    async fn statuses(&self) -> BTreeMap<NodeId, Option<StatusResponse>> {
+        let requests = self.peers.nodes().into_iter().map(|node| async move {
+            let call = async {
+                PeerClient::new(self.peers.control(node)?).status(StatusRequest::default()).await.ok()
+            };
+            let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok().flatten();
+            (node, response.map(tonic::Response::into_inner))
+        });
+        join_all(requests).await.into_iter().collect()
+    }
+
+    async fn record(&self, command: Command) -> Result<(), String> {
+        self.propose(&command).await.map(drop).map_err(|error| error.to_string())
+    }
 }
 
 impl AdminClient {
@@ -106,26 +134,6 @@ impl AdminClient {
         }
     }
 
-    /// Raises the cluster to the first release with this version, unless it has the version. Nodes and routers of earlier releases stop then.
-    ///
-    /// # Errors
-    /// A member does not respond, or does not support the version.
-    pub async fn require_version(&self, topology: &Topology, version: u32) -> Result<(), AdminError> {
-        if topology.version() >= version {
-            return Ok(());
-        }
-        let probes = topology.nodes().values().map(|node| async {
-            let rpc_address = self.addresses.lock().get(&node.id)?.clone();
-            let (supported, _) = self.probe_node(&Node { rpc_address, ..node.clone() }).await.ok()?;
-            Some((node.id, supported))
-        });
-        let reported: BTreeMap<NodeId, u32> =
-            futures_util::future::join_all(probes).await.into_iter().flatten().collect();
-        let nodes: BTreeSet<NodeId> = topology.nodes().keys().copied().collect();
-        let raise = version::plan(nodes, |node| reported.get(&node).copied(), version);
-        self.propose(&raise.map_err(AdminError::VersionUnsupported)?).await.map(drop)
-    }
-
     /// Returns the newest topology that any node knows.
     ///
     /// # Errors
@@ -141,7 +149,7 @@ impl AdminClient {
             let update = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok().flatten()?;
             Topology::decode(&update.topology).ok()
         });
-        let topologies = futures_util::future::join_all(topologies).await;
+        let topologies = join_all(topologies).await;
         let of_cluster = topologies.into_iter().flatten().filter(|topology| {
             topology.cluster_id().is_some_and(|cluster_id| low_half(cluster_id) == self.cluster)
         });
@@ -157,7 +165,7 @@ impl AdminClient {
         let attempts = addresses
             .values()
             .map(|address| tokio::time::timeout(RESPONSE_TIMEOUT, self.dialer.connect(address.clone())));
-        let attempts = futures_util::future::join_all(attempts).await;
+        let attempts = join_all(attempts).await;
         let mut causes = String::new();
         for ((node, address), attempt) in addresses.iter().zip(attempts) {
             let cause = match attempt {

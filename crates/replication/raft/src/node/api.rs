@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Interval};
 
 use crate::error::{FatalError, ProposeError, ReplicaError};
+use crate::node::RaftNode;
 use crate::node::bootstrap::discovery::rules::ClusterConflict;
 use crate::node::disk_space::{self, DiskUsage};
 use crate::node::leadership::quorum_loss::why_leaderless;
@@ -27,7 +28,6 @@ use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
 use crate::node::rpc::replica_lookup::ReplicaLookup;
 use crate::node::rpc::service::Service;
 use crate::node::session_seed::session_seed;
-use crate::node::{RaftNode, version};
 use crate::replica::Replica;
 use crate::replica::history::budget::HistoryStats;
 use crate::replica::status::ReplicaStatus;
@@ -178,18 +178,10 @@ impl RaftNode {
         Box::pin(async move { self.metadata.propose(&command).await })
     }
 
-    /// Makes sure that the cluster has this [version](Topology::version), and that this node's topology shows it.
-    ///
-    /// # Errors
-    /// A human-readable reason why the version cannot be raised.
-    pub fn require_version(&self, version: u32) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(version::require(&self.view, &self.metadata, version))
-    }
-
-    /// Whether all nodes are reachable and support this version, so that [`Self::require_version`] would not have to
-    /// wait.
-    pub fn all_support(&self, version: u32) -> bool {
-        version::plan_from_view(&self.view, self.metadata.caller.node, version).is_ok()
+    /// The latest version that a node supports, if it is this one or reachable.
+    pub fn protocol_version(&self, node: NodeId) -> Option<u32> {
+        let of_peer = || self.view.peers.protocol_version(node).filter(|_| self.view.peers.is_up(node));
+        (node == self.options.node_id).then_some(self.options.protocol_version).or_else(of_peer)
     }
 
     pub fn scrub_counters(&self) -> Arc<ScrubCounters> {

@@ -156,7 +156,12 @@ impl RaftNode {
                 stopping(),
             )),
             spawn(Arc::new(self.scrubber()).run()),
-            spawn(audit::run(Arc::clone(&self.comparer), self.options.compare_every, stopping())),
+            spawn(audit::run(
+                Arc::clone(&self.comparer),
+                self.options.protocol_version,
+                self.options.compare_every,
+                stopping(),
+            )),
         ];
         loops.extend(name.map(|name| spawn(discovery::name::run(Arc::clone(&self.discovery), name))));
         if self.options.role == Role::Replica {

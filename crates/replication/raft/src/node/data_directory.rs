@@ -16,7 +16,6 @@ use rivermark_store::{
     Cache, ClusterId, IdentityError, NodeIdentity, ReplicaNumbers, SnapshotStore, StoreError,
     load_ack_watermarks, save_ack_watermarks,
 };
-use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::watch;
 
@@ -57,7 +56,7 @@ impl DataDirectory {
     /// Opens the directory. Also returns the latest topology in the cache, if there is one.
     pub(crate) async fn open(options: &NodeOptions) -> Result<(Self, Option<Topology>), StartError> {
         let (fs, path, cache) = (Arc::clone(&options.fs), options.data_dir.clone(), options.cache.clone());
-        let node = options.node_id;
+        let (node, protocol_version) = (options.node_id, options.protocol_version);
         let now =
             if mutants::is_on(Mutant::CountStartsFromOne) { UnixMillis::new(0) } else { options.clock.now() };
         let log_options = (options.role == Role::Replica).then(|| options.log.clone());
@@ -86,7 +85,7 @@ impl DataDirectory {
             );
             let watermarks = Arc::new(AckWatermarks::decode(saved.unwrap_or_default()));
             let histories = Arc::new(Histories::open(&fs, &path)?);
-            let info = watch::Sender::new(info(&identity, &numbers, log.as_ref()));
+            let info = watch::Sender::new(info(&identity, &numbers, log.as_ref(), protocol_version));
             let (identity, numbers) = (Mutex::new(identity), Mutex::new(numbers));
             Ok((
                 Self {
@@ -277,10 +276,15 @@ impl DataDirectory {
         Ok(())
     }
 
+    pub(crate) fn protocol_version(&self) -> u32 {
+        self.info.borrow().protocol_version
+    }
+
     fn update_info(&self) {
+        let protocol_version = self.protocol_version();
         let info = {
             let numbers = self.numbers.lock();
-            info(&self.identity.lock(), &numbers, self.log.as_ref())
+            info(&self.identity.lock(), &numbers, self.log.as_ref(), protocol_version)
         };
         self.info.send_if_modified(|reported| {
             let info = NodeInfo { avoids_leadership: reported.avoids_leadership, ..info };
@@ -310,7 +314,7 @@ fn holds_data(log: &RaftLog, shard: ShardId) -> bool {
     log.shard(shard).vote().map_or(true, |vote| vote.is_some())
 }
 
-fn info(identity: &NodeIdentity, numbers: &ReplicaNumbers, log: Option<&RaftLog>) -> NodeInfo {
+fn info(identity: &NodeIdentity, numbers: &ReplicaNumbers, log: Option<&RaftLog>, version: u32) -> NodeInfo {
     let holds_data = log.is_none_or(|log| log.shards().into_iter().any(|shard| holds_data(log, shard)));
     let is_unused =
         identity.cluster.is_none() && numbers.directory != 0 && numbers.initial_directories.is_empty();
@@ -322,7 +326,7 @@ fn info(identity: &NodeIdentity, numbers: &ReplicaNumbers, log: Option<&RaftLog>
         } else {
             Vec::new()
         },
-        protocol_version: PROTOCOL_VERSION,
+        protocol_version: version,
         avoids_leadership: false,
     }
 }

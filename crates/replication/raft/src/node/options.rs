@@ -53,6 +53,8 @@ pub struct NodeOptions {
     pub scrub: ScrubOptions,
     /// The minimum interval between two comparisons of the replicas of all shards led here. Zero disables them.
     pub compare_every: Duration,
+    /// The latest cluster version that this node supports.
+    pub protocol_version: u32,
     /// The machine of the shards that hold streams.
     pub streams: MachineKind,
     pub effect_sink: Arc<dyn EffectSink>,

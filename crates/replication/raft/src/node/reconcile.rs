@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use rivermark_cluster::Topology;
 use rivermark_store::ClusterId;
-use rivermark_types::versions::PROTOCOL_VERSION;
 
 use crate::error::FatalError;
 use crate::node::bootstrap::announce::Announcer;
@@ -73,7 +72,7 @@ impl Reconciler {
     /// Brings the data directory and its replicas in line with the topology. Returns whether replicas of shards led
     /// here are being moved.
     async fn update_directory(&self, topology: &Topology) -> Result<bool, FatalError> {
-        if !topology.admits(PROTOCOL_VERSION) {
+        if !topology.admits(self.directory.protocol_version()) {
             return Err(FatalError::Outdated(version_too_old_error(self.announcer.node)));
         }
         // Bootstrap comes first: the decision to bootstrap may arrive together with the topology.

@@ -132,6 +132,7 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> TestNode {
         snapshot_log_bytes: 64 << 20,
         scrub: ScrubOptions::OFF,
         compare_every: Duration::ZERO,
+        protocol_version: rivermark_types::versions::PROTOCOL_VERSION,
         streams: rivermark_stream::STREAMS,
         history: rivermark_raft::HistoryOptions::default(),
         effect_sink: Arc::clone(&host) as _,

@@ -9,6 +9,7 @@ use rivermark_cluster::command::Bootstrap;
 use rivermark_cluster::{self as cluster, Node, NodeState, Step, versions};
 use rivermark_commands::command::{Bound, Route};
 use rivermark_commands::{ImageLookup, StateMachine};
+use rivermark_raft::Need;
 use rivermark_types::{DatabaseIndex, NodeId, ShardId, Slot};
 use rivermark_wire::backup as wire;
 
@@ -185,8 +186,8 @@ impl ShardAccess for Migrating {
         unreachable!("loads need no query")
     }
 
-    fn try_version(&self, _: u32) -> BoxFuture<'_, bool> {
-        ready(true).boxed()
+    fn complete_upgrade(&self, _: Need) -> BoxFuture<'_, Result<(), String>> {
+        ready(Ok(())).boxed()
     }
 
     fn announce_version(&self, _: ShardId) -> BoxFuture<'_, ()> {

@@ -25,7 +25,7 @@ use rivermark_types::DatabaseIndex;
 
 use super::operations;
 use crate::clients::access::{Account, log_subject};
-use crate::execute::queue;
+use crate::execute::{exclusive, queue};
 use crate::inspect::ClusterQuery;
 use crate::node::Node;
 
@@ -229,10 +229,7 @@ impl User for ConsoleUser {
             }
             _ => return Err(Failure::Invalid(format!("the console cannot run {}", spec.name))),
         };
-        if queue::needs_queues(&command) {
-            queue::enable(&self.node, command.keys().cloned().collect()).await.map_err(unavailable)?;
-        }
-        match self.node.shards.propose(command).await.map_err(unavailable)? {
+        match exclusive::write(&self.node, command).await.map_err(unavailable)? {
             Outcome::Rejected(rejection) => Err(invalid(ReplyError::from(&rejection))),
             Outcome::EntryId(id) => Ok(Reply::Added(Id(id))),
             Outcome::Integer(count) => Ok(Reply::Count(count.unsigned_abs())),

@@ -10,7 +10,7 @@ use rivermark_cluster::command::{Bootstrap, UpdateNode};
 use rivermark_cluster::topology::FIRST_VERSION;
 use rivermark_cluster::{Command, Machine, Node, Outcome, Shard, Topology};
 use rivermark_store::{ClusterId, ReplicaNumbers};
-use rivermark_types::versions::{self, PROTOCOL_VERSION};
+use rivermark_types::versions;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::node::bootstrap::founder::is_forming;
@@ -59,7 +59,7 @@ impl Announcer {
         let version = nodes
             .iter()
             .filter_map(|node| self.view.peers.protocol_version(node.id))
-            .fold(PROTOCOL_VERSION, u32::min);
+            .fold(self.directory.protocol_version(), u32::min);
         let bootstrap = Bootstrap { cluster_id, nodes, shards, replication };
         let command = match version {
             ..=FIRST_VERSION => Command::Bootstrap(bootstrap),
@@ -121,7 +121,7 @@ impl Announcer {
         // Earlier releases drop unknown fields from the topologies that they forward.
         if current().epoch() >= implied
             || current().cluster_id().is_none()
-            || !self.view.peers.all_on_same_version()
+            || !self.view.peers.all_on_version(self.directory.protocol_version())
         {
             return;
         }

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 
 use crate::error::{FatalError, ReplicaError};
@@ -37,6 +36,7 @@ enum Decision {
 /// start a bootstrap although all initial nodes are empty.
 fn decide(
     own: NodeId,
+    version: u32,
     directory: u64,
     initial: &BTreeSet<NodeId>,
     reported: &BTreeMap<NodeId, NodeInfo>,
@@ -48,7 +48,7 @@ fn decide(
     let directory_of = |node: &NodeId| match reported.get(node) {
         _ if *node == own => Ok(directory),
         None => Err(format!("node {node} has not answered yet")),
-        Some(NodeInfo { protocol_version: ..PROTOCOL_VERSION, .. }) => Err(upgrade_required_error(*node)),
+        Some(info) if info.protocol_version < version => Err(upgrade_required_error(*node)),
         Some(NodeInfo { empty_directory, .. }) => empty_directory
             .ok_or_else(|| format!("node {node} holds data, and its cluster has no leader yet")),
     };
@@ -94,7 +94,7 @@ impl Bootstrapper {
         }
         let listening = (!discovery.has_listened()).then(|| LISTENING.to_owned());
         let veto = discovery.contacts.bootstrap_obstacle().or(listening);
-        match decide(self.node, directory, &initial, &reported, veto) {
+        match decide(self.node, self.directory.protocol_version(), directory, &initial, &reported, veto) {
             Decision::Bootstrap(initial_directories) => {
                 tracing::info!("bootstrapping a new cluster: all initial nodes are empty");
                 self.directory.set_initial_members(initial_directories).await?;
@@ -127,6 +127,8 @@ impl Bootstrapper {
 
 #[cfg(test)]
 mod tests {
+    use rivermark_types::versions::PROTOCOL_VERSION;
+
     use super::*;
 
     /// `reported` has a word for each of the nodes 1, 2, …: `e7` means that its directory 7 is empty, `f7,8,9` lists the
@@ -147,17 +149,20 @@ mod tests {
         let nodes = (1..).map(NodeId::new).zip(reported.split(' '));
         let initial = nodes.clone().map(|(node, _)| node).collect();
         let reported = nodes.filter_map(|(node, word)| Some((node, info(word)?))).collect();
-        decide(NodeId::new(own), directory, &initial, &reported, None)
+        decide(NodeId::new(own), PROTOCOL_VERSION, directory, &initial, &reported, None)
     }
 
     #[test]
     fn a_veto_prevents_a_new_bootstrap_but_not_one_that_was_decided() {
         let [one, two] = [1, 2].map(NodeId::new);
         let veto = || Some("called".to_owned());
-        let alone = decide(one, 7, &[one].into(), &BTreeMap::new(), veto());
+        let alone = decide(one, PROTOCOL_VERSION, 7, &[one].into(), &BTreeMap::new(), veto());
         assert_eq!(alone, Decision::Wait(vec!["called".to_owned()]));
         let decided = [(one, NodeInfo { initial_directories: vec![7, 8], ..NodeInfo::default() })].into();
-        assert_eq!(decide(two, 8, &[one, two].into(), &decided, veto()), Decision::Bootstrap(vec![7, 8]));
+        assert_eq!(
+            decide(two, PROTOCOL_VERSION, 8, &[one, two].into(), &decided, veto()),
+            Decision::Bootstrap(vec![7, 8])
+        );
     }
 
     #[test]

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use rivermark_types::NodeId;
-use rivermark_types::versions::PROTOCOL_VERSION;
 use tokio::sync::watch;
 
 use crate::node::peers::node_info::{NodeInfo, upgrade_required_error};
@@ -106,19 +105,20 @@ impl PeerStates {
         }
     }
 
-    /// Whether all reachable peers have the same protocol version as this node.
-    pub(crate) fn all_on_same_version(&self) -> bool {
+    /// Whether all reachable peers have this protocol version.
+    pub(crate) fn all_on_version(&self, version: u32) -> bool {
         let info = self.info.lock();
         self.up
             .borrow()
             .iter()
-            .all(|peer| info.get(peer).is_some_and(|info| info.protocol_version == PROTOCOL_VERSION))
+            .all(|peer| info.get(peer).is_some_and(|info| info.protocol_version == version))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
+    use rivermark_types::versions::PROTOCOL_VERSION;
 
     use super::*;
 
@@ -128,24 +128,24 @@ mod tests {
     fn only_reachable_peers_matter() {
         let peers = PeerStates::default();
         assert!(
-            peers.check_replica_number_support().is_ok() && peers.all_on_same_version(),
+            peers.check_replica_number_support().is_ok() && peers.all_on_version(PROTOCOL_VERSION),
             "nobody answers"
         );
         peers.record_info(PEER, NodeInfo::default());
-        assert!(peers.check_replica_number_support().is_ok() && peers.all_on_same_version());
+        assert!(peers.check_replica_number_support().is_ok() && peers.all_on_version(PROTOCOL_VERSION));
         assert!(peers.set_up(PEER, true) && !peers.set_up(PEER, true));
         assert_eq!(peers.first_release_peers(), BTreeSet::from([PEER]));
         assert!(
             peers.check_replica_number_support().is_err_and(|reason| reason.contains("node 2"))
-                && !peers.all_on_same_version()
+                && !peers.all_on_version(PROTOCOL_VERSION)
         );
         peers.record_info(PEER, NodeInfo { protocol_version: PROTOCOL_VERSION + 1, ..NodeInfo::default() });
         assert!(
-            peers.check_replica_number_support().is_ok() && !peers.all_on_same_version(),
+            peers.check_replica_number_support().is_ok() && !peers.all_on_version(PROTOCOL_VERSION),
             "it runs a later release"
         );
         peers.record_info(PEER, NodeInfo { protocol_version: PROTOCOL_VERSION, ..NodeInfo::default() });
-        assert!(peers.all_on_same_version());
+        assert!(peers.all_on_version(PROTOCOL_VERSION));
     }
 
     #[test]

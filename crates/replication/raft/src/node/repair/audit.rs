@@ -30,7 +30,7 @@ fn inconsistent_replicas(replicas: usize, digests: &[(NodeId, u64)]) -> Vec<Node
 }
 
 /// Runs until the node stops. Pauses for at least `every` between rounds; zero disables the audit.
-pub(crate) async fn run(comparer: Arc<Comparer>, every: Duration, stopping: CancellationToken) {
+pub(crate) async fn run(comparer: Arc<Comparer>, version: u32, every: Duration, stopping: CancellationToken) {
     if every.is_zero() {
         return;
     }
@@ -43,7 +43,7 @@ pub(crate) async fn run(comparer: Arc<Comparer>, every: Duration, stopping: Canc
         let mut worked = Duration::ZERO;
         for replica in comparer.hosted.all() {
             // Another release may compute the digest of the same state differently.
-            if replica.is_leader() && comparer.view.peers.all_on_same_version() {
+            if replica.is_leader() && comparer.view.peers.all_on_version(version) {
                 stop_inconsistent(&comparer, comparer.compare(replica.shard()).await).await;
                 worked += replica.cell.checkpoints.last_digest_took();
             }

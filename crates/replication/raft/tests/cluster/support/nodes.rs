@@ -198,6 +198,7 @@ impl Cluster {
             snapshot_log_bytes: self.snapshot_log_bytes,
             scrub: self.scrub,
             compare_every: self.compare_every,
+            protocol_version: rivermark_types::versions::PROTOCOL_VERSION,
             streams: rivermark_stream::STREAMS,
             history: rivermark_raft::HistoryOptions::default(),
             effect_sink: Arc::clone(&sink) as Arc<dyn EffectSink>,
