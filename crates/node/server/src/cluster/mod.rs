@@ -7,4 +7,3 @@ pub(crate) mod policies;
 pub(crate) mod reply;
 pub(crate) mod settings;
 pub(crate) mod shards;
-pub(crate) mod slot_maps;

@@ -1,17 +1,20 @@
-//! Propagates the cluster's settings, its version and the slot assignment to the shards that this node leads.
+//! Propagates the cluster's settings, version, default policies and owners of slots to the shards that this node leads.
 //!
 //! CONFIG SET changes the cluster's metadata first, and then updates every shard. If it is interrupted in between, or a
 //! shard is unreachable, the shard's leader detects the difference here and reconciles it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use rivermark_cluster::Topology;
 use rivermark_commands::Command;
-use rivermark_commands::command::{Bound, Settings};
+use rivermark_commands::command::{Bound, ClusterInfo, MigrationCommand, Settings, SlotMap};
 use rivermark_raft::Replica;
+use rivermark_shards::SubmitFuture;
 use rivermark_stream::Machine;
-use rivermark_types::{ShardId, Slot, versions};
+use rivermark_types::{ShardId, versions};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -22,6 +25,8 @@ use crate::cluster::shards::Shards;
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while a shard does not know its slots yet, as in a new cluster.
 const INITIAL_RECONCILE_INTERVAL: Duration = Duration::from_millis(20);
+/// A changed slot map is copied at once, because it raises and lifts fences. This is for new leaders and lost proposals.
+const SLOT_MAP_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The settings of the cluster that affect how a shard applies commands.
 pub fn shard_settings(topology: &Topology) -> Settings {
@@ -33,60 +38,84 @@ pub fn shard_settings(topology: &Topology) -> Settings {
     }
 }
 
-/// Reconciles the settings until the node stops.
+pub fn cluster_info(topology: &Topology) -> ClusterInfo {
+    let owners = topology.range_owners();
+    ClusterInfo { epoch: topology.epoch(), owners, defaults: topology.default_policies().to_vec() }
+}
+
+/// The commands that bring a shard's machine up to date. Most epochs change nothing for it, and must not cost a log entry.
+fn missing_commands(topology: &Topology, shard: ShardId, machine: &Machine) -> Vec<Command> {
+    let Some(placed) = topology.shard(shard) else { return Vec::new() };
+    let map = topology.has_migrated().then(|| topology.slot_map(shard)).filter(|map| {
+        let differs = |known: &SlotMap| *known != SlotMap { epoch: known.epoch, ..map.clone() };
+        machine.slot_map().is_none_or(|known| known.epoch < map.epoch && differs(known))
+    });
+    let map = map.map(|map| MigrationCommand::SetMap(map).into());
+    if placed.is_retired() {
+        return Vec::from_iter(map);
+    }
+    let (version, settings) = (topology.version(), shard_settings(topology));
+    let (known, info) = (machine.cluster_info(), cluster_info(topology));
+    let lacks_info =
+        known.epoch <= info.epoch && (&known.owners, &known.defaults) != (&info.owners, &info.defaults);
+    let slots: Vec<_> = placed.slots.as_slice().iter().map(|range| (range.first(), range.last())).collect();
+    // After its first migration, only migrations change the slots of a shard.
+    let lacks_slots = machine.slot_epoch() == 0 && slots != machine.bounds().slots;
+    let missing = [
+        (version >= versions::MACHINE_VERSION && machine.version() < version)
+            .then_some(Command::Version(version)),
+        (machine.settings() != settings).then_some(Command::Configure(settings)),
+        (version >= versions::QUEUES && lacks_info).then(|| Command::ClusterInfo(Box::new(info))),
+        (version >= versions::BOUNDS && lacks_slots).then_some(Command::Bound(Bound::Slots(slots))),
+        map,
+    ];
+    missing.into_iter().flatten().collect()
+}
+
+/// Reconciles the shards until the node stops.
 pub async fn follow(cluster: Arc<ClusterHandle>, shards: Arc<Shards>, stopping: CancellationToken) {
-    // A proposal that is in flight when the replicas stop would wait for a leader, and delay the node's shutdown.
     stopping.run_until_cancelled(reconcile_forever(&cluster, &shards)).await;
 }
 
 async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
     let mut rounds = cluster.raft.ticks(RECONCILE_INTERVAL);
+    let (mut map_rounds, mut topologies) = (cluster.raft.ticks(SLOT_MAP_INTERVAL), cluster.watch_topology());
+    // Proposals are not awaited, so that a shard without a quorum does not keep the others fenced.
+    let mut in_flight = BTreeMap::new();
     loop {
-        if is_initializing(cluster, shards) {
-            sleep(INITIAL_RECONCILE_INTERVAL).await;
-        } else {
-            rounds.tick().await;
-        }
-        // The topology may be stale until then, and old settings must not be restored.
-        if !cluster.raft.has_caught_up() {
+        let is_full_round = tokio::select! {
+            biased;
+            _ = rounds.tick() => true,
+            () = sleep(INITIAL_RECONCILE_INTERVAL), if is_initializing(cluster, shards) => true,
+            _ = map_rounds.tick(), if cluster.topology().has_migrated() => false,
+            Ok(()) = topologies.changed() => false,
+        };
+        let topology = cluster.topology();
+        if topology.has_migrated() {
+            shards.clients.retain(|shard| !topology.is_shard_removed(shard));
+        } else if !is_full_round {
             continue;
         }
+        in_flight.retain(|shard, proposal: &mut SubmitFuture| {
+            let ended = proposal.now_or_never();
+            if let Some(Err(error)) = &ended {
+                tracing::warn!(%shard, %error, "could not apply cluster settings to shard; will retry");
+            }
+            ended.is_none()
+        });
         for replica in shards.host.led_replicas() {
-            // Read for each shard: a CONFIG SET during the proposals to the previous one must not be undone.
-            let topology = cluster.topology();
-            let wanted = shard_settings(&topology);
-            let shard = replica.shard();
-            // A proposal could outlast such a shard, and would hold up the others until it times out.
-            if topology.shard(shard).is_some_and(|shard| shard.is_retired())
-                || topology.is_shard_removed(shard)
-            {
-                continue;
+            // Read for each shard: a CONFIG SET in the meantime must not be undone.
+            let (topology, shard) = (cluster.topology(), replica.shard());
+            let mut commands = replica.with_machine(|machine| missing_commands(&topology, shard, machine));
+            if is_full_round && cluster.raft.has_caught_up() && !in_flight.contains_key(&shard) {
+                commands.extend(policies::suspensions(&replica, &topology));
+            } else {
+                // Settings have no epoch, so a stale topology would restore old ones. A slot map has one, and is urgent.
+                commands.retain(|command| matches!(command, Command::Migration(_)));
             }
-            let version = topology.version();
-            let slots = (version >= versions::BOUNDS).then(|| slots_of(&topology, shard));
-            let missing = replica.with_machine(|machine: &Machine| {
-                // After its first migration, only migrations change the slots of a shard.
-                let slots =
-                    slots.filter(|slots| machine.slot_epoch() == 0 && *slots != machine.bounds().slots);
-                let settings = (machine.settings() != wanted).then_some(Command::Configure(wanted));
-                let is_behind = version >= versions::MACHINE_VERSION && machine.version() < version;
-                [
-                    is_behind.then_some(Command::Version(version)),
-                    settings,
-                    policies::cluster_info_for(machine, &topology),
-                    slots.map(|slots| Command::Bound(Bound::Slots(slots))),
-                ]
-            });
-            for command in missing.into_iter().flatten() {
-                // Every migration changes the cluster's info, which lists all slot ranges, in every shard.
-                if !matches!(command, Command::ClusterInfo(_)) {
-                    tracing::info!(%shard, wanted = ?command, "applying cluster settings to shard");
-                }
-                if let Err(error) = shards.clients.propose(shard, command).await {
-                    tracing::warn!(%shard, %error, "could not apply cluster settings to shard; will retry");
-                }
+            if !commands.is_empty() {
+                in_flight.insert(shard, shards.clients.submit(shard, commands));
             }
-            policies::reconcile_suspensions(shards, &replica, &topology).await;
         }
     }
 }
@@ -103,7 +132,76 @@ fn is_initializing(cluster: &ClusterHandle, shards: &Shards) -> bool {
         || (shards.version() >= versions::BOUNDS && cluster.raft.replicas().iter().any(lacks_slots))
 }
 
-fn slots_of(topology: &Topology, shard: ShardId) -> Vec<(Slot, Slot)> {
-    let ranges = topology.shard(shard).into_iter().flat_map(|shard| shard.slots.as_slice());
-    ranges.map(|range| (range.first(), range.last())).collect()
+#[cfg(test)]
+mod tests {
+    use rivermark_cluster::command::Bootstrap;
+    use rivermark_cluster::{self as cluster, Command as Change, Node, NodeState, Setting, Step};
+    use rivermark_commands::{Batch, PartBuilder};
+    use rivermark_types::{NodeId, SessionId, UnixMillis};
+
+    use super::*;
+
+    const SHARD: ShardId = ShardId::new(1);
+
+    fn metadata_at(version: u32) -> cluster::Machine {
+        let (rpc_address, resp_address) = ("host:1".to_owned(), "host:2".to_owned());
+        let (id, resp_tls_address, http_address) = (NodeId::new(1), String::new(), String::new());
+        let node =
+            Node { id, rpc_address, resp_address, resp_tls_address, http_address, state: NodeState::Active };
+        let bootstrap = Bootstrap { cluster_id: 1, nodes: vec![node], shards: 2, replication: 1 };
+        let mut metadata = cluster::Machine::new();
+        metadata.apply(&Change::BootstrapAt { bootstrap, version });
+        metadata.apply(&Change::MarkBootstrapped([SHARD, ShardId::new(2)].into()));
+        metadata
+    }
+
+    /// Applies the missing commands, and returns their names.
+    fn reconcile(topology: &Topology, machine: &mut Machine) -> String {
+        let mut names = Vec::new();
+        for command in missing_commands(topology, SHARD, machine) {
+            let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+            part.push(&command);
+            machine.apply(&Batch { stamp: UnixMillis::new(1), parts: vec![part.finish()] });
+            names.extend(format!("{command:?}").split('(').next().map(str::to_owned));
+        }
+        assert_eq!(missing_commands(topology, SHARD, machine), []);
+        names.join(" ")
+    }
+
+    #[test]
+    fn a_new_shard_gets_what_the_version_allows() {
+        for (version, expected) in
+            [(1, ""), (2, "Bound"), (3, "Version Bound"), (8, "Version ClusterInfo Bound")]
+        {
+            let topology = metadata_at(version).topology();
+            assert_eq!(
+                reconcile(&topology, &mut Machine::new(Settings::default())),
+                expected,
+                "version {version}"
+            );
+            assert_eq!(missing_commands(&topology, ShardId::new(3), &Machine::new(Settings::default())), []);
+        }
+    }
+
+    #[test]
+    fn only_a_change_that_concerns_the_shard_costs_a_command() {
+        let (mut metadata, mut machine) = (metadata_at(8), Machine::new(Settings::default()));
+        let first = metadata.topology();
+        reconcile(&first, &mut machine);
+        let slots = first.shards()[&SHARD].slots.clone();
+        let steps = vec![Step::BeginMigration { source: SHARD, target: ShardId::new(2), slots }];
+        let mut previous = Arc::clone(&first);
+        for (change, expected) in [
+            (Change::TakeSteps { epoch: first.epoch(), steps }, "Migration"),
+            (Change::SetSettings([(Setting::PipelineOrder, 1)].into()), ""),
+            (Change::SetSettings([(Setting::StreamNodeMaxEntries, 7)].into()), "Configure"),
+            (Change::RaiseVersion { version: 9, supported_by: [NodeId::new(1)].into() }, "Version"),
+            (Change::AbortMigration(first.epoch() + 1), "Migration"),
+        ] {
+            previous = metadata.topology();
+            metadata.apply(&change).into_result().expect("it is valid");
+            assert_eq!(reconcile(&metadata.topology(), &mut machine), expected, "{change:?}");
+        }
+        assert_eq!(reconcile(&previous, &mut machine), "", "a stale topology raises no fence");
+    }
 }

@@ -33,7 +33,7 @@ async fn enforce_changed_limits(node: &Node, pairs: &[(Bytes, Bytes)]) {
 
 /// Runs a command with the services that it needs. All earlier requests of the connection are answered.
 pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answer {
-    let Node { config, cluster, shards, access, clients, telemetry, lifetime, saves, .. } = node;
+    let Node { config, cluster, shards, clients, telemetry, lifetime, saves, .. } = node;
     let view = config.address_view_at(client.local().port());
     let result = match command {
         NodeCommand::ConfigGet(patterns) => Ok(config_command::get(config, &cluster.topology(), &patterns)),

@@ -16,8 +16,8 @@ use rivermark_raft::Need;
 use rivermark_types::limits::DEFAULT_POLICIES_MAX;
 use rivermark_types::versions;
 
-use crate::cluster::policies::cluster_info;
 use crate::cluster::reply::internal;
+use crate::cluster::settings::cluster_info;
 use crate::execute::config_command::as_partly_applied;
 use crate::node::{Node, upgrade};
 

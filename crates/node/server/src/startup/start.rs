@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clients::access::retire_connections_of_deleted_users;
-use crate::cluster::{outbox, settings, slot_maps};
+use crate::cluster::{outbox, settings};
 use crate::connection::listener::{accept, accept_tls};
 use crate::health::serving;
 use crate::http::{self, console};
@@ -157,7 +157,6 @@ fn spawn_loops(node: &Arc<Node>, services: &TaskTracker) {
     let Node { cluster, shards, access, clients, telemetry, memory, health_monitor, lifetime, .. } = &**node;
     let stopping = &lifetime.stopping;
     services.spawn(settings::follow(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
-    services.spawn(slot_maps::follow(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
     services.spawn(retire_connections_of_deleted_users(
         Arc::clone(cluster),
         Arc::clone(access),

@@ -87,7 +87,9 @@ pub async fn complete_upgrade(cluster: &impl Upgradable, need: Need) -> Result<(
             }
             Ok(_) if may_wait(PEERS_UP_TIMEOUT + ROUTERS_KNOWN_AFTER) => {}
             Ok(_) => {
-                return Err("all nodes have just started, and may not know every router: try again".to_owned());
+                return Err(
+                    "all nodes have just started, and may not know every router: try again".to_owned()
+                );
             }
             Err(_) if versions.nodes.values().any(Option::is_none) && may_wait(PEERS_UP_TIMEOUT) => {}
             Err(reason) => return Err(reason),

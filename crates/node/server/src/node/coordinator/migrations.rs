@@ -20,8 +20,7 @@ use rivermark_types::ShardId;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::handle::ClusterHandle;
-use crate::cluster::policies::cluster_info;
-use crate::cluster::settings::shard_settings;
+use crate::cluster::settings::{cluster_info, shard_settings};
 use crate::cluster::shards::Shards;
 
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
