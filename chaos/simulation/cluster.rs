@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::atomic::{AtomicI64, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -66,6 +66,8 @@ pub struct ClusterSpec {
     pub is_resharded: bool,
     /// Whether a stream of several chunks is renamed. Each chunk must fit into a segment of the log.
     pub has_large_move: bool,
+    /// The version that the nodes support at first.
+    pub version: u32,
 }
 
 impl ClusterSpec {
@@ -100,6 +102,7 @@ pub struct Machine {
     pub id: u64,
     pub spec: ClusterSpec,
     rpc_port: AtomicU16,
+    protocol_version: AtomicU32,
     topology: Mutex<Arc<Topology>>,
     /// What its replicas of stream shards know about migrations, as last seen.
     pub slot_states: Mutex<BTreeMap<ShardId, SlotState>>,
@@ -148,6 +151,7 @@ impl Machine {
             id,
             spec,
             rpc_port: RPC_PORT.into(),
+            protocol_version: spec.version.into(),
             disk,
             history,
             power_cut,
@@ -199,6 +203,22 @@ impl Machine {
     /// Takes effect at the next start.
     pub fn set_rpc_port(&self, port: u16) {
         self.rpc_port.store(port, Ordering::Relaxed);
+    }
+
+    /// Takes effect at the next start.
+    pub fn set_protocol_version(&self, version: u32) {
+        self.protocol_version.store(version, Ordering::Relaxed);
+    }
+
+    pub fn protocol_version(&self) -> u32 {
+        self.protocol_version.load(Ordering::Relaxed)
+    }
+
+    /// The cluster versions in its running replicas and its topology.
+    pub fn versions(&self) -> Vec<u32> {
+        let replicas: Vec<_> = self.running.lock().iter().filter_map(Weak::upgrade).collect();
+        let of_shards = replicas.iter().map(|of| of.with_machine(rivermark_stream::Machine::version));
+        of_shards.chain([self.topology().version()]).collect()
     }
 
     pub fn rpc_address(&self) -> String {
@@ -257,6 +277,10 @@ impl Machine {
         self.violation.lock().clone()
     }
 
+    pub fn report(&self, violation: String) {
+        self.violation.lock().get_or_insert(violation);
+    }
+
     /// Its replicas as last seen.
     pub fn replicas(&self) -> Vec<ReplicaStatus> {
         self.disk.lock().replicas.clone()
@@ -266,7 +290,7 @@ impl Machine {
     pub fn check_invariants(&self, when: &str) {
         let replicas: Vec<_> = self.running.lock().iter().filter_map(Weak::upgrade).collect();
         if let Some(what) = broken_invariant(&replicas, self.files()) {
-            self.violation.lock().get_or_insert(format!("{when}, on {}, {what}", name(self.id)));
+            self.report(format!("{when}, on {}, {what}", name(self.id)));
         }
     }
 
@@ -292,7 +316,7 @@ impl Machine {
             format!("at {:?}, {} {what}", turmoil::sim_elapsed().unwrap_or_default(), name(self.id))
         });
         if let Some(violation) = self.disk.lock().observe(replicas).or(of_history) {
-            self.violation.lock().get_or_insert(violation);
+            self.report(violation);
         }
     }
 
@@ -352,7 +376,7 @@ impl Machine {
             snapshot_log_bytes: 2 * KIB,
             scrub: if self.spec.scrubs { SCRUB } else { ScrubOptions::OFF },
             compare_every: if self.spec.is_observed { COMPARE_EVERY } else { Duration::ZERO },
-            protocol_version: rivermark_types::versions::PROTOCOL_VERSION,
+            protocol_version: self.protocol_version(),
             cache: None,
             history: self.spec.history.options,
             streams: self.spec.history.streams(),

@@ -57,6 +57,7 @@ pub fn run(arguments: GrowthArguments) -> Result<()> {
         pipeline_order: PipelineOrder::Default,
         history: HistorySizes::new(arguments.seed),
         zones: 3,
+        version: rivermark_types::versions::PROTOCOL_VERSION,
         is_observed: false,
         is_resharded: false,
         has_large_move: false,

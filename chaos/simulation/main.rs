@@ -28,6 +28,7 @@ mod resharding;
 mod run;
 mod scenario;
 mod trials;
+mod upgrade;
 mod users;
 mod world;
 

@@ -29,6 +29,11 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
+    /// For a scenario. Only the first fault of a run may be a directory copy.
+    pub fn without_copies(world: &World) -> Self {
+        Self { next: world.now(), copy: None }
+    }
+
     /// Injects a fault, if it is time for one. Must be called at every tick.
     pub fn inject(&mut self, world: &mut World) {
         let now = world.now();

@@ -58,6 +58,7 @@ impl Plan {
             pipeline_order,
             history,
             zones: 0,
+            version: rivermark_types::versions::PROTOCOL_VERSION,
             is_observed: true,
             is_resharded: resharding::is_in_seed(seed),
             // Its log segments would take most of `maxdisk`.

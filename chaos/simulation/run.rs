@@ -31,6 +31,7 @@ use crate::resharding::scans::Scanner;
 use crate::resharding::{Resharder, pipelines};
 use crate::scenario::Scenario;
 use crate::trials::{Trials, hash_tags};
+use crate::upgrade::{self, after_version_2};
 use crate::world::{CLIENTS, Requests, TICK, World, new_sim};
 use crate::{final_checks, fingerprint, idempotence, memory_limit, users};
 
@@ -233,16 +234,15 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     tasks.spawn_local(run_probes(Rc::clone(&shared), Arc::clone(&recorder), Rc::clone(&requests)));
     let watching = Rc::clone(&shared);
     let is_over = move || watching.are_faults_over();
-    tasks.spawn_local(Rc::clone(&trials).run(is_over.clone()));
+    tasks.spawn_local(after_version_2(shared.machines.clone(), Rc::clone(&trials).run(is_over.clone())));
     if let Some(backups) = backups.clone() {
-        tasks.spawn_local(backups.run(is_over.clone()));
+        tasks.spawn_local(after_version_2(shared.machines.clone(), backups.run(is_over.clone())));
     }
-    if let Some(scanner) = scanner {
-        tasks.spawn_local(scanner.run(is_over));
-    }
+    let _ = scanner.map(|scanner| tasks.spawn_local(scanner.run(is_over)));
     tasks.spawn_local(run_operators(Rc::clone(&shared), mover, resharder, requests));
     let is_over = || shared.are_faults_over();
     let copying = idempotence::copy_streams(shared.plan.spec, is_over);
+    let copying = after_version_2(shared.machines.clone(), copying);
     let (limited_users, copies, ()) =
         join3(users::create(nodes, is_over), copying, archive.run(is_over)).await;
     while let Some(ended) = tasks.join_next().await {
@@ -341,6 +341,9 @@ async fn run_operators(
     requests: Rc<Requests>,
 ) {
     let moving = async {
+        if let Some(Scenario::Upgrade(_)) = shared.plan.scenario {
+            upgrade::finish(shared.machines.clone()).await;
+        }
         loop {
             match shared.stage.get() {
                 Stage::Scenario(Scenario::InterruptedGoal) => mover.scale_on_request(&requests.scale).await,

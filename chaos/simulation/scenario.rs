@@ -13,10 +13,12 @@ mod lagging;
 mod migration;
 mod outage;
 mod rollback;
+mod upgrade;
 
 use std::time::Duration;
 
 use rand::seq::index::sample;
+use rivermark_oracle::keyspace::PipelineOrder;
 use rivermark_raft::{RaftRole, ReplicaStatus};
 use rivermark_types::ShardId;
 
@@ -57,6 +59,8 @@ pub enum Scenario {
     CalmResharding,
     WithheldImage,
     CutOffRouter,
+    /// From this version.
+    Upgrade(u32),
 }
 
 impl Scenario {
@@ -89,6 +93,7 @@ impl Scenario {
                     .or_else(|| in_turn(&[Self::CutOffRouter, Self::WithheldImage], 10, 8));
                 of_resharding.filter(|_| resharding::is_in_seed(seed))
             })
+            .or_else(|| crate::upgrade::old_version(seed).map(Self::Upgrade))
     }
 
     /// Adjusts a cluster's parameters to the scenario's needs.
@@ -102,6 +107,9 @@ impl Scenario {
             Self::HistoryRot => ClusterSpec { history: spec.history.cold(), scrubs: true, ..spec },
             Self::WithheldImage => ClusterSpec { nodes: 5, replication: 5, shards: 1, ..spec },
             Self::CutOffRouter => ClusterSpec { nodes: 4, replication: 3, shards: 2, ..spec },
+            // Version 2 has no such setting.
+            Self::Upgrade(2) => ClusterSpec { version: 2, pipeline_order: PipelineOrder::Default, ..spec },
+            Self::Upgrade(version) => ClusterSpec { version, ..spec },
             _ => spec,
         }
     }
@@ -146,6 +154,7 @@ impl Scenario {
             Self::CalmResharding => migration::grow_and_shrink(world),
             Self::WithheldImage => lagging::withhold_the_image(world),
             Self::CutOffRouter => lagging::cut_off_a_router(world),
+            Self::Upgrade(old) => upgrade::replace_each_node(world, old),
         }?;
         world.heal();
         wait(world, SETTLE_TIME)?;

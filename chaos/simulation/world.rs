@@ -9,12 +9,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rivermark_fs::{CrashOptions, Unsynced};
+use rivermark_types::versions::PROTOCOL_VERSION;
 use turmoil::{Builder, Sim};
 
 use crate::cluster::{Machine, latest_topology, name};
-use crate::determinism;
 use crate::history::power::{PowerCut, Trigger};
 use crate::resharding::{self, progress::MigrationLog};
+use crate::{determinism, upgrade};
 
 /// The time resolution of the network, and of the clocks of all programs.
 pub const TICK: Duration = Duration::from_millis(2);
@@ -118,6 +119,9 @@ impl World {
     /// # Errors
     /// The clients have failed, or a node has shown a violation.
     pub fn step(&mut self) -> Result<bool, String> {
+        if self.machines[0].spec.version < PROTOCOL_VERSION {
+            upgrade::check_versions(&self.machines);
+        }
         self.machines.iter().find_map(|machine| machine.violation()).map_or(Ok(()), Err)?;
         for change in self.migration_log.observe(latest_topology(&self.machines)) {
             self.log(&change);

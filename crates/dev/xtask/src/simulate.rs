@@ -15,9 +15,9 @@ pub const PROGRAM: &str = "simulation";
 /// function. By default it looks the function up at run time, which fails in a statically linked program.
 const DIRECT_GETRANDOM: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
 /// The seeds that a change must pass, together with those in `chaos/simulation/quick.rs`: most of the first 20, one for each
-/// scenario that those lack, three with work queues, and five that reshard. They are two steps, because one would approach its timeout while the other tests take the CPU.
+/// scenario that those lack, three with work queues, five that reshard, and two upgrades. They are two steps, because one would approach its timeout while the other tests take the CPU.
 const SEEDS: [&str; 2] =
-    ["1,4,6,7,8,9,11,12,13,14,658,662", "15,16,17,18,19,21,26,31,36,38,41,46,355,363,660,668"];
+    ["1,4,6,7,8,9,11,12,13,14,658,662,850", "15,16,17,18,19,21,26,31,36,38,41,46,355,363,660,668,853"];
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
