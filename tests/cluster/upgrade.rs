@@ -606,6 +606,19 @@ fn stay_at_version_8(old: &Path) {
 }
 
 #[test]
+fn finish_upgrade_sees_a_router_of_every_release() {
+    for_builds(|release| release.protocol_version != 2, finish_upgrade_beside_a_router);
+}
+
+fn finish_upgrade_beside_a_router(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 3, 1);
+    cluster.start_router();
+    replace_all(&mut cluster, &binary());
+    let output = cluster.operate(&["finish-upgrade"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("router 100 runs an earlier"), "{output:?}");
+}
+
+#[test]
 fn finish_upgrade_names_what_runs_an_earlier_release() {
     for_builds(|release| release.protocol_version == 2, finish_upgrade);
 }

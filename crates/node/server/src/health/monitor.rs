@@ -12,6 +12,7 @@ use rivermark_cluster::{NodeState, Topology};
 use rivermark_config::{Config, Role};
 use rivermark_raft::{ReplicaStatus, offload};
 use rivermark_shards::stored_by;
+use rivermark_types::versions::FIRST;
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
 use rivermark_wire::peer::{self as wire, Router, StatusRequest, StatusResponse};
@@ -167,7 +168,7 @@ impl HealthMonitor {
             clients: self.clients.count() as u64,
             clock_ahead_ms: raft.clock_ahead_ms(),
             detours: raft.relayed_peers().into_iter().map(NodeId::get).collect(),
-            routers: self.routers.recent(),
+            routers: self.known_routers(),
             vitals: Some(pressure.into()),
             open_to_all: self.config.is_open_to_all(),
             replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
@@ -259,6 +260,17 @@ impl HealthMonitor {
         join_all(requests).await.into_iter().collect()
     }
 
+    /// Routers of the first release do not describe themselves, so only their ids are known, and the status omits them.
+    pub fn known_routers(&self) -> Vec<Router> {
+        let mut routers = self.routers.recent();
+        for node in self.cluster.raft.earliest_routers().into_iter().map(NodeId::get) {
+            if routers.iter().all(|router| router.node != node) {
+                routers.push(Router { node, protocol_version: FIRST, ..Router::default() });
+            }
+        }
+        routers
+    }
+
     /// This node's description in status requests, if it is a router.
     fn as_router(&self) -> Option<Router> {
         let addresses = (self.config.role == Role::Router).then(|| self.config.advertised())?;
@@ -342,7 +354,7 @@ fn all_routers(
     let reported = responses.values().flatten().flat_map(|answer| answer.routers.iter().cloned());
     let statuses: BTreeSet<RouterStatus> = this
         .into_iter()
-        .chain(reported)
+        .chain(reported.filter(|router| router.protocol_version != FIRST))
         .map(|router| RouterStatus {
             id: router.node,
             resp_address: router.resp_address,

@@ -29,7 +29,7 @@ impl Upgradable for HealthMonitor {
         if versions.cluster < needed {
             let supported = |node: &NodeId| (*node, self.cluster.raft.protocol_version(*node));
             versions.nodes = topology.nodes().keys().map(supported).collect();
-            versions.routers = self.routers.recent();
+            versions.routers = self.known_routers();
         }
         Ok(versions)
     }
@@ -68,7 +68,7 @@ pub fn needed_by_step(step: &Step) -> u32 {
 /// # Errors
 /// The cluster lacks the version. A request that only prefers it goes ahead.
 pub async fn prepare(node: &Node, need: Need, keys: Vec<StreamKey>) -> Result<(), ReplyError> {
-    // Routers of the first release are not known, and a command that they support must not stop them.
+    // A command that the first release knows does not end the option to go back to it.
     if matches!(need, Need::Preferred(_)) && node.shards.version() == versions::FIRST {
         return Ok(());
     }
@@ -93,7 +93,7 @@ pub async fn complete_on_demand(node: Arc<Node>) {
             rounds.tick().await;
             let is_configured =
                 config.history_memory.get() > 0 || config.maxdisk.get() > 0 || !config.zone.trim().is_empty();
-            // Only an operator may stop routers of the first release: see `prepare`.
+            // A lack of memory does not end the option to go back to the first release.
             let is_needed = memory.is_short() && shards.version() > versions::FIRST;
             let need = if !versions::RELEASED.contains(&shards.version()) && cluster.leads_metadata() {
                 Need::Required(with_history)

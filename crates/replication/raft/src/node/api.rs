@@ -184,6 +184,12 @@ impl RaftNode {
         (node == self.options.node_id).then_some(self.options.protocol_version).or_else(of_peer)
     }
 
+    /// The processes of release 0.1.0 that follow this node's topology and are not in it.
+    pub fn earliest_routers(&self) -> BTreeSet<NodeId> {
+        let callers = self.discovery.contacts.callers().into_iter().filter(|caller| caller.process == 0);
+        callers.map(|caller| caller.node).filter(|node| self.view.topology().node(*node).is_none()).collect()
+    }
+
     pub fn scrub_counters(&self) -> Arc<ScrubCounters> {
         Arc::clone(&self.scrub_counters)
     }

@@ -116,8 +116,8 @@ fn target(versions: &Versions, need: Need) -> Result<u32, String> {
         }
     }
     for Router { node, protocol_version, .. } in &versions.routers {
-        // Routers of version 2 report zero, and earlier ones do not report at all.
-        match (*protocol_version).max(2) {
+        // Routers of version 2 report zero.
+        match if *protocol_version == 0 { 2 } else { *protocol_version } {
             supported if supported >= least => most = most.min(supported),
             _ if matches!(need, Need::Required(_)) => {}
             _ => {
@@ -148,6 +148,7 @@ mod tests {
         for case @ (cluster, second, router, need, expected) in [
             (1, 2, None, Required(2), 2),
             (1, 9, Some(0), Required(2), 2),
+            (1, 9, Some(1), Required(2), 9),
             (1, 9, None, Required(2), 9),
             (2, 8, None, Required(3), 8),
             (2, 10, None, Preferred(3), 9),
