@@ -136,7 +136,7 @@ fn is_initializing(cluster: &ClusterHandle, shards: &Shards) -> bool {
 mod tests {
     use rivermark_cluster::command::Bootstrap;
     use rivermark_cluster::{self as cluster, Command as Change, Node, NodeState, Setting, Step};
-    use rivermark_commands::{Batch, PartBuilder};
+    use rivermark_commands::{Batch, NoBlobs, PartBuilder};
     use rivermark_types::{NodeId, SessionId, UnixMillis};
 
     use super::*;
@@ -161,7 +161,8 @@ mod tests {
         for command in missing_commands(topology, SHARD, machine) {
             let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
             part.push(&command);
-            machine.apply(&Batch { stamp: UnixMillis::new(1), parts: vec![part.finish()] });
+            let batch = Batch { stamp: UnixMillis::new(1), parts: vec![part.finish()] };
+            machine.try_apply(&batch, &NoBlobs).expect("nothing is cold");
             names.extend(format!("{command:?}").split('(').next().map(str::to_owned));
         }
         assert_eq!(missing_commands(topology, SHARD, machine), []);
