@@ -3,6 +3,7 @@
 
 mod crates;
 mod cycles;
+mod default_arms;
 mod dependencies;
 mod executables;
 mod generated;

@@ -3,8 +3,7 @@
 //! Commands enter the Raft log in this form, never as RESP text, so replicas cannot disagree about the grammar.
 //! XREADGROUP, which Redis calls a read, changes pending entries and is therefore a command.
 //!
-//! A new command is a variant of [`Command`], and the compiler then asks for its tag, its keys and the shards
-//! it goes to, all in this file. Its arguments are in a file of `command/`.
+//! The arguments of a command are in a file of `command/`, and its properties in `command/properties.rs`.
 
 mod bound;
 mod claiming;
@@ -17,16 +16,16 @@ mod load;
 mod migration;
 mod moves;
 mod outbox;
+mod properties;
 mod queue;
 mod reading;
 mod settings;
 mod slice;
 mod transaction;
 
-use rivermark_types::{DatabaseIndex, EntryId, ShardId, StreamKey};
+use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 
 use crate::codec::wire_enum;
-use crate::request_keys::{Keys, RequestKeys};
 
 pub use bound::Bound;
 pub use claiming::{ClaimReply, DeliveryTime, Force, NackMode, XAutoClaim, XClaim, XNack};
@@ -39,6 +38,7 @@ pub use load::{Load, StreamCounters, StreamTotals};
 pub use migration::{MigrationCommand, Route, SlotMap};
 pub use moves::{MemoryCheck, Move, MoveKind, MoveTarget, MoveWatermarks, Reservation, Scope};
 pub use outbox::{DeliveryPath, InboxMessage, MessageId, OutboxCommand, ShardPair};
+pub use properties::{CommandSpread, Fence, Slicing};
 pub use queue::{ClusterInfo, QueueCommand};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
 pub use settings::Settings;
@@ -92,7 +92,7 @@ pub enum Command {
     /// Records the cluster version in the shard. It never decreases.
     Version(u32),
     /// What a leader proposes in place of a command that needs this range of lost entries, so that the session has no gap. It
-    /// changes nothing. Needs `versions::HISTORY`.
+    /// changes nothing.
     Refused(EntryId, EntryId),
     /// A slice of a command that reads or removes many entries or keys.
     Slice(Box<Slice>),
@@ -102,7 +102,7 @@ pub enum Command {
     Outbox(Box<OutboxCommand>),
     /// A command about policies or dead letters.
     Queue(Box<QueueCommand>),
-    /// Replaces what the shard knows of the cluster's metadata. Needs `versions::QUEUES`.
+    /// Replaces what the shard knows of the cluster's metadata.
     ClusterInfo(Box<ClusterInfo>),
     /// A step of a migration of slots.
     Migration(Box<MigrationCommand>),
@@ -155,144 +155,5 @@ wire_enum! {
         64 => Transaction(transaction),
         65 => Outbox(command),
         ; formerly 37 => crate::codec::legacy_configure,
-    }
-}
-
-/// The shards that must execute a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CommandSpread {
-    /// The shard that owns the command's only key.
-    OneKey(Command),
-    /// One shard, which must own all keys of the command, because it accesses them atomically.
-    Together(Command),
-    /// One shard, which must own all keys of the steps.
-    Transaction(Transaction),
-    /// Each shard, for the keys that it owns.
-    Delete(Vec<StreamKey>),
-    /// Each shard, for the streams that it owns.
-    ReadGroup(XReadGroup),
-    /// Every shard.
-    Everywhere(Command),
-    /// The shard that the command names.
-    Shard(ShardId, Command),
-}
-
-impl Command {
-    /// Includes watched keys, but not those inside outbox messages.
-    pub fn keys(&self) -> RequestKeys<'_> {
-        RequestKeys::new(match self {
-            Self::XAdd(command) => Keys::One(Some(&command.key)),
-            Self::XTrim(command) => Keys::One(Some(&command.key)),
-            Self::XDel(command) => Keys::One(Some(&command.key)),
-            Self::XSetId(command) => Keys::One(Some(&command.key)),
-            Self::XGroupCreate(command) => Keys::One(Some(&command.target.key)),
-            Self::XGroupSetId(command) => Keys::One(Some(&command.target.key)),
-            Self::XGroupDestroy(target) => Keys::One(Some(&target.key)),
-            Self::XGroupCreateConsumer(target) | Self::XGroupDelConsumer(target) => {
-                Keys::One(Some(&target.key))
-            }
-            Self::XReadGroup(command) => Keys::ReadGroup(command.streams.iter()),
-            Self::XAck(command) => Keys::One(Some(&command.target.key)),
-            Self::XClaim(command) => Keys::One(Some(&command.target.key)),
-            Self::XAutoClaim(command) => Keys::One(Some(&command.target.key)),
-            Self::XDelEx(command) => Keys::One(Some(&command.key)),
-            Self::XAckDel(command) => Keys::One(Some(&command.target.key)),
-            Self::XNack(command) => Keys::One(Some(&command.target.key)),
-            Self::XCfgSet(command) => Keys::One(Some(&command.key)),
-            Self::XIdmpRecord(command) => Keys::One(Some(&command.key)),
-            Self::Delete(keys) => Keys::List(keys.iter()),
-            Self::Expire(command) => Keys::One(Some(&command.key)),
-            Self::Persist(key) => Keys::One(Some(key)),
-            Self::Rename(command) => Keys::Two([&command.from, &command.to].into_iter()),
-            Self::Copy(command) => Keys::Two([&command.from, &command.to].into_iter()),
-            Self::Restore(command) => Keys::One(Some(&command.key)),
-            Self::Slice(slice) => match &**slice {
-                Slice::DeleteConsumer(target) => Keys::One(Some(&target.key)),
-                Slice::Trim { trim, .. } => Keys::One(Some(&trim.key)),
-                Slice::Flush { .. } => Keys::One(None),
-                Slice::Read { read, .. } => Keys::ReadGroup(read.streams.iter()),
-            },
-            Self::Load(command) => Keys::One(Some(&command.key)),
-            Self::Queue(command) => Keys::One(Some(command.key())),
-            Self::FlushDatabase(_)
-            | Self::FlushAll
-            | Self::Configure(_)
-            | Self::Bound(_)
-            | Self::ClusterInfo(_)
-            | Self::Migration(_)
-            | Self::Refused(..)
-            | Self::Version(_) => Keys::One(None),
-            Self::Transaction(transaction) => transaction.keys(),
-            Self::Outbox(command) => command.keys(),
-        })
-    }
-
-    /// The commands that Redis flags as `denyoom`. An outbox message is never refused once it is posted, because its
-    /// sender has already committed to it.
-    pub fn needs_memory(&self) -> bool {
-        match self {
-            Self::XAdd(_)
-            | Self::XSetId(_)
-            | Self::XGroupCreate(_)
-            | Self::XGroupCreateConsumer(_)
-            | Self::Copy(_)
-            | Self::Restore(_)
-            | Self::Load(_) => true,
-            Self::Transaction(transaction) => transaction.needs_memory(),
-            Self::Outbox(command) => match &**command {
-                OutboxCommand::Post { own, others, .. } => {
-                    let mut others = others.iter().flat_map(|(_, part)| Transaction::unpack(part));
-                    own.needs_memory() || others.any(|part| part.needs_memory())
-                }
-                OutboxCommand::PostStream(_, moved) | OutboxCommand::BeginMove { moved, .. } => {
-                    moved.kind == MoveKind::Copy
-                }
-                _ => false,
-            },
-            _ => false,
-        }
-    }
-
-    pub fn spread(self) -> CommandSpread {
-        match self {
-            Self::Delete(keys) => CommandSpread::Delete(keys),
-            Self::XReadGroup(read) => CommandSpread::ReadGroup(read),
-            Self::Transaction(transaction) => CommandSpread::Transaction(transaction),
-            Self::Outbox(ref command) => CommandSpread::Shard(command.shard(), self),
-            Self::Slice(ref slice) if matches!(**slice, Slice::Flush { .. }) => {
-                CommandSpread::Everywhere(self)
-            }
-            Self::Rename(_) | Self::Copy(_) | Self::Slice(_) => CommandSpread::Together(self),
-            Self::FlushDatabase(_)
-            | Self::FlushAll
-            | Self::Configure(_)
-            | Self::Bound(_)
-            | Self::ClusterInfo(_)
-            | Self::Migration(_)
-            | Self::Refused(..)
-            | Self::Version(_) => CommandSpread::Everywhere(self),
-            Self::XAdd(_)
-            | Self::XTrim(_)
-            | Self::XDel(_)
-            | Self::XSetId(_)
-            | Self::XGroupCreate(_)
-            | Self::XGroupSetId(_)
-            | Self::XGroupDestroy(_)
-            | Self::XGroupCreateConsumer(_)
-            | Self::XGroupDelConsumer(_)
-            | Self::XAck(_)
-            | Self::XClaim(_)
-            | Self::XAutoClaim(_)
-            | Self::XDelEx(_)
-            | Self::XAckDel(_)
-            | Self::XNack(_)
-            | Self::XCfgSet(_)
-            | Self::XIdmpRecord(_)
-            | Self::Expire(_)
-            | Self::Persist(_)
-            | Self::Queue(_)
-            | Self::Load(_)
-            | Self::Restore(_) => CommandSpread::OneKey(self),
-        }
     }
 }

@@ -19,6 +19,7 @@ mod blobs;
 mod effect;
 mod request_keys;
 mod state_machine;
+mod table;
 mod tally;
 
 pub use batch::{Batch, Part, PartOutcome};
@@ -29,7 +30,7 @@ pub use effect::Effect;
 pub use fields::{Entries, Fields};
 pub use outcome::{Outcome, Rejection};
 pub use query::Query;
-pub use request_keys::RequestKeys;
+pub use request_keys::{Reach, RequestKeys};
 pub use state_machine::{
     Answer, Applied, ApplyError, Attempt, DeferredDrop, Image, ImageLookup, MachineKind, Pieces, SlotImage,
     StateMachine,

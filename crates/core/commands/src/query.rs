@@ -1,21 +1,21 @@
 //! Queries: reads, which change nothing. The leader serves them behind a read barrier, or they run as steps
 //! of a transaction.
 //!
-//! A new query is a variant of [`Query`], and the compiler then asks for its tag, its keys and the shards it goes
-//! to, all in this file. Its arguments are in a file of `query/`.
+//! The arguments of a query are in a file of `query/`, and its properties in `query/properties.rs`.
 
 mod inspecting;
 mod keyspace;
+mod properties;
 mod reading;
 
 use rivermark_types::{DatabaseIndex, GroupName, ShardId, Slot, StreamKey};
 
 use crate::codec::wire_enum;
 use crate::command::{FirstEntry, MemoryCheck, MessageId};
-use crate::request_keys::{Keys as KeysOf, RequestKeys};
 
 pub use inspecting::{PendingRange, PendingSummary, XInfoConsumers, XInfoStreamFull};
 pub use keyspace::{DeadlineForm, KeyProperty, Keys, KeysInSlot, Property, Scan, TimeToLive};
+pub use properties::{QuerySpread, Total};
 pub use reading::{Direction, GroupsExist, ReadFrom, XRange, XRangeByScore, XRead};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,124 +122,5 @@ wire_enum! {
         68 => MoveWatermarks,
         69 => Drained { epoch },
         70 => SlotEpoch(epoch),
-    }
-}
-
-/// The shards that must answer a query.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum QuerySpread {
-    /// The shard that owns the query's only key.
-    OneKey(Query),
-    /// The shard that owns this slot.
-    Slot(Slot, Query),
-    /// The shard that the query names.
-    Shard(ShardId, Query),
-    /// Each shard, for the streams that it owns.
-    Read(XRead),
-    /// Each shard, for the streams that it owns.
-    GroupsExist(GroupsExist),
-    /// Each shard, for the keys that it owns.
-    Exists(Vec<StreamKey>),
-    /// Each shard, for the keys that it owns.
-    KeyVersions(Vec<StreamKey>),
-    /// Every shard.
-    Everywhere(Query, Total),
-}
-
-/// How the outcomes of all shards are combined.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Total {
-    Sum,
-    /// The keys of all shards, concatenated.
-    Keys,
-    /// The sum for each database.
-    Counts,
-}
-
-impl Query {
-    pub fn keys(&self) -> RequestKeys<'_> {
-        RequestKeys::new(match self {
-            Self::XLen(key) | Self::XInfoStream(key) | Self::XInfoGroups(key) | Self::KeyType(key) => {
-                KeysOf::One(Some(key))
-            }
-            Self::XRange(query) | Self::XRangeDelayed(query) => KeysOf::One(Some(&query.key)),
-            Self::XRangeByScore(query) => KeysOf::One(Some(&query.key)),
-            Self::XRead(query) => KeysOf::Read(query.streams.iter()),
-            Self::XPendingSummary(query) => KeysOf::One(Some(&query.key)),
-            Self::XPendingRange(query) => KeysOf::One(Some(&query.key)),
-            Self::Dump(key) | Self::XInfoPolicy(key, _) => KeysOf::One(Some(key)),
-            Self::KeyProperty(query) => KeysOf::One(Some(&query.key)),
-            Self::XInfoStreamFull(query) => KeysOf::One(Some(&query.key)),
-            Self::XInfoConsumers(query) => KeysOf::One(Some(&query.key)),
-            Self::GroupsExist(query) => KeysOf::List(query.keys.iter()),
-            Self::Exists(keys) | Self::KeyVersions(keys) | Self::Admission { keys, .. } => {
-                KeysOf::List(keys.iter())
-            }
-            Self::TimeToLive(query) => KeysOf::One(Some(&query.key)),
-            Self::Keys(_)
-            | Self::Scan(_)
-            | Self::KeyCount(_)
-            | Self::KeyspaceCounts
-            | Self::CountKeysInSlot(_)
-            | Self::Receipt(_)
-            | Self::ReadBatch(_)
-            | Self::Reservation(_)
-            | Self::MoveWatermarks
-            | Self::Drained { .. }
-            | Self::SlotEpoch(_)
-            | Self::KeysInSlot(_) => KeysOf::One(None),
-        })
-    }
-
-    /// The keys that count as hits or misses. As in Redis, WATCH and MEMORY USAGE count none, and XREADGROUP counts its
-    /// keys itself.
-    pub fn keys_read(&self) -> RequestKeys<'_> {
-        match self {
-            Self::GroupsExist(_)
-            | Self::KeyVersions(_)
-            | Self::Admission { .. }
-            | Self::KeyProperty(KeyProperty { property: Property::MemoryBytes, .. }) => {
-                RequestKeys::new(KeysOf::One(None))
-            }
-            _ => self.keys(),
-        }
-    }
-
-    pub fn spread(self) -> QuerySpread {
-        match self {
-            Self::XRead(read) => QuerySpread::Read(read),
-            Self::GroupsExist(exist) => QuerySpread::GroupsExist(exist),
-            Self::Exists(keys) => QuerySpread::Exists(keys),
-            Self::KeyVersions(keys) => QuerySpread::KeyVersions(keys),
-            Self::Keys(_) => QuerySpread::Everywhere(self, Total::Keys),
-            Self::KeyCount(_)
-            | Self::ReadBatch(_)
-            | Self::MoveWatermarks
-            | Self::Drained { .. }
-            | Self::SlotEpoch(_) => QuerySpread::Everywhere(self, Total::Sum),
-            Self::KeyspaceCounts => QuerySpread::Everywhere(self, Total::Counts),
-            Self::Receipt(message_id) => QuerySpread::Shard(message_id.shard_pair.from, self),
-            Self::Reservation(message_id) => QuerySpread::Shard(message_id.shard_pair.to, self),
-            Self::Admission { shard, .. } => QuerySpread::Shard(shard, self),
-            Self::Scan(Scan { from, .. }) => QuerySpread::Slot(from.slot(), self),
-            Self::CountKeysInSlot(slot) | Self::KeysInSlot(KeysInSlot { slot, .. }) => {
-                QuerySpread::Slot(slot, self)
-            }
-            Self::XLen(_)
-            | Self::XRange(_)
-            | Self::XRangeByScore(_)
-            | Self::XRangeDelayed(_)
-            | Self::XInfoPolicy(..)
-            | Self::XPendingSummary(_)
-            | Self::XPendingRange(_)
-            | Self::XInfoStream(_)
-            | Self::XInfoStreamFull(_)
-            | Self::XInfoGroups(_)
-            | Self::XInfoConsumers(_)
-            | Self::KeyType(_)
-            | Self::TimeToLive(_)
-            | Self::Dump(_)
-            | Self::KeyProperty(_) => QuerySpread::OneKey(self),
-        }
     }
 }

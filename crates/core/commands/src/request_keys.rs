@@ -2,21 +2,27 @@
 
 use std::slice::Iter;
 
-use rivermark_types::StreamKey;
+use rivermark_types::{DatabaseIndex, KeyPosition, Slot, StreamKey};
 
-use crate::command::{GroupReadFrom, Step};
+use crate::command::{GroupReadFrom, Transaction};
 use crate::query::ReadFrom;
 
-/// The keys of a command or query, in the order given, including repeats.
-pub struct RequestKeys<'a>(Keys<'a>);
-
-impl<'a> RequestKeys<'a> {
-    pub(crate) fn new(keys: Keys<'a>) -> Self {
-        Self(keys)
-    }
+/// The keys that a request may read or change. It waits while a move has reserved one of them.
+pub enum Reach<'a> {
+    /// Those that it names.
+    Named,
+    /// The watched keys, and those of each step.
+    Steps(&'a Transaction),
+    /// All of a database, or of every database.
+    Database(Option<DatabaseIndex>),
+    /// Those of a database that match a pattern, from a position on.
+    Matching(DatabaseIndex, KeyPosition, Option<&'a [u8]>),
+    InSlot(Slot),
 }
 
-pub(crate) enum Keys<'a> {
+/// The keys of a command or query, in the order given, including repeats.
+pub enum RequestKeys<'a> {
+    Keyless,
     One(Option<&'a StreamKey>),
     Two(std::array::IntoIter<&'a StreamKey, 2>),
     List(Iter<'a, StreamKey>),
@@ -29,22 +35,19 @@ impl<'a> Iterator for RequestKeys<'a> {
     type Item = &'a StreamKey;
 
     fn next(&mut self) -> Option<&'a StreamKey> {
-        match &mut self.0 {
-            Keys::One(key) => key.take(),
-            Keys::Two(keys) => keys.next(),
-            Keys::List(keys) => keys.next(),
-            Keys::Read(streams) => streams.next().map(|(key, _)| key),
-            Keys::ReadGroup(streams) => streams.next().map(|(key, _)| key),
-            Keys::Nested(keys) => keys.next(),
+        match self {
+            Self::Keyless => None,
+            Self::One(key) => key.take(),
+            Self::Two(keys) => keys.next(),
+            Self::List(keys) => keys.next(),
+            Self::Read(streams) => streams.next().map(|(key, _)| key),
+            Self::ReadGroup(streams) => streams.next().map(|(key, _)| key),
+            Self::Nested(keys) => keys.next(),
         }
     }
 }
 
-impl Step {
-    pub fn keys(&self) -> RequestKeys<'_> {
-        match self {
-            Self::Command(command) => command.keys(),
-            Self::Query(query) => query.keys(),
-        }
-    }
+#[inline]
+pub(crate) fn one(key: &StreamKey) -> RequestKeys<'_> {
+    RequestKeys::One(Some(key))
 }

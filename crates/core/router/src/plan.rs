@@ -53,19 +53,21 @@ pub enum Unroutable {
 /// a transaction, [`plan_move`] for RENAME and COPY, and [`GroupReadSequence`] for XREADGROUP with a budget.
 pub fn plan_command(command: Command, topology: &Topology) -> Result<Plan<Command>, Unroutable> {
     match command.spread() {
-        CommandSpread::OneKey(command) | CommandSpread::Together(command) => {
+        CommandSpread::Owner => {
             let shard = only_shard(command.keys().map(StreamKey::slot), topology)?;
             Ok(single_shard(shard, command))
         }
         CommandSpread::Transaction(transaction) => {
-            let parts = plan_transaction(transaction, topology)?.parts;
+            let parts = plan_transaction(transaction.clone(), topology)?.parts;
             let [(shard, only)] = parts.try_into().map_err(|_| Unroutable::CrossShard)?;
             Ok(single_shard(shard, Command::Transaction(only)))
         }
-        CommandSpread::Shard(shard, command) => Ok(single_shard(shard, command)),
-        CommandSpread::Delete(keys) => Ok(join(by_shard(keys, topology)?, Command::Delete, |_| Rule::Sum)),
+        CommandSpread::Shard(shard) => Ok(single_shard(shard, command)),
+        CommandSpread::Delete(keys) => {
+            Ok(join(by_shard(keys.iter().cloned(), topology)?, Command::Delete, |_| Rule::Sum))
+        }
         CommandSpread::ReadGroup(read) => plan_group_read(read, topology),
-        CommandSpread::Everywhere(command) => {
+        CommandSpread::Everywhere => {
             // A shard that is about to get its first slots must have the settings by then.
             let is_setting = matches!(command, Command::Configure(_) | Command::ClusterInfo(_));
             let targets =
@@ -83,34 +85,15 @@ pub fn sole_owner(command: &Command, topology: &Topology) -> Option<ShardId> {
 }
 
 /// A budget cannot be divided among shards beforehand.
-fn plan_group_read(read: XReadGroup, topology: &Topology) -> Result<Plan<Command>, Unroutable> {
+fn plan_group_read(read: &XReadGroup, topology: &Topology) -> Result<Plan<Command>, Unroutable> {
     let keys = read.streams.iter().map(|(key, _)| key.clone()).collect();
-    let XReadGroup {
-        group,
-        consumer,
-        count,
-        budget,
-        claim_min_idle_ms,
-        acknowledgement,
-        streams,
-        connection,
-    } = read;
-    let shares = by_shard(streams, topology)?;
+    let (shares, budget) = (by_shard(read.streams.iter().cloned(), topology)?, read.budget);
     if shares.len() > 1 && budget != ReadBudget::UNLIMITED {
         return Err(Unroutable::CrossShard);
     }
     let part = |streams| {
-        let (group, consumer) = (group.clone(), consumer.clone());
-        Command::XReadGroup(XReadGroup {
-            group,
-            consumer,
-            count,
-            budget,
-            claim_min_idle_ms,
-            acknowledgement,
-            streams,
-            connection,
-        })
+        let (group, consumer) = (read.group.clone(), read.consumer.clone());
+        Command::XReadGroup(XReadGroup { group, consumer, streams, ..*read })
     };
     Ok(join(shares, part, |positions| Rule::Streams { positions, keys, budget }))
 }
@@ -121,33 +104,33 @@ fn plan_group_read(read: XReadGroup, topology: &Topology) -> Result<Plan<Command
 /// [`Unroutable::NoShards`].
 pub fn plan_query(query: Query, topology: &Topology) -> Result<Plan<Query>, Unroutable> {
     match query.spread() {
-        QuerySpread::OneKey(query) => {
+        QuerySpread::Owner => {
             let shard = only_shard(query.keys().map(StreamKey::slot), topology)?;
             Ok(single_shard(shard, query))
         }
-        QuerySpread::Slot(slot, query) => Ok(single_shard(owner(slot, topology)?, query)),
-        QuerySpread::Shard(shard, query) => Ok(single_shard(shard, query)),
+        QuerySpread::OfSlot(slot) => Ok(single_shard(owner(slot, topology)?, query)),
+        QuerySpread::Shard(shard) => Ok(single_shard(shard, query)),
         // Each shard reads with the full budget; the excess is dropped when the parts are joined.
-        QuerySpread::Read(XRead { count, budget, streams }) => {
+        QuerySpread::Read(&XRead { count, budget, ref streams }) => {
             let keys = streams.iter().map(|(key, _)| key.clone()).collect();
             let part = |streams| Query::XRead(XRead { count, budget, streams });
-            Ok(join(by_shard(streams, topology)?, part, |positions| Rule::Streams {
-                positions,
-                keys,
-                budget,
-            }))
+            let shares = by_shard(streams.iter().cloned(), topology)?;
+            Ok(join(shares, part, |positions| Rule::Streams { positions, keys, budget }))
         }
         QuerySpread::GroupsExist(GroupsExist { group, keys }) => {
-            let all = keys.clone();
             let part = |keys| Query::GroupsExist(GroupsExist { group: group.clone(), keys });
-            Ok(join(by_shard(keys, topology)?, part, |_| Rule::AllDone { keys: all }))
+            Ok(join(by_shard(keys.iter().cloned(), topology)?, part, |_| Rule::AllDone {
+                keys: keys.clone(),
+            }))
         }
-        QuerySpread::Exists(keys) => Ok(join(by_shard(keys, topology)?, Query::Exists, |_| Rule::Sum)),
+        QuerySpread::Exists(keys) => {
+            Ok(join(by_shard(keys.iter().cloned(), topology)?, Query::Exists, |_| Rule::Sum))
+        }
         QuerySpread::KeyVersions(keys) => {
             let versions = |positions| Rule::Versions { positions };
-            Ok(join(by_shard(keys, topology)?, Query::KeyVersions, versions))
+            Ok(join(by_shard(keys.iter().cloned(), topology)?, Query::KeyVersions, versions))
         }
-        QuerySpread::Everywhere(query, total) => to_each(
+        QuerySpread::Everywhere(total) => to_each(
             &query,
             owners(topology).collect(),
             match total {

@@ -8,18 +8,14 @@
 mod deletion;
 mod ordinary;
 
-use std::collections::BTreeSet;
-
 use rivermark_cluster::versions;
 use rivermark_commands::command::{
-    NewEntryId, ReadBudget, ReadProgress, References, Slice, Trim, TrimPrecision, XAckDel, XAdd, XDel,
-    XDelEx, XReadGroup, XTrim,
+    ReadBudget, ReadProgress, References, Slice, Slicing, Trim, TrimPrecision, XAdd, XReadGroup, XTrim,
 };
 use rivermark_commands::fields::EntriesBuilder;
 use rivermark_commands::outcome::{StreamClaims, StreamEntries};
 use rivermark_commands::{Command, Outcome};
-use rivermark_types::limits::SLICE_ENTRIES;
-use rivermark_types::{EntryId, KeyPosition};
+use rivermark_types::EntryId;
 
 use crate::plan::route::needs_new_plan;
 use crate::plan::streams::{joined, unclaimed};
@@ -29,27 +25,7 @@ const REMOVAL_SLICES_MAX: u32 = 16 * 1024;
 
 /// Whether [`in_slices`] splits this command.
 pub fn needs_slices(command: &Command) -> bool {
-    match command {
-        Command::XAutoClaim(claim) => claim.count > SLICE_ENTRIES,
-        Command::XReadGroup(read) => read_needs_slices(read),
-        // A duplicate entry does not trim, and its outcome does not show that it was a duplicate.
-        Command::XAdd(XAdd { id: NewEntryId::Idempotent(_), .. }) => false,
-        Command::XAdd(XAdd { trim: Some(trim), .. }) | Command::XTrim(XTrim { trim, .. }) => {
-            trim.references != References::Keep
-        }
-        Command::XGroupDelConsumer(_) | Command::FlushDatabase(_) => true,
-        Command::XDel(XDel { ids, .. })
-        | Command::XDelEx(XDelEx { ids, .. })
-        | Command::XAckDel(XAckDel { ids, .. }) => ids.len() > deletion::SLICE_IDS,
-        _ => false,
-    }
-}
-
-/// A stream that is named twice makes the reads depend on each other.
-fn read_needs_slices(read: &XReadGroup) -> bool {
-    let keys = || read.streams.iter().map(|(key, _)| key).collect::<BTreeSet<_>>();
-    [read.count, read.budget.entries].into_iter().flatten().all(|count| count > SLICE_ENTRIES)
-        && keys().len() == read.streams.len()
+    !matches!(command.slicing(), Slicing::Whole)
 }
 
 /// Why a command has no outcome.
@@ -74,27 +50,24 @@ pub async fn in_slices<E, F>(
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    if !needs_slices(&command) {
-        return propose(command).await.map_err(SliceError::FirstSlice);
-    }
     let supports_slices = cluster_version >= versions::SLICES;
-    let result = match command {
-        Command::XAutoClaim(whole) => ordinary::claim(whole, propose).await,
-        whole @ (Command::XDel(_) | Command::XDelEx(_) | Command::XAckDel(_))
-            if cluster_version >= versions::HISTORY =>
-        {
-            return deletion::delete(whole, propose).await;
+    let result = match command.slicing() {
+        Slicing::Claim(whole) => ordinary::claim(whole.clone(), propose).await,
+        Slicing::Ids if cluster_version >= versions::HISTORY => {
+            return deletion::delete(command, propose).await;
         }
-        Command::XReadGroup(whole) if supports_slices => read(whole, propose).await,
-        Command::XReadGroup(
-            whole @ XReadGroup { budget: ReadBudget::UNLIMITED, claim_min_idle_ms: None, .. },
-        ) => ordinary::read(whole, propose).await,
-        Command::XAdd(whole) if supports_slices => add(whole, propose).await,
-        whole if supports_slices => return remove(whole, propose).await,
-        Command::XTrim(whole) if drops_without_limit(&whole.trim) => {
-            return ordinary::trim(whole, propose).await;
+        Slicing::Read(whole) if supports_slices => read(whole.clone(), propose).await,
+        Slicing::Read(whole @ XReadGroup { budget: ReadBudget::UNLIMITED, claim_min_idle_ms: None, .. }) => {
+            ordinary::read(whole.clone(), propose).await
         }
-        whole => propose(whole).await,
+        Slicing::Add(whole) if supports_slices => add(whole.clone(), propose).await,
+        Slicing::Removal(first) if supports_slices => return remove(first, propose).await,
+        Slicing::Removal(Slice::Trim { trim, .. }) if drops_without_limit(&trim.trim) => {
+            return ordinary::trim(trim, propose).await;
+        }
+        Slicing::Whole | Slicing::Ids | Slicing::Read(_) | Slicing::Add(_) | Slicing::Removal(_) => {
+            propose(command).await
+        }
     };
     result.map_err(SliceError::FirstSlice)
 }
@@ -112,7 +85,7 @@ where
     let added = propose(Command::XAdd(whole)).await?;
     if let (Outcome::EntryId(_), Some(trim)) = (&added, trim) {
         // The entry is stored, and an error would make the client add it again. The next trim removes any leftovers.
-        let _ = remove(Command::XTrim(trim), propose).await;
+        let _ = remove(Slice::Trim { trim, from: EntryId::MIN }, propose).await;
     }
     Ok(added)
 }
@@ -166,11 +139,11 @@ impl ReadAccumulator {
     }
 }
 
-async fn remove<E, F>(whole: Command, propose: impl Fn(Command) -> F) -> Result<Outcome, SliceError<E>>
+async fn remove<E, F>(first: Slice, propose: impl Fn(Command) -> F) -> Result<Outcome, SliceError<E>>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    let (mut command, mut total, mut slices) = (first_removal(whole), 0, 0);
+    let (mut command, mut total, mut slices) = (Command::Slice(Box::new(first)), 0, 0);
     loop {
         match propose(command).await {
             Ok(Outcome::Unfinished { removed, next, .. }) => {
@@ -189,21 +162,12 @@ where
     }
 }
 
-fn first_removal(whole: Command) -> Command {
-    Command::Slice(Box::new(match whole {
-        Command::XGroupDelConsumer(target) => Slice::DeleteConsumer(target),
-        Command::XTrim(trim) => Slice::Trim { trim, from: EntryId::MIN },
-        Command::FlushDatabase(database) => Slice::Flush { database, from: KeyPosition::START },
-        other => return other,
-    }))
-}
-
 /// The unsliced command that removes the rest, in case the slices never finish.
 fn last_removal(next: Slice) -> Command {
     match next {
         Slice::DeleteConsumer(target) => Command::XGroupDelConsumer(target),
         Slice::Trim { trim, .. } => Command::XTrim(trim),
-        other => Command::Slice(Box::new(other)),
+        Slice::Flush { .. } | Slice::Read { .. } => Command::Slice(Box::new(next)),
     }
 }
 

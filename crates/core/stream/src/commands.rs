@@ -7,11 +7,11 @@ mod migration;
 mod outbox;
 pub(crate) mod queue;
 pub(crate) mod rename;
-mod transaction;
+pub(crate) mod transaction;
 mod version;
 mod xack;
 mod xadd;
-pub(crate) mod xautoclaim;
+mod xautoclaim;
 mod xcfgset;
 mod xclaim;
 mod xdel;
@@ -22,17 +22,22 @@ mod xreadgroup;
 mod xsetid;
 mod xtrim;
 
-use rivermark_commands::BlobResult;
-use rivermark_commands::Tally;
+use std::slice::from_ref;
+
 use rivermark_commands::command::{Command, Route, Settings, Slice};
 use rivermark_commands::outcome::{Outcome, Rejection};
-use rivermark_types::{StreamKey, UnixMillis, versions};
+use rivermark_commands::{BlobResult, Tally, table};
+use rivermark_types::limits::SLICE_ENTRIES;
+use rivermark_types::{ShardId, Slot, StreamKey, UnixMillis, versions};
 
 use crate::bounds::Bounds;
+use crate::cost;
 use crate::effect::Effects;
 use crate::keyspace::{Keyspace, StreamMut, Watchers};
 use crate::migration::MigrationState;
+use crate::needs::demand::Demands;
 use crate::outbox::CrossShardState;
+use crate::queries::View;
 use crate::queues::QueueState;
 use crate::stream::blob::BlobContext;
 use crate::version::Version;
@@ -55,6 +60,12 @@ pub(crate) struct Change<'a> {
 impl Change<'_> {
     pub fn version(&self) -> u32 {
         self.version.get(self.bounds)
+    }
+
+    /// The shard that owns a slot, as far as the log has said. There is a slot map from the cluster's first migration on.
+    pub fn owner(&self, slot: Slot) -> Option<ShardId> {
+        let owners = self.migration.map.as_ref().map_or(&self.queues.cluster.owners, |map| &map.owners);
+        owners[..owners.partition_point(|(first, _)| *first <= slot)].last().map(|(_, shard)| *shard)
     }
 
     /// Whether WATCH notices a change that leaves the entries and the deadline as they are.
@@ -120,56 +131,89 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> BlobResult<Ou
     if change.keyspace.first_expired(change.stamp).is_some() {
         command.keys().for_each(|key| change.expire(key));
     }
-    Ok(match command {
-        Command::XAdd(arguments) => xadd::apply(change, arguments)?,
-        Command::XTrim(arguments) => xtrim::apply(change, arguments)?,
-        Command::XDel(arguments) => xdel::apply(change, arguments)?,
-        Command::XSetId(arguments) => xsetid::apply(change, arguments)?,
-        Command::XGroupCreate(arguments) => xgroup::create(change, arguments)?,
-        Command::XGroupSetId(arguments) => xgroup::set_id(change, arguments)?,
-        Command::XGroupDestroy(target) => xgroup::destroy(change, target),
-        Command::XGroupCreateConsumer(target) => xgroup::create_consumer(change, target),
-        Command::XGroupDelConsumer(target) => xgroup::delete_consumer(change, target),
-        Command::XReadGroup(arguments) => xreadgroup::apply(change, arguments)?,
-        Command::XAck(arguments) => xack::apply(change, arguments)?,
-        Command::XClaim(arguments) => xclaim::apply(change, arguments)?,
-        Command::XAutoClaim(arguments) => xautoclaim::apply(change, arguments)?,
-        Command::XDelEx(arguments) => xdelex::delete(change, arguments)?,
-        Command::XAckDel(arguments) => xdelex::acknowledge(change, arguments)?,
-        Command::XNack(arguments) => xnack::apply(change, arguments)?,
-        Command::XCfgSet(arguments) => xcfgset::configure(change, arguments),
-        Command::XIdmpRecord(arguments) => xcfgset::record(change, arguments)?,
-        Command::Rename(arguments) => rename::rename(change, arguments),
-        Command::Copy(arguments) => rename::copy(change, arguments),
-        Command::Restore(arguments) => rename::restore(change, arguments),
-        Command::Load(arguments) => load::apply(change, arguments)?,
-        Command::Slice(slice) => match &**slice {
-            Slice::DeleteConsumer(target) => xgroup::delete_consumer_slice(change, target),
-            Slice::Trim { trim, from } => xtrim::apply_slice(change, trim, *from)?,
-            Slice::Flush { database, from } => keys::flush_slice(change, *database, *from),
-            Slice::Read { read, progress } => xreadgroup::apply_slice(change, read, *progress)?,
-        },
-        Command::Delete(keys) => keys::delete(change, keys),
-        Command::Expire(arguments) => expire::expire(change, arguments),
-        Command::Persist(key) => expire::persist(change, key),
-        Command::FlushDatabase(database) => keys::flush_database(change, *database),
-        Command::FlushAll => keys::flush_all(change),
-        Command::Configure(settings) => {
-            *change.settings = *settings;
-            Outcome::Done
-        }
-        Command::Bound(bound) => {
-            change.bounds.set(bound, change.stamp);
-            Outcome::Done
-        }
-        Command::Refused(first, last) => Outcome::Rejected(Rejection::EntriesDamaged(*first, *last)),
-        Command::Version(version) => version::raise_version(change, *version)?,
-        Command::Transaction(transaction) => transaction::apply(change, transaction)?,
-        Command::Outbox(arguments) => outbox::apply(change, arguments)?,
-        Command::Queue(command) => queue::apply(change, command)?,
-        Command::Migration(command) => migration::apply(change, command)?,
-        Command::ClusterInfo(info) => queue::set_cluster_info(change, info),
-    })
+    execute(change, command)
+}
+
+table! {
+    columns {
+        fn execute(change: &mut Change<'_>, command: &Command) -> BlobResult<Outcome>;
+        /// The estimated work, in [steps](crate::cost).
+        pub(crate) fn steps(view: &View<'_>, command: &Command) -> u64;
+        /// Adds the entries that it may read, so that cold ones can be fetched first.
+        pub(crate) fn demand<'a>(view: &View<'_>, demands: &mut Demands<'a>, command: &'a Command) -> ();
+    }
+    match command {
+        Command::XAdd(it) =>
+            xadd::apply(change, it), it.trim.map_or(0, |trim| cost::of_trim(view, &it.key, &trim)), demands.on(&it.key).add(it);
+        Command::XTrim(it) =>
+            xtrim::apply(change, it), cost::of_trim(view, &it.key, &it.trim), demands.on(&it.key).trim(&it.trim);
+        Command::XDel(it) => xdel::apply(change, it), it.ids.len() as u64, demands.on(&it.key).delete(&it.ids);
+        Command::XDelEx(it) =>
+            xdelex::delete(change, it), cost::of_deletion(view, &it.key, &it.ids, it.references),
+            demands.on(&it.key).delete(&it.ids);
+        Command::XAckDel(it) =>
+            xdelex::acknowledge(change, it), cost::of_deletion(view, &it.target.key, &it.ids, it.references),
+            demands.on(&it.target.key).delete(&it.ids);
+        Command::XSetId(it) => xsetid::apply(change, it), 1, demands.on(&it.key).set_last_id(it.last_id);
+        Command::XGroupCreate(it) => xgroup::create(change, it), 1, demands.on(&it.target.key).set_cursor(&it.start);
+        Command::XGroupSetId(it) => xgroup::set_id(change, it), 1, demands.on(&it.target.key).set_cursor(&it.start);
+        Command::XGroupDestroy(it) => Ok(xgroup::destroy(change, it)), 1, demands.on(&it.key).changes_groups = true;
+        Command::XGroupCreateConsumer(it) => Ok(xgroup::create_consumer(change, it)), 1, ();
+        Command::XGroupDelConsumer(it) =>
+            Ok(xgroup::delete_consumer(change, it)), cost::of_pending(view, it), demands.on(&it.key).changes_groups = true;
+        Command::XReadGroup(it) =>
+            xreadgroup::apply(change, it), cost::of_group_read(view, it), demands.group_read(it, u64::MAX);
+        Command::XAck(it) => xack::apply(change, it), it.ids.len() as u64, demands.on(&it.target.key).acknowledge(&it.ids);
+        Command::XClaim(it) => xclaim::apply(change, it), it.ids.len() as u64, demands.on(&it.target.key).claim(it);
+        Command::XAutoClaim(it) =>
+            xautoclaim::apply(change, it), it.count.min(cost::of_pending(view, &it.target)), xautoclaim::demand(demands, it);
+        Command::XNack(it) =>
+            xnack::apply(change, it), it.ids.len() as u64, demands.on(&it.target.key).fail(&it.target.group, &it.ids);
+        Command::XCfgSet(it) => Ok(xcfgset::configure(change, it)), 1, ();
+        Command::XIdmpRecord(it) => xcfgset::record(change, it), 1, demands.on(&it.key).ids.push(from_ref(&it.entry));
+        Command::Rename(it) => Ok(rename::rename(change, it)), 1, demands.copy(&it.from, &it.to);
+        Command::Copy(it) => Ok(rename::copy(change, it)), 1, demands.copy(&it.from, &it.to);
+        Command::Restore(it) => Ok(rename::restore(change, it)), 1, ();
+        Command::Load(it) => load::apply(change, it), 1, demands.on(&it.key).load(it);
+        Command::Delete(keys) => Ok(keys::delete(change, keys)), keys.len() as u64, ();
+        Command::Expire(it) => Ok(expire::expire(change, it)), 1, ();
+        Command::Persist(key) => Ok(expire::persist(change, key)), 1, ();
+        Command::FlushDatabase(it) => Ok(keys::flush_database(change, *it)), cost::of_flush(view, *it), ();
+        Command::FlushAll => Ok(keys::flush_all(change)), 1, ();
+        // The sizes of blocks may change.
+        Command::Configure(it) => { *change.settings = *it; Ok(Outcome::Done) }, 1, demands.is_unknown = true;
+        Command::Bound(it) => { change.bounds.set(it, change.stamp); Ok(Outcome::Done) }, 1, ();
+        Command::Refused(first, last) => Ok(Outcome::Rejected(Rejection::EntriesDamaged(*first, *last))), 1, ();
+        // It may visit every block and every group.
+        Command::Version(it) => version::raise_version(change, *it), cost::of_bytes(view.keyspace.memory_bytes()), ();
+        Command::ClusterInfo(it) => Ok(queue::set_cluster_info(change, it)), 1, ();
+        // Keys may arrive, and held dead letters may be appended.
+        Command::Migration(it) => migration::apply(change, it), cost::of_migration(view, it), demands.is_unknown = true;
+        Command::Transaction(it) =>
+            transaction::apply(change, it), transaction::steps(view, it), transaction::demand(view, demands, &it.steps);
+        Command::Slice(it) => apply_slice(change, it), slice_steps(view, it), slice_demand(demands, it);
+        Command::Outbox(it) => outbox::apply(change, it), outbox::steps(view, it), outbox::demand(view, demands, it);
+        Command::Queue(it) => queue::apply(change, it), queue::steps(view, it), queue::demand(demands, it);
+    }
+}
+
+table! {
+    columns {
+        fn apply_slice(change: &mut Change<'_>, slice: &Slice) -> BlobResult<Outcome>;
+        fn slice_steps(view: &View<'_>, slice: &Slice) -> u64;
+        fn slice_demand<'a>(demands: &mut Demands<'a>, slice: &'a Slice) -> ();
+    }
+    match slice {
+        Slice::DeleteConsumer(it) =>
+            Ok(xgroup::delete_consumer_slice(change, it)), SLICE_ENTRIES, demands.on(&it.key).changes_groups = true;
+        Slice::Trim { trim, from } =>
+            xtrim::apply_slice(change, trim, *from), SLICE_ENTRIES + cost::of_groups(view, &trim.key),
+            demands.on(&trim.key).reads_everything = true;
+        Slice::Flush { database, from } => Ok(keys::flush_slice(change, *database, *from)), SLICE_ENTRIES, ();
+        Slice::Read { read, progress } =>
+            xreadgroup::apply_slice(change, read, *progress), cost::of_group_read(view, read).min(SLICE_ENTRIES),
+            demands.group_read(read, SLICE_ENTRIES);
+    }
 }
 
 /// An integer outcome, saturating at `i64::MAX`.

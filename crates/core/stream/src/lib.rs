@@ -37,7 +37,7 @@ mod version;
 
 pub use bounds::Bounds;
 pub use machine::{Applied, Machine};
-pub use migration::fence::depends_on_slots;
+
 pub use outbox::outgoing::{LeavingStream, OutboxMessage, PendingMove};
 pub use outbox::pieces::StreamPieces;
 pub use readiness::{Readiness, WaitCondition};

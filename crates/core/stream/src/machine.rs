@@ -132,7 +132,8 @@ impl Machine {
     /// Like [`Self::try_apply`], but does nothing if the batch would take more than [`LIGHT_STEPS_MAX`] steps, or may need
     /// blobs that are not in memory.
     pub(crate) fn attempt(&mut self, batch: &Batch, blobs: &dyn Blobs) -> BlobResult<LightAttempt> {
-        let Some(left) = LIGHT_STEPS_MAX.checked_sub(cost::of_decoding(batch)) else {
+        let decoding = cost::of_bytes(batch.parts.iter().map(|part| part.commands.len()).sum());
+        let Some(left) = LIGHT_STEPS_MAX.checked_sub(decoding) else {
             return Ok(LightAttempt::Heavy);
         };
         let (decoded, cached) = (DecodedBatch::new(batch), CachedOnly(blobs));
@@ -148,7 +149,7 @@ impl Machine {
         let due = self.queues.due(&self.keyspace, view.now);
         let of_alarms = due.iter().map(|due| cost::of_alarms(&view, due, commands));
         let expiring = expired.take(self.expired_max(commands)).map(|_| 1);
-        let mut steps = expiring.chain(of_alarms).chain(cost::of_each(&view, commands));
+        let mut steps = expiring.chain(of_alarms).chain(cost::of_each(&view, commands, commands::steps));
         let Some(left) = steps.try_fold(left, u64::checked_sub) else { return Ok(LightAttempt::Heavy) };
         drop(steps);
         Ok(match needs::of_batch(&view, commands, due.as_ref()) {
@@ -162,7 +163,7 @@ impl Machine {
 
     /// Whether a command by itself would take more than [`LIGHT_STEPS_MAX`] steps.
     pub fn is_heavy(&self, command: &Command) -> bool {
-        cost::of_command(&self.view(self.last_stamp, &NoBlobs), command) > LIGHT_STEPS_MAX
+        commands::steps(&self.view(self.last_stamp, &NoBlobs), command) > LIGHT_STEPS_MAX
     }
 
     /// The first release removes all expired keys at once, and replicas must agree.

@@ -73,11 +73,9 @@ impl DetachedSlots {
 
 /// The source and the id of an Attach among the commands that a shard with this slot epoch has yet to apply.
 pub(crate) fn pending_attach(commands: &[Command], slot_epoch: u64) -> Option<(ShardId, u64)> {
-    commands.iter().find_map(|command| match command {
-        Command::Migration(command) => match **command {
-            MigrationCommand::Attach { id, source, .. } if id > slot_epoch => Some((source, id)),
-            _ => None,
-        },
-        _ => None,
+    commands.iter().find_map(|command| {
+        let Command::Migration(command) = command else { return None };
+        let MigrationCommand::Attach { id, source, .. } = **command else { return None };
+        (id > slot_epoch).then_some((source, id))
     })
 }

@@ -4,7 +4,7 @@
 //! does to each stream, whatever the order, and each range is widened by what the other commands may remove. A batch for which
 //! that does not work is applied to a fork, which reads as it goes. Like a cost, the result decides no outcome.
 
-mod demand;
+pub(crate) mod demand;
 mod lost;
 mod policies;
 
@@ -19,6 +19,7 @@ use rivermark_types::limits::{
 use rivermark_types::{BlobRef, EntryId, GroupName};
 
 use self::demand::{Demand, Demands, PendingRead};
+use crate::commands::{self, transaction};
 use crate::queries::View;
 use crate::queues::Due;
 use crate::stream::Stream;
@@ -54,9 +55,10 @@ pub(crate) fn of_batch(view: &View<'_>, commands: &[Command], due: Option<&Due>)
         return Needs::Blobs(Vec::new());
     }
     let Some(parts) = demand::delivered_parts(view, commands) else { return Needs::Unknown };
-    let Some(demands) =
-        Demands::of(view, commands, &parts).and_then(|demands| demands.with_policies(view, due))
-    else {
+    let mut demands = Demands::default();
+    commands.iter().for_each(|command| commands::demand(view, &mut demands, command));
+    parts.iter().for_each(|part| transaction::demand(view, &mut demands, &part.steps));
+    let Some(demands) = demands.with_policies(view, due) else {
         return Needs::Unknown;
     };
     let mut search = Search { view, missing: BTreeSet::new(), bytes: 0, steps: 0 };

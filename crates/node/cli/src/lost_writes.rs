@@ -6,9 +6,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Context;
-use rivermark_commands::command::{
-    InboxMessage, MissingKey, NewEntryId, OutboxCommand, Step, Transaction, XAdd,
-};
+use rivermark_commands::command::{MissingKey, NewEntryId, Step, Transaction, XAdd};
 use rivermark_commands::{Batch, Command, DecodeError};
 use rivermark_output::human::utc;
 use rivermark_output::{printable, say, say_err};
@@ -61,29 +59,20 @@ struct Script {
 }
 
 impl Script {
-    fn push(&mut self, command: Command) -> Result<(), DecodeError> {
-        let transaction = match command {
-            Command::XAdd(add) => {
-                self.push_add(&add);
-                return Ok(());
-            }
-            Command::Transaction(transaction) => transaction,
-            Command::Outbox(transfer) => match *transfer {
-                OutboxCommand::Post { own, .. } => own,
-                OutboxCommand::Deliver { message: InboxMessage::Part(part), .. }
-                | OutboxCommand::Receive { part, .. } => Transaction::unpack(&part)?,
-                other => {
-                    self.others.push(format!("cross-shard: {}", describe(&other)));
-                    return Ok(());
-                }
-            },
-            other => {
-                let keys: String = other.keys().map(|key| format!("{}: ", printable(key.name()))).collect();
-                self.others.push(format!("{keys}{}", describe(&other)));
-                return Ok(());
-            }
-        };
-        transaction.steps.into_iter().try_for_each(|step| match step {
+    fn push(&mut self, mut command: Command) -> Result<(), DecodeError> {
+        let mut steps = Vec::new();
+        if let Command::XAdd(add) = &command {
+            self.push_add(add);
+        } else if command.change_transaction(|transaction| steps = std::mem::take(&mut transaction.steps)) {
+            // Its steps follow.
+        } else if let Command::Outbox(step) = &command {
+            step.part().map(Transaction::unpack).transpose()?;
+            self.others.push(format!("cross-shard: {}", describe(step)));
+        } else {
+            let keys: String = command.keys().map(|key| format!("{}: ", printable(key.name()))).collect();
+            self.others.push(format!("{keys}{}", describe(&command)));
+        }
+        steps.into_iter().try_for_each(|step| match step {
             Step::Command(command) => self.push(command),
             Step::Query(_) => Ok(()),
         })
@@ -127,7 +116,7 @@ fn describe_metadata(command: &rivermark_cluster::Command) -> String {
 mod tests {
     use bytes::Bytes;
     use rivermark_commands::Fields;
-    use rivermark_commands::command::{IdempotentId, MissingKey};
+    use rivermark_commands::command::{IdempotentId, MissingKey, OutboxCommand};
     use rivermark_types::StreamKey;
 
     use super::*;

@@ -676,22 +676,3 @@ fn deep_nesting_and_false_lengths_are_refused() {
     crate::varint::put_varint(&mut long, u64::MAX);
     assert_eq!(decode_command(&mut Reader::new(&Bytes::from(long))), Err(DecodeError::UnexpectedEnd));
 }
-
-/// A replica stops at a command that it does not know. So if you add one, raise `PROTOCOL_VERSION`
-/// (crates/core/types/src/versions.rs), call `ClusterHandle::require_version` before proposing the command, and list it
-/// here.
-#[test]
-fn every_command_belongs_to_a_version() {
-    let is_known = |tag: &u8| {
-        let unknown = DecodeError::UnknownTag { kind: "Command", tag: *tag };
-        decode_command(&mut Reader::new(&Bytes::from(vec![*tag]))) != Err(unknown)
-    };
-    let known: Vec<u8> = (0..=u8::MAX).filter(is_known).collect();
-    let first_release = (1..=18).chain(32..=41).chain([64]);
-    let version_2 = [42, 43, 44, 65];
-    let (version_3, version_5, version_6, version_8) = ([45], [46], [47, 48], [49]);
-    let later = [&version_2[..], &version_3, &version_5, &version_6, &version_8].concat();
-    let mut listed: Vec<u8> = first_release.chain(later).collect();
-    listed.sort_unstable();
-    assert_eq!(known, listed);
-}

@@ -41,10 +41,6 @@ pub struct SlotMap {
 }
 
 impl SlotMap {
-    pub fn owner(&self, slot: Slot) -> Option<ShardId> {
-        owner_of(&self.owners, slot)
-    }
-
     pub fn slot_epoch(&self, shard: ShardId) -> u64 {
         epoch_of(&self.slot_epochs, shard)
     }
@@ -82,11 +78,6 @@ wire_enum! {
         2 => Detach { id, kept },
         3 => Attach { id, source, owned },
     }
-}
-
-pub(super) fn owner_of(owners: &[(Slot, ShardId)], slot: Slot) -> Option<ShardId> {
-    let after = owners.partition_point(|(first, _)| *first <= slot);
-    after.checked_sub(1).map(|range| owners[range].1)
 }
 
 fn epoch_of(epochs: &[(ShardId, u64)], shard: ShardId) -> u64 {

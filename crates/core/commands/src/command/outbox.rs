@@ -10,7 +10,6 @@ use rivermark_types::ShardId;
 use super::{IfExists, MemoryCheck, Move, MoveTarget, Reservation, Scope, Transaction};
 use crate::codec::{wire_enum, wire_struct};
 use crate::outcome::Rejection;
-use crate::request_keys::Keys;
 
 /// A sending shard and a receiving shard. Each direction is a pair of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,31 +63,13 @@ pub enum OutboxCommand {
 }
 
 impl OutboxCommand {
-    /// The shard that applies this command.
-    pub fn shard(&self) -> ShardId {
-        match self {
-            Self::Post { from: shard, .. }
-            | Self::Collect { shard, .. }
-            | Self::Lease { shard, .. }
-            | Self::Release { shard, .. } => *shard,
-            Self::PostStream(shard_pair, _)
-            | Self::BeginMove { shard_pair, .. }
-            | Self::Expedite(shard_pair) => shard_pair.from,
-            Self::Deliver { message_id, .. }
-            | Self::Receive { message_id, .. }
-            | Self::ReceivePiece { message_id, .. } => message_id.shard_pair.to,
-            Self::Decide { message_id, .. } | Self::Acknowledge { message_id, .. } => {
-                message_id.shard_pair.from
-            }
-        }
-    }
-
-    pub(super) fn keys(&self) -> Keys<'_> {
-        match self {
-            Self::Post { own, .. } => own.keys(),
-            Self::PostStream(_, moved) | Self::BeginMove { moved, .. } => Keys::One(Some(&moved.from)),
-            _ => Keys::One(None),
-        }
+    /// The part of a transaction that it brings to its receiver.
+    pub fn part(&self) -> Option<&Bytes> {
+        let (Self::Receive { part, .. } | Self::Deliver { message: InboxMessage::Part(part), .. }) = self
+        else {
+            return None;
+        };
+        Some(part)
     }
 }
 

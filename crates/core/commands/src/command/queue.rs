@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use rivermark_types::{EntryId, ShardId, Slot, StreamKey};
 
-use super::migration::owner_of;
 use super::{Command, ConsumerRef, GroupRef, Step, Transaction, XCfgSet};
 use crate::codec::{wire_enum, wire_struct};
 use crate::fields::Fields;
@@ -83,18 +82,13 @@ impl QueueCommand {
 
     /// `None` unless an outbox message [carries a letter](Self::carries_letter). Other messages are not decoded.
     pub fn unpack_letter(part: &Bytes) -> Option<Self> {
-        match part.starts_with(&PACKED_PREFIX).then(|| Transaction::unpack(part))?.ok()?.steps.pop()? {
-            Step::Command(Command::Queue(command)) if command.carries_letter() => Some(*command),
-            _ => None,
-        }
+        let step = part.starts_with(&PACKED_PREFIX).then(|| Transaction::unpack(part))?.ok()?.steps.pop()?;
+        let Step::Command(Command::Queue(command)) = step else { return None };
+        command.carries_letter().then_some(*command)
     }
 }
 
 impl ClusterInfo {
-    pub fn owner(&self, slot: Slot) -> Option<ShardId> {
-        owner_of(&self.owners, slot)
-    }
-
     /// A copy that does not keep the buffer alive from which it was decoded.
     pub fn detached(&self) -> Self {
         let defaults = self.defaults.iter().map(DefaultPolicy::detached).collect();

@@ -1,12 +1,12 @@
 //! EXEC: several commands and queries that are applied atomically.
 
 use bytes::Bytes;
-use rivermark_types::StreamKey;
+use rivermark_types::{StreamKey, versions};
 
 use super::Command;
 use crate::codec::{DecodeError, Reader, WireValue as Wire, wire_struct};
 use crate::query::Query;
-use crate::request_keys::Keys;
+use crate::request_keys::RequestKeys;
 
 /// Arguments of EXEC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,9 +37,13 @@ impl Transaction {
         self.steps.iter().any(|step| matches!(step, Step::Command(command) if command.needs_memory()))
     }
 
-    pub(super) fn keys(&self) -> Keys<'_> {
+    pub fn version(&self) -> u32 {
+        self.steps.iter().map(Step::version).fold(versions::FIRST, u32::max)
+    }
+
+    pub(super) fn keys(&self) -> RequestKeys<'_> {
         let watched = self.watches.iter().map(|(key, _)| key);
-        Keys::Nested(Box::new(watched.chain(self.steps.iter().flat_map(Step::keys))))
+        RequestKeys::Nested(Box::new(watched.chain(self.steps.iter().flat_map(Step::keys))))
     }
 }
 
@@ -73,12 +77,12 @@ impl Wire for Step {
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         match reader.byte()? {
-            0 => match Command::decode(reader)? {
-                Command::Transaction(_) | Command::Outbox(_) | Command::Migration(_) => {
-                    Err(DecodeError::Invalid("step of a transaction"))
-                }
-                command => Ok(Self::Command(command)),
-            },
+            0 => {
+                let command = Command::decode(reader)?;
+                let is_step =
+                    !matches!(command, Command::Transaction(_) | Command::Outbox(_) | Command::Migration(_));
+                is_step.then_some(Self::Command(command)).ok_or(DecodeError::Invalid("step of a transaction"))
+            }
             1 => Query::decode(reader).map(Self::Query),
             tag => Err(DecodeError::UnknownTag { kind: "Step", tag }),
         }

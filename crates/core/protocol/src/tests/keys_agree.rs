@@ -1,9 +1,9 @@
 //! The command table and the grammar must find the same keys in a request. Access rules are checked for the
 //! keys from the table, while the shards execute the request with those from the grammar. If the two
-//! differed, a client could access a key without having permission.
+//! differed, a client could access a key without having permission. They must also agree on which commands need memory.
 
 use crate::commands::parsed::ConnectionCommand;
-use crate::commands::{CommandSpec, resolve, table};
+use crate::commands::{CommandFlags, CommandSpec, resolve, table};
 use crate::{Parsed, Request};
 use proptest::prelude::*;
 use rivermark_commands::Query;
@@ -26,6 +26,9 @@ fn check(words: &[&str]) -> Result<bool, TestCaseError> {
     let request = Request::from_arguments(words);
     let Ok(spec) = resolve(&request) else { return Ok(false) };
     let Ok(parsed) = spec.parse(&request, DatabaseIndex::default()) else { return Ok(false) };
+    if let Parsed::Command(command) = &parsed {
+        prop_assert_eq!(command.needs_memory(), spec.flags.contains(CommandFlags::DENYOOM), "{:?}", words);
+    }
     let mut expected: Vec<&[u8]> = Vec::new();
     let keys = touched(&parsed);
     if !keys.is_empty() {

@@ -1,7 +1,9 @@
 //! Plans for atomic operations across shards. They go through the outbox of the first shard.
 
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{CopyKey, Move, MoveKind, Rename, ShardPair, Step, Transaction};
+use rivermark_commands::command::{
+    CommandSpread, CopyKey, Move, MoveKind, Rename, ShardPair, Step, Transaction,
+};
 use rivermark_commands::{Command, Outcome};
 use rivermark_types::{ShardId, StreamKey};
 
@@ -45,10 +47,9 @@ pub fn plan_transaction(
     for step in transaction.steps {
         match step {
             Step::Command(command) => {
-                // It must read nothing if any of its streams lacks the group.
-                let is_group_read = matches!(command, Command::XReadGroup(_));
+                let is_indivisible = is_indivisible(&command);
                 let planned = plan_command(command, topology)?;
-                if is_group_read && planned.parts.len() > 1 {
+                if is_indivisible && planned.parts.len() > 1 {
                     return Err(Unroutable::CrossShard);
                 }
                 plan.add(planned, Step::Command);
@@ -71,12 +72,13 @@ pub fn colocated_keys(transaction: &Transaction) -> Option<(&StreamKey, &StreamK
     if !watches.is_empty() {
         return in_two_slots(watches.iter().map(|(key, _)| key).chain(steps.iter().flat_map(Step::keys)));
     }
-    steps.iter().find_map(|step| match step {
-        Step::Command(command @ (Command::Rename(_) | Command::Copy(_) | Command::XReadGroup(_))) => {
-            in_two_slots(command.keys())
-        }
-        _ => None,
-    })
+    let indivisible = |step: &&Step| matches!(step, Step::Command(command) if is_indivisible(command));
+    steps.iter().filter(indivisible).find_map(|step| in_two_slots(step.keys()))
+}
+
+/// XREADGROUP must read nothing if any of its streams lacks the group.
+fn is_indivisible(step: &Command) -> bool {
+    matches!(step.spread(), CommandSpread::Owner | CommandSpread::ReadGroup(_))
 }
 
 impl TransactionPlan {
@@ -117,11 +119,12 @@ impl StepsJoin {
 
 /// Returns the shard pair and the move, if the command is a RENAME or COPY from one shard to another.
 pub fn plan_move(command: &Command, topology: &Topology) -> Option<(ShardPair, Move)> {
-    let (from, to, if_exists, kind) = match command {
-        Command::Rename(Rename { from, to, if_exists }) => (from, to, *if_exists, MoveKind::Rename),
-        Command::Copy(CopyKey { from, to, if_exists }) => (from, to, *if_exists, MoveKind::Copy),
-        _ => return None,
+    let (&Command::Rename(Rename { ref from, ref to, if_exists })
+    | &Command::Copy(CopyKey { ref from, ref to, if_exists })) = command
+    else {
+        return None;
     };
+    let kind = if matches!(command, Command::Copy(_)) { MoveKind::Copy } else { MoveKind::Rename };
     let pair = ShardPair { from: topology.shard_of(from.slot())?, to: topology.shard_of(to.slot())? };
     (pair.from != pair.to).then(|| (pair, Move { from: from.clone(), to: to.clone(), kind, if_exists }))
 }

@@ -1,22 +1,13 @@
 //! The slot epochs that a command was planned for. They let a shard refuse a plan that a migration has outdated.
 
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{OutboxCommand, Route};
+use rivermark_commands::command::{Fence, Route};
 use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_types::ShardId;
 
 /// The route of a command that `topology` has assigned to `shard`.
 pub fn route_of(command: &Command, shard: ShardId, topology: &Topology) -> Route {
-    let mut receivers = Vec::new();
-    if let Command::Outbox(command) = command {
-        match &**command {
-            OutboxCommand::Post { others, .. } => receivers.extend(others.iter().map(|(to, _)| *to)),
-            OutboxCommand::BeginMove { shard_pair, .. } | OutboxCommand::PostStream(shard_pair, _) => {
-                receivers.push(shard_pair.to);
-            }
-            _ => {}
-        }
-    }
+    let receivers = if let Fence::CrossShard(receivers) = command.fence() { receivers } else { Vec::new() };
     let receivers = receivers.into_iter().map(|receiver| (receiver, topology.slot_epoch(receiver)));
     Route {
         slot_epoch: topology.slot_epoch(shard),

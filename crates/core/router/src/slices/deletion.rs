@@ -33,10 +33,11 @@ where
 }
 
 fn replace_ids(command: &mut Command, new: Vec<EntryId>) -> Vec<EntryId> {
-    match command {
-        Command::XDel(XDel { ids, .. })
-        | Command::XDelEx(XDelEx { ids, .. })
-        | Command::XAckDel(XAckDel { ids, .. }) => std::mem::replace(ids, new),
-        _ => unreachable!("only these commands are deletions by id"),
-    }
+    let (Command::XDel(XDel { ids, .. })
+    | Command::XDelEx(XDelEx { ids, .. })
+    | Command::XAckDel(XAckDel { ids, .. })) = command
+    else {
+        unreachable!("only these commands are sliced by their ids")
+    };
+    std::mem::replace(ids, new)
 }

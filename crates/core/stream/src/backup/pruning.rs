@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use rivermark_commands::command::{
-    DeliveryPath, InboxMessage, NewEntryId, OutboxCommand, Route, ShardPair, Step, Transaction,
+    DeliveryPath, Fence, InboxMessage, NewEntryId, OutboxCommand, Route, ShardPair, Step, Transaction,
 };
 use rivermark_commands::{
     Batch, BlobResult, Blobs, Command, Outcome, Part, PartBuilder, PartOutcome, Rejection,
@@ -90,14 +90,13 @@ impl<'a> Pruner<'a> {
 
     fn pair_of_orphan(&self, command: &Command) -> Option<ShardPair> {
         let Command::Outbox(outbox_command) = command else { return None };
-        match **outbox_command {
-            OutboxCommand::Deliver { message_id, message: InboxMessage::Part(_), .. }
-            | OutboxCommand::Receive { message_id, .. }
-            | OutboxCommand::ReceivePiece { message_id, .. } => {
-                self.ledger.is_orphan(message_id).then_some(message_id.shard_pair)
-            }
-            _ => None,
-        }
+        let (OutboxCommand::Deliver { message_id, message: InboxMessage::Part(_), .. }
+        | OutboxCommand::Receive { message_id, .. }
+        | OutboxCommand::ReceivePiece { message_id, .. }) = **outbox_command
+        else {
+            return None;
+        };
+        self.ledger.is_orphan(message_id).then_some(message_id.shard_pair)
     }
 
     fn prune(&self, part: &Part, outcome: &PartOutcome, slot_epoch: u64) -> Part {
@@ -111,12 +110,10 @@ impl<'a> Pruner<'a> {
             }
             pin(&mut command, outcome);
             // A step of the outbox needs no route, but a command that stands in for it does.
-            let route = match (commands.take_route(), &command) {
-                (_, Command::Transaction(transaction)) if *transaction == NOOP => {
-                    Route { slot_epoch, ..Route::default() }
-                }
-                (route, _) => route.unwrap_or_default(),
-            };
+            let mut route = commands.take_route().unwrap_or_default();
+            if command == Command::Transaction(NOOP) {
+                route = Route { slot_epoch, ..Route::default() };
+            }
             pruned.push_routed(&route, &command);
         }
         pruned.finish()
@@ -125,63 +122,35 @@ impl<'a> Pruner<'a> {
 
 /// The orphan keeps its message number, and a reservation ends at the same point as before.
 fn leave_out(orphan: &mut Command, outcome: &Outcome) {
-    let Command::Outbox(outbox_command) = orphan else { return };
-    match &mut **outbox_command {
-        OutboxCommand::Deliver { message: InboxMessage::Part(part), .. }
-        | OutboxCommand::Receive { part, .. } => {
-            *part = NOOP.pack();
-        }
-        OutboxCommand::ReceivePiece { .. } if matches!(outcome, Outcome::Integer(_)) => {
-            *orphan = Command::Transaction(NOOP);
-        }
-        OutboxCommand::ReceivePiece { message_id, .. } => {
-            **outbox_command = OutboxCommand::Deliver {
-                message_id: *message_id,
-                message: InboxMessage::Cancel,
-                via: DeliveryPath::OutboxRelay,
-            };
-        }
-        _ => {}
+    orphan.change_transaction(|part| *part = NOOP);
+    if let Command::Outbox(command) = orphan
+        && let OutboxCommand::ReceivePiece { message_id, .. } = **command
+    {
+        let (message, via) = (InboxMessage::Cancel, DeliveryPath::OutboxRelay);
+        *orphan = match outcome {
+            Outcome::Integer(_) => Command::Transaction(NOOP),
+            _ => OutboxCommand::Deliver { message_id, message, via }.into(),
+        };
     }
 }
 
 /// Changes a command so that it has this outcome again, although the state differs.
 fn pin(command: &mut Command, outcome: &Outcome) {
-    let is_refused = matches!(outcome, Outcome::Rejected(_) | Outcome::WatchFailed);
-    match (&mut *command, outcome) {
-        (Command::XAdd(add), Outcome::EntryId(id)) if !matches!(add.id, NewEntryId::Idempotent(_)) => {
-            add.id = NewEntryId::Exact(*id);
+    // The steps that finish cross-shard work, and leases, have effects even if their outcome is a rejection.
+    let posts = matches!(command.fence(), Fence::CrossShard(receivers) if !receivers.is_empty());
+    let has_effect = matches!(command, Command::Outbox(_)) && !posts;
+    match outcome {
+        Outcome::EntryId(id)
+            if let Command::XAdd(add) = command
+                && !matches!(add.id, NewEntryId::Idempotent(_)) =>
+        {
+            add.id = NewEntryId::Exact(*id)
         }
-        (Command::Transaction(transaction), Outcome::Transaction(outcomes)) => {
-            pin_steps(transaction, outcomes)
+        Outcome::Transaction(outcomes) | Outcome::Posted { own: outcomes, .. } => {
+            command.change_transaction(|transaction| pin_steps(transaction, outcomes));
         }
-        (Command::Outbox(outbox_command), _) => match (&mut **outbox_command, outcome) {
-            (OutboxCommand::Post { own, .. }, Outcome::Posted { own: outcomes, .. }) => {
-                pin_steps(own, outcomes)
-            }
-            (
-                OutboxCommand::Deliver { message: InboxMessage::Part(part), .. }
-                | OutboxCommand::Receive { part, .. },
-                Outcome::Transaction(outcomes),
-            ) => {
-                if let Ok(mut transaction) = Transaction::unpack(part) {
-                    pin_steps(&mut transaction, outcomes);
-                    *part = transaction.pack();
-                }
-            }
-            // The other steps have effects even if their outcome is a rejection.
-            (
-                OutboxCommand::Post { .. } | OutboxCommand::BeginMove { .. } | OutboxCommand::PostStream(..),
-                _,
-            ) if is_refused => {
-                *command = Command::Transaction(NOOP);
-            }
-            (_, Outcome::Rejected(Rejection::Skipped)) => {
-                *command = Command::Transaction(NOOP);
-            }
-            _ => {}
-        },
-        _ if is_refused => *command = Command::Transaction(NOOP),
+        Outcome::Rejected(Rejection::Skipped) => *command = Command::Transaction(NOOP),
+        Outcome::Rejected(_) | Outcome::WatchFailed if !has_effect => *command = Command::Transaction(NOOP),
         _ => {}
     }
 }

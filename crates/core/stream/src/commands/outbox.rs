@@ -3,45 +3,73 @@
 mod receiver;
 mod sender;
 
-use rivermark_commands::command::{MessageId, OutboxCommand};
+use bytes::Bytes;
+use rivermark_commands::command::{InboxMessage, MessageId, OutboxCommand, Scope, Transaction};
+use rivermark_commands::table;
 use rivermark_commands::{BlobResult, Effect, Outcome, Rejection};
 
 use super::Change;
+use super::transaction;
+use crate::cost;
+use crate::needs::demand::Demands;
 use crate::outbox::outgoing::OutboxMessage;
+use crate::queries::View;
 
-pub(super) fn apply(change: &mut Change<'_>, command: &OutboxCommand) -> BlobResult<Outcome> {
-    Ok(match command {
-        OutboxCommand::Post { from, own, others } => sender::post(change, *from, own, others)?,
-        OutboxCommand::BeginMove { shard_pair, moved, memory } => {
-            sender::begin_move(change, *shard_pair, moved, *memory)
-        }
-        OutboxCommand::PostStream(shard_pair, moved) => sender::post_stream(change, *shard_pair, moved),
-        OutboxCommand::Decide { message_id, target } => sender::decide(change, *message_id, target),
-        OutboxCommand::Acknowledge { message_id, rejection } => {
-            sender::acknowledge(change, *message_id, rejection.as_ref())
-        }
-        OutboxCommand::Deliver { message_id, message, via } => {
-            receiver::deliver(change, *message_id, message, *via)?
-        }
-        OutboxCommand::Receive { message_id, part, via } => {
-            receiver::receive(change, *message_id, part, *via)?
-        }
-        OutboxCommand::ReceivePiece { message_id, index, piece, if_exists } => {
-            receiver::receive_piece(change, *message_id, *index, piece, *if_exists)?
-        }
-        OutboxCommand::Collect { message_id, .. } => collect(change, *message_id),
-        OutboxCommand::Expedite(_) => {
-            change.effects.push(Effect::PartsOverdue);
-            Outcome::Done
-        }
-        OutboxCommand::Lease { id, scope, .. } => {
-            change.cross_shard.leases.grant(*id, scope, change.stamp);
-            let reserved = change.cross_shard.reservations.in_scope(scope);
-            reserved.map_or(Outcome::Done, |message_id| Outcome::Rejected(Rejection::Reserved(message_id)))
-        }
-        OutboxCommand::Release { id, .. } if change.cross_shard.leases.release(*id) => Outcome::Done,
-        OutboxCommand::Release { .. } => Outcome::Nil,
-    })
+const QUEUED_EXAMINED_MAX: usize = 4;
+const QUEUED_BYTES_EXAMINED_MAX: usize = 64 * 1024;
+
+table! {
+    columns {
+        pub(super) fn apply(change: &mut Change<'_>, command: &OutboxCommand) -> BlobResult<Outcome>;
+        pub(super) fn steps(view: &View<'_>, command: &OutboxCommand) -> u64;
+        /// Without the parts that it delivers, which must be decoded first.
+        pub(super) fn demand<'a>(view: &View<'_>, demands: &mut Demands<'a>, command: &'a OutboxCommand) -> ();
+    }
+    match command {
+        OutboxCommand::Post { from, own, others } =>
+            sender::post(change, *from, own, others), transaction::steps(view, own),
+            transaction::demand(view, demands, &own.steps);
+        OutboxCommand::BeginMove { shard_pair, moved, memory } =>
+            Ok(sender::begin_move(change, *shard_pair, moved, *memory)), 1, demands.copied.push(&moved.from);
+        OutboxCommand::PostStream(shard_pair, moved) => Ok(sender::post_stream(change, *shard_pair, moved)), 1, ();
+        OutboxCommand::Decide { message_id, target } => Ok(sender::decide(change, *message_id, target)), 1, ();
+        // A refused stream, which may be cold, returns to its key.
+        OutboxCommand::Acknowledge { message_id, rejection } =>
+            Ok(sender::acknowledge(change, *message_id, rejection.as_ref())), 1, demands.is_unknown |= rejection.is_some();
+        OutboxCommand::Receive { message_id, part, via } =>
+            receiver::receive(change, *message_id, part, *via), delivery_steps(view, Some(part)), ();
+        // Held dead letters may wait for the reservation that these two end. A piece may also continue a cold stream.
+        OutboxCommand::Deliver { message_id, message, via } =>
+            receiver::deliver(change, *message_id, message, *via), delivery_steps(view, command.part()),
+            demands.is_unknown |= *message == InboxMessage::Cancel && !view.cross_shard.held.is_empty();
+        OutboxCommand::ReceivePiece { message_id: id, index, piece, if_exists } =>
+            receiver::receive_piece(change, *id, *index, piece, *if_exists), delivery_steps(view, None),
+            demands.is_unknown |= view.cross_shard.inbox.arriving.contains_key(id) || !view.cross_shard.held.is_empty();
+        OutboxCommand::Collect { message_id, .. } => Ok(collect(change, *message_id)), 1, ();
+        OutboxCommand::Expedite(_) => { change.effects.push(Effect::PartsOverdue); Ok(Outcome::Done) }, 1, ();
+        OutboxCommand::Lease { id, scope, .. } => Ok(lease(change, *id, scope)), 1, ();
+        OutboxCommand::Release { id, .. } =>
+            Ok(if change.cross_shard.leases.release(*id) { Outcome::Done } else { Outcome::Nil }), 1, ();
+    }
+}
+
+/// Any delivery may unblock all messages queued in the inbox. Only a short queue is examined; otherwise its size is the
+/// estimate.
+fn delivery_steps(view: &View<'_>, part: Option<&Bytes>) -> u64 {
+    let inbox = &view.cross_shard.inbox;
+    let of_part = |part: &Bytes| Transaction::unpack(part).map_or(0, |part| transaction::steps(view, &part));
+    let examined = inbox.queued().take(QUEUED_EXAMINED_MAX).map(|(_, message)| match message {
+        InboxMessage::Part(part) if inbox.queued_bytes() <= QUEUED_BYTES_EXAMINED_MAX => of_part(part),
+        _ => 0,
+    });
+    let own = part.map_or_else(|| cost::of_held(view), of_part);
+    examined.chain([own]).fold(cost::of_bytes(inbox.queued_bytes()), u64::saturating_add)
+}
+
+fn lease(change: &mut Change<'_>, id: u64, scope: &Scope) -> Outcome {
+    change.cross_shard.leases.grant(id, scope, change.stamp);
+    let reserved = change.cross_shard.reservations.in_scope(scope);
+    reserved.map_or(Outcome::Done, |message_id| Outcome::Rejected(Rejection::Reserved(message_id)))
 }
 
 fn collect(change: &mut Change<'_>, message_id: MessageId) -> Outcome {

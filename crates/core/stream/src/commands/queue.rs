@@ -11,39 +11,45 @@ use std::sync::Arc;
 
 use rivermark_commands::command::{ClusterInfo, ConsumerRef, GroupRef, QueueCommand, XCfgSet};
 use rivermark_commands::policy::{GroupPolicyChange, StreamPolicy, StreamPolicyChange};
+use rivermark_commands::table;
 use rivermark_commands::{BlobResult, Outcome, Rejection};
 use rivermark_types::{EntryId, StreamKey, UnixMillis};
 
 use super::{Change, xcfgset};
+use crate::cost;
+use crate::needs::demand::Demands;
+use crate::queries::View;
 use crate::stream::group::Group;
 use crate::stream::group_policy::GroupPolicyState;
 
-pub(super) fn apply(change: &mut Change<'_>, command: &QueueCommand) -> BlobResult<Outcome> {
-    Ok(match command {
-        QueueCommand::SetGroupPolicy { target, change: options } => {
-            set_group_policy(change, target, options).map_or_else(Outcome::Rejected, |()| Outcome::Done)
-        }
-        QueueCommand::SetStreamPolicy { idempotence, change: options } => {
-            set_stream_policy(change, idempotence, options)
-        }
-        QueueCommand::ConnectionClosed { target, connection } => {
-            shorten_leases(change, target, *connection);
-            Outcome::Done
-        }
-        QueueCommand::AddLetter { key, letter, .. } => {
-            letters::append(change, key, letter).map(|()| Outcome::Done)?
-        }
-        QueueCommand::TakeLetters { key, source, ids } => redrive::take(change, key, source, ids)?,
-        QueueCommand::Requeue { target, from, letter } => {
-            redrive::requeue(change, target, from, letter).map(|()| Outcome::Done)?
-        }
-        QueueCommand::Suspend { key, is_suspended } => {
-            if let Some(mut stream) = change.keyspace.get_mut(key) {
-                stream.change_policy(|state| state.suspended_since = is_suspended.then_some(change.stamp));
-            }
-            Outcome::Done
-        }
-    })
+table! {
+    columns {
+        pub(super) fn apply(change: &mut Change<'_>, command: &QueueCommand) -> BlobResult<Outcome>;
+        pub(super) fn steps(view: &View<'_>, command: &QueueCommand) -> u64;
+        pub(super) fn demand<'a>(demands: &mut Demands<'a>, command: &'a QueueCommand) -> ();
+    }
+    match command {
+        QueueCommand::SetGroupPolicy { target, change: options } =>
+            Ok(set_group_policy(change, target, options).unwrap_or_else(Outcome::Rejected)), 1, demands.is_unknown = true;
+        QueueCommand::SetStreamPolicy { idempotence, change: options } =>
+            Ok(set_stream_policy(change, idempotence, options)), 1, demands.is_unknown = true;
+        QueueCommand::ConnectionClosed { target, connection } =>
+            { shorten_leases(change, target, *connection); Ok(Outcome::Done) }, cost::of_consumer(view, target), ();
+        QueueCommand::AddLetter { key, letter, .. } =>
+            letters::append(change, key, letter).map(|()| Outcome::Done), 1, demands.on(key).append(letter);
+        QueueCommand::TakeLetters { key, source, ids } =>
+            redrive::take(change, key, source, ids), ids.len() as u64, { demands.is_unknown = true; demands.on(key).delete(ids) };
+        QueueCommand::Requeue { target, from, letter } =>
+            redrive::requeue(change, target, from, letter).map(|()| Outcome::Done), 1, demands.is_unknown = true;
+        QueueCommand::Suspend { key, is_suspended } => Ok(suspend(change, key, *is_suspended)), 1, demands.is_unknown = true;
+    }
+}
+
+fn suspend(change: &mut Change<'_>, key: &StreamKey, is_suspended: bool) -> Outcome {
+    if let Some(mut stream) = change.keyspace.get_mut(key) {
+        stream.change_policy(|state| state.suspended_since = is_suspended.then_some(change.stamp));
+    }
+    Outcome::Done
 }
 
 pub(super) fn set_cluster_info(change: &mut Change<'_>, info: &ClusterInfo) -> Outcome {
@@ -69,7 +75,7 @@ fn set_group_policy(
     change: &mut Change<'_>,
     target: &GroupRef,
     given: &GroupPolicyChange,
-) -> Result<(), Rejection> {
+) -> Result<Outcome, Rejection> {
     let (watchers, now) = (change.metadata_watchers(), change.stamp);
     let mut stream = change.keyspace.get_mut(&target.key).ok_or(Rejection::KeyRequiredByXGroup)?;
     let no_group = || Rejection::NoGroup(target.key.detached(), target.group.detached());
@@ -88,7 +94,7 @@ fn set_group_policy(
     });
     drop(group);
     stream.count_change(watchers);
-    Ok(())
+    Ok(Outcome::Done)
 }
 
 fn set_stream_policy(change: &mut Change<'_>, idempotence: &XCfgSet, given: &StreamPolicyChange) -> Outcome {

@@ -5,6 +5,8 @@ use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::outcome::Outcome;
 
 use super::Change;
+use crate::cost;
+use crate::needs::demand::Demands;
 use crate::queries::{self, QuerySource, View};
 
 /// Runs the steps in order, unless a watched key has changed. As in Redis, a step that is refused does not
@@ -34,4 +36,19 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
         }
     };
     transaction.steps.iter().map(run).collect::<BlobResult<_>>().map(Outcome::Transaction)
+}
+
+pub(super) fn steps(view: &View<'_>, transaction: &Transaction) -> u64 {
+    let of_step = |step: &Step| match step {
+        Step::Command(command) => super::steps(view, command).max(1),
+        Step::Query(query) => 1 + cost::of_bytes(queries::estimate(view, query)),
+    };
+    transaction.steps.iter().map(of_step).fold(0, u64::saturating_add)
+}
+
+pub(crate) fn demand<'a>(view: &View<'_>, demands: &mut Demands<'a>, steps: &'a [Step]) {
+    steps.iter().for_each(|step| match step {
+        Step::Command(command) => super::demand(view, demands, command),
+        Step::Query(query) => queries::demand(demands, query),
+    });
 }

@@ -7,10 +7,11 @@ use rivermark_types::EntryId;
 
 use super::Change;
 use super::xclaim::{Claim, stream_to_claim};
+use crate::needs::demand::{Demands, PendingRead};
 use crate::stream::pending::PendingRecord;
 
 /// How many pending records to look at for each entry wanted.
-pub(crate) const SCANNED_PER_COUNT: u64 = 10;
+const SCANNED_PER_COUNT: u64 = 10;
 
 /// Scans the group's pending entries from an id on, and claims those that have been idle for long enough.
 pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> BlobResult<Outcome> {
@@ -54,6 +55,12 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> BlobResult
     drop(stream);
     let claimed = finished.conclude(change, &command.target)?;
     Ok(Outcome::AutoClaimed(AutoClaimed { cursor: next.unwrap_or(EntryId::MIN), claimed, deleted }))
+}
+
+pub(super) fn demand<'a>(demands: &mut Demands<'a>, claim: &'a XAutoClaim) {
+    let read =
+        PendingRead::OfGroup { from: claim.start, count: claim.count.saturating_mul(SCANNED_PER_COUNT) };
+    demands.on(&claim.target.key).reassign(claim.count).pending_reads.push((&claim.target.group, read));
 }
 
 fn next_pending(claim: &Claim<'_>, from: EntryId) -> Option<(EntryId, PendingRecord)> {

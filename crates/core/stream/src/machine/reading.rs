@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use rivermark_commands::command::MemoryCheck;
+use rivermark_commands::command::{Fence, MemoryCheck};
 use rivermark_commands::{BlobResult, Blobs, CachedOnly, NoBlobs, Outcome, Query, Rejection, Tally};
 use rivermark_types::{StreamKey, UnixMillis};
 
 use super::Machine;
-use crate::cost;
 use crate::keyspace::Keyspace;
 use crate::migration::MigrationState;
 use crate::outbox::CrossShardState;
@@ -17,7 +16,7 @@ use crate::session::Sessions;
 impl Machine {
     /// About how many bytes it takes to answer a query: those of the outcome, or those that must be searched for it.
     pub fn estimate_bytes(&self, now: UnixMillis, query: &Query, blobs: &dyn Blobs) -> usize {
-        cost::of_query(&self.view(now, &CachedOnly(blobs)), query)
+        queries::estimate(&self.view(now, &CachedOnly(blobs)), query)
     }
 
     /// Answers a query. Keys that have expired by `now`, or by the last stamp if that is later, count as
@@ -30,7 +29,7 @@ impl Machine {
         if !self.bounds.own(query.keys()) {
             return Ok(Outcome::Rejected(Rejection::ForeignSlot));
         }
-        if matches!(query, Query::Admission { .. }) && self.migration.is_fenced() {
+        if self.migration.is_fenced() && matches!(query.fence(), Fence::CrossShard(_)) {
             return Ok(Outcome::Rejected(Rejection::Fenced));
         }
         if let Query::Admission { memory: MemoryCheck::Enforce, .. } = query
@@ -44,14 +43,11 @@ impl Machine {
         }
     }
 
-    /// A clone that gives the same answer to a query. If the query reads entries, it has only their streams.
+    /// A clone that gives the same answer to a query. If the query names its keys, it has only their streams.
     pub fn clone_for(&self, query: &Query) -> Self {
-        use Query::{Dump, XInfoStream, XInfoStreamFull, XRange, XRangeByScore, XRangeDelayed, XRead};
-        match query {
-            XRange(_) | XRangeDelayed(_) | XRangeByScore(_) | XRead(_) | XInfoStream(_)
-            | XInfoStreamFull(_) | Dump(_) => self.excerpt(query.keys()),
-            _ => self.clone(),
-        }
+        // XINFO POLICY also counts the dead letters in the outbox.
+        let is_confined = query.keys().next().is_some() && !matches!(query, Query::XInfoPolicy(..));
+        if is_confined { self.excerpt(query.keys()) } else { self.clone() }
     }
 
     /// A clone for reading, with only these keys. Its cost does not depend on how many others there are.

@@ -2,7 +2,7 @@
 //!
 //! Work that has begun is never refused. A migration waits until it has [drained](MigrationState::is_drained).
 
-use rivermark_commands::command::{OutboxCommand, QueueCommand, Route, SlotMap};
+use rivermark_commands::command::{Fence, QueueCommand, Route, SlotMap};
 use rivermark_commands::{Command, Rejection};
 use rivermark_types::{ShardId, UnixMillis};
 
@@ -17,31 +17,19 @@ impl MigrationState {
 
     #[inline]
     pub fn refusal(&self, bounds: &Bounds, route: &Route, command: &Command) -> Option<Rejection> {
+        let fence = command.fence();
         if route.slot_epoch != bounds.slot_epoch
-            && depends_on_slots(command)
+            && fence != Fence::Exempt
             && !is_own_suspension(bounds, command)
         {
             return Some(Rejection::Resharded);
         }
-        let Command::Outbox(command) = command else { return None };
-        (!self.admits(route, command)).then_some(Rejection::Fenced)
-    }
-
-    fn admits(&self, route: &Route, command: &OutboxCommand) -> bool {
+        let Fence::CrossShard(receivers) = fence else { return None };
         let may_receive = |to: ShardId| match &self.map {
             Some(map) => is_open(map, to) && map.slot_epoch(to) == route.receiver_epoch(to),
             None => route.receiver_epoch(to) == 0,
         };
-        match command {
-            OutboxCommand::Post { others, .. } => {
-                !self.is_fenced() && others.iter().all(|(to, _)| may_receive(*to))
-            }
-            OutboxCommand::BeginMove { shard_pair, .. } | OutboxCommand::PostStream(shard_pair, _) => {
-                !self.is_fenced() && may_receive(shard_pair.to)
-            }
-            OutboxCommand::Lease { .. } => !self.is_fenced(),
-            _ => true,
-        }
+        (self.is_fenced() || !receivers.into_iter().all(may_receive)).then_some(Rejection::Fenced)
     }
 
     /// See [`rivermark_commands::Query::Drained`].
@@ -73,25 +61,4 @@ fn is_open(map: &SlotMap, shard: ShardId) -> bool {
 fn is_own_suspension(bounds: &Bounds, command: &Command) -> bool {
     matches!(command, Command::Queue(queue) if matches!(**queue, QueueCommand::Suspend { .. }))
         && bounds.own(command.keys())
-}
-
-/// Whether a shard refuses the command if it was planned for another slot epoch. False for housekeeping, and for the steps that
-/// finish cross-shard work.
-#[cold]
-pub fn depends_on_slots(command: &Command) -> bool {
-    match command {
-        Command::Configure(_)
-        | Command::Bound(_)
-        | Command::Version(_)
-        | Command::ClusterInfo(_)
-        | Command::Migration(_) => false,
-        Command::Outbox(command) => matches!(
-            **command,
-            OutboxCommand::Post { .. }
-                | OutboxCommand::BeginMove { .. }
-                | OutboxCommand::PostStream(..)
-                | OutboxCommand::Lease { .. }
-        ),
-        _ => true,
-    }
 }

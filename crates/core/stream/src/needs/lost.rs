@@ -5,8 +5,7 @@
 //! has yet to pass the lost entries gets none at all, and no group can be put before them.
 
 use rivermark_commands::command::{
-    CopyKey, GroupStart, InboxMessage, OutboxCommand, References, Rename, Step, Transaction, Trim, TrimKeep,
-    TrimPrecision, XGroupCreate, XGroupSetId,
+    GroupStart, References, Step, Transaction, Trim, TrimKeep, TrimPrecision, XGroupCreate, XGroupSetId,
 };
 use rivermark_commands::query::Direction;
 use rivermark_commands::{BlobLocation, Blobs, CachedOnly, Command, Part, PartBuilder};
@@ -14,6 +13,7 @@ use rivermark_types::limits::{BATCH_COMMANDS_MAX, BATCHES_IN_FLIGHT_MAX};
 use rivermark_types::{EntryId, StreamKey};
 
 use super::demand::{Demand, Demands};
+use crate::commands::transaction;
 use crate::machine::Machine;
 use crate::queries::View;
 use crate::stream::Stream;
@@ -58,25 +58,12 @@ impl Screen<'_> {
 
     /// A command stays a command.
     fn step(&self, mut step: Step) -> Step {
-        match &mut step {
-            Step::Command(Command::Transaction(transaction)) => self.transaction(transaction),
-            Step::Command(Command::Outbox(command)) => match &mut **command {
-                OutboxCommand::Post { own, .. } => self.transaction(own),
-                OutboxCommand::Receive { part, .. }
-                | OutboxCommand::Deliver { message: InboxMessage::Part(part), .. } => {
-                    if let Ok(mut transaction) = Transaction::unpack(part) {
-                        self.transaction(&mut transaction);
-                        *part = transaction.pack();
-                    }
-                }
-                OutboxCommand::BeginMove { moved, .. } => {
-                    return self.lost_of(&moved.from, |_, _| true).map_or(step, refusal);
-                }
-                _ => {}
-            },
-            _ => return self.needed_by(&step).map_or(step, refusal),
+        if let Step::Command(command) = &mut step
+            && command.change_transaction(|transaction| self.transaction(transaction))
+        {
+            return step;
         }
-        step
+        self.needed_by(&step).map_or(step, refusal)
     }
 
     fn transaction(&self, transaction: &mut Transaction) {
@@ -89,12 +76,6 @@ impl Screen<'_> {
         if matches!(step, Step::Command(Command::Queue(command)) if command.carries_letter()) {
             return None;
         }
-        // Under another key, the entries would not be known as lost.
-        if let Step::Command(Command::Rename(Rename { from, .. }) | Command::Copy(CopyKey { from, .. })) =
-            step
-        {
-            return self.lost_of(from, |_, _| true);
-        }
         // A read that follows would be judged by the former cursor.
         if let Step::Command(
             Command::XGroupCreate(XGroupCreate { target, start: GroupStart::After(cursor), .. })
@@ -103,8 +84,17 @@ impl Screen<'_> {
         {
             return self.lost_of(&target.key, |_, lost| *cursor < lost.last);
         }
-        let mut demands = Demands::of_step(&self.view, step).by_key.into_iter();
-        demands.find_map(|(key, demand)| self.lost_of(&key, |stream, lost| self.needs(stream, &demand, lost)))
+        let mut demands = Demands::default();
+        transaction::demand(&self.view, &mut demands, std::slice::from_ref(step));
+        demands.add_policies(&self.view);
+        let Demands { by_key, copied, .. } = demands;
+        // Under another key, the entries would not be known as lost.
+        let copied = copied.into_iter().find_map(|key| self.lost_of(key, |_, _| true));
+        copied.or_else(|| {
+            by_key
+                .iter()
+                .find_map(|(key, demand)| self.lost_of(key, |stream, lost| self.needs(stream, demand, lost)))
+        })
     }
 
     fn lost_of(

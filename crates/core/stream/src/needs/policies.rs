@@ -31,7 +31,7 @@ impl<'a> Demands<'a> {
             due.retention.iter().for_each(|key| _ = self.on(key));
         }
         self.add_policies(view);
-        self.replaced.iter().all(|key| !self.by_key.contains_key(*key)).then_some(self)
+        (!self.is_unknown && self.replaced.iter().all(|key| !self.by_key.contains_key(*key))).then_some(self)
     }
 
     pub fn add_policies(&mut self, view: &View<'_>) {

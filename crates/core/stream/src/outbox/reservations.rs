@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use rivermark_commands::command::{MessageId, OutboxCommand, Scope, ShardPair, Slice, Step, Transaction};
-use rivermark_commands::{Command, Query};
+use rivermark_commands::command::{MessageId, Scope, ShardPair, Transaction};
+use rivermark_commands::{Command, Query, Reach, RequestKeys};
 use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
 
@@ -68,52 +68,30 @@ impl Reservations {
     /// A move that a command must wait for.
     #[inline]
     pub fn blocking_command(&self, command: &Command) -> Option<MessageId> {
-        if self.by_key.is_empty() { None } else { self.search(command) }
+        if self.by_key.is_empty() { None } else { self.blocking(command.reach(), command.keys()) }
     }
 
-    fn search(&self, command: &Command) -> Option<MessageId> {
-        match command {
-            Command::FlushAll => self.in_scope(&Scope::All),
-            Command::FlushDatabase(database) => self.in_scope(&Scope::Database(*database)),
-            Command::Slice(slice) if let Slice::Flush { database, .. } = **slice => {
-                self.in_scope(&Scope::Database(database))
-            }
-            Command::Transaction(transaction) => self.blocking_transaction(transaction),
-            Command::Outbox(outbox_command) if let OutboxCommand::Post { own, .. } = &**outbox_command => {
-                self.blocking_transaction(own)
-            }
-            _ => self.of_any(command.keys()),
+    fn blocking(&self, reach: Reach<'_>, named: RequestKeys<'_>) -> Option<MessageId> {
+        match reach {
+            Reach::Named => self.of_any(named),
+            Reach::Steps(transaction) => self.blocking_transaction(transaction),
+            Reach::Database(database) => self.in_scope(&database.map_or(Scope::All, Scope::Database)),
+            Reach::Matching(database, from, pattern) => self.find(|key| {
+                key.database() == database
+                    && key.position() >= from
+                    && pattern.is_none_or(|pattern| glob_matches(pattern, key.name()))
+            }),
+            Reach::InSlot(slot) => self.find(|key| key.slot() == slot),
         }
     }
 
     pub fn blocking_transaction(&self, transaction: &Transaction) -> Option<MessageId> {
-        let of_step = |step: &Step| match step {
-            Step::Command(command) => self.blocking_command(command),
-            Step::Query(query) => self.blocking_query(query),
-        };
         let watched = self.of_any(transaction.watches.iter().map(|(key, _)| key));
-        watched.or_else(|| transaction.steps.iter().find_map(of_step))
+        watched.or_else(|| transaction.steps.iter().find_map(|step| self.blocking(step.reach(), step.keys())))
     }
 
-    /// INFO keyspace never waits, because monitoring must keep working.
     pub fn blocking_query(&self, query: &Query) -> Option<MessageId> {
-        if self.by_key.is_empty() {
-            return None;
-        }
-        match query {
-            Query::Keys(keys) => {
-                self.find(|key| key.database() == keys.database && glob_matches(&keys.pattern, key.name()))
-            }
-            Query::Scan(scan) => self.find(|key| {
-                key.database() == scan.database
-                    && key.position() >= scan.from
-                    && scan.pattern.as_ref().is_none_or(|pattern| glob_matches(pattern, key.name()))
-            }),
-            Query::KeyCount(database) => self.in_scope(&database.map_or(Scope::All, Scope::Database)),
-            Query::CountKeysInSlot(slot) => self.find(|key| key.slot() == *slot),
-            Query::KeysInSlot(keys) => self.find(|key| key.slot() == keys.slot),
-            _ => self.of_any(query.keys()),
-        }
+        if self.by_key.is_empty() { None } else { self.blocking(query.reach(), query.keys()) }
     }
 
     fn of_any<'a>(&self, mut keys: impl Iterator<Item = &'a StreamKey>) -> Option<MessageId> {

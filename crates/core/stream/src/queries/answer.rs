@@ -3,17 +3,21 @@
 use rivermark_commands::command::Settings;
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::query::Query;
+use rivermark_commands::table;
 use rivermark_commands::{BlobResult, Blobs, Tally};
-use rivermark_types::{StreamKey, UnixMillis};
+use rivermark_types::{KeyPosition, StreamKey, UnixMillis};
 
-use super::{dump, keys, policy, xinfo, xpending, xrange, xrangebyscore, xread};
+use super::{dump, keys, policy, size, xinfo, xpending, xrange, xrangebyscore, xread};
 use crate::bounds::Bounds;
 use crate::commands::integer;
 use crate::keyspace::Keyspace;
 use crate::migration::MigrationState;
+use crate::needs::demand::Demands;
 use crate::outbox::CrossShardState;
 use crate::queues::QueueState;
+use crate::sizes;
 use crate::stream::Stream;
+use crate::stream::entries::Span;
 
 /// The shard at one moment. Keys whose deadline has been reached are missing.
 pub(crate) struct View<'a> {
@@ -44,7 +48,10 @@ impl<'a> View<'a> {
     }
 
     pub fn count_lookups(&self, query: &Query, tally: &mut Tally) {
-        query.keys_read().for_each(|key| tally.count_lookup(self.get(key).is_some()));
+        query
+            .keys()
+            .filter(|_| query.counts_lookups())
+            .for_each(|key| tally.count_lookup(self.get(key).is_some()));
     }
 
     pub fn is_alive(&self, stream: &Stream) -> bool {
@@ -52,50 +59,73 @@ impl<'a> View<'a> {
     }
 }
 
-pub(crate) fn answer(view: &View<'_>, query: &Query) -> BlobResult<Outcome> {
-    Ok(match query {
-        Query::XLen(key) => integer(view.get(key).map_or(0, Stream::length)),
-        Query::XRange(arguments) => xrange::answer(view, arguments)?,
-        Query::XRangeDelayed(arguments) => xrange::delayed(view, arguments),
-        Query::XInfoPolicy(key, group) => policy::answer(view, key, group.as_ref()),
-        Query::XRangeByScore(arguments) => xrangebyscore::answer(view, arguments)?,
-        Query::XRead(arguments) => xread::answer(view, arguments)?,
-        Query::XPendingSummary(arguments) => xpending::summary(view, arguments),
-        Query::XPendingRange(arguments) => xpending::range(view, arguments),
-        Query::XInfoStream(key) => xinfo::stream(view, key)?,
-        Query::XInfoStreamFull(arguments) => xinfo::stream_full(view, arguments)?,
-        Query::XInfoGroups(key) => xinfo::groups(view, key),
-        Query::XInfoConsumers(arguments) => xinfo::consumers(view, arguments),
-        Query::GroupsExist(arguments) => xread::groups_exist(view, arguments),
-        Query::Exists(keys) => keys::exists(view, keys),
-        Query::KeyType(key) => keys::key_type(view, key),
-        Query::TimeToLive(arguments) => keys::time_to_live(view, arguments),
-        Query::Keys(arguments) => keys::keys(view, arguments),
-        Query::Scan(arguments) => keys::scan(view, arguments),
-        Query::KeyCount(database) => keys::key_count(view, *database),
-        Query::KeyspaceCounts => keys::keyspace_counts(view),
-        Query::CountKeysInSlot(slot) => keys::count_in_slot(view, *slot),
-        Query::KeysInSlot(arguments) => keys::keys_in_slot(view, arguments),
-        Query::Dump(key) => dump::answer(view, key)?,
-        Query::KeyProperty(arguments) => keys::property(view, arguments),
-        Query::KeyVersions(keys) => keys::versions(view, keys),
+table! {
+    columns {
+        pub(crate) fn answer(view: &View<'_>, query: &Query) -> BlobResult<Outcome>;
+        /// In bytes; 0 if the outcome has a small, fixed size.
+        pub(crate) fn estimate(view: &View<'_>, query: &Query) -> usize;
+        /// Adds the entries that it may read as a step of a transaction.
+        pub(crate) fn demand<'a>(demands: &mut Demands<'a>, query: &'a Query) -> ();
+    }
+    match query {
+        Query::XLen(key) => Ok(integer(view.get(key).map_or(0, Stream::length))), 0, ();
+        Query::XRange(it) =>
+            xrange::answer(view, it), size::of(view, &it.key, |stream| size::of_entries(view, stream, it.into())),
+            demands.on(&it.key).spans.push(it.into());
+        Query::XRangeDelayed(it) =>
+            Ok(xrange::delayed(view, it)), size::of(view, &it.key, |stream| size::of_delayed(stream, it.count)), ();
+        Query::XRangeByScore(it) =>
+            xrangebyscore::answer(view, it), size::of(view, &it.key, |stream| size::of_scores(view, stream, it)),
+            demands.on(&it.key).reads_everything = true;
+        Query::XRead(it) => xread::answer(view, it), size::of_read(view, it), demands.read(it);
+        Query::XPendingSummary(it) =>
+            Ok(xpending::summary(view, it)), size::of_group(view, &it.key, &it.group, |group| group.consumers.memory_bytes()), ();
+        Query::XPendingRange(it) =>
+            Ok(xpending::range(view, it)), size::of_group(view, &it.key, &it.group, |group| size::of_pending(group, it.count)), ();
+        Query::XInfoStream(key) =>
+            xinfo::stream(view, key),
+            size::of(view, key, |it| size::of_entries(view, it, Span::FIRST) + size::of_entries(view, it, Span::LAST)),
+            demands.on(key).spans.extend([Span::FIRST, Span::LAST]);
+        Query::XInfoStreamFull(it) =>
+            xinfo::stream_full(view, it), size::of(view, &it.key, |stream| size::of_full_info(view, stream, it.into())),
+            demands.on(&it.key).spans.push(it.into());
+        Query::XInfoGroups(key) => Ok(xinfo::groups(view, key)), size::of(view, key, |it| size::of_groups(it, |_| 0)), ();
+        Query::XInfoConsumers(it) =>
+            Ok(xinfo::consumers(view, it)), size::of_group(view, &it.key, &it.group, |group| group.consumers.memory_bytes()), ();
+        Query::XInfoPolicy(key, group) =>
+            Ok(policy::answer(view, key, group.as_ref())), size::of(view, key, |it| size::of_policy(it, group.as_ref())), ();
+        // A stream's accounted size lacks the names of its groups.
+        Query::Dump(key) =>
+            dump::answer(view, key), size::of(view, key, |it| it.memory_bytes() + size::of_groups(it, |_| 0)),
+            demands.on(key).reads_everything = true;
+        Query::GroupsExist(it) => Ok(xread::groups_exist(view, it)), 0, ();
+        Query::Exists(keys) => Ok(keys::exists(view, keys)), 0, ();
+        Query::KeyType(key) => Ok(keys::key_type(view, key)), 0, ();
+        Query::TimeToLive(it) => Ok(keys::time_to_live(view, it)), 0, ();
+        Query::Keys(it) => Ok(keys::keys(view, it)), size::of_keys(view, KeyPosition::START, u64::MAX), ();
+        Query::Scan(it) => Ok(keys::scan(view, it)), size::of_keys(view, it.from, it.count), ();
+        Query::KeysInSlot(it) =>
+            Ok(keys::keys_in_slot(view, it)), size::of_keys(view, KeyPosition::of_slot(it.slot), it.count), ();
+        Query::KeyCount(database) => Ok(keys::key_count(view, *database)), 0, ();
+        Query::KeyspaceCounts => Ok(keys::keyspace_counts(view)), 0, ();
+        Query::CountKeysInSlot(slot) => Ok(keys::count_in_slot(view, *slot)), 0, ();
+        Query::KeyProperty(it) => Ok(keys::property(view, it)), 0, ();
+        Query::KeyVersions(keys) => Ok(keys::versions(view, keys)), keys.len() * sizes::KEY, ();
         // No query is left unanswered, so there is no size to report.
-        Query::ReadBatch(_) => integer(0),
+        Query::ReadBatch(_) => Ok(integer(0)), 0, ();
         // The machine has found nothing to refuse.
-        Query::Admission { .. } => Outcome::Done,
+        Query::Admission { .. } => Ok(Outcome::Done), 0, ();
         // The host has compared it.
-        Query::SlotEpoch(_) => Outcome::Done,
-        Query::Drained { epoch }
-            if view.migration.is_drained(*epoch, view.bounds, view.cross_shard, view.now) =>
-        {
-            Outcome::Done
-        }
-        Query::Drained { .. } => Outcome::Waiting { progress: 0 },
-        Query::Reservation(message_id) => match view.cross_shard.reservations.key_of(*message_id) {
-            Some(_) => view.cross_shard.waiting_for(*message_id),
-            None => Outcome::Done,
-        },
-        Query::MoveWatermarks => Outcome::MoveWatermarks(view.cross_shard.watermarks()),
-        Query::Receipt(message_id) => view.cross_shard.outcome_of_move(*message_id),
-    })
+        Query::SlotEpoch(_) => Ok(Outcome::Done), 0, ();
+        Query::Drained { epoch } => Ok(drained(view, *epoch)), 0, ();
+        Query::Reservation(id) =>
+            Ok(view.cross_shard.reservations.key_of(*id).map_or(Outcome::Done, |_| view.cross_shard.waiting_for(*id))), 0, ();
+        Query::MoveWatermarks => Ok(Outcome::MoveWatermarks(view.cross_shard.watermarks())), 0, ();
+        Query::Receipt(id) => Ok(view.cross_shard.outcome_of_move(*id)), 0, ();
+    }
+}
+
+fn drained(view: &View<'_>, epoch: u64) -> Outcome {
+    let is_drained = view.migration.is_drained(epoch, view.bounds, view.cross_shard, view.now);
+    if is_drained { Outcome::Done } else { Outcome::Waiting { progress: 0 } }
 }

@@ -4,10 +4,11 @@ mod answer;
 mod dump;
 mod keys;
 mod policy;
+mod size;
 mod xinfo;
 mod xpending;
 mod xrange;
 mod xrangebyscore;
 mod xread;
 
-pub(crate) use answer::{QuerySource, View, answer};
+pub(crate) use answer::{QuerySource, View, answer, demand, estimate};

@@ -69,7 +69,11 @@ impl Policies {
                 self.of(&idempotence.key).add_stream_policy(&change.applied_to(&StreamPolicy::default()));
             }
             // Clients cannot send the others.
-            _ => {}
+            QueueCommand::ConnectionClosed { .. }
+            | QueueCommand::AddLetter { .. }
+            | QueueCommand::TakeLetters { .. }
+            | QueueCommand::Requeue { .. }
+            | QueueCommand::Suspend { .. } => {}
         }
     }
 

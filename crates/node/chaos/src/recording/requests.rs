@@ -120,12 +120,7 @@ impl Translation<'_> {
                 }
             }
             Command::XGroupCreateConsumer(_) | Command::Persist(_) => {}
-            _ => self.write_keys(command),
-        }
-    }
 
-    fn write_keys(&mut self, command: &Command) {
-        match command {
             Command::Delete(keys) => keys.iter().for_each(|key| self.effect(key, Effect::Deletion)),
             Command::FlushAll => self.effects.push((Target::Database(None), Effect::Deletion)),
             Command::FlushDatabase(database) => {
@@ -136,8 +131,17 @@ impl Translation<'_> {
                     if let Deadline::InMs(ms) = expire.deadline { ms.try_into().unwrap_or(0) } else { 0 };
                 self.effect(&expire.key, Effect::Expiry(ms));
             }
-            // Also every command that is added later, until it is translated above.
-            _ => command.keys().for_each(|key| self.effect(key, Effect::EntryChange(self.command))),
+            // Clients cannot send these.
+            Command::Load(_) | Command::Configure(_) | Command::Bound(_) | Command::Version(_) => {}
+            Command::Refused(..) | Command::Slice(_) | Command::Transaction(_) | Command::Outbox(_) => {}
+            Command::ClusterInfo(_) | Command::Migration(_) => {}
+            Command::XSetId(_)
+            | Command::XIdmpRecord(_)
+            | Command::Rename(_)
+            | Command::Copy(_)
+            | Command::Restore(_) => {
+                command.keys().for_each(|key| self.effect(key, Effect::EntryChange(self.command)))
+            }
         }
     }
 

@@ -36,15 +36,12 @@ pub enum Class {
 
 impl Footprint {
     pub fn of_write(shard: ShardId, command: &Command, order: PipelineOrder) -> Self {
-        let class = match command {
-            _ if order == PipelineOrder::Strict => Class::Ordered,
-            // The result of a trim with ACKED or DELREF depends on the XACKs before it.
-            Command::XAdd(add)
-                if add.trim.as_ref().is_none_or(|trim| trim.references == References::Keep) =>
-            {
-                Class::Adds
-            }
-            Command::XAck(_) => Class::Acks,
+        // The result of a trim with ACKED or DELREF depends on the XACKs before it.
+        let is_add = matches!(command, Command::XAdd(add) if add.trim.is_none_or(|trim| trim.references == References::Keep));
+        let class = match order {
+            PipelineOrder::Strict => Class::Ordered,
+            _ if is_add => Class::Adds,
+            _ if matches!(command, Command::XAck(_)) => Class::Acks,
             _ => Class::Ordered,
         };
         Self { class, shard: Some(shard), slot_map: 0 }

@@ -15,9 +15,9 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 
+use rivermark_commands::command::Fence;
 use rivermark_commands::command::MessageId;
 use rivermark_commands::{Outcome, Rejection};
-use rivermark_stream::depends_on_slots;
 use tokio::time::Instant;
 
 use super::encoded::{decode, skip};
@@ -188,7 +188,7 @@ impl Backlog {
     ) {
         for submission in from_window.into_iter().chain(self.intake.take_all()) {
             let commands = || decode(Bytes::copy_from_slice(&submission.commands), submission.count);
-            if is_removed && commands().iter().all(depends_on_slots) {
+            if is_removed && commands().iter().all(|command| command.fence() != Fence::Exempt) {
                 let refusals = vec![Outcome::Rejected(Rejection::Resharded); submission.count as usize];
                 self.take_back(0, vec![submission], refusals);
             } else {

@@ -1,7 +1,7 @@
 //! Answers queries from a replica's machine without blocking other work: heavy ones, and those that need the disk, run on
 //! another thread, on a clone.
 
-use rivermark_commands::command::{FirstEntry, MoveWatermarks};
+use rivermark_commands::command::{Fence, FirstEntry, MoveWatermarks};
 use rivermark_commands::{CachedOnly, Outcome, Query, Rejection, StateMachine, Tally};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{LostEntries, ReadColdError, Replica, drop_in_background};
@@ -33,16 +33,12 @@ pub(super) async fn answer(replica: &Replica, queries: &[Query], counters: &Coun
 /// The answer to queries that were planned for another slot epoch. `None` if they do not depend on slots.
 pub(crate) fn refusal_of_outdated(queries: &[Query]) -> Option<Vec<Outcome>> {
     let (_, asked) = split_slot_epoch(queries);
-    let needs_no_slots =
-        |query: &Query| matches!(query, Query::Drained { .. } | Query::Receipt(_) | Query::Reservation(_));
+    let needs_no_slots = |query: &Query| query.fence() == Fence::Exempt;
     (!asked.iter().all(needs_no_slots)).then(|| vec![Outcome::Rejected(Rejection::Resharded); asked.len()])
 }
 
 fn split_slot_epoch(queries: &[Query]) -> (u64, &[Query]) {
-    match queries.split_last() {
-        Some((Query::SlotEpoch(epoch), asked)) => (*epoch, asked),
-        _ => (0, queries),
-    }
+    if let [asked @ .., Query::SlotEpoch(epoch)] = queries { (*epoch, asked) } else { (0, queries) }
 }
 
 async fn answer_with_watermarks(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
@@ -58,9 +54,10 @@ async fn answer_with_watermarks(replica: &Replica, queries: &[Query], counters: 
 
 async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
     let now = replica.now();
-    let (mut room, mut first) = match queries.last() {
-        Some(Query::ReadBatch(first)) => (LIGHT_ANSWERS_BYTES_MAX, *first),
-        _ => (usize::MAX, FirstEntry::Always),
+    let (mut room, mut first) = if let Some(Query::ReadBatch(first)) = queries.last() {
+        (LIGHT_ANSWERS_BYTES_MAX, *first)
+    } else {
+        (usize::MAX, FirstEntry::Always)
     };
     let mut outcomes = Vec::with_capacity(queries.len());
     // The machine is released after each query, so that writes need not wait for a series of them.

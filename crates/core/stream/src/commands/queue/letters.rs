@@ -60,27 +60,22 @@ pub(super) fn would_hold(change: &Change<'_>, from: &StreamKey, to: &StreamKey) 
 }
 
 fn choose_path(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> Option<Path> {
-    let Some(map) = &change.migration.map else {
-        let cluster = &change.queues.cluster;
-        let shard_pair = ShardPair { from: cluster.owner(from.slot())?, to: cluster.owner(to.slot())? };
-        return Some(if shard_pair.from == shard_pair.to {
-            Path::SameShard
-        } else {
-            Path::Outbox(shard_pair)
-        });
-    };
-    let owner = map.owner(to.slot())?;
+    let (owner, map) = (change.owner(to.slot())?, change.migration.map.as_deref());
+    let own = map.map(|map| map.shard).or_else(|| change.owner(from.slot()))?;
     // From Detach or Attach until the next map, only the shard itself knows its slots.
-    let is_local =
-        if change.bounds.slot_epoch > 0 { change.bounds.own(once(to)) } else { owner == map.shard };
-    Some(if change.cross_shard.held.has_any_for(to) {
+    let is_local = if map.is_some() && change.bounds.slot_epoch > 0 {
+        change.bounds.own(once(to))
+    } else {
+        owner == own
+    };
+    Some(if map.is_some() && change.cross_shard.held.has_any_for(to) {
         Path::Held
     } else if is_local {
         Path::SameShard
-    } else if owner == map.shard || map.is_fenced(map.shard) || map.is_fenced(owner) {
+    } else if owner == own || map.is_some_and(|map| map.is_fenced(own) || map.is_fenced(owner)) {
         Path::Held
     } else {
-        Path::Outbox(ShardPair { from: map.shard, to: owner })
+        Path::Outbox(ShardPair { from: own, to: owner })
     })
 }
 

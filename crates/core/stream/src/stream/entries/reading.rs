@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rivermark_commands::fields::{Entries, EntriesBuilder};
-use rivermark_commands::query::{Direction, XInfoStreamFull, XRange};
+use rivermark_commands::query::{Direction, ReadFrom, XInfoStreamFull, XRange};
 use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::EntryId;
 
@@ -25,6 +25,15 @@ impl Span {
     pub const ALL: Self = Self::starting_at(EntryId::MIN, u64::MAX);
     pub const FIRST: Self = Self::starting_at(EntryId::MIN, 1);
     pub const LAST: Self = Self { direction: Direction::Backward, ..Self::FIRST };
+
+    /// What an XREAD may return from one stream.
+    pub fn of_read(from: ReadFrom, count: Option<u64>) -> Option<Self> {
+        match from {
+            ReadFrom::After(id) => Some(Self::starting_at(id.successor()?, count.unwrap_or(u64::MAX))),
+            ReadFrom::LastEntry => Some(Self::LAST),
+            ReadFrom::Last => None,
+        }
+    }
 
     pub const fn starting_at(from: EntryId, count: u64) -> Self {
         Self { from, to: EntryId::MAX, count, direction: Direction::Forward }

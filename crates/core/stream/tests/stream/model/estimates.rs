@@ -1,11 +1,13 @@
 //! The estimate of a reply decides how many reads a connection has in flight, so one that is far too low defeats the limit on the
 //! memory of clients.
 
+use bytes::Bytes;
 use rivermark_commands::codec::WireValue;
+use rivermark_commands::query::{Keys, Scan};
 use rivermark_commands::{NoBlobs, Outcome, Query};
 use rivermark_protocol::Parsed;
 use rivermark_stream::Machine;
-use rivermark_types::UnixMillis;
+use rivermark_types::{DatabaseIndex, KeyPosition, UnixMillis};
 
 use super::{batch_of, machine};
 use crate::fresh::AllFresh;
@@ -32,7 +34,7 @@ fn large_replies_have_large_estimates() {
         lines.push("XADD s * f v".to_owned());
         lines.push(format!("XREADGROUP GROUP g {long}{number} COUNT 1 STREAMS s >"));
         lines.push(format!("XGROUP CREATE groups {long}{number} 0 MKSTREAM"));
-        lines.push(format!("XADD {{tag}}{number} * f v"));
+        lines.push(format!("XADD {{tag}}{long}{number} * f v"));
     }
     for line in lines {
         machine.apply(&batch_of(1, &[command(&line)]));
@@ -46,11 +48,20 @@ fn large_replies_have_large_estimates() {
         "XINFO STREAM s FULL COUNT 0",
         "XINFO STREAM large",
         "XINFO GROUPS groups",
+        "DUMP groups",
+        "XREAD STREAMS large +",
         &format!("CLUSTER GETKEYSINSLOT {slot} 100"),
     ] {
-        let Parsed::Query(query) = parse(line) else { panic!("{line} is no query") };
+        let query = match parse(line) {
+            Parsed::Query(query) => query,
+            Parsed::Read(read) => Query::XRead(read.read),
+            other => panic!("{other:?} is no query"),
+        };
         let mut encoded = Vec::new();
         answer(&machine, 1, &query).encode(&mut encoded);
         assert!(encoded.len() > FIXED_BYTES_MAX, "{line}: the reply is too small to show anything");
     }
+    let (database, pattern) = (DatabaseIndex::default(), Bytes::from("*"));
+    answer(&machine, 1, &Query::Keys(Keys { database, pattern }));
+    answer(&machine, 1, &Query::Scan(Scan { database, from: KeyPosition::START, count: 50, pattern: None }));
 }

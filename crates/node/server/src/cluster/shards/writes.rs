@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, join_all};
 use rivermark_cluster::Topology;
+use rivermark_commands::Reach;
+use rivermark_commands::command::CommandSpread;
 use rivermark_commands::command::Scope;
 use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_protocol::ReplyError;
@@ -157,10 +159,9 @@ fn part_end(ended: Result<Outcome, Unavailable>) -> PartResult<Unavailable> {
 }
 
 fn deleted_by(command: &Command) -> Option<Scope> {
-    match command {
-        Command::Delete(keys) => Some(Scope::Keys(keys.clone())),
-        Command::FlushDatabase(database) => Some(Scope::Database(*database)),
-        Command::FlushAll => Some(Scope::All),
+    match (command.spread(), command.reach()) {
+        (CommandSpread::Delete(keys), _) => Some(Scope::Keys(keys.to_vec())),
+        (_, Reach::Database(database)) => Some(database.map_or(Scope::All, Scope::Database)),
         _ => None,
     }
 }

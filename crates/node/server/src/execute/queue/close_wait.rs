@@ -24,16 +24,15 @@ pub struct Marker<'a> {
 impl<'a> Marker<'a> {
     #[inline]
     pub fn mark(self, command: &mut Command) {
-        match command {
-            Command::XReadGroup(read) => self.mark_read(read),
-            Command::XClaim(XClaim { target, connection, .. })
-            | Command::XAutoClaim(XAutoClaim { target, connection, .. }) => {
-                *connection = self.consumers().map(|consumers| {
-                    consumers.record(&target.key, &target.group, &target.consumer);
-                    consumers.number
-                });
-            }
-            _ => {}
+        if let Command::XReadGroup(read) = command {
+            self.mark_read(read);
+        } else if let Command::XClaim(XClaim { target, connection, .. })
+        | Command::XAutoClaim(XAutoClaim { target, connection, .. }) = command
+        {
+            *connection = self.consumers().map(|consumers| {
+                consumers.record(&target.key, &target.group, &target.consumer);
+                consumers.number
+            });
         }
     }
 

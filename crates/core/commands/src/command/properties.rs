@@ -1,0 +1,247 @@
+//! What routers, leaders and machines must know about each command, besides its effect.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use rivermark_types::limits::SLICE_ENTRIES;
+use rivermark_types::versions::{
+    BACKUPS, BOUNDS, FIRST, HISTORY, MACHINE_VERSION, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SLICES,
+};
+use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey};
+
+use self::CommandSpread::{Everywhere, Owner, Shard};
+use self::Fence::{Exempt, Planned};
+use self::Slicing::{Removal, Whole};
+use super::{
+    Command, InboxMessage, MoveKind, NewEntryId, OutboxCommand, References, Slice, Step, Transaction, XAdd,
+    XAutoClaim, XReadGroup, XTrim,
+};
+use crate::request_keys::Reach::{Database, Named, Steps};
+use crate::request_keys::RequestKeys::Keyless;
+use crate::request_keys::{Reach, RequestKeys, one};
+use crate::table;
+
+const DENY_OOM: bool = true;
+const ALLOW_OOM: bool = false;
+
+/// The shards that must execute a command.
+pub enum CommandSpread<'a> {
+    /// One shard, which must own all its keys.
+    Owner,
+    /// One shard, which must own all keys of the steps.
+    Transaction(&'a Transaction),
+    /// Each shard, for the keys that it owns.
+    Delete(&'a [StreamKey]),
+    /// Each shard, for the streams that it owns.
+    ReadGroup(&'a XReadGroup),
+    Everywhere,
+    Shard(ShardId),
+}
+
+/// When a migration of slots refuses a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fence {
+    /// Never: it is housekeeping, or finishes cross-shard work.
+    Exempt,
+    /// If it was planned for another slot epoch.
+    Planned,
+    /// Also while the shard or one of these receivers is fenced, because it begins cross-shard work.
+    CrossShard(Vec<ShardId>),
+}
+
+/// How a router splits a command that may touch very many entries.
+pub enum Slicing<'a> {
+    Whole,
+    Claim(&'a XAutoClaim),
+    Read(&'a XReadGroup),
+    /// Into the XADD and the slices of its trim.
+    Add(&'a XAdd),
+    /// Into commands of the same kind with fewer ids.
+    Ids,
+    /// Into this slice and those that follow from it.
+    Removal(Slice),
+}
+
+impl Command {
+    table! {
+        columns {
+            /// Includes watched keys, but not those inside outbox messages.
+            pub fn keys(&self) -> RequestKeys<'_>;
+            pub fn reach(&self) -> Reach<'_>;
+            pub fn spread(&self) -> CommandSpread<'_>;
+            /// The first cluster version in which it may enter a log.
+            pub fn version(&self) -> u32;
+            /// Whether a shard without memory or disk space refuses it.
+            pub fn needs_memory(&self) -> bool;
+            pub fn fence(&self) -> Fence;
+            pub fn slicing(&self) -> Slicing<'_>;
+        }
+        match self {
+            Self::XAdd(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, slice_add(it);
+            Self::XTrim(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_trim(it);
+            Self::XDel(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids);
+            Self::XDelEx(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids);
+            Self::XAckDel(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids);
+            Self::XSetId(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
+            Self::XGroupCreate(it) => one(&it.target.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
+            Self::XGroupSetId(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::XGroupDestroy(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::XGroupCreateConsumer(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
+            Self::XGroupDelConsumer(it) =>
+                one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Removal(Slice::DeleteConsumer(it.clone()));
+            Self::XReadGroup(it) =>
+                RequestKeys::ReadGroup(it.streams.iter()), Named, CommandSpread::ReadGroup(it), FIRST, ALLOW_OOM,
+                Planned, slice_read(it);
+            Self::XAck(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::XClaim(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::XAutoClaim(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_claim(it);
+            Self::XNack(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::XCfgSet(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::XIdmpRecord(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::Delete(keys) =>
+                RequestKeys::List(keys.iter()), Named, CommandSpread::Delete(keys), FIRST, ALLOW_OOM, Planned, Whole;
+            Self::Expire(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::Persist(key) => one(key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::Rename(it) => two(&it.from, &it.to), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::Copy(it) => two(&it.from, &it.to), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
+            Self::Restore(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
+            Self::Load(it) => one(&it.key), Named, Owner, BACKUPS, DENY_OOM, Planned, Whole;
+            Self::FlushDatabase(database) =>
+                Keyless, Database(Some(*database)), Everywhere, FIRST, ALLOW_OOM, Planned,
+                Removal(Slice::Flush { database: *database, from: KeyPosition::START });
+            Self::FlushAll => Keyless, Database(None), Everywhere, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::Configure(_) => Keyless, Named, Everywhere, FIRST, ALLOW_OOM, Exempt, Whole;
+            Self::Bound(_) => Keyless, Named, Everywhere, BOUNDS, ALLOW_OOM, Exempt, Whole;
+            Self::Version(_) => Keyless, Named, Everywhere, MACHINE_VERSION, ALLOW_OOM, Exempt, Whole;
+            Self::Refused(..) => Keyless, Named, Everywhere, HISTORY, ALLOW_OOM, Planned, Whole;
+            Self::ClusterInfo(_) => Keyless, Named, Everywhere, QUEUES, ALLOW_OOM, Exempt, Whole;
+            Self::Migration(_) => Keyless, Named, Everywhere, RESHARDING, ALLOW_OOM, Exempt, Whole;
+            Self::Queue(it) => one(it.key()), Named, Owner, QUEUES, ALLOW_OOM, Planned, Whole;
+            Self::Slice(it) => it.keys(), it.reach(), it.spread(), SLICES, ALLOW_OOM, Planned, Whole;
+            Self::Transaction(it) =>
+                it.keys(), Steps(it), CommandSpread::Transaction(it), it.version(), it.needs_memory(), Planned, Whole;
+            Self::Outbox(it) =>
+                it.keys(), it.reach(), Shard(it.shard()), it.version(), it.needs_memory(), it.fence(), Whole;
+        }
+    }
+
+    /// Lets `change` edit the transaction that the command applies at its shard. Returns whether it has one.
+    pub fn change_transaction(&mut self, change: impl FnOnce(&mut Transaction)) -> bool {
+        if let Self::Transaction(transaction) = self {
+            change(transaction);
+        } else if let Self::Outbox(command) = self
+            && let OutboxCommand::Post { own, .. } = &mut **command
+        {
+            change(own);
+        } else if let Self::Outbox(command) = self
+            && let OutboxCommand::Receive { part, .. }
+            | OutboxCommand::Deliver { message: InboxMessage::Part(part), .. } = &mut **command
+            && let Ok(mut transaction) = Transaction::unpack(part)
+        {
+            change(&mut transaction);
+            *part = transaction.pack();
+        } else {
+            return false;
+        }
+        true
+    }
+}
+
+impl Slice {
+    table! {
+        columns {
+            fn keys(&self) -> RequestKeys<'_>;
+            fn reach(&self) -> Reach<'_>;
+            fn spread(&self) -> CommandSpread<'_>;
+        }
+        match self {
+            Self::DeleteConsumer(it) => one(&it.key), Named, Owner;
+            Self::Trim { trim, .. } => one(&trim.key), Named, Owner;
+            Self::Flush { database, .. } => Keyless, Database(Some(*database)), Everywhere;
+            Self::Read { read, .. } => RequestKeys::ReadGroup(read.streams.iter()), Named, Owner;
+        }
+    }
+}
+
+impl OutboxCommand {
+    table! {
+        columns {
+            fn keys(&self) -> RequestKeys<'_>;
+            fn reach(&self) -> Reach<'_>;
+            /// The shard that applies this command.
+            pub fn shard(&self) -> ShardId;
+            fn version(&self) -> u32;
+            /// A message is never refused once it is posted, because its sender has already committed to it.
+            fn needs_memory(&self) -> bool;
+            fn fence(&self) -> Fence;
+        }
+        match self {
+            Self::Post { from, own, others } =>
+                own.keys(), Steps(own), *from, OUTBOX, own.needs_memory() || any_needs_memory(others),
+                Fence::CrossShard(others.iter().map(|(to, _)| *to).collect());
+            Self::BeginMove { shard_pair, moved, .. } =>
+                one(&moved.from), Named, shard_pair.from, ORDERED_OUTBOX, moved.kind == MoveKind::Copy,
+                Fence::CrossShard(vec![shard_pair.to]);
+            Self::PostStream(shard_pair, moved) =>
+                one(&moved.from), Named, shard_pair.from, OUTBOX, moved.kind == MoveKind::Copy,
+                Fence::CrossShard(vec![shard_pair.to]);
+            Self::Lease { shard, .. } => Keyless, Named, *shard, ORDERED_OUTBOX, ALLOW_OOM, Fence::CrossShard(Vec::new());
+            Self::Release { shard, .. } => Keyless, Named, *shard, ORDERED_OUTBOX, ALLOW_OOM, Exempt;
+            Self::Collect { shard, .. } => Keyless, Named, *shard, ORDERED_OUTBOX, ALLOW_OOM, Exempt;
+            Self::Expedite(shard_pair) => Keyless, Named, shard_pair.from, ORDERED_OUTBOX, ALLOW_OOM, Exempt;
+            Self::Deliver { message_id: id, .. } => Keyless, Named, id.shard_pair.to, ORDERED_OUTBOX, ALLOW_OOM, Exempt;
+            Self::Decide { message_id: id, .. } => Keyless, Named, id.shard_pair.from, ORDERED_OUTBOX, ALLOW_OOM, Exempt;
+            Self::Receive { message_id: id, .. } => Keyless, Named, id.shard_pair.to, OUTBOX, ALLOW_OOM, Exempt;
+            Self::ReceivePiece { message_id: id, .. } => Keyless, Named, id.shard_pair.to, OUTBOX, ALLOW_OOM, Exempt;
+            Self::Acknowledge { message_id: id, .. } => Keyless, Named, id.shard_pair.from, OUTBOX, ALLOW_OOM, Exempt;
+        }
+    }
+}
+
+impl Step {
+    table! {
+        columns {
+            pub fn keys(&self) -> RequestKeys<'_>;
+            pub fn reach(&self) -> Reach<'_>;
+            pub fn version(&self) -> u32;
+        }
+        match self {
+            Self::Command(it) => it.keys(), it.reach(), it.version();
+            Self::Query(it) => it.keys(), it.reach(), it.version();
+        }
+    }
+}
+
+fn two<'a>(from: &'a StreamKey, to: &'a StreamKey) -> RequestKeys<'a> {
+    RequestKeys::Two([from, to].into_iter())
+}
+
+fn any_needs_memory(parts: &[(ShardId, Bytes)]) -> bool {
+    parts.iter().flat_map(|(_, part)| Transaction::unpack(part)).any(|part| part.needs_memory())
+}
+
+/// A duplicate entry does not trim, and its outcome does not show that it was a duplicate.
+fn slice_add(add: &XAdd) -> Slicing<'_> {
+    let visits_entries = add.trim.is_some_and(|trim| trim.references != References::Keep);
+    if visits_entries && !matches!(add.id, NewEntryId::Idempotent(_)) { Slicing::Add(add) } else { Whole }
+}
+
+fn slice_trim(trim: &XTrim) -> Slicing<'_> {
+    let visits_entries = trim.trim.references != References::Keep;
+    if visits_entries { Removal(Slice::Trim { trim: trim.clone(), from: EntryId::MIN }) } else { Whole }
+}
+
+fn slice_ids(ids: &[EntryId]) -> Slicing<'_> {
+    if ids.len() as u64 > SLICE_ENTRIES { Slicing::Ids } else { Whole }
+}
+
+fn slice_claim(claim: &XAutoClaim) -> Slicing<'_> {
+    if claim.count > SLICE_ENTRIES { Slicing::Claim(claim) } else { Whole }
+}
+
+/// A stream that is named twice makes the reads depend on each other.
+fn slice_read(read: &XReadGroup) -> Slicing<'_> {
+    let keys = || read.streams.iter().map(|(key, _)| key).collect::<BTreeSet<_>>();
+    let is_large = [read.count, read.budget.entries].into_iter().flatten().all(|count| count > SLICE_ENTRIES);
+    if is_large && keys().len() == read.streams.len() { Slicing::Read(read) } else { Whole }
+}
