@@ -44,5 +44,5 @@ pub use readiness::{Readiness, WaitCondition};
 pub use replicated::{STREAMS, streams_with_sections_of};
 pub use snapshot::{
     Chunks, RdbError, RestoreError, Snapshot, SnapshotRestore, convert_dump, dead_letters_in_dump,
-    dump_needs_queues, records_need_queues,
+    dump_version, records_version,
 };

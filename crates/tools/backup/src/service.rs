@@ -7,7 +7,7 @@ use rivermark_cluster::{Topology, versions};
 use rivermark_commands::command::Load;
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_raft::{Need, RaftNode};
-use rivermark_stream::records_need_queues;
+use rivermark_stream::records_version;
 use rivermark_types::ShardId;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 use rivermark_wire::backup as wire;
@@ -112,9 +112,7 @@ impl Backup for Service {
             )));
         }
         let loads: Vec<Load> = loads.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
-        if loads.iter().any(|load| records_need_queues(&load.records)) {
-            self.require(versions::QUEUES).await?;
-        }
+        self.require(loads.iter().map(|load| records_version(&load.records)).fold(0, u32::max)).await?;
         let outcomes =
             propose_loads(&*self.shards, || Arc::clone(&self.raft.topology().borrow()), &loads).await?;
         Ok(Response::new(wire::LoadResponse { held: outcomes.iter().map(held).collect::<Result<_, _>>()? }))
@@ -136,7 +134,7 @@ pub(crate) async fn propose_loads(
             |load: &Load| topology.shard_of(load.key.slot()).expect("every slot of a cluster has an owner");
         let pending: Vec<_> =
             loads.iter().zip(&mut outcomes).filter(|(_, outcome)| **outcome == REFUSED).collect();
-        for (load, _) in pending.iter().filter(|(load, _)| records_need_queues(&load.records)) {
+        for (load, _) in pending.iter().filter(|(load, _)| records_version(&load.records) > versions::FIRST) {
             shards.announce_version(shard_of(load)).await;
         }
         let submit = |load: &Load| {

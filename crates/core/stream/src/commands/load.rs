@@ -4,12 +4,11 @@
 
 use rivermark_commands::command::Load;
 use rivermark_commands::{BlobResult, Outcome, Rejection};
-use rivermark_types::versions;
 
 use super::rename::put;
 use super::{Change, integer};
 use crate::backup::{counters, empty_stream, extend, record_count, totals};
-use crate::snapshot::{records_need_queues, split_records};
+use crate::snapshot::{records_version, split_records};
 use crate::stream::Stream;
 
 pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> BlobResult<Outcome> {
@@ -31,7 +30,7 @@ pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> BlobResult<Outcome>
         };
     }
     // Replicas of earlier releases cannot read such records.
-    if change.version() < versions::QUEUES && records_need_queues(&load.records) {
+    if change.version() < records_version(&load.records) {
         return Ok(Outcome::Rejected(Rejection::PayloadInvalid));
     }
     // The records go into a copy, which shares its contents, so that a bad one changes nothing.

@@ -7,7 +7,7 @@ use rivermark_types::{StreamKey, UnixMillis, versions};
 
 use super::Change;
 use super::keys::remove;
-use crate::snapshot::{dump_needs_queues, undump};
+use crate::snapshot::{dump_version, undump};
 use crate::stream::Stream;
 
 /// RENAME and RENAMENX. The stream keeps its deadline.
@@ -48,7 +48,7 @@ pub(super) fn restore(change: &mut Change<'_>, command: &Restore) -> Outcome {
         return Outcome::Rejected(Rejection::KeyExists);
     }
     // Replicas of earlier releases cannot read such a payload.
-    if change.version() < versions::QUEUES && dump_needs_queues(&command.payload) {
+    if change.version() < dump_version(&command.payload) {
         return Outcome::Rejected(Rejection::PayloadInvalid);
     }
     let Ok(mut stream) = undump(&command.payload, change.context) else {

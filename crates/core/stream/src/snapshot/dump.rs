@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::varint::put_varint;
 use rivermark_commands::{BlobResult, Blobs};
-use rivermark_types::{DatabaseIndex, StreamKey};
+use rivermark_types::{DatabaseIndex, StreamKey, versions};
 
 use super::error::RestoreError;
 use super::record::tag;
@@ -78,14 +78,17 @@ pub(crate) fn undump(payload: &Bytes, context: &BlobContext<'_>) -> Result<Strea
     restore.close()?.map(|(_, stream)| stream).ok_or(RestoreError::Incomplete)
 }
 
-/// Whether only a cluster with `versions::QUEUES` can restore a payload.
-pub fn dump_needs_queues(payload: &Bytes) -> bool {
-    records_need_queues(&records_of(payload))
+/// The first cluster version that can restore a payload.
+pub fn dump_version(payload: &Bytes) -> u32 {
+    records_version(&records_of(payload))
 }
 
 /// The same for records with their lengths, as a backup has them.
-pub fn records_need_queues(records: &Bytes) -> bool {
-    split_records(records).map_while(Result::ok).any(|record| record.first() >= Some(&tag::GROUP_EXTENDED))
+pub fn records_version(records: &Bytes) -> u32 {
+    match split_records(records).map_while(Result::ok).filter_map(|record| record.first().copied()).max() {
+        Some(tag::GROUP_EXTENDED..) => versions::QUEUES,
+        _ => versions::FIRST,
+    }
 }
 
 /// The dead-letter streams that the groups in a payload would write to.

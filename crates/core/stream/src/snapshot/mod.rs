@@ -24,7 +24,7 @@ pub(crate) mod stream_records;
 pub(crate) mod stream_restore;
 
 pub use chunks::Chunks;
-pub use dump::{dead_letters_in_dump, dump_needs_queues, records_need_queues};
+pub use dump::{dead_letters_in_dump, dump_version, records_version};
 pub(crate) use dump::{dump, split_records, undump};
 pub use error::RestoreError;
 pub use image::Snapshot;

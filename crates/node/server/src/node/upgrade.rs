@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rivermark_commands::Command;
 use rivermark_commands::command::Step;
-use rivermark_commands::{Command, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_raft::{Need, ROUTERS_KNOWN_AFTER, Upgradable, Versions, complete_upgrade};
 use rivermark_router::by_shard;
-use rivermark_stream::dump_needs_queues;
+use rivermark_stream::dump_version;
 use rivermark_types::versions::{self, first_release_with};
 use rivermark_types::{NodeId, StreamKey};
 use rivermark_wire::peer::StatusResponse;
@@ -47,19 +47,14 @@ impl Upgradable for HealthMonitor {
 /// The version below which a replica would stop at a client's command, or apply it differently.
 #[inline]
 pub fn needed_by(command: &Command) -> u32 {
-    match command {
-        Command::Queue(_) => versions::QUEUES,
-        Command::Restore(restore) if dump_needs_queues(&restore.payload) => versions::QUEUES,
-        _ => versions::FIRST,
-    }
+    if let Command::Restore(restore) = command { dump_version(&restore.payload) } else { command.version() }
 }
 
 /// A query of a transaction enters the log as well.
 pub fn needed_by_step(step: &Step) -> u32 {
     match step {
         Step::Command(command) => needed_by(command),
-        Step::Query(Query::XInfoPolicy(..) | Query::XRangeDelayed(_)) => versions::QUEUES,
-        Step::Query(_) => versions::FIRST,
+        Step::Query(query) => query.version(),
     }
 }
 

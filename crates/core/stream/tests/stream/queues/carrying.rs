@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rivermark_commands::command::{IfExists, Load, QueueCommand, Restore};
 use rivermark_commands::{Command, NoBlobs, Outcome, Rejection};
 use rivermark_stream::backup::prefix_dead_letters;
-use rivermark_stream::{dead_letters_in_dump, dump_needs_queues};
+use rivermark_stream::{dead_letters_in_dump, dump_version};
 use rivermark_types::versions;
 
 use crate::queues::shards::{START, Shards};
@@ -52,10 +52,12 @@ fn copies_go_on_like_the_original() {
 fn a_shard_of_an_earlier_version_refuses_what_its_other_replicas_could_not_read() {
     let Outcome::Bytes(payload) = busy().run("DUMP j") else { panic!("no dump") };
     let mut shards = Shards::at_version(versions::HISTORY);
-    assert!(dump_needs_queues(&payload));
+    assert_eq!(dump_version(&payload), versions::QUEUES);
     assert_eq!(restore(&mut shards, "j", &payload), Outcome::Rejected(Rejection::PayloadInvalid));
     shards.ok("XGROUP CREATE j g 0 MKSTREAM");
-    assert!(matches!(shards.run("DUMP j"), Outcome::Bytes(payload) if !dump_needs_queues(&payload)));
+    assert!(
+        matches!(shards.run("DUMP j"), Outcome::Bytes(payload) if dump_version(&payload) == versions::FIRST)
+    );
 }
 
 #[test]
