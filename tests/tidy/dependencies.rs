@@ -14,7 +14,7 @@ const GROUPS: [&str; 6] = ["core", "storage", "replication", "tools", "node", "d
 const MAP: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("fs", &[]),
-    ("input", &[]),
+    ("input", &["types"]),
     ("dial", &[]),
     ("rdb", &["types"]),
     ("commands", &["types"]),

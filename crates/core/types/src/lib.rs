@@ -4,6 +4,7 @@
 //! receives them need not check them again.
 
 mod blob;
+pub mod duration;
 mod entry_id;
 pub mod glob;
 mod ids;

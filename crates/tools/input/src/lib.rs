@@ -6,7 +6,7 @@
 
 mod address;
 mod connection;
-pub mod duration;
+
 pub mod list;
 pub mod path;
 pub mod pem;
@@ -14,3 +14,5 @@ pub mod text_file;
 
 pub use address::HttpAddress;
 pub use connection::{ADDRESS_VARIABLE, CONFIG_VARIABLE, ConnectionArguments, TlsFiles};
+
+pub use rivermark_types::duration;
