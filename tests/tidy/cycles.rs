@@ -6,14 +6,8 @@ use crate::tidy::crates::{Crate, crate_named, crates};
 use crate::tidy::sources::{Source, rust_files};
 
 /// How many files each cycle of a crate has, the largest first. Crates that are not here have none. The numbers may only shrink.
-const CYCLES: &[(&str, &[usize])] = &[
-    ("acl", &[2]),
-    ("commands", &[3]),
-    ("raft-log", &[2]),
-    ("router", &[2]),
-    ("store", &[4, 2]),
-    ("types", &[2]),
-];
+const CYCLES: &[(&str, &[usize])] =
+    &[("acl", &[2]), ("raft-log", &[2]), ("router", &[2]), ("store", &[4, 2]), ("types", &[2])];
 
 /// The layers of a crate, from the lowest. Files import from their own layer and from those below it. A module in no layer may be
 /// used by all of them, and imports from none.

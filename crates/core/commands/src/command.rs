@@ -28,7 +28,7 @@ use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 use crate::codec::wire_enum;
 
 pub use bound::Bound;
-pub use claiming::{ClaimReply, DeliveryTime, Force, NackMode, XAutoClaim, XClaim, XNack};
+pub use claiming::{ClaimReply, DeliveryTime, Force, NackDetails, NackMode, XAutoClaim, XClaim, XNack};
 pub use deletion::{References, XAckDel, XDelEx};
 pub use entries::{MissingKey, NewEntryId, Trim, TrimKeep, TrimPrecision, XAdd, XDel, XSetId, XTrim};
 pub use groups::{ConsumerRef, GroupRef, GroupStart, XAck, XGroupCreate, XGroupSetId};

@@ -46,6 +46,11 @@ impl Fields {
         self.pairs
     }
 
+    /// A copy that does not keep the buffer alive from which it was decoded.
+    pub fn detached(&self) -> Self {
+        Self { packed: Bytes::copy_from_slice(&self.packed), pairs: self.pairs }
+    }
+
     pub fn packed(&self) -> &Bytes {
         &self.packed
     }

@@ -9,7 +9,7 @@ use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, ShardId, St
 use crate::command::{MessageId, MoveWatermarks, Slice};
 use crate::fields::Entries;
 
-pub use policy::{GroupPolicyInfo, StreamPolicyInfo};
+pub use policy::{Account, AccountInfo, GroupPolicyInfo, StreamPolicyInfo};
 
 /// The result of one command or query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +67,7 @@ pub enum Outcome {
     },
     MoveWatermarks(Vec<MoveWatermarks>),
     GroupPolicy(Box<GroupPolicyInfo>),
+    Account(Box<AccountInfo>),
     StreamPolicy(Box<StreamPolicyInfo>),
 }
 
@@ -144,6 +145,11 @@ pub enum Rejection {
     /// XADD: a delayed entry has the id.
     DelayedIdTaken,
     DelayWithPastId,
+    /// An id that may be a distant time or a number, in a stream with DELAY-FIELD.
+    AmbiguousDueId,
+    /// FULL-ERROR.
+    QueueFull,
+    NackNeedsPolicy,
     /// XREAD with GAP-ERROR: entries after the first id were trimmed, and none is left before the second.
     Trimmed(EntryId, EntryId),
     /// The request was planned for another slot epoch than the shard's. Its router plans it again.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use rivermark_types::glob::glob_matches;
+use rivermark_types::versions;
 
 use crate::codec::wire_struct;
 use crate::outcome::Rejection;
@@ -45,6 +46,8 @@ pub struct StreamPolicy {
     pub removes_acked: bool,
     pub delay_field: Option<Bytes>,
     pub gap_error: bool,
+    /// XADD fails instead of letting its trim or RETAIN-BYTES remove an unfinished job.
+    pub full_error: bool,
 }
 
 /// The options of a [`StreamPolicy`] that an XCFGSET names.
@@ -56,6 +59,7 @@ pub struct StreamPolicyChange {
     /// An empty name removes it.
     pub delay_field: Option<Bytes>,
     pub gap_error: Option<bool>,
+    pub full_error: Option<bool>,
 }
 
 /// The policies that streams with matching names, and their groups, get when they are created.
@@ -73,8 +77,8 @@ wire_struct! {
     GroupPolicyChange {
         ack_wait_ms, backoff_ms, max_deliver, dead_letter, max_pending, prefetch, close_wait_ms, pause_ms
     }
-    StreamPolicy { retain_age_s, retain_bytes, removes_acked, delay_field, gap_error }
-    StreamPolicyChange { retain_age_s, retain_bytes, removes_acked, delay_field, gap_error }
+    StreamPolicy { retain_age_s, retain_bytes, removes_acked, delay_field, full_error: extended, gap_error }
+    StreamPolicyChange { retain_age_s, retain_bytes, removes_acked, delay_field, full_error: extended, gap_error }
     DefaultPolicy { pattern, stream, group }
 }
 
@@ -127,6 +131,11 @@ impl StreamPolicy {
 }
 
 impl StreamPolicyChange {
+    /// The first cluster version that has these options.
+    pub fn version(&self) -> u32 {
+        if self.full_error.is_some() { versions::ACCOUNTS } else { versions::QUEUES }
+    }
+
     pub fn applied_to(&self, current: &StreamPolicy) -> StreamPolicy {
         StreamPolicy {
             retain_age_s: self.retain_age_s.unwrap_or(current.retain_age_s),
@@ -134,15 +143,22 @@ impl StreamPolicyChange {
             removes_acked: self.removes_acked.unwrap_or(current.removes_acked),
             delay_field: changed_name(current.delay_field.as_ref(), self.delay_field.as_ref()),
             gap_error: self.gap_error.unwrap_or(current.gap_error),
+            full_error: self.full_error.unwrap_or(current.full_error),
         }
     }
 }
 
 impl DefaultPolicy {
-    /// The one with the longest pattern among those that match a stream's name. Of equally long ones, the last.
-    pub fn find<'a>(defaults: &'a [Self], name: &[u8]) -> Option<&'a Self> {
+    /// The first cluster version that has these options.
+    pub fn version(&self) -> u32 {
+        if self.stream.full_error { versions::ACCOUNTS } else { versions::QUEUES }
+    }
+
+    /// The one for exactly this name, or else the longest pattern that matches it. Of equally long ones, the last.
+    pub fn find<'a>(defaults: &'a [Self], name: &[u8], version: u32) -> Option<&'a Self> {
         let matching = defaults.iter().filter(|default| glob_matches(&default.pattern, name));
-        matching.max_by_key(|default| default.pattern.len())
+        let is_exact = |default: &Self| version >= versions::ACCOUNTS && is_literal(&default.pattern);
+        matching.max_by_key(|default| (is_exact(default), default.pattern.len()))
     }
 
     /// The policy for a group of the stream with this name.
@@ -162,6 +178,16 @@ impl DefaultPolicy {
             stream: self.stream.detached(),
             group: self.group.as_ref().map(GroupPolicy::detached),
         }
+    }
+}
+
+fn is_literal(mut pattern: &[u8]) -> bool {
+    loop {
+        pattern = match pattern {
+            [] => return true,
+            [b'*' | b'?' | b'[', ..] => return false,
+            [b'\\', _, rest @ ..] | [_, rest @ ..] => rest,
+        };
     }
 }
 
@@ -188,7 +214,9 @@ mod tests {
         };
         let defaults = [default("jobs:mail*", "dead:*:*"), default("jobs:*", "dead")];
         let dead_letter = |name: &str| {
-            DefaultPolicy::find(&defaults, name.as_bytes())?.for_group_of(name.as_bytes())?.dead_letter
+            DefaultPolicy::find(&defaults, name.as_bytes(), versions::ACCOUNTS)?
+                .for_group_of(name.as_bytes())?
+                .dead_letter
         };
         assert_eq!(dead_letter("jobs:mail"), Some("dead:jobs:mail:*".into()));
         assert_eq!(dead_letter("jobs:sms"), Some("dead".into()));

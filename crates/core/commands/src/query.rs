@@ -37,6 +37,8 @@ pub enum Query {
     XInfoGroups(StreamKey),
     XInfoConsumers(XInfoConsumers),
     XInfoPolicy(StreamKey, Option<GroupName>),
+    /// XINFO POLICY with ACCOUNT.
+    XInfoAccount(StreamKey, GroupName),
     /// Whether every stream has the group. An XREADGROUP over several shards checks this before it reads
     /// anywhere. The outcome is `Done`, or the rejection that XREADGROUP would give.
     GroupsExist(GroupsExist),
@@ -103,6 +105,7 @@ wire_enum! {
         11 => XRangeByScore(arguments),
         12 => XRangeDelayed(arguments),
         13 => XInfoPolicy(key, group),
+        14 => XInfoAccount(key, group),
         32 => Exists(keys),
         33 => KeyType(key),
         34 => TimeToLive(arguments),

@@ -38,6 +38,7 @@ pub fn write_outcome(outcome: Outcome, version: RedisVersion, writer: &mut Reply
         Outcome::StreamFull(stream) => info::stream_full(*stream, version, writer),
         Outcome::Groups(groups) => info::groups(&groups, writer),
         Outcome::Consumers(consumers) => info::consumers(&consumers, writer),
+        Outcome::Account(info) => writer.frame(&policy::account(&info.account)),
         Outcome::GroupPolicy(info) => writer.frame(&policy::group(&info)),
         Outcome::StreamPolicy(info) => writer.frame(&policy::stream(&info)),
         Outcome::KeyType(KeyType::None) => writer.simple("none"),

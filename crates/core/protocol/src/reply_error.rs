@@ -59,6 +59,7 @@ reply_errors! {
     // Policies.
     OptionOutOfRange(option, range) => "ERR {} must be between {}",
     OptionTwice(option) => "ERR {} specified multiple times",
+    OptionInvalid(option, reason) => "ERR {}: {}",
     PolicyNeedsAckWait => "ERR a policy needs ACKWAIT",
     MaxDeliverNeedsDeadLetter => "ERR MAXDELIVER needs DEADLETTER",
     DeadLetterIsSource => "ERR DEADLETTER must be another stream",
@@ -66,6 +67,10 @@ reply_errors! {
     InvalidDueTime(field) => "ERR {} must be a time or Unix milliseconds",
     DelayedIdTaken => "ERR The ID specified in XADD belongs to a delayed entry",
     DelayWithPastId => "ERR The entry is due later, but the ID specified in XADD is not in the future; use * as the ID",
+    AmbiguousDueId => "ERR The ID specified in XADD may be a number or a time after the year 2286; use * as the ID, or remove DELAY-FIELD",
+    QueueFull => "FULL the entry would push an unfinished job out of the stream: let the groups catch up, or raise the limit",
+    NackNeedsPolicy => "ERR DELAY and REASON need a group with a policy: set one with XGROUP SETPOLICY",
+    RedriveRefused(reason) => "ERR nothing was redriven: {}",
     Trimmed(after, first) => "TRIMMED entries after {} are gone, the first left is {}",
     TooManyDefaultPolicies(max) => "ERR the cluster has {} default policies: remove one with XDEFAULT DEL, or use wider patterns",
     UpgradeIncomplete(reason) => "ERR the command needs the cluster's upgrade to be complete: {}",

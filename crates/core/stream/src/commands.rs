@@ -27,7 +27,7 @@ use std::slice::from_ref;
 use rivermark_commands::command::{Command, Route, Settings, Slice};
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_commands::{BlobResult, Tally, table};
-use rivermark_types::limits::SLICE_ENTRIES;
+use rivermark_types::limits::{KEPT_JOBS_BYTES_MAX, KEPT_JOBS_BYTES_MAX_WHEN_SHORT, SLICE_ENTRIES};
 use rivermark_types::{ShardId, Slot, StreamKey, UnixMillis, versions};
 
 use crate::bounds::Bounds;
@@ -71,6 +71,12 @@ impl Change<'_> {
     /// Whether WATCH notices a change that leaves the entries and the deadline as they are.
     pub fn metadata_watchers(&self) -> Watchers {
         if self.version.0 >= versions::WATCH_IGNORES_METADATA { Watchers::Ignore } else { Watchers::Notify }
+    }
+
+    /// How much a group may keep of the jobs that a trim removes.
+    pub fn kept_bytes_max(&self) -> usize {
+        let is_short = self.stamp < self.bounds.held_until.max(self.bounds.disk_held_until);
+        if is_short { KEPT_JOBS_BYTES_MAX_WHEN_SHORT } else { KEPT_JOBS_BYTES_MAX }
     }
 
     /// The bytes that count against the shard's memory limit.

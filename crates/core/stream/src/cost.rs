@@ -70,6 +70,10 @@ pub(crate) fn of_pending(view: &View<'_>, ConsumerRef { key, group, .. }: &Consu
     view.get(key).and_then(|stream| stream.group(group)).map_or(0, |group| group.pending.len() as u64)
 }
 
+pub(crate) fn of_all_pending(view: &View<'_>, key: &StreamKey) -> u64 {
+    view.get(key).map_or(0, |stream| stream.groups.values().map(|group| 1 + group.pending.len() as u64).sum())
+}
+
 pub(crate) fn of_consumer(view: &View<'_>, ConsumerRef { key, group, consumer }: &ConsumerRef) -> u64 {
     let consumer = view.get(key).and_then(|stream| stream.group(group)?.consumers.find(consumer));
     consumer.map_or(0, |consumer| consumer.pending.len() as u64)
@@ -105,6 +109,13 @@ pub(crate) fn of_trim(view: &View<'_>, key: &StreamKey, trim: &Trim) -> u64 {
     };
     let removed = excess.min(removed_max(trim, view.settings));
     match trim.references {
+        // Groups copy the jobs that they own.
+        References::Keep if removed > 0 && stream.groups.have_policies() => {
+            let each = 1 + of_bytes(stream.entries.memory_bytes()) / stream.length().max(1);
+            let owning = stream.groups.values().filter(|group| group.owns_jobs());
+            removed / per_block
+                + owning.map(|group| removed.min(group.pending.len() as u64) * each).sum::<u64>()
+        }
         References::Keep => removed / per_block,
         References::Drop => removed + stream.groups.len() as u64,
         // Entries that have to stay do not count towards the limit. Those that are not delivered yet are not looked at.

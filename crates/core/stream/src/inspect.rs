@@ -5,6 +5,9 @@
 use std::sync::Arc;
 
 use rivermark_commands::Blobs;
+use rivermark_commands::Fields;
+use rivermark_commands::dead_letter::Origin;
+use rivermark_commands::outcome::Account;
 use rivermark_commands::policy::{GroupPolicy, StreamPolicy};
 use rivermark_commands::query::Direction;
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey, UnixMillis};
@@ -131,6 +134,16 @@ impl<'a> StreamView<'a> {
         self.stream.policy.as_ref().map_or(0, |state| state.delayed().len() as u64)
     }
 
+    /// See [`rivermark_commands::outcome::StreamPolicyInfo::lost`].
+    pub fn lost(&self) -> u64 {
+        self.stream.policy.as_ref().map_or(0, |state| state.head.lost)
+    }
+
+    /// Whether a client has added this entry with the fields of a dead letter, which it is not.
+    pub fn is_forged(&self, id: EntryId) -> bool {
+        self.stream.is_forged(id)
+    }
+
     /// `None` unless this replica has recently answered XRANGEBYSCORE for the stream.
     pub fn invalid_times(&self) -> Option<InvalidTimes> {
         self.stream.entries.invalid_times()
@@ -197,6 +210,21 @@ impl<'a> GroupView<'a> {
 
     pub fn policy(&self) -> Option<&'a GroupPolicy> {
         self.group.policy.as_ref().map(|policy| &policy.options)
+    }
+
+    /// `None` until the cluster has `versions::ACCOUNTS`.
+    pub fn account(&self) -> Option<Account> {
+        self.group.account.as_ref().map(|_| self.stream.account_of(self.group))
+    }
+
+    /// Where the group has sent dead letters, and under which names.
+    pub fn origins(&self) -> &'a [Origin] {
+        self.group.origins()
+    }
+
+    /// The group's own copy of a job that was trimmed or redriven.
+    pub fn kept_fields(&self, id: EntryId) -> Option<&'a Fields> {
+        self.group.jobs.fields(id)
     }
 
     pub fn is_paused(&self, now: UnixMillis) -> bool {

@@ -95,6 +95,12 @@ fn check_stream(stream: &Stream, blobs: &dyn Blobs, holds: Holds<'_>) -> Result<
 
 fn check_group(group: &Group, holds: Holds<'_>) -> Result<(), Violation> {
     holds(group.pending.is_valid() && group.consumers.is_valid(), "pending lists are in order")?;
+    holds(group.is_balanced(), "the account of a group balances")?;
+    let are_pending = group.jobs.all().iter().all(|(id, _)| group.pending.get(*id).is_some());
+    holds(
+        are_pending && group.jobs.is_valid(|id| group.pending.get(id)?.consumer()),
+        "a group's jobs are pending and counted",
+    )?;
     let owned = group.pending.iter().all(|(id, record)| {
         record.consumer().is_none_or(|consumer| {
             group.consumers.contains(consumer) && group.consumers.get(consumer).pending.contains_key(id)

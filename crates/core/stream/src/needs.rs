@@ -22,6 +22,7 @@ use self::demand::{Demand, Demands, PendingRead};
 use crate::commands::{self, transaction};
 use crate::queries::View;
 use crate::queues::Due;
+use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::block::Block;
 use crate::stream::entries::Span;
@@ -117,6 +118,10 @@ impl Search<'_> {
         let trimmed = self.trims(stream, demand, reassigned)?;
         let removed = demand.deleted.saturating_add(trimmed);
         self.tail(stream, demand)?;
+        if stream.has_policies() {
+            self.trimmed_jobs(stream, if trimmed > 0 { removed.saturating_add(reassigned) } else { 0 })?;
+            self.byte_limit(stream, demand)?;
+        }
         self.ids(stream, demand.ids.iter().flat_map(|ids| ids.iter().copied()))?;
         for span in &demand.spans {
             self.span(stream, Span { count: span.count.saturating_add(removed), ..*span }, Depth::Blocks)?;
@@ -135,6 +140,36 @@ impl Search<'_> {
             Some(group) => self.pending(stream, group, read, displaced),
             None => Some(()),
         })
+    }
+
+    /// The jobs that groups copy are among the first entries of the stream.
+    fn trimmed_jobs(&mut self, stream: &Stream, count: u64) -> Option<()> {
+        let first = stream.first_id();
+        let is_intact = |id: &EntryId| stream.policy.as_ref().is_none_or(|state| !state.is_damaged(*id, *id));
+        stream.groups.values().filter(|group| count > 0 && group.keeps_trimmed()).try_for_each(|group| {
+            self.ids(
+                stream,
+                group.jobs_in_stream(&first, &EntryId::MAX).take(count as usize).filter(is_intact),
+            )
+        })
+    }
+
+    /// FULL-ERROR reads the section in which RETAIN-BYTES would end.
+    fn byte_limit(&mut self, stream: &Stream, demand: &Demand<'_>) -> Option<()> {
+        if demand.appended == 0 || !stream.has_full_error() || stream.is_suspended() {
+            return Some(());
+        }
+        let overhead = demand.appended * (sizes::BLOCK + sizes::DELAYED) as u64;
+        let mut excess = stream.excess_with(demand.appended_bytes.saturating_mul(2).saturating_add(overhead));
+        let mut summaries = stream.entries.blocks.summaries();
+        while let Some((_, summary)) = summaries.next().filter(|_| excess > 0) {
+            self.step()?;
+            if let Err(MissingBlob(section)) = summary.section.get(self.view.blobs) {
+                self.section(section)?;
+            }
+            excess = excess.saturating_sub(summary.totals().bytes);
+        }
+        Some(())
     }
 
     /// An upper bound of the entries that reads with `>` deliver. A read without COUNT usually finds few entries.

@@ -45,8 +45,8 @@ pub(crate) struct Due {
 }
 
 impl QueueState {
-    pub fn default_for(&self, key: &StreamKey) -> Option<&DefaultPolicy> {
-        DefaultPolicy::find(&self.cluster.defaults, key.name())
+    pub fn default_for(&self, key: &StreamKey, version: u32) -> Option<&DefaultPolicy> {
+        DefaultPolicy::find(&self.cluster.defaults, key.name(), version)
     }
 
     /// Without leases there is nothing to hold, and the state stays as earlier releases have it.

@@ -87,8 +87,7 @@ impl Machine {
         let Some((stream, group)) = found.filter(|(_, group)| group.policy.is_some()) else {
             return u64::MAX;
         };
-        let capacity =
-            group.capacity(group.consumers.find(consumer).map_or(0, |consumer| consumer.pending.len()));
+        let capacity = group.capacity(group.consumers.id(consumer));
         match acknowledgement {
             Acknowledgement::Explicit => capacity,
             Acknowledgement::Implicit => stream.entries.count_after(

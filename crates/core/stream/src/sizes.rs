@@ -19,6 +19,8 @@ pub const OUTBOX_MESSAGE: usize = 96;
 /// The policy of a group or a stream.
 pub const POLICY: usize = 192;
 pub const DELAYED: usize = 80;
+/// What a group knows about a pending entry besides its record.
+pub const JOB: usize = 144;
 
 /// How many steps of a batch's alarms an entry of this size counts as.
 pub fn steps_to_copy(bytes: usize) -> u64 {

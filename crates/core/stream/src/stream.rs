@@ -2,6 +2,7 @@
 //!
 //! Invariant: no entry's id is above `last_id`. `entries_added` has no invariant, as XSETID can set it to anything.
 
+pub(crate) mod account;
 pub(crate) mod blob;
 pub(crate) mod block;
 pub(crate) mod blocks;
@@ -13,6 +14,7 @@ pub(crate) mod group;
 pub(crate) mod group_policy;
 pub(crate) mod groups;
 pub(crate) mod idempotence;
+pub(crate) mod jobs;
 pub(crate) mod listpack;
 pub(crate) mod pending;
 pub(crate) mod policy;
@@ -76,6 +78,12 @@ impl Stream {
         settings: &Settings,
         context: &BlobContext<'_>,
     ) -> BlobResult<()> {
+        if self.groups.may_be_ahead() {
+            self.begin_offering(id);
+        }
+        if self.policy.is_some() {
+            self.note_added(id);
+        }
         self.last_id = id;
         self.entries_added = self.entries_added.saturating_add(1);
         self.entries.append(id, fields, settings, context)
@@ -94,7 +102,10 @@ impl Stream {
     /// The copy that COPY creates in a cluster of this version.
     pub fn copied(&self, version: u32) -> Self {
         if version >= versions::COPY_IDEMPOTENT_IDS {
-            return self.clone();
+            let mut copy = self.clone();
+            // The dead letters stay the original's.
+            copy.retain_origins(|_| false);
+            return copy;
         }
         let idempotence = self.idempotence.as_ref().map(|idempotence| Arc::new(idempotence.bounds()));
         Self { idempotence, ..self.clone() }
@@ -116,7 +127,8 @@ impl Stream {
     /// Removes the entry from the pending entries of all groups; false if no group had it.
     pub fn drop_references(&mut self, id: EntryId) -> bool {
         let mut dropped = false;
-        self.groups.change_where(|group| group.pending.get(id).is_some(), |group| dropped |= group.lose(id));
+        self.groups
+            .change_where(|group| group.pending.get(id).is_some(), |group| dropped |= group.discard(id));
         dropped
     }
 

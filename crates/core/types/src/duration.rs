@@ -32,6 +32,22 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// For policies, where a mistake deletes data. The stream machine uses it too, so what it accepts may change only with the cluster's
+/// version.
+///
+/// # Errors
+/// Those of [`parse`], and `M` as the largest unit, which other brokers read as months.
+pub fn parse_unambiguous(text: &str) -> Result<Duration, String> {
+    let (number, after) = split_after(text.trim(), |c| c.is_ascii_digit() || c == '.');
+    match (split_after(after.trim_start(), char::is_alphabetic).0, number.parse::<f64>()) {
+        ("M", Ok(months)) => Err(format!(
+            "`{text}` is ambiguous: write {number}m for minutes, or {}d for months",
+            months * 30.0
+        )),
+        _ => parse(text),
+    }
+}
+
 /// For flags that count whole seconds. Rounds up.
 ///
 /// # Errors
@@ -56,6 +72,16 @@ fn split_after(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_policy_takes_no_months_for_minutes() {
+        let refusal = "`6M` is ambiguous: write 6m for minutes, or 180d for months";
+        assert_eq!(parse_unambiguous("6M"), Err(refusal.to_owned()));
+        assert!([" 1.5 M", "1M15d"].iter().all(|text| parse_unambiguous(text).is_err()));
+        for text in ["90m", "90 MIN", "1H30M"] {
+            assert_eq!(parse_unambiguous(text), Ok(Duration::from_secs(5400)), "{text}");
+        }
+    }
 
     #[test]
     fn one_duration_has_many_spellings() {

@@ -132,6 +132,16 @@ pub const DEFAULT_POLICIES_MAX: usize = 256;
 pub const DUE_MS_MIN: u64 = 100_000_000_000;
 /// A greater one is after the year 9999, and probably microseconds.
 pub const DUE_MS_MAX: u64 = 253_402_300_799_999;
+/// The years 2001 to 2286 in Unix milliseconds. Other ids and numbers are counters, or times in another unit.
+pub const PLAUSIBLE_TIMES_MS: std::ops::Range<u64> = 1_000_000_000_000..10_000_000_000_000;
+/// The fields of trimmed jobs that a group keeps until they are dead letters, and separately those of redriven jobs.
+pub const KEPT_JOBS_BYTES_MAX: usize = 256 * MIB;
+/// The same for trimmed jobs while a node is short of memory or disk space.
+pub const KEPT_JOBS_BYTES_MAX_WHEN_SHORT: usize = 16 * MIB;
+/// The REASON of an XNACK.
+pub const NACK_REASON_BYTES_MAX: usize = 16 * 1024;
+/// How many pairs of a stream name and a DEADLETTER a group remembers, to find its dead letters.
+pub const DEAD_LETTER_ORIGINS_MAX: usize = 64;
 /// After a change of leader, no lease ends for this long, so that workers can reconnect and acknowledge.
 pub const LEASE_HOLD_MS: u64 = 15_000;
 /// About how many entries a batch handles for each kind of alarm. Each of its commands adds one, so that alarms keep up with

@@ -5,12 +5,10 @@ use std::fmt;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use rivermark_types::limits::PLAUSIBLE_TIMES_MS;
 use rivermark_types::{EntryId, TimeId};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-/// Ids outside the years 2001 to 2286 are counters, or timestamps with a finer resolution.
-const TIMES: std::ops::Range<u64> = 1_000_000_000_000..10_000_000_000_000;
 
 /// A name or a value: any bytes. JSON has it as a string if it is UTF-8, and otherwise as `{"base64": "…"}`.
 ///
@@ -74,7 +72,7 @@ pub struct Id(pub EntryId);
 impl Id {
     /// When the entry was added, if its id is a time.
     pub fn time(self) -> Option<u64> {
-        TIMES.contains(&self.0.ms).then_some(self.0.ms)
+        PLAUSIBLE_TIMES_MS.contains(&self.0.ms).then_some(self.0.ms)
     }
 
     /// The first and the last id that an argument of XRANGE stands for: an id, a time, `-` or `+`.

@@ -26,10 +26,10 @@ pub use values::{
     encode_part_outcome, encode_query,
 };
 
-pub use wire::{Wire as WireValue, wire_struct};
+pub use wire::{Wire as WireValue, decode_extended, encode_extended, wire_enum, wire_struct};
 
 pub(crate) use legacy::configure as legacy_configure;
-pub(crate) use wire::{EXTENDED, decode_connection, encode_connection, take_mark, wire_enum};
+pub(crate) use wire::{EXTENDED, decode_connection, encode_connection, take_mark};
 
 #[cfg(test)]
 mod tests;

@@ -43,6 +43,7 @@ wire_enum! {
         70 => MoveWatermarks(watermarks),
         26 => GroupPolicy(info),
         27 => StreamPolicy(info),
+        28 => Account(info),
         ; formerly 12 => super::legacy::stream_info, 13 => super::legacy::stream_full,
     }
     Rejection {
@@ -85,6 +86,9 @@ wire_enum! {
         37 => DelayWithPastId,
         38 => Resharded,
         39 => Fenced,
+        40 => AmbiguousDueId,
+        41 => QueueFull,
+        42 => NackNeedsPolicy,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream }

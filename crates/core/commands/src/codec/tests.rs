@@ -193,7 +193,7 @@ fn newer_command() -> impl Strategy<Value = Command> {
     let mode = prop_oneof![Just(NackMode::Silent), Just(NackMode::Fail), Just(NackMode::Fatal)];
     let xnack = (group_ref(), mode, vec(id(), 0..3), option::of(any::<u64>()), force()).prop_map(
         |(target, mode, ids, retry_count, force)| {
-            Command::XNack(XNack { target, mode, ids, retry_count, force })
+            Command::XNack(XNack { details: Default::default(), target, mode, ids, retry_count, force })
         },
     );
     let deadline = prop_oneof![

@@ -20,11 +20,14 @@ pub trait Wire: Sized {
 }
 
 /// Encodes a struct as its fields, in the order listed. Within this crate, `connection: marked` writes a client's
-/// connection behind a mark, and nothing if there is none.
+/// connection behind a mark, and nothing if there is none. `field: extended` does so for any value but its default. The next field must
+/// begin with a tag of 0 or 1.
 #[macro_export]
 macro_rules! wire_struct {
     (@encode $value:expr, $out:ident) => { $crate::codec::WireValue::encode(&$value, $out) };
     (@encode $value:expr, $out:ident, marked) => { $crate::codec::encode_connection($value, $out) };
+    (@encode $value:expr, $out:ident, extended) => { $crate::codec::encode_extended(&$value, $out) };
+    (@decode $reader:ident, extended) => { $crate::codec::decode_extended($reader)? };
     (@decode $reader:ident) => { $crate::codec::WireValue::decode($reader)? };
     (@decode $reader:ident, marked) => { $crate::codec::decode_connection($reader)? };
     ($($type:ty { $($field:ident $(: $marker:ident)?),+ $(,)? })+) => {$(
@@ -44,6 +47,7 @@ macro_rules! wire_struct {
 
 /// Encodes an enum as the tag listed and the fields of the variant. Tags listed after `formerly` are read but
 /// never written.
+#[macro_export]
 macro_rules! wire_enum {
     ($($type:ident { $(
         $tag:literal => $variant:ident $( ( $($field:ident),+ ) )? $( { $($named:ident),+ } )?
@@ -78,7 +82,7 @@ macro_rules! wire_enum {
 
 pub use wire_struct;
 
-pub(crate) use wire_enum;
+pub use wire_enum;
 
 /// A marker in the place where values of the first release have a tag of 0 or 1. It announces fields that that release
 /// did not have. An older build rejects it as an unknown tag.
@@ -103,6 +107,17 @@ pub(crate) fn encode_connection(connection: Option<u64>, out: &mut Vec<u8>) {
 
 pub(crate) fn decode_connection(reader: &mut Reader<'_>) -> Result<Option<u64>, DecodeError> {
     take_mark(reader)?.then(|| reader.array().map(u64::from_le_bytes)).transpose()
+}
+
+pub fn encode_extended<T: Wire + Default + PartialEq>(value: &T, out: &mut Vec<u8>) {
+    if *value != T::default() {
+        out.push(EXTENDED);
+        value.encode(out);
+    }
+}
+
+pub fn decode_extended<T: Wire + Default>(reader: &mut Reader<'_>) -> Result<T, DecodeError> {
+    if take_mark(reader)? { T::decode(reader) } else { Ok(T::default()) }
 }
 
 impl Wire for u64 {

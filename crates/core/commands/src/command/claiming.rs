@@ -1,5 +1,6 @@
 //! Commands that change which consumer has an entry pending: XCLAIM, XAUTOCLAIM, XNACK.
 
+use bytes::Bytes;
 use rivermark_types::EntryId;
 
 use super::{ConsumerRef, GroupRef};
@@ -87,6 +88,23 @@ pub struct XNack {
     /// RETRYCOUNT: sets the delivery count, whatever the mode.
     pub retry_count: Option<u64>,
     pub force: Force,
+    pub details: NackDetails,
+}
+
+/// What a policy uses of an XNACK.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NackDetails {
+    /// See [`super::XReadGroup::connection`]. The router sets it from `versions::ACCOUNTS` on.
+    pub connection: Option<u64>,
+    /// DELAY, which replaces BACKOFF.
+    pub delay_ms: Option<u64>,
+    pub reason: Option<Bytes>,
+}
+
+impl NackDetails {
+    pub fn needs_policy(&self) -> bool {
+        self.delay_ms.is_some() || self.reason.is_some()
+    }
 }
 
 wire_enum! {
@@ -100,5 +118,6 @@ wire_enum! {
 wire_struct! {
     XClaim { target, min_idle_ms, ids, delivery_time, retry_count, force, connection: marked, reply, last_id }
     XAutoClaim { target, min_idle_ms, start, count, connection: marked, reply }
-    XNack { target, mode, ids, retry_count, force }
+    XNack { target, mode, ids, retry_count, details: extended, force }
+    NackDetails { connection, delay_ms, reason }
 }

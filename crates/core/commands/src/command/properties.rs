@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::versions::{
-    BACKUPS, BOUNDS, FIRST, HISTORY, MACHINE_VERSION, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SLICES,
+    ACCOUNTS, BACKUPS, BOUNDS, FIRST, HISTORY, MACHINE_VERSION, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING,
+    SLICES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey};
 
@@ -13,8 +14,8 @@ use self::CommandSpread::{Everywhere, Owner, Shard};
 use self::Fence::{Exempt, Planned};
 use self::Slicing::{Removal, Whole};
 use super::{
-    Command, InboxMessage, MoveKind, NewEntryId, OutboxCommand, References, Slice, Step, Transaction, XAdd,
-    XAutoClaim, XReadGroup, XTrim,
+    Command, InboxMessage, MoveKind, NewEntryId, OutboxCommand, QueueCommand, References, Slice, Step,
+    Transaction, XAdd, XAutoClaim, XReadGroup, XTrim,
 };
 use crate::request_keys::Reach::{Database, Named, Steps};
 use crate::request_keys::RequestKeys::Keyless;
@@ -95,7 +96,8 @@ impl Command {
             Self::XAck(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
             Self::XClaim(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
             Self::XAutoClaim(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_claim(it);
-            Self::XNack(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::XNack(it) =>
+                one(&it.target.key), Named, Owner, if it.details.needs_policy() { ACCOUNTS } else { FIRST }, ALLOW_OOM, Planned, Whole;
             Self::XCfgSet(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
             Self::XIdmpRecord(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
             Self::Delete(keys) =>
@@ -116,7 +118,7 @@ impl Command {
             Self::Refused(..) => Keyless, Named, Everywhere, HISTORY, ALLOW_OOM, Planned, Whole;
             Self::ClusterInfo(_) => Keyless, Named, Everywhere, QUEUES, ALLOW_OOM, Exempt, Whole;
             Self::Migration(_) => Keyless, Named, Everywhere, RESHARDING, ALLOW_OOM, Exempt, Whole;
-            Self::Queue(it) => one(it.key()), Named, Owner, QUEUES, ALLOW_OOM, Planned, Whole;
+            Self::Queue(it) => one(it.key()), Named, Owner, it.version(), ALLOW_OOM, Planned, Whole;
             Self::Slice(it) => it.keys(), it.reach(), it.spread(), SLICES, ALLOW_OOM, Planned, Whole;
             Self::Transaction(it) =>
                 it.keys(), Steps(it), CommandSpread::Transaction(it), it.version(), it.needs_memory(), Planned, Whole;
@@ -194,6 +196,30 @@ impl OutboxCommand {
             Self::Receive { message_id: id, .. } => Keyless, Named, id.shard_pair.to, OUTBOX, ALLOW_OOM, Exempt;
             Self::ReceivePiece { message_id: id, .. } => Keyless, Named, id.shard_pair.to, OUTBOX, ALLOW_OOM, Exempt;
             Self::Acknowledge { message_id: id, .. } => Keyless, Named, id.shard_pair.from, OUTBOX, ALLOW_OOM, Exempt;
+        }
+    }
+}
+
+impl QueueCommand {
+    table! {
+        columns {
+            pub fn key(&self) -> &StreamKey;
+            pub fn version(&self) -> u32;
+            /// Whether it carries a dead letter, of which the sender has no other copy.
+            pub fn carries_letter(&self) -> bool;
+        }
+        match self {
+            Self::SetGroupPolicy { target, .. } => &target.key, QUEUES, false;
+            Self::SetStreamPolicy { idempotence, change } => &idempotence.key, change.version(), false;
+            Self::ConnectionClosed { target, .. } => &target.key, QUEUES, false;
+            Self::AddLetter { key, .. } => key, QUEUES, true;
+            Self::Redrive { key, .. } => key, ACCOUNTS, false;
+            Self::RequeueJob { target, .. } => &target.key, ACCOUNTS, true;
+            Self::TakeLetters { key, .. } => key, QUEUES, false;
+            Self::Requeue { target, .. } => &target.key, QUEUES, true;
+            Self::Suspend { key, .. } => key, QUEUES, false;
+            Self::SetDamaged { key, .. } => key, ACCOUNTS, false;
+            Self::SetImporting { key, .. } => key, ACCOUNTS, false;
         }
     }
 }

@@ -1,10 +1,11 @@
-//! The commands of policies, dead letters and redrive. All need `versions::QUEUES`.
+//! The commands of policies, dead letters and redrive.
 
 use bytes::Bytes;
 use rivermark_types::{EntryId, ShardId, Slot, StreamKey};
 
 use super::{Command, ConsumerRef, GroupRef, Step, Transaction, XCfgSet};
 use crate::codec::{wire_enum, wire_struct};
+use crate::dead_letter::Origin;
 use crate::fields::Fields;
 use crate::policy::{DefaultPolicy, GroupPolicyChange, StreamPolicyChange};
 
@@ -21,11 +22,20 @@ pub enum QueueCommand {
     ConnectionClosed { target: ConsumerRef, connection: u64 },
     /// Adds a dead letter to a stream. It comes through the outbox, and is never refused.
     AddLetter { key: StreamKey, source: GroupRef, letter: Fields },
-    /// XGROUP REDRIVE at the dead-letter stream: deletes letters and sends each to its group. The outcome is `Posted`, with
-    /// the number of letters.
-    TakeLetters { key: StreamKey, source: GroupRef, ids: Vec<EntryId> },
+    /// XGROUP REDRIVE at the dead-letter stream: deletes those of these entries that are the group's dead letters, and sends each
+    /// to it. The outcome is `Posted`, with their number.
+    Redrive { key: StreamKey, target: GroupRef, origins: Vec<Origin>, ids: Vec<EntryId> },
     /// XGROUP REDRIVE at the group. It comes through the outbox, and is never refused.
+    RequeueJob { target: GroupRef, from: StreamKey, letter: Fields },
+    /// Version 8's equivalent of [`Self::Redrive`].
+    TakeLetters { key: StreamKey, source: GroupRef, ids: Vec<EntryId> },
+    /// Version 8's equivalent of [`Self::RequeueJob`].
     Requeue { target: GroupRef, from: StreamKey, letter: Fields },
+    /// Suspends a stream, and records the ranges of its entries that no replica can read.
+    SetDamaged { key: StreamKey, ranges: Vec<(EntryId, EntryId)> },
+    /// Begins or ends an import. Meanwhile the stream and its groups behave as if they had no policies. A missing stream is created
+    /// at the beginning.
+    SetImporting { key: StreamKey, is_importing: bool },
     /// Stops or resumes everything that a stream's policies do by themselves.
     Suspend { key: StreamKey, is_suspended: bool },
 }
@@ -49,6 +59,10 @@ wire_enum! {
         5 => TakeLetters { key, source, ids },
         6 => Requeue { target, from, letter },
         7 => Suspend { key, is_suspended },
+        8 => Redrive { key, target, origins, ids },
+        9 => RequeueJob { target, from, letter },
+        10 => SetDamaged { key, ranges },
+        11 => SetImporting { key, is_importing },
     }
 }
 
@@ -61,20 +75,6 @@ impl From<QueueCommand> for Command {
 }
 
 impl QueueCommand {
-    pub fn key(&self) -> &StreamKey {
-        match self {
-            Self::SetGroupPolicy { target, .. } | Self::Requeue { target, .. } => &target.key,
-            Self::SetStreamPolicy { idempotence, .. } => &idempotence.key,
-            Self::ConnectionClosed { target, .. } => &target.key,
-            Self::AddLetter { key, .. } | Self::TakeLetters { key, .. } | Self::Suspend { key, .. } => key,
-        }
-    }
-
-    /// Whether it carries a letter. The sender has no other copy.
-    pub fn carries_letter(&self) -> bool {
-        matches!(self, Self::AddLetter { .. } | Self::Requeue { .. })
-    }
-
     /// Encodes it as an outbox message.
     pub fn pack(&self) -> Bytes {
         Transaction { watches: Vec::new(), steps: vec![Step::Command(self.clone().into())] }.pack()

@@ -3,6 +3,7 @@
 use rivermark_types::UnixMillis;
 
 use crate::codec::wire_struct;
+use crate::dead_letter::Origin;
 use crate::policy::{GroupPolicy, StreamPolicy};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,12 +35,37 @@ pub struct StreamPolicyInfo {
     pub delayed: u64,
     /// When the next delayed entry is due.
     pub next_due: Option<UnixMillis>,
-    /// Entries that RETAIN-AGE or RETAIN-BYTES removed before every group had acknowledged them.
+    /// Entries that RETAIN-AGE or RETAIN-BYTES removed while a group had neither finished nor kept them, and those that RETAIN-ACKED 0
+    /// removed although no group had acknowledged them.
     pub lost: u64,
     pub is_suspended: bool,
 }
 
+/// What became of the entries that were offered to a group. The first number is the sum of the others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Account {
+    pub offered: u64,
+    pub acknowledged: u64,
+    /// Pending, or yet to be delivered.
+    pub open: u64,
+    pub dead_lettered: u64,
+    pub discarded: u64,
+    pub lost: u64,
+}
+
+/// A group's account, and what a redrive must know.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccountInfo {
+    pub account: Account,
+    pub origins: Vec<Origin>,
+    /// The fields of the redriven jobs that are open.
+    pub redriven_bytes: u64,
+    pub is_suspended: bool,
+}
+
 wire_struct! {
+    Account { offered, acknowledged, open, dead_lettered, discarded, lost }
+    AccountInfo { account, origins, redriven_bytes, is_suspended }
     GroupPolicyInfo {
         policy, pause_ms, leased, waiting, ready, next_due, redelivered, dead_lettered, owed, lost, missed
     }

@@ -1,6 +1,6 @@
 //! What routers, leaders and machines must know about each query, besides its answer.
 
-use rivermark_types::versions::{BOUNDS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING};
+use rivermark_types::versions::{ACCOUNTS, BOUNDS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING};
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey};
 
 use self::QuerySpread::{Everywhere, OfSlot, Owner, Shard};
@@ -67,6 +67,7 @@ impl Query {
             Self::XInfoGroups(key) => one(key), Named, Owner, FIRST, Planned, COUNTED;
             Self::XInfoConsumers(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED;
             Self::XInfoPolicy(key, _) => one(key), Named, Owner, QUEUES, Planned, COUNTED;
+            Self::XInfoAccount(key, _) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED;
             Self::GroupsExist(it) => List(it.keys.iter()), Named, QuerySpread::GroupsExist(it), FIRST, Planned, UNCOUNTED;
             Self::Exists(keys) => List(keys.iter()), Named, QuerySpread::Exists(keys), FIRST, Planned, COUNTED;
             Self::KeyVersions(keys) => List(keys.iter()), Named, QuerySpread::KeyVersions(keys), FIRST, Planned, UNCOUNTED;

@@ -1,7 +1,7 @@
 //! Replies to XINFO POLICY and XDEFAULT LIST. Options have the names under which they are set.
 
 use bytes::Bytes;
-use rivermark_commands::outcome::{GroupPolicyInfo, StreamPolicyInfo};
+use rivermark_commands::outcome::{Account, GroupPolicyInfo, StreamPolicyInfo};
 use rivermark_commands::policy::{DefaultPolicy, GroupPolicy, StreamPolicy};
 use rivermark_types::UnixMillis;
 
@@ -24,22 +24,44 @@ pub(super) fn group(info: &GroupPolicyInfo) -> Frame {
     ]))
 }
 
+pub(super) fn account(account: &Account) -> Frame {
+    Frame::fields([
+        ("offered", number(account.offered)),
+        ("acknowledged", number(account.acknowledged)),
+        ("open", number(account.open)),
+        ("dead-lettered", number(account.dead_lettered)),
+        ("discarded", number(account.discarded)),
+        ("lost", number(account.lost)),
+    ])
+}
+
 pub(super) fn stream(info: &StreamPolicyInfo) -> Frame {
-    Frame::fields(stream_options(&info.policy).into_iter().chain([
-        ("idmp-duration", number(info.idempotent_s)),
-        ("idmp-maxsize", number(info.idempotent_pairs_max)),
-        ("delayed", number(info.delayed)),
-        ("next-due", time(info.next_due)),
-        ("lost", number(info.lost)),
-        ("suspended", number(info.is_suspended.into())),
-    ]))
+    Frame::fields(
+        stream_options(&info.policy)
+            .into_iter()
+            .chain([
+                ("idmp-duration", number(info.idempotent_s)),
+                ("idmp-maxsize", number(info.idempotent_pairs_max)),
+                ("delayed", number(info.delayed)),
+                ("next-due", time(info.next_due)),
+                ("lost", number(info.lost)),
+                ("suspended", number(info.is_suspended.into())),
+            ])
+            .chain(full_error(&info.policy)),
+    )
 }
 
 pub fn defaults(all: &[DefaultPolicy]) -> Frame {
     let describe = |default: &DefaultPolicy| {
         let group = group_options(default.group.as_ref().unwrap_or(&GroupPolicy::default()));
         let pattern = [("pattern", Frame::Bulk(default.pattern.clone()))];
-        Frame::fields(pattern.into_iter().chain(group).chain(stream_options(&default.stream)))
+        Frame::fields(
+            pattern
+                .into_iter()
+                .chain(group)
+                .chain(stream_options(&default.stream))
+                .chain(full_error(&default.stream)),
+        )
     };
     Frame::Array(all.iter().map(describe).collect())
 }
@@ -64,6 +86,11 @@ fn stream_options(policy: &StreamPolicy) -> [Field; 5] {
         ("delay-field", name(policy.delay_field.as_ref())),
         ("gap-error", number(policy.gap_error.into())),
     ]
+}
+
+/// Last, and only if it is set, so that other replies stay as they were released.
+fn full_error(policy: &StreamPolicy) -> Option<Field> {
+    policy.full_error.then(|| ("full-error", number(1)))
 }
 
 fn number(value: u64) -> Frame {

@@ -50,6 +50,9 @@ impl From<&Rejection> for ReplyError {
             Rejection::DeadLetterIsSource => Self::DeadLetterIsSource,
             Rejection::InvalidDueTime(field) => Self::InvalidDueTime(field.clone()),
             Rejection::DelayedIdTaken => Self::DelayedIdTaken,
+            Rejection::AmbiguousDueId => Self::AmbiguousDueId,
+            Rejection::QueueFull => Self::QueueFull,
+            Rejection::NackNeedsPolicy => Self::NackNeedsPolicy,
             Rejection::DelayWithPastId => Self::DelayWithPastId,
             Rejection::Trimmed(after, first) => {
                 Self::Trimmed(after.to_string().into(), first.to_string().into())

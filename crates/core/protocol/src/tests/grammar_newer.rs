@@ -80,6 +80,7 @@ fn xdelex_and_xackdel() {
 #[test]
 fn xnack() {
     let nack = XNack {
+        details: Default::default(),
         target: target(),
         mode: NackMode::Fail,
         ids: vec![id(5, 0)],

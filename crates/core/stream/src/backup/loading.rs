@@ -1,14 +1,14 @@
 //! Builds a stream incrementally from the records of a backup.
 
 use bytes::Bytes;
-use rivermark_commands::codec::{DecodeError, Reader, WireValue};
+use rivermark_commands::codec::{DecodeError, Reader};
 use rivermark_commands::command::{StreamCounters, StreamTotals};
 use rivermark_commands::varint::put_varint;
 use rivermark_types::{KeyPosition, StreamKey};
 
 use super::outline::{Outline, totals};
-use crate::snapshot::record::tag;
-use crate::snapshot::stream_restore::{ExtendedGroup, StreamRestore};
+use crate::snapshot::record::{GroupRecord, tag};
+use crate::snapshot::stream_restore::StreamRestore;
 use crate::snapshot::{RestoreError, split_records};
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
@@ -82,13 +82,11 @@ pub fn prefix_dead_letters(records: &Bytes, prefix: &[u8]) -> Result<Bytes, Deco
     let mut out = Vec::with_capacity(records.len());
     for mut record in split_records(records).collect::<Result<Vec<_>, _>>()? {
         let mut reader = Reader::new(&record);
-        if reader.byte()? == tag::GROUP_EXTENDED {
-            let (head, (counts, mut policy)) = ExtendedGroup::decode(&mut reader)?;
-            if let Some(name) = policy.as_mut().and_then(|policy| policy.options.dead_letter.as_mut()) {
-                *name = [prefix, name].concat().into();
-            }
-            let mut changed = vec![tag::GROUP_EXTENDED];
-            (head, (counts, policy)).encode(&mut changed);
+        let kind = reader.byte()?;
+        if GroupRecord::TAGS.contains(&kind) {
+            let (mut group, mut changed) = (GroupRecord::read(kind, &mut reader)?, Vec::new());
+            group.dead_letter_names().for_each(|name| *name = [prefix, name].concat().into());
+            group.write(&mut changed);
             record = changed.into();
         }
         put_varint(&mut out, record.len() as u64);
@@ -107,9 +105,11 @@ pub(crate) fn record_count(stream: &Stream) -> u64 {
     let StreamTotals { groups, consumers, pending, .. } = totals(stream);
     let idempotence = stream.idempotence.as_ref().map_or(0, |idempotence| 1 + idempotence.pairs().count());
     let policy = stream.policy.as_ref();
-    let policy =
-        policy.map_or(0, |state| usize::from(state.head != PolicyHead::default()) + state.delayed().len());
-    (idempotence + policy + stream.entries.block_count()) as u64 + groups + consumers + pending
+    let policy = policy.map_or(0, |state| {
+        usize::from(state.head != PolicyHead::default()) + state.delayed().len() + state.forged.len()
+    });
+    let jobs: usize = stream.groups.values().map(|group| group.jobs.all().len()).sum();
+    (idempotence + policy + jobs + stream.entries.block_count()) as u64 + groups + consumers + pending
 }
 
 pub(crate) fn extend(

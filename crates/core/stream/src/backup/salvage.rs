@@ -5,6 +5,7 @@ use rivermark_types::{EntryId, StreamKey};
 
 use crate::machine::Machine;
 use crate::stream::Stream;
+use crate::stream::account::End;
 use crate::stream::blob::BlobContext;
 use crate::stream::row::Row;
 
@@ -80,5 +81,6 @@ fn salvage(stream: &mut Stream, context: &BlobContext<'_>) -> BlobResult<()> {
             stream.entries.blocks.remove_block(key, context)?;
         }
     }
-    Ok(())
+    let names: Vec<_> = stream.groups.keys().cloned().collect();
+    names.iter().try_for_each(|name| stream.recount(name, End::Lost, context.blobs))
 }

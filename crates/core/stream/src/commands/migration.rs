@@ -9,7 +9,7 @@ use rivermark_types::{BlobId, Slot, StreamKey, versions};
 
 use super::Change;
 use super::queue::{letters, set_cluster_info};
-use super::version::raise_version;
+use super::version::{open_all_accounts, raise_version};
 use crate::alarms::Alarm;
 use crate::migration::{DetachedSlots, ImageHead};
 use crate::outbox::leases::Leases;
@@ -86,6 +86,10 @@ fn attach(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) -> BlobResul
             change.queues.leases_held_until.max(head.leases_held_until).max(resumed);
     }
     change.keyspace.merge(&image.keyspace);
+    // The source may not have had the version yet.
+    if change.version() >= versions::ACCOUNTS {
+        open_all_accounts(change);
+    }
     image.letters.iter().for_each(|letter| change.cross_shard.held.push(letter.clone()));
     change.cross_shard.move_balance ^= head.move_balance;
     change.bounds.bytes_max =

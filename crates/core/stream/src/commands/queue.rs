@@ -2,6 +2,7 @@
 
 pub(crate) mod alarms;
 pub(super) mod delay;
+pub(super) mod import;
 pub(super) mod letters;
 mod redrive;
 pub(super) mod retention;
@@ -13,8 +14,9 @@ use rivermark_commands::command::{ClusterInfo, ConsumerRef, GroupRef, QueueComma
 use rivermark_commands::policy::{GroupPolicyChange, StreamPolicy, StreamPolicyChange};
 use rivermark_commands::table;
 use rivermark_commands::{BlobResult, Outcome, Rejection};
-use rivermark_types::{EntryId, StreamKey, UnixMillis};
+use rivermark_types::{EntryId, StreamKey, UnixMillis, versions};
 
+use super::version::raise_version;
 use super::{Change, xcfgset};
 use crate::cost;
 use crate::needs::demand::Demands;
@@ -22,15 +24,24 @@ use crate::queries::View;
 use crate::stream::group::Group;
 use crate::stream::group_policy::GroupPolicyState;
 
+pub(super) fn apply(change: &mut Change<'_>, command: &QueueCommand) -> BlobResult<Outcome> {
+    // A message of another shard may arrive before this one's leader has recorded the version.
+    if command.version() >= versions::ACCOUNTS {
+        raise_version(change, command.version())?;
+    }
+    execute(change, command)
+}
+
 table! {
     columns {
-        pub(super) fn apply(change: &mut Change<'_>, command: &QueueCommand) -> BlobResult<Outcome>;
+        fn execute(change: &mut Change<'_>, command: &QueueCommand) -> BlobResult<Outcome>;
         pub(super) fn steps(view: &View<'_>, command: &QueueCommand) -> u64;
         pub(super) fn demand<'a>(demands: &mut Demands<'a>, command: &'a QueueCommand) -> ();
     }
     match command {
         QueueCommand::SetGroupPolicy { target, change: options } =>
-            Ok(set_group_policy(change, target, options).unwrap_or_else(Outcome::Rejected)), 1, demands.is_unknown = true;
+            Ok(set_group_policy(change, target, options).unwrap_or_else(Outcome::Rejected)),
+            cost::of_all_pending(view, &target.key), demands.is_unknown = true;
         QueueCommand::SetStreamPolicy { idempotence, change: options } =>
             Ok(set_stream_policy(change, idempotence, options)), 1, demands.is_unknown = true;
         QueueCommand::ConnectionClosed { target, connection } =>
@@ -38,16 +49,33 @@ table! {
         QueueCommand::AddLetter { key, letter, .. } =>
             letters::append(change, key, letter).map(|()| Outcome::Done), 1, demands.on(key).append(letter);
         QueueCommand::TakeLetters { key, source, ids } =>
-            redrive::take(change, key, source, ids), ids.len() as u64, { demands.is_unknown = true; demands.on(key).delete(ids) };
+            redrive::take(change, key, source, None, ids), ids.len() as u64,
+            { demands.is_unknown = true; demands.on(key).delete(ids) };
         QueueCommand::Requeue { target, from, letter } =>
             redrive::requeue(change, target, from, letter).map(|()| Outcome::Done), 1, demands.is_unknown = true;
-        QueueCommand::Suspend { key, is_suspended } => Ok(suspend(change, key, *is_suspended)), 1, demands.is_unknown = true;
+        QueueCommand::Redrive { key, target, origins, ids } =>
+            redrive::take(change, key, target, Some(origins), ids), ids.len() as u64,
+            { demands.is_unknown = true; demands.on(key).delete(ids) };
+        QueueCommand::RequeueJob { target, from, letter } =>
+            redrive::requeue_job(change, target, from, letter).map(|()| Outcome::Done), 1, demands.is_unknown = true;
+        QueueCommand::Suspend { key, is_suspended } => Ok(suspend(change, key, *is_suspended, &[])), 1, demands.is_unknown = true;
+        QueueCommand::SetDamaged { key, ranges } => Ok(suspend(change, key, true, ranges)), 1, demands.is_unknown = true;
+        QueueCommand::SetImporting { key, is_importing } =>
+            Ok(import::set_importing(change, key, *is_importing)), cost::of_all_pending(view, key), demands.is_unknown = true;
     }
 }
 
-fn suspend(change: &mut Change<'_>, key: &StreamKey, is_suspended: bool) -> Outcome {
+fn suspend(
+    change: &mut Change<'_>,
+    key: &StreamKey,
+    is_suspended: bool,
+    damaged: &[(EntryId, EntryId)],
+) -> Outcome {
     if let Some(mut stream) = change.keyspace.get_mut(key) {
-        stream.change_policy(|state| state.suspended_since = is_suspended.then_some(change.stamp));
+        stream.change_policy(|state| {
+            state.suspended_since = is_suspended.then_some(change.stamp);
+            state.damaged = damaged.to_vec();
+        });
     }
     Outcome::Done
 }
@@ -65,7 +93,10 @@ pub(super) fn create_with_default(change: &mut Change<'_>, key: &StreamKey) -> b
     if change.queues.cluster.defaults.is_empty() || change.keyspace.get(key).is_some() {
         return false;
     }
-    let default = change.queues.default_for(key).filter(|default| default.stream != StreamPolicy::default());
+    let default = change
+        .queues
+        .default_for(key, change.version())
+        .filter(|default| default.stream != StreamPolicy::default());
     let Some(default) = default else { return false };
     change.keyspace.get_or_create(key).change_policy(|state| state.head.options = default.stream.clone());
     true
@@ -79,11 +110,14 @@ fn set_group_policy(
     let (watchers, now) = (change.metadata_watchers(), change.stamp);
     let mut stream = change.keyspace.get_mut(&target.key).ok_or(Rejection::KeyRequiredByXGroup)?;
     let no_group = || Rejection::NoGroup(target.key.detached(), target.group.detached());
+    let is_importing = stream.is_importing();
     let mut group = stream.group_mut(&target.group).ok_or_else(no_group)?;
     if given.dead_letter.as_ref().is_some_and(|name| !name.is_empty() && name == target.key.name()) {
         return Err(Rejection::DeadLetterIsSource);
     }
-    let options = given.applied_to(group.policy.as_ref().map(|policy| &policy.options))?;
+    let options = given.applied_to(group.configured_policy().map(|policy| &policy.options))?;
+    import::resume_policy(&mut group);
+    let is_new = group.policy.is_none();
     group.policy = options.map(|options| {
         let mut policy =
             group.policy.take().unwrap_or_else(|| GroupPolicyState::new(&target.group, options.clone(), now));
@@ -92,7 +126,15 @@ fn set_group_policy(
             given.pause_ms.map_or(policy.paused_until, |ms| (ms > 0).then(|| now.plus_ms(ms)));
         policy
     });
+    if is_importing {
+        import::suspend_policy(&mut group);
+    } else if given.dead_letter.is_some() && group.keeps_trimmed() {
+        group.unpark();
+    }
     drop(group);
+    if is_new {
+        stream.mark_trimmed_jobs();
+    }
     stream.count_change(watchers);
     Ok(Outcome::Done)
 }

@@ -1,14 +1,17 @@
 //! RENAME, RENAMENX, COPY and RESTORE, which put a stream under a key.
 
 use rivermark_commands::Effect;
+use rivermark_commands::NoBlobs;
 use rivermark_commands::command::{CopyKey, Deadline, IfExists, Rename, Restore};
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_types::{StreamKey, UnixMillis, versions};
 
 use super::Change;
 use super::keys::remove;
+use super::version::open_accounts;
 use crate::snapshot::{dump_version, undump};
 use crate::stream::Stream;
+use crate::stream::account::End;
 
 /// RENAME and RENAMENX. The stream keeps its deadline.
 pub(super) fn rename(change: &mut Change<'_>, command: &Rename) -> Outcome {
@@ -60,6 +63,16 @@ pub(super) fn restore(change: &mut Change<'_>, command: &Restore) -> Outcome {
         Deadline::AtUnixMs(ms) => ms,
     });
     stream.deadline = at.map(|at| UnixMillis::new(u64::try_from(at).unwrap_or(0)));
+    // Under another name it is a copy, and the dead letters stay the original's.
+    stream.retain_origins(|origin| origin.stream == command.key.name());
+    if change.version() >= versions::ACCOUNTS {
+        // The lag that Redis has stored may be wrong or unknown.
+        stream.begin_counting();
+        let uncounted = stream.groups.iter().filter(|(_, group)| group.account.is_none());
+        for name in uncounted.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            stream.recount(&name, End::Lost, &NoBlobs).expect("nothing of a payload is cold");
+        }
+    }
     put(change, &command.key, stream);
     Outcome::Done
 }
@@ -73,6 +86,9 @@ pub(crate) fn put(change: &mut Change<'_>, key: &StreamKey, mut stream: Stream) 
     }
     if change.version() >= versions::QUEUES {
         stream.begin_counting();
+    }
+    if change.version() >= versions::ACCOUNTS {
+        open_accounts(key, &mut stream);
     }
     change.keyspace.put(key, stream);
     change.effects.entry_added(key);

@@ -1,7 +1,7 @@
 //! Records the cluster's version in a shard.
 
 use rivermark_commands::{BlobResult, Outcome};
-use rivermark_types::{BlobId, versions};
+use rivermark_types::{BlobId, StreamKey, versions};
 
 use super::Change;
 use crate::stream::Stream;
@@ -18,6 +18,9 @@ pub(super) fn raise_version(change: &mut Change<'_>, version: u32) -> BlobResult
             Stream::begin_counting,
         );
     }
+    if version >= versions::ACCOUNTS && change.version() < versions::ACCOUNTS {
+        open_all_accounts(change);
+    }
     change.version.raise(version);
     let mut result = Ok(Outcome::Done);
     if change.version.has_history() && !had_history {
@@ -32,4 +35,28 @@ pub(super) fn raise_version(change: &mut Change<'_>, version: u32) -> BlobResult
         change.cross_shard.change_blobs(|_| true, &mut renumber);
     }
     result
+}
+
+pub(super) fn open_all_accounts(change: &mut Change<'_>) {
+    let without = change.keyspace.iter().filter(|(_, stream)| lacks_accounts(stream));
+    for key in without.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+        let mut stream = change.keyspace.get_mut(&key).expect("it was just listed");
+        open_accounts(&key, &mut stream);
+        // A restore counts the records of the streams that it is loading.
+        if !stream.is_suspended() {
+            stream.mark_trimmed_jobs();
+        }
+    }
+}
+
+/// For a stream that comes from Redis or an earlier release.
+pub(super) fn open_accounts(key: &StreamKey, stream: &mut Stream) {
+    if lacks_accounts(stream) {
+        stream.open_accounts();
+        stream.adopt_dead_letters(key, |group| group.policy.as_ref().is_some_and(|it| it.dead_lettered > 0));
+    }
+}
+
+fn lacks_accounts(stream: &Stream) -> bool {
+    stream.groups.values().any(|group| group.account.is_none())
 }

@@ -2,18 +2,19 @@
 
 use rivermark_commands::BlobResult;
 use rivermark_commands::command::{IdempotentId, MissingKey, NewEntryId, Settings, XAdd};
-use rivermark_commands::outcome::Outcome;
-use rivermark_types::{EntryId, UnixMillis};
+use rivermark_commands::dead_letter::has_origin;
+use rivermark_commands::outcome::{Outcome, Rejection};
+use rivermark_types::{EntryId, UnixMillis, versions};
 
 use super::Change;
 use super::queue::create_with_default;
-use super::queue::delay::try_delay;
+use super::queue::delay::delayed_id;
 use crate::keyspace::StreamMut;
 use crate::stream::trim::Trimmer;
 
 /// Adds an entry, then trims, which may remove the new entry itself (`MAXLEN 0`).
 pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outcome> {
-    let version = change.version();
+    let (version, kept_bytes_max) = (change.version(), change.kept_bytes_max());
     let is_created = command.missing_key == MissingKey::Create && create_with_default(change, &command.key);
     let Change { keyspace, settings, effects, context, stamp, .. } = change;
     let added = keyspace.change(&command.key, command.missing_key, |mut stream: StreamMut<'_>| {
@@ -26,7 +27,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
         }
         let mut delayed = None;
         if stream.policy.is_some() {
-            delayed = match try_delay(&mut stream, command, *stamp) {
+            delayed = match delayed_id(&stream, command, *stamp, version) {
                 Ok(delayed) => delayed,
                 Err(rejection) => return Ok(Outcome::Rejected(rejection)),
             };
@@ -40,8 +41,20 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
             Ok(id) => stream.skip_cancelled(id),
             Err(rejection) => return Ok(Outcome::Rejected(rejection)),
         };
-        if delayed.is_none() {
-            stream.add(id, &command.fields, settings, context)?;
+        let trimmer =
+            command.trim.as_ref().map(|trim| Trimmer { trim, settings, version, kept_bytes_max, context });
+        let appended = delayed.is_none().then_some(id);
+        if stream.has_full_error()
+            && stream.is_full(appended, &command.fields, trimmer.as_ref(), context.blobs)?
+        {
+            return Ok(Outcome::Rejected(Rejection::QueueFull));
+        }
+        match delayed {
+            Some(id) => _ = stream.change_policy(|state| state.delay(id, &command.fields)),
+            None => stream.add(id, &command.fields, settings, context)?,
+        }
+        if has_origin(&command.fields) && version >= versions::ACCOUNTS && !stream.is_importing() {
+            stream.note_forged(id);
         }
         if let Some(pair) = pair {
             let idempotence = stream.idempotence_mut();
@@ -51,8 +64,8 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
             }
             idempotence.added += 1;
         }
-        if let Some(trim) = &command.trim {
-            Trimmer { trim, settings, version, context }.trim(&mut stream)?;
+        if let Some(trimmer) = trimmer {
+            trimmer.trim(&mut stream)?;
         }
         stream.touch();
         effects.entry_added(&command.key);

@@ -4,6 +4,7 @@ use rivermark_commands::BlobResult;
 use rivermark_commands::command::XAutoClaim;
 use rivermark_commands::outcome::{AutoClaimed, Outcome};
 use rivermark_types::EntryId;
+use rivermark_types::limits::SLICE_ENTRIES;
 
 use super::Change;
 use super::xclaim::{Claim, stream_to_claim};
@@ -45,6 +46,10 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> BlobResult
             left -= 1;
         } else if claim.take_if_abandoned(id, record, command.min_idle_ms)? {
             left -= 1;
+        }
+        if claim.is_closed {
+            // A router would add the next slice to the same reply, so the scan of a sliced claim ends here.
+            break Some(id).filter(|_| command.count < SLICE_ENTRIES);
         }
     };
     let changed = claim.changed;

@@ -14,6 +14,7 @@ use crate::stream::consumer::{ConsumerId, Created};
 use crate::stream::entries::Finder;
 use crate::stream::group::{Group, Holder};
 use crate::stream::groups::GroupMut;
+use crate::stream::jobs::Presence;
 use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
 
 /// Assigns pending entries to the claiming consumer.
@@ -26,8 +27,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> BlobResult<Out
     };
     let moved = command.last_id.filter(|id| *id > stream.groups[&command.target.group].last_id);
     if let Some(id) = moved {
-        stream.group_mut(&command.target.group).expect("the group was found above").last_id = id;
-        stream.recount(&command.target.group, blobs)?;
+        stream.set_cursor(&command.target.group, id, blobs)?;
         stream.schedule_sweep(now);
     }
     let mut claim = Claim::new(&mut stream, &command.target, command.connection, now, command.reply, blobs);
@@ -118,6 +118,8 @@ pub(super) struct Claim<'a> {
     exhausted: Vec<EntryId>,
     /// Whether the key has changed so far.
     pub changed: bool,
+    /// Set once an entry on its last attempt has been delivered, or has been left for a reply of its own.
+    pub is_closed: bool,
 }
 
 impl<'a> Claim<'a> {
@@ -146,12 +148,13 @@ impl<'a> Claim<'a> {
             redelivered: 0,
             exhausted: Vec::new(),
             changed: created == Created::Yes,
+            is_closed: false,
         }
     }
 
     /// Whether the entry no longer exists. If so, it is also removed from the pending entries.
     pub fn drop_if_deleted(&mut self, id: EntryId) -> BlobResult<bool> {
-        if self.entries.locate(id)?.is_some() {
+        if self.group.jobs.fields(id).is_some() || self.entries.locate(id)?.is_some() {
             return Ok(false);
         }
         self.changed |= self.group.lose(id);
@@ -160,6 +163,7 @@ impl<'a> Claim<'a> {
 
     /// Gives an existing entry to the consumer. `before` is its pending record, if it has one.
     pub fn take(&mut self, id: EntryId, before: Option<PendingRecord>) -> BlobResult<()> {
+        self.group.pass(before.is_none().into());
         let count = before.map_or(1, |record| record.delivery_count);
         let count = match (self.retry_count, self.reply) {
             (Some(count), _) => count,
@@ -173,7 +177,7 @@ impl<'a> Claim<'a> {
 
     /// Whether the limits of the group's policy let the consumer have one more entry.
     pub fn has_capacity(&self) -> bool {
-        self.group.capacity(self.group.consumers.get(self.holder.consumer).pending.len()) > 0
+        self.group.capacity(Some(self.holder.consumer)) > 0
     }
 
     /// Takes an existing entry as a reader would: under a policy, only if it is ready. Returns whether it did.
@@ -185,14 +189,21 @@ impl<'a> Claim<'a> {
     ) -> BlobResult<bool> {
         let takes = match &self.group.policy {
             None => record.is_idle_for(min_idle_ms, self.now),
-            Some(policy) if record.is_ready() && policy.is_exhausted(record.delivery_count) => {
+            Some(_) if record.is_ready() && self.group.is_exhausted(id, record.delivery_count) => {
                 self.exhausted.push(id);
                 self.changed = true;
                 false
             }
-            Some(_) => record.is_ready() && self.has_capacity(),
+            Some(_) => record.is_ready() && self.has_capacity() && self.admits(record),
         };
         takes.then(|| self.take(id, Some(record))).transpose().map(|_| takes)
+    }
+
+    /// An entry on its last attempt gets a reply to itself.
+    fn admits(&mut self, record: PendingRecord) -> bool {
+        self.is_closed |= self.reply == ClaimReply::Entries
+            && self.group.is_last_attempt(record.delivery_count.saturating_add(1));
+        !self.is_closed || self.claimed_entries.is_empty()
     }
 
     /// XCLAIM of one id under a policy. A minimum idle time asks whether the entry is abandoned, which the policy knows. Without
@@ -208,7 +219,9 @@ impl<'a> Claim<'a> {
             Some(record) if command.min_idle_ms > 0 => record.is_ready(),
             Some(record) => record.consumer().is_none_or(|owner| owner == self.holder.consumer),
         };
-        if !is_candidate || self.drop_if_deleted(id)? {
+        // A worker may finish a job that was trimmed during its lease.
+        let is_heartbeat = self.reply == ClaimReply::Ids && self.group.jobs.presence(id) == Presence::Trimmed;
+        if !is_candidate || (!is_heartbeat && self.drop_if_deleted(id)?) {
             return Ok(());
         }
         match record {
@@ -233,7 +246,8 @@ impl<'a> Claim<'a> {
         match self.reply {
             ClaimReply::Ids => self.claimed_ids.push(id),
             ClaimReply::Entries => {
-                self.entries.get(id)?.expect("the caller found the entry").copy_to(&mut self.claimed_entries);
+                let entry = self.group.jobs.entry(id, &mut self.entries)?;
+                entry.expect("the caller found the entry").copy_to(&mut self.claimed_entries);
             }
         }
         Ok(())

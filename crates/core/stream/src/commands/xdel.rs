@@ -15,7 +15,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XDel) -> BlobResult<Outco
         if existed && !stream.groups.is_empty() {
             deleted.push(*id);
         }
-        count += u64::from(existed || stream.cancel_delayed(*id));
+        count += u64::from(existed || stream.cancel_delayed(*id) || stream.delete_kept(*id));
     }
     if count > 0 {
         stream.count_deleted(&mut deleted);

@@ -29,10 +29,12 @@ pub(super) fn delete(change: &mut Change<'_>, command: &XDelEx) -> BlobResult<Ou
         if command.references == References::Acknowledged && stream.is_referenced(*id) {
             return Ok(REFERENCED);
         }
+        let was_kept = stream.delete_kept(*id);
+        touched |= was_kept;
         touched |= command.references == References::Drop && stream.drop_references(*id);
         let existed = stream.delete(*id, context)?;
         deleted.extend(existed.then_some(*id));
-        Ok(if existed { DELETED } else { ABSENT })
+        Ok(if existed || was_kept { DELETED } else { ABSENT })
     };
     let outcomes = command.ids.iter().map(&mut delete).collect::<BlobResult<_>>()?;
     count_change(stream, &mut deleted, touched, watchers);

@@ -8,10 +8,11 @@ use rivermark_commands::{BlobResult, Effect};
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, versions};
 
-use super::queue::create_with_default;
+use super::queue::{create_with_default, import};
 use super::{Change, integer, unfinished};
 use crate::keyspace::StreamMut;
 use crate::stream::Stream;
+use crate::stream::account::End;
 use crate::stream::consumer::Created;
 use crate::stream::counts::GroupCounts;
 use crate::stream::group::Group;
@@ -29,15 +30,21 @@ pub(super) fn create(change: &mut Change<'_>, command: &XGroupCreate) -> BlobRes
     if stream.groups.contains_key(group) {
         return Ok(Outcome::Rejected(Rejection::GroupExists));
     }
-    let options = change.queues.default_for(key).and_then(|default| default.for_group_of(key.name()));
+    let options =
+        change.queues.default_for(key, version).and_then(|default| default.for_group_of(key.name()));
     let entries_read = command.entries_read.map(|read| read.min(stream.entries_added));
-    let new = Group {
+    let (start, is_importing) = (start_id(&stream, command.start), stream.is_importing());
+    let mut new = Group {
+        account: (version >= versions::ACCOUNTS || is_importing).then(Box::default),
         counts: (version >= versions::QUEUES).then(GroupCounts::default),
         policy: options.map(|options| GroupPolicyState::new(group, options, change.stamp)),
-        ..Group::new(start_id(&stream, command.start), entries_read)
+        ..Group::new(EntryId::MIN, entries_read)
     };
+    if is_importing {
+        import::suspend_policy(&mut new);
+    }
     stream.groups.insert(group.detached(), new);
-    stream.recount(group, change.context.blobs)?;
+    stream.set_cursor(group, start, change.context.blobs)?;
     stream.schedule_sweep(change.stamp);
     stream.count_change(watchers);
     Ok(Outcome::Done)
@@ -55,10 +62,10 @@ pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> BlobResu
         return Ok(Outcome::Rejected(no_group(&command.target)));
     };
     let moved_back = start < group.last_id;
-    group.last_id = start;
+
     group.entries_read = command.entries_read.map(|read| read.min(entries_added));
     drop(group);
-    stream.recount(&command.target.group, blobs)?;
+    stream.set_cursor(&command.target.group, start, blobs)?;
     // Whoever sets the counter copies a group that is read elsewhere, as an import does. It has missed nothing here.
     if let Some(mut group) =
         stream.group_mut(&command.target.group).filter(|_| command.entries_read.is_some())
@@ -113,9 +120,7 @@ pub(super) fn delete_consumer_slice(change: &mut Change<'_>, target: &ConsumerRe
         let Some((slice, [_])) = ids.split_at_checked(SLICE_ENTRIES as usize) else {
             return remove_consumer(group, target);
         };
-        for id in slice {
-            abandon(group, *id);
-        }
+        abandon(group, slice.iter().copied());
         (unfinished(SLICE_ENTRIES, Slice::DeleteConsumer(target.clone())), Touched::Yes)
     })
 }
@@ -125,16 +130,20 @@ fn remove_consumer(group: &mut Group, target: &ConsumerRef) -> (Outcome, Touched
         return (Outcome::Integer(0), Touched::No);
     };
     let pending = std::mem::take(&mut group.consumers.get_mut(consumer).pending);
-    pending.iter().for_each(|(id, ())| abandon(group, *id));
+    abandon(group, pending.iter().map(|(id, ())| *id));
     group.consumers.remove(&target.consumer);
     (integer(pending.len() as u64), Touched::Yes)
 }
 
-/// Takes an entry from a consumer that is deleted. Under a policy it is ready for the others; otherwise it is forgotten.
-fn abandon(group: &mut Group, id: EntryId) {
-    match group.policy.as_ref().and_then(|_| group.pending.get(id)) {
-        Some(record) => group.release(id, record.delivery_count),
-        None => _ = group.remove_pending(id),
+/// Takes entries from a consumer that is deleted. Under a policy they are ready for the others; otherwise they are discarded.
+fn abandon(group: &mut Group, ids: impl Iterator<Item = EntryId>) {
+    if group.policy.is_some() {
+        return ids.for_each(|id| group.take_back(id));
+    }
+    let discarded: Vec<_> =
+        ids.filter(|id| group.remove_pending(*id, End::Discarded)).map(|id| (id, id)).collect();
+    if let Some(account) = &mut group.account {
+        account.skip(discarded);
     }
 }
 

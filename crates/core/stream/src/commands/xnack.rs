@@ -1,16 +1,18 @@
 //! XNACK, which releases pending entries to the group, so that any consumer can claim them. Under a policy they are
 //! retried or given up.
 
+use bytes::Bytes;
 use rivermark_commands::BlobResult;
 use rivermark_commands::Effect;
-use rivermark_commands::command::{Force, NackMode, XNack};
+use rivermark_commands::command::{Force, NackDetails, NackMode, XNack};
 use rivermark_commands::outcome::{Outcome, Rejection};
 
 use super::queue::letters::give_up;
 use super::{Change, integer};
 use crate::stream::pending::DELIVERY_COUNT_MAX;
 
-/// Takes pending entries away from their consumers, whichever those are, and returns how many there were.
+/// Takes pending entries away from their consumers, and returns how many there were. Under a policy, it ignores those whose
+/// delivery has passed from its connection to another.
 pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outcome> {
     let (watchers, now, blobs) = (change.metadata_watchers(), change.stamp, change.context.blobs);
     let target = &command.target;
@@ -21,22 +23,34 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
             target.group.detached(),
         )));
     };
+    let NackDetails { connection, delay_ms, reason } = &command.details;
+    if command.details.needs_policy() && stream.groups[&target.group].policy.is_none() {
+        return Ok(Outcome::Rejected(Rejection::NackNeedsPolicy));
+    }
+    let reason = reason.as_deref().map(Bytes::copy_from_slice);
     let (mut handled, mut exhausted) = (0, Vec::new());
     for id in &command.ids {
         let exists = command.force == Force::Yes && stream.entries.contains(*id, blobs)?;
         let mut group = stream.group_mut(&target.group).expect("the group was found above");
         let before = match group.pending.get(*id) {
+            Some(_) if connection.is_some_and(|connection| group.is_superseded(*id, connection)) => continue,
             Some(record) => record.delivery_count,
-            None if exists => 0,
+            None if exists => {
+                group.pass(1);
+                0
+            }
             None => continue,
         };
         let count = command.retry_count.unwrap_or(counted(command.mode, before));
         let wait_ms = if command.mode == NackMode::Silent { 0 } else { group.backoff_after(count) };
-        if !group.retry(*id, count, wait_ms, now) {
+        if !group.retry(*id, count, delay_ms.unwrap_or(wait_ms), now) {
             if group.pending.get(*id).is_none() {
                 group.release(*id, before);
             }
             exhausted.push((*id, count));
+        }
+        if reason.is_some() {
+            group.change_job(*id, |job| job.error.clone_from(&reason));
         }
         handled += 1;
     }

@@ -59,6 +59,6 @@ fn is_open(map: &SlotMap, shard: ShardId) -> bool {
 
 /// A leader suspends its own streams, without a route.
 fn is_own_suspension(bounds: &Bounds, command: &Command) -> bool {
-    matches!(command, Command::Queue(queue) if matches!(**queue, QueueCommand::Suspend { .. }))
+    matches!(command, Command::Queue(queue) if matches!(**queue, QueueCommand::Suspend { .. } | QueueCommand::SetDamaged { .. }))
         && bounds.own(command.keys())
 }

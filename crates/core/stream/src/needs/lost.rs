@@ -18,6 +18,7 @@ use crate::machine::Machine;
 use crate::queries::View;
 use crate::stream::Stream;
 use crate::stream::entries::Span;
+use crate::stream::group::Group;
 use crate::stream::section::Summary;
 use crate::stream::trim::removed_max;
 
@@ -128,6 +129,7 @@ impl Screen<'_> {
                 .is_some_and(|group| group.pending.range(&lost.first, &lost.last).next().is_some())
         };
         demand.reads_everything
+            || (demand.appended > 0 && stream.has_full_error() && !stream.is_suspended())
             || (has_tail && (demand.changes_tail || demand.last_id.is_some_and(|id| id < lost.last)))
             || (has_last_section && (demand.changes_tail || demand.deleted > 0))
             || demand.ids.iter().any(|ids| ids.iter().any(|id| range.contains(id)))
@@ -165,7 +167,12 @@ impl Screen<'_> {
                     !has_section || (ends_after && removed_max(trim, self.view.settings) >= up_to_last)
                 }
             };
-        !ends_before && !is_unread
+        // Until the log has recorded the damage, groups would try to copy their jobs.
+        let is_recorded = stream.policy.as_ref().is_some_and(|state| state.is_damaged(lost.first, lost.last));
+        let copies = |group: &Group| {
+            group.keeps_trimmed() && group.jobs_in_stream(&lost.first, &lost.last).next().is_some()
+        };
+        !ends_before && (!is_unread || (!is_recorded && stream.groups.values().any(|group| copies(group))))
     }
 }
 

@@ -88,5 +88,5 @@ fn add_own(stream: &Stream, demand: &mut Demand<'_>, view: &View<'_>) {
 }
 
 fn dead_letter<'a>(stream: &'a Stream, group: &GroupName) -> Option<&'a Bytes> {
-    stream.group(group)?.policy.as_ref()?.options.dead_letter.as_ref()
+    stream.group(group)?.dead_letter()
 }

@@ -94,9 +94,11 @@ table! {
             Ok(xinfo::consumers(view, it)), size::of_group(view, &it.key, &it.group, |group| group.consumers.memory_bytes()), ();
         Query::XInfoPolicy(key, group) =>
             Ok(policy::answer(view, key, group.as_ref())), size::of(view, key, |it| size::of_policy(it, group.as_ref())), ();
-        // A stream's accounted size lacks the names of its groups.
+        Query::XInfoAccount(key, group) =>
+            Ok(policy::account(view, key, group)), size::of_group(view, key, group, size::of_account), ();
+        // A stream's accounted size lacks the names and the accounts of its groups.
         Query::Dump(key) =>
-            dump::answer(view, key), size::of(view, key, |it| it.memory_bytes() + size::of_groups(it, |_| 0)),
+            dump::answer(view, key), size::of(view, key, |it| it.memory_bytes() + size::of_groups(it, size::of_account)),
             demands.on(key).reads_everything = true;
         Query::GroupsExist(it) => Ok(xread::groups_exist(view, it)), 0, ();
         Query::Exists(keys) => Ok(keys::exists(view, keys)), 0, ();

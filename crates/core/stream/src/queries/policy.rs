@@ -1,7 +1,7 @@
 //! XINFO POLICY.
 
 use rivermark_commands::command::GroupRef;
-use rivermark_commands::outcome::{GroupPolicyInfo, Outcome, Rejection, StreamPolicyInfo};
+use rivermark_commands::outcome::{AccountInfo, GroupPolicyInfo, Outcome, Rejection, StreamPolicyInfo};
 use rivermark_types::{GroupName, StreamKey};
 
 use super::View;
@@ -19,10 +19,23 @@ pub(super) fn answer(view: &View<'_>, key: &StreamKey, name: Option<&GroupName>)
     Outcome::GroupPolicy(Box::new(GroupPolicyInfo { owed, ..of_group(view, stream, group) }))
 }
 
+pub(super) fn account(view: &View<'_>, key: &StreamKey, name: &GroupName) -> Outcome {
+    let Some(stream) = view.get(key) else { return Outcome::Rejected(Rejection::NoSuchKey) };
+    let Some(group) = stream.group(name) else {
+        return Outcome::Rejected(Rejection::NoGroup(key.clone(), name.clone()));
+    };
+    Outcome::Account(Box::new(AccountInfo {
+        account: stream.account_of(group),
+        origins: group.origins().to_vec(),
+        redriven_bytes: group.jobs.redriven_bytes() as u64,
+        is_suspended: stream.is_suspended(),
+    }))
+}
+
 fn of_stream(view: &View<'_>, stream: &Stream) -> StreamPolicyInfo {
     let (state, idempotence) = (stream.policy.as_deref(), stream.head(view.now, view.settings).idempotence);
     StreamPolicyInfo {
-        policy: stream.options().cloned().unwrap_or_default(),
+        policy: state.map(|state| state.head.options.clone()).unwrap_or_default(),
         idempotent_s: idempotence.duration_s,
         idempotent_pairs_max: idempotence.pairs_max,
         delayed: state.map_or(0, |state| state.delayed().len() as u64),
@@ -40,7 +53,7 @@ fn of_group(view: &View<'_>, stream: &Stream, group: &Group) -> GroupPolicyInfo 
         missed: group.counts.map(|counts| counts.missed(&Progress::of(stream))),
         ..GroupPolicyInfo::default()
     };
-    let Some(policy) = &group.policy else { return counted };
+    let Some(policy) = group.configured_policy() else { return counted };
     let lease_end = group.next_lease_end().map(|end| end.max(view.queues.leases_held_until));
     GroupPolicyInfo {
         policy: policy.options.clone(),

@@ -112,3 +112,7 @@ pub(super) fn of_entries(view: &View<'_>, stream: &Stream, span: Span) -> usize 
     }
     bytes
 }
+
+pub(super) fn of_account(group: &Group) -> usize {
+    group.account.as_ref().map_or(0, |account| account.bytes())
+}

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rivermark_commands::outcome::{Outcome, PendingEntry, PendingSummary as Summary, Rejection};
 use rivermark_commands::query::{PendingRange, PendingSummary};
-use rivermark_types::{ConsumerName, GroupName, StreamKey};
+use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey};
 
 use super::View;
 use crate::stream::group::Group;
@@ -35,13 +35,22 @@ pub(super) fn range(view: &View<'_>, query: &PendingRange) -> Outcome {
         Err(rejection) => return Outcome::Rejected(rejection),
     };
     let count = usize::try_from(query.count).unwrap_or(usize::MAX);
+    let (is_owned, has_capacity) = (group.owns_jobs(), group.owns_jobs() && anybody_may_claim(group));
+    // Claim loops repeat until nothing is idle, so under a policy only what XCLAIM would hand over is.
+    let idle_ms = |id: EntryId, record: &PendingRecord| match record.consumer() {
+        Some(_) => Some(if is_owned { 0 } else { record.idle_ms(view.now) }),
+        None => (has_capacity && record.is_ready() && !group.is_exhausted(id, record.delivery_count))
+            .then(|| record.idle_ms(view.now)),
+    };
     let describe = |(id, record): &(_, PendingRecord)| PendingEntry {
         id: *id,
         consumer: owner_name(group, record),
-        idle_ms: record.consumer().map(|_| record.idle_ms(view.now)),
+        idle_ms: idle_ms(*id, record),
         delivery_count: record.delivery_count,
     };
-    let idle_enough = |entry: &PendingEntry| entry.idle_ms.is_none_or(|idle_ms| idle_ms >= query.min_idle_ms);
+    let idle_enough = |entry: &PendingEntry| {
+        entry.idle_ms.unwrap_or(if is_owned { 0 } else { u64::MAX }) >= query.min_idle_ms
+    };
     let entries = match &query.consumer {
         None => group
             .pending
@@ -62,6 +71,13 @@ pub(super) fn range(view: &View<'_>, query: &PendingRange) -> Outcome {
         },
     };
     Outcome::PendingRange(entries)
+}
+
+/// XPENDING does not say who would claim.
+fn anybody_may_claim(group: &Group) -> bool {
+    let has_prefetch = group.policy.as_ref().is_some_and(|policy| policy.options.prefetch > 0);
+    group.shared_capacity() > 0
+        && (!has_prefetch || group.consumers.iter().all(|(id, _)| group.capacity(Some(id)) > 0))
 }
 
 /// The name of the consumer that has an entry; empty if the entry was released by XNACK.

@@ -65,6 +65,7 @@ fn steps() -> Vec<Command> {
     }));
     let ids = vec![EntryId::new(10, 1)];
     steps.push(Command::XNack(XNack {
+        details: Default::default(),
         target: target(),
         mode: NackMode::Fail,
         ids: ids.clone(),

@@ -3,17 +3,19 @@
 //! The bytes are a header, the stream's records as in a snapshot, and a hash of everything before it. They do
 //! not include the stream's name, version or deadline, which belong to the key that it is restored to.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use rivermark_commands::codec::{DecodeError, Reader, WireValue};
+use rivermark_commands::codec::{DecodeError, Reader};
 use rivermark_commands::varint::put_varint;
 use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{DatabaseIndex, StreamKey, versions};
 
 use super::error::RestoreError;
-use super::record::tag;
+use super::record::{GroupRecord, tag};
 use super::restore::frame;
 use super::stream_records::whole_records;
-use super::stream_restore::{ExtendedGroup, StreamRestore};
+use super::stream_restore::StreamRestore;
 use crate::digest::Digest;
 use crate::sizes;
 use crate::stream::Stream;
@@ -86,6 +88,7 @@ pub fn dump_version(payload: &Bytes) -> u32 {
 /// The same for records with their lengths, as a backup has them.
 pub fn records_version(records: &Bytes) -> u32 {
     match split_records(records).map_while(Result::ok).filter_map(|record| record.first().copied()).max() {
+        Some(tag::GROUP_WITH_ACCOUNT..) => versions::ACCOUNTS,
         Some(tag::GROUP_EXTENDED..) => versions::QUEUES,
         _ => versions::FIRST,
     }
@@ -95,11 +98,16 @@ pub fn records_version(records: &Bytes) -> u32 {
 pub fn dead_letters_in_dump(payload: &Bytes) -> Vec<Bytes> {
     let of_record = |record: Bytes| {
         let mut reader = Reader::new(&record);
-        reader.byte().ok().filter(|kind| *kind == tag::GROUP_EXTENDED)?;
-        let (_, (_, policy)) = ExtendedGroup::decode(&mut reader).ok()?;
-        policy?.options.dead_letter
+        let kind = reader.byte().ok().filter(|kind| GroupRecord::TAGS.contains(kind))?;
+        Some(
+            GroupRecord::read(kind, &mut reader)
+                .ok()?
+                .dead_letter_names()
+                .map(|name| name.clone())
+                .collect::<BTreeSet<_>>(),
+        )
     };
-    split_records(&records_of(payload)).map_while(Result::ok).filter_map(of_record).collect()
+    split_records(&records_of(payload)).map_while(Result::ok).filter_map(of_record).flatten().collect()
 }
 
 /// Empty if the payload is no dump. Its hash is not checked.

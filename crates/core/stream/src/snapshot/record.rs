@@ -14,9 +14,12 @@ use rivermark_types::{ConsumerName, EntryId, GroupName, SessionId, StreamKey, Un
 
 use crate::session::Session;
 use crate::stream::Stream;
+use crate::stream::account::GroupAccount;
 use crate::stream::block::Block;
 use crate::stream::consumer::{Consumer, ConsumerId};
+use crate::stream::counts::GroupCounts;
 use crate::stream::group::Group;
+use crate::stream::group_policy::GroupPolicyState;
 use crate::stream::idempotence::Idempotence;
 use crate::stream::pending::{Owner, PendingRecord};
 use crate::stream::row::Row;
@@ -73,6 +76,12 @@ pub(crate) mod tag {
     pub const SLOT_IMAGE: u8 = 39;
     pub const IMAGE_LETTER: u8 = 40;
     pub const HELD_LETTER: u8 = 41;
+    // The tags from here on need `versions::ACCOUNTS`.
+    pub const GROUP_WITH_ACCOUNT: u8 = 42;
+    pub const JOB: u8 = 43;
+    pub const STREAM_POLICY_EXTENDED: u8 = 44;
+    pub const FORGED: u8 = 45;
+    pub const DAMAGED: u8 = 46;
 }
 
 /// One record, borrowed from the state that it describes.
@@ -304,15 +313,10 @@ fn stream_head(key: &StreamKey, stream: &Stream) -> StreamHead {
 }
 
 fn encode_group(name: &GroupName, group: &Group, out: &mut Vec<u8>) {
-    let is_extended = group.counts.is_some() || group.policy.is_some();
-    out.push(if is_extended { tag::GROUP_EXTENDED } else { tag::GROUP });
     let Group { last_id, entries_read, .. } = *group;
-    GroupHead { name: name.clone(), last_id, entries_read, next_consumer: group.consumers.next() }
-        .encode(out);
-    if is_extended {
-        group.counts.encode(out);
-        group.policy.encode(out);
-    }
+    let head = GroupHead { name: name.clone(), last_id, entries_read, next_consumer: group.consumers.next() };
+    GroupRecord { head, counts: group.counts, policy: group.policy.clone(), account: group.account.clone() }
+        .write(out);
 }
 
 fn consumer_head(id: ConsumerId, consumer: &Consumer) -> ConsumerHead {
@@ -339,5 +343,44 @@ fn pending_item(id: EntryId, consumer: ConsumerId, record: &PendingRecord) -> Pe
         consumer: consumer.0,
         delivery_time: record.delivery_time,
         delivery_count: record.delivery_count,
+    }
+}
+
+/// The record of a group, whose tag says which parts it has.
+pub(crate) struct GroupRecord {
+    pub head: GroupHead,
+    pub counts: Option<GroupCounts>,
+    pub policy: Option<Box<GroupPolicyState>>,
+    pub account: Option<Box<GroupAccount>>,
+}
+
+impl GroupRecord {
+    pub const TAGS: [u8; 3] = [tag::GROUP, tag::GROUP_EXTENDED, tag::GROUP_WITH_ACCOUNT];
+
+    pub fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let head = GroupHead::decode(reader)?;
+        let (counts, policy) = if kind == tag::GROUP { (None, None) } else { WireValue::decode(reader)? };
+        let account = (kind == tag::GROUP_WITH_ACCOUNT).then(|| WireValue::decode(reader)).transpose()?;
+        Ok(Self { head, counts, policy, account })
+    }
+
+    pub fn write(self, out: &mut Vec<u8>) {
+        let Self { head, counts, policy, account } = self;
+        match account {
+            Some(account) => ((tag::GROUP_WITH_ACCOUNT, head), ((counts, policy), account)).encode(out),
+            None if counts.is_some() || policy.is_some() => {
+                ((tag::GROUP_EXTENDED, head), (counts, policy)).encode(out)
+            }
+            None => (tag::GROUP, head).encode(out),
+        }
+    }
+
+    /// The streams that the group may write dead letters to, or take them from.
+    pub fn dead_letter_names(&mut self) -> impl Iterator<Item = &mut Bytes> {
+        let (origins, suspended) =
+            self.account.as_deref_mut().map(|it| (&mut it.origins, &mut it.suspended_policy)).unzip();
+        let policies = self.policy.iter_mut().chain(suspended.into_iter().flatten());
+        let former = origins.into_iter().flatten().map(|origin| &mut origin.dead_letter);
+        policies.filter_map(|policy| policy.options.dead_letter.as_mut()).chain(former)
     }
 }

@@ -130,6 +130,10 @@ impl SnapshotRestore {
                 let since = UnixMillis::decode(&mut reader)?;
                 self.stream.stream()?.change_policy(|state| state.suspended_since = Some(since));
             }
+            tag::DAMAGED => {
+                let ranges = WireValue::decode(&mut reader)?;
+                self.stream.stream()?.change_policy(|state| state.damaged = ranges);
+            }
             tag::CLUSTER_VERSION => self.version = Version(u32::decode(&mut reader)?),
             tag::HISTORY | tag::SECTION | tag::TAIL => self.take_history(kind, &mut reader)?,
             tag::BLOCK if self.version.has_history() => {

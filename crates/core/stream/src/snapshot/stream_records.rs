@@ -5,7 +5,7 @@ use rivermark_types::StreamKey;
 
 use super::record::{PairItem, Record, tag};
 use crate::stream::Stream;
-use crate::stream::policy::PolicyHead;
+use crate::stream::policy::{HeadExtension, PolicyHead};
 use crate::version::Version;
 
 /// The records of a stream with all its entries.
@@ -26,6 +26,9 @@ pub(crate) fn snapshot_records<'a>(
 ) -> Box<dyn Iterator<Item = Record<'a>> + 'a> {
     let suspended_since = stream.policy.as_ref().and_then(|state| state.suspended_since);
     let suspension = suspended_since.map(|since| Record::of(tag::SUSPENDED, &since));
+    let damaged = stream.policy.iter().filter(|state| !state.damaged.is_empty());
+    let suspension =
+        suspension.into_iter().chain(damaged.map(|state| Record::of(tag::DAMAGED, &state.damaged)));
     if !version.has_history() {
         let records = whole_records(key, stream, &NoBlobs);
         return Box::new(
@@ -53,8 +56,13 @@ pub(crate) fn head_records<'a>(key: &'a StreamKey, stream: &'a Stream) -> impl I
         std::iter::once(Record::Idempotence(idempotence)).chain(pairs)
     });
     let policy = stream.policy.iter().flat_map(|state| {
-        let head = (state.head != PolicyHead::default()).then(|| Record::of(tag::STREAM_POLICY, &state.head));
-        head.into_iter().chain(state.delayed().iter().map(|entry| Record::of(tag::DELAYED, entry)))
+        let is_extended = state.head.options.full_error || state.head.extension != HeadExtension::default();
+        let kind = if is_extended { tag::STREAM_POLICY_EXTENDED } else { tag::STREAM_POLICY };
+        let head = (state.head != PolicyHead::default()).then(|| Record::of(kind, &state.head));
+        let forged = state.forged.iter().map(|(id, ())| Record::of(tag::FORGED, id));
+        head.into_iter()
+            .chain(state.delayed().iter().map(|entry| Record::of(tag::DELAYED, entry)))
+            .chain(forged)
     });
     std::iter::once(Record::Stream(key, stream)).chain(idempotence).chain(policy)
 }
@@ -68,6 +76,7 @@ pub(crate) fn group_records(stream: &Stream) -> impl Iterator<Item = Record<'_>>
         });
         let unowned = group.pending.by_claim_order().take_while(|(_, record)| record.consumer().is_none());
         let unowned = unowned.map(|(id, record)| Record::Unowned(id, record));
-        std::iter::once(Record::Group(name, group)).chain(consumers).chain(pending).chain(unowned)
+        let jobs = group.jobs.all().iter().map(|job| Record::of(tag::JOB, job));
+        std::iter::once(Record::Group(name, group)).chain(consumers).chain(pending).chain(unowned).chain(jobs)
     })
 }

@@ -10,24 +10,22 @@ use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 
 use super::error::RestoreError;
 use super::record::{
-    ConsumerHead, GroupHead, IdempotenceHead, PairItem, PendingItem, StreamHead, UnownedItem, tag,
+    ConsumerHead, GroupHead, GroupRecord, IdempotenceHead, PairItem, PendingItem, StreamHead, UnownedItem,
+    tag,
 };
 use crate::chunk_map::ChunkMap;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
 use crate::stream::block::Block;
 use crate::stream::consumer::{Consumer, ConsumerId};
-use crate::stream::counts::GroupCounts;
 use crate::stream::group::{Group, Holder};
-use crate::stream::group_policy::GroupPolicyState;
+
+use crate::stream::jobs::Job;
 use crate::stream::policy::PolicyHead;
 use crate::stream::progress::Progress;
 
 /// No group ever has this many consumers. The limit keeps numbers from running out.
 const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;
-
-/// The contents of a record with [`tag::GROUP_EXTENDED`].
-pub(crate) type ExtendedGroup = (GroupHead, (Option<GroupCounts>, Option<Box<GroupPolicyState>>));
 
 /// The stream whose records are currently being read.
 #[derive(Debug, Default)]
@@ -62,7 +60,9 @@ impl StreamRestore {
         match kind {
             tag::STREAM => self.take_stream(StreamHead::decode(reader)?),
             tag::BLOCK => self.take_block(Block::decode(reader)?, context),
-            tag::GROUP => self.take_group(GroupHead::decode(reader)?),
+            _ if GroupRecord::TAGS.contains(&kind) => {
+                self.take_group_record(GroupRecord::read(kind, reader)?)
+            }
             tag::CONSUMER => self.take_consumer(&ConsumerHead::decode(reader)?),
             tag::PENDING => self.take_pending(&PendingItem::decode(reader)?, None),
             tag::UNOWNED => self.take_unowned(&UnownedItem::decode(reader)?, None),
@@ -76,8 +76,15 @@ impl StreamRestore {
                 let (item, until) = WireValue::decode(reader)?;
                 self.take_unowned(&item, Some(until))
             }
-            tag::GROUP_EXTENDED => self.take_extended_group(reader),
-            tag::STREAM_POLICY => self.take_policy(&PolicyHead::decode(reader)?),
+            tag::JOB => self.take_job(WireValue::decode(reader)?),
+            tag::FORGED => {
+                let id = EntryId::decode(reader)?;
+                let earlier = self.stream()?.change_policy(|state| state.forged.insert(id, ()));
+                earlier.map_or(Ok(()), |()| Err(RestoreError::Contradiction("duplicate forged dead letter")))
+            }
+            tag::STREAM_POLICY | tag::STREAM_POLICY_EXTENDED => {
+                self.take_policy(&PolicyHead::decode(reader)?)
+            }
             tag::DELAYED => self.take_delayed(&WireValue::decode(reader)?),
             tag::DELAYED_PAIR => {
                 let (pair, entry) = WireValue::decode(reader)?;
@@ -107,17 +114,31 @@ impl StreamRestore {
         is_new.then_some(()).ok_or(RestoreError::Contradiction("duplicate delayed entry"))
     }
 
-    fn take_extended_group(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let (head, (counts, mut policy)): ExtendedGroup = WireValue::decode(reader)?;
+    fn take_group_record(&mut self, mut record: GroupRecord) -> Result<(), RestoreError> {
+        record.dead_letter_names().for_each(|name| *name = Bytes::copy_from_slice(name));
+        let GroupRecord { head, counts, mut policy, mut account } = record;
         self.take_group(head)?;
         let (name, group) = self.group.as_mut().expect("it was just taken");
-        if let Some(policy) = &mut policy {
-            if policy.name != *name {
+        for origin in account.iter_mut().flat_map(|account| &mut account.origins) {
+            origin.stream = Bytes::copy_from_slice(&origin.stream);
+        }
+        for policy in policy.iter_mut().chain(account.iter_mut().flat_map(|it| &mut it.suspended_policy)) {
+            if std::mem::replace(&mut policy.name, name.clone()) != *name {
                 return Err(RestoreError::Contradiction("a policy of another group"));
             }
-            (policy.name, policy.options) = (name.clone(), policy.options.detached());
         }
-        (group.counts, group.policy) = (counts, policy);
+        (group.counts, group.policy, group.account) = (counts, policy, account);
+        Ok(())
+    }
+
+    fn take_job(&mut self, (id, job): (EntryId, Job)) -> Result<(), RestoreError> {
+        let group = self.group.as_mut().map(|(_, group)| group).filter(|group| group.account.is_some());
+        let group = group.filter(|group| group.pending.get(id).is_some() && group.jobs.get(id).is_none());
+        let (fields, error) =
+            (job.fields.as_ref().map(Fields::detached), job.error.as_deref().map(Bytes::copy_from_slice));
+        group
+            .ok_or(RestoreError::Contradiction("a job without its pending entry"))?
+            .change_job(id, |own| *own = Job { fields, error, ..job });
         Ok(())
     }
 
@@ -264,7 +285,9 @@ impl StreamRestore {
     }
 
     fn close_group(&mut self) -> Result<(), RestoreError> {
-        let Some((name, group)) = self.group.take() else { return Ok(()) };
+        let Some((name, mut group)) = self.group.take() else { return Ok(()) };
+        // It is not stored, so that a group also balances between the pieces in which it is loaded.
+        group.passed = group.accounted().unwrap_or(0);
         let (_, stream) =
             self.stream.as_mut().ok_or(RestoreError::Contradiction("a group without a stream"))?;
         stream.groups.insert(name, group).then_some(()).ok_or(RestoreError::Contradiction("duplicate group"))

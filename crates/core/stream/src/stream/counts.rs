@@ -28,7 +28,12 @@ wire_struct! { GroupCounts { position, missed, lost, delivered, acked } }
 impl GroupCounts {
     /// The entries that were removed before their delivery.
     pub fn missed(&self, stream: &Progress) -> u64 {
-        self.missed.saturating_add(self.behind(stream).unwrap_or(0).saturating_sub(stream.length))
+        self.missed.saturating_add(self.trimmed(stream))
+    }
+
+    /// Those that were trimmed since `position` was set.
+    fn trimmed(&self, stream: &Progress) -> u64 {
+        self.behind(stream).unwrap_or(0).saturating_sub(stream.length)
     }
 
     pub fn reset_missed(&mut self) {

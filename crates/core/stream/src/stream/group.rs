@@ -7,6 +7,8 @@ use std::num::NonZeroU64;
 
 use rivermark_types::{EntryId, UnixMillis};
 
+use super::account::{End, GroupAccount};
+use super::jobs::{Job, Jobs, Presence};
 use crate::sizes;
 use crate::stream::consumer::{ConsumerId, Consumers};
 use crate::stream::counts::GroupCounts;
@@ -25,6 +27,12 @@ pub(crate) struct Group {
     /// Kept from `versions::QUEUES` on.
     pub counts: Option<GroupCounts>,
     pub policy: Option<Box<GroupPolicyState>>,
+    /// Kept from `versions::ACCOUNTS` on. The other rules of that version depend on it too, because a group may arrive at a shard
+    /// before the version does.
+    pub account: Option<Box<GroupAccount>>,
+    /// The offers that no longer lie after the cursor. It is counted apart from their ends, so that a forgotten end shows.
+    pub passed: u64,
+    pub jobs: Jobs,
 }
 
 /// A consumer that gets entries, and the connection on which it does.
@@ -37,7 +45,17 @@ pub(crate) struct Holder {
 impl Group {
     pub fn new(last_id: EntryId, entries_read: Option<u64>) -> Self {
         let (pending, consumers) = (Pending::default(), Consumers::default());
-        Self { last_id, entries_read, pending, consumers, counts: None, policy: None }
+        Self {
+            last_id,
+            entries_read,
+            pending,
+            consumers,
+            counts: None,
+            policy: None,
+            account: None,
+            passed: 0,
+            jobs: Jobs::default(),
+        }
     }
 
     /// Moves the cursor to `id`, an entry that was just delivered.
@@ -68,16 +86,51 @@ impl Group {
     }
 
     /// Removes a pending entry from the group and from its consumer; false if it is not pending.
-    pub fn remove_pending(&mut self, id: EntryId) -> bool {
+    pub fn remove_pending(&mut self, id: EntryId, end: End) -> bool {
         let Some(record) = self.pending.remove(id) else { return false };
-        self.take_from(record.consumer(), id);
+        if let Some(consumer) = record.consumer() {
+            self.consumers.get_mut(consumer).pending.remove(&id);
+        }
+        self.jobs.take(id, record.consumer());
+        self.book(end, 1);
         true
+    }
+
+    /// Counts offers that the cursor passes, or that bypass it. Each must become pending or be [booked](Self::book).
+    #[inline]
+    pub fn pass(&mut self, count: u64) {
+        self.passed = self.passed.wrapping_add(count);
+    }
+
+    #[inline]
+    pub fn book(&mut self, end: End, count: u64) {
+        if let Some(account) = &mut self.account {
+            account.book(end, count);
+        }
+    }
+
+    /// What `passed` must be; `None` without an account.
+    pub fn accounted(&self) -> Option<u64> {
+        self.account.as_ref().map(|account| account.ended().wrapping_add(self.pending.len() as u64))
+    }
+
+    pub fn is_balanced(&self) -> bool {
+        self.accounted().is_none_or(|accounted| accounted == self.passed)
+    }
+
+    /// Does nothing unless the entry is pending, and the group has an account.
+    pub fn change_job(&mut self, id: EntryId, change: impl FnOnce(&mut Job)) {
+        if let Some(record) = self.pending.get(id).filter(|_| self.account.is_some()) {
+            let mut job = self.jobs.take(id, record.consumer()).unwrap_or_default();
+            change(&mut job);
+            self.jobs.put(id, record.consumer(), job);
+        }
     }
 
     /// [`Self::remove_pending`] for entries that are done. Returns how many were pending.
     #[inline]
     pub fn acknowledge(&mut self, ids: &[EntryId]) -> u64 {
-        let acked = ids.iter().filter(|id| self.remove_pending(**id)).count() as u64;
+        let acked = ids.iter().filter(|id| self.remove_pending(**id, End::Acknowledged)).count() as u64;
         if let Some(counts) = &mut self.counts {
             counts.acked = counts.acked.saturating_add(acked);
         }
@@ -86,7 +139,19 @@ impl Group {
 
     /// [`Self::remove_pending`] for an entry that was removed before it was done.
     pub fn lose(&mut self, id: EntryId) -> bool {
-        let was_pending = self.remove_pending(id);
+        self.drop_removed(
+            id,
+            if self.jobs.presence(id) == Presence::Deleted { End::Discarded } else { End::Lost },
+        )
+    }
+
+    /// The same for an entry that a client removes on purpose.
+    pub fn discard(&mut self, id: EntryId) -> bool {
+        self.drop_removed(id, End::Discarded)
+    }
+
+    fn drop_removed(&mut self, id: EntryId, end: End) -> bool {
+        let was_pending = self.remove_pending(id, end);
         if let Some(counts) = &mut self.counts {
             counts.lost = counts.lost.saturating_add(was_pending.into());
         }
@@ -105,8 +170,7 @@ impl Group {
             PendingRecord { owner: Owner::Consumer(consumer), delivery_time, delivery_count, connection };
         let before = self.pending.insert(id, record).and_then(|before| before.consumer());
         if before != Some(consumer) {
-            self.take_from(before, id);
-            self.consumers.get_mut(consumer).pending.insert(id, ());
+            self.hand_over(id, before, Some(holder));
         }
     }
 
@@ -114,13 +178,13 @@ impl Group {
     pub fn postpone(&mut self, id: EntryId, delivery_count: u64, until: UnixMillis) {
         let before =
             self.pending.insert(id, PendingRecord::unowned(Owner::Waiting { until }, delivery_count));
-        self.take_from(before.and_then(|before| before.consumer()), id);
+        self.hand_over(id, before.and_then(|before| before.consumer()), None);
     }
 
     /// Makes an entry pending without a consumer, as XNACK does, and removes it from its previous consumer.
     pub fn release(&mut self, id: EntryId, delivery_count: u64) {
         let before = self.pending.insert_unowned(id, delivery_count).and_then(|before| before.consumer());
-        self.take_from(before, id);
+        self.hand_over(id, before, None);
     }
 
     /// Whether the entry has yet to be delivered or acknowledged.
@@ -128,15 +192,29 @@ impl Group {
         self.last_id < id || self.pending.get(id).is_some()
     }
 
-    fn take_from(&mut self, consumer: Option<ConsumerId>, id: EntryId) {
-        if let Some(consumer) = consumer {
+    fn hand_over(&mut self, id: EntryId, from: Option<ConsumerId>, to: Option<Holder>) {
+        if let Some(consumer) = from {
             self.consumers.get_mut(consumer).pending.remove(&id);
+        }
+        if let Some(holder) = to {
+            self.consumers.get_mut(holder.consumer).pending.insert(id, ());
+        }
+        if let Some(mut job) = self.jobs.take(id, from) {
+            job.counted_at = None;
+            if let Some(holder) = to {
+                job.deliver_on(holder.connection.map(NonZeroU64::get));
+            }
+            self.jobs.put(id, to.map(|holder| holder.consumer), job);
         }
     }
 
     pub fn memory_bytes(&self) -> usize {
         let policy = self.policy.as_ref().map_or(0, |policy| policy.memory_bytes());
-        sizes::GROUP + self.pending.memory_bytes() + self.consumers.memory_bytes() + policy
+        sizes::GROUP
+            + self.pending.memory_bytes()
+            + self.consumers.memory_bytes()
+            + self.jobs.memory_bytes()
+            + policy
     }
 }
 

@@ -1,5 +1,6 @@
 //! A group's policy, with its pause and its totals.
 
+mod ownership;
 mod rules;
 
 use rivermark_commands::codec::wire_struct;

@@ -19,6 +19,8 @@ pub(crate) struct Groups {
 #[derive(Clone, Debug, Default)]
 struct Totals {
     bytes: usize,
+    /// Set if a cursor may be ahead of the stream. It only saves looking, so replicas need not agree on it.
+    may_be_ahead: bool,
     /// Present only while a group has a policy.
     policies: Option<Arc<Policies>>,
 }
@@ -40,6 +42,7 @@ fn indexed(group: &Group) -> Indexed {
 impl Totals {
     fn add(&mut self, group: &Group) {
         self.bytes += group.memory_bytes();
+        self.may_be_ahead |= group.lacks_position();
         self.update_alarms(&None, &indexed(group));
     }
 
@@ -77,6 +80,15 @@ impl Groups {
     #[inline]
     pub fn have_policies(&self) -> bool {
         self.totals.policies.is_some()
+    }
+
+    #[inline]
+    pub fn may_be_ahead(&self) -> bool {
+        self.totals.may_be_ahead
+    }
+
+    pub fn recheck_ahead(&mut self) {
+        self.totals.may_be_ahead = self.values().any(|group| group.lacks_position());
     }
 
     pub fn earliest_alarms(&self) -> Alarms {
@@ -138,7 +150,9 @@ impl<'a> GroupMut<'a> {
 
 impl Drop for GroupMut<'_> {
     fn drop(&mut self) {
+        debug_assert!(self.group.is_balanced(), "the account of a group balances");
         self.totals.bytes += self.group.memory_bytes();
+        self.totals.may_be_ahead |= self.group.lacks_position();
         if self.before.is_some() || self.group.policy.is_some() {
             self.totals.update_alarms(&self.before, &indexed(self.group));
         }

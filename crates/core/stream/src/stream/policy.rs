@@ -1,8 +1,8 @@
 //! A stream's policy, and the delayed entries that are not in the stream yet.
 
+mod limits;
 mod rules;
 
-use bytes::Bytes;
 use rivermark_commands::Fields;
 use rivermark_commands::codec::wire_struct;
 use rivermark_commands::policy::StreamPolicy;
@@ -16,6 +16,10 @@ pub(crate) struct StreamPolicyState {
     pub head: PolicyHead,
     /// While it is set, no alarm of the stream or its groups is handled: it is being restored, or has damaged entries.
     pub suspended_since: Option<UnixMillis>,
+    /// The ranges of entries that no replica can read, while the stream is suspended for them.
+    pub damaged: Vec<(EntryId, EntryId)>,
+    /// The entries that a client has added with the fields of a dead letter. They are none.
+    pub forged: ChunkMap<EntryId, ()>,
     delayed: ChunkMap<EntryId, Fields>,
     delayed_bytes: usize,
 }
@@ -32,6 +36,15 @@ pub(crate) struct PolicyHead {
     /// No cancelled entry is due after this millisecond, and all have a smaller sequence number. One bound for all keeps their
     /// ids from being reused, at no cost per entry.
     pub cancelled_below: EntryId,
+    pub extension: HeadExtension,
+}
+
+/// The part that needs `versions::ACCOUNTS`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct HeadExtension {
+    pub is_importing: bool,
+    /// For RETAIN-AGE, if the first id is no time: a lower bound of the first one that is, or `u64::MAX` if there is none.
+    pub first_time_ms: u64,
 }
 
 /// A search for entries that every group has acknowledged, for what RETAIN-ACKED 0 cannot remove at an XACK.
@@ -44,13 +57,18 @@ pub(crate) struct Sweep {
 }
 
 wire_struct! {
-    PolicyHead { options, lost, trimmed_id, sweep, cancelled_below }
+    PolicyHead { options, lost, trimmed_id, extension: extended, sweep, cancelled_below }
+    HeadExtension { is_importing, first_time_ms }
     Sweep { due, from, repeats }
 }
 
 impl StreamPolicyState {
     pub fn delayed(&self) -> &ChunkMap<EntryId, Fields> {
         &self.delayed
+    }
+
+    pub fn is_damaged(&self, first: EntryId, last: EntryId) -> bool {
+        self.damaged.iter().any(|range| range.0 <= first && last <= range.1)
     }
 
     pub fn next_due(&self) -> Option<UnixMillis> {
@@ -62,15 +80,14 @@ impl StreamPolicyState {
         if self.delayed.contains_key(&id) {
             return false;
         }
-        // Copied, because it would keep the whole log entry in memory.
-        let own = Fields::from_packed(Bytes::copy_from_slice(fields.packed()), fields.pairs());
+
         self.delayed_bytes += bytes_of(fields);
-        self.delayed.insert(id, own.expect("a copy of valid fields is valid"));
+        self.delayed.insert(id, fields.detached());
         true
     }
 
     pub fn memory_bytes(&self) -> usize {
-        sizes::POLICY + self.delayed_bytes
+        sizes::POLICY + self.delayed_bytes + self.forged.len() * size_of::<EntryId>()
     }
 
     pub fn is_valid(&self) -> bool {

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 
 use rivermark_commands::BlobResult;
 use rivermark_commands::command::{References, Settings, Trim, TrimKeep, TrimPrecision};
+use rivermark_commands::query::Direction;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, GroupName, versions};
 
+use super::row::Row;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
 use crate::stream::block::Action;
@@ -25,6 +27,8 @@ pub(crate) struct Trimmer<'a> {
     pub trim: &'a Trim,
     pub settings: &'a Settings,
     pub version: u32,
+    /// See [`Stream::keep_jobs`].
+    pub kept_bytes_max: usize,
     pub context: &'a BlobContext<'a>,
 }
 
@@ -56,6 +60,55 @@ impl Trimmer<'_> {
         Ok((removed, next.filter(|_| removed < budget).map(|next| (Trim { precision, ..*self.trim }, next))))
     }
 
+    /// Whether it would remove an entry from an id on, if another were added first. It reads no more than the trim.
+    pub fn would_reach(&self, stream: &Stream, id: EntryId, added: Option<EntryId>) -> BlobResult<bool> {
+        let (blocks, full_length) = (&stream.entries.blocks, stream.length() + u64::from(added.is_some()));
+        let least = full_length.saturating_sub(removed_max(self.trim, self.settings));
+        let (mut length, mut summaries) = (full_length, blocks.summaries().map(|(_, it)| it).peekable());
+        while let Some(summary) = summaries.next_if(|it| {
+            length - it.totals().live >= least && self.removes_all(length, it.totals().live, it.last)
+        }) {
+            if summary.last_live >= id {
+                return Ok(true);
+            }
+            length -= summary.totals().live;
+        }
+        let first = summaries.peek().map(|it| it.first_live).or(blocks.tail().map(|it| it.first_live));
+        let Some(first) = first.or(added).filter(|first| self.removes(*first, length)) else {
+            return Ok(false);
+        };
+        for row in blocks.rows(first, EntryId::MAX, Direction::Forward, self.context.blobs) {
+            let row = row?;
+            if length - u64::from(row.live) < least || !self.removes(row.first_live, length) {
+                return Ok(false);
+            } else if !self.removes_all(length, row.live.into(), row.last) {
+                let is_exact =
+                    self.trim.precision == TrimPrecision::Exact || self.trim.references != References::Keep;
+                return Ok(is_exact && self.last_removed(&row, length)? >= Some(id));
+            } else if row.last_live >= id {
+                return Ok(true);
+            }
+            length -= u64::from(row.live);
+        }
+        Ok(added.is_some_and(|added| added >= id && self.removes(added, 1)))
+    }
+
+    /// The last entry that an exact trim removes from the first block of a stream of this length.
+    fn last_removed(&self, row: &Row, length: u64) -> BlobResult<Option<EntryId>> {
+        let block = row.block.get(self.context.blobs)?;
+        let ids = block.iter().map(|entry| entry.id).zip((0..=length).rev());
+        Ok(ids.take_while(|(id, length)| self.removes(*id, *length)).last().map(|(id, _)| id))
+    }
+
+    #[inline]
+    fn keep_jobs(&self, stream: &mut Stream, last: EntryId) -> BlobResult<()> {
+        if stream.groups.have_policies() {
+            stream.keep_jobs(last, self.kept_bytes_max, self.context.blobs)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Whether no entry has to go, which is known without fetching anything.
     fn is_satisfied(&self, stream: &Stream) -> bool {
         match self.trim.keep {
@@ -65,9 +118,9 @@ impl Trimmer<'_> {
     }
 
     /// Whether a block or a section goes as a whole, given its live entries and its last id.
-    fn removes_all(&self, stream: &Stream, live: u64, last: EntryId) -> bool {
+    fn removes_all(&self, length: u64, live: u64, last: EntryId) -> bool {
         match self.trim.keep {
-            TrimKeep::MaxLength(max) => stream.length() - live >= max,
+            TrimKeep::MaxLength(max) => length - live >= max,
             TrimKeep::MinId(min) => last < min,
         }
     }
@@ -87,9 +140,11 @@ impl Trimmer<'_> {
             if let Some(summary) = stream.entries.blocks.first_summary()
                 && let live = summary.totals().live
                 && removed + live <= budget
-                && self.removes_all(stream, live, summary.last)
+                && self.removes_all(stream.length(), live, summary.last)
             {
-                stream.note_trimmed(summary.last_live);
+                let last = summary.last_live;
+                self.keep_jobs(stream, last)?;
+                stream.note_trimmed(last);
                 stream.entries.blocks.remove_first_section();
                 removed += live;
                 continue;
@@ -99,13 +154,19 @@ impl Trimmer<'_> {
             if removed + live > budget {
                 break;
             }
-            if self.removes_all(stream, live, row.last) {
+            if self.removes_all(stream.length(), live, row.last) {
+                self.keep_jobs(stream, row.last_live)?;
                 stream.entries.remove_block(&row, self.context)?;
                 stream.note_trimmed(row.last_live);
                 removed += live;
                 continue;
             }
             if self.trim.precision == TrimPrecision::Exact {
+                if stream.groups.have_policies()
+                    && let Some(last) = self.last_removed(&row, stream.length())?
+                {
+                    self.keep_jobs(stream, last)?;
+                }
                 let (mut lengths, mut last) = ((0..=stream.length()).rev(), EntryId::MIN);
                 removed += u64::from(stream.entries.delete_from_block(row, self.context, |entry| {
                     if self.removes(entry.id, lengths.next().unwrap_or(0)) {
@@ -146,7 +207,7 @@ impl Trimmer<'_> {
             && let Some(row) = stream.entries.blocks.cursor(context.blobs).first_in(start, EntryId::MAX)?
         {
             let (first, last, live) = (row.first, row.last, u64::from(row.live));
-            let removes_block = self.removes_all(stream, live, last);
+            let removes_block = self.removes_all(stream.length(), live, last);
             if removed + live > budget || !(removes_block || within_blocks) {
                 break;
             }
@@ -176,13 +237,27 @@ impl Trimmer<'_> {
                 }
             })?;
             for (id, group) in pending.iter().filter(|(id, _)| gone.binary_search(id).is_ok()) {
-                stream.group_mut(group).expect("a trim removes no group").lose(*id);
+                stream.group_mut(group).expect("a trim removes no group").discard(*id);
+            }
+            if trim.references == References::Acknowledged && stream.removes_acked() {
+                count_unacknowledged(stream, &gone);
             }
             stream.note_trimmed(gone.last().copied().unwrap_or(EntryId::MIN));
             removed += gone.len() as u64;
             from = last.successor().filter(|_| removes_block);
         }
         Ok((removed, None))
+    }
+}
+
+/// Counts the removed entries that every group has skipped as the stream's loss.
+fn count_unacknowledged(stream: &mut Stream, removed: &[EntryId]) {
+    let has_skipped =
+        |group: &Group, id| group.account.as_ref().is_some_and(|account| account.has_skipped(id));
+    let lost =
+        removed.iter().filter(|id| stream.groups.values().all(|group| has_skipped(group, **id))).count();
+    if !stream.groups.is_empty() {
+        stream.change_policy(|state| state.head.lost = state.head.lost.saturating_add(lost as u64));
     }
 }
 
@@ -211,7 +286,16 @@ pub(crate) struct Referrers {
 impl Referrers {
     pub fn of(stream: &Stream, from: EntryId) -> Self {
         let with_pending = stream.groups.iter().filter(|(_, group)| group.pending.len() > 0);
-        let next = with_pending.filter_map(|(name, group)| Some((next_pending(group, from)?, name.clone())));
+        // A group that owns its jobs has dealt with those that were trimmed.
+        let start = |group: &Group| {
+            if group.owns_jobs() {
+                from.max(stream.entries.blocks.first_live().unwrap_or(EntryId::MAX))
+            } else {
+                from
+            }
+        };
+        let next =
+            with_pending.filter_map(|(name, group)| Some((next_pending(group, start(group))?, name.clone())));
         Self { lowest_cursor: lowest_cursor(stream), next: next.collect() }
     }
 

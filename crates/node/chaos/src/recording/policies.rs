@@ -73,13 +73,17 @@ impl Policies {
             | QueueCommand::AddLetter { .. }
             | QueueCommand::TakeLetters { .. }
             | QueueCommand::Requeue { .. }
+            | QueueCommand::Redrive { .. }
+            | QueueCommand::RequeueJob { .. }
+            | QueueCommand::SetDamaged { .. }
+            | QueueCommand::SetImporting { .. }
             | QueueCommand::Suspend { .. } => {}
         }
     }
 
     pub fn record_request(&mut self, request: &QueueRequest) {
         match request {
-            QueueRequest::Redrive(target, _) => self.of(&target.key).is_redriven = true,
+            QueueRequest::Redrive { target, .. } => self.of(&target.key).is_redriven = true,
             QueueRequest::SetDefault(default) if !self.defaults.contains(default) => {
                 self.defaults.push(default.detached())
             }
@@ -91,7 +95,9 @@ impl Policies {
     pub fn resolve<'a>(&self, used: impl Iterator<Item = &'a StreamKey>) -> BTreeMap<StreamKey, Automation> {
         let mut all = self.clone();
         for key in used {
-            for default in self.defaults.chunks(1).filter_map(|one| DefaultPolicy::find(one, key.name())) {
+            for default in self.defaults.chunks(1).filter_map(|one| {
+                DefaultPolicy::find(one, key.name(), rivermark_types::versions::PROTOCOL_VERSION)
+            }) {
                 all.of(key).add_stream_policy(&default.stream);
                 if let Some(policy) = default.for_group_of(key.name()) {
                     all.of(key).redelivering.insert(None);

@@ -215,6 +215,10 @@ fn is_light_add(cluster: &ClusterHandle, command: &Command, topology: &Topology)
 }
 
 fn route_query(query: Query, topology: &Topology) -> Result<Next, ReplyError> {
+    // A read must not end the option to downgrade. Those that 0.3.0 has are served at any version.
+    if query.version() > topology.version().max(versions::RESHARDING) {
+        return Err(ReplyError::UpgradeIncomplete("run `rivermark cluster finish-upgrade`".into()));
+    }
     let whole = (query.keys().take(2).count() != 1).then(|| Box::new(query.clone()));
     Ok(Next::Query(plan_query(query, topology).map_err(unroutable)?, whole))
 }

@@ -48,9 +48,12 @@ pub async fn refusal_of_first_policy(node: &Node, command: &Command) -> Result<O
 
 pub async fn execute(node: &Node, request: QueueRequest) -> Result<Frame, ReplyError> {
     match request {
-        QueueRequest::Redrive(source, count) => redrive::execute(&node.shards, &source, count).await,
+        QueueRequest::Redrive { target, count, from, ids } => {
+            redrive::execute(&node.shards, &target, count, from, ids).await
+        }
         QueueRequest::ListDefaults => Ok(defaults(current_topology(node).await?.default_policies())),
         QueueRequest::SetDefault(policy) => {
+            upgrade::prepare(node, Need::Required(policy.version()), Vec::new()).await?;
             change_defaults(node, ClusterCommand::SetDefaultPolicy(*policy)).await.map(|()| Frame::OK)
         }
         QueueRequest::RemoveDefault(pattern) => {
@@ -72,7 +75,6 @@ async fn current_topology(node: &Node) -> Result<Arc<Topology>, ReplyError> {
 
 /// Changes the cluster's metadata, then tells every shard, so that the change holds for whatever is created after the reply.
 async fn change_defaults(node: &Node, command: ClusterCommand) -> Result<(), ReplyError> {
-    upgrade::prepare(node, Need::Required(versions::QUEUES), Vec::new()).await?;
     match node.cluster.change(command).await? {
         Ok(_) => {}
         Err(Rejection::TooManyDefaultPolicies) => {

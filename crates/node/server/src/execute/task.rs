@@ -83,7 +83,7 @@ impl DispatchedRequest {
                         | Task::ReadGroup(..)
                         | Task::Move(..)
                         | Task::Write(_)
-                        | Task::Node(NodeCommand::Queue(QueueRequest::Redrive(..)))
+                        | Task::Node(NodeCommand::Queue(QueueRequest::Redrive { .. }))
                 )
         )
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rivermark_commands::command::GroupRef;
 use rivermark_commands::policy::DefaultPolicy;
+use rivermark_types::EntryId;
 use rivermark_types::StreamKey;
 
 use super::{AclCommand, Block};
@@ -51,8 +52,13 @@ pub enum NodeCommand {
 /// The commands about policies that no single shard can execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueRequest {
-    /// XGROUP REDRIVE, with its COUNT.
-    Redrive(GroupRef, u64),
+    /// XGROUP REDRIVE. `from` and `ids` choose among the group's dead-letter streams, and among their entries.
+    Redrive {
+        target: GroupRef,
+        count: u64,
+        from: Option<Bytes>,
+        ids: Option<Vec<EntryId>>,
+    },
     SetDefault(Box<DefaultPolicy>),
     /// Contains the pattern.
     RemoveDefault(Bytes),

@@ -46,7 +46,7 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Show the default policies.",
             "SET <pattern> <option> <value> [<option> <value> ...]",
             "    Set the policies of new streams whose names match, and of their new groups. Options are those of",
-            "    XGROUP SETPOLICY except PAUSE, and RETAIN-AGE, RETAIN-BYTES, RETAIN-ACKED, DELAY-FIELD and GAP-ERROR.",
+            "    XGROUP SETPOLICY except PAUSE, and RETAIN-AGE, RETAIN-BYTES, RETAIN-ACKED, DELAY-FIELD, GAP-ERROR and FULL-ERROR.",
             "    The first * in DEADLETTER stands for the name of the stream.",
         ],
     )

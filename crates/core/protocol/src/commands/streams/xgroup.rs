@@ -9,6 +9,7 @@ use rivermark_types::limits::POLICY_COUNT_MAX;
 
 use crate::commands::args::Arguments;
 use crate::commands::parsed::{NodeCommand, Parsed, QueueRequest};
+use crate::commands::streams::options::references::IdBlock;
 use crate::commands::streams::options::{ids, policy};
 use crate::reply_error::ReplyError;
 
@@ -87,14 +88,21 @@ pub(super) fn set_policy(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyEr
 /// `XGROUP REDRIVE key group [COUNT n]`
 pub(super) fn redrive(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let target = target(&mut arguments)?;
-    let count = match arguments.option("COUNT", 1) {
-        true => policy::number("COUNT", arguments.text()?, 1..=POLICY_COUNT_MAX)?,
-        false => REDRIVE_COUNT_DEFAULT,
-    };
-    if arguments.left() > 0 {
-        return Err(arguments.subcommand_syntax());
+    let (mut count, mut from, mut ids) = (None, None, None);
+    while arguments.left() > 0 {
+        if count.is_none() && arguments.option("COUNT", 1) {
+            count = Some(policy::number("COUNT", arguments.text()?, 1..=POLICY_COUNT_MAX)?);
+        } else if from.is_none() && arguments.option("FROM", 1) {
+            from = Some(arguments.bytes()?);
+        } else if ids.is_none() && arguments.option("IDS", 1) {
+            let errors = (ReplyError::NackIdCountNotPositive, ReplyError::NackIdCountMismatch);
+            ids = Some(IdBlock::take(&mut arguments, errors.0, errors.1)?.parse()?);
+        } else {
+            return Err(arguments.subcommand_syntax());
+        }
     }
-    Ok(Parsed::Node(NodeCommand::Queue(QueueRequest::Redrive(target, count))))
+    let count = count.unwrap_or(if ids.is_some() { u64::MAX } else { REDRIVE_COUNT_DEFAULT });
+    Ok(Parsed::Node(NodeCommand::Queue(QueueRequest::Redrive { target, count, from, ids })))
 }
 
 pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
@@ -113,7 +121,7 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Remove a consumer and what is pending for it; tell how much that was.",
             "DESTROY <key> <groupname>",
             "    Remove a group.",
-            "REDRIVE <key> <groupname> [COUNT <count>]",
+            "REDRIVE <key> <groupname> [COUNT <count>] [FROM <stream>] [IDS <numids> <id> ...]",
             "    Send dead letters back to a group; tell how many.",
             "SETID <key> <groupname> <id|$> [ENTRIESREAD entries-read]",
             "    Set the id after which a group goes on.",

@@ -45,6 +45,10 @@ pub(super) fn policy(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError>
     match arguments.left() {
         0 => Ok(Parsed::Query(Query::XInfoPolicy(key, None))),
         1 => Ok(Parsed::Query(Query::XInfoPolicy(key, Some(arguments.group()?)))),
+        2 => match (arguments.group()?, arguments.option("ACCOUNT", 0)) {
+            (group, true) => Ok(Parsed::Query(Query::XInfoAccount(key, group))),
+            (_, false) => Err(arguments.subcommand_syntax()),
+        },
         _ => Err(arguments.subcommand_syntax()),
     }
 }
@@ -57,8 +61,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Show the consumers of a group.",
             "GROUPS <key>",
             "    Show the groups of a stream.",
-            "POLICY <key> [<groupname>]",
-            "    Show what a stream or a group does by itself.",
+            "POLICY <key> [<groupname> [ACCOUNT]]",
+            "    Show what a stream or a group does by itself, or what became of the group's entries.",
             "STREAM <key> [FULL [COUNT <count>]]",
             "    Show a stream; with FULL its entries, groups and pending entries too.",
         ],

@@ -1,8 +1,11 @@
-//! `XNACK key group SILENT|FAIL|FATAL IDS numids id [id ...] [RETRYCOUNT count] [FORCE]`, with the options in any order.
+//! `XNACK key group SILENT|FAIL|FATAL IDS numids id [id ...] [RETRYCOUNT count] [FORCE] [DELAY time] [REASON text]`,
+//! with the options in any order.
 
 use rivermark_commands::Command;
-use rivermark_commands::command::{Force, GroupRef, NackMode, XNack};
+use rivermark_commands::command::{Force, GroupRef, NackDetails, NackMode, XNack};
+use rivermark_types::limits::NACK_REASON_BYTES_MAX;
 
+use super::options::policy;
 use crate::commands::args::{Arguments, clipped};
 use crate::commands::parsed::Parsed;
 use crate::commands::streams::options::references::IdBlock;
@@ -15,6 +18,7 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
     let mode = MODES.into_iter().find(|(word, _)| arguments.option(word, 0)).map(|(_, mode)| mode);
     let mode = mode.ok_or(ReplyError::NackMode)?;
     let (mut listed, mut retry_count, mut force) = (None, None, Force::No);
+    let mut details = NackDetails::default();
     while arguments.left() > 0 {
         if arguments.option("IDS", 1) {
             let (not_positive, mismatch) =
@@ -24,10 +28,14 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
             force = Force::Yes;
         } else if arguments.option("RETRYCOUNT", 1) {
             retry_count = Some(u64::try_from(arguments.integer()?).map_err(|_| ReplyError::NackRetryCount)?);
+        } else if arguments.option("DELAY", 1) {
+            details.delay_ms = Some(policy::milliseconds("DELAY", arguments.bytes()?)?);
+        } else if arguments.option("REASON", 1) {
+            details.reason = Some(policy::text("REASON", arguments.bytes()?, NACK_REASON_BYTES_MAX)?);
         } else {
             return Err(ReplyError::UnknownNackOption(clipped(&arguments.bytes()?)));
         }
     }
     let ids = listed.ok_or(ReplyError::NackIdsMissing)?.parse()?;
-    Ok(Parsed::Command(Command::XNack(XNack { target, mode, ids, retry_count, force })))
+    Ok(Parsed::Command(Command::XNack(XNack { target, mode, ids, retry_count, force, details })))
 }

@@ -80,7 +80,10 @@ fn handle_group(
         while let Some((id, wait_ms)) = next(&group, now).filter(|_| steps < budget && exhausted.is_none()) {
             steps += 1;
             let count = group.pending.get(id).map_or(0, |record| record.delivery_count);
-            if !live.is_some_and(|(first, last)| (first..=last).contains(&id)) {
+            group.note_unanswered(id);
+            if group.jobs.fields(id).is_none()
+                && !live.is_some_and(|(first, last)| (first..=last).contains(&id))
+            {
                 group.lose(id);
             } else if !group.retry(id, count, wait_ms, now) {
                 exhausted = Some(id);

@@ -18,6 +18,7 @@ use crate::outbox::held::HeldLetter;
 use crate::outbox::outgoing::OutboxMessage;
 use crate::sizes;
 use crate::stream::Stream;
+use crate::stream::account::End;
 use crate::stream::entries::Finder;
 use crate::stream::pending::{DELIVERY_COUNT_MAX, NEVER};
 
@@ -53,6 +54,12 @@ pub(super) fn path(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> Opt
         Path::Held => !state.held.is_full(),
     };
     is_free.then_some(path)
+}
+
+/// For a dead letter that has no other place to stay, so that a full outbox takes it too.
+pub(super) fn forced_path(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> Path {
+    let is_reserved = change.cross_shard.reservations.of_key(to).is_some();
+    choose_path(change, from, to).filter(|_| !is_reserved).unwrap_or(Path::Held)
 }
 
 pub(super) fn would_hold(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> bool {
@@ -103,13 +110,12 @@ pub(super) fn send(change: &mut Change<'_>, path: Path, command: &QueueCommand) 
 /// Sends the held letters that have a receiver now, in order. They use memory already, so a full outbox takes them too.
 pub(crate) fn send_held(change: &mut Change<'_>) -> BlobResult<()> {
     for letter in change.cross_shard.held.take() {
-        let is_reserved = change.cross_shard.reservations.of_key(&letter.to).is_some();
-        match choose_path(change, &letter.source.key, &letter.to) {
-            Some(path @ (Path::SameShard | Path::Outbox(_))) if !is_reserved => {
+        match forced_path(change, &letter.source.key, &letter.to) {
+            path @ (Path::SameShard | Path::Outbox(_)) => {
                 let command = QueueCommand::unpack_letter(&letter.part).expect("only letters are held");
                 send(change, path, &command)?;
             }
-            _ => change.cross_shard.held.push(letter),
+            Path::Held => change.cross_shard.held.push(letter),
         }
     }
     Ok(())
@@ -140,10 +146,14 @@ pub(crate) fn give_up(
     let mut group = stream.group_mut(&source.group).expect("it was found above");
     match (fate, path) {
         (Fate::Lost, _) => _ = group.lose(id),
+        (Fate::Park, _) if group.jobs.is_removed(id) => _ = group.lose(id),
         (Fate::Park, _) => group.postpone(id, count, NEVER),
         (Fate::Letter(..), None) => group.postpone(id, count, now.plus_ms(RETRY_MS)),
         (Fate::Letter(key, letter), Some(path)) => {
-            group.remove_pending(id);
+            group.remove_pending(id, End::DeadLettered);
+            if let Some(account) = &mut group.account {
+                account.note_dead_letters(key.name(), source.key.name(), (id, id));
+            }
             group
                 .policy
                 .iter_mut()
@@ -168,15 +178,22 @@ fn decide(
     blobs: &dyn Blobs,
 ) -> BlobResult<Fate> {
     let group = &stream.groups[&source.group];
-    let Some(name) = group.policy.as_ref().and_then(|policy| policy.options.dead_letter.as_ref()) else {
+    let Some(name) = group.dead_letter() else {
         return Ok(Fate::Park);
     };
     let mut finder = Finder::new(&stream.entries, blobs);
-    let (Some(entry), Some(record)) = (finder.get(id)?, group.pending.get(id)) else { return Ok(Fate::Lost) };
+    let (Some(entry), Some(record)) = (group.jobs.entry(id, &mut finder)?, group.pending.get(id)) else {
+        return Ok(Fate::Lost);
+    };
     let failure = Failure {
         source,
         id,
-        reason: if count >= DELIVERY_COUNT_MAX { Reason::Fatal } else { Reason::MaxDeliver },
+        reason: match count {
+            DELIVERY_COUNT_MAX.. => Reason::Fatal,
+            _ if group.jobs.is_removed(id) => Reason::Trimmed,
+            _ => Reason::MaxDeliver,
+        },
+        error: group.jobs.get(id).and_then(|job| job.error.as_deref()),
         // XNACK FATAL overwrites the count of an entry that stays pending.
         deliveries: [count, record.delivery_count]
             .into_iter()
@@ -184,9 +201,17 @@ fn decide(
             .unwrap_or(0),
         consumer: record.consumer().map_or(&[][..], |consumer| group.consumers.get(consumer).name.as_bytes()),
     };
-    let letter = failure.letter(&entry.fields().collect::<Vec<_>>());
-    let to = StreamKey::new(source.key.database(), name.clone());
-    let would_loop = to == source.key || dead_letter::value(letter.iter(), dead_letter::STREAM) == Some(name);
+    let (pairs, to) = (entry.pairs(), StreamKey::new(source.key.database(), name.clone()));
+    let fields = || pairs.iter().copied();
+    let is_dead_letter = dead_letter::own_count(fields()).is_some() && !stream.is_forged(id);
+    // Before accounts, a dead letter that fails in turn keeps its origin.
+    let keeps_origin = is_dead_letter && group.account.is_none() && !dead_letter::has_error(fields());
+    let letter = if keeps_origin { Fields::from_pairs(fields()) } else { failure.letter(&pairs) };
+    let has_been_there = match group.account {
+        Some(_) => is_dead_letter && fields().any(|pair| pair == (dead_letter::STREAM.as_bytes(), name)),
+        None => dead_letter::value(letter.iter(), dead_letter::STREAM) == Some(name),
+    };
+    let would_loop = to == source.key || has_been_there;
     Ok(if would_loop || !fits(source, &to, &letter) { Fate::Park } else { Fate::Letter(to, letter) })
 }
 

@@ -2,13 +2,15 @@
 
 use rivermark_commands::command::{References, Trim, TrimKeep, TrimPrecision};
 use rivermark_commands::{BlobResult, Blobs};
-use rivermark_types::limits::SLICE_ENTRIES;
-use rivermark_types::{EntryId, StreamKey, UnixMillis};
+use rivermark_types::limits::{PLAUSIBLE_TIMES_MS, SLICE_ENTRIES};
+use rivermark_types::{EntryId, StreamKey, UnixMillis, versions};
 
 use crate::commands::Change;
 use crate::keyspace::StreamMut;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
+use crate::stream::entries::Span;
+use crate::stream::jobs::Presence;
 use crate::stream::policy::Sweep;
 use crate::stream::progress::Progress;
 use crate::stream::trim::{Referrers, Trimmer, lowest_cursor};
@@ -16,6 +18,8 @@ use crate::stream::trim::{Referrers, Trimmer, lowest_cursor};
 /// With more groups than this, an XACK does not ask the others, and leaves the entry to a sweep.
 const ASKED_GROUPS_MAX: usize = 64;
 
+/// A quarter of what a step of a timer copies.
+const COPIED_BYTES_PER_STEP: u64 = 256;
 const ALL_ACKED: Trim = Trim {
     keep: TrimKeep::MaxLength(0),
     precision: TrimPrecision::Exact,
@@ -49,18 +53,25 @@ pub(super) fn enforce(change: &mut Change<'_>, key: &StreamKey, budget: u64) -> 
     change.expire(key);
     let (version, settings, context, now) =
         (change.version(), &*change.settings, change.context, change.stamp);
+    let kept_bytes_max = change.kept_bytes_max();
     let Some(mut stream) = change.keyspace.get_mut(key).filter(|stream| !stream.is_suspended()) else {
         return Ok(0);
     };
     let (length, blocks) = (stream.length(), stream.entries.block_count());
     let mut steps = 1 + stream.groups.len() as u64;
-    if let Some(last) = too_old(&stream, now).max(too_large(&stream, context.blobs)?) {
-        let (dropped, is_complete) = drop_pending(&mut stream, last, budget);
+    let trimmer = Trimmer { trim: &ALL_ACKED, settings, version, kept_bytes_max, context };
+    if let Some(last) =
+        too_old(&mut stream, now, version, context.blobs)?.max(too_large(&stream, context.blobs)?)
+    {
+        let last = last.min(last_within_budget(&stream, budget, context.blobs)?);
+        let (dropped, reached) = drop_pending(&mut stream, last, budget);
         steps += dropped;
-        if let Some(first_kept) = last.successor().filter(|_| is_complete) {
+        // Before accounts, the trim waits until all pending records are gone.
+        let may_trim = reached.is_none() || stream.groups.values().any(|group| group.owns_jobs());
+        if let Some(first_kept) = reached.unwrap_or(last).successor().filter(|_| may_trim) {
             let trim = Trim { keep: TrimKeep::MinId(first_kept), references: References::Keep, ..ALL_ACKED };
             let missed_before = missed_by_slowest(&stream);
-            Trimmer { trim: &trim, settings, version, context }.trim(&mut stream)?;
+            Trimmer { trim: &trim, ..trimmer }.trim(&mut stream)?;
             let missed = missed_by_slowest(&stream).saturating_sub(missed_before);
             stream.change_policy(|state| state.head.lost = state.head.lost.saturating_add(missed));
             steps += (blocks - stream.entries.block_count()) as u64;
@@ -68,7 +79,6 @@ pub(super) fn enforce(change: &mut Change<'_>, key: &StreamKey, budget: u64) -> 
     }
     let sweep = stream.policy.as_ref().and_then(|state| state.head.sweep).filter(|sweep| sweep.due <= now);
     if let Some(sweep) = sweep {
-        let trimmer = Trimmer { trim: &ALL_ACKED, settings, version, context };
         let is_wanted = stream.removes_acked() && !stream.groups.is_empty();
         let (removed, next) =
             if is_wanted { trimmer.trim_slice(&mut stream, sweep.from)? } else { (0, None) };
@@ -84,42 +94,74 @@ pub(super) fn enforce(change: &mut Change<'_>, key: &StreamKey, budget: u64) -> 
     Ok(steps)
 }
 
-/// The greatest id that RETAIN-AGE removes.
-fn too_old(stream: &Stream, now: UnixMillis) -> Option<EntryId> {
-    let age_s = Some(stream.options()?.retain_age_s).filter(|age_s| *age_s > 0)?;
-    EntryId::new(now.get().checked_sub(age_s.saturating_mul(1000))?, 0).predecessor()
-}
-
-/// The greatest id that RETAIN-BYTES removes. It reads at most one section, and no block.
-fn too_large(stream: &Stream, blobs: &dyn Blobs) -> BlobResult<Option<EntryId>> {
-    let (mut excess, mut last) = (stream.excess_bytes(), None);
-    for (_, summary) in stream.entries.blocks.summaries() {
-        match excess.checked_sub(summary.totals().bytes) {
-            Some(left) => (excess, last) = (left, Some(summary.last)),
-            None if excess == 0 => break,
-            None => {
-                let section = summary.section.get(blobs)?;
-                let mut rows = section.rows.iter();
-                while let Some(row) = rows.next().filter(|_| excess > 0) {
-                    (excess, last) = (excess.saturating_sub(row.bytes.into()), Some(row.last));
-                }
-            }
+/// The greatest id that RETAIN-AGE removes. An id that is no time says nothing about its entry's age, so that entry stays until one
+/// that was added after it is too old.
+fn too_old(
+    stream: &mut Stream,
+    now: UnixMillis,
+    version: u32,
+    blobs: &dyn Blobs,
+) -> BlobResult<Option<EntryId>> {
+    let age_s = stream.options().map(|options| options.retain_age_s).filter(|age_s| *age_s > 0);
+    let Some(kept_ms) = age_s.and_then(|age_s| now.get().checked_sub(age_s.saturating_mul(1000))) else {
+        return Ok(None);
+    };
+    if version >= versions::ACCOUNTS && stream.length() > 0 && stream.first_id().ms < PLAUSIBLE_TIMES_MS.start
+    {
+        let mut first_ms = u64::MAX;
+        stream.entries.visit(
+            Span::starting_at(EntryId::new(PLAUSIBLE_TIMES_MS.start, 0), 1),
+            blobs,
+            |entry| {
+                first_ms = entry.id.ms;
+                false
+            },
+        )?;
+        stream.change_policy(|state| state.head.extension.first_time_ms = first_ms);
+        if first_ms >= kept_ms {
+            return Ok(None);
         }
     }
-    Ok(last)
+    Ok(EntryId::new(kept_ms, 0).predecessor())
 }
 
-/// Removes about `budget` pending records up to an id from the groups. Returns how many, and whether those were all.
-fn drop_pending(stream: &mut Stream, last: EntryId, budget: u64) -> (u64, bool) {
+/// The greatest id that RETAIN-BYTES removes.
+fn too_large(stream: &Stream, blobs: &dyn Blobs) -> BlobResult<Option<EntryId>> {
+    let (last, _) = stream.oldest_bytes(stream.excess_bytes(), blobs)?;
+    Ok(if stream.has_full_error() { last.min(stream.first_unfinished().predecessor()) } else { last })
+}
+
+/// How far one batch may trim, so that groups copy their jobs no faster than the timers turn them into dead letters.
+fn last_within_budget(stream: &Stream, budget: u64, blobs: &dyn Blobs) -> BlobResult<EntryId> {
+    let (first, keeping) = (stream.first_id(), stream.groups.values().filter(|group| group.keeps_trimmed()));
+    let Some(first_job) =
+        keeping.filter_map(|group| group.jobs_in_stream(&first, &EntryId::MAX).next()).min()
+    else {
+        return Ok(EntryId::MAX);
+    };
+    let (last, left) = stream.oldest_bytes(budget * COPIED_BYTES_PER_STEP, blobs)?;
+    Ok(last.filter(|_| left == 0).map_or(EntryId::MAX, |last| last.max(first_job)))
+}
+
+/// Visits about `budget` pending records up to an id, and removes those of groups that do not own their jobs. Returns how many it has
+/// visited, and the last id if there may be more.
+fn drop_pending(stream: &mut Stream, last: EntryId, budget: u64) -> (u64, Option<EntryId>) {
     let (cursor, budget) = (lowest_cursor(stream), usize::try_from(budget).unwrap_or(usize::MAX));
     let pending = Referrers::of(stream, EntryId::MIN).pending_up_to(stream, last, budget);
-    for (id, group) in &pending {
-        stream.group_mut(group).expect("retention removes no group").lose(*id);
+    let mut lost = Vec::new();
+    for (id, name) in &pending {
+        let mut group = stream.group_mut(name).expect("retention removes no group");
+        // Those after the lowest cursor are counted when they are trimmed.
+        if *id <= cursor && !group.keeps_trimmed() && group.jobs.presence(*id) == Presence::InStream {
+            lost.push(*id);
+        }
+        if !group.owns_jobs() {
+            group.lose(*id);
+        }
     }
-    // Those after the lowest cursor are counted when they are trimmed.
-    let entries = pending.chunk_by(|one, next| one.0 == next.0).filter(|same| same[0].0 <= cursor).count();
-    stream.change_policy(|state| state.head.lost = state.head.lost.saturating_add(entries as u64));
-    (pending.len() as u64, pending.len() < budget)
+    lost.dedup();
+    stream.change_policy(|state| state.head.lost = state.head.lost.saturating_add(lost.len() as u64));
+    (pending.len() as u64, pending.last().filter(|_| pending.len() >= budget).map(|(id, _)| *id))
 }
 
 fn missed_by_slowest(stream: &Stream) -> u64 {

@@ -1,5 +1,7 @@
 //! The read of one stream by XREADGROUP.
 
+use std::num::NonZeroU64;
+
 use rivermark_commands::allowance::{
     Allowance, ReplySize, delivery_bytes, entry_reply_bytes, stream_head_bytes,
 };
@@ -11,6 +13,7 @@ use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, UnixMillis};
 
 use crate::stream::Stream;
+use crate::stream::account::End;
 use crate::stream::consumer::Created;
 use crate::stream::entries::{Finder, Span};
 use crate::stream::group::{Group, Holder};
@@ -37,6 +40,8 @@ pub(super) struct Read<'a> {
     holder: Holder,
     pub created: Created,
     has_policy: bool,
+    /// Whether an earlier slice has put entries of the stream into the reply.
+    is_continued: bool,
     now: UnixMillis,
     /// The remainder of COUNT.
     count: usize,
@@ -75,6 +80,7 @@ impl<'a> Read<'a> {
             holder,
             created,
             has_policy,
+            is_continued: progress.taken > 0,
             now,
             count,
             entries: EntriesBuilder::default(),
@@ -93,8 +99,12 @@ impl<'a> Read<'a> {
     pub fn deliver(&mut self, began: Option<UnixMillis>, blobs: &dyn Blobs) -> BlobResult<()> {
         if self.has_policy {
             let group = &self.stream.groups[&self.command.group];
-            let held = group.consumers.get(self.holder.consumer).pending.len();
-            let capacity = if group.is_paused(self.now) { 0 } else { group.capacity(held) };
+
+            let capacity =
+                if group.is_paused(self.now) { 0 } else { group.capacity(Some(self.holder.consumer)) };
+            let is_single =
+                self.command.acknowledgement == Acknowledgement::Explicit && group.is_last_attempt(1);
+            let capacity = if is_single { capacity.min((!self.is_continued).into()) } else { capacity };
             self.count = self.count.min(usize::try_from(capacity).unwrap_or(usize::MAX));
             if self.command.acknowledgement == Acknowledgement::Explicit && group.pending.ready() > 0 {
                 self.redeliver(PendingRecord::is_ready, blobs)?;
@@ -121,13 +131,19 @@ impl<'a> Read<'a> {
                 self.count = 0;
                 break;
             }
-            let Some(entry) = finder.get(id)? else {
+            let Some(entry) = group.jobs.entry(id, &mut finder)? else {
                 gone.extend(self.has_policy.then_some(id));
                 continue;
             };
-            if group.policy.as_ref().is_some_and(|policy| policy.is_exhausted(record.delivery_count)) {
+            if group.is_exhausted(id, record.delivery_count) {
                 self.exhausted.push(id);
                 continue;
+            }
+            if group.is_last_attempt(record.delivery_count.saturating_add(1)) {
+                self.count = usize::from(self.entries.is_empty() && !self.is_continued);
+                if self.count == 0 {
+                    break;
+                }
             }
             let delivery =
                 Delivery { idle_ms: record.idle_ms(self.now), delivery_count: record.delivery_count };
@@ -169,7 +185,8 @@ impl<'a> Read<'a> {
         let (wanted, before, mut skipped) =
             (self.entries.len().saturating_add(self.count), self.entries.len(), 0);
         let count = if skips_pending { u64::MAX } else { self.count as u64 };
-        entries.visit(Span::starting_at(start, count), blobs, |entry| {
+        let pending_before = group.pending.len();
+        let visited = entries.visit(Span::starting_at(start, count), blobs, |entry| {
             if skips_pending && group.pending.get(entry.id).is_some() {
                 group.deliver(entry.id, &progress);
                 skipped += 1;
@@ -190,14 +207,20 @@ impl<'a> Read<'a> {
                 group.assign(entry.id, self.holder, self.now, 1);
             }
             self.entries.len() < wanted
-        })?;
+        });
         let delivered = (self.entries.len() - before) as u64;
+        // An entry that was still pending has been offered twice, and the move of the cursor has discarded one offer.
+        let replaced = if explicit { delivered - (group.pending.len() - pending_before) as u64 } else { 0 };
+        group.pass(delivered + skipped);
+        group.book(End::Discarded, skipped + replaced);
+        group.book(End::Acknowledged, if explicit { 0 } else { delivered });
+        visited?;
         if delivered > 0 && explicit {
             group.consumers.get_mut(self.holder.consumer).active_time = Some(self.now);
         }
         if delivered + skipped > 0 && group.count_delivered(delivered + skipped, &progress) {
             drop(group);
-            self.stream.recount(&self.command.group, blobs)?;
+            self.stream.recount(&self.command.group, End::Discarded, blobs)?;
         }
         Ok(())
     }
@@ -205,38 +228,73 @@ impl<'a> Read<'a> {
     pub fn read_pending(&mut self, after: EntryId, blobs: &dyn Blobs) -> BlobResult<()> {
         let Stream { entries, groups, .. } = &mut *self.stream;
         let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
-        let Group { pending, consumers, policy, .. } = &mut *group;
+
         let Some(start) = after.successor() else { return Ok(()) };
-        let (mut entries, mut gone) = (Finder::new(entries, blobs), Vec::new());
-        for (id, ()) in consumers.get(self.holder.consumer).pending.range_from(&start) {
+        let (mut entries, mut gone, mut renewed) = (Finder::new(entries, blobs), Vec::new(), Vec::new());
+        for &(id, ()) in group.consumers.get(self.holder.consumer).pending.range_from(&start) {
             if self.entries.len() >= self.count || gone.len() + self.exhausted.len() >= SKIPPED_MAX {
                 break;
             }
             let head = head_bytes(&self.entries, self.head);
-            let is_exhausted = |record: &PendingRecord| {
-                policy.iter().any(|policy| policy.is_exhausted(record.delivery_count))
-            };
-            match entries.get(*id)? {
-                None if self.has_policy => gone.push(*id),
-                Some(_) if self.has_policy && pending.get(*id).is_some_and(is_exhausted) => {
-                    self.exhausted.push(*id)
-                }
+            let attempt =
+                if self.has_policy { Attempt::of(&group, id, self.now) } else { Attempt::default() };
+            match group.jobs.entry(id, &mut entries)? {
+                None if self.has_policy => gone.push(id),
+                Some(_) if attempt.is_exhausted => self.exhausted.push(id),
+                Some(_) if attempt.is_last && (self.is_continued || !self.entries.is_empty()) => break,
                 Some(entry) if self.allowance.take(&entry, head) => {
                     entry.copy_to(&mut self.entries);
-                    self.redelivered += 1;
-                    pending.update(*id, |record| {
-                        (record.delivery_time, record.connection) = (self.now, self.holder.connection);
-                        record.delivery_count =
-                            record.delivery_count.saturating_add(1).min(DELIVERY_COUNT_MAX);
-                    });
+                    renewed.push((id, attempt.began));
+                    if attempt.is_last {
+                        break;
+                    }
                 }
-                None if self.allowance.take(&DeletedEntry(*id), head) => self.entries.deleted(*id),
+                None if self.allowance.take(&DeletedEntry(id), head) => self.entries.deleted(id),
                 Some(_) | None => break,
+            }
+        }
+        for (id, began) in renewed {
+            self.redelivered += 1;
+            group.pending.update(id, |record| {
+                (record.delivery_time, record.connection) = (self.now, self.holder.connection);
+                record.delivery_count =
+                    record.delivery_count.saturating_add(began.is_none().into()).min(DELIVERY_COUNT_MAX);
+            });
+            if self.has_policy {
+                group.change_job(id, |job| {
+                    job.counted_at = began;
+                    job.deliver_on(self.holder.connection.map(NonZeroU64::get));
+                });
             }
         }
         gone.into_iter().for_each(|id| _ = group.lose(id));
         group.count_redelivered(self.redelivered);
         Ok(())
+    }
+}
+
+/// What it means under a policy that a consumer reads its own pending entry again.
+#[derive(Default)]
+struct Attempt {
+    /// Set if the read belongs to the attempt that began then, because its BACKOFF is not over.
+    began: Option<UnixMillis>,
+    is_last: bool,
+    is_exhausted: bool,
+}
+
+impl Attempt {
+    fn of(group: &Group, id: EntryId, now: UnixMillis) -> Self {
+        let Some((policy, record)) = group.policy.as_ref().zip(group.pending.get(id)) else {
+            return Self::default();
+        };
+        let count = record.delivery_count;
+        let began = group.jobs.get(id).and_then(|job| job.counted_at).unwrap_or(record.delivery_time);
+        let is_new = !group.owns_jobs() || now.since_ms(began) >= group.backoff_after(count);
+        Self {
+            began: (!is_new).then_some(began),
+            is_last: group.is_last_attempt(count.saturating_add(is_new.into())),
+            is_exhausted: is_new && policy.is_exhausted(count),
+        }
     }
 }
 

@@ -1,10 +1,12 @@
-//! Keeps the counts of groups exact while their cursors and their stream change.
+//! Keeps the counts and accounts of groups exact while their cursors and their stream change.
 
+use rivermark_commands::outcome::Account;
 use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{EntryId, GroupName};
 
 use super::GroupCounts;
 use crate::stream::Stream;
+use crate::stream::account::End;
 use crate::stream::group::Group;
 use crate::stream::progress::Progress;
 
@@ -19,8 +21,49 @@ impl Group {
             true => Some(0),
             false => counts.undelivered(stream).map(|undelivered| undelivered.saturating_sub(delivered)),
         };
-        counts.set_undelivered(stream, left);
+        self.set_undelivered(stream, left);
         left.is_none()
+    }
+
+    /// A group that has no account yet shows the one that it would start with.
+    pub fn statement(&self, stream: &Progress) -> Account {
+        let counts = self.counts.unwrap_or_default();
+        let (undelivered, trimmed) = (counts.undelivered(stream).unwrap_or(0), counts.trimmed(stream));
+        let open = undelivered + self.pending.len() as u64;
+        let Some(account) = &self.account else {
+            return Account { offered: open, open, ..Account::default() };
+        };
+        Account {
+            offered: self.passed.wrapping_add(undelivered + trimmed),
+            acknowledged: account.acknowledged,
+            open,
+            dead_lettered: account.dead_lettered,
+            discarded: account.discarded,
+            lost: account.lost.wrapping_add(trimmed),
+        }
+    }
+
+    /// Starts an account from the open entries.
+    pub fn open_account(&mut self, stream: &Progress) {
+        self.set_undelivered(stream, self.counts.and_then(|counts| counts.undelivered(stream)));
+        (self.account, self.passed) = (Some(Box::default()), self.pending.len() as u64);
+    }
+
+    #[inline]
+    pub fn lacks_position(&self) -> bool {
+        self.account.is_some() && self.counts.is_some_and(|counts| counts.position.is_none())
+    }
+
+    fn end_undelivered(&mut self, end: End, count: u64) {
+        self.pass(count);
+        self.book(end, count);
+    }
+
+    fn set_undelivered(&mut self, stream: &Progress, undelivered: Option<u64>) {
+        let Some(counts) = &mut self.counts else { return };
+        let trimmed = counts.trimmed(stream);
+        counts.set_undelivered(stream, undelivered);
+        self.end_undelivered(End::Lost, trimmed);
     }
 }
 
@@ -41,15 +84,52 @@ impl Stream {
         );
     }
 
-    /// Must follow every jump of a group's cursor. It reads the block that the cursor is in.
-    pub fn recount(&mut self, name: &GroupName, blobs: &dyn Blobs) -> BlobResult<()> {
-        let Some(group) = self.group(name).filter(|group| group.counts.is_some()) else { return Ok(()) };
-        let (cursor, progress) = (group.last_id, Progress::of(self));
-        let undelivered = (cursor <= self.last_id).then(|| self.entries.count_after_exactly(cursor, blobs));
-        let undelivered = undelivered.transpose()?;
-        if let Some(counts) = &mut self.group_mut(name).expect("the group was found above").counts {
-            counts.set_undelivered(&progress, undelivered);
+    /// Starts the accounts of the groups that have none. They must have counts.
+    pub fn open_accounts(&mut self) {
+        let progress = Progress::of(self);
+        self.groups.change_where(|group| group.account.is_none(), |group| group.open_account(&progress));
+    }
+
+    /// An import moves cursors and claims entries only to copy them, so its groups have nothing but open entries.
+    pub fn account_of(&self, group: &Group) -> Account {
+        let account @ Account { open, .. } = group.statement(&Progress::of(self));
+        if self.is_importing() { Account { offered: open, open, ..Account::default() } } else { account }
+    }
+
+    /// Must precede the addition of an entry that may be the first after a cursor.
+    #[cold]
+    pub fn begin_offering(&mut self, id: EntryId) {
+        let (progress, top) = (Progress::of(self), self.entries.last_live().unwrap_or(EntryId::MIN));
+        let is_reached = |group: &Group| group.lacks_position() && (top..id).contains(&group.last_id);
+        self.groups.change_where(is_reached, |group| group.set_undelivered(&progress, Some(0)));
+        self.groups.recheck_ahead();
+    }
+
+    /// Lets a group's cursor jump, which discards the entries that it passes, or offers them again.
+    pub fn set_cursor(&mut self, name: &GroupName, cursor: EntryId, blobs: &dyn Blobs) -> BlobResult<()> {
+        let first_id = self.first_id();
+        if let Some(mut group) = self.group_mut(name) {
+            let passed =
+                std::mem::replace(&mut group.last_id, cursor).successor().filter(|first| *first <= cursor);
+            if let Some(account) = &mut group.account {
+                account.skip(passed.map(|first| (first, cursor)));
+                account.keep_skipped(first_id, cursor);
+            }
         }
+        self.recount(name, End::Discarded, blobs)
+    }
+
+    /// Counts the entries after a group's cursor, and books any decrease. It reads the block that the cursor is in.
+    pub fn recount(&mut self, name: &GroupName, end: End, blobs: &dyn Blobs) -> BlobResult<()> {
+        let Some(Group { last_id: cursor, counts: Some(counts), .. }) = self.group(name) else {
+            return Ok(());
+        };
+        let progress = Progress::of(self);
+        let undelivered = (*cursor <= self.last_id).then(|| self.entries.count_after_exactly(*cursor, blobs));
+        let (before, undelivered) = (counts.undelivered(&progress).unwrap_or(0), undelivered.transpose()?);
+        let mut group = self.group_mut(name).expect("the group was found above");
+        group.set_undelivered(&progress, undelivered);
+        group.end_undelivered(end, before.saturating_sub(undelivered.unwrap_or(0)));
         Ok(())
     }
 
@@ -64,8 +144,10 @@ impl Stream {
                 let counts = group.counts.get_or_insert_default();
                 counts.missed = counts.missed.saturating_add(missed);
                 counts.position = counts.position.map(|position| position.wrapping_add(missed));
+                group.end_undelivered(End::Discarded, missed);
             },
         );
+        self.delete_jobs(ids);
     }
 
     /// Must follow XSETID, which has changed the counters from `before`.
@@ -77,8 +159,8 @@ impl Stream {
                 let is_ahead = group.last_id > after.last_id;
                 let counts = group.counts.get_or_insert_default();
                 let undelivered = counts.undelivered(before).filter(|_| !is_ahead);
-                counts.set_undelivered(before, None);
-                counts.set_undelivered(&after, undelivered);
+                group.set_undelivered(before, None);
+                group.set_undelivered(&after, undelivered);
             },
         );
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rivermark_commands::command::Settings;
 use rivermark_commands::policy::StreamPolicy;
 use rivermark_commands::{BlobResult, Fields};
+use rivermark_types::limits::PLAUSIBLE_TIMES_MS;
 use rivermark_types::{EntryId, UnixMillis};
 
 use super::{PolicyHead, StreamPolicyState, Sweep};
@@ -25,19 +26,57 @@ impl Stream {
         self.policy.is_some() || self.groups.have_policies()
     }
 
+    /// Those in force.
     pub fn options(&self) -> Option<&StreamPolicy> {
-        self.policy.as_ref().map(|state| &state.head.options)
+        self.policy
+            .as_ref()
+            .filter(|state| !state.head.extension.is_importing)
+            .map(|state| &state.head.options)
     }
 
     pub fn is_suspended(&self) -> bool {
-        self.policy.as_ref().is_some_and(|state| state.suspended_since.is_some())
+        self.is_importing() || self.policy.as_ref().is_some_and(|state| state.suspended_since.is_some())
+    }
+
+    pub fn is_importing(&self) -> bool {
+        self.policy.as_ref().is_some_and(|state| state.head.extension.is_importing)
+    }
+
+    pub fn is_forged(&self, id: EntryId) -> bool {
+        self.policy.as_ref().is_some_and(|state| state.forged.contains_key(&id))
+    }
+
+    /// Records that a client has added an entry that looks like a dead letter, and forgets those that were trimmed.
+    pub fn note_forged(&mut self, id: EntryId) {
+        let first = self.first_id();
+        self.change_policy(|state| {
+            while state
+                .forged
+                .first()
+                .is_some_and(|(old, ())| *old < first && !state.delayed.contains_key(old))
+            {
+                state.forged.pop_first();
+            }
+            state.forged.insert(id, ());
+        });
+    }
+
+    pub fn note_added(&mut self, id: EntryId) {
+        if self.policy.as_ref().is_some_and(|state| id.ms < state.head.extension.first_time_ms)
+            && PLAUSIBLE_TIMES_MS.contains(&id.ms)
+        {
+            self.change_policy(|state| state.head.extension.first_time_ms = id.ms);
+        }
     }
 
     /// An empty state is dropped, because a snapshot has no record for it.
     pub fn change_policy<T>(&mut self, change: impl FnOnce(&mut StreamPolicyState) -> T) -> T {
         let state = Arc::make_mut(self.policy.get_or_insert_default());
         let result = change(state);
-        if state.delayed.is_empty() && state.suspended_since.is_none() && state.head == PolicyHead::default()
+        if state.delayed.is_empty()
+            && state.forged.is_empty()
+            && state.suspended_since.is_none()
+            && state.head == PolicyHead::default()
         {
             self.policy = None;
         }
@@ -47,13 +86,16 @@ impl Stream {
     pub fn alarms(&self) -> Alarms {
         let of_groups = self.groups.earliest_alarms();
         let Some(state) = &self.policy else { return of_groups };
-        if state.suspended_since.is_some() {
+        if self.is_suspended() {
             return Alarms::NONE.with(Alarm::Suspension, state.suspended_since);
         }
+        let first_ms = self.first_id().ms.max(state.head.extension.first_time_ms);
         let age_s = Some(state.head.options.retain_age_s).filter(|age_s| *age_s > 0 && self.length() > 0);
+        let is_too_large = self.excess_bytes() > 0
+            && (!state.head.options.full_error || self.first_id() < self.first_unfinished());
         let retention = [
-            age_s.map(|age_s| after(UnixMillis::new(self.first_id().ms).plus_ms(age_s.saturating_mul(1000)))),
-            (self.excess_bytes() > 0).then_some(UnixMillis::default()),
+            age_s.map(|age_s| after(UnixMillis::new(first_ms).plus_ms(age_s.saturating_mul(1000)))),
+            is_too_large.then_some(UnixMillis::default()),
             state.head.sweep.map(|sweep| sweep.due),
         ];
         of_groups
@@ -127,7 +169,7 @@ impl Stream {
 
     /// The delayed entries that [`Self::append_due`] would append.
     pub fn due_entries(&self, now: UnixMillis) -> impl Iterator<Item = &(EntryId, Fields)> {
-        let state = self.policy.iter().filter(|state| state.suspended_since.is_none());
+        let state = self.policy.iter().filter(|_| !self.is_suspended());
         state.flat_map(|state| state.delayed.iter()).take_while(move |(id, _)| id.ms <= now.get())
     }
 
@@ -146,6 +188,9 @@ impl Stream {
             let Some((id, free)) = first.zip(self.last_id.successor()) else { break };
             let fields = self.change_policy(|state| state.take(id)).expect("it was just found");
             self.add(id.max(free), &fields, settings, context)?;
+            if id < free && self.is_forged(id) {
+                self.note_forged(free);
+            }
             steps += sizes::steps_to_copy(fields.packed().len());
         }
         Ok(steps)

@@ -27,7 +27,14 @@ fn claim(min_idle_ms: u64) -> Command {
 fn xnack(ms: u64) -> Command {
     let target = GroupRef { key: key("s"), group: group("g") };
     let (ids, retry_count) = (vec![id(ms)], None);
-    Command::XNack(XNack { target, mode: NackMode::Silent, ids, retry_count, force: Force::No })
+    Command::XNack(XNack {
+        details: Default::default(),
+        target,
+        mode: NackMode::Silent,
+        ids,
+        retry_count,
+        force: Force::No,
+    })
 }
 
 /// Entries 1-0 and 2-0, delivered at 100 and at 120.
@@ -124,7 +131,14 @@ fn a_claim_that_backdates_entries_has_an_effect() {
 fn counts_do_not_wrap() {
     let mut machine = two_pending();
     let target = GroupRef { key: key("s"), group: group("g") };
-    let nack = XNack { target, mode: NackMode::Fatal, ids: vec![id(1)], retry_count: None, force: Force::No };
+    let nack = XNack {
+        details: Default::default(),
+        target,
+        mode: NackMode::Fatal,
+        ids: vec![id(1)],
+        retry_count: None,
+        force: Force::No,
+    };
     apply(&mut machine, 130, &[Command::XNack(nack), claim(0)]);
     apply(&mut machine, 131, &[claim(0)]);
     let outcome = &outcomes(apply(&mut machine, 132, &[claim(0)]))[0];

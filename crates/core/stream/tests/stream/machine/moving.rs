@@ -36,7 +36,14 @@ fn busy() -> Machine {
     let target = GroupRef { key: key("s"), group: group("g") };
     let ids = vec![EntryId::new(10, 2), EntryId::new(10, 1)];
     let (mode, retry_count, force) = (NackMode::Fail, None, Force::No);
-    commands.push(Command::XNack(XNack { target, mode, ids, retry_count, force }));
+    commands.push(Command::XNack(XNack {
+        details: Default::default(),
+        target,
+        mode,
+        ids,
+        retry_count,
+        force,
+    }));
     apply(&mut machine, 10, &commands);
     machine
 }

@@ -100,7 +100,7 @@ fn newer() -> impl Strategy<Value = Command> {
     let force = prop_oneof![Just(Force::No), Just(Force::Yes)];
     let xnack = (group_ref(), mode, ids(), option::weighted(0.3, 0u64..9), force).prop_map(
         |(target, mode, ids, retry_count, force)| {
-            Command::XNack(XNack { target, mode, ids, retry_count, force })
+            Command::XNack(XNack { details: Default::default(), target, mode, ids, retry_count, force })
         },
     );
     let if_exists = || prop_oneof![Just(IfExists::Replace), Just(IfExists::Keep)];

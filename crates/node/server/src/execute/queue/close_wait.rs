@@ -26,6 +26,10 @@ impl<'a> Marker<'a> {
     pub fn mark(self, command: &mut Command) {
         if let Command::XReadGroup(read) = command {
             self.mark_read(read);
+        } else if let Command::XNack(nack) = command
+            && self.version >= versions::ACCOUNTS
+        {
+            nack.details.connection = self.state.consumers.as_ref().map(|consumers| consumers.number);
         } else if let Command::XClaim(XClaim { target, connection, .. })
         | Command::XAutoClaim(XAutoClaim { target, connection, .. }) = command
         {

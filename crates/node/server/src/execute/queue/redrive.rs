@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use rivermark_commands::command::{GroupRef, MessageId, QueueCommand, ReadBudget, ShardPair};
-use rivermark_commands::dead_letter::original_id;
+use rivermark_commands::dead_letter::{self, Origin};
 use rivermark_commands::outcome::{GroupPolicyInfo, StreamsRead};
 use rivermark_commands::query::{ReadFrom, XRead};
 use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_protocol::{Frame, ReplyError};
-use rivermark_types::limits::{BATCH_BYTES_TARGET, SLICE_ENTRIES};
-use rivermark_types::{EntryId, StreamKey};
+use rivermark_types::limits::{BATCH_BYTES_TARGET, KEPT_JOBS_BYTES_MAX, SLICE_ENTRIES};
+use rivermark_types::{EntryId, StreamKey, versions};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::reply::internal;
@@ -18,20 +19,65 @@ use crate::cluster::shards::Shards;
 /// Letters in the outbox are safe, so a redrive does not wait longer for them to arrive.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
 const ARRIVAL_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Few, because their sizes are not known.
+const CHOSEN_PER_COMMAND: u64 = 16;
 
-pub(super) async fn execute(shards: &Shards, source: &GroupRef, count: u64) -> Result<Frame, ReplyError> {
+pub(super) async fn execute(
+    shards: &Shards,
+    source: &GroupRef,
+    count: u64,
+    from: Option<Bytes>,
+    ids: Option<Vec<EntryId>>,
+) -> Result<Frame, ReplyError> {
     let info = policy_of(shards, source).await?;
-    let name = info.policy.dead_letter.ok_or(ReplyError::NoDeadLetter)?;
+    let origins = origins_if_accepting(shards, source).await?;
+    let mut names =
+        dead_letter::streams(origins.as_deref().unwrap_or_default(), info.policy.dead_letter.as_ref());
+    if names.is_empty() || info.policy.ack_wait_ms == 0 {
+        return Err(ReplyError::NoDeadLetter);
+    }
+    names.retain(|name| from.as_ref().is_none_or(|from| from == *name));
+    if names.is_empty() {
+        return Err(ReplyError::RedriveRefused("FROM names no dead-letter stream of the group".into()));
+    }
     if info.owed > 0 {
         let _ = timeout(ARRIVAL_TIMEOUT, until_nothing_is_owed(shards, source)).await;
     }
-    let mut redrive =
-        Redrive { shards, source, letters: StreamKey::new(source.key.database(), name), sent: 0 };
-    match redrive.run(count).await {
-        // The reply must not deny the letters that were sent. The client can ask for more.
-        Err(error) if redrive.sent == 0 || error == ReplyError::OutcomeUnknown => Err(error),
-        _ => Ok(Frame::Integer(redrive.sent.cast_signed())),
+    let mut sent = 0;
+    for name in names {
+        let letters = StreamKey::new(source.key.database(), name.clone());
+        let mut redrive =
+            Redrive { shards, source, origins: origins.as_deref(), letters, count, sent: &mut sent };
+        let result = match &ids {
+            Some(ids) => redrive.take_chosen(ids).await,
+            None => redrive.take_oldest().await,
+        };
+        match result {
+            Err(error) if sent == 0 || error == ReplyError::OutcomeUnknown => return Err(error),
+            // The reply must not deny the dead letters that were sent. The client can ask for more.
+            Err(_) => break,
+            Ok(()) => {}
+        }
     }
+    Ok(Frame::Integer(sent.cast_signed()))
+}
+
+/// `None` before `versions::ACCOUNTS`. It fails if the group cannot take more jobs now.
+async fn origins_if_accepting(shards: &Shards, source: &GroupRef) -> Result<Option<Vec<Origin>>, ReplyError> {
+    if shards.version() < versions::ACCOUNTS {
+        return Ok(None);
+    }
+    let reason = match shards.query(Query::XInfoAccount(source.key.clone(), source.group.clone())).await? {
+        Outcome::Account(info) if info.is_suspended => {
+            "the stream is being restored or imported, or has damaged entries"
+        }
+        Outcome::Account(info) if info.redriven_bytes >= KEPT_JOBS_BYTES_MAX as u64 => {
+            "the group holds too many redriven jobs; let its workers finish some"
+        }
+        Outcome::Account(info) => return Ok(Some(info.origins)),
+        other => return Err(refusal(other)),
+    };
+    Err(ReplyError::RedriveRefused(reason.into()))
 }
 
 async fn policy_of(shards: &Shards, source: &GroupRef) -> Result<GroupPolicyInfo, ReplyError> {
@@ -53,22 +99,36 @@ struct Redrive<'a> {
     shards: &'a Shards,
     source: &'a GroupRef,
     letters: StreamKey,
-    sent: u64,
+    origins: Option<&'a [Origin]>,
+    count: u64,
+    sent: &'a mut u64,
 }
 
 impl Redrive<'_> {
-    async fn run(&mut self, count: u64) -> Result<(), ReplyError> {
+    async fn take_chosen(&mut self, mut ids: &[EntryId]) -> Result<(), ReplyError> {
+        while !ids.is_empty() && *self.sent < self.count {
+            let (page, rest) = ids
+                .split_at((self.count - *self.sent).min(CHOSEN_PER_COMMAND).min(ids.len() as u64) as usize);
+            self.take(page.to_vec()).await?;
+            ids = rest;
+        }
+        Ok(())
+    }
+
+    async fn take_oldest(&mut self) -> Result<(), ReplyError> {
         // Letters that fail again meanwhile are not sent a second time.
         let end = self.read(ReadFrom::Last).await?.resolved.first().copied().unwrap_or(EntryId::MIN);
         let mut after = EntryId::MIN;
-        while after < end && self.sent < count {
+        while after < end && *self.sent < self.count {
             let Some(page) = self.read(ReadFrom::After(after)).await?.streams.pop() else { break };
             let mut ids = Vec::new();
             for entry in page.entries.iter() {
                 after = entry.id;
-                let is_letter = entry.fields.is_some_and(|fields| original_id(fields, self.source).is_some());
+                let is_letter = entry.fields.is_some_and(|fields| {
+                    dead_letter::job_id(fields, self.source, self.origins.unwrap_or_default()).is_some()
+                });
                 ids.extend((is_letter && entry.id <= end).then_some(entry.id));
-                if self.sent + ids.len() as u64 == count {
+                if *self.sent + ids.len() as u64 == self.count {
                     break;
                 }
             }
@@ -89,13 +149,17 @@ impl Redrive<'_> {
     }
 
     async fn take(&mut self, ids: Vec<EntryId>) -> Result<(), ReplyError> {
-        let take = QueueCommand::TakeLetters { key: self.letters.clone(), source: self.source.clone(), ids };
+        let (key, target) = (self.letters.clone(), self.source.clone());
+        let take = match origins_if_accepting(self.shards, self.source).await? {
+            Some(origins) => QueueCommand::Redrive { key, target, origins, ids },
+            None => QueueCommand::TakeLetters { key, source: target, ids },
+        };
         let (numbers, own) = match self.shards.propose(take.into()).await? {
             Outcome::Posted { numbers, own } => (numbers, own),
             other => return Err(refusal(other)),
         };
         if let [Outcome::Integer(taken)] = own[..] {
-            self.sent += taken.unsigned_abs();
+            *self.sent += taken.unsigned_abs();
         }
         let topology = self.shards.topology();
         let ends = topology.shard_of(self.letters.slot()).zip(topology.shard_of(self.source.key.slot()));

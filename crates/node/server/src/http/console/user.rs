@@ -221,9 +221,11 @@ impl User for ConsoleUser {
                 return match queue::execute(&self.node, request).await {
                     Ok(Frame::Integer(count)) => Ok(Reply::Count(count.unsigned_abs())),
                     Ok(_) => Ok(Reply::Count(0)),
-                    Err(error @ (ReplyError::TooManyDefaultPolicies(_) | ReplyError::NoDeadLetter)) => {
-                        Err(invalid(error))
-                    }
+                    Err(
+                        error @ (ReplyError::TooManyDefaultPolicies(_)
+                        | ReplyError::NoDeadLetter
+                        | ReplyError::RedriveRefused(_)),
+                    ) => Err(invalid(error)),
                     Err(error) => Err(unavailable(error)),
                 };
             }

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use rivermark_commands::policy::{GroupPolicyChange, StreamPolicyChange};
+use rivermark_types::duration;
 use rivermark_types::limits::{
     ACK_WAIT_MS_MIN, BACKOFF_STEPS_MAX, POLICY_COUNT_MAX, POLICY_MS_MAX, POLICY_NAME_BYTES_MAX,
     RETAIN_AGE_S_MAX,
@@ -11,10 +12,15 @@ use rivermark_types::limits::{
 use rivermark_types::size::{self, SizeError, Units};
 
 use crate::commands::args::Arguments;
+use crate::commands::args::clipped;
 use crate::reply_error::ReplyError;
 use crate::resp::{Request, parse_integer};
 
 const DEAD_LETTER: &str = "DEADLETTER";
+/// The unit of a bare number, with its nanoseconds.
+type Unit = (&'static str, u128);
+const MILLISECONDS: Unit = ("milliseconds", 1_000_000);
+const SECONDS: Unit = ("seconds", 1_000_000_000);
 const BYTES_MAX: u64 = i64::MAX.cast_unsigned();
 
 /// Takes an option of a group, except PAUSE, if one comes next with its value.
@@ -26,7 +32,7 @@ pub(crate) fn take_of_group(
     Ok(take(arguments, "ACKWAIT", &mut change.ack_wait_ms, ack_wait)?
         || take(arguments, "BACKOFF", &mut change.backoff_ms, backoff)?
         || take(arguments, "MAXDELIVER", &mut change.max_deliver, count)?
-        || take(arguments, DEAD_LETTER, &mut change.dead_letter, name)?
+        || take(arguments, DEAD_LETTER, &mut change.dead_letter, optional_name)?
         || take(arguments, "MAXPENDING", &mut change.max_pending, count)?
         || take(arguments, "PREFETCH", &mut change.prefetch, count)?
         || take(arguments, "CLOSEWAIT", &mut change.close_wait_ms, milliseconds)?)
@@ -44,13 +50,14 @@ pub(crate) fn take_of_stream(
     arguments: &mut Arguments<'_>,
     change: &mut StreamPolicyChange,
 ) -> Result<bool, ReplyError> {
-    let age = |option, value: Bytes| number(option, &value, 0..=RETAIN_AGE_S_MAX);
+    let age = |option, value: Bytes| time(option, &value, 0..=RETAIN_AGE_S_MAX, SECONDS);
     let is = |wanted| move |option, value: Bytes| number(option, &value, 0..=1).map(|given| given == wanted);
     Ok(take(arguments, "RETAIN-AGE", &mut change.retain_age_s, age)?
         || take(arguments, "RETAIN-BYTES", &mut change.retain_bytes, bytes)?
         || take(arguments, "RETAIN-ACKED", &mut change.removes_acked, is(0))?
-        || take(arguments, "DELAY-FIELD", &mut change.delay_field, name)?
-        || take(arguments, "GAP-ERROR", &mut change.gap_error, is(1))?)
+        || take(arguments, "DELAY-FIELD", &mut change.delay_field, optional_name)?
+        || take(arguments, "GAP-ERROR", &mut change.gap_error, is(1))?
+        || take(arguments, "FULL-ERROR", &mut change.full_error, is(1))?)
 }
 
 /// The index of the stream that an XGROUP SETPOLICY names as DEADLETTER. Its options are pairs after the group.
@@ -70,10 +77,53 @@ pub(crate) fn number(option: &str, text: &[u8], range: RangeInclusive<u64>) -> R
 }
 
 pub(crate) fn name(option: &'static str, value: Bytes) -> Result<Bytes, ReplyError> {
-    match value.len() {
-        ..=POLICY_NAME_BYTES_MAX => Ok(value),
-        _ => Err(out_of_range(option, &(0..=POLICY_NAME_BYTES_MAX as u64), " bytes long")),
+    text(option, value, POLICY_NAME_BYTES_MAX)
+}
+
+pub(crate) fn text(option: &'static str, value: Bytes, bytes_max: usize) -> Result<Bytes, ReplyError> {
+    if value.len() <= bytes_max {
+        Ok(value)
+    } else {
+        Err(out_of_range(option, &(0..=bytes_max as u64), " bytes long"))
     }
+}
+
+/// A word that reads like "no name" is refused, because it would silently become one.
+fn optional_name(option: &'static str, value: Bytes) -> Result<Bytes, ReplyError> {
+    match ["off", "none", "no", "false", "null", "nil", "0"]
+        .iter()
+        .find(|word| value.eq_ignore_ascii_case(word.as_bytes()))
+    {
+        Some(word) => Err(invalid(
+            option,
+            format!("`{word}` is ambiguous: write \"\" to switch it off, or choose another name"),
+        )),
+        None => name(option, value),
+    }
+}
+
+/// A number in the option's unit, or a duration with its own, which is rounded up.
+fn time(
+    option: &'static str,
+    text: &[u8],
+    range: RangeInclusive<u64>,
+    (unit, nanos): Unit,
+) -> Result<u64, ReplyError> {
+    if !text.first().is_some_and(u8::is_ascii_digit) || !text.iter().any(u8::is_ascii_alphabetic) {
+        return number(option, text, range);
+    }
+    let duration =
+        duration::parse_unambiguous(&String::from_utf8_lossy(&clipped(&Bytes::copy_from_slice(text))));
+    let duration =
+        duration.map_err(|reason| invalid(option, format!("{reason}; a bare number counts {unit}")))?;
+    let value = u64::try_from(duration.as_nanos().div_ceil(nanos)).ok();
+    value
+        .filter(|value| range.contains(value))
+        .ok_or_else(|| out_of_range(option, &range, &format!(" {unit}")))
+}
+
+fn invalid(option: &'static str, reason: String) -> ReplyError {
+    ReplyError::OptionInvalid(option.into(), reason.into())
 }
 
 fn take<T>(
@@ -93,11 +143,15 @@ fn take<T>(
 }
 
 fn ack_wait(option: &'static str, value: Bytes) -> Result<u64, ReplyError> {
-    if value == "0" { Ok(0) } else { number(option, &value, ACK_WAIT_MS_MIN..=POLICY_MS_MAX) }
+    if milliseconds(option, value.clone()) == Ok(0) {
+        Ok(0)
+    } else {
+        time(option, &value, ACK_WAIT_MS_MIN..=POLICY_MS_MAX, MILLISECONDS)
+    }
 }
 
-fn milliseconds(option: &'static str, value: Bytes) -> Result<u64, ReplyError> {
-    number(option, &value, 0..=POLICY_MS_MAX)
+pub(crate) fn milliseconds(option: &'static str, value: Bytes) -> Result<u64, ReplyError> {
+    time(option, &value, 0..=POLICY_MS_MAX, MILLISECONDS)
 }
 
 fn backoff(option: &'static str, value: Bytes) -> Result<Vec<u64>, ReplyError> {
@@ -105,7 +159,7 @@ fn backoff(option: &'static str, value: Bytes) -> Result<Vec<u64>, ReplyError> {
     if value.is_empty() || steps().nth(BACKOFF_STEPS_MAX).is_some() {
         return Err(out_of_range(option, &(1..=BACKOFF_STEPS_MAX as u64), " steps long"));
     }
-    steps().map(|step| number(option, step.trim_ascii(), 0..=POLICY_MS_MAX)).collect()
+    steps().map(|step| time(option, step.trim_ascii(), 0..=POLICY_MS_MAX, MILLISECONDS)).collect()
 }
 
 fn bytes(option: &'static str, value: Bytes) -> Result<u64, ReplyError> {

@@ -1,0 +1,49 @@
+//! Suspends all policies of a stream while an import copies it with ordinary commands.
+
+use rivermark_commands::Outcome;
+use rivermark_types::StreamKey;
+
+use super::create_with_default;
+use crate::commands::Change;
+use crate::stream::group::Group;
+use crate::stream::progress::Progress;
+
+pub(super) fn set_importing(change: &mut Change<'_>, key: &StreamKey, is_importing: bool) -> Outcome {
+    if is_importing && !create_with_default(change, key) {
+        change.keyspace.get_or_create(key);
+    }
+    let watchers = change.metadata_watchers();
+    let Some(mut stream) = change.keyspace.get_mut(key).filter(|it| it.is_importing() != is_importing) else {
+        return Outcome::Done;
+    };
+    stream.change_policy(|state| state.head.extension.is_importing = is_importing);
+    stream.count_change(watchers);
+    if is_importing {
+        stream.groups.change_where(|group| group.policy.is_some(), suspend_policy);
+        return Outcome::Done;
+    }
+    let progress = Progress::of(&stream);
+    stream.groups.change_where(
+        |_| true,
+        |group| {
+            resume_policy(group);
+            group.open_account(&progress);
+        },
+    );
+    stream.adopt_dead_letters(key, |_| true);
+    stream.mark_trimmed_jobs();
+    stream.schedule_sweep(change.stamp);
+    Outcome::Done
+}
+
+pub(crate) fn suspend_policy(group: &mut Group) {
+    if let Some(account) = &mut group.account {
+        account.suspended_policy = group.policy.take();
+    }
+}
+
+pub(super) fn resume_policy(group: &mut Group) {
+    if let Some(policy) = group.account.as_mut().and_then(|account| account.suspended_policy.take()) {
+        group.policy = Some(policy);
+    }
+}
