@@ -47,8 +47,8 @@ impl InMemoryBackup {
         let ((chain, catalog), mut machine) = (self.open()?, Machine::new(Settings::default()));
         for target in catalog.streams().map(|listed| Target::new(listed, b"")) {
             let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
-            // A machine with an earlier version refuses streams with policies.
-            part.push(&Command::Version(versions::QUEUES));
+            // A machine with an earlier version refuses streams with policies or accounts.
+            part.push(&Command::Version(versions::PROTOCOL_VERSION));
             for load in target.loads(LOAD_BYTES_TARGET, |span| chain.records(span)) {
                 part.push(&Command::Load(load?));
             }
