@@ -11,6 +11,7 @@
 //! This crate does not know about connections, or which user is logged in on them.
 
 pub mod describe;
+mod name_set;
 pub mod password;
 mod permissions;
 pub mod rules;

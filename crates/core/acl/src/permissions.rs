@@ -16,6 +16,7 @@ use rivermark_types::DatabaseIndex;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::DATABASES;
 
+use crate::name_set::NameSet;
 use crate::selector_rules::{Subject, resolve};
 
 /// Why a request may not run. The variants are ordered: if several selectors deny a request, the greatest
@@ -180,6 +181,16 @@ impl CompiledSelector {
             return Err(Denial::Command);
         }
         let Patterns::Some(patterns) = &self.keys else { return Ok(()) };
+        match spec.name {
+            "xdefault|set" | "xdefault|del" => return check_default_policy(patterns, spec, request),
+            // Like RESTORE, they let the user state a dead letter's origin, which may be a stream of somebody else.
+            "ximport|begin" | "ximport|set"
+                if !table::find(b"restore").is_some_and(|it| self.allows_always(it)) =>
+            {
+                return Err(Denial::Command);
+            }
+            _ => {}
+        }
         // If the keys cannot be found, the command will not run anyway, because its grammar rejects it.
         let Ok(keys) = spec.keys_of(request) else { return Ok(()) };
         let indirect = spec.indirect_key(request).map(|index| (index, spec.key_access));
@@ -211,10 +222,31 @@ impl CompiledSelector {
     }
 }
 
+/// The user must be able to write every stream that the default would apply to, and their dead-letter streams.
+fn check_default_policy(
+    patterns: &[KeyPattern],
+    spec: &CommandSpec,
+    request: &Request,
+) -> Result<(), Denial> {
+    let writable = || patterns.iter().filter(|it| it.access != KeyAccess::Read).map(|it| &it.pattern[..]);
+    let pattern = request.get(spec.name_words()).unwrap_or_default();
+    let streams = NameSet::matching(pattern);
+    if !writable().any(|allowed| allowed == pattern || streams.is_within(allowed)) {
+        return Err(Denial::Key(spec.name_words()));
+    }
+    let Some(index) = spec.indirect_key(request) else { return Ok(()) };
+    let dead_letters = streams.dead_letters(request.get(index).unwrap_or_default());
+    writable().any(|allowed| dead_letters.is_within(allowed)).then_some(()).ok_or(Denial::Key(index))
+}
+
 /// A request that cannot be parsed will not run, so it does not matter which other database it names.
 fn databases_used(spec: &CommandSpec, request: &Request, current: DatabaseIndex) -> Vec<DatabaseIndex> {
     match spec.name {
-        "flushall" | "cluster|countkeysinslot" | "cluster|getkeysinslot" => every_database().collect(),
+        "flushall"
+        | "cluster|countkeysinslot"
+        | "cluster|getkeysinslot"
+        | "xdefault|set"
+        | "xdefault|del" => every_database().collect(),
         "select" | "copy" => match spec.parse(request, current) {
             Ok(Parsed::Connection(ConnectionCommand::Select(selected))) => vec![selected],
             Ok(Parsed::Command(Command::Copy(copy))) => vec![current, copy.to.database()],

@@ -150,6 +150,8 @@ pub enum Rejection {
     /// FULL-ERROR.
     QueueFull,
     NackNeedsPolicy,
+    NotImporting,
+    InvalidRow,
     /// XREAD with GAP-ERROR: entries after the first id were trimmed, and none is left before the second.
     Trimmed(EntryId, EntryId),
     /// The request was planned for another slot epoch than the shard's. Its router plans it again.

@@ -8,10 +8,10 @@ mod keyspace;
 mod properties;
 mod reading;
 
-use rivermark_types::{DatabaseIndex, GroupName, ShardId, Slot, StreamKey};
+use rivermark_types::{DatabaseIndex, EntryId, GroupName, ShardId, Slot, StreamKey};
 
 use crate::codec::wire_enum;
-use crate::command::{FirstEntry, MemoryCheck, MessageId};
+use crate::command::{FirstEntry, MemoryCheck, MessageId, QueueTable};
 
 pub use inspecting::{PendingRange, PendingSummary, XInfoConsumers, XInfoStreamFull};
 pub use keyspace::{DeadlineForm, KeyProperty, Keys, KeysInSlot, Property, Scan, TimeToLive};
@@ -39,6 +39,8 @@ pub enum Query {
     XInfoPolicy(StreamKey, Option<GroupName>),
     /// XINFO POLICY with ACCOUNT.
     XInfoAccount(StreamKey, GroupName),
+    /// One page of rows, from an id on.
+    XInfoExport(StreamKey, QueueTable, EntryId),
     /// Whether every stream has the group. An XREADGROUP over several shards checks this before it reads
     /// anywhere. The outcome is `Done`, or the rejection that XREADGROUP would give.
     GroupsExist(GroupsExist),
@@ -106,6 +108,7 @@ wire_enum! {
         12 => XRangeDelayed(arguments),
         13 => XInfoPolicy(key, group),
         14 => XInfoAccount(key, group),
+        20 => XInfoExport(key, table, start),
         32 => Exists(keys),
         33 => KeyType(key),
         34 => TimeToLive(arguments),

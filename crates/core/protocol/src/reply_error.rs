@@ -73,6 +73,8 @@ reply_errors! {
     RedriveRefused(reason) => "ERR nothing was redriven: {}",
     Trimmed(after, first) => "TRIMMED entries after {} are gone, the first left is {}",
     TooManyDefaultPolicies(max) => "ERR the cluster has {} default policies: remove one with XDEFAULT DEL, or use wider patterns",
+    NotImporting => "ERR the stream is not being imported: send XIMPORT BEGIN first",
+    InvalidRow => "ERR the row is not one of XINFO EXPORT, or its job is beyond the stream's last ID",
     UpgradeIncomplete(reason) => "ERR the command needs the cluster's upgrade to be complete: {}",
 
     // Entry ids and ranges.

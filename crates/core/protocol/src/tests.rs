@@ -13,6 +13,7 @@ mod grammar_groups;
 mod grammar_keys;
 mod grammar_newer;
 mod grammar_node;
+mod grammar_queues;
 mod grammar_reads;
 mod grammar_time;
 mod grammar_users;

@@ -238,3 +238,43 @@ fn rules_for_valkey_and_module_commands_grant_nothing() {
     assert_eq!(verdict(&format!("~* {foreign}"), "SLOWLOG GET"), Err(Denial::Command));
     assert!(Permissions::of(&user(&format!("+@all ~* {}", foreign.replace('+', "-")))).is_unrestricted());
 }
+
+#[test]
+fn a_default_policy_needs_all_the_keys_that_it_concerns() {
+    let rules = "+@stream ~mine:* %W~dead:mine:* %R~read:* ~one:? ~*:tmp";
+    for (patterns, expected) in [
+        ("mine:* mine:a mine:[ab]? one:? one:a a*:tmp", Ok(())),
+        ("* mine* mine?* [m]ine* read:* one:* billing *:tmp*", Err(Denial::Key(2))),
+    ] {
+        for pattern in patterns.split(' ') {
+            assert_eq!(
+                verdict(rules, &format!("XDEFAULT SET {pattern} RETAIN-AGE 1")),
+                expected,
+                "{pattern}"
+            );
+            assert_eq!(verdict(rules, &format!("XDEFAULT DEL {pattern}")), expected, "{pattern}");
+        }
+    }
+    for (names, expected) in
+        [("mine:dead *:dead dead:* ", Ok(())), ("billing x* read:* one:*", Err(Denial::Key(6)))]
+    {
+        for name in names.split(' ') {
+            assert_eq!(
+                verdict(rules, &format!("XDEFAULT SET mine:* ACKWAIT 100 deadletter {name}")),
+                expected,
+                "{name}"
+            );
+        }
+    }
+    assert_eq!(verdict("+@all ~* db=0", "XDEFAULT SET a RETAIN-AGE 1"), Err(Denial::Database));
+}
+
+#[test]
+fn an_import_needs_all_keys_or_restore() {
+    let lines = ["XIMPORT BEGIN a", "XIMPORT SET a FORGED 1", "XIMPORT SET a ORIGINS g 1 a:dead x"];
+    allow("+@stream ~*", &lines);
+    allow("+@stream +restore ~a*", &lines);
+    deny("+@stream ~a*", &lines);
+    deny("+@all -@dangerous ~*", &lines);
+    deny_key("+@all ~a*", 6, &["XIMPORT SET a origins g 1 billing:dead x"]);
+}

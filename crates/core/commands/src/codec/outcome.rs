@@ -89,6 +89,8 @@ wire_enum! {
         40 => AmbiguousDueId,
         41 => QueueFull,
         42 => NackNeedsPolicy,
+        50 => NotImporting,
+        51 => InvalidRow,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream }

@@ -118,7 +118,7 @@ impl Command {
             Self::Refused(..) => Keyless, Named, Everywhere, HISTORY, ALLOW_OOM, Planned, Whole;
             Self::ClusterInfo(_) => Keyless, Named, Everywhere, QUEUES, ALLOW_OOM, Exempt, Whole;
             Self::Migration(_) => Keyless, Named, Everywhere, RESHARDING, ALLOW_OOM, Exempt, Whole;
-            Self::Queue(it) => one(it.key()), Named, Owner, it.version(), ALLOW_OOM, Planned, Whole;
+            Self::Queue(it) => one(it.key()), Named, Owner, it.version(), it.needs_memory(), Planned, Whole;
             Self::Slice(it) => it.keys(), it.reach(), it.spread(), SLICES, ALLOW_OOM, Planned, Whole;
             Self::Transaction(it) =>
                 it.keys(), Steps(it), CommandSpread::Transaction(it), it.version(), it.needs_memory(), Planned, Whole;
@@ -220,7 +220,12 @@ impl QueueCommand {
             Self::Suspend { key, .. } => key, QUEUES, false;
             Self::SetDamaged { key, .. } => key, ACCOUNTS, false;
             Self::SetImporting { key, .. } => key, ACCOUNTS, false;
+            Self::ImportRow { key, .. } => key, ACCOUNTS, false;
         }
+    }
+
+    fn needs_memory(&self) -> bool {
+        matches!(self, Self::ImportRow { .. } | Self::SetImporting { is_importing: true, .. })
     }
 }
 

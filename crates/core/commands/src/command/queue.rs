@@ -1,7 +1,7 @@
 //! The commands of policies, dead letters and redrive.
 
 use bytes::Bytes;
-use rivermark_types::{EntryId, ShardId, Slot, StreamKey};
+use rivermark_types::{EntryId, GroupName, ShardId, Slot, StreamKey};
 
 use super::{Command, ConsumerRef, GroupRef, Step, Transaction, XCfgSet};
 use crate::codec::{wire_enum, wire_struct};
@@ -36,8 +36,22 @@ pub enum QueueCommand {
     /// Begins or ends an import. Meanwhile the stream and its groups behave as if they had no policies. A missing stream is created
     /// at the beginning.
     SetImporting { key: StreamKey, is_importing: bool },
+    /// XIMPORT SET. Without fields, it removes the row.
+    ImportRow { key: StreamKey, table: QueueTable, id: EntryId, fields: Option<Fields> },
     /// Stops or resumes everything that a stream's policies do by themselves.
     Suspend { key: StreamKey, is_suspended: bool },
+}
+
+/// State of a queue that the commands of Redis cannot copy. It is exported and imported in rows, which have the form of entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueTable {
+    Delayed,
+    /// The entries that only look like dead letters.
+    Forged,
+    /// The pending entries, with their timers and the group's own copies.
+    Jobs(GroupName),
+    /// Where the group's dead letters are. The only field of a row has the name of their stream.
+    Origins(GroupName),
 }
 
 /// What a shard must know of the cluster's metadata to apply policies.
@@ -63,9 +77,11 @@ wire_enum! {
         9 => RequeueJob { target, from, letter },
         10 => SetDamaged { key, ranges },
         11 => SetImporting { key, is_importing },
+        20 => ImportRow { key, table, id, fields },
     }
 }
 
+wire_enum! { QueueTable { 0 => Delayed, 1 => Forged, 2 => Jobs(group), 3 => Origins(group) } }
 wire_struct! { ClusterInfo { epoch, owners, defaults } }
 
 impl From<QueueCommand> for Command {

@@ -251,8 +251,14 @@ impl CommandSpec {
     /// The index of a key that the request has the server write to later. The user needs the permission to, but it is not among
     /// the command's keys, because cluster clients refuse keys of two slots.
     pub fn indirect_key(&self, request: &Request) -> Option<usize> {
-        (self.name == "xgroup|setpolicy")
-            .then(|| super::streams::options::policy::dead_letter_position(request))?
+        match self.name {
+            "xgroup|setpolicy" => super::streams::options::policy::dead_letter_position(request, 4),
+            "xdefault|set" => super::streams::options::policy::dead_letter_position(request, 3),
+            "ximport|set" => {
+                (request.len() > 6 && request.get(3)?.eq_ignore_ascii_case(b"ORIGINS")).then_some(6)
+            }
+            _ => None,
+        }
     }
 
     /// What the command does to the key at `index`, which must be in `keys`, the result of [`Self::keys_of`].

@@ -11,6 +11,7 @@ mod xdefault;
 mod xdel;
 mod xdelex;
 mod xgroup;
+mod ximport;
 mod xinfo;
 mod xlen;
 mod xnack;
@@ -34,6 +35,7 @@ const HELP: CommandFlags = CommandFlags::LOADING.with(CommandFlags::STALE);
 
 const ADMIN: CommandFlags = CommandFlags::ADMIN.with(CommandFlags::NO_MULTI);
 const OWN: &str = "Rivermark 0.3";
+const OWN_0_4: &str = "Rivermark 0.4";
 
 const fn row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) -> CommandSpec {
     CommandSpec::new(name, arity, CommandGroup::Stream, parse).flags(flags).also(AclCategories::STREAM)
@@ -100,6 +102,9 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "O(log N) for N idempotent ids of the producer",
         "Records an idempotent id for an entry that already exists.",
     ),
+    CommandSpec::new("ximport", -2, CommandGroup::Stream, super::container)
+        .doc(OWN_0_4, "Depends on the subcommand", "Lets `rivermark import` copy a queue.")
+        .subcommands(XIMPORT),
     CommandSpec::new("xinfo", -2, CommandGroup::Stream, super::container)
         .doc("5.0.0", "Depends on the subcommand", "Describes streams, groups and consumers.")
         .subcommands(XINFO),
@@ -209,11 +214,39 @@ const XGROUP: &[CommandSpec] = &[
     ),
 ];
 
+const fn import_row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) -> CommandSpec {
+    row(name, arity, flags, parse).also(AclCategories::DANGEROUS).keys(2, 2, &["RW", "update"])
+}
+
+const XIMPORT: &[CommandSpec] = &[
+    import_row("ximport|begin", 3, WRITE.with(DENYOOM), ximport::begin).doc(
+        OWN_0_4,
+        "O(N) for N groups",
+        "Suspends the policies of a stream and its groups for an import.",
+    ),
+    import_row("ximport|end", 3, WRITE, ximport::end).doc(
+        OWN_0_4,
+        "O(N) for N groups and pending entries",
+        "Resumes the policies of a stream after an import.",
+    ),
+    row("ximport|help", 2, HELP, ximport::help).doc(OWN_0_4, "O(1)", "Lists the subcommands."),
+    import_row("ximport|set", -5, WRITE.with(DENYOOM), ximport::set).doc(
+        OWN_0_4,
+        "O(log N) for N rows",
+        "Stores a row of XINFO EXPORT in a stream that is being imported.",
+    ),
+];
+
 const XINFO: &[CommandSpec] = &[
     row("xinfo|consumers", 4, READONLY, xinfo::consumers)
         .keys(2, 2, &["RO", "access"])
         .tips(NONDETERMINISTIC)
         .doc("5.0.0", "O(N) for N consumers", "Describes the consumers of a group."),
+    row("xinfo|export", -5, READONLY, ximport::export).keys(2, 2, &["RO", "access"]).doc(
+        OWN_0_4,
+        "O(log N + M) to return M of N rows",
+        "Returns state of a queue that an import cannot copy with other commands.",
+    ),
     row("xinfo|groups", 3, READONLY, xinfo::groups).keys(2, 2, &["RO", "access"]).doc(
         "5.0.0",
         "O(N) for N groups",

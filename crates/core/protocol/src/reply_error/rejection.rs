@@ -51,6 +51,8 @@ impl From<&Rejection> for ReplyError {
             Rejection::InvalidDueTime(field) => Self::InvalidDueTime(field.clone()),
             Rejection::DelayedIdTaken => Self::DelayedIdTaken,
             Rejection::AmbiguousDueId => Self::AmbiguousDueId,
+            Rejection::NotImporting => Self::NotImporting,
+            Rejection::InvalidRow => Self::InvalidRow,
             Rejection::QueueFull => Self::QueueFull,
             Rejection::NackNeedsPolicy => Self::NackNeedsPolicy,
             Rejection::DelayWithPastId => Self::DelayWithPastId,

@@ -1,10 +1,11 @@
 //! Builds a stream incrementally from the records of a backup.
 
 use bytes::Bytes;
-use rivermark_commands::codec::{DecodeError, Reader};
+use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::command::{StreamCounters, StreamTotals};
+use rivermark_commands::policy::StreamPolicy;
 use rivermark_commands::varint::put_varint;
-use rivermark_types::{KeyPosition, StreamKey};
+use rivermark_types::{EntryId, KeyPosition, StreamKey};
 
 use super::outline::{Outline, totals};
 use crate::snapshot::record::{GroupRecord, tag};
@@ -20,6 +21,14 @@ pub struct StreamValidator {
     expected: Outline,
     stream: Stream,
     dropped_entries: u64,
+}
+
+/// What only a stream's records show, and not its outline.
+#[derive(Debug)]
+pub struct PolicySummary {
+    pub options: StreamPolicy,
+    pub delayed: u64,
+    pub is_importing: bool,
 }
 
 impl StreamValidator {
@@ -44,6 +53,15 @@ impl StreamValidator {
             self.stream.entries.blocks.remove_first_section();
         }
         Ok(self)
+    }
+
+    /// `None` if the stream has no policy.
+    pub fn policy(&self) -> Option<PolicySummary> {
+        self.stream.policy.as_ref().map(|state| PolicySummary {
+            options: state.head.options.clone(),
+            delayed: state.delayed().len() as u64,
+            is_importing: self.stream.is_importing(),
+        })
     }
 
     /// # Errors
@@ -79,14 +97,46 @@ pub fn prefix_dead_letters(records: &Bytes, prefix: &[u8]) -> Result<Bytes, Deco
     if prefix.is_empty() {
         return Ok(records.clone());
     }
+    rewrite(records, &GroupRecord::TAGS, |kind, reader, out| {
+        let mut group = GroupRecord::read(kind, reader)?;
+        group.dead_letter_names().for_each(|name| *name = [prefix, name].concat().into());
+        group.write(out);
+        Ok(())
+    })
+}
+
+/// Switches RETAIN-AGE, RETAIN-BYTES and RETAIN-ACKED 0 off.
+///
+/// # Errors
+/// A record is malformed.
+pub fn remove_retention(records: &Bytes) -> Result<Bytes, DecodeError> {
+    rewrite(records, &[tag::STREAM_POLICY, tag::STREAM_POLICY_EXTENDED], |kind, reader, out| {
+        let head = PolicyHead::decode(reader)?;
+        let options = StreamPolicy { retain_age_s: 0, retain_bytes: 0, removes_acked: false, ..head.options };
+        let mut head = PolicyHead { options, sweep: None, ..head };
+        if head == PolicyHead::default() {
+            // A load's position counts records, and an empty head would be none. This bound excludes no id.
+            head.cancelled_below = EntryId::new(1, 0);
+        }
+        out.push(kind);
+        head.encode(out);
+        Ok(())
+    })
+}
+
+/// Replaces each record that has one of these tags with what `write` makes of it.
+fn rewrite(
+    records: &Bytes,
+    tags: &[u8],
+    write: impl Fn(u8, &mut Reader<'_>, &mut Vec<u8>) -> Result<(), DecodeError>,
+) -> Result<Bytes, DecodeError> {
     let mut out = Vec::with_capacity(records.len());
     for mut record in split_records(records).collect::<Result<Vec<_>, _>>()? {
         let mut reader = Reader::new(&record);
         let kind = reader.byte()?;
-        if GroupRecord::TAGS.contains(&kind) {
-            let (mut group, mut changed) = (GroupRecord::read(kind, &mut reader)?, Vec::new());
-            group.dead_letter_names().for_each(|name| *name = [prefix, name].concat().into());
-            group.write(&mut changed);
+        if tags.contains(&kind) {
+            let mut changed = Vec::new();
+            write(kind, &mut reader, &mut changed)?;
             record = changed.into();
         }
         put_varint(&mut out, record.len() as u64);

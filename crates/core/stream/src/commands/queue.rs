@@ -60,6 +60,8 @@ table! {
             redrive::requeue_job(change, target, from, letter).map(|()| Outcome::Done), 1, demands.is_unknown = true;
         QueueCommand::Suspend { key, is_suspended } => Ok(suspend(change, key, *is_suspended, &[])), 1, demands.is_unknown = true;
         QueueCommand::SetDamaged { key, ranges } => Ok(suspend(change, key, true, ranges)), 1, demands.is_unknown = true;
+        QueueCommand::ImportRow { key, table, id, fields } =>
+            Ok(import::set_row(change, key, table, *id, fields.as_ref())), 1, demands.is_unknown = true;
         QueueCommand::SetImporting { key, is_importing } =>
             Ok(import::set_importing(change, key, *is_importing)), cost::of_all_pending(view, key), demands.is_unknown = true;
     }

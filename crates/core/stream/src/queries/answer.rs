@@ -96,6 +96,9 @@ table! {
             Ok(policy::answer(view, key, group.as_ref())), size::of(view, key, |it| size::of_policy(it, group.as_ref())), ();
         Query::XInfoAccount(key, group) =>
             Ok(policy::account(view, key, group)), size::of_group(view, key, group, size::of_account), ();
+        Query::XInfoExport(key, table, start) =>
+            Ok(Outcome::Entries(view.get(key).map(|it| it.export_rows(table, *start)).unwrap_or_default())),
+            size::of(view, key, |it| it.export_bytes(table)), ();
         // A stream's accounted size lacks the names and the accounts of its groups.
         Query::Dump(key) =>
             dump::answer(view, key), size::of(view, key, |it| it.memory_bytes() + size::of_groups(it, size::of_account)),

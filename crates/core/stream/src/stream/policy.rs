@@ -2,6 +2,7 @@
 
 mod limits;
 mod rules;
+mod tables;
 
 use rivermark_commands::Fields;
 use rivermark_commands::codec::wire_struct;

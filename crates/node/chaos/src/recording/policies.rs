@@ -19,7 +19,6 @@ pub struct Automation {
     pub delays: bool,
     /// Whether it is a dead-letter stream.
     pub gets_letters: bool,
-    pub is_redriven: bool,
     /// The groups with a policy. `None` stands for all of them.
     redelivering: BTreeSet<Option<String>>,
     /// Those with a dead-letter stream.
@@ -77,17 +76,16 @@ impl Policies {
             | QueueCommand::RequeueJob { .. }
             | QueueCommand::SetDamaged { .. }
             | QueueCommand::SetImporting { .. }
+            | QueueCommand::ImportRow { .. }
             | QueueCommand::Suspend { .. } => {}
         }
     }
 
     pub fn record_request(&mut self, request: &QueueRequest) {
-        match request {
-            QueueRequest::Redrive { target, .. } => self.of(&target.key).is_redriven = true,
-            QueueRequest::SetDefault(default) if !self.defaults.contains(default) => {
-                self.defaults.push(default.detached())
-            }
-            _ => {}
+        if let QueueRequest::SetDefault(default) = request
+            && !self.defaults.contains(default)
+        {
+            self.defaults.push(default.detached());
         }
     }
 

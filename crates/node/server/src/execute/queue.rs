@@ -24,7 +24,8 @@ use crate::node::{Node, upgrade};
 /// Why the shard would refuse the cluster's first policy. Such a command must not end the option to downgrade.
 pub async fn refusal_of_first_policy(node: &Node, command: &Command) -> Result<Option<Refusal>, ReplyError> {
     let Command::Queue(command) = command else { return Ok(None) };
-    if node.shards.version() >= versions::QUEUES
+    if matches!(**command, QueueCommand::SetImporting { is_importing: true, .. })
+        || node.shards.version() >= versions::QUEUES
         || current_topology(node).await?.version() >= versions::QUEUES
     {
         return Ok(None);

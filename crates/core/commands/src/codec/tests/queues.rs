@@ -37,6 +37,13 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
             QueueCommand::ConnectionClosed { target, connection: number.unwrap_or(0) },
             QueueCommand::AddLetter { key: key.clone(), source: source.clone(), letter: letter.clone() },
             QueueCommand::TakeLetters { key: key.clone(), source: source.clone(), ids: vec![EntryId::MAX] },
+            QueueCommand::SetImporting { key: key.clone(), is_importing: flag },
+            QueueCommand::ImportRow {
+                key: key.clone(),
+                table: crate::command::QueueTable::Jobs(source.group.clone()),
+                id: EntryId::MAX,
+                fields: flag.then(|| letter.clone()),
+            },
             QueueCommand::Requeue { target: source, from: key.clone(), letter },
             QueueCommand::Suspend { key, is_suspended: flag },
         ];

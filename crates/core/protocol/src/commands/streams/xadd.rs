@@ -83,7 +83,7 @@ fn new_entry_id(text: &[u8]) -> Result<NewEntryId, ReplyError> {
     }
 }
 
-fn fields(arguments: &mut Arguments<'_>) -> Result<Fields, ReplyError> {
+pub(super) fn fields(arguments: &mut Arguments<'_>) -> Result<Fields, ReplyError> {
     let left = arguments.left();
     if left == 0 || !left.is_multiple_of(2) {
         return Err(arguments.wrong_arity());

@@ -59,6 +59,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
         &[
             "CONSUMERS <key> <groupname>",
             "    Show the consumers of a group.",
+            "EXPORT <key> <DELAYED|FORGED|JOBS <groupname>|ORIGINS <groupname>> <start>",
+            "    Show a page of the rows that XIMPORT SET takes.",
             "GROUPS <key>",
             "    Show the groups of a stream.",
             "POLICY <key> [<groupname> [ACCOUNT]]",

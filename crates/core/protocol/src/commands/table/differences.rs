@@ -19,7 +19,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "xcfgset",
-        "RETAIN-AGE, RETAIN-BYTES, RETAIN-ACKED, DELAY-FIELD and GAP-ERROR are Rivermark's own: see [queues](queues.md).",
+        "RETAIN-AGE, RETAIN-BYTES, RETAIN-ACKED, DELAY-FIELD, GAP-ERROR and FULL-ERROR are Rivermark's own: see [queues](queues.md).",
     ),
     ("xclaim", "Arguments are checked before the key is looked up."),
     ("xdefault|del", OWN),
@@ -28,8 +28,14 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("xdefault|set", OWN),
     ("xgroup|redrive", OWN),
     ("xgroup|setpolicy", OWN),
+    ("ximport|begin", OWN),
+    ("ximport|end", OWN),
+    ("ximport|help", OWN),
+    ("ximport|set", OWN),
+    ("xinfo|export", OWN),
     ("xinfo|policy", OWN),
     ("xdel", "Like XACK."),
+    ("xnack", "DELAY and REASON are Rivermark's own: see [queues](queues.md#failures)."),
     (
         "xrange",
         "A range of more than 256 MiB is refused, not truncated: use COUNT. DELAYED is Rivermark's own.",

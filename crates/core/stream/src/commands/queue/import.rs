@@ -1,7 +1,8 @@
 //! Suspends all policies of a stream while an import copies it with ordinary commands.
 
-use rivermark_commands::Outcome;
-use rivermark_types::StreamKey;
+use rivermark_commands::command::QueueTable;
+use rivermark_commands::{Fields, Outcome, Rejection};
+use rivermark_types::{EntryId, StreamKey};
 
 use super::create_with_default;
 use crate::commands::Change;
@@ -33,6 +34,32 @@ pub(super) fn set_importing(change: &mut Change<'_>, key: &StreamKey, is_importi
     stream.adopt_dead_letters(key, |_| true);
     stream.mark_trimmed_jobs();
     stream.schedule_sweep(change.stamp);
+    Outcome::Done
+}
+
+pub(super) fn set_row(
+    change: &mut Change<'_>,
+    key: &StreamKey,
+    table: &QueueTable,
+    id: EntryId,
+    row: Option<&Fields>,
+) -> Outcome {
+    let watchers = change.metadata_watchers();
+    let Some(mut stream) = change.keyspace.get_mut(key) else {
+        return Outcome::Rejected(Rejection::NoSuchKey);
+    };
+    if !stream.is_importing() {
+        return Outcome::Rejected(Rejection::NotImporting);
+    }
+    if let QueueTable::Jobs(name) | QueueTable::Origins(name) = table
+        && stream.group(name).is_none()
+    {
+        return Outcome::Rejected(Rejection::NoGroup(key.detached(), name.detached()));
+    }
+    if stream.import_row(table, id, row, change.stamp).is_none() {
+        return Outcome::Rejected(Rejection::InvalidRow);
+    }
+    stream.count_change(watchers);
     Outcome::Done
 }
 

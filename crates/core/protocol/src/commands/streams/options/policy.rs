@@ -60,11 +60,11 @@ pub(crate) fn take_of_stream(
         || take(arguments, "FULL-ERROR", &mut change.full_error, is(1))?)
 }
 
-/// The index of the stream that an XGROUP SETPOLICY names as DEADLETTER. Its options are pairs after the group.
-pub(crate) fn dead_letter_position(request: &Request) -> Option<usize> {
+/// The index of the stream that a request names as DEADLETTER. Its options are pairs from the index `first` on.
+pub(crate) fn dead_letter_position(request: &Request, first: usize) -> Option<usize> {
     let is_option =
         |at: &usize| request.get(*at).is_some_and(|word| word.eq_ignore_ascii_case(DEAD_LETTER.as_bytes()));
-    let value = (4..request.len()).step_by(2).find(is_option)? + 1;
+    let value = (first..request.len()).step_by(2).find(is_option)? + 1;
     request.get(value).is_some_and(|name| !name.is_empty()).then_some(value)
 }
 

@@ -1,0 +1,62 @@
+//! `XIMPORT BEGIN|END|SET|HELP ...`, and `XINFO EXPORT`, which returns what XIMPORT SET takes.
+
+use rivermark_commands::Query;
+use rivermark_commands::command::{QueueCommand, QueueTable};
+
+use super::options::ids;
+use super::xadd;
+use crate::commands::args::Arguments;
+use crate::commands::parsed::Parsed;
+use crate::reply_error::ReplyError;
+
+/// `XIMPORT BEGIN key`
+pub(super) fn begin(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    Ok(Parsed::Command(QueueCommand::SetImporting { key: arguments.key()?, is_importing: true }.into()))
+}
+
+/// `XIMPORT END key`
+pub(super) fn end(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    Ok(Parsed::Command(QueueCommand::SetImporting { key: arguments.key()?, is_importing: false }.into()))
+}
+
+/// `XIMPORT SET key table id [field value ...]`
+pub(super) fn set(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    let (key, table, id) = (arguments.key()?, table(&mut arguments)?, ids::strict(arguments.text()?)?);
+    let fields = (arguments.left() > 0).then(|| xadd::fields(&mut arguments)).transpose()?;
+    Ok(Parsed::Command(QueueCommand::ImportRow { key, table, id, fields }.into()))
+}
+
+/// `XINFO EXPORT key table start`
+pub(super) fn export(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    let (key, table, start) =
+        (arguments.key()?, table(&mut arguments)?, ids::range_start(arguments.text()?)?);
+    arguments.end().map(|()| Parsed::Query(Query::XInfoExport(key, table, start)))
+}
+
+pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    crate::commands::help::reply(
+        &arguments,
+        &[
+            "BEGIN <key>",
+            "    Suspend the policies of a stream and its groups. A missing stream is created.",
+            "END <key>",
+            "    Resume them.",
+            "SET <key> <DELAYED|FORGED|JOBS <groupname>|ORIGINS <groupname>> <id> [<field> <value> ...]",
+            "    Store a row that XINFO EXPORT returned; without fields, remove it.",
+        ],
+    )
+}
+
+fn table(arguments: &mut Arguments<'_>) -> Result<QueueTable, ReplyError> {
+    if arguments.option("DELAYED", 1) {
+        Ok(QueueTable::Delayed)
+    } else if arguments.option("FORGED", 1) {
+        Ok(QueueTable::Forged)
+    } else if arguments.option("JOBS", 2) {
+        arguments.group().map(QueueTable::Jobs)
+    } else if arguments.option("ORIGINS", 2) {
+        arguments.group().map(QueueTable::Origins)
+    } else {
+        Err(ReplyError::Syntax)
+    }
+}
