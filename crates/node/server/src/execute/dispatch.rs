@@ -24,7 +24,7 @@ use crate::cluster::external::translate_redirect;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::{Shape, redirected, unroutable};
 use crate::execute::queue::close_wait::Marker;
-use crate::execute::task::{DispatchedRequest, Next, ReplyContext, Task, complete};
+use crate::execute::task::{DispatchedRequest, Next, ReplyContext, Task, complete, is_restricted_copy};
 use crate::execute::{connection, debug, pubsub, transaction};
 use crate::node::{Node, upgrade};
 use crate::telemetry::Telemetry;
@@ -162,6 +162,9 @@ fn plan(
     let next = match parsed {
         Parsed::Reply(_) if state.is_resp2_subscriber() => Next::Reply(pubsub::pong(request)),
         Parsed::Reply(frame) => Next::Reply(frame),
+        Parsed::Command(command) if is_restricted_copy(&command, &state.account) => {
+            Next::Exclusive(Task::RestrictedCopy(Box::new((command, permit()))))
+        }
         Parsed::Command(command) => route_command(&node.cluster, command, topology),
         Parsed::Query(query) => route_query(query, topology)?,
         Parsed::Read(read) if read.block.is_none() => route_query(Query::XRead(read.read), topology)?,

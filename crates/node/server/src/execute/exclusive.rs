@@ -7,10 +7,12 @@ use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{Frame, Output, ReplyError};
 use rivermark_raft::Need;
+use rivermark_router::plan_move;
 use rivermark_types::{StreamKey, versions};
 use tokio::time::Instant;
 
 use crate::clients::Client;
+use crate::clients::access::Permit;
 use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::Answer;
 use crate::execute::blocking::{self, Reader};
@@ -103,7 +105,20 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> TaskRe
         Task::Watch(keys) => watch(&node, keys).await,
         Task::Exec(prepared) => transaction::execute(&node, &client, *prepared).await.into(),
         Task::Write(command) => write(&node, command).await.map_or_else(Answer::from, Answer::Outcome).into(),
+        Task::RestrictedCopy(task) => copy(&node, &client, *task).await.unwrap_or_else(Answer::from).into(),
         Task::Move(command) => moves::execute(&node, command).await.into(),
+    }
+}
+
+async fn copy(
+    node: &Node,
+    client: &Client,
+    (command, permit): (Command, Permit),
+) -> Result<Answer, ReplyError> {
+    moves::permissions::check_copy(node, client, &command, &permit).await?;
+    match plan_move(&command, &node.shards.topology()) {
+        Some(_) => Ok(moves::execute(node, command).await),
+        None => write(node, command).await.map(Answer::Outcome),
     }
 }
 

@@ -3,6 +3,8 @@
 //! The router starts a move at the source shard, and waits. The outbox relay on that shard's leader performs all
 //! further steps, so the move completes even if this node dies.
 
+pub(super) mod permissions;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,19 +1,20 @@
 //! The state of a request between dispatch and reply.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rivermark_cluster::Topology;
 use rivermark_commands::command::Transaction;
 use rivermark_commands::{Command, Query};
-use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::commands::parsed::{
     BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, QueueRequest,
 };
+use rivermark_protocol::commands::{CommandSpec, table};
 use rivermark_protocol::{Frame, Parsed, Protocol, ReplyError};
 use rivermark_router::Plan;
 use rivermark_types::{ShardId, StreamKey};
 
-use crate::clients::access::Permit;
+use crate::clients::access::{Account, Permit};
 use crate::cluster::reply::Shape;
 use crate::execute::queue::close_wait::Marker;
 use crate::execute::restore::convert_restore_payload;
@@ -68,6 +69,8 @@ pub enum Task {
     Exec(Box<PreparedTransaction>),
     /// RENAME or COPY from one shard to another.
     Move(Command),
+    /// COPY by a user who may not write every key.
+    RestrictedCopy(Box<(Command, Permit)>),
     /// A command that may take several log entries, at one shard or at several.
     Write(Command),
 }
@@ -82,6 +85,7 @@ impl DispatchedRequest {
                     Task::Exec(_)
                         | Task::ReadGroup(..)
                         | Task::Move(..)
+                        | Task::RestrictedCopy(_)
                         | Task::Write(_)
                         | Task::Node(NodeCommand::Queue(QueueRequest::Redrive { .. }))
                 )
@@ -111,6 +115,8 @@ impl DispatchedRequest {
 pub struct PreparedTransaction {
     pub(crate) transaction: Transaction,
     pub(crate) replies: Vec<(&'static CommandSpec, Protocol, Shape, Source)>,
+    /// The [restricted copies](is_restricted_copy), by the indexes of their steps.
+    pub(crate) copies: BTreeMap<usize, Permit>,
 }
 
 /// Where the reply to a queued command comes from.
@@ -119,6 +125,13 @@ pub(crate) enum Source {
     Known(Frame),
     NextStep,
     Node(NodeCommand),
+}
+
+/// Whether it is a COPY that may carry a DEADLETTER which its user cannot write.
+#[inline]
+pub fn is_restricted_copy(command: &Command, account: &Account) -> bool {
+    matches!(command, Command::Copy(_))
+        && !table::find(b"xadd").is_some_and(|add| account.permissions().keys_for(add).is_all())
 }
 
 /// Adds to a parsed command what only its router knows, before it enters a log.

@@ -4,6 +4,7 @@
 //! applied as a whole, or not at all if a watched key has changed. For several shards see [`super::outbox`]. Commands that need no
 //! shard (PING, SELECT, CLIENT …) run in order when EXEC is dispatched, and their replies take their places among the others.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rivermark_cluster::Topology;
@@ -16,12 +17,12 @@ use rivermark_router::{colocated_keys, plan_transaction};
 use rivermark_types::{ShardId, versions};
 
 use crate::clients::Client;
-use crate::clients::access::{Context, denied_by_exec};
+use crate::clients::access::{Context, Permit, denied_by_exec};
 use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::{Answer, AnsweredStep, Shape, transaction_error, unroutable};
 use crate::execute::queue::close_wait::Marker;
-use crate::execute::task::{Next, PreparedTransaction, Source, complete};
-use crate::execute::{connection, node_command, outbox};
+use crate::execute::task::{Next, PreparedTransaction, Source, complete, is_restricted_copy};
+use crate::execute::{connection, moves, node_command, outbox};
 use crate::node::{Node, upgrade};
 
 pub fn queues(state: &ConnectionState, spec: &CommandSpec) -> bool {
@@ -84,7 +85,7 @@ pub fn prepare(
     if queue.poisoned {
         return Err(ReplyError::ExecAborted);
     }
-    let (mut steps, version) = (Vec::new(), node.shards.version());
+    let (mut steps, mut copies, version) = (Vec::new(), BTreeMap::new(), node.shards.version());
     let mut replies = Vec::with_capacity(queue.commands.len());
     for (spec, request) in queue.commands {
         // If one of the commands is a login, the new user's permissions apply to the commands after it.
@@ -94,6 +95,9 @@ pub fn prepare(
         let parsed = allowed.and_then(|()| spec.parse(&request, state.database)).and_then(|mut parsed| {
             complete(&mut parsed, Marker { node, state, client, version }).map(|()| parsed)
         });
+        if matches!(&parsed, Ok(Parsed::Command(command)) if is_restricted_copy(command, &state.account)) {
+            copies.insert(steps.len(), Permit::new(&state.account, spec, &request, state.database));
+        }
         let (shape, source) = match parsed {
             Err(error) => (Shape::Plain, Source::Known(Frame::Error(error))),
             Ok(Parsed::Connection(command)) => {
@@ -105,7 +109,7 @@ pub fn prepare(
         };
         replies.push((spec, state.protocol, shape, source));
     }
-    Ok(PreparedTransaction { transaction: Transaction { watches, steps }, replies })
+    Ok(PreparedTransaction { transaction: Transaction { watches, steps }, replies, copies })
 }
 
 /// Adds the step that a shard must take for a command, if there is one, and returns where the reply will come
@@ -167,8 +171,11 @@ async fn apply(
     }
 }
 
-pub async fn execute(node: &Node, client: &Client, prepared: PreparedTransaction) -> Answer {
-    let PreparedTransaction { transaction, replies } = prepared;
+pub async fn execute(node: &Node, client: &Client, mut prepared: PreparedTransaction) -> Answer {
+    if let Err(error) = moves::permissions::check_copies(node, client, &mut prepared).await {
+        return error.into();
+    }
+    let PreparedTransaction { transaction, replies, .. } = prepared;
     for step in &transaction.steps {
         let (needed, keys) = (upgrade::needed_by_step(step), || step.keys().cloned().collect());
         if matches!(step, Step::Query(Query::XRangeByScore(_))) {

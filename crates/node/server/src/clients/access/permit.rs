@@ -1,5 +1,5 @@
 //! Permission checks for a request that blocks and is retried. Each attempt is checked against the user's current
-//! permissions.
+//! permissions. A COPY is checked again once it is known what it carries.
 
 use std::sync::Arc;
 
@@ -30,6 +30,30 @@ impl Permit {
         database: DatabaseIndex,
     ) -> Self {
         Self { account: Arc::clone(account), spec, request: request.clone(), database }
+    }
+
+    /// Whether this COPY would also be allowed with another destination in the same database.
+    ///
+    /// # Errors
+    /// It would not. The attempt has been recorded in the ACL log.
+    pub fn check_destination(
+        &self,
+        name: &[u8],
+        access: &Access,
+        client: &Client,
+        context: Context,
+    ) -> Result<(), ReplyError> {
+        let mut words: Vec<_> = (0..self.request.len()).filter_map(|index| self.request.get(index)).collect();
+        words[2] = name;
+        let allowed = access.authorise(
+            client,
+            &self.account,
+            self.spec,
+            &Request::from_arguments(words),
+            self.database,
+            context,
+        );
+        allowed.map_err(|denial| denied(denial, &self.account, self.spec))
     }
 
     /// Whether the request is still allowed.
