@@ -76,8 +76,12 @@ pub struct PendingView<'a> {
 
 pub struct EntryView {
     pub id: EntryId,
-    block: Arc<Block>,
-    offset: usize,
+    place: Place,
+}
+
+enum Place {
+    Block(Arc<Block>, usize),
+    Group(Fields),
 }
 
 impl Machine {
@@ -163,9 +167,19 @@ impl<'a> StreamView<'a> {
         self.stream.entries.count_after(id, u64::MAX, self.blobs)
     }
 
+    /// The greatest id that this RETAIN-BYTES would remove.
+    pub fn last_beyond(&self, bytes_max: u64, has_full_error: bool) -> Option<EntryId> {
+        let excess = (self.stream.entries.memory_bytes() as u64).saturating_sub(bytes_max);
+        let last = self.stream.oldest_bytes(excess, self.blobs).ok()?.0;
+        if has_full_error { last.min(self.stream.first_unfinished().predecessor()) } else { last }
+    }
+
     pub fn entry(self, id: EntryId) -> Option<EntryView> {
         let mut finder = Finder::new(&self.stream.entries, self.blobs);
-        finder.locate(id).ok()?.map(|(block, offset)| EntryView { id, block: Arc::clone(block), offset })
+        finder
+            .locate(id)
+            .ok()?
+            .map(|(block, offset)| EntryView { id, place: Place::Block(Arc::clone(block), offset) })
     }
 
     /// The entries with `from <= id <= to`.
@@ -181,7 +195,9 @@ impl<'a> StreamView<'a> {
             if direction == Direction::Backward {
                 offsets.reverse();
             }
-            offsets.into_iter().map(move |(id, offset)| EntryView { id, block: Arc::clone(&block), offset })
+            offsets
+                .into_iter()
+                .map(move |(id, offset)| EntryView { id, place: Place::Block(Arc::clone(&block), offset) })
         })
     }
 }
@@ -225,6 +241,16 @@ impl<'a> GroupView<'a> {
     /// The group's own copy of a job that was trimmed or redriven.
     pub fn kept_fields(&self, id: EntryId) -> Option<&'a Fields> {
         self.group.jobs.fields(id)
+    }
+
+    /// [`Self::kept_fields`] as an entry.
+    pub fn kept_entry(&self, id: EntryId) -> Option<EntryView> {
+        self.kept_fields(id).map(|fields| EntryView { id, place: Place::Group(fields.clone()) })
+    }
+
+    /// The ranges of ids that the group has passed without finishing them, in order.
+    pub fn skipped(&self) -> &'a [(EntryId, EntryId)] {
+        self.group.account.as_ref().map_or(&[], |account| &account.skipped)
     }
 
     pub fn is_paused(&self, now: UnixMillis) -> bool {
@@ -307,6 +333,10 @@ impl<'a> GroupView<'a> {
 
 impl EntryView {
     pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.block.entry_at(self.offset).into_iter().flat_map(|entry| entry.fields())
+        let (entry, kept) = match &self.place {
+            Place::Block(block, offset) => (block.entry_at(*offset), None),
+            Place::Group(fields) => (None, Some(fields)),
+        };
+        entry.into_iter().flat_map(|entry| entry.fields()).chain(kept.into_iter().flat_map(Fields::iter))
     }
 }

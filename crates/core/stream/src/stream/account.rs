@@ -29,7 +29,7 @@ pub(crate) struct GroupAccount {
     pub discarded: u64,
     pub lost: u64,
     /// The ids that the group has passed without finishing them: disjoint ranges, in order.
-    skipped: Vec<(EntryId, EntryId)>,
+    pub skipped: Vec<(EntryId, EntryId)>,
     /// The most recently used one last.
     pub origins: Vec<Origin>,
     /// The group's policy while its stream is being imported.
