@@ -29,7 +29,7 @@ use rivermark_commands::{
 use rivermark_types::limits::{
     ALARM_STEPS_PER_BATCH, EXPIRED_PER_BATCH, LIGHT_STEPS_MAX, SECTION_BLOCKS_MAX,
 };
-use rivermark_types::{BlobId, BlobRef, EntryId, SessionId, ShardId, StreamKey, UnixMillis, versions};
+use rivermark_types::{BlobId, BlobRef, SessionId, ShardId, StreamKey, UnixMillis, versions};
 
 use self::decoded::DecodedBatch;
 use crate::alarms::Alarm;
@@ -279,11 +279,6 @@ impl Machine {
     /// The streams whose policies have been suspended since a time or earlier, the longest first.
     pub fn suspended_since(&self, latest: UnixMillis) -> impl Iterator<Item = &StreamKey> {
         self.keyspace.alarms().due(Alarm::Suspension, latest)
-    }
-
-    /// The damaged entries of a stream, as far as the log has recorded them; `None` if it is missing.
-    pub fn damaged_ranges(&self, key: &StreamKey) -> Option<&[(EntryId, EntryId)]> {
-        Some(self.keyspace.get(key)?.policy.as_ref().map_or(&[], |state| &state.damaged))
     }
 
     /// Whether a stream exists, and its policies are not suspended.

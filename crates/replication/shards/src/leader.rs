@@ -123,15 +123,27 @@ fn without_lost(replica: &Replica, encoded: Bytes) -> Result<Bytes, Refusal> {
     let Some(part) = Part::decode(&mut Reader::new(&encoded)).ok().filter(|part| part.check().is_ok()) else {
         return Ok(encoded);
     };
-    let screened =
-        replica.with_machine(|machine: &Machine| machine.refuse_lost(&part, &lost, replica.blobs()));
-    if !is_certain {
-        // The router retries until a replica has sent the entries, or all have said that they lack them.
+    let (screened, unrecorded) = replica.with_machine(|machine: &Machine| {
+        (
+            machine.refuse_lost(&part, &lost, replica.blobs()),
+            machine.unrecorded_damage(&lost).filter(|_| is_certain),
+        )
+    });
+    // Without a session, because that of this node may be the one that waits for it.
+    if let Some(record) = &unrecorded {
+        drop(replica.submit(EncodedPart { bytes: encode(record), count: record.count }));
+    }
+    if !is_certain || unrecorded.is_some() {
+        // The router retries until a replica has sent the entries, or all have said that they lack them and the log has recorded it.
         return if screened == part { Ok(encoded) } else { Err(Refusal::Overloaded) };
     }
-    let mut bytes = Vec::with_capacity(encoded.len());
-    screened.encode(&mut bytes);
-    Ok(bytes.into())
+    Ok(encode(&screened))
+}
+
+fn encode(part: &Part) -> Bytes {
+    let mut bytes = Vec::new();
+    part.encode(&mut bytes);
+    bytes.into()
 }
 
 /// The bytes that count against `maxmemory`.

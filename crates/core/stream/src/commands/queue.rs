@@ -76,7 +76,10 @@ fn suspend(
     if let Some(mut stream) = change.keyspace.get_mut(key) {
         stream.change_policy(|state| {
             state.suspended_since = is_suspended.then_some(change.stamp);
-            state.damaged = damaged.to_vec();
+            // A plain suspension may follow the record of the damage, and must not erase it.
+            if !is_suspended || !damaged.is_empty() {
+                state.damaged = damaged.to_vec();
+            }
         });
     }
     Outcome::Done

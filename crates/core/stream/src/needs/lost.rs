@@ -5,12 +5,13 @@
 //! has yet to pass the lost entries gets none at all, and no group can be put before them.
 
 use rivermark_commands::command::{
-    GroupStart, References, Step, Transaction, Trim, TrimKeep, TrimPrecision, XGroupCreate, XGroupSetId,
+    GroupStart, QueueCommand, References, Step, Transaction, Trim, TrimKeep, TrimPrecision, XGroupCreate,
+    XGroupSetId,
 };
 use rivermark_commands::query::Direction;
 use rivermark_commands::{BlobLocation, Blobs, CachedOnly, Command, Part, PartBuilder};
 use rivermark_types::limits::{BATCH_COMMANDS_MAX, BATCHES_IN_FLIGHT_MAX};
-use rivermark_types::{EntryId, StreamKey};
+use rivermark_types::{EntryId, SessionId, StreamKey, versions};
 
 use super::demand::{Demand, Demands};
 use crate::commands::transaction;
@@ -26,6 +27,20 @@ use crate::stream::trim::removed_max;
 const IN_FLIGHT_MAX: u64 = (BATCHES_IN_FLIGHT_MAX * BATCH_COMMANDS_MAX) as u64;
 
 impl Machine {
+    /// The commands that tell groups which of their jobs a trim must not try to copy, unless the log has recorded that already.
+    pub fn unrecorded_damage(&self, lost: &[BlobLocation]) -> Option<Part> {
+        let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+        let missing = lost.chunk_by(|one, next| one.key == next.key).filter_map(|same| {
+            let (key, ranges): (_, Vec<_>) =
+                (&same[0].key, same.iter().map(|lost| (lost.first, lost.last)).collect());
+            let stream = self.keyspace.get(key).filter(|_| self.version() >= versions::ACCOUNTS)?;
+            let is_missing = stream.policy.as_ref().is_none_or(|state| state.damaged != ranges);
+            is_missing.then(|| QueueCommand::SetDamaged { key: key.clone(), ranges })
+        });
+        missing.take(BATCH_COMMANDS_MAX).for_each(|command| part.push(&command.into()));
+        Some(part.finish()).filter(|part| part.count > 0)
+    }
+
     /// The part with [`Command::Refused`] in place of each command, or step of a transaction, that may need lost entries.
     /// `lost` is in the order of keys. The part must be valid.
     pub fn refuse_lost(&self, part: &Part, lost: &[BlobLocation], blobs: &dyn Blobs) -> Part {

@@ -24,19 +24,11 @@ pub fn suspensions(replica: &Replica, topology: &Topology) -> Vec<Command> {
     let set =
         |is_suspended| move |key: &StreamKey| QueueCommand::Suspend { key: key.clone(), is_suspended }.into();
     replica.with_machine(|machine: &Machine| {
-        let damaged = lost.chunk_by(|one, next| one.key == next.key);
+        let damaged = lost.chunk_by(|one, next| one.key == next.key).map(|same| &same[0].key);
         let suspended =
             machine.suspended_since(latest).take_while(|_| topology.unfinished_restores().is_empty());
         let intact = suspended.filter(|key| lost.binary_search_by(|lost| lost.key.cmp(key)).is_err());
-        let suspending = damaged.filter_map(|same| {
-            let (key, ranges): (_, Vec<_>) =
-                (&same[0].key, same.iter().map(|lost| (lost.first, lost.last)).collect());
-            if topology.version() < versions::ACCOUNTS {
-                return machine.is_active(key).then(|| set(true)(key));
-            }
-            (machine.damaged_ranges(key)? != ranges)
-                .then(|| QueueCommand::SetDamaged { key: key.clone(), ranges }.into())
-        });
+        let suspending = damaged.filter(|key| machine.is_active(key)).map(set(true));
         suspending.chain(intact.map(set(false))).take(BATCH_COMMANDS_MAX).collect()
     })
 }

@@ -90,7 +90,8 @@ impl Stream {
             return Alarms::NONE.with(Alarm::Suspension, state.suspended_since);
         }
         let first_ms = self.first_id().ms.max(state.head.extension.first_time_ms);
-        let age_s = Some(state.head.options.retain_age_s).filter(|age_s| *age_s > 0 && self.length() > 0);
+        let may_age = self.length() > 0 && state.head.extension.first_time_ms < u64::MAX;
+        let age_s = Some(state.head.options.retain_age_s).filter(|age_s| *age_s > 0 && may_age);
         let is_too_large = self.excess_bytes() > 0
             && (!state.head.options.full_error || self.first_id() < self.first_unfinished());
         let retention = [
