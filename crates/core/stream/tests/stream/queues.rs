@@ -1,10 +1,14 @@
 //! Policies, on two shards whose time the tests set. Commands are written as a client would send them.
 
+mod accounts;
 mod carrying;
 mod counts;
 mod delays;
+mod fairness;
+mod guards;
 mod leases;
 mod letters;
+mod ownership;
 mod random;
 mod retention;
 mod scale;

@@ -1,6 +1,7 @@
 //! Random commands about policies.
 
 use super::*;
+use crate::dead_letter::Origin;
 use crate::policy::*;
 
 pub(super) fn queue_command() -> impl Strategy<Value = Command> {
@@ -17,6 +18,7 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
         let stream = StreamPolicyChange {
             retain_bytes: number,
             gap_error: Some(flag),
+            full_error: number.map(|_| flag),
             delay_field: name,
             ..Default::default()
         };
@@ -31,7 +33,24 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
         let (start, reply) = (EntryId::MIN, ClaimReply::Ids);
         let claim =
             XAutoClaim { target: target.clone(), min_idle_ms: 2, start, count: 2, reply, connection: number };
+        let range = (EntryId::MIN, EntryId::MAX);
+        let origins =
+            vec![Origin { dead_letter: key.name().clone(), stream: source.key.name().clone(), ids: range }];
+        let details =
+            NackDetails { connection: number, delay_ms: number, reason: flag.then(|| key.name().clone()) };
+        let nack = XNack {
+            target: source.clone(),
+            mode: NackMode::Fail,
+            ids: vec![start],
+            retry_count: number,
+            force: Force::No,
+            details,
+        };
         let commands = [
+            QueueCommand::Redrive { key: key.clone(), target: source.clone(), origins, ids: vec![start] },
+            QueueCommand::RequeueJob { target: source.clone(), from: key.clone(), letter: letter.clone() },
+            QueueCommand::SetDamaged { key: key.clone(), ranges: vec![range] },
+            QueueCommand::SetImporting { key: key.clone(), is_importing: flag },
             QueueCommand::SetGroupPolicy { target: source.clone(), change: group },
             QueueCommand::SetStreamPolicy { idempotence, change: stream },
             QueueCommand::ConnectionClosed { target, connection: number.unwrap_or(0) },
@@ -47,7 +66,7 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
             QueueCommand::Requeue { target: source, from: key.clone(), letter },
             QueueCommand::Suspend { key, is_suspended: flag },
         ];
-        let others = [Command::ClusterInfo(Box::new(info)), Command::XAutoClaim(claim)];
+        let others = [Command::ClusterInfo(Box::new(info)), Command::XAutoClaim(claim), Command::XNack(nack)];
         proptest::sample::select(commands.map(Command::from).into_iter().chain(others).collect::<Vec<_>>())
     })
 }

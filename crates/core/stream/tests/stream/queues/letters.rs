@@ -8,10 +8,10 @@ use crate::queues::shards::{Shards, cluster_info, ids};
 use crate::text::key;
 
 /// On the stream's own shard, and on the other.
-const TARGETS: [&str; 2] = ["{j}dead", "dead"];
+pub const TARGETS: [&str; 2] = ["{j}dead", "dead"];
 
 /// The values of each entry of a stream.
-fn values(shards: &mut Shards, name: &str) -> Vec<String> {
+pub fn values(shards: &mut Shards, name: &str) -> Vec<String> {
     let Outcome::Entries(entries) = shards.run(&format!("XRANGE {name} - +")) else { panic!("no entries") };
     let text = |(_, value): (_, &[u8])| String::from_utf8_lossy(value).into_owned();
     entries

@@ -6,14 +6,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
+use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::{Command, NoBlobs, Outcome};
-use rivermark_types::{EntryId, GroupName, UnixMillis};
+use rivermark_types::{EntryId, GroupName, UnixMillis, versions};
 
 use crate::queues::letters::redrive;
 use crate::queues::shards::{Shards, ids};
 use crate::text::{command, key};
 
-const CASES: u64 = 60;
+const CASES: u64 = 160;
 const BATCHES: u64 = 80;
 const TARGETS: [&str; 2] = ["{j}dead", "dead"];
 
@@ -22,6 +23,10 @@ struct Case {
     shards: Shards,
     known: Vec<EntryId>,
     redriven: u64,
+    /// What the replies say that `g` and `h` have acknowledged; `None` before the version with accounts.
+    acknowledged: Option<[u64; 2]>,
+    /// With FULL-ERROR and without RETAIN-AGE, nothing may be lost.
+    is_lossless: bool,
 }
 
 impl Case {
@@ -77,6 +82,7 @@ impl Case {
             30 => format!(
                 "XCFGSET j {}",
                 self.pick("RETAIN-ACKED 0|RETAIN-ACKED 1|RETAIN-AGE 1|RETAIN-AGE 0|GAP-ERROR 1")
+                    .replace("AGE 1", if self.is_lossless { "AGE 0" } else { "AGE 1" })
             ),
             _ => format!("XCFGSET j RETAIN-BYTES {}", self.pick("0|0|400")),
         })
@@ -84,7 +90,8 @@ impl Case {
 
     fn step(&mut self) {
         let commands: Vec<_> = (0..=self.below(4)).map(|_| self.command()).collect();
-        for outcome in self.shards.apply_at(0, &commands) {
+        for (command, outcome) in commands.iter().zip(self.shards.apply_at(0, &commands)) {
+            self.count_acknowledged(command, &outcome);
             self.known.extend(matches!(outcome, Outcome::EntryId(_)).then(|| ids(&outcome)[0]));
         }
         self.shards.is_relay_down = self.below(4) == 0;
@@ -93,6 +100,9 @@ impl Case {
         match self.below(24) {
             0..8 => self.shards.wait(ms),
             8..16 => self.shards.now += ms,
+            16..19 if self.acknowledged.is_some() => {
+                self.redriven += TARGETS.map(|name| self.shards.redrive("j", name)).iter().sum::<u64>()
+            }
             16 => {
                 self.redriven +=
                     TARGETS.map(|name| redrive(&mut self.shards, name).unsigned_abs()).iter().sum::<u64>()
@@ -101,9 +111,24 @@ impl Case {
         }
     }
 
+    fn count_acknowledged(&mut self, command: &Command, outcome: &Outcome) {
+        let (group, count) = match (command, outcome) {
+            (Command::XAck(ack), Outcome::Integer(count)) => (&ack.target.group, count.unsigned_abs()),
+            (Command::XAckDel(ack), Outcome::Integers(results)) => {
+                (&ack.target.group, (results[0] > 0).into())
+            }
+            (Command::XReadGroup(read), _) if read.acknowledgement == Acknowledgement::Implicit => {
+                (&read.group, ids(outcome).len() as u64)
+            }
+            _ => return,
+        };
+        self.acknowledged.iter_mut().for_each(|counts| counts[usize::from(group.as_bytes() == "h")] += count);
+    }
+
     /// Returns the totals of what became of entries, to show that the cases do something.
     fn check(&mut self) -> [u64; 4] {
         let (stream, machine) = (key("j"), &self.shards.both[0].fresh);
+        let arrived = self.redriven - self.shards.both[1].fresh.pending_messages(usize::MAX).len() as u64;
         let view = machine.view_of(&stream, UnixMillis::default(), &NoBlobs).expect("the stream");
         for name in ["g", "h"].map(|name| GroupName::new(name.into())) {
             let group = view.group(&name).expect("the group");
@@ -113,6 +138,15 @@ impl Case {
                 view.added,
                 "{name:?}"
             );
+            if let Some((account, acknowledged)) = group.account().zip(self.acknowledged) {
+                let is_g = name.as_bytes() == "g";
+                assert_eq!(account.offered, view.added + if is_g { arrived } else { 0 });
+                assert_eq!(account.acknowledged, acknowledged[usize::from(!is_g)]);
+                assert_eq!(account.open, group.pending + view.count_after(group.cursor));
+                assert_eq!(account.dead_lettered, group.dead_lettered());
+                assert!(!is_g || account.lost <= totals.missed, "a delivered job is lost");
+                assert!(!self.is_lossless || account.lost == 0, "{name:?}");
+            }
             let finished = totals.acked + totals.lost + group.dead_lettered() + group.pending;
             assert!(self.redriven > 0 || finished <= totals.delivered, "{name:?}");
         }
@@ -131,8 +165,15 @@ fn every_entry_and_letter_is_accounted_for() {
         let mut shards = Shards::with_queue("ACKWAIT 100 BACKOFF 20", 0);
         shards.ok("XGROUP CREATE j h 0");
         shards.ok("XCFGSET j DELAY-FIELD at");
+        let (acknowledged, is_lossless) = ((seed % 4 > 0).then_some([0; 2]), seed % 4 == 3);
+        if acknowledged.is_some() {
+            shards.everywhere(&Command::Version(versions::ACCOUNTS));
+            shards.ok("XGROUP SETPOLICY j g DEADLETTER dead");
+            shards.ok(&format!("XCFGSET j FULL-ERROR {}", u8::from(is_lossless)));
+        }
         let random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
-        let mut case = Case { random, shards, known: vec![EntryId::new(1, 0)], redriven: 0 };
+        let mut case =
+            Case { random, shards, known: vec![EntryId::new(1, 0)], redriven: 0, acknowledged, is_lossless };
         let run = || (0..BATCHES).map(|_| (case.step(), case.check()).1).last().unwrap_or_default();
         let counts =
             catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| panic!("QUEUE_SEED={seed} fails"));

@@ -1,7 +1,9 @@
 //! Two shards with an outbox relay. Each has a replica that keeps every blob, and one that keeps none and restarts from a
 //! snapshot after every batch. So every test also shows that they agree, and that no blob is read unforeseen.
 
-use rivermark_commands::command::{ClusterInfo, DeliveryPath, InboxMessage, OutboxCommand, Settings};
+use rivermark_commands::command::{
+    ClusterInfo, DeliveryPath, GroupRef, InboxMessage, OutboxCommand, QueueCommand, Settings,
+};
 use rivermark_commands::outcome::{Claimed, GroupPolicyInfo, StreamPolicyInfo};
 use rivermark_commands::{
     Answer, Batch, Command, Entries, MachineKind, NoBlobs, Outcome, PartBuilder, PartOutcome, Query,
@@ -10,10 +12,10 @@ use rivermark_commands::{
 use rivermark_protocol::Parsed;
 use rivermark_stream::invariants::check;
 use rivermark_stream::{Machine, OutboxMessage, streams_with_sections_of};
-use rivermark_types::{EntryId, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
+use rivermark_types::{EntryId, GroupName, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
 
 use crate::host::{Host, downcast};
-use crate::text::{command, parse};
+use crate::text::{command, key, parse};
 
 /// A multiple of an hour.
 pub const START: u64 = 1_800_000_000_000;
@@ -89,6 +91,40 @@ impl Shards {
         shards.ok(&format!("XGROUP SETPOLICY j g {options}"));
         (1..=count).for_each(|ms| drop(shards.run(&format!("XADD j {ms} n {ms}"))));
         shards
+    }
+
+    /// [`Self::with_queue`], upgraded to the version with accounts.
+    pub fn with_account(options: &str, count: u64) -> Self {
+        let mut shards = Self::with_queue(options, count);
+        shards.everywhere(&Command::Version(versions::ACCOUNTS));
+        shards
+    }
+
+    /// Offered; then acknowledged, open, dead-lettered, discarded and lost.
+    pub fn account(&mut self, names: &str) -> (u64, [u64; 5]) {
+        let Outcome::Account(info) = self.run(&format!("XINFO POLICY {names} ACCOUNT")) else {
+            panic!("no group {names}")
+        };
+        let it = info.account;
+        let parts = [it.acknowledged, it.open, it.dead_lettered, it.discarded, it.lost];
+        assert_eq!(it.offered, parts.iter().sum::<u64>(), "{it:?}");
+        (it.offered, parts)
+    }
+
+    /// Offers every entry of a dead-letter stream to the group `g` of a stream, and returns how many were sent.
+    pub fn redrive(&mut self, stream: &str, from: &str) -> u64 {
+        let Outcome::Account(info) = self.run(&format!("XINFO POLICY {stream} g ACCOUNT")) else {
+            panic!("no group")
+        };
+        let (ids, target) = (
+            ids(&self.run(&format!("XRANGE {from} - +"))),
+            GroupRef { key: key(stream), group: GroupName::new("g".into()) },
+        );
+        match self.apply(&QueueCommand::Redrive { key: key(from), target, origins: info.origins, ids }.into())
+        {
+            Outcome::Posted { own, .. } if let [Outcome::Integer(sent)] = own[..] => sent.unsigned_abs(),
+            other => panic!("{other:?}"),
+        }
     }
 
     pub fn everywhere(&mut self, command: &Command) {
