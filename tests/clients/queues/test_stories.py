@@ -106,7 +106,7 @@ def heartbeats_keep_a_lease(stage: Stage) -> None:
 
 def a_poison_message_is_given_up(stage: Stage) -> None:
     client, stream, dead = stage.client(), stage.key("poison"), stage.key_on_another_shard("poison:dead")
-    set_policy(client, stream, f"ACKWAIT {HOUR_MS} MAXDELIVER 3 DEADLETTER {dead}")
+    set_policy(client, stream, f"ACKWAIT {HOUR_MS} BACKOFF 0 MAXDELIVER 3 DEADLETTER {dead}")
     _, poison_id, _ = (client.xadd(stream, {"do": job}) for job in ("before", "poison", "after"))
 
     def one_life() -> tuple[list[str], int]:

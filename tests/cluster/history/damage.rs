@@ -24,6 +24,13 @@ fn damaged_history_is_repaired_from_peers_or_named() {
     stream.add(&cluster, 3000);
     other.add(&cluster, 100);
     ok(&mut cluster.connect(1), &format!("XGROUP CREATE {} late 0", stream.key));
+    for command in [
+        "XGROUP CREATE rotting owner 0",
+        "XGROUP SETPOLICY rotting owner ACKWAIT 1d DEADLETTER dead",
+        &format!("XNACK rotting owner FAIL IDS 2 1 {LOST} FORCE DELAY 1d"),
+    ] {
+        ok(&mut cluster.connect(1), command);
+    }
     repair_different_frames(&mut cluster, &stream);
 
     stop(&mut cluster);
@@ -48,6 +55,11 @@ fn damaged_history_is_repaired_from_peers_or_named() {
         !cluster.status(0).to_string().contains("history-damaged")
     });
     wait_for_suspension(&cluster, &stream, false);
+    cluster.wait_until("the intact job is a dead letter, and the damaged one is lost", |cluster| {
+        let mut connection = cluster.connect(1);
+        ok(&mut connection, "XLEN dead") == Reply::Integer(1)
+            && ok(&mut connection, "XPENDING rotting owner - + 9") == Reply::Array(Vec::new())
+    });
     cluster.wait_until_healthy();
 }
 

@@ -49,7 +49,12 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> BlobResult
         }
         if claim.is_closed {
             // A router would add the next slice to the same reply, so the scan of a sliced claim ends here.
-            break Some(id).filter(|_| command.count < SLICE_ENTRIES);
+            let next = if claim.group.pending.get(id) == Some(&record) {
+                Some(id)
+            } else {
+                cursor.and_then(|from| next_pending(&claim, from)).map(|(id, _)| id)
+            };
+            break next.filter(|_| command.count < SLICE_ENTRIES);
         }
     };
     let changed = claim.changed;

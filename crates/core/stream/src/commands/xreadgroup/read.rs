@@ -189,6 +189,9 @@ impl<'a> Read<'a> {
         let visited = entries.visit(Span::starting_at(start, count), blobs, |entry| {
             if skips_pending && group.pending.get(entry.id).is_some() {
                 group.deliver(entry.id, &progress);
+                // After XSETID, another entry may have the id of a removed job.
+                let end = if group.jobs.is_removed(entry.id) { End::Lost } else { End::Discarded };
+                group.book(end, 1);
                 skipped += 1;
                 return true;
             }
@@ -212,7 +215,7 @@ impl<'a> Read<'a> {
         // An entry that was still pending has been offered twice, and the move of the cursor has discarded one offer.
         let replaced = if explicit { delivered - (group.pending.len() - pending_before) as u64 } else { 0 };
         group.pass(delivered + skipped);
-        group.book(End::Discarded, skipped + replaced);
+        group.book(End::Discarded, replaced);
         group.book(End::Acknowledged, if explicit { 0 } else { delivered });
         visited?;
         if delivered > 0 && explicit {

@@ -84,3 +84,13 @@ fn an_import_suspends_policies_and_books_nothing() {
     shards.wait(1000);
     assert_eq!((shards.account("j g"), shards.stream("j").lost), ((3, [0, 0, 3, 0, 0]), 0));
 }
+
+#[test]
+fn an_entry_that_a_removed_job_with_its_id_hides_is_lost() {
+    let mut shards = Shards::with_account("ACKWAIT 100", 1);
+    shards.read("a", 1);
+    for command in ["XTRIM j MAXLEN 0", "XSETID j 0-1", "XADD j 1 n new", "XGROUP SETID j g 0"] {
+        shards.run(command);
+    }
+    assert_eq!((shards.read("b", 1), shards.account("j g")), (vec![], (2, [0, 1, 0, 0, 1])));
+}

@@ -107,3 +107,15 @@ fn xnack_names_a_delay_and_a_reason() {
     shards.ok("XGROUP SETPOLICY j g ACKWAIT 0");
     assert_eq!(shards.run("XNACK j g FAIL IDS 1 1 DELAY 1"), Outcome::Rejected(Rejection::NackNeedsPolicy));
 }
+
+#[test]
+fn the_cursor_of_xautoclaim_passes_a_last_attempt() {
+    let mut shards = Shards::with_account("ACKWAIT 100 BACKOFF 0 MAXDELIVER 2 DEADLETTER dead", 2);
+    shards.read("a", 2);
+    shards.wait(100);
+    for next in [2, 0] {
+        assert!(
+            matches!(shards.run("XAUTOCLAIM j g b 1 0"), Outcome::AutoClaimed(it) if it.cursor.ms == next)
+        );
+    }
+}
