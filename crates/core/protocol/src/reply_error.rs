@@ -64,7 +64,7 @@ reply_errors! {
     MaxDeliverNeedsDeadLetter => "ERR MAXDELIVER needs DEADLETTER",
     DeadLetterIsSource => "ERR DEADLETTER must be another stream",
     NoDeadLetter => "ERR the group has no DEADLETTER",
-    InvalidDueTime(field) => "ERR {} must be a time or Unix milliseconds",
+    InvalidDueTime(field) => "ERR {} must be a time or Unix milliseconds, or a delay such as +5m or +180d",
     DelayedIdTaken => "ERR The ID specified in XADD belongs to a delayed entry",
     DelayWithPastId => "ERR The entry is due later, but the ID specified in XADD is not in the future; use * as the ID",
     AmbiguousDueId => "ERR The ID specified in XADD may be a number or a time after the year 2286; use * as the ID, or remove DELAY-FIELD",

@@ -40,6 +40,7 @@ use crate::outbox::CrossShardState;
 use crate::queries::View;
 use crate::queues::QueueState;
 use crate::stream::blob::BlobContext;
+use crate::stream::jobs::CopyLimits;
 use crate::version::Version;
 
 /// The state that a transition may change, and the current stamp.
@@ -73,10 +74,16 @@ impl Change<'_> {
         if self.version.0 >= versions::WATCH_IGNORES_METADATA { Watchers::Ignore } else { Watchers::Notify }
     }
 
-    /// How much a group may keep of the jobs that a trim removes.
-    pub fn kept_bytes_max(&self) -> usize {
+    #[inline]
+    pub fn copy_limits(&self) -> CopyLimits {
         let is_short = self.stamp < self.bounds.held_until.max(self.bounds.disk_held_until);
-        if is_short { KEPT_JOBS_BYTES_MAX_WHEN_SHORT } else { KEPT_JOBS_BYTES_MAX }
+        CopyLimits {
+            group_bytes: if is_short { KEPT_JOBS_BYTES_MAX_WHEN_SHORT } else { KEPT_JOBS_BYTES_MAX },
+            spare_bytes: self
+                .bounds
+                .bytes_max
+                .map_or(usize::MAX, |max| (max as usize).saturating_sub(self.memory_bytes())),
+        }
     }
 
     /// The bytes that count against the shard's memory limit.

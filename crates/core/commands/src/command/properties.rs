@@ -207,25 +207,22 @@ impl QueueCommand {
             pub fn version(&self) -> u32;
             /// Whether it carries a dead letter, of which the sender has no other copy.
             pub fn carries_letter(&self) -> bool;
+            fn needs_memory(&self) -> bool;
         }
         match self {
-            Self::SetGroupPolicy { target, .. } => &target.key, QUEUES, false;
-            Self::SetStreamPolicy { idempotence, change } => &idempotence.key, change.version(), false;
-            Self::ConnectionClosed { target, .. } => &target.key, QUEUES, false;
-            Self::AddLetter { key, .. } => key, QUEUES, true;
-            Self::Redrive { key, .. } => key, ACCOUNTS, false;
-            Self::RequeueJob { target, .. } => &target.key, ACCOUNTS, true;
-            Self::TakeLetters { key, .. } => key, QUEUES, false;
-            Self::Requeue { target, .. } => &target.key, QUEUES, true;
-            Self::Suspend { key, .. } => key, QUEUES, false;
-            Self::SetDamaged { key, .. } => key, ACCOUNTS, false;
-            Self::SetImporting { key, .. } => key, ACCOUNTS, false;
-            Self::ImportRow { key, .. } => key, ACCOUNTS, false;
+            Self::SetGroupPolicy { target, .. } => &target.key, QUEUES, false, ALLOW_OOM;
+            Self::SetStreamPolicy { idempotence, change } => &idempotence.key, change.version(), false, ALLOW_OOM;
+            Self::ConnectionClosed { target, .. } => &target.key, QUEUES, false, ALLOW_OOM;
+            Self::AddLetter { key, .. } => key, QUEUES, true, ALLOW_OOM;
+            Self::Redrive { key, .. } => key, ACCOUNTS, false, ALLOW_OOM;
+            Self::RequeueJob { target, .. } => &target.key, ACCOUNTS, true, ALLOW_OOM;
+            Self::TakeLetters { key, .. } => key, QUEUES, false, ALLOW_OOM;
+            Self::Requeue { target, .. } => &target.key, QUEUES, true, ALLOW_OOM;
+            Self::Suspend { key, .. } => key, QUEUES, false, ALLOW_OOM;
+            Self::SetDamaged { key, .. } => key, ACCOUNTS, false, ALLOW_OOM;
+            Self::SetImporting { key, is_importing } => key, ACCOUNTS, false, *is_importing;
+            Self::ImportRow { key, .. } => key, ACCOUNTS, false, DENY_OOM;
         }
-    }
-
-    fn needs_memory(&self) -> bool {
-        matches!(self, Self::ImportRow { .. } | Self::SetImporting { is_importing: true, .. })
     }
 }
 

@@ -14,7 +14,7 @@ use crate::stream::trim::Trimmer;
 
 /// Adds an entry, then trims, which may remove the new entry itself (`MAXLEN 0`).
 pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outcome> {
-    let (version, kept_bytes_max) = (change.version(), change.kept_bytes_max());
+    let (version, copy_limits) = (change.version(), change.copy_limits());
     let is_created = command.missing_key == MissingKey::Create && create_with_default(change, &command.key);
     let Change { keyspace, settings, effects, context, stamp, .. } = change;
     let added = keyspace.change(&command.key, command.missing_key, |mut stream: StreamMut<'_>| {
@@ -42,7 +42,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
             Err(rejection) => return Ok(Outcome::Rejected(rejection)),
         };
         let trimmer =
-            command.trim.as_ref().map(|trim| Trimmer { trim, settings, version, kept_bytes_max, context });
+            command.trim.as_ref().map(|trim| Trimmer { trim, settings, version, copy_limits, context });
         let appended = delayed.is_none().then_some(id);
         if stream.has_full_error()
             && stream.is_full(appended, &command.fields, trimmer.as_ref(), context.blobs)?

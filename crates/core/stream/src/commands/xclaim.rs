@@ -229,6 +229,7 @@ impl<'a> Claim<'a> {
                 self.take_if_abandoned(id, record, command.min_idle_ms).map(drop)
             }
             Some(record) if record.consumer().is_some() => {
+                self.group.change_job(id, |job| job.deliver_on(command.connection));
                 // Heartbeats may come on short-lived connections, whose end says nothing about the worker.
                 let holder =
                     Holder { connection: record.connection.or(self.holder.connection), ..self.holder };

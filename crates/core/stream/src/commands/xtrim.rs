@@ -25,10 +25,10 @@ fn trim_with(
     trim: impl FnOnce(&Trimmer<'_>, &mut Stream) -> BlobResult<(u64, Option<(Trim, EntryId)>)>,
 ) -> BlobResult<Outcome> {
     let (version, settings, context) = (change.version(), &*change.settings, change.context);
-    let kept_bytes_max = change.kept_bytes_max();
+    let copy_limits = change.copy_limits();
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else { return Ok(Outcome::Integer(0)) };
     let (removed, next) =
-        trim(&Trimmer { trim: &command.trim, version, kept_bytes_max, settings, context }, &mut stream)?;
+        trim(&Trimmer { trim: &command.trim, version, copy_limits, settings, context }, &mut stream)?;
     if removed > 0 {
         stream.touch();
     }

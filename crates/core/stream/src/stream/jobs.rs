@@ -19,6 +19,14 @@ use crate::sizes;
 /// An XNACK that is later than this many further deliveries is not recognised.
 const SUPERSEDED_MAX: usize = 16;
 
+/// How much the groups of a stream may copy of the jobs that a trim removes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CopyLimits {
+    pub group_bytes: usize,
+    /// What `maxmemory` leaves. The first copy of an entry needs none of it, because it replaces the entry.
+    pub spare_bytes: usize,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Presence {
     #[default]

@@ -9,6 +9,7 @@ use rivermark_commands::query::Direction;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, GroupName, versions};
 
+use super::jobs::{CopyLimits, Presence};
 use super::row::Row;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
@@ -27,8 +28,7 @@ pub(crate) struct Trimmer<'a> {
     pub trim: &'a Trim,
     pub settings: &'a Settings,
     pub version: u32,
-    /// See [`Stream::keep_jobs`].
-    pub kept_bytes_max: usize,
+    pub copy_limits: CopyLimits,
     pub context: &'a BlobContext<'a>,
 }
 
@@ -100,15 +100,6 @@ impl Trimmer<'_> {
         Ok(ids.take_while(|(id, length)| self.removes(*id, *length)).last().map(|(id, _)| id))
     }
 
-    #[inline]
-    fn keep_jobs(&self, stream: &mut Stream, last: EntryId) -> BlobResult<()> {
-        if stream.groups.have_policies() {
-            stream.keep_jobs(last, self.kept_bytes_max, self.context.blobs)
-        } else {
-            Ok(())
-        }
-    }
-
     /// Whether no entry has to go, which is known without fetching anything.
     fn is_satisfied(&self, stream: &Stream) -> bool {
         match self.trim.keep {
@@ -136,6 +127,14 @@ impl Trimmer<'_> {
     /// Removes whole blocks without reading them, and if trimming is exact, also entries at the front of one more block.
     fn trim_blocks(&self, stream: &mut Stream) -> BlobResult<u64> {
         let (budget, mut removed) = (removed_max(self.trim, self.settings), 0u64);
+        let mut limits = self.copy_limits;
+        let mut keep_jobs = |stream: &mut Stream, last| {
+            if stream.groups.have_policies() {
+                stream.keep_jobs(last, &mut limits, self.context.blobs)
+            } else {
+                Ok(())
+            }
+        };
         while !self.is_satisfied(stream) {
             if let Some(summary) = stream.entries.blocks.first_summary()
                 && let live = summary.totals().live
@@ -143,7 +142,7 @@ impl Trimmer<'_> {
                 && self.removes_all(stream.length(), live, summary.last)
             {
                 let last = summary.last_live;
-                self.keep_jobs(stream, last)?;
+                keep_jobs(stream, last)?;
                 stream.note_trimmed(last);
                 stream.entries.blocks.remove_first_section();
                 removed += live;
@@ -155,7 +154,7 @@ impl Trimmer<'_> {
                 break;
             }
             if self.removes_all(stream.length(), live, row.last) {
-                self.keep_jobs(stream, row.last_live)?;
+                keep_jobs(stream, row.last_live)?;
                 stream.entries.remove_block(&row, self.context)?;
                 stream.note_trimmed(row.last_live);
                 removed += live;
@@ -165,7 +164,7 @@ impl Trimmer<'_> {
                 if stream.groups.have_policies()
                     && let Some(last) = self.last_removed(&row, stream.length())?
                 {
-                    self.keep_jobs(stream, last)?;
+                    keep_jobs(stream, last)?;
                 }
                 let (mut lengths, mut last) = ((0..=stream.length()).rev(), EntryId::MIN);
                 removed += u64::from(stream.entries.delete_from_block(row, self.context, |entry| {
@@ -237,7 +236,10 @@ impl Trimmer<'_> {
                 }
             })?;
             for (id, group) in pending.iter().filter(|(id, _)| gone.binary_search(id).is_ok()) {
-                stream.group_mut(group).expect("a trim removes no group").discard(*id);
+                let mut group = stream.group_mut(group).expect("a trim removes no group");
+                if group.jobs.presence(*id) != Presence::Redriven {
+                    group.discard(*id);
+                }
             }
             if trim.references == References::Acknowledged && stream.removes_acked() {
                 count_unacknowledged(stream, &gone);

@@ -3,7 +3,7 @@
 
 use rivermark_commands::Command;
 use rivermark_commands::command::{Force, GroupRef, NackDetails, NackMode, XNack};
-use rivermark_types::limits::NACK_REASON_BYTES_MAX;
+use rivermark_types::limits::{COMMAND_BYTES_MAX, NACK_REASON_BYTES_MAX};
 
 use super::options::policy;
 use crate::commands::args::{Arguments, clipped};
@@ -31,11 +31,14 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
         } else if arguments.option("DELAY", 1) {
             details.delay_ms = Some(policy::milliseconds("DELAY", arguments.bytes()?)?);
         } else if arguments.option("REASON", 1) {
-            details.reason = Some(policy::text("REASON", arguments.bytes()?, NACK_REASON_BYTES_MAX)?);
+            details.reason = Some(arguments.bytes()?);
         } else {
             return Err(ReplyError::UnknownNackOption(clipped(&arguments.bytes()?)));
         }
     }
     let ids = listed.ok_or(ReplyError::NackIdsMissing)?.parse()?;
+    // Each entry keeps the reason.
+    let bytes_max = NACK_REASON_BYTES_MAX.min(COMMAND_BYTES_MAX / ids.len().max(1));
+    details.reason = details.reason.map(|reason| policy::text("REASON", reason, bytes_max)).transpose()?;
     Ok(Parsed::Command(Command::XNack(XNack { target, mode, ids, retry_count, force, details })))
 }

@@ -53,13 +53,13 @@ pub(super) fn enforce(change: &mut Change<'_>, key: &StreamKey, budget: u64) -> 
     change.expire(key);
     let (version, settings, context, now) =
         (change.version(), &*change.settings, change.context, change.stamp);
-    let kept_bytes_max = change.kept_bytes_max();
+    let copy_limits = change.copy_limits();
     let Some(mut stream) = change.keyspace.get_mut(key).filter(|stream| !stream.is_suspended()) else {
         return Ok(0);
     };
     let (length, blocks) = (stream.length(), stream.entries.block_count());
     let mut steps = 1 + stream.groups.len() as u64;
-    let trimmer = Trimmer { trim: &ALL_ACKED, settings, version, kept_bytes_max, context };
+    let trimmer = Trimmer { trim: &ALL_ACKED, settings, version, copy_limits, context };
     if let Some(last) =
         too_old(&mut stream, now, version, context.blobs)?.max(too_large(&stream, context.blobs)?)
     {

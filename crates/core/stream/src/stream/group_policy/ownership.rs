@@ -1,5 +1,7 @@
 //! A group with a policy owns a job from its first delivery, whatever happens to the entry or to the names of its streams.
 
+use std::collections::BTreeMap;
+
 use rivermark_commands::dead_letter::Origin;
 use rivermark_commands::{BlobResult, Blobs, Fields};
 use rivermark_types::{EntryId, StreamKey, UnixMillis};
@@ -7,7 +9,7 @@ use rivermark_types::{EntryId, StreamKey, UnixMillis};
 use crate::stream::Stream;
 use crate::stream::entries::Finder;
 use crate::stream::group::Group;
-use crate::stream::jobs::Presence;
+use crate::stream::jobs::{CopyLimits, Presence};
 use crate::stream::pending::{NEVER, Owner};
 
 /// The end of a wait that the next batch ends.
@@ -74,22 +76,31 @@ impl Group {
 }
 
 impl Stream {
-    /// Must precede the trimming of all entries up to an id. A job whose fields are damaged, or would take a group's copies beyond
-    /// `bytes_max`, is not copied.
+    /// Must precede the trimming of all entries up to an id. A job whose fields are damaged, or beyond the limits, is not
+    /// copied. Groups share the bytes of their copies.
     #[cold]
-    pub fn keep_jobs(&mut self, last: EntryId, bytes_max: usize, blobs: &dyn Blobs) -> BlobResult<()> {
+    pub fn keep_jobs(&mut self, last: EntryId, limits: &mut CopyLimits, blobs: &dyn Blobs) -> BlobResult<()> {
         let (first, mut result, mut finder) = (self.first_id(), Ok(()), Finder::new(&self.entries, blobs));
+        let mut copies = BTreeMap::<EntryId, Fields>::new();
         let mut keep = |group: &mut Group| {
             for id in group.jobs_in_stream(&first, &last).collect::<Vec<_>>() {
-                let room = bytes_max.saturating_sub(group.jobs.trimmed_bytes());
+                let room = limits.group_bytes.saturating_sub(group.jobs.trimmed_bytes());
                 let is_damaged = self.policy.as_ref().is_some_and(|state| state.is_damaged(id, id));
-                let entry = if group.keeps_trimmed() && !is_damaged { finder.get(id)? } else { None };
-                let fields = entry.map(|entry| Fields::from_pairs(entry.fields().collect::<Vec<_>>()));
-                group.remove_job(
-                    id,
-                    Presence::Trimmed,
-                    fields.filter(|fields| fields.packed().len() <= room),
-                );
+                let fields = match copies.get(&id) {
+                    _ if is_damaged || !group.keeps_trimmed() => None,
+                    Some(copy) => (copy.packed().len() <= room.min(limits.spare_bytes)).then(|| {
+                        limits.spare_bytes -= copy.packed().len();
+                        copy.clone()
+                    }),
+                    None => {
+                        let copy = finder
+                            .get(id)?
+                            .map(|entry| Fields::from_pairs(entry.fields().collect::<Vec<_>>()));
+                        copy.filter(|copy| copy.packed().len() <= room)
+                            .inspect(|copy| _ = copies.insert(id, copy.clone()))
+                    }
+                };
+                group.remove_job(id, Presence::Trimmed, fields);
             }
             Ok(())
         };

@@ -10,6 +10,7 @@ fn on(shards: &mut Shards, connection: u64, text: &str) -> Outcome {
     let mut command = command(text);
     match &mut command {
         Command::XReadGroup(read) => read.connection = Some(connection),
+        Command::XClaim(claim) => claim.connection = Some(connection),
         Command::XNack(nack) => nack.details.connection = Some(connection),
         other => panic!("{other:?} has no connection"),
     }
@@ -59,6 +60,9 @@ fn a_late_xnack_is_ignored_and_that_of_a_pool_is_not() {
     read(&mut shards, 1);
     shards.wait(100);
     assert!(counts(&mut shards, 1), "it has had the last delivery");
+    read(&mut shards, 2);
+    on(&mut shards, 1, "XCLAIM j g a 0 1 JUSTID");
+    assert!(counts(&mut shards, 1), "it has renewed the lease");
 }
 
 #[test]

@@ -113,7 +113,7 @@ fn a_redriven_job_returns_to_its_group_alone_and_survives_trimming() {
         shards.ok("XGROUP CREATE j other $");
         shards.run("XDEL j 1");
         assert_eq!(shards.redrive("j", target), 2);
-        shards.run("XTRIM j MAXLEN 0");
+        shards.run(if target == "dead" { "XTRIM j MAXLEN 0" } else { "XTRIM j MAXLEN 0 DELREF" });
         assert_eq!(shards.read("a", 9), [1, 2]);
         shards.wait(200);
         assert_eq!(shards.ms("XAUTOCLAIM j g b 1 0"), [1, 2]);
@@ -190,4 +190,19 @@ fn a_dead_letter_does_not_circle_and_a_new_stream_unparks_it() {
     shards.ok("XGROUP SETPOLICY dead g DEADLETTER last");
     shards.wait(0);
     assert_eq!(shards.redrive("dead", "last"), 1);
+}
+
+#[test]
+fn the_copies_of_further_groups_need_room_under_maxmemory() {
+    let mut shards = Shards::with_account("ACKWAIT 0", 0);
+    shards.run(&format!("XADD j * n {}", "x".repeat(1000)));
+    for group in ["a", "b", "c"] {
+        shards.ok(&format!("XGROUP CREATE j {group} 0"));
+        shards.ok(&format!("XGROUP SETPOLICY j {group} ACKWAIT 100 DEADLETTER dead"));
+        shards.run(&format!("XREADGROUP GROUP {group} w STREAMS j >"));
+    }
+    let limit = Bound::Bytes(Some(shards.both[0].fresh.memory_bytes() as u64 + 1500));
+    shards.apply_at(0, &[Command::Bound(limit), command("XTRIM j MAXLEN 0")]);
+    shards.wait(100);
+    assert_eq!((shards.integer("XLEN dead"), shards.account("j c")), (2, (1, [0, 0, 0, 0, 1])));
 }
