@@ -14,6 +14,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rivermark_backup::InMemoryBackup;
 use rivermark_commands::{NoBlobs, Outcome, Query};
+use rivermark_oracle::accounts::Audit;
 use rivermark_oracle::queues::Queue;
 use rivermark_oracle::{EventKind, History, Operation};
 use rivermark_stream::{Machine, invariants};
@@ -25,6 +26,7 @@ use crate::clients::{STREAMS, connect, note_failure};
 use crate::cluster;
 use crate::final_checks::{ask, check_invariants};
 use crate::operator::{cluster_id, operator};
+use crate::queues::accounts;
 use crate::queues::backup::{self as of_queues, all, key, wait_until_resumed};
 
 /// Backups cost CPU time, so only seeds that are multiples of this take them.
@@ -84,7 +86,12 @@ impl Backups {
     ///
     /// # Errors
     /// If the repaired cluster cannot be backed up or restored into.
-    pub async fn check(&self, queues: &[Queue], machines: &[Arc<cluster::Machine>]) -> Result<Vec<String>> {
+    pub async fn check(
+        &self,
+        queues: &[Queue],
+        audits: &[Audit],
+        machines: &[Arc<cluster::Machine>],
+    ) -> Result<Vec<String>> {
         if self.taken.borrow().is_empty() {
             self.take().await.context("cannot back up the repaired cluster")?;
         }
@@ -99,11 +106,12 @@ impl Backups {
             for queue in queues {
                 found.extend(of_queues::violations(&contents, span_ns, queue)?);
             }
+            found.extend(audits.iter().filter_map(|audit| accounts::violation(&contents, began_ns, audit)));
             findings
                 .extend(found.iter().map(|what| format!("the backup that began at {began_ns} ns {what}")));
         }
         if let Some((_, last)) = taken.last() {
-            findings.extend(self.restore(last, queues, machines).await?);
+            findings.extend(self.restore(last, queues, audits, machines).await?);
         }
         Ok(findings)
     }
@@ -112,14 +120,18 @@ impl Backups {
         &self,
         backup: &InMemoryBackup,
         queues: &[Queue],
+        audits: &[Audit],
         machines: &[Arc<cluster::Machine>],
     ) -> Result<Vec<String>> {
-        let keys: Vec<_> =
-            STREAMS.iter().copied().chain(queues.iter().map(|queue| &*queue.key)).map(key).collect();
+        let contents = backup.contents()?;
+        let audited: Vec<_> = audits.iter().flat_map(|audit| accounts::saved(&contents, audit)).collect();
+        let with_policies =
+            queues.iter().map(|queue| &*queue.key).chain(audited.iter().map(|saved| saved.key));
+        let keys: Vec<_> = STREAMS.iter().copied().chain(with_policies).map(key).collect();
         let restored =
             backup.restore(operator(self.cluster_id, self.nodes), &keys, RESTORED_PREFIX.as_bytes());
         restored.await.context("cannot restore into the repaired cluster")?;
-        let (contents, mut connection) = (backup.contents()?, connect(1).await?);
+        let mut connection = connect(1).await?;
         let mut findings = Vec::new();
         for name in STREAMS {
             let copy = format!("{RESTORED_PREFIX}{name}");
@@ -129,6 +141,11 @@ impl Backups {
                 _ => findings.push(format!("{copy} differs from {name} in the backup")),
             }
             check_invariants(machines, "after a restore");
+            ask(&mut connection, &["DEL", &copy]).await?;
+        }
+        for saved in &audited {
+            let copy = format!("{RESTORED_PREFIX}{}", saved.key);
+            findings.extend(accounts::check_restored(&mut connection, &copy, saved).await?);
             ask(&mut connection, &["DEL", &copy]).await?;
         }
         // Their dumps change as soon as their policies resume.

@@ -9,14 +9,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use parking_lot::Mutex;
+use rivermark_oracle::accounts::{AuditCounts, Case};
 use rivermark_raft::mutants::Mutant;
 use rustix::process::Signal;
 
 use crate::history::HistoryTotals;
-use crate::outcome::{FailureKind, TOTALS_FILE};
+use crate::outcome::{AUDIT_COUNTS_FILE, FailureKind, TOTALS_FILE};
 
 /// This many failures are printed in full; the rest are only named.
 const PRINTED_FAILURES_MAX: usize = 5;
@@ -43,6 +44,9 @@ pub struct CampaignArguments {
     /// Run each seed twice, and check only that both runs are identical, not that they pass.
     #[arg(long)]
     twice: bool,
+    /// Fail unless the audits have met every way in which an account changes.
+    #[arg(long)]
+    every_case: bool,
     /// Inject this bug into the product, and stop at the first seed that detects it. Fails if none does.
     #[arg(long)]
     mutant: Option<Mutant>,
@@ -52,6 +56,12 @@ pub struct CampaignArguments {
     /// Output directory, with a subdirectory for each seed that failed.
     #[arg(long)]
     out: PathBuf,
+}
+
+#[derive(Default)]
+struct Totals {
+    history: HistoryTotals,
+    audits: AuditCounts,
 }
 
 struct FailedSeed {
@@ -68,7 +78,7 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
         .collect();
     let seeds = if arguments.only.is_empty() { &range } else { &arguments.only };
     let (next, failed) = (AtomicU64::new(0), Mutex::new(Vec::<FailedSeed>::new()));
-    let totals = Mutex::new(HistoryTotals::default());
+    let totals = Mutex::new(Totals::default());
     let work = || -> Result<()> {
         loop {
             let index = next.load(Ordering::Relaxed) as usize;
@@ -95,22 +105,26 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
     let (mut failed, ran) = (failed.into_inner(), next.into_inner().min(seeds.len() as u64));
     failed.sort_by_key(|failed| failed.seed);
     let took = started.elapsed().as_secs_f64();
+    let totals = totals.into_inner();
+    if arguments.every_case && failed.is_empty() && !totals.audits.has_every_case() {
+        bail!(
+            "the audits have missed a case; add a seed, or make it more likely. They had {}",
+            totals.audits
+        );
+    }
     match arguments.mutant {
         Some(mutant) => Ok(print_mutant_summary(mutant, &failed, ran, took)),
-        None => Ok(print_summary(&failed, totals.into_inner(), ran, took)),
+        None => Ok(print_summary(&failed, &totals, ran, took)),
     }
 }
 
-fn simulate(
-    arguments: &CampaignArguments,
-    seed: u64,
-    totals: &Mutex<HistoryTotals>,
-) -> Result<Option<FailedSeed>> {
+fn simulate(arguments: &CampaignArguments, seed: u64, totals: &Mutex<Totals>) -> Result<Option<FailedSeed>> {
     let directory = arguments.out.join(seed.to_string());
     let (code, output) = run_one(arguments, seed, arguments.mutant)?;
     // A run that has crashed or hung leaves none.
     if let Ok(saved) = std::fs::read(directory.join(TOTALS_FILE)) {
-        *totals.lock() += serde_json::from_slice(&saved)?;
+        totals.lock().history += serde_json::from_slice(&saved)?;
+        totals.lock().audits += serde_json::from_slice(&std::fs::read(directory.join(AUDIT_COUNTS_FILE))?)?;
     }
     if arguments.twice && code.is_some() {
         let (_, again) = run_one(arguments, seed, arguments.mutant)?;
@@ -158,14 +172,17 @@ fn run_one(
     Ok((code, std::fs::read_to_string(output)?))
 }
 
-fn print_summary(failed: &[FailedSeed], totals: HistoryTotals, ran: u64, took: f64) -> ExitCode {
+fn print_summary(failed: &[FailedSeed], totals: &Totals, ran: u64, took: f64) -> ExitCode {
     for FailedSeed { seed, kind, output } in failed.iter().take(PRINTED_FAILURES_MAX) {
         println!("{}\nreplay: cargo xtask simulate --seed {seed}   ({kind})\n", output.trim_end());
     }
     for FailedSeed { seed, kind, .. } in failed.iter().skip(PRINTED_FAILURES_MAX) {
         println!("seed {seed}: {kind}");
     }
-    println!("{totals}\n{ran} seeds in {took:.0} s: {} failed", failed.len());
+    if totals.audits.get(Case::Groups) > 0 {
+        println!("{}", totals.audits);
+    }
+    println!("{}\n{ran} seeds in {took:.0} s: {} failed", totals.history, failed.len());
     let worst = failed.iter().map(|failed| failed.kind).max();
     worst.map_or(ExitCode::SUCCESS, |kind| ExitCode::from(kind as u8))
 }

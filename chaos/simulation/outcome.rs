@@ -6,6 +6,7 @@ use std::io::{self, BufWriter};
 use std::path::Path;
 use std::time::Duration;
 
+use rivermark_oracle::accounts::{self, Audit, AuditCounts};
 use rivermark_oracle::keyspace::{self, PipelineOrder, Trial};
 use rivermark_oracle::queues::{self, Queue, QueueCounts};
 use rivermark_oracle::scans::{self, Scans};
@@ -16,6 +17,8 @@ use crate::history::HistoryTotals;
 
 /// The file that has a run's [`HistoryTotals`].
 pub const TOTALS_FILE: &str = "totals.json";
+/// The same for its [`AuditCounts`].
+pub const AUDIT_COUNTS_FILE: &str = "audit-counts.json";
 
 /// The kinds of failure, each with its own exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,6 +75,7 @@ pub struct Outcome {
     pub trials: Vec<Trial>,
     /// Empty in most seeds.
     pub queues: Vec<Queue>,
+    pub audits: Vec<Audit>,
     /// Empty unless the seed reshards.
     pub scans: Scans,
     /// How many migrations have moved their slots.
@@ -95,6 +99,7 @@ impl Outcome {
         self.trials.iter().for_each(|trial| report.add(keyspace::check(trial)));
         report.add(scans::check(&self.scans));
         self.queues.iter().for_each(|queue| report.add(queues::check(queue)));
+        self.audits.iter().for_each(|audit| report.add(accounts::check(audit).0));
         if !findings.is_empty() {
             return fail(FailureKind::Safety, format!("{}\n{report}", findings.join("\n")));
         }
@@ -111,7 +116,13 @@ impl Outcome {
         }
     }
 
-    /// Writes the history, the trials, the queues, the final state, the totals and the faults to files in a directory.
+    fn audit_counts(&self) -> AuditCounts {
+        let mut counts = AuditCounts::default();
+        self.audits.iter().for_each(|audit| counts += accounts::check(audit).1);
+        counts
+    }
+
+    /// Writes the history, the trials, the queues, the audits, the final state, the totals and the faults to files in a directory.
     pub fn save(&self, directory: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
         self.history.write(BufWriter::new(fs::File::create(directory.join("history.jsonl"))?))?;
@@ -121,6 +132,11 @@ impl Outcome {
             self.trials.iter().map(|trial| format!("trial {}\n{trial}", trial.name)).collect();
         fs::write(directory.join("trials.txt"), trials.concat())?;
         fs::write(directory.join("queues.json"), serde_json::to_vec(&self.queues)?)?;
+        fs::write(
+            directory.join("audits.txt"),
+            self.audits.iter().map(Audit::to_string).collect::<String>(),
+        )?;
+        fs::write(directory.join(AUDIT_COUNTS_FILE), serde_json::to_vec(&self.audit_counts())?)?;
         fs::write(directory.join(TOTALS_FILE), serde_json::to_vec(&self.totals)?)?;
         fs::write(directory.join("faults.txt"), self.faults.join("\n") + "\n")
     }
@@ -149,6 +165,9 @@ impl fmt::Display for Outcome {
         }?;
         if !self.queues.is_empty() {
             write!(f, "\n{}", QueueCounts::of(&self.queues))?;
+        }
+        if !self.audits.is_empty() {
+            write!(f, "\n{}", self.audit_counts())?;
         }
         if self.spec.is_resharded {
             write!(f, "\nresharding: {} migrations, {} full scans", self.migrations, self.scans.scans.len())?;

@@ -1,5 +1,6 @@
 //! Work queues under faults, in seeds of their own: they make a run much longer, because leases are held after a failover.
 
+pub mod accounts;
 pub mod backup;
 mod policies;
 
@@ -14,7 +15,7 @@ use futures_util::future::join3;
 use rivermark_cluster::{MigrationPhase, Topology};
 use rivermark_oracle::queues::{Failover, Queue};
 use rivermark_raft::{RaftRole, ReplicaStatus};
-use rivermark_types::{ShardId, Slot, Term};
+use rivermark_types::{ShardId, Slot, Term, versions};
 use rivermark_workload::{QueueOptions, Queues, Recorder};
 use tokio::time::sleep;
 
@@ -22,9 +23,10 @@ use crate::clients::SimulatedNodes;
 use crate::cluster::{ClusterSpec, Machine, POLL_INTERVAL, latest_topology};
 use crate::scenario::Scenario;
 use crate::trials::hash_tag;
+use crate::upgrade;
 
-/// These of every thousand seeds have queues. The second range also reshards.
-const SEEDS: [Range<u64>; 2] = [350..500, 760..800];
+/// These of every thousand seeds have queues. The second range also reshards, and the third upgrades.
+const SEEDS: [Range<u64>; 3] = [350..500, 760..800, 900..940];
 /// Queues run for this long before the first fault, because few leases end after it.
 pub const CALM_PERIOD: Duration = Duration::from_secs(3);
 const PAUSE_MS_MAX: u64 = 200;
@@ -33,6 +35,7 @@ const PAUSE_MS_MAX: u64 = 200;
 pub fn are_in_seed(seed: u64) -> bool {
     SEEDS.iter().any(|seeds| seeds.contains(&(seed % 1_000)))
         && Scenario::of(seed) != Some(Scenario::Rollback)
+        && upgrade::old_version(seed).is_none_or(|version| version >= versions::QUEUES)
 }
 
 pub struct SimulatedQueues {
@@ -91,6 +94,7 @@ impl SimulatedQueues {
         let leaders = self.leaders.borrow();
         let with_failovers = |(number, queue): (usize, Queue)| Queue {
             failovers: leaders[number % leaders.len()].failovers.clone(),
+            is_upgraded: self.spec.version < versions::ACCOUNTS,
             ..queue
         };
         (0..).zip(self.workload.recorded()).map(with_failovers).collect()

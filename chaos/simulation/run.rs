@@ -26,7 +26,7 @@ use crate::nemesis::Nemesis;
 use crate::operator::ReplicaMover;
 use crate::outcome::{Failure, FailureKind, Outcome};
 use crate::plan::Plan;
-use crate::queues::{self, SimulatedQueues};
+use crate::queues::{self, SimulatedQueues, accounts::Audits};
 use crate::resharding::scans::Scanner;
 use crate::resharding::{Resharder, pipelines};
 use crate::scenario::Scenario;
@@ -71,6 +71,7 @@ struct Shared {
     history_began: Cell<Duration>,
     trials: RefCell<Option<Rc<Trials>>>,
     queues: RefCell<Option<Rc<SimulatedQueues>>>,
+    audits: Audits,
     scanner: RefCell<Option<Rc<Scanner>>>,
     observation: RefCell<Option<Observation>>,
     /// Nodes that should be down at the end.
@@ -100,6 +101,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         history_began: Cell::default(),
         trials: RefCell::default(),
         queues: RefCell::default(),
+        audits: Audits::default(),
         scanner: RefCell::default(),
         observation: RefCell::default(),
         down: RefCell::default(),
@@ -134,6 +136,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         history,
         trials,
         queues,
+        audits: shared.audits.recorded(),
         scans: shared.scanner.take().map(|scanner| scanner.recorded()).unwrap_or_default(),
         migrations: world.migration_log.switched(),
         observation,
@@ -253,6 +256,7 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
         let found = queues.await??;
         shared.findings.borrow_mut().extend(found);
     }
+    shared.audits.settle().await?;
     let found = [
         users::check(nodes, &limited_users).await?,
         idempotence::check(&copies).await?,
@@ -270,12 +274,14 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     run_final_checks(&shared, &trials, backups.as_deref()).await
 }
 
-/// Starts the queues if the seed has some, and lets them work for a while. Their task ends once they are drained.
+/// Starts the audits and queues that the seed has, and lets them work for a while. The queues' task ends once they are drained.
 async fn start_queues(
     shared: &Rc<Shared>,
     recorder: &Arc<Recorder>,
 ) -> Option<JoinHandle<anyhow::Result<Vec<String>>>> {
     let (shared, Plan { spec, seed, .. }) = (Rc::clone(shared), shared.plan);
+    let watching = Rc::clone(&shared);
+    shared.audits.start(recorder, spec, seed, move || watching.stage.get() == Stage::Ending).await;
     let queues = queues::are_in_seed(seed).then(|| Rc::new(SimulatedQueues::new(recorder, spec, seed)))?;
     shared.queues.replace(Some(Rc::clone(&queues)));
     let task =
@@ -294,7 +300,8 @@ async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Bac
     trials.settle().await?;
     final_checks::check_invariants(&shared.machines, "after the repair");
     if let Some(backups) = backups {
-        let found = backups.check(&shared.recorded_queues(), &shared.machines).await?;
+        let found =
+            backups.check(&shared.recorded_queues(), &shared.audits.recorded(), &shared.machines).await?;
         shared.findings.borrow_mut().extend(found);
     }
     let tags = hash_tags(&latest_topology(&shared.machines));

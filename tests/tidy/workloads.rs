@@ -19,6 +19,7 @@ const EXCUSED: &[(&str, &str)] = &[
 const WORKLOADS: &[&str] = &[
     "crates/tools/workload/src/commands.rs",
     "crates/tools/workload/src/actor.rs",
+    "crates/tools/workload/src/accounts/choices.rs",
     "crates/tools/workload/src/queues/wire.rs",
     "chaos/simulation/queues/policies.rs",
     "chaos/simulation/trials/wire.rs",

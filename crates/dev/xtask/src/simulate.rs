@@ -18,6 +18,8 @@ const DIRECT_GETRANDOM: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
 /// scenario that those lack, three with work queues, five that reshard, and two upgrades. They are two steps, because one would approach its timeout while the other tests take the CPU.
 const SEEDS: [&str; 2] =
     ["1,4,6,7,8,9,11,12,13,14,658,662,850", "15,16,17,18,19,21,26,31,36,38,41,46,355,363,660,668,853"];
+/// Audits with backups, without them and with resharding, and work queues during an upgrade.
+const ACCOUNT_SEEDS: &str = "507,502,705,900";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
@@ -145,6 +147,7 @@ pub fn steps() -> Vec<(String, Vec<String>)> {
         step("simulation repeats", &["--twice", "--seeds", "1"]),
         step("simulation of seeds", &["--only", SEEDS[0]]),
         step("simulation of more seeds", &["--only", SEEDS[1]]),
+        step("simulation of accounts", &["--every-case", "--only", ACCOUNT_SEEDS]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];
     steps.extend(MUTANTS.map(|(mutant, first, stride)| {

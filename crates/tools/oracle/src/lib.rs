@@ -11,6 +11,7 @@
 //!
 //! The crate knows nothing of Raft, RESP or the server.
 
+pub mod accounts;
 pub mod builder;
 mod call;
 mod chain;

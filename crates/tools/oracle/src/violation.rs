@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::call::Call;
 
 /// The invariants. Those up to `WholeTransactions` have their own files in `invariants/`. `keyspace/` decides the next five
-/// together, `scans.rs` the last, and `queues/` the rest.
+/// together, `scans.rs` the last, `accounts/` the two before it, and `queues/` the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Invariant {
@@ -40,6 +40,8 @@ pub enum Invariant {
     WithinLimits,
     RetentionExact,
     LossesCounted,
+    AccountExact,
+    JobOwned,
     ScanComplete,
 }
 
@@ -49,7 +51,7 @@ pub struct Violation {
     pub invariant: Invariant,
     /// What happened, for readers who have the history at hand.
     pub message: String,
-    /// The indexes of the invocations concerned, among the history's events, the trial's requests or the scans, or the
+    /// The indexes of the invocations concerned, among the history's events, the trial's requests or the scans or an audit's steps, or the
     /// numbers of the queue's calls.
     pub events: Vec<usize>,
 }

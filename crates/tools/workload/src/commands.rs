@@ -1,6 +1,7 @@
 //! Translates history operations into commands, and server replies into history replies.
 
 use rivermark_oracle::Operation;
+use rivermark_oracle::accounts::Account;
 use rivermark_oracle::observation::FinalPending;
 use rivermark_oracle::operation::{
     ClaimForm, Cursor, Delivery, Entry, GroupFrom, Idempotence, ReadFrom, Reply, Wait,
@@ -177,6 +178,20 @@ pub fn id(wire: &Wire) -> Option<EntryId> {
 /// The value that follows a name in a flat list of names and values.
 pub fn field<'a>(list: &'a Wire, name: &str) -> Option<&'a Wire> {
     list.items().chunks_exact(2).find(|pair| pair[0].text().as_deref() == Some(name)).map(|pair| &pair[1])
+}
+
+/// Interprets the reply to XINFO POLICY with ACCOUNT.
+pub fn account(wire: &Wire) -> Option<Account> {
+    let number =
+        |name| if let Wire::Integer(value) = field(wire, name)? { u64::try_from(*value).ok() } else { None };
+    Some(Account {
+        offered: number("offered")?,
+        acknowledged: number("acknowledged")?,
+        open: number("open")?,
+        dead_lettered: number("dead-lettered")?,
+        discarded: number("discarded")?,
+        lost: number("lost")?,
+    })
 }
 
 /// Interprets a row in the reply to XPENDING with a range.

@@ -1,7 +1,9 @@
 //! The workload that the simulation and chaos runs share: clients that record what they send and receive for the oracle.
 //!
-//! Start at [`Actor`], or at [`Queues`] for streams with policies. Each program provides its network as [`Nodes`].
+//! Start at [`Actor`], at [`Queues`] for streams with policies, or at [`Auditor`] for accounts.
+//! Each program provides its network as [`Nodes`].
 
+mod accounts;
 mod actor;
 mod client;
 pub mod commands;
@@ -10,6 +12,7 @@ mod queues;
 mod recorder;
 mod transaction;
 
+pub use accounts::{AUDITED_GROUPS, Auditor};
 pub use actor::{Actor, GROUP, Workload, drain};
 pub use client::Client;
 pub use connection::{Connection, Nodes};

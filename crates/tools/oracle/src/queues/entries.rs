@@ -19,8 +19,9 @@ const COMPARED_MAX: usize = 300;
 
 pub fn check(stream: &StreamEvidence<'_>, groups: &[GroupEvidence<'_>]) -> Vec<Violation> {
     let queue = stream.queue;
-    let may_add_again =
-        queue.retention != Retention::Forever && groups.iter().any(|group| !group.redrives.is_empty());
+    let may_add_again = queue.is_upgraded
+        && queue.retention != Retention::Forever
+        && groups.iter().any(|group| !group.redrives.is_empty());
     let (mut found, mut acknowledged) = (Vec::new(), BTreeMap::new());
     for (payload, ids) in &stream.ids {
         let Some(adds) = stream.adds.get(payload) else {
@@ -61,8 +62,12 @@ fn untimely(stream: &StreamEvidence<'_>, call: &Call, id: EntryId, payload: &str
             &format!("{id} appeared before it was due"),
         ));
     }
+    // The holder of a lease gets the group's copy of a trimmed job.
+    let may_be_copy = !call.takes_free_entries()
+        && queue.groups.get(&call.group).is_some_and(|policy| policy.dead_letter.is_some());
     // After an outage, a delayed entry can be too old when it is appended, and stays for one more batch.
     if matches!(adds[0].request, Request::Add { due_ms: None, .. })
+        && !may_be_copy
         && is_expired(stream, id, stream.clock.floor(call))
     {
         return Some(queue.violation(

@@ -44,8 +44,11 @@ impl<'a> StreamEvidence<'a> {
 
     /// Whether something may have removed the entry before it was finished.
     pub fn may_lose(&self, id: EntryId) -> bool {
+        self.trims_unfinished() || self.deletes.contains_key(&id)
+    }
+
+    pub fn trims_unfinished(&self) -> bool {
         matches!(self.queue.retention, Retention::AgeSeconds(_) | Retention::Bytes(_))
-            || self.deletes.contains_key(&id)
     }
 }
 
@@ -68,12 +71,19 @@ pub struct EntryCalls<'a> {
     pub nacks: Vec<&'a Call>,
     /// Heartbeats that succeeded, or got no reply. They also take a waiting entry.
     pub renewals: Vec<&'a Call>,
+    /// The grants that have certainly raised its delivery count.
+    pub deliveries: Vec<&'a Call>,
 }
 
 impl EntryCalls<'_> {
-    /// The grants that raised its delivery count.
-    pub fn deliveries(&self) -> impl Iterator<Item = &&Call> {
-        self.grants.iter().filter(|grant| grant.source().is_some())
+    /// A history read counts only once BACKOFF has passed.
+    fn is_counted(&self, grant: &Call, clock: &ShardClock, wait_ms: u64) -> bool {
+        let others = self.grants.iter().chain(&self.renewals);
+        let mut earlier = others.filter(|call| call.number != grant.number && !grant.precedes(call));
+        grant.takes_free_entries()
+            || (grant.source().is_some()
+                && (wait_ms == 0
+                    || earlier.all(|call| clock.ceiling(call).saturating_add(wait_ms) <= clock.floor(grant))))
     }
 }
 
@@ -105,6 +115,11 @@ impl<'a> GroupEvidence<'a> {
         let mut group =
             Self { stream, name, policy, calls, entries, redrives, unknown_takes, consumers, open_until_ns };
         stream.queue.calls.iter().filter(|call| call.group == name).for_each(|call| group.add(call));
+        let wait_ms = policy.backoff_ms.iter().copied().max().unwrap_or_default();
+        for entry in group.entries.values_mut() {
+            let counted = entry.grants.iter().filter(|grant| entry.is_counted(grant, &stream.clock, wait_ms));
+            entry.deliveries = counted.copied().collect();
+        }
         group
     }
 
@@ -147,6 +162,17 @@ impl<'a> GroupEvidence<'a> {
 
     pub fn last(&self) -> Option<&'a FinalGroup> {
         self.stream.queue.last.as_ref()?.groups.get(self.name)
+    }
+
+    /// Whether an entry may have ended without an ack and without a dead letter.
+    pub fn may_lose(&self, id: EntryId) -> bool {
+        let is_owned =
+            self.keeps_trimmed() && self.entries.get(&id).is_some_and(|entry| !entry.grants.is_empty());
+        if is_owned { self.stream.deletes.contains_key(&id) } else { self.stream.may_lose(id) }
+    }
+
+    pub fn keeps_trimmed(&self) -> bool {
+        self.policy.dead_letter.is_some() && !self.stream.queue.is_upgraded
     }
 
     /// The XGROUP DELCONSUMER calls for a consumer.

@@ -97,7 +97,7 @@ fn objection(
 /// The shortest step of BACKOFF that can apply between two grants.
 fn shortest_wait_ms(group: &GroupEvidence<'_>, entry: &EntryCalls<'_>, first: &Call, second: &Call) -> u64 {
     let delivered =
-        entry.deliveries().filter(|call| call.number == first.number || call.precedes(first)).count();
+        entry.deliveries.iter().filter(|call| call.number == first.number || call.precedes(first)).count();
     let undone =
         entry.nacks.iter().filter(|nack| nack.is_nack(NackMode::Silent) && !second.precedes(nack)).count();
     let may_be_reset = group.redrives.iter().any(|call| call.fits_between(entry.grants[0], second));

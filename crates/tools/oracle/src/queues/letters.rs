@@ -40,17 +40,28 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
     found
 }
 
-/// Deliveries beyond MAXDELIVER, or after XNACK FATAL.
+/// Deliveries beyond MAXDELIVER or after XNACK FATAL, and last attempts that share their reply.
 fn not_given_up(group: &GroupEvidence<'_>, id: EntryId, entry: &EntryCalls<'_>) -> Option<Violation> {
-    let (first, last) = (entry.grants.first()?, entry.deliveries().max_by_key(|call| call.ended_ns)?);
+    let takes = entry.grants.iter().filter(|grant| grant.source().is_some());
+    let (first, last) = (entry.grants.first()?, takes.max_by_key(|call| call.ended_ns)?);
     if group.redrives.iter().any(|redrive| redrive.fits_between(first, last)) {
         return None;
     }
     let max = group.policy.max_deliver;
     if max > 0 && least_count(entry) > max {
         let what =
-            format!("{id} was delivered {} times, although MAXDELIVER is {max}", entry.deliveries().count());
+            format!("{id} was delivered {} times, although MAXDELIVER is {max}", entry.deliveries.len());
         return Some(group.violation(Invariant::OneLetter, &[last], &what));
+    }
+    let is_last_attempt = max > 0
+        && least_count(entry) == max
+        && entry.deliveries.iter().all(|call| call.number == last.number || call.precedes(last));
+    if is_last_attempt && last.granted().count() > 1 && !group.stream.queue.is_upgraded {
+        return Some(group.violation(
+            Invariant::WithinLimits,
+            &[last],
+            &format!("the last attempt of {id} did not come alone"),
+        ));
     }
     let fatal = entry.nacks.iter().find(|nack| nack.is_nack(NackMode::Fatal) && nack.affected_all())?;
     // Without DEADLETTER it rests, until a heartbeat takes it or another XNACK changes its mind.
@@ -68,7 +79,7 @@ fn not_given_up(group: &GroupEvidence<'_>, id: EntryId, entry: &EntryCalls<'_>) 
 
 fn least_count(entry: &EntryCalls<'_>) -> u64 {
     let undone = entry.nacks.iter().filter(|nack| nack.is_nack(NackMode::Silent)).count();
-    entry.deliveries().count().saturating_sub(undone) as u64
+    entry.deliveries.len().saturating_sub(undone) as u64
 }
 
 fn must_be_letter(group: &GroupEvidence<'_>, id: EntryId, entry: &EntryCalls<'_>) -> bool {
@@ -76,7 +87,7 @@ fn must_be_letter(group: &GroupEvidence<'_>, id: EntryId, entry: &EntryCalls<'_>
     let is_exhausted = entry.acks.is_empty() && (1..=least_count(entry)).contains(&group.policy.max_deliver);
     (is_fatal || is_exhausted)
         && group.policy.dead_letter.is_some()
-        && !group.stream.may_lose(id)
+        && !group.may_lose(id)
         && group
             .redrives
             .iter()
@@ -89,13 +100,17 @@ fn defect(group: &GroupEvidence<'_>, last: &FinalGroup, letter: &Letter) -> Opti
     let stream = group.stream;
     // An entry whose XADD and reads all lost their replies is known only from its letter.
     let is_original = match stream.ids.get(&*letter.payload) {
-        Some(ids) => ids.contains(&letter.id) || !group.redrives.is_empty(),
+        Some(ids) => ids.contains(&letter.id) || (stream.queue.is_upgraded && !group.redrives.is_empty()),
         None => stream.adds.contains_key(&*letter.payload),
     };
     let most_count = (entry.grants.len() + entry.renewals.len() + group.unknown_takes.len()) as u64;
     let has_reason = match &*letter.reason {
         "fatal" => entry.nacks.iter().any(|nack| nack.is_nack(NackMode::Fatal)),
         "max-deliver" => (1..=most_count.min(letter.deliveries)).contains(&group.policy.max_deliver),
+        "trimmed" => {
+            let mut left = stream.queue.last.iter().flat_map(|last| &last.entries);
+            stream.trims_unfinished() && most_count > 0 && left.all(|entry| entry.id != letter.id)
+        }
         _ => false,
     };
     match () {

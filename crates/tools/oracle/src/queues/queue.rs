@@ -6,6 +6,7 @@ use std::fmt;
 use rivermark_types::EntryId;
 use serde::Serialize;
 
+use crate::accounts::Account;
 use crate::id_text;
 use crate::operation::{ClaimForm, Delivery, Entry, Reply, Wait};
 use crate::violation::{Invariant, Violation};
@@ -21,6 +22,8 @@ pub struct Queue {
     pub calls: Vec<Call>,
     /// Some of the leader changes of its shard, in order.
     pub failovers: Vec<Failover>,
+    /// Whether the cluster began at version 8, at which groups have no accounts and do not own their jobs.
+    pub is_upgraded: bool,
     /// `None` if the run did not get that far.
     pub last: Option<FinalQueue>,
 }
@@ -159,6 +162,7 @@ pub struct FinalGroup {
     pub owed: u64,
     pub lost: u64,
     pub missed: u64,
+    pub account: Option<Account>,
 }
 
 #[derive(Clone, Debug, Serialize)]

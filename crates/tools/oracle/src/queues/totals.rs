@@ -1,11 +1,11 @@
-//! `delivered_at_least_once` under a policy, and `losses_counted`: in the end, every entry is accounted for in every group.
+//! `delivered_at_least_once` under a policy, `losses_counted` and `account_exact`: in the end, every entry is accounted for in every group.
 
 use std::collections::BTreeSet;
 
 use rivermark_types::EntryId;
 
 use super::evidence::GroupEvidence;
-use super::queue::{FinalGroup, NackMode, Request, Retention};
+use super::queue::{FinalGroup, NackMode, Request};
 use crate::violation::{Invariant, Violation};
 
 pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
@@ -25,9 +25,9 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
     let is_settled = |id: &EntryId| {
         kept.contains(id)
             || group.entries.get(id).is_some_and(|entry| !entry.acks.is_empty())
-            || (group.stream.may_lose(*id) && !present.contains(id))
+            || (group.may_lose(*id) && !present.contains(id))
     };
-    // By payload, because REDRIVE may add an entry again under a new id.
+    // By payload, because at version 8 REDRIVE may add an entry again under a new id.
     for (payload, ids) in &group.stream.ids {
         if !ids.iter().any(is_settled) && !letters.contains(payload) {
             report(format!("{payload:?} with the ids {ids:?} was neither acked nor given up"));
@@ -36,15 +36,49 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
     found.extend(
         miscount(group, last, queue.added).map(|what| group.violation(Invariant::LossesCounted, &[], &what)),
     );
+    found.extend(
+        wrong_account(group, last, queue.added)
+            .map(|what| group.violation(Invariant::AccountExact, &[], &what)),
+    );
     found
+}
+
+/// Each number is exact unless replies were lost, or a cancellation may have come too late.
+fn wrong_account(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Option<String> {
+    let (account, stream) = (last.account?, group.stream);
+    let acks = group.calls.iter().filter(|call| matches!(call.request, Request::Ack { .. }));
+    let acked =
+        acks.map(|ack| ack.affected()).fold((0, 0), |sums, (least, most)| (sums.0 + least, sums.1 + most));
+    let (offered, open) =
+        (added + last.dead_lettered.saturating_sub(last.letters.len() as u64), last.pending.len() as u64);
+    let lost_max = match () {
+        () if !stream.trims_unfinished() => 0,
+        () if group.keeps_trimmed() => last.missed,
+        () => last.missed + last.lost,
+    };
+    let bounds = [
+        ("offered", account.offered, (offered, offered)),
+        ("acknowledged", account.acknowledged, acked),
+        ("dead-lettered", account.dead_lettered, (last.dead_lettered, last.dead_lettered)),
+        ("discarded", account.discarded, (0, stream.deletes.len() as u64)),
+        ("lost", account.lost, (0, lost_max)),
+    ];
+    if !account.is_balanced() || account.open != open {
+        return Some(format!("{account:?} does not balance with {open} open entries"));
+    }
+    bounds.into_iter().find_map(|(name, number, (least, most))| {
+        // The account has begun during the run.
+        let least = if stream.queue.is_upgraded { 0 } else { least };
+        (!(least..=most).contains(&number))
+            .then(|| format!("{name} must be {least} to {most} in {account:?}"))
+    })
 }
 
 /// The counts are exact unless replies were lost.
 fn miscount(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Option<String> {
     let FinalGroup { lost, missed, dead_lettered, .. } = *last;
     let stream = group.stream;
-    let is_lossless = matches!(stream.queue.retention, Retention::Forever | Retention::UntilAcked);
-    if is_lossless && lost + missed > stream.deletes.len() as u64 {
+    if !stream.trims_unfinished() && lost + missed > stream.deletes.len() as u64 {
         return Some(format!(
             "lost is {lost} and missed is {missed}, but only {} entries were deleted",
             stream.deletes.len()

@@ -1,6 +1,7 @@
 //! Tests of the checkers: correct histories pass, and each kind of violation that is injected into a correct history is
 //! detected by its invariant.
 
+mod accounts;
 mod choices;
 mod examples;
 mod exhaustive;

@@ -5,6 +5,7 @@
 //! number. The reply `?` is none.
 
 use rivermark_oracle::Reply;
+use rivermark_oracle::accounts::Account;
 use rivermark_oracle::operation::{ClaimForm, Delivery, Entry, Wait};
 use rivermark_oracle::queues::{
     Call, Failover, FinalGroup, FinalQueue, Letter, NackMode, Policy, Queue, Request, Source,
@@ -21,7 +22,13 @@ fn entry(ms: u64) -> Entry {
     Entry { id: id(ms), payload: ms.to_string() }
 }
 
-fn numbers(text: &str) -> Vec<u64> {
+/// From the six numbers in the order of XINFO POLICY.
+pub fn account(numbers: &[u64]) -> Option<Account> {
+    let &[offered, acknowledged, open, dead_lettered, discarded, lost] = numbers else { return None };
+    Some(Account { offered, acknowledged, open, dead_lettered, discarded, lost })
+}
+
+pub fn numbers(text: &str) -> Vec<u64> {
     text.split_whitespace().filter_map(|word| word.parse().ok()).collect()
 }
 
@@ -124,7 +131,7 @@ pub fn final_state(text: &str) -> FinalQueue {
     let list =
         |name: &str| numbers(text.split(", ").find_map(|part| part.strip_prefix(name)).unwrap_or_default());
     let number = |name: &str| list(name).first().copied().unwrap_or_default();
-    let letters = ["max-deliver", "fatal"].into_iter().flat_map(|reason| {
+    let letters = ["max-deliver", "fatal", "trimmed"].into_iter().flat_map(|reason| {
         list(reason).into_iter().map(|ms| Letter {
             id: id(ms),
             payload: ms.to_string(),
@@ -139,6 +146,7 @@ pub fn final_state(text: &str) -> FinalQueue {
         owed: number("owed"),
         lost: number("lost"),
         missed: number("missed"),
+        account: account(&list("account")),
     };
     let entries = list("entries").into_iter().map(entry).collect();
     FinalQueue { entries, added: number("added"), groups: [(GROUP.to_owned(), group)].into() }

@@ -195,7 +195,10 @@ fn an_entry_is_given_up_in_time() {
     assert_all(
         &with_letters(),
         &[
-            ("1100 a history => 1; 1100 a history => 1", &[OneLetter]),
+            ("1500 a history => 1; 2000 a history => 1", &[OneLetter]),
+            ("1050 a history => 1; 1100 a history => 1", &[]),
+            ("1100 a fail 1; 1200 b read => 1 2", &[WithinLimits]),
+            ("1100 a silent 1; 1200 b read => 1 2", &[]),
             ("1100 a silent 1; 1100 a read => 1; 1100 a history => 1", &[]),
             ("1100 a fatal 1; 5000 b read => 1", &[OneLetter]),
             ("1100 a fatal 1 => ?; 5000 b read => 1", &[]),
@@ -226,6 +229,26 @@ fn every_entry_is_acked_or_becomes_one_letter() {
         let mut queue = queue(&with_letters(), &format!("1 p add 1; 1000 a read => 1; {script}"));
         queue.last = Some(final_state(&format!("entries 1, added 1, {last}")));
         assert_finds(&queue, expected, &format!("{script} with {last}"));
+    }
+}
+
+#[test]
+fn a_trimmed_job_becomes_a_dead_letter_from_version_9_on() {
+    let age = Retention::AgeSeconds(2);
+    for (retention, is_upgraded, last, expected) in [
+        (age, false, "trimmed 1, dead-lettered 1, account 1 0 0 1 0 0", &[][..]),
+        (age, false, "trimmed 1, dead-lettered 1, account 1 1 0 0 0 0", &[AccountExact]),
+        (age, false, "trimmed 1, dead-lettered 1, account 0 0 0 0 0 0", &[AccountExact]),
+        (age, true, "trimmed 1, dead-lettered 1, account 0 0 0 0 0 0", &[]),
+        (age, false, "lost 1, account 1 0 0 0 0 1", &[DeliveredAtLeastOnce, AccountExact]),
+        (age, true, "lost 1, account 1 0 0 0 0 1", &[]),
+        (age, true, "lost 1, account 1 0 0 0 0 0", &[AccountExact]),
+        (Retention::UntilAcked, false, "trimmed 1, dead-lettered 1", &[OneLetter]),
+    ] {
+        let calls = queue(&with_letters(), "1 p add 1; 1000 a read => 1; 4000 p range");
+        let queue =
+            Queue { retention, is_upgraded, last: Some(final_state(&format!("added 1, {last}"))), ..calls };
+        assert_finds(&queue, expected, last);
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::client::QueueClient;
 use super::plans::IDLE_GROUP;
 use super::wire;
-use crate::commands::{field, id};
+use crate::commands::{account, field, id};
 
 /// A run may end with a few leader changes, after each of which leases are held for 15 s. The oracle reports what is left.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -101,7 +101,11 @@ async fn observe(client: &mut QueueClient) -> Result<FinalQueue> {
         let [dead_lettered, owed, lost, missed] =
             ["dead-lettered", "owed", "lost", "missed"].map(|name| number(&info, name));
         let (dead_lettered, owed, lost, missed) = (dead_lettered?, owed?, lost?, missed?);
-        last.groups.insert(group.clone(), FinalGroup { pending, letters, dead_lettered, owed, lost, missed });
+        let account = account(&client.ask(&["XINFO", "POLICY", key, group, "ACCOUNT"]).await?);
+        last.groups.insert(
+            group.clone(),
+            FinalGroup { pending, letters, dead_lettered, owed, lost, missed, account },
+        );
     }
     Ok(last)
 }

@@ -1,0 +1,180 @@
+//! What is recorded of an audit.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use rivermark_types::EntryId;
+use serde::Serialize;
+
+/// A stream that begins empty, and keeps its groups. A group is named by its index, and a payload is a unique number.
+#[derive(Clone, Debug, Default)]
+pub struct Audit {
+    /// The names that the stream has had, in order.
+    pub keys: Vec<String>,
+    pub steps: Vec<Step>,
+    /// Those of all groups after the last step, when none is in transit. `None` if the run did not get that far.
+    pub dead_letters: Option<Vec<DeadLetter>>,
+}
+
+/// What led from the previous view to this one.
+#[derive(Clone, Debug)]
+pub struct Step {
+    /// When the view arrived.
+    pub time_ns: u64,
+    /// For messages.
+    pub command: String,
+    pub action: Action,
+    pub certainty: Certainty,
+    pub view: View,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Certainty {
+    /// Nothing but the action lies between the views.
+    Isolated,
+    /// Timers may have run too, but their order with the action does not matter.
+    WithTimers,
+    /// The action was applied, but its reply was lost. Timers may have run before and after it.
+    ReplyLost,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum References {
+    Keep,
+    /// DELREF.
+    Drop,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Nothing, or a command that offers and removes nothing itself, such as XNACK or a change of a policy.
+    Other,
+    Add {
+        payload: u64,
+        trims: bool,
+    },
+    /// An XADD that got the error `FULL`.
+    Full,
+    Trim(References),
+    Delete(EntryId, References),
+    /// XREADGROUP with `>`. `delivered` is `None` without a reply.
+    Read {
+        group: usize,
+        is_noack: bool,
+        delivered: Option<Vec<EntryId>>,
+    },
+    Ack {
+        group: usize,
+        ids: Vec<EntryId>,
+    },
+    /// XCLAIM with FORCE, which a limit may keep from taking the entry.
+    ForceClaim {
+        group: usize,
+        id: EntryId,
+    },
+    ForceNack {
+        group: usize,
+        id: EntryId,
+    },
+    SetId {
+        group: usize,
+    },
+    DeleteConsumer {
+        group: usize,
+        consumer: String,
+    },
+    /// These jobs may arrive from now on. If it `may_repeat`, a COUNT has got no reply, and may take any others at any time.
+    Redrive {
+        group: usize,
+        jobs: Vec<EntryId>,
+        may_repeat: bool,
+    },
+    /// XDEL of one dead letter.
+    Discard {
+        group: usize,
+        job: EntryId,
+    },
+    Rename,
+    Dump,
+    /// RESTORE of the last dump.
+    Restore,
+    BeginImport,
+    EndImport,
+}
+
+/// The state at one instant.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct View {
+    /// With their payloads, as are the delayed ones.
+    pub entries: BTreeMap<EntryId, u64>,
+    pub delayed: BTreeMap<EntryId, u64>,
+    pub has_retain_age: bool,
+    pub has_retain_bytes: bool,
+    pub has_full_error: bool,
+    pub groups: Vec<GroupView>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupView {
+    pub ownership: Ownership,
+    pub cursor: EntryId,
+    /// With their consumers, which may be empty.
+    pub pending: BTreeMap<EntryId, String>,
+    pub account: Account,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Ownership {
+    #[default]
+    NoPolicy,
+    Policy,
+    DeadLetter,
+}
+
+/// The reply to `XINFO POLICY key group ACCOUNT`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Account {
+    pub offered: u64,
+    pub acknowledged: u64,
+    pub open: u64,
+    pub dead_lettered: u64,
+    pub discarded: u64,
+    pub lost: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct DeadLetter {
+    pub group: usize,
+    pub job: EntryId,
+    pub payload: u64,
+}
+
+impl Account {
+    pub fn is_balanced(&self) -> bool {
+        let parts = [self.acknowledged, self.open, self.dead_lettered, self.discarded, self.lost];
+        parts.into_iter().try_fold(0, u64::checked_add) == Some(self.offered)
+    }
+
+    /// Whether it can be a later state of the same account.
+    pub fn can_follow(&self, earlier: &Self) -> bool {
+        let totals = |of: &Self| [of.offered, of.acknowledged, of.dead_lettered, of.discarded, of.lost];
+        self.is_balanced() && totals(self).into_iter().zip(totals(earlier)).all(|(now, then)| now >= then)
+    }
+}
+
+impl Action {
+    /// Whether it replaces the accounts, so that their totals may fall.
+    pub fn resets_accounts(&self) -> bool {
+        matches!(self, Self::Restore | Self::BeginImport | Self::EndImport)
+    }
+}
+
+impl fmt::Display for Audit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "audit {:?}", self.keys)?;
+        for (number, step) in self.steps.iter().enumerate() {
+            writeln!(f, "{number} {step:?}")?;
+        }
+        writeln!(f, "{:?}", self.dead_letters)
+    }
+}

@@ -1,0 +1,361 @@
+//! The books of one group. They follow every offer by its id, where the server has only counters.
+//!
+//! Views say *when* an offer has ended, so the books need no clock. *How* it has ended follows from what the client did to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+
+use rivermark_types::EntryId;
+
+use super::audit::{Account, Action, Certainty, GroupView, Ownership, References, Step, View};
+use super::counts::{AuditCounts, Case};
+use crate::violation::Invariant;
+
+pub type Checked = Result<(), (Invariant, String)>;
+
+/// One step, with what it did to the stream.
+pub struct Change<'a> {
+    pub step: &'a Step,
+    pub before: &'a View,
+    /// Also delayed entries that came and went between the views.
+    pub appended: Vec<EntryId>,
+    pub deleted: Option<EntryId>,
+    pub trimmed: Vec<EntryId>,
+    pub is_importing: bool,
+    pub may_trim_unfinished: bool,
+    /// Whether RETAIN-AGE or RETAIN-BYTES can have run.
+    pub has_retention: bool,
+}
+
+/// Where the fields of a pending job are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Job {
+    InStream,
+    Redriven,
+    /// Trimmed while the group had a DEADLETTER.
+    Kept,
+    Trimmed,
+    Deleted,
+}
+
+/// The part of the books that a RESTORE takes back.
+#[derive(Clone, Default)]
+struct Offers {
+    undelivered: BTreeSet<EntryId>,
+    pending: BTreeMap<EntryId, Job>,
+    account: Account,
+}
+
+#[derive(Default)]
+pub struct Book {
+    group: usize,
+    ownership: Ownership,
+    offers: Offers,
+    dumped: Offers,
+    /// How many dead letters each job that was ever pending must have.
+    dead_letters: BTreeMap<EntryId, i64>,
+    /// Jobs that a REDRIVE may have sent, and that have not arrived.
+    redriving: Vec<EntryId>,
+    has_stray_redrive: bool,
+    /// Jobs for which the order of a command and a timer matters, and is not known.
+    in_doubt: BTreeSet<EntryId>,
+    is_step_in_doubt: bool,
+    pub counts: AuditCounts,
+}
+
+impl Book {
+    pub fn new(group: usize) -> Self {
+        Self { group, ..Self::default() }
+    }
+
+    pub fn has_copy(&self, id: EntryId) -> bool {
+        matches!(self.offers.pending.get(&id), Some(Job::Redriven | Job::Kept))
+    }
+
+    /// Books a step, and compares the result with the server's account.
+    pub fn follow(&mut self, change: &Change<'_>) -> Checked {
+        let (step, view) = (change.step, &change.step.view.groups[self.group]);
+        let ownership = if change.is_importing { Ownership::NoPolicy } else { view.ownership };
+        self.note_races(change, ownership);
+        if std::mem::replace(&mut self.ownership, ownership) != ownership {
+            self.counts.note(Case::OwnershipChanged);
+        }
+        match step.action {
+            Action::Dump => self.dumped = self.offers.clone(),
+            Action::Restore => self.offers = self.dumped.clone(),
+            _ => {}
+        }
+        let earlier = self.offers.account;
+        for id in &change.appended {
+            self.offers.undelivered.insert(*id);
+            self.book(Case::Added);
+        }
+        self.act(change, view)?;
+        self.remove_entries(change)?;
+        if step.certainty != Certainty::Isolated {
+            self.receive_redriven(view);
+        }
+        self.end_vanished(change, view)?;
+        self.compare(change, view, &earlier)
+    }
+
+    /// The books assume that an action came before the timers. Without its reply, that may be wrong.
+    fn note_races(&mut self, change: &Change<'_>, ownership: Ownership) {
+        let has_timers = change.has_retention
+            || !change.before.delayed.is_empty()
+            || !self.redriving.is_empty()
+            || [self.ownership, ownership] != [Ownership::NoPolicy; 2];
+        self.is_step_in_doubt = change.step.certainty == Certainty::ReplyLost && has_timers;
+        if !self.is_step_in_doubt {
+            return;
+        }
+        // In these cases, the other order would not show in the account at once.
+        if change.step.action.resets_accounts() {
+            self.in_doubt.extend(self.offers.pending.keys().chain(&self.redriving));
+        }
+        if ownership != self.ownership {
+            self.in_doubt.extend(&change.trimmed);
+        }
+        self.in_doubt.extend(change.deleted);
+    }
+
+    fn act(&mut self, change: &Change<'_>, view: &GroupView) -> Checked {
+        let own = self.group;
+        match &change.step.action {
+            Action::Read { group, is_noack, delivered } if *group == own => {
+                return self.read(view.cursor, *is_noack, delivered.as_deref());
+            }
+            Action::Ack { group, ids } if *group == own => {
+                ids.iter().for_each(|id| self.end(*id, Case::Acked))
+            }
+            Action::ForceClaim { id, .. } if !view.pending.contains_key(id) => {}
+            Action::ForceClaim { group, id } | Action::ForceNack { group, id } if *group == own => {
+                let exists = change.before.entries.contains_key(id) || change.appended.contains(id);
+                if exists && !self.offers.pending.contains_key(id) {
+                    self.book(Case::Forced);
+                    self.offers.pending.insert(*id, Job::InStream);
+                }
+            }
+            Action::SetId { group } if *group == own => {
+                let entries = change.before.entries.keys().chain(&change.appended);
+                let ahead: BTreeSet<EntryId> = entries.copied().filter(|id| *id > view.cursor).collect();
+                for id in take(&mut self.offers.undelivered).symmetric_difference(&ahead) {
+                    self.book(if ahead.contains(id) { Case::MovedBack } else { Case::Skipped });
+                }
+                self.offers.undelivered = ahead;
+            }
+            Action::DeleteConsumer { group, consumer }
+                if *group == own && self.ownership == Ownership::NoPolicy =>
+            {
+                let held = change.before.groups[own].pending.iter().filter(|(_, holder)| *holder == consumer);
+                held.for_each(|(id, _)| self.end(*id, Case::ConsumerDeleted));
+            }
+            Action::Redrive { group, jobs, may_repeat } if *group == own => {
+                self.redriving.extend(jobs);
+                self.has_stray_redrive |= may_repeat;
+            }
+            Action::Discard { group, job } if *group == own => {
+                *self.dead_letters.entry(*job).or_default() -= 1;
+                self.in_doubt.extend(self.has_stray_redrive.then_some(job));
+            }
+            Action::Delete(id, References::Drop) => self.end(*id, Case::DelRef),
+            Action::Trim(References::Drop) => {
+                // Without the reply, retention may have removed some of them instead.
+                let is_dropped = |id: &&EntryId| !change.has_retention || !view.pending.contains_key(id);
+                change.trimmed.iter().filter(is_dropped).for_each(|id| self.end(*id, Case::DelRef));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, cursor: EntryId, is_noack: bool, delivered: Option<&[EntryId]>) -> Checked {
+        for id in self.offers.undelivered.range(..=cursor).copied().collect::<Vec<_>>() {
+            self.offers.undelivered.remove(&id);
+            if self.offers.pending.contains_key(&id) && !(is_noack && self.ownership == Ownership::NoPolicy) {
+                self.book(Case::OfferedTwice);
+            } else if delivered.is_some_and(|ids| !ids.contains(&id)) {
+                return Err((Invariant::DeliveredAtLeastOnce, format!("the read has skipped {id}")));
+            } else if is_noack {
+                self.book(Case::NoAck);
+            } else {
+                self.offers.pending.insert(id, Job::InStream);
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_entries(&mut self, change: &Change<'_>) -> Checked {
+        if let Some(id) = change.deleted {
+            if self.offers.undelivered.remove(&id) {
+                self.book(Case::DeletedUndelivered);
+            }
+            self.offers.pending.entry(id).and_modify(|job| *job = Job::Deleted);
+        }
+        for id in &change.trimmed {
+            let mut is_unfinished = self.offers.undelivered.remove(id);
+            if is_unfinished {
+                self.book(Case::TrimmedUndelivered);
+            }
+            if let Some(job @ Job::InStream) = self.offers.pending.get_mut(id) {
+                // RETAIN-ACKED removes a job that has just been given up.
+                let is_pending = change.step.view.groups[self.group].pending.contains_key(id);
+                is_unfinished |= self.ownership != Ownership::DeadLetter || is_pending;
+                if is_unfinished || change.may_trim_unfinished {
+                    *job = if self.ownership == Ownership::DeadLetter { Job::Kept } else { Job::Trimmed };
+                }
+            }
+            if change.may_trim_unfinished || !is_unfinished {
+                continue;
+            }
+            // A job that returns may have been finished when RETAIN-ACKED removed its entry.
+            let may_return =
+                self.has_stray_redrive || self.redriving.contains(id) || self.in_doubt.contains(id);
+            if !may_return && change.step.certainty != Certainty::ReplyLost {
+                return Err((
+                    Invariant::RetentionExact,
+                    format!("the unfinished job {id} has left the stream"),
+                ));
+            }
+            self.is_step_in_doubt = true;
+        }
+        Ok(())
+    }
+
+    fn receive_redriven(&mut self, view: &GroupView) {
+        let is_pending = |id: &EntryId| self.offers.pending.contains_key(id);
+        let new: Vec<EntryId> = view.pending.keys().copied().filter(|id| !is_pending(id)).collect();
+        for id in new {
+            if !self.redriving.contains(&id) {
+                if self.redriving.is_empty() && !self.has_stray_redrive {
+                    continue;
+                }
+                // A job gets a new id if its own is taken, or lies beyond the end of a restored stream.
+                self.in_doubt.extend(self.redriving.iter().chain([&id]));
+                self.doubt_stray_redrive();
+            }
+            self.receive(id);
+        }
+        // A job that is pending already arrives without a trace in the view, except in the account.
+        let unseen = view.account.offered.saturating_sub(self.offers.account.offered);
+        if unseen > 0 {
+            let pending = self.redriving.iter().copied().filter(|id| self.offers.pending.contains_key(id));
+            let pending: Vec<EntryId> = pending.collect();
+            self.is_step_in_doubt |= self.has_stray_redrive || pending.len() as u64 >= unseen;
+            if pending.len() as u64 == unseen {
+                pending.into_iter().for_each(|id| self.receive(id));
+            }
+        }
+    }
+
+    fn doubt_stray_redrive(&mut self) {
+        if self.has_stray_redrive {
+            self.in_doubt.extend(self.dead_letters.iter().filter(|(_, count)| **count > 0).map(|(id, _)| id));
+        }
+    }
+
+    fn receive(&mut self, id: EntryId) {
+        if let Some(index) = self.redriving.iter().position(|sent| *sent == id) {
+            self.redriving.remove(index);
+        }
+        *self.dead_letters.entry(id).or_default() -= 1;
+        self.book(Case::Redriven);
+        if self.offers.pending.insert(id, Job::Redriven).is_some() {
+            self.book(Case::OfferedTwice);
+        }
+    }
+
+    /// Ends the jobs that are no longer pending, although the client has not ended them.
+    fn end_vanished(&mut self, change: &Change<'_>, view: &GroupView) -> Checked {
+        let vanished =
+            self.offers.pending.clone().into_iter().filter(|(id, _)| !view.pending.contains_key(id));
+        for (id, job) in vanished {
+            self.is_step_in_doubt |= self.in_doubt.contains(&id);
+            let case = match (job, self.ownership) {
+                (Job::Deleted, _) => Case::DeletedPending,
+                (Job::Kept, Ownership::DeadLetter) => Case::TrimmedToDeadLetter,
+                (Job::Trimmed | Job::Kept, _) => Case::TrimmedPending,
+                (_, Ownership::DeadLetter) => Case::GivenUp,
+                (Job::Redriven, Ownership::NoPolicy) if change.has_retention => Case::TrimmedPending,
+                _ if self.is_step_in_doubt => Case::GivenUp,
+                _ => {
+                    return Err((
+                        Invariant::JobOwned,
+                        format!("{id} is no longer pending, but nothing has ended it"),
+                    ));
+                }
+            };
+            self.end(id, case);
+        }
+        Ok(())
+    }
+
+    fn compare(&mut self, change: &Change<'_>, view: &GroupView, earlier: &Account) -> Checked {
+        let Offers { undelivered, pending, account } = &mut self.offers;
+        if let Some(id) = view.pending.keys().find(|id| !pending.contains_key(id)) {
+            return Err((Invariant::PendingExact, format!("{id} is pending without an open offer")));
+        }
+        let open = (undelivered.len() + pending.len()) as u64;
+        *account = if change.is_importing {
+            Account { offered: open, open, ..Account::default() }
+        } else {
+            Account { open, ..*account }
+        };
+        if view.account == *account {
+            self.counts.note(Case::Equal);
+            return Ok(());
+        }
+        if !(self.is_step_in_doubt && view.account.open == open && view.account.can_follow(earlier)) {
+            let what = format!("the server has {:?}, but the client's records say {account:?}", view.account);
+            return Err((Invariant::AccountExact, what));
+        }
+        *account = view.account;
+        let before = change.before;
+        self.in_doubt.extend(before.groups[self.group].pending.keys().chain(&self.redriving));
+        if change.step.certainty == Certainty::ReplyLost {
+            self.in_doubt.extend(before.entries.keys().chain(&change.appended));
+        }
+        self.counts.note(Case::InDoubt);
+        Ok(())
+    }
+
+    /// `found` has the job of each of the group's dead letters.
+    pub fn check_dead_letters(&mut self, found: &[EntryId]) -> Checked {
+        for id in self.dead_letters.keys().chain(found).collect::<BTreeSet<_>>() {
+            let expected = self.dead_letters.get(id).copied().unwrap_or_default();
+            let count = found.iter().filter(|job| *job == id).count();
+            match usize::try_from(expected) == Ok(count) {
+                true => self.counts.note(Case::JobsTraced),
+                false if self.in_doubt.contains(id) => self.counts.note(Case::JobsInDoubt),
+                false => {
+                    return Err((
+                        Invariant::JobOwned,
+                        format!("{id} has {count} dead letters instead of {expected}"),
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Does nothing unless the job is pending.
+    fn end(&mut self, id: EntryId, case: Case) {
+        if self.offers.pending.remove(&id).is_some() {
+            *self.dead_letters.entry(id).or_default() +=
+                i64::from(matches!(case, Case::GivenUp | Case::TrimmedToDeadLetter));
+            self.book(case);
+        }
+    }
+
+    fn book(&mut self, case: Case) {
+        let account = &mut self.offers.account;
+        *match case {
+            Case::Added | Case::MovedBack | Case::Forced | Case::Redriven => &mut account.offered,
+            Case::Acked | Case::NoAck => &mut account.acknowledged,
+            Case::GivenUp | Case::TrimmedToDeadLetter => &mut account.dead_lettered,
+            Case::TrimmedUndelivered | Case::TrimmedPending => &mut account.lost,
+            _ => &mut account.discarded,
+        } += 1;
+        self.counts.note(case);
+    }
+}

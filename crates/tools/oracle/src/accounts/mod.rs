@@ -1,0 +1,15 @@
+//! `account_exact` and `job_owned`: the accounts of groups beside the books that a client can keep for itself.
+//!
+//! An [`Audit`] is one stream with a single client, which reads the whole state before and after each command, in the same
+//! transaction. Start reading at [`check`].
+
+mod audit;
+mod book;
+mod checker;
+mod counts;
+
+pub use audit::{
+    Account, Action, Audit, Certainty, DeadLetter, GroupView, Ownership, References, Step, View,
+};
+pub use checker::check;
+pub use counts::{AuditCounts, Case};

@@ -1,0 +1,178 @@
+//! Audits of one group, written as `ACTION: ENTRIES | CURSOR | PENDING | ACCOUNT; …`.
+//!
+//! An action that ends with `?` has lost its reply. The account is offered, acknowledged, open, dead-lettered, discarded and lost.
+
+use rivermark_oracle::Invariant::{self, *};
+use rivermark_oracle::accounts::Ownership::{DeadLetter as Owning, NoPolicy, Policy};
+use rivermark_oracle::accounts::{
+    Account, Action, Audit, Case, Certainty, DeadLetter, GroupView, Ownership, References, Step, View, check,
+};
+
+use crate::queue_script::{account, id, numbers};
+
+/// Every script continues this one. Actions name the entry 1.
+const DELIVERED: &str = "wait: |0|| 0 0 0 0 0 0; add: 1 |0|| 1 0 1 0 0 0; add: 1 2 |0|| 2 0 2 0 0 0; read: 1 2 |1| 1 | 2 0 2 0 0 0";
+
+/// Each with the jobs of the dead letters that it leaves.
+const CORRECT: &[(Ownership, &str, &[u64])] = &[
+    (NoPolicy, "ack: 1 2 |1|| 2 1 1 0 0 0; noack: 1 2 |2|| 2 2 0 0 0 0; force: 1 2 |2| 1 | 3 2 1 0 0 0", &[]),
+    (
+        NoPolicy,
+        "setid: 1 2 |2| 1 | 2 0 1 0 1 0; setid: 1 2 |0| 1 | 4 0 3 0 1 0; read: 1 2 |1| 1 | 4 0 2 0 2 0",
+        &[],
+    ),
+    (NoPolicy, "delconsumer?: 1 2 |1|| 2 0 1 0 1 0", &[]),
+    (NoPolicy, "trim: |1| 1 | 2 0 1 0 0 1; ack: |1|| 2 1 0 0 0 1", &[]),
+    (Policy, "delconsumer: 1 2 |1| 1 | 2 0 2 0 0 0; trim: 2 |1|| 2 0 1 0 0 1", &[]),
+    (Owning, "trim: 2 |1| 1 | 2 0 2 0 0 0; wait: 2 |1|| 2 0 1 1 0 0", &[1]),
+    (Owning, "trim: 2 |1| 1 | 2 0 2 0 0 0; delete: 2 |1| 1 | 2 0 2 0 0 0; wait: 2 |1|| 2 0 1 0 1 0", &[]),
+    (Owning, "delref: |1|| 2 0 0 0 1 1", &[]),
+    (
+        Owning,
+        "wait: 1 2 |1|| 2 0 1 1 0 0; redrive: 1 2 |1| 1 | 3 0 2 1 0 0; trim: 2 |1| 1 | 3 0 2 1 0 0",
+        &[],
+    ),
+    (Owning, "wait: 1 2 |1|| 2 0 1 1 0 0; discard: 1 2 |1|| 2 0 1 1 0 0", &[]),
+    (
+        Owning,
+        "dump: 1 2 |1| 1 | 2 0 2 0 0 0; wait: 1 2 |1|| 2 0 1 1 0 0; restore: 1 2 |1| 1 | 2 0 2 0 0 0",
+        &[1],
+    ),
+    (Owning, "begin: 1 2 |1| 1 | 2 0 2 0 0 0; ack: 1 2 |1|| 1 0 1 0 0 0; end: 1 2 |1|| 1 0 1 0 0 0", &[]),
+];
+
+fn step(ownership: Ownership, line: &str) -> Step {
+    let (command, state) = line.trim().split_once(':').expect("an action");
+    let parts: Vec<Vec<u64>> = state.split('|').map(numbers).collect();
+    let (group, job, cursor) = (0, id(1), id(parts[1][0]));
+    let action = match command.trim_end_matches('?') {
+        "wait" => Action::Other,
+        "add" => Action::Add { payload: *parts[0].last().expect("an entry"), trims: true },
+        "full" => Action::Full,
+        "read" | "noack" => {
+            Action::Read { group, is_noack: command == "noack", delivered: Some(vec![cursor]) }
+        }
+        "ack" => Action::Ack { group, ids: vec![job] },
+        "force" => Action::ForceClaim { group, id: job },
+        "setid" => Action::SetId { group },
+        "delconsumer" => Action::DeleteConsumer { group, consumer: "a".to_owned() },
+        "trim" => Action::Trim(References::Keep),
+        "delref" => Action::Trim(References::Drop),
+        "delete" => Action::Delete(job, References::Keep),
+        "redrive" => Action::Redrive { group, jobs: vec![job], may_repeat: false },
+        "discard" => Action::Discard { group, job },
+        "dump" => Action::Dump,
+        "restore" => Action::Restore,
+        "begin" => Action::BeginImport,
+        "end" => Action::EndImport,
+        _ => panic!("no action {command}"),
+    };
+    let certainty = match command {
+        "wait" | "redrive" | "discard" => Certainty::WithTimers,
+        _ if command.ends_with('?') => Certainty::ReplyLost,
+        _ => Certainty::Isolated,
+    };
+    let pending = parts[2].iter().map(|ms| (id(*ms), "a".to_owned())).collect();
+    let groups =
+        vec![GroupView { ownership, cursor, pending, account: account(&parts[3]).expect("six numbers") }];
+    let view =
+        View { entries: parts[0].iter().map(|ms| (id(*ms), *ms)).collect(), groups, ..View::default() };
+    Step { time_ns: 0, command: command.to_owned(), action, certainty, view }
+}
+
+fn audit(ownership: Ownership, script: &str, dead: &[u64]) -> Audit {
+    Audit {
+        keys: Vec::new(),
+        steps: DELIVERED.split(';').chain(script.split(';')).map(|line| step(ownership, line)).collect(),
+        dead_letters: Some(
+            dead.iter().map(|ms| DeadLetter { group: 0, job: id(*ms), payload: *ms }).collect(),
+        ),
+    }
+}
+
+#[track_caller]
+fn assert_finds(audit: &Audit, expected: Option<Invariant>) {
+    let found = check(audit).0.violations;
+    assert_eq!(found.first().map(|violation| violation.invariant), expected, "{audit}{found:?}");
+}
+
+#[test]
+fn correct_accounts_are_equal_in_every_view() {
+    for (ownership, script, dead) in CORRECT {
+        let audit = audit(*ownership, script, dead);
+        assert_finds(&audit, None);
+        assert_eq!(check(&audit).1.get(Case::Equal), audit.steps.len() as u64, "{script}");
+    }
+}
+
+/// The server's own check of the balance would notice none of these.
+#[test]
+fn an_offer_that_is_invented_or_booked_under_another_end_is_found() {
+    for (ownership, script, dead) in CORRECT {
+        let correct = audit(*ownership, script, dead);
+        for (index, step) in correct.steps.iter().enumerate() {
+            let Account { offered, acknowledged, open, dead_lettered, discarded, lost } =
+                step.view.groups[0].account;
+            let right = [offered, acknowledged, open, dead_lettered, discarded, lost];
+            let moves = (0..6).flat_map(|from| (1..6).map(move |to| (from, to)));
+            for (from, to) in moves.filter(|(from, to)| from != to && right[*from] > 0) {
+                let (mut wrong, mut audit) = (right, correct.clone());
+                wrong[from] = if from == 0 { offered + 1 } else { right[from] - 1 };
+                wrong[to] += 1;
+                audit.steps[index].view.groups[0].account = account(&wrong).expect("six numbers");
+                assert_finds(&audit, Some(AccountExact));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_missing_repeated_or_changed_dead_letter_is_found() {
+    for (ownership, script, dead) in CORRECT {
+        assert_finds(&audit(*ownership, script, &[*dead, &[1]].concat()), Some(JobOwned));
+        if !dead.is_empty() {
+            assert_finds(&audit(*ownership, script, &[]), Some(JobOwned));
+            let dead_letters = Some(vec![DeadLetter { group: 0, job: id(1), payload: 2 }]);
+            assert_finds(&Audit { dead_letters, ..audit(*ownership, script, dead) }, Some(JobOwned));
+        }
+    }
+}
+
+#[test]
+fn a_job_neither_vanishes_nor_appears_without_a_cause() {
+    for (ownership, script, expected) in [
+        (Policy, "wait: 1 2 |1|| 2 0 1 0 0 1", JobOwned),
+        (Policy, "delconsumer: 1 2 |1|| 2 0 1 0 1 0", JobOwned),
+        (Owning, "trim: 2 |1|| 2 0 1 0 0 1", AccountExact),
+        (Owning, "wait: 1 |1| 1 | 2 0 1 0 0 1", RetentionExact),
+        (Owning, "wait: 1 2 |1|| 2 0 1 1 0 0; redrive: 1 2 |1|| 2 0 1 1 0 0", JobOwned),
+        (Owning, "wait: 1 2 |1|| 2 0 1 1 0 0; redrive: 1 2 3 |1|| 3 0 2 1 0 0", OnlyAttempted),
+        (Owning, "wait: 1 2 |1|| 2 0 1 1 0 0; wait: 1 2 |1| 1 | 3 0 2 1 0 0", PendingExact),
+        (Owning, "full: 1 2 |1| 1 | 2 0 2 0 0 0", RefusedHasNoEffect),
+    ] {
+        assert_finds(&audit(ownership, script, &[]), Some(expected));
+    }
+}
+
+#[test]
+fn full_error_keeps_unfinished_jobs() {
+    for (script, expected) in [
+        ("full: 1 2 |1| 1 | 2 0 2 0 0 0", None),
+        ("full: 2 |1| 1 | 2 0 2 0 0 0", Some(RefusedHasNoEffect)),
+        ("add: 2 3 |1| 1 | 3 0 3 0 0 0", Some(RetentionExact)),
+        ("ack: 1 2 |1|| 2 1 1 0 0 0; add: 2 3 |1|| 3 1 2 0 0 0", None),
+    ] {
+        let mut audit = audit(Owning, script, &[]);
+        audit.steps.iter_mut().for_each(|step| step.view.has_full_error = true);
+        assert_finds(&audit, expected);
+    }
+}
+
+#[test]
+fn a_timer_may_come_before_a_command_whose_reply_was_lost() {
+    let late = audit(Owning, "ack?: 1 2 |1|| 2 0 1 1 0 0; noack: 1 2 |2|| 2 1 0 1 0 0", &[1]);
+    assert_finds(&late, None);
+    assert_eq!([Case::InDoubt, Case::JobsInDoubt].map(|case| check(&late).1.get(case)), [1, 1]);
+    assert_finds(&audit(Owning, "ack?: 1 2 |1|| 2 1 1 1 0 0", &[1]), Some(AccountExact));
+    assert_finds(&audit(Owning, "ack?: 1 2 |1|| 1 0 1 0 0 0", &[]), Some(AccountExact));
+}

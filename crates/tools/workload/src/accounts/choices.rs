@@ -1,0 +1,194 @@
+//! Chooses the next command of an audit, from the last view.
+
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
+use rand::{RngExt, SeedableRng};
+use rivermark_oracle::accounts::{Action, Ownership, References, View};
+use rivermark_types::EntryId;
+
+use super::session::{Words, words};
+use super::views::AUDITED_GROUPS;
+use crate::commands::FIELD;
+
+const CHANGING: usize = 0;
+const OWNING: usize = 1;
+const DUE_FIELD: &str = "due";
+
+pub type Choice = (Words, Action);
+
+pub struct Chooser {
+    pub random: StdRng,
+    pub key: String,
+    pub dead: [String; 2],
+    pub view: View,
+    /// Whether it restores and imports.
+    pub resets: bool,
+    pub dump: Option<Vec<u8>>,
+    pub is_importing: bool,
+    payloads: u64,
+}
+
+pub fn with_ids(mut command: Words, ids: &[EntryId]) -> Words {
+    command.extend(ids.iter().map(|id| id.to_string().into_bytes()));
+    command
+}
+
+impl Chooser {
+    pub fn new(seed: u64, key: String, dead: [String; 2], resets: bool) -> Self {
+        let (random, view) = (StdRng::seed_from_u64(seed), View::default());
+        Self { random, key, dead, view, resets, dump: None, is_importing: false, payloads: 0 }
+    }
+
+    pub fn creation(&mut self) -> Vec<Words> {
+        let key = &self.key.clone();
+        let groups = AUDITED_GROUPS.map(|group| words(&["XGROUP", "CREATE", key, group, "0", "MKSTREAM"]));
+        let delay = words(&["XCFGSET", key, "DELAY-FIELD", DUE_FIELD]);
+        [groups, [delay, self.group_policy(key, CHANGING), self.group_policy(key, OWNING)]].concat()
+    }
+
+    pub fn ending(&self) -> [Choice; 2] {
+        let remove =
+            |group: usize| words(&["XGROUP", "SETPOLICY", &self.key, AUDITED_GROUPS[group], "ACKWAIT", "0"]);
+        [CHANGING, OWNING].map(|group| (remove(group), Action::Other))
+    }
+
+    pub fn next(&mut self) -> Choice {
+        let key = &self.key.clone();
+        let (word, references) = self.pick([("KEEPREF", References::Keep), ("DELREF", References::Drop)]);
+        let group = self.random.random_range(0..AUDITED_GROUPS.len());
+        let id = if self.random.random() { self.entry() } else { self.pending(group) };
+        match self.random.random_range(0..100) {
+            0..15 if self.is_importing => (words(&["XIMPORT", "END", key]), Action::EndImport),
+            // The account of an import has only open entries, so it does not matter how this one ends.
+            15..20 if self.is_importing => {
+                let remove = words(&["XIMPORT", "SET", key, "JOBS", AUDITED_GROUPS[group]]);
+                (with_ids(remove, &[id]), Action::Ack { group, ids: vec![id] })
+            }
+            0 if self.resets => (words(&["XIMPORT", "BEGIN", key]), Action::BeginImport),
+            1..5 if self.resets => match self.dump.take() {
+                Some(dump) => (
+                    [words(&["RESTORE", key, "0"]), vec![dump], words(&["REPLACE"])].concat(),
+                    Action::Restore,
+                ),
+                None => (words(&["DUMP", key]), Action::Dump),
+            },
+            5..35 => self.add(key),
+            35..37 => {
+                (words(&["XTRIM", key, "MAXLEN", self.pick(["0", "3", "6"]), word]), Action::Trim(references))
+            }
+            37..39 => (with_ids(words(&["XDEL", key]), &[id]), Action::Delete(id, References::Keep)),
+            39..41 => {
+                (with_ids(words(&["XDELEX", key, word, "IDS", "1"]), &[id]), Action::Delete(id, references))
+            }
+            41..45 => (self.stream_policy(key), Action::Other),
+            45..49 => (self.group_policy(key, CHANGING), Action::Other),
+            49..51 => (self.group_policy(key, OWNING), Action::Other),
+            _ => self.work(key, group),
+        }
+    }
+
+    fn add(&mut self, key: &str) -> Choice {
+        self.payloads += 1;
+        let trim = self.pick::<&[&str], _>([
+            &[],
+            &[],
+            &[],
+            &["MAXLEN", "6"],
+            &["MAXLEN", "12"],
+            &["MAXLEN", "~", "4"],
+        ]);
+        let due: &[&str] = if self.random.random_ratio(1, 6) { &[DUE_FIELD, "+1s"] } else { &[] };
+        let command = words(&[&["XADD", key], trim, &["*", FIELD, &self.payloads.to_string()], due].concat());
+        (command, Action::Add { payload: self.payloads, trims: !trim.is_empty() })
+    }
+
+    fn work(&mut self, key: &str, group: usize) -> Choice {
+        let (name, consumer, count) =
+            (AUDITED_GROUPS[group], self.pick(["ann", "bob"]), self.pick(["1", "3", "6"]));
+        let read = |options: &[&str], from| {
+            words(
+                &[&["XREADGROUP", "GROUP", name, consumer, "COUNT", count], options, &["STREAMS", key, from]]
+                    .concat(),
+            )
+        };
+        let (id, mut ids) = (self.entry(), vec![self.pending(group), self.pending(group)]);
+        ids.dedup();
+        let (entry, mode) = (&*id.to_string(), self.pick(["SILENT", "FAIL", "FAIL", "FATAL"]));
+        let has_pending = !self.view.groups[group].pending.is_empty();
+        match self.random.random_range(0..if has_pending { 32 } else { 16 }) {
+            0 => (
+                words(&["XCLAIM", key, name, consumer, "0", entry, "FORCE"]),
+                Action::ForceClaim { group, id },
+            ),
+            1 => (
+                words(&["XNACK", key, name, mode, "IDS", "1", entry, "FORCE"]),
+                Action::ForceNack { group, id },
+            ),
+            2..4 => (
+                words(&["XGROUP", "SETID", key, name, self.pick(["0", "$", entry])]),
+                Action::SetId { group },
+            ),
+            4 => (read(&["NOACK"], ">"), Action::Read { group, is_noack: true, delivered: None }),
+            5 => (read(&["CLAIM", "100"], ">"), Action::Read { group, is_noack: false, delivered: None }),
+            6..16 => (read(&[], ">"), Action::Read { group, is_noack: false, delivered: None }),
+            16 => (read(&[], "0"), Action::Other),
+            17 => (words(&["XAUTOCLAIM", key, name, consumer, "1", "0", "COUNT", count]), Action::Other),
+            18 => (with_ids(words(&["XCLAIM", key, name, consumer, "0"]), &ids), Action::Other),
+            19..21 => {
+                let action = Action::DeleteConsumer { group, consumer: consumer.to_owned() };
+                (words(&["XGROUP", "DELCONSUMER", key, name, consumer]), action)
+            }
+            21..25 => (with_ids(words(&["XACK", key, name]), &ids), Action::Ack { group, ids }),
+            _ => {
+                let mut nack =
+                    with_ids(words(&["XNACK", key, name, mode, "IDS", &ids.len().to_string()]), &ids);
+                if self.view.groups[group].ownership != Ownership::NoPolicy && !self.is_importing {
+                    let delay: &[&str] = if mode == "FATAL" { &[] } else { &["DELAY", "700"] };
+                    nack.extend(words(self.pick([&[], delay, &["REASON", "it failed"]])));
+                }
+                (nack, Action::Other)
+            }
+        }
+    }
+
+    fn stream_policy(&mut self, key: &str) -> Words {
+        let options = [
+            ["XCFGSET", key],
+            ["RETAIN-AGE", self.pick(["0", "0", "1", "3"])],
+            ["RETAIN-BYTES", self.pick(["0", "0", "600"])],
+            ["RETAIN-ACKED", self.pick(["0", "1"])],
+            ["FULL-ERROR", self.pick(["0", "0", "1"])],
+        ];
+        words(options.as_flattened())
+    }
+
+    fn group_policy(&mut self, key: &str, group: usize) -> Words {
+        let (set, names) = (["XGROUP", "SETPOLICY", key, AUDITED_GROUPS[group]], self.dead.clone());
+        let dead = match self.random.random_range(0..if group == OWNING { 2 } else { 4 }) {
+            3 => return words(&[&set[..], &["ACKWAIT", "0"]].concat()),
+            index => names.get(index).map_or("", String::as_str),
+        };
+        let options = [
+            ["ACKWAIT", self.pick(["200", "1000"])],
+            ["BACKOFF", self.pick(["0", "100,1000"])],
+            ["DEADLETTER", dead],
+            ["MAXDELIVER", if dead.is_empty() { "0" } else { self.pick(["0", "1", "2", "3"]) }],
+            ["MAXPENDING", self.pick(["0", "0", "4"])],
+        ];
+        words(&[&set, options.as_flattened()].concat())
+    }
+
+    fn entry(&mut self) -> EntryId {
+        self.view.entries.keys().choose(&mut self.random).copied().unwrap_or(EntryId::MIN)
+    }
+
+    /// Or else a delayed entry, which XDEL cancels.
+    fn pending(&mut self, group: usize) -> EntryId {
+        let pending = self.view.groups[group].pending.keys().choose(&mut self.random);
+        pending.or(self.view.delayed.keys().next()).copied().unwrap_or(EntryId::MIN)
+    }
+
+    fn pick<T: Copy, const N: usize>(&mut self, options: [T; N]) -> T {
+        options[self.random.random_range(0..N)]
+    }
+}
