@@ -22,5 +22,5 @@ mod secret;
 mod shutdown;
 mod slow_leader;
 mod tls;
-mod upgrade;
+pub(crate) mod upgrade;
 mod users;

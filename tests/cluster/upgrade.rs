@@ -54,7 +54,7 @@ fn executable(release: &Release, scratch: &Path) -> PathBuf {
 }
 
 /// Runs a test with the executable of each release that it applies to.
-fn for_builds(applies: impl Fn(&Release) -> bool, test: impl Fn(&Path)) {
+pub(crate) fn for_builds(applies: impl Fn(&Release) -> bool, test: impl Fn(&Path)) {
     for_releases(applies, |release| {
         let scratch = TempDir::new().expect("a temporary directory");
         test(&executable(release, scratch.path()));

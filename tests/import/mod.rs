@@ -10,6 +10,7 @@ mod link;
 mod losses;
 mod migration;
 mod program;
+mod queues;
 mod redis_cluster;
 mod sources;
 mod tls;

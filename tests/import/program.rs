@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
 use rivermark_tests::cluster::binary;
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 
 use crate::import::client::{Client, wait_until};
@@ -42,6 +43,10 @@ impl Import {
     pub fn prints(&mut self, text: &str) {
         wait_until(text, || self.has_ended() || self.printed().contains(text));
         assert!(self.printed().contains(text), "not printed: {text}");
+    }
+
+    pub fn interrupt(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::INT).expect("the program runs");
     }
 
     pub fn press_enter(&mut self) {

@@ -15,7 +15,7 @@ use crate::model::{ApproxTime, Key, Stream};
 use crate::paging::Order;
 use crate::progress::Counts;
 use crate::report::{Findings, Report};
-use crate::{plan, read};
+use crate::{plan, queues, read};
 
 /// A sample has runs of entries from both ends of a stream and from this many random positions.
 const SAMPLE_POSITIONS: usize = 10;
@@ -41,9 +41,10 @@ async fn stream(job: &Job<'_>, key: &Key, depth: Depth) -> Result<Option<Finding
     let source = job.source_stream(key).await?;
     let Some(source) = source else { return Ok(None) };
     let mut found = Findings::of(&source);
-    let Some(target) = read::stream(&job.target, key).await? else {
+    let Some(mut target) = read::stream(&job.target, key).await? else {
         return Ok(Some(Findings { difference: Some("it is missing at the target".to_owned()), ..found }));
     };
+    target.summary.policies = Box::pin(read::policies(&job.target, key, &target.summary)).await?;
     found.entries = target.summary.length;
     found.max_deleted =
         source.summary.deleted_beyond_last_id().filter(|_| target.summary.deleted_beyond_last_id().is_none());
@@ -58,6 +59,7 @@ async fn stream(job: &Job<'_>, key: &Key, depth: Depth) -> Result<Option<Finding
     if found.difference.is_none() {
         entries(job, key, (&source, &target), depth, &mut found).await?;
     }
+    Box::pin(queues::compare(job, key, &source.summary, &target.summary.policies, &mut found)).await?;
     Ok(Some(found))
 }
 

@@ -12,7 +12,7 @@ use crate::model::{Key, Stream};
 use crate::plan::Conflict;
 use crate::progress::Counts;
 use crate::report::{Findings, Report, Verdict, print};
-use crate::{discover, mirror, read};
+use crate::{discover, mirror, queues, read};
 
 struct Forecast {
     found: Findings,
@@ -44,12 +44,13 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
         bytes += forecast.bytes;
         report.streams.insert(key.clone(), forecast.found);
     }
+    queues::report_defaults(job, &mut report).await?;
     report.print_lists();
     if let Some(error) = &job.target_error {
         print(&format!("The target could not be checked: {error:#}."));
     }
     print(&format!("Would copy {} ({}). Nothing was written.", report.totals(), human::bytes(bytes as u64)));
-    Ok(if report.left_alone.is_empty() && report.failed.is_empty() {
+    Ok(if report.left_alone.is_empty() && report.failed.is_empty() && !report.has_omissions() {
         Verdict::Equal
     } else {
         Verdict::Different
@@ -70,6 +71,7 @@ async fn forecast(job: &Job<'_>, key: &Key) -> Result<Option<Forecast>> {
         }
     }
     found.orphans = orphans.range(..=source.summary.last_id).map(|(_, groups)| groups).sum();
+    Box::pin(queues::forecast(job, key, &source.summary, &mut found)).await?;
     let mut conflict = None;
     if job.target_error.is_none()
         && let Some(target) = read::stream(&job.target, key).await?
@@ -79,12 +81,14 @@ async fn forecast(job: &Job<'_>, key: &Key) -> Result<Option<Forecast>> {
     Ok(Some(Forecast { found, bytes, conflict }))
 }
 
-/// For each pending entry, in how many groups it is pending.
+/// For each pending entry, how many groups lose it unless it is copied with the stream.
 async fn pending_counts(job: &Job<'_>, key: &Key, source: &Stream) -> Result<BTreeMap<EntryId, u64>> {
     let mut counts = BTreeMap::new();
     for (name, group) in source.summary.groups.iter().filter(|(_, group)| group.pending > 0) {
         let _permit = job.reserve_for_group(group.pending).await;
-        for id in job.source.group_details(key, name, group).await?.pending.into_keys() {
+        let are_copied = Box::pin(queues::copies_jobs(job, key, &source.summary, name)).await?;
+        let ids = job.source.group_details(key, name, group).await?.pending.into_keys();
+        for id in ids.filter(|id| !are_copied || *id < job.arguments.since) {
             *counts.entry(id).or_default() += 1;
         }
     }

@@ -17,6 +17,7 @@ use crate::job::{Job, Writer};
 use crate::model::{Entry, Key, Stream, Summary};
 use crate::paging::{FEW_ENTRIES, Order, Page, PageRequest, Span};
 use crate::plan::IDS_PER_COMMAND;
+use crate::queues::suspension::{Upgrade, suspend};
 use crate::read;
 
 /// Pages start small, because the sizes of the entries are not known yet.
@@ -218,6 +219,10 @@ async fn add(writer: &Writer<'_>, batch: &[Entry], exists: bool) -> Result<()> {
         command.arg(entry.id.to_string()).arg(&entry.fields);
         command
     };
+    // The target accepts dead letters only from an import.
+    if batch.iter().any(Entry::may_be_dead_letter) {
+        Box::pin(suspend(writer, Upgrade::Avoid)).await?;
+    }
     writer.apply(batch.iter().map(command).collect()).await?;
     job.copied.update(|copied| copied + batch.len() as u64);
     job.progress.count_entries(batch.len(), total_bytes(batch));

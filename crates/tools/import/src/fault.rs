@@ -79,6 +79,17 @@ impl Fault {
         }
     }
 
+    /// Whether the server would refuse the command for any stream.
+    pub fn is_about_command(&self) -> bool {
+        match self {
+            Self::Forbidden(text) => text.ends_with("command"),
+            Self::StreamRefused(text) => {
+                ["subcommand", "syntax error", "unknown command"].iter().any(|it| text.contains(it))
+            }
+            _ => false,
+        }
+    }
+
     pub fn is_about_stream(&self) -> bool {
         matches!(
             self,

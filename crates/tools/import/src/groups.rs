@@ -42,10 +42,19 @@ impl Groups<'_> {
         let all = stream::iter(wanted).map(async |(name, group)| {
             let _permit = job.reserve_for_group(group.pending).await;
             let copy = target.groups.get(name).copied().unwrap_or_default();
-            let (source, target) = try_join!(
+            let hides_times = source.policies.has_group(name)
+                || (target.policies.has_group(name) && !target.policies.is_suspended);
+            let (source, mut target) = try_join!(
                 job.source.group_details(key, name, group),
                 read::group_details(&job.target, key, name, &copy)
             )?;
+            // Under a policy, XPENDING does not show when a lease began.
+            for (id, copy) in
+                target.pending.iter_mut().filter(|(_, copy)| hides_times && copy.delivered.is_some())
+            {
+                copy.delivered =
+                    source.pending.get(id).and_then(|pending| pending.delivered).or(copy.delivered);
+            }
             work(name, source, target).await
         });
         all.buffered(GROUPS_AT_ONCE).try_collect().await

@@ -1,20 +1,20 @@
 //! The shared state of an import: both sides, the limits on work in flight, and the retry logic.
 
-use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use redis::Cmd;
-use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, OnceCell, Semaphore, SemaphorePermit};
 
 use crate::arguments::ImportArguments;
 use crate::databases::Databases;
 use crate::endpoint::Endpoint;
 use crate::fault::{Fault, Result};
-use crate::model::{Key, Stream};
+use crate::model::{DefaultPolicy, Key, Name, Stream};
 use crate::paging::Pager;
 use crate::progress::{Progress, note};
 use crate::server::Server;
@@ -49,6 +49,7 @@ pub(crate) struct Job<'a> {
     pub progress: Progress,
     /// How many entries this run has added to the target.
     pub copied: Cell<u64>,
+    pub queues: QueueState,
     transactions: Transactions,
     pending: Semaphore,
     entry_bytes: Semaphore,
@@ -58,6 +59,21 @@ pub(crate) struct Job<'a> {
     summary_estimate: Cell<usize>,
     /// The earliest time for the next read that keeps within `--rate`.
     next_read_at: Cell<Instant>,
+}
+
+/// What this run knows about policies at the target.
+#[derive(Default)]
+pub(crate) struct QueueState {
+    /// `None` if the user may not list them.
+    pub defaults: OnceCell<Option<Vec<DefaultPolicy>>>,
+    /// The streams that it has asked to suspend, and whether the target has confirmed that.
+    pub suspended: RefCell<BTreeMap<Key, bool>>,
+    /// Why the target does not suspend a stream.
+    pub refusals: RefCell<BTreeMap<Key, String>>,
+    /// Whose policies it has copied. It removes only those, because the target's others are its own.
+    pub copied: RefCell<BTreeMap<Key, BTreeSet<Option<Name>>>>,
+    /// The notes that it has printed.
+    pub notes: RefCell<BTreeSet<String>>,
 }
 
 /// Writes to one stream at the target, based on what was read from the source in one epoch.
@@ -116,6 +132,7 @@ impl<'a> Job<'a> {
             databases,
             progress: Progress::default(),
             copied: Cell::new(0),
+            queues: QueueState::default(),
             transactions: Transactions::new(range_starts),
             pending: Semaphore::new(PENDING_IN_FLIGHT as usize),
             entry_bytes: Semaphore::new(bytes_in_flight(arguments)),

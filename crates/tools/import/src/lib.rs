@@ -25,6 +25,7 @@ mod model;
 mod paging;
 mod plan;
 mod progress;
+mod queues;
 mod read;
 mod report;
 mod server;
@@ -62,10 +63,12 @@ fn perform(arguments: &ImportArguments) -> anyhow::Result<Verdict> {
                 None => switch::copy_once(&job).await,
             }
         };
-        tokio::select! {
+        let verdict = tokio::select! {
             verdict = Box::pin(work) => verdict,
             never = job.progress.show() => match never {},
-            Ok(()) = tokio::signal::ctrl_c() => anyhow::bail!("interrupted. {}", job::HOW_TO_RESUME),
-        }
+            Ok(()) = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted. {}", job::HOW_TO_RESUME)),
+        };
+        queues::suspension::note_remaining(&job);
+        verdict
     })
 }

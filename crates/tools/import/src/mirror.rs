@@ -15,6 +15,7 @@ use crate::job::{Job, Writer};
 use crate::model::{ApproxTime, Key, Stream, Summary, local_ms};
 use crate::paging::Order;
 use crate::plan::{self, Conflict};
+use crate::queues::{self, suspension};
 use crate::source::Epoch;
 use crate::{entries, read};
 
@@ -154,6 +155,13 @@ impl<'a> Mirror<'a> {
         self.update_owned(key, |owned| {
             *owned = OwnedStream { written, fingerprints: None, epoch, deadline, ..*owned }
         });
+        if target.is_none() {
+            suspension::forget(job, key);
+        }
+        let unseen = target.as_ref().map(|it| &it.summary).filter(|_| owned.is_none() || pass != Pass::Quick);
+        if Box::pin(suspension::prepare(&writer, &source.summary, unseen)).await? {
+            target = read::stream(&job.target, key).await?;
+        }
         let fingerprints = Box::pin(self.write(&writer, &source, target, pass)).await?;
         self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
         let group_details = unchanged.map(|before| before.group_details.zip(fingerprints.group_details));
@@ -185,6 +193,7 @@ impl<'a> Mirror<'a> {
         let target = read::stream(&self.job.target, key).await?;
         if target.is_some_and(|target| owned.explains(&target.summary)) {
             writer.apply(vec![key.command("DEL")]).await?;
+            suspension::forget(self.job, key);
         }
         self.owned.borrow_mut().remove(key);
         Ok(owned.deadline.is_none())
@@ -245,6 +254,7 @@ impl<'a> Mirror<'a> {
         writer.apply(properties).await?;
         let groups = Groups { job, key, source: &source.summary, target: &target.summary };
         let group_details = groups.copy(writer, pass != Pass::Quick).await?;
+        Box::pin(queues::copy(writer, &source.summary, &target.summary, pass != Pass::Quick)).await?;
         // A claim can change the number of pending entries even if the summaries were equal.
         let has_group_details =
             source.summary.groups.values().any(|group| group.pending + group.consumers > 0);
@@ -368,6 +378,9 @@ pub(crate) async fn check_existing_copy(
     }
     if let Some(group) = (Groups { job, key, source, target }).acknowledged_at_target().await? {
         return Ok(Some(Conflict::GroupAhead(group)));
+    }
+    if queues::has_own_delayed(job, key, source).await? {
+        return Ok(Some(Conflict::NewerEntries));
     }
     let mut is_related = !was_recreated(job, key, source, target).await?;
     if let Some(id) = target.newest {

@@ -1,5 +1,7 @@
 //! The state of a stream as a server reports it, parsed from the replies of Redis 5 and later.
 
+mod policies;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::SystemTime;
@@ -8,6 +10,7 @@ use redis::Value;
 use rivermark_types::EntryId;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 
+pub(crate) use self::policies::{DefaultPolicy, Policies, Policy};
 use crate::fault::{Fault, Result};
 
 /// The name of a stream, group or consumer. It is displayed in quotes, with control characters escaped.
@@ -66,6 +69,10 @@ impl Entry {
         32 + self.fields.iter().map(|field| field.len() + 8).sum::<usize>()
     }
 
+    pub fn may_be_dead_letter(&self) -> bool {
+        self.fields.iter().step_by(2).any(|name| name == b"dead-letter-stream")
+    }
+
     /// Whether its size explains why the target lacks the entry. The exact limit depends on the whole request.
     pub fn may_be_too_large(&self) -> bool {
         self.bytes() + 8 * self.fields.len() + 64 * 1024 > COMMAND_BYTES_MAX
@@ -119,6 +126,8 @@ pub(crate) struct Summary {
     /// How long idempotent ids are remembered, and how many. Since Redis 8.6.
     pub idempotence: Option<(u64, u64)>,
     pub groups: BTreeMap<Name, Group>,
+    /// They take more requests, so the target's are read only where they matter.
+    pub policies: Policies,
 }
 
 impl Summary {
@@ -174,6 +183,7 @@ impl Stream {
             counters: counters.map(|(added, max_deleted)| Counters { added, max_deleted }),
             idempotence: info.optional("idmp-duration", count)?.zip(info.optional("idmp-maxsize", count)?),
             groups: list(groups)?.into_iter().map(|reply| group(reply, added)).collect::<Result<_>>()?,
+            policies: Policies::default(),
         };
         let entry_bytes = ends.iter().flatten().map(Entry::bytes).max().unwrap_or(0);
         let idempotent_ids = info.optional("iids-tracked", count)?.unwrap_or(0);

@@ -117,9 +117,9 @@ fn statistics(task: &Task, done: Counts, elapsed: Duration) -> String {
 }
 
 pub(crate) fn counted(count: u64, noun: &str) -> String {
-    match (count, noun.strip_suffix("ry")) {
+    match (count, noun.strip_suffix('y').filter(|stem| !stem.ends_with(['a', 'e']))) {
         (1, _) => format!("1 {noun}"),
-        (_, Some(stem)) => format!("{} {stem}ries", human::count(count)),
+        (_, Some(stem)) => format!("{} {stem}ies", human::count(count)),
         (_, None) => format!("{} {noun}s", human::count(count)),
     }
 }

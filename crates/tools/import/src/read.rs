@@ -5,7 +5,8 @@ use rivermark_types::EntryId;
 
 use crate::fault::{Fault, Result, if_supported};
 use crate::model::{
-    Entry, Group, GroupDetails, Info, Key, Name, Pending, Stream, bytes, count, integer, list, text,
+    DefaultPolicy, Entry, Group, GroupDetails, Info, Key, Name, Pending, Policies, Stream, Summary, bytes,
+    count, integer, list, text,
 };
 use crate::server::Server;
 
@@ -50,6 +51,43 @@ pub(crate) async fn stream(server: &Server, key: &Key) -> Result<Option<Stream>>
         time_to_live => (now, time_to_live),
     };
     Stream::parse(stream, groups, (time_to_live >= 0).then(|| now.plus(time_to_live))).map(Some)
+}
+
+pub(crate) async fn policies(server: &Server, key: &Key, summary: &Summary) -> Result<Policies> {
+    if !server.may_be_rivermark() || server.policy_refusal.get().is_some() {
+        return Ok(Policies::default());
+    }
+    let mut policies = match server.query(key, key.command("XINFO POLICY")).await {
+        Err(fault) if fault.is_about_command() => {
+            let _ = server.policy_refusal.set(fault);
+            return Ok(Policies::default());
+        }
+        reply => Policies::parse(reply?)?,
+    };
+    for names in Vec::from_iter(summary.groups.keys()).chunks(LOOKUPS_AT_ONCE) {
+        let queries =
+            names.iter().map(|name| server.query_all(key, [key.command("XINFO POLICY").arg(&name.0).take()]));
+        for (name, (now, [reply])) in names.iter().zip(try_join_all(queries).await?) {
+            policies.add_group(name, reply, now)?;
+        }
+    }
+    Ok(policies)
+}
+
+/// `None` if the user may not list them.
+pub(crate) async fn default_policies(server: &Server) -> Result<Option<Vec<DefaultPolicy>>> {
+    if !server.may_be_rivermark() {
+        return Ok(Some(Vec::new()));
+    }
+    match server.send(redis::cmd("XDEFAULT").arg("LIST")).await {
+        Err(Fault::Forbidden(_)) => Ok(None),
+        reply => if_supported(reply)?
+            .map_or(Ok(Vec::new()), list)?
+            .into_iter()
+            .map(DefaultPolicy::parse)
+            .collect::<Result<_>>()
+            .map(Some),
+    }
 }
 
 pub(crate) async fn entry(server: &Server, key: &Key, id: EntryId) -> Result<Option<Entry>> {
@@ -100,6 +138,11 @@ pub(crate) async fn group_details(
         for consumer in list(server.query(key, command).await?)? {
             group_details.consumers.insert(Name(Info::parse(consumer)?.required("name", bytes)?));
         }
+    }
+    // Under a policy, an entry that is ready has an idle time although nobody has it.
+    if !group_details.consumers.contains(&Name(Vec::new())) {
+        let unowned = group_details.pending.values_mut().filter(|pending| pending.owner.0.is_empty());
+        unowned.for_each(|pending| pending.delivered = None);
     }
     Ok(group_details)
 }

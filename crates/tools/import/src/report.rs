@@ -30,6 +30,14 @@ pub(crate) struct Findings {
     pub idempotent_ids: u64,
     /// A greatest deleted id that the target could not take.
     pub max_deleted: Option<EntryId>,
+    pub policies: u64,
+    pub delayed: u64,
+    /// Retries whose times the source does not show.
+    pub waits: u64,
+    /// What the target cannot take of a queue, and why. Unlike the rest that is left behind, it makes the sides unequal.
+    pub omission: Option<String>,
+    /// Whether the stream or a group has a policy only at the target.
+    pub has_own_policy: bool,
     /// The first difference found.
     pub difference: Option<String>,
     /// Whether that difference is in an entry. Only copying the stream again can correct it.
@@ -43,6 +51,8 @@ impl Findings {
             groups: groups.len() as u64,
             pending: groups.values().map(|group| group.pending).sum(),
             idempotent_ids: source.idempotent_ids,
+            policies: source.summary.policies.by_owner.len() as u64,
+            delayed: source.summary.policies.delayed,
             ..Self::default()
         }
     }
@@ -55,7 +65,7 @@ impl Findings {
             .map(move |id| format!("entry {id}, which exceeds the limit of {limit} MiB"));
         let max_deleted =
             self.max_deleted.map(|id| format!("max-deleted-entry-id {id}, which exceeds the last id"));
-        large.chain(max_deleted)
+        large.chain(max_deleted).chain(self.omission.clone())
     }
 }
 
@@ -69,6 +79,8 @@ pub(crate) struct Report {
     pub left_behind: Vec<String>,
     pub left_alone: BTreeMap<Key, Conflict>,
     pub only_at_target: Vec<Key>,
+    /// The commands that would give the target the source's default policies.
+    pub missing_defaults: Vec<String>,
 }
 
 impl Report {
@@ -84,18 +96,30 @@ impl Report {
             .collect()
     }
 
+    pub fn has_omissions(&self) -> bool {
+        !self.missing_defaults.is_empty() || self.streams.values().any(|found| found.omission.is_some())
+    }
+
     fn differences(&self) -> impl Iterator<Item = String> {
         self.streams.iter().filter_map(|(key, found)| Some(format!("{key}: {}", found.difference.as_ref()?)))
     }
 
     pub fn totals(&self) -> String {
         let sum = |part: fn(&Findings) -> u64| self.streams.values().map(part).sum();
-        let parts = [
+        let mut parts = vec![
             counted(self.streams.len() as u64, "stream"),
             counted(sum(|found| found.entries), "entry"),
             counted(sum(|found| found.groups), "group"),
             counted(sum(|found| found.pending.saturating_sub(found.orphans)), "pending entry"),
         ];
+        let copied = || self.streams.values().filter(|found| found.omission.is_none());
+        let of_queues = [
+            (copied().map(|found| found.policies).sum(), "policy"),
+            (copied().map(|found| found.delayed).sum::<u64>(), "delayed entry"),
+        ];
+        parts.extend(
+            of_queues.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| counted(count, what)),
+        );
         parts.join(", ")
     }
 
@@ -116,17 +140,41 @@ impl Report {
             |count| format!("{} whose data is deleted or not copied", counted(count, "pending entry")),
         );
         let ids = self.summarize(|found| found.idempotent_ids, |count| counted(count, "idempotent id"));
+        let waits = self.summarize(
+            |found| found.waits,
+            |count| format!("the remaining backoff of {}", counted(count, "job")),
+        );
+        let defaults = self.missing_defaults.iter().map(|command| format!("a default policy: {command}"));
         let omissions = self
             .streams
             .iter()
             .flat_map(|(key, found)| found.left_behind().map(move |what| format!("{key}: {what}")));
         print_list(
             "Left behind:",
-            self.left_behind.iter().cloned().chain(omissions).chain(orphans).chain(ids),
+            self.left_behind
+                .iter()
+                .cloned()
+                .chain(omissions)
+                .chain(orphans)
+                .chain(ids)
+                .chain(waits)
+                .chain(defaults),
         );
         if let Some(example) = self.only_at_target.first() {
             let count = counted(self.only_at_target.len() as u64, "stream");
             print(&format!("Only at the target, and not touched: {count}, such as {example}"));
+        }
+        let with_own: BTreeSet<_> = self
+            .streams
+            .iter()
+            .filter(|(_, found)| found.has_own_policy)
+            .map(|(key, _)| key.clone())
+            .collect();
+        if !with_own.is_empty() {
+            print(&format!(
+                "Policies that only the target has, such as its defaults, apply to {}",
+                abbreviate(&with_own)
+            ));
         }
         print_left_alone(&self.left_alone, print);
         print_list("Failed:", self.failed.iter().map(|(key, reason)| format!("{key}: {reason}")));
@@ -145,6 +193,10 @@ impl Report {
             _ if all == 0 => {
                 print("No streams found. Check the address of the source, --db and --exclude.");
                 Verdict::Unfinished
+            }
+            0 if self.has_omissions() => {
+                print(&format!("Not equal: copied {}, but not what is listed as left behind", self.totals()));
+                Verdict::Different
             }
             0 => {
                 let caveat = if self.depth == Depth::Sample {
@@ -168,6 +220,12 @@ pub(crate) fn print_left_alone(streams: &BTreeMap<Key, Conflict>, output: fn(&st
         let advice = if conflict.is_replaceable() { "add --replace" } else { "delete it at the target" };
         output(&format!("Left alone: {key}: {conflict}. To overwrite it, {advice}."));
     }
+}
+
+pub(crate) fn abbreviate(keys: &BTreeSet<Key>) -> String {
+    const NAMED: usize = 5;
+    let names = keys.iter().take(NAMED).map(Key::to_string).collect::<Vec<_>>().join(", ");
+    if keys.len() > NAMED { format!("{names} and {} more", keys.len() - NAMED) } else { names }
 }
 
 fn print_list(heading: &str, lines: impl IntoIterator<Item = String>) {

@@ -59,6 +59,8 @@ pub(crate) struct Server {
     ahead_ms: Option<i64>,
     /// INFO SERVER at the start; empty if the server does not allow it.
     pub server_info: Fields,
+    /// Why it does not answer XINFO POLICY, once it has refused to.
+    pub policy_refusal: std::cell::OnceCell<Fault>,
 }
 
 impl Server {
@@ -75,6 +77,7 @@ impl Server {
             relocations: Cell::new(0),
             ahead_ms: None,
             server_info: Fields::new(),
+            policy_refusal: std::cell::OnceCell::new(),
         }
     }
 
@@ -108,6 +111,10 @@ impl Server {
 
     pub fn is_rivermark(&self) -> bool {
         self.server_info.contains_key("rivermark_version")
+    }
+
+    pub fn may_be_rivermark(&self) -> bool {
+        self.is_rivermark() || !self.has_info()
     }
 
     pub fn ahead_ms(&self) -> i64 {

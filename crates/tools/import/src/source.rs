@@ -60,7 +60,12 @@ impl Source {
     /// `None` if the key is missing or holds another type.
     pub async fn stream(&self, key: &Key) -> Result<Option<Stream>> {
         match self {
-            Self::Live(live) => read::stream(&live.server, key).await,
+            Self::Live(live) => {
+                let Some(mut stream) = read::stream(&live.server, key).await? else { return Ok(None) };
+                stream.summary.policies =
+                    Box::pin(read::policies(&live.server, key, &stream.summary)).await?;
+                Ok(Some(stream))
+            }
             Self::Dump(dump) => Ok(dump.stream(key)),
         }
     }

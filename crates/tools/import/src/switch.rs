@@ -13,8 +13,8 @@ use crate::job::Job;
 use crate::mirror::{Mirror, Pass};
 use crate::model::Key;
 use crate::progress::{Counts, counted, note, time};
-use crate::report::{Report, Verdict, print, print_left_alone};
-use crate::{check, discover, read};
+use crate::report::{Report, Verdict, abbreviate, print, print_left_alone};
+use crate::{check, discover, queues, read};
 
 /// While following, the import sleeps as long as its last pass took, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
@@ -259,7 +259,9 @@ impl<'a> Import<'a> {
         if unchecked.iter().any(|key| self.mirror.knows(key)) {
             return Ok(FinishResult::StillChanging(abbreviate(&unchecked)));
         }
-        Ok(FinishResult::Checked(complete(job, &listed, report).await?))
+        let mut report = complete(job, &listed, report).await?;
+        queues::suspension::resume(job, &mut report).await?;
+        Ok(FinishResult::Checked(report))
     }
 
     /// Updates the streams that differ, and checks them again. Claims do not show in summaries, and neither do entries that were
@@ -321,6 +323,7 @@ async fn complete(job: &Job<'_>, listed: &BTreeSet<Key>, mut report: Report) -> 
     }
     let at_target = job.with_retries(async || discover::streams_of_target(job).await).await?;
     report.only_at_target = unreported(&at_target, &report).into_iter().collect();
+    queues::report_defaults(job, &mut report).await?;
     Ok(report)
 }
 
@@ -350,12 +353,6 @@ async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result
     }
     job.progress.begin("Copying", total, resumed);
     Ok(total)
-}
-
-fn abbreviate(keys: &BTreeSet<Key>) -> String {
-    const NAMED: usize = 5;
-    let names = keys.iter().take(NAMED).map(Key::to_string).collect::<Vec<_>>().join(", ");
-    if keys.len() > NAMED { format!("{names} and {} more", keys.len() - NAMED) } else { names }
 }
 
 /// Signals each line of standard input. A thread reads them, because the runtime would wait for the read at shutdown.

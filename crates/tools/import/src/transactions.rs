@@ -115,7 +115,7 @@ impl Queue {
     }
 }
 
-fn command_bytes(command: &Cmd) -> usize {
+pub(crate) fn command_bytes(command: &Cmd) -> usize {
     let bytes = |argument: Arg<&[u8]>| if let Arg::Simple(bytes) = argument { bytes.len() } else { 0 };
     COMMAND_OVERHEAD + command.args_iter().map(bytes).sum::<usize>()
 }

@@ -120,6 +120,7 @@ impl Dump {
             counters: Some(Counters { added: stored.entries_added, max_deleted: stored.max_deleted_id }),
             idempotence: stored.idempotence.as_ref().map(|known| (known.duration_s, known.ids_max)),
             groups: stored.groups.iter().map(|own| (Name(own.name.to_vec()), group(own))).collect(),
+            ..Summary::default()
         };
         let producers = stored.idempotence.iter().flat_map(|known| &known.producers);
         Some(Stream {

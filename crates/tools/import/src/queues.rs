@@ -1,0 +1,193 @@
+//! Copies and compares what Redis does not have: policies, delayed entries, the jobs of groups with a policy, and dead letters.
+
+pub(crate) mod suspension;
+mod tables;
+
+use rivermark_types::EntryId;
+
+use self::tables::{Row, Table};
+use crate::fault::{Fault, Result};
+use crate::job::{Job, Writer};
+use crate::model::{DefaultPolicy, Key, Name, Policies, Policy, Summary, local_ms};
+use crate::paging::Span;
+use crate::progress::counted;
+use crate::read;
+use crate::report::{Findings, Report};
+
+const ALL: Span = EntryId::MIN..=EntryId::MAX;
+const POLICIES_PER_TRANSACTION: usize = 100;
+
+/// Follows the copying of entries and groups. Unless it `is_thorough`, it skips tables whose summaries were equal before that.
+pub(crate) async fn copy(
+    writer: &Writer<'_>,
+    source: &Summary,
+    before: &Summary,
+    is_thorough: bool,
+) -> Result<()> {
+    let (Writer { job, key, .. }, wanted) = (writer, &source.policies);
+    if wanted.are_known && suspension::is_suspended(job, key) {
+        let present = read::policies(&job.target, key, source).await?;
+        copy_policies(writer, wanted, &present).await?;
+        if is_thorough || (wanted.delayed, wanted.next_due) != (present.delayed, present.next_due) {
+            Table::Delayed.copy(writer, ALL).await?;
+        }
+        for name in wanted.by_owner.keys().flatten() {
+            if is_thorough || source.groups.get(name) != before.groups.get(name) {
+                Table::Jobs(name).copy(writer, job.arguments.since..=source.last_id).await?;
+            }
+            Table::Origins(name).copy(writer, ALL).await?;
+        }
+    }
+    if is_thorough || suspension::is_suspended(job, key) {
+        Table::Forged.copy(writer, job.arguments.since..=EntryId::MAX).await?;
+    }
+    Ok(())
+}
+
+async fn copy_policies(writer: &Writer<'_>, wanted: &Policies, present: &Policies) -> Result<()> {
+    let (Writer { job, key, .. }, now_ms, none) = (writer, local_ms(), Policy::default());
+    let earlier = job.queues.copied.borrow().get(*key).cloned().unwrap_or_default();
+    let removed = present
+        .by_owner
+        .keys()
+        .filter(|owner| earlier.contains(owner) && !wanted.by_owner.contains_key(owner));
+    let changes = wanted.missing_in(present, now_ms).chain(removed.map(|owner| (owner, &none)));
+    let commands: Vec<_> =
+        changes.map(|(owner, policy)| policy.command(key, owner.as_ref(), now_ms)).collect();
+    for commands in commands.chunks(POLICIES_PER_TRANSACTION) {
+        writer.apply(commands.to_vec()).await?;
+    }
+    job.queues.copied.borrow_mut().insert(writer.key.clone(), wanted.by_owner.keys().cloned().collect());
+    Ok(())
+}
+
+/// Whether a producer has added delayed entries at the target. They do not show in its last id.
+pub(crate) async fn has_own_delayed(job: &Job<'_>, key: &Key, source: &Summary) -> Result<bool> {
+    let target = read::policies(&job.target, key, &Summary::default()).await?;
+    if target.delayed == 0 || target.is_suspended {
+        return Ok(false);
+    }
+    Ok(source.policies.delayed == 0
+        || Table::Delayed.find(job, key, ALL, |row| row.source.is_empty()).await?.is_some())
+}
+
+/// Adds to the findings of the ordinary comparison.
+pub(crate) async fn compare(
+    job: &Job<'_>,
+    key: &Key,
+    source: &Summary,
+    target: &Policies,
+    found: &mut Findings,
+) -> Result<()> {
+    let wanted = &source.policies;
+    if let Some(difference) = &mut found.difference {
+        if !target.is_empty() && !target.is_suspended {
+            difference.push_str(". A policy is in force at the target, and may have changed it");
+        }
+        return Ok(());
+    }
+    found.has_own_policy = target.by_owner.keys().any(|owner| !wanted.by_owner.contains_key(owner));
+    let mut missing: Vec<_> =
+        wanted.missing_in(target, local_ms()).map(|(owner, _)| describe(owner.as_ref())).collect();
+    if wanted.delayed != target.delayed
+        || (wanted.delayed > 0 && Table::Delayed.find(job, key, ALL, |_| true).await?.is_some())
+    {
+        missing.push(counted(wanted.delayed.max(target.delayed), "delayed entry"));
+    }
+    // Once both sides run their timers, these differ by some milliseconds. They are the second field.
+    let matters = |row: &Row| target.is_suspended || row.source.get(..2) != row.target.get(..2);
+    for (name, policy) in wanted.by_owner.iter().filter_map(|(owner, policy)| Some((owner.as_ref()?, policy)))
+    {
+        let jobs = Table::Jobs(name);
+        if jobs.find(job, key, job.arguments.since..=source.last_id, matters).await?.is_some() {
+            missing.push(format!("the state of the jobs of group {name}"));
+        }
+        let server = job.source.live().map(|live| &live.server);
+        if policy.waiting > 0 && jobs.page(server, key, EntryId::MAX).await?.is_none() {
+            found.waits += policy.waiting;
+        }
+    }
+    if Table::Forged.find(job, key, job.arguments.since..=EntryId::MAX, |_| true).await?.is_some() {
+        missing.push("which entries are dead letters that can be redriven".to_owned());
+    }
+    if !missing.is_empty() {
+        found.omission = omission(job, key, source, &missing, found).await?;
+        found.difference =
+            found.omission.is_none().then(|| format!("the sides differ in {}", missing.join(", ")));
+    } else if wanted.in_transit > 0 {
+        found.difference =
+            Some(format!("the source has {} in transit", counted(wanted.in_transit, "dead letter")));
+    } else if target.is_suspended && !suspension::is_suspended(job, key) {
+        found.difference = Some(
+            "its policies are suspended at the target. Finish the import, or send XIMPORT END".to_owned(),
+        );
+    }
+    Ok(())
+}
+
+/// What [`compare`] would find after an import.
+pub(crate) async fn forecast(job: &Job<'_>, key: &Key, source: &Summary, found: &mut Findings) -> Result<()> {
+    let wanted = &source.policies;
+    if job.target_error.is_none() && !wanted.is_empty() {
+        let mut all: Vec<_> = wanted.by_owner.keys().map(|owner| describe(owner.as_ref())).collect();
+        all.extend((wanted.delayed > 0).then(|| counted(wanted.delayed, "delayed entry")));
+        found.omission = omission(job, key, source, &all, found).await?;
+    }
+    Ok(())
+}
+
+/// Whether an import would also copy the group's pending entries that are not in the stream.
+pub(crate) async fn copies_jobs(job: &Job<'_>, key: &Key, source: &Summary, group: &Name) -> Result<bool> {
+    Ok(source.policies.has_group(group)
+        && Table::Jobs(group)
+            .page(job.source.live().map(|live| &live.server), key, EntryId::MAX)
+            .await?
+            .is_some()
+        && (job.target_error.is_some() || suspension::refusal(job, key).await?.is_none()))
+}
+
+/// `None` if the target can take what is missing.
+async fn omission(
+    job: &Job<'_>,
+    key: &Key,
+    source: &Summary,
+    missing: &[String],
+    found: &Findings,
+) -> Result<Option<String>> {
+    let may_keep_jobs = found.orphans > 0 && source.policies.by_owner.keys().any(Option::is_some);
+    let jobs = if may_keep_jobs { ", any redriven or trimmed jobs that only a group has" } else { "" };
+    Ok(suspension::refusal(job, key)
+        .await?
+        .map(|reason| format!("{}{jobs}, because {reason}", missing.join(", "))))
+}
+
+fn describe(group: Option<&Name>) -> String {
+    group.map_or_else(|| "the stream's policy".to_owned(), |name| format!("the policy of group {name}"))
+}
+
+/// Names the source's default policies that the target lacks. They are not copied, because they would apply to its other streams too.
+pub(crate) async fn report_defaults(job: &Job<'_>, report: &mut Report) -> anyhow::Result<()> {
+    let Some(live) = job.source.live() else { return Ok(()) };
+    if matches!(live.server.policy_refusal.get(), Some(Fault::Forbidden(_))) {
+        report
+            .left_behind
+            .push("any policies and delayed entries: to see them, the source's user needs +xinfo".to_owned());
+    }
+    let Some(mut defaults) = job.with_retries(async || read::default_policies(&live.server).await).await?
+    else {
+        report
+            .left_behind
+            .push("any default policies: to see them, the source's user needs +xdefault|list".to_owned());
+        return Ok(());
+    };
+    if !job.arguments.patterns.is_empty() {
+        defaults.retain(|default| report.streams.keys().any(|key| default.matches(key)));
+    }
+    if !defaults.is_empty() && job.target_error.is_none() {
+        let present =
+            job.with_retries(async || read::default_policies(&job.target).await).await?.unwrap_or_default();
+        defaults.retain(|default| !present.contains(default));
+    }
+    report.missing_defaults = defaults.iter().map(DefaultPolicy::to_string).collect();
+    Ok(())
+}

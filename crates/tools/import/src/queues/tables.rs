@@ -1,0 +1,151 @@
+//! Compares and copies the rows of XINFO EXPORT.
+
+use std::collections::BTreeMap;
+
+use rivermark_types::EntryId;
+use rivermark_types::limits::BATCH_BYTES_TARGET;
+use tokio::try_join;
+
+use super::suspension::{Upgrade, suspend};
+use crate::fault::{Fault, Result, if_supported};
+use crate::job::{Job, Writer};
+use crate::model::{Entry, Key, Name, list};
+use crate::paging::Span;
+use crate::server::Server;
+use crate::transactions::command_bytes;
+
+/// The pages of a server without XINFO EXPORT. The second fits into a reply whatever the sizes of its entries.
+const DELAYED_PER_PAGE: [usize; 2] = [200, 8];
+const ROWS_PER_TRANSACTION: usize = 500;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Table<'a> {
+    Delayed,
+    Forged,
+    Jobs(&'a Name),
+    Origins(&'a Name),
+}
+
+/// The fields of a row on both sides; none where it is missing.
+#[derive(Default)]
+pub(super) struct Row {
+    pub source: Vec<Vec<u8>>,
+    pub target: Vec<Vec<u8>>,
+}
+
+impl Table<'_> {
+    fn command(self, words: &str, key: &Key, id: EntryId) -> redis::Cmd {
+        let mut command = key.command(words);
+        match self {
+            Self::Delayed => command.arg("DELAYED"),
+            Self::Forged => command.arg("FORGED"),
+            Self::Jobs(group) => command.arg("JOBS").arg(&group.0),
+            Self::Origins(group) => command.arg("ORIGINS").arg(&group.0),
+        };
+        command.arg(id.to_string()).take()
+    }
+
+    /// `None` if the server has no such table.
+    pub async fn page(
+        self,
+        server: Option<&Server>,
+        key: &Key,
+        start: EntryId,
+    ) -> Result<Option<Vec<Entry>>> {
+        let Some(server) = server.filter(|server| server.may_be_rivermark()) else { return Ok(None) };
+        let mut reply = match server.query(key, self.command("XINFO EXPORT", key, start)).await {
+            Err(fault @ Fault::Forbidden(_)) if matches!(self, Self::Jobs(_)) => return Err(fault),
+            reply => if_supported(reply)?,
+        };
+        if reply.is_none() && self == Self::Delayed {
+            let [many, few] = DELAYED_PER_PAGE.map(|count| {
+                key.command("XRANGE")
+                    .arg(start.to_string())
+                    .arg("+")
+                    .arg("COUNT")
+                    .arg(count)
+                    .arg("DELAYED")
+                    .take()
+            });
+            reply = Some(match if_supported(server.query(key, many).await)? {
+                Some(reply) => reply,
+                None => server.query(key, few).await?,
+            });
+        }
+        reply.map(|reply| list(reply)?.into_iter().map(Entry::parse).collect()).transpose()
+    }
+
+    /// Returns the rows that differ in the next page, and takes that page off `rest`. `None` at the end.
+    async fn compare(
+        self,
+        job: &Job<'_>,
+        key: &Key,
+        rest: &mut Option<Span>,
+    ) -> Result<Option<BTreeMap<EntryId, Row>>> {
+        let Some((start, end)) = rest.take().filter(|span| !span.is_empty()).map(Span::into_inner) else {
+            return Ok(None);
+        };
+        let source = job.source.live().map(|live| &live.server);
+        let (source, target) =
+            try_join!(self.page(source, key, start), self.page(Some(&job.target), key, start))?;
+        // A source that does not tell dead letters from their look-alikes has only dead letters.
+        let source = source.or((self == Self::Forged).then(Vec::new));
+        let Some((source, target)) = source.zip(target) else { return Ok(None) };
+        let Some(reached) = source.last().into_iter().chain(target.last()).map(|row| row.id.min(end)).min()
+        else {
+            return Ok(None);
+        };
+        *rest = reached.successor().map(|next| next..=end);
+        job.throttle(source.iter().map(Entry::bytes).sum()).await;
+        let mut rows: BTreeMap<_, _> =
+            source.into_iter().map(|row| (row.id, Row { source: row.fields, target: Vec::new() })).collect();
+        target.into_iter().for_each(|row| rows.entry(row.id).or_default().target = row.fields);
+        rows.retain(|id, row| *id <= reached && row.source != row.target);
+        Ok(Some(rows))
+    }
+
+    /// The first row that differs in a way that matters.
+    pub async fn find(
+        self,
+        job: &Job<'_>,
+        key: &Key,
+        span: Span,
+        matters: impl Fn(&Row) -> bool,
+    ) -> Result<Option<EntryId>> {
+        let (mut rest, _permit) = (Some(span), job.reserve_for_group(self.weight()).await);
+        while let Some(rows) = self.compare(job, key, &mut rest).await? {
+            if let Some((id, _)) = rows.iter().find(|(_, row)| matters(row)) {
+                return Ok(Some(*id));
+            }
+        }
+        Ok(None)
+    }
+
+    pub async fn copy(self, writer: &Writer<'_>, span: Span) -> Result<()> {
+        let Writer { job, key, .. } = *writer;
+        let (mut rest, _permit) = (Some(span), job.reserve_for_group(self.weight()).await);
+        while let Some(rows) = self.compare(job, key, &mut rest).await? {
+            if !rows.is_empty() && !suspend(writer, Upgrade::Avoid).await? {
+                break;
+            }
+            let (mut commands, mut bytes) = (Vec::new(), 0);
+            for (id, row) in rows {
+                let command = self.command("XIMPORT SET", key, id).arg(row.source).take();
+                let size = command_bytes(&command);
+                if bytes + size > BATCH_BYTES_TARGET || commands.len() == ROWS_PER_TRANSACTION {
+                    writer.apply(std::mem::take(&mut commands)).await?;
+                    bytes = 0;
+                }
+                bytes += size;
+                commands.push(command);
+            }
+            writer.apply(commands).await?;
+        }
+        Ok(())
+    }
+
+    /// Every stream is asked for forged dead letters, and hardly any has some. Other pages count like those of a large group.
+    fn weight(self) -> u64 {
+        if self == Self::Forged { 0 } else { u64::MAX }
+    }
+}

@@ -1,0 +1,186 @@
+//! Policies, delayed entries, jobs and dead letters.
+
+use rivermark_tests::cluster::binary;
+use rivermark_tests::{Cluster, Reply};
+
+use crate::cluster::upgrade::for_builds;
+use crate::import::client::{Client, both_sides, fields, number, wait_until};
+use crate::import::program::{Import, import};
+
+fn two_clusters() -> (Client, Client, [Cluster; 2]) {
+    let clusters = [Cluster::start(1, 1), Cluster::start(1, 2)];
+    (Client::open(clusters[0].port(0)), Client::open(clusters[1].port(0)), clusters)
+}
+
+fn policy(client: &mut Client, owner: &str, field: &str) -> i64 {
+    number(&fields(&client.send(&format!("XINFO POLICY {owner}")))[field])
+}
+
+/// Jobs 1 and 2 are dead letters, 3 waits, 4 is ready, 5 is leased and 6 is new. The delayed ones take several pages.
+fn add_queue(source: &mut Client) {
+    source.fill("jobs", 1..=6);
+    source.run(
+        "XGROUP CREATE jobs g 0; XGROUP SETPOLICY jobs g ACKWAIT 3600000 BACKOFF 3600000,7200000 MAXDELIVER 5 DEADLETTER dead;
+         XCFGSET jobs DELAY-FIELD at GAP-ERROR 1; XREADGROUP GROUP g ann COUNT 5 STREAMS jobs >;
+         XNACK jobs g FATAL IDS 2 1 2; XNACK jobs g FAIL IDS 1 3; XNACK jobs g SILENT IDS 1 4",
+    );
+    source.run_all((0..300).map(|n| format!("XADD jobs * at 2100-01-01 n {n:0500}")));
+    wait_until("the dead letters", || policy(source, "jobs g", "owed") == 0);
+}
+
+/// Half of its pending entries are old, and one entry has a time in the future.
+fn add_plain_stream(source: &mut Client, key: &str) {
+    source.fill(key, 1..=5);
+    source.run(&format!(
+        "XADD {key} 6 at 2100-01-01; XGROUP CREATE {key} g 0; XREADGROUP GROUP g ann COUNT 4 STREAMS {key} >;
+         XCLAIM {key} g ann 0 1 2 IDLE 7200000 RETRYCOUNT 3"
+    ));
+}
+
+#[track_caller]
+fn assert_same(source: &mut Client, target: &mut Client, lines: &[&str]) {
+    for line in lines {
+        let reply = source.send(line);
+        assert!(!reply.is_error(), "{line}: {reply:?}");
+        assert_eq!(reply, target.send(line), "{line}");
+    }
+}
+
+#[test]
+fn a_queue_goes_on_where_it_was() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    add_queue(&mut source);
+    source.run(
+        "XGROUP REDRIVE jobs g COUNT 1; XTRIM jobs MINID 3; RENAME jobs q; XGROUP SETPOLICY q g DEADLETTER other PAUSE 1h;
+         XCFGSET q FULL-ERROR 1",
+    );
+    let origin =
+        "stream q,group g,id 9-0,reason fatal,deliveries 1,consumer ann".replace(',', " dead-letter-");
+    source.run(&format!("XADD dead * forged yes dead-letter-{origin}"));
+    let totals = "4 pending entries, 2 policies, 300 delayed entries";
+    import(&source, &target, "--dry-run").exits_with(0, &[totals]);
+    assert_eq!(target.number("DBSIZE"), 0);
+    for options in ["", "--check", "--final-check sample"] {
+        assert!(!import(&source, &target, options).exits_with(0, &["Equal", totals]).contains("Left behind"));
+    }
+    for field in ["leased", "waiting", "ready", "next-due", "maxdeliver"] {
+        assert_eq!(policy(&mut source, "q g", field), policy(&mut target, "q g", field), "{field}");
+    }
+    assert!(policy(&mut target, "q g", "pause") > 0);
+    assert_eq!(policy(&mut target, "q g ACCOUNT", "open"), 5);
+    assert_same(
+        &mut source,
+        &mut target,
+        &["XINFO POLICY q", "XRANGE q - + DELAYED", "XGROUP SETPOLICY q g PAUSE 0"],
+    );
+    assert_same(&mut source, &mut target, &["XREADGROUP GROUP g bob STREAMS q >"]);
+
+    target.run("XGROUP SETPOLICY q g PREFETCH 9; XADD q * at 2101-01-01");
+    import(&source, &target, "--check").exits_with(1, &["the policy of group \"g\", 301 delayed entries"]);
+    import(&source, &target, "--replace").exits_with(1, &["the target has newer entries"]);
+    assert_eq!((target.number("XGROUP REDRIVE q g"), target.number("XLEN dead")), (1, 1));
+}
+
+#[test]
+fn following_mirrors_queues_and_an_interruption_leaves_them_suspended() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    add_queue(&mut source);
+    source.run("XGROUP CREATE jobs h 0; XGROUP SETPOLICY jobs h ACKWAIT 1h");
+    let mut following = import(&source, &target, "--follow");
+    following.prints("press Enter");
+    source.run("XGROUP SETPOLICY jobs h ACKWAIT 0; XDEL jobs 4102444800000-7; XADD jobs * at +1s");
+    wait_until("the changes", || {
+        target.number("XLEN jobs") == 7 && policy(&mut target, "jobs", "delayed") == 299
+    });
+    assert_eq!(policy(&mut target, "jobs h", "ackwait"), 0);
+    following.interrupt();
+    following.exits_with(2, &["2 streams stay suspended", "\"dead\", \"jobs\"", "XIMPORT END"]);
+    import(&source, &target, "--check").exits_with(1, &["its policies are suspended"]);
+    import(&source, &target, "").exits_with(0, &["299 delayed entries"]);
+    assert_same(
+        &mut source,
+        &mut target,
+        &["XINFO POLICY jobs", "XINFO POLICY dead", "XGROUP REDRIVE jobs g"],
+    );
+}
+
+#[test]
+fn default_policies_of_the_target_wait_for_the_end() {
+    let (mut source, mut target, _servers) = both_sides();
+    for (key, options) in [
+        ("a", "ACKWAIT 1h MAXDELIVER 3 DEADLETTER dead:*"),
+        ("b", "ACKWAIT 1d PREFETCH 1"),
+        ("c", "DELAY-FIELD at"),
+    ] {
+        target.run(&format!("XDEFAULT SET {key}* {options}"));
+        add_plain_stream(&mut source, key);
+    }
+    import(&source, &target, "").exits_with(0, &["18 entries, 3 groups, 12 pending", "such as its defaults"]);
+    wait_until("the policy applies", || target.number("XLEN dead:a") == 2);
+    import(&source, &target, "--check --exclude a").exits_with(0, &[]);
+}
+
+#[test]
+fn what_redis_cannot_take_is_named() {
+    let (target, mut source, _servers) = both_sides();
+    add_queue(&mut source);
+    source.run("XGROUP REDRIVE jobs g COUNT 1; XTRIM jobs MINID 3; XCLAIM jobs g ann 0 1 3 4; XDEFAULT SET j* ACKWAIT 1s");
+    let named = [
+        "the stream's policy, the policy of group \"g\", 300 delayed entries, any redriven",
+        "XDEFAULT SET \"j*\" ACKWAIT",
+    ];
+    for options in ["--dry-run", "", "--check", "--follow --finish-when-idle 100ms"] {
+        assert!(!import(&source, &target, options).exits_with(1, &named).contains("Equal"));
+    }
+}
+
+#[test]
+fn users_need_ximport_only_for_queues() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    add_queue(&mut source);
+    add_plain_stream(&mut source, "plain");
+    source.run("ACL SETUSER reader on >secret ~* +cluster|slots +@read; XDEFAULT SET j* ACKWAIT 1s");
+    target
+        .run("ACL SETUSER writer on >secret ~* +cluster|slots +@read +@stream +multi +exec +del -@dangerous");
+    let urls = format!(
+        "redis://reader:secret@127.0.0.1:{} --to redis://writer:secret@127.0.0.1:{}",
+        source.port, target.port
+    );
+    Import::start(&format!("{urls} --match plain"), &[]).exits_with(0, &["+xdefault|list"]);
+    Import::start(&urls, &[]).exits_with(1, &["300 delayed entries", "can be redriven", "+ximport"]);
+    target.run("ACL SETUSER writer +@stream");
+    Import::start(&urls, &[]).exits_with(0, &["300 delayed entries"]);
+    import(&source, &target, "--check").exits_with(1, &["a default policy"]);
+    target.run("XDEFAULT SET j* ACKWAIT 1s");
+    import(&source, &target, "--check").exits_with(0, &[]);
+    assert_eq!(target.number("XGROUP REDRIVE jobs g"), 2);
+}
+
+#[test]
+fn an_earlier_release_is_a_source_and_is_upgraded_only_for_queues() {
+    for_builds(
+        |release| release.protocol_version == 8,
+        |program| {
+            let (mut earlier, current) = (Cluster::start_build(program, 1, 1), Cluster::start(1, 1));
+            let (mut old, mut new) = (Client::open(earlier.port(0)), Client::open(current.port(0)));
+            add_queue(&mut old);
+            import(&old, &new, "").exits_with(0, &["2 policies, 300 delayed entries", "backoff of 1 job"]);
+            assert_same(&mut old, &mut new, &["XRANGE jobs - + DELAYED", "XGROUP REDRIVE jobs g COUNT 1"]);
+            old.run("FLUSHALL; XDEFAULT SET p* ACKWAIT 1000 MAXDELIVER 3 DEADLETTER gone");
+            import(&new, &old, "")
+                .exits_with(1, &["300 delayed entries, because the target is not Rivermark 0.4"]);
+
+            earlier.use_build(&binary());
+            earlier.kill(0);
+            earlier.restart(0);
+            let mut old = Client::open(earlier.port(0));
+            wait_until("a leader", || old.send("DBSIZE") == Reply::Integer(2));
+            add_plain_stream(&mut new, "plain");
+            import(&new, &old, "--exclude jobs")
+                .exits_with(1, &["default policy for \"p*\"", "finish-upgrade", "1 of 2 streams"]);
+            assert!(old.text("INFO server").contains("rivermark_cluster_version:8"));
+            import(&new, &old, "--exclude plain").exits_with(0, &["300 delayed entries"]);
+            assert_eq!(old.number("XGROUP REDRIVE jobs g"), 1);
+        },
+    );
+}
