@@ -9,6 +9,7 @@ mod existing;
 mod faults;
 mod migration;
 mod operator;
+mod queues;
 mod refusals;
 mod resharding;
 mod seaweedfs;

@@ -21,6 +21,7 @@ Examples:
   rivermark restore sunday.backup monday.backup
   rivermark restore s3://backups/sunday.backup
   rivermark restore --match 'orders:*' --into restored: sunday.backup
+  rivermark restore --no-retention --into old: january.backup
   rivermark restore --skip-existing sunday.backup";
 
 #[derive(Clone, Debug, Args)]
@@ -78,9 +79,12 @@ pub struct RestoreArguments {
     /// Restore only the streams that the cluster does not have, and no users or settings. Streams that exist stay unchanged
     #[arg(long)]
     pub(crate) skip_existing: bool,
+    /// Switch RETAIN-AGE, RETAIN-BYTES and RETAIN-ACKED 0 off in the restored streams, so that they keep all their entries
+    #[arg(long)]
+    pub(crate) no_retention: bool,
     /// Abandon all unfinished restores, so that the cluster stops reporting them. Their streams stay, even incomplete
     /// ones
-    #[arg(long, conflicts_with_all = ["files", "into", "patterns", "skip_existing"])]
+    #[arg(long, conflicts_with_all = ["files", "into", "patterns", "skip_existing", "no_retention"])]
     pub(crate) abandon: bool,
     #[command(flatten)]
     pub cluster: ClusterArguments,

@@ -7,7 +7,8 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_output::{human, printable};
-use rivermark_stream::backup::StreamValidator;
+use rivermark_stream::backup::{PolicySummary, StreamValidator};
+use rivermark_types::StreamKey;
 
 use crate::catalog::{ListedStream, PieceLocation, Span};
 use crate::progress::Progress;
@@ -15,6 +16,9 @@ use crate::reader::BackupFile;
 
 /// How many bytes of decompressed pieces are kept. The spans of a stream alternate between the files of a chain.
 const RECENT_BYTES_MAX: usize = 256 << 20;
+
+/// By the keys in the backup.
+pub(crate) type Policies = BTreeMap<StreamKey, PolicySummary>;
 
 pub(crate) struct Chain {
     /// By their position in the chain; never empty.
@@ -88,11 +92,15 @@ impl Chain {
         Ok(piece)
     }
 
-    /// Checks every byte of the files, and that a shard would accept these streams.
-    pub fn check<'a>(&self, streams: impl Iterator<Item = &'a ListedStream> + Clone) -> anyhow::Result<()> {
+    /// Checks every byte of the files, and that a shard would accept these streams. Returns their policies, which the catalog lacks.
+    pub fn check<'a>(
+        &self,
+        streams: impl Iterator<Item = &'a ListedStream> + Clone,
+    ) -> anyhow::Result<Policies> {
         let total = self.files().map(BackupFile::bytes).chain(streams.clone().map(ListedStream::bytes)).sum();
         let progress = Progress::new("checking", total);
         self.files().try_for_each(|file| file.check_frames(|bytes| progress.advance(bytes)))?;
+        let mut policies = Policies::new();
         for listed in streams {
             let to_error = |error| {
                 self.latest().catalog_error(format!("stream {}: {error}", printable(listed.key.name())))
@@ -102,8 +110,9 @@ impl Chain {
                 rehearsal = rehearsal.take(&self.records(span)?, span.records).map_err(to_error)?;
                 progress.advance(span.bytes.into());
             }
+            policies.extend(rehearsal.policy().map(|policy| (listed.key.clone(), policy)));
             rehearsal.finish().map_err(to_error)?;
         }
-        Ok(())
+        Ok(policies)
     }
 }

@@ -5,7 +5,7 @@ use std::slice::Iter;
 
 use bytes::Bytes;
 use rivermark_commands::command::Load;
-use rivermark_stream::backup::{prefix_dead_letters, skip_records};
+use rivermark_stream::backup::{prefix_dead_letters, remove_retention, skip_records};
 use rivermark_types::StreamKey;
 
 use crate::catalog::{ListedStream, Span};
@@ -22,6 +22,7 @@ pub(crate) struct Target<'a> {
     pub key: StreamKey,
     /// How many of its records the cluster has.
     pub held: u64,
+    pub drops_retention: bool,
 }
 
 impl<'a> Target<'a> {
@@ -30,6 +31,7 @@ impl<'a> Target<'a> {
             listed,
             key: StreamKey::new(listed.key.database(), [prefix, listed.key.name()].concat().into()),
             held: 0,
+            drops_retention: false,
         }
     }
 
@@ -80,6 +82,7 @@ impl<'a> Target<'a> {
                 .next_if(|span| records.is_empty() || records.len() + span.bytes as usize <= bytes_target)
             {
                 let missing = skip_records(&read(span)?, self.held.saturating_sub(passed))?;
+                let missing = if self.drops_retention { remove_retention(&missing)? } else { missing };
                 records.extend_from_slice(&prefix_dead_letters(&missing, self.prefix())?);
                 passed += u64::from(span.records);
             }

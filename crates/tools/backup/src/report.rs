@@ -6,6 +6,7 @@ use rivermark_output::{human, printable, say_err};
 use rivermark_types::StreamKey;
 
 use crate::catalog::ListedStream;
+use crate::chain::Policies;
 
 pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{} {}", human::count(count), if count == 1 { one } else { many })
@@ -24,6 +25,14 @@ pub(crate) fn totals<'a>(streams: impl Iterator<Item = &'a ListedStream> + Clone
         counted(sum(|stream| stream.consumers), "consumer", "consumers"),
         counted(sum(|stream| stream.pending), "pending entry", "pending entries"),
     )
+}
+
+/// `, plus 30 delayed entries`, or nothing.
+pub(crate) fn delayed<'a>(streams: impl Iterator<Item = &'a ListedStream>, policies: &Policies) -> String {
+    match streams.filter_map(|listed| policies.get(&listed.key)).map(|policy| policy.delayed).sum() {
+        0 => String::new(),
+        count => format!(", plus {}", counted(count, "delayed entry", "delayed entries")),
+    }
 }
 
 /// `2 users and 1 changed setting`.

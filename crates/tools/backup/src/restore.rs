@@ -6,6 +6,7 @@
 
 pub(crate) mod existing;
 pub(crate) mod loader;
+mod policies;
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
@@ -19,15 +20,14 @@ use rivermark_cluster::{Command, Setting, Topology};
 use rivermark_output::{human, say, say_err};
 use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
-use rivermark_types::versions;
 
 use crate::arguments::RestoreArguments;
 use crate::catalog::{Catalog, ListedStream, encoded};
-use crate::chain::Chain;
+use crate::chain::{Chain, Policies};
 use crate::loads::Target;
 use crate::remote::{ConnectFuture, RemoteCluster};
 use crate::report::{
-    counted, stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
+    counted, delayed, stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
 };
 use crate::restore::existing::{Mode, first_existing};
 use crate::restore::loader::{Loader, find_progress};
@@ -35,6 +35,8 @@ use crate::restore::loader::{Loader, find_progress};
 const UNFINISHED: &str = "the restore is unfinished (to resume it, run the same command again)";
 /// How many of the skipped streams are named.
 const SKIPPED_NAMES_MAX: usize = 20;
+/// Marks the id of a restore with `--no-retention`. If a run could resume one of the other kind, only some streams would keep their entries.
+const NO_RETENTION_ID: u64 = 1 << 40;
 
 /// # Errors
 /// A file is not intact, the cluster holds conflicting data, the restore was interrupted, or it skipped streams without
@@ -59,21 +61,14 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     }
     let (catalog, selection) = (latest.catalog()?, Selection::of(arguments));
     let mut targets = selection.targets(&catalog)?;
-    chain.check(targets.iter().map(|target| target.listed))?;
+    let policies = chain.check(targets.iter().map(|target| target.listed))?;
+    for target in &mut targets {
+        target.drops_retention = selection.no_retention && policies::retention(target, &policies).is_some();
+    }
     let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
     let selection_id = selection.id(latest.id());
-    let is_unfinished = |mode: &Mode| remote.topology.is_restoring(mode.restore_id(selection_id));
-    let interrupted = [Mode::Exclusive, Mode::SkipExisting].into_iter().find(is_unfinished);
+    let interrupted = find_interrupted(&remote.topology, &selection, selection_id)?;
     let mode = match interrupted {
-        Some(Mode::SkipExisting)
-            if !selection.skip_existing && selection.includes_metadata(Mode::Exclusive) =>
-        {
-            bail!(
-                "the interrupted restore of this backup was started with --skip-existing, which leaves out users and \
-                 settings: add that flag to resume it, or end it with `rivermark restore --abandon` and restore into \
-                 an empty cluster"
-            )
-        }
         Some(mode) => {
             say!("continuing an interrupted restore");
             mode
@@ -96,13 +91,14 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
         "no users or settings".to_owned()
     };
     targets.retain(|target| !loader.skipped.contains(&target.key));
-    report(&targets, &metadata);
+    report(&targets, &policies, &metadata);
     report_skipped(&loader.skipped, interrupted.is_some());
     say!(
         "the data is as of {} UTC; the restore took {:.1} s",
         human::utc(latest.summary.moment.get()),
         started.elapsed().as_secs_f64()
     );
+    policies::report(&targets, &policies);
     warn_of_missing(&latest.summary.missing_shards);
     warn_of_unfinished_restore(&latest.topology);
     ensure!(
@@ -111,6 +107,32 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
          --skip-existing if that is intended; otherwise delete or rename them, and run the command again"
     );
     Ok(())
+}
+
+/// The mode of the restore that this one resumes.
+fn find_interrupted(topology: &Topology, selection: &Selection, id: u64) -> anyhow::Result<Option<Mode>> {
+    let find = |id| {
+        [Mode::Exclusive, Mode::SkipExisting]
+            .into_iter()
+            .find(|mode| topology.is_restoring(mode.restore_id(id)))
+    };
+    ensure!(
+        find(id ^ NO_RETENTION_ID).is_none(),
+        "the interrupted restore of this backup was started {} --no-retention: resume it that way, or end it with `rivermark restore \
+         --abandon`, delete its streams and restore again",
+        if selection.no_retention { "without" } else { "with" }
+    );
+    if find(id) == Some(Mode::SkipExisting)
+        && !selection.skip_existing
+        && selection.includes_metadata(Mode::Exclusive)
+    {
+        bail!(
+            "the interrupted restore of this backup was started with --skip-existing, which leaves out users and \
+                 settings: add that flag to resume it, or end it with `rivermark restore --abandon` and restore into \
+                 an empty cluster"
+        )
+    }
+    Ok(find(id))
 }
 
 async fn abandon(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> anyhow::Result<()> {
@@ -135,6 +157,7 @@ struct Selection {
     prefix: Option<Bytes>,
     patterns: Vec<Bytes>,
     skip_existing: bool,
+    no_retention: bool,
 }
 
 impl Selection {
@@ -142,7 +165,12 @@ impl Selection {
         let bytes = |text: &std::ffi::OsString| Bytes::copy_from_slice(text.as_bytes());
         let mut patterns: Vec<Bytes> = arguments.patterns.iter().map(bytes).collect();
         patterns.sort();
-        Self { prefix: arguments.into.as_ref().map(bytes), patterns, skip_existing: arguments.skip_existing }
+        Self {
+            prefix: arguments.into.as_ref().map(bytes),
+            patterns,
+            skip_existing: arguments.skip_existing,
+            no_retention: arguments.no_retention,
+        }
     }
 
     fn includes_metadata(&self, mode: Mode) -> bool {
@@ -152,6 +180,7 @@ impl Selection {
     /// Deterministic for the same selection from the same backup.
     fn id(&self, backup: u64) -> u64 {
         backup
+            ^ (u64::from(self.no_retention) * NO_RETENTION_ID)
             ^ u64::from(crc32c::crc32c_append(
                 crc32c::crc32c(&encoded(&self.prefix)),
                 &encoded(&self.patterns),
@@ -233,8 +262,9 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
          nodes, and complete it with `ACL SETUSER NAME db=0` for one of these users"
     );
     ensure!(
-        saved.default_policies().is_empty() || remote.topology.version() >= versions::QUEUES,
-        "the backup has default policies, and the cluster had not completed its upgrade. Upgrade all nodes, and restore again"
+        saved.default_policies().iter().all(|policy| policy.version() <= remote.topology.version()),
+        "the backup has default policies, and the cluster had not completed its upgrade. Upgrade all nodes, run `rivermark cluster \
+         finish-upgrade`, and restore again"
     );
     // A node of an earlier release would stop at a setting that it does not know.
     let settings = Setting::ALL.into_iter().map(|setting| (setting, saved.settings().get(setting)));
@@ -274,14 +304,18 @@ fn report_skipped(skipped: &BTreeSet<StreamKey>, was_interrupted: bool) {
     }
 }
 
-fn report(targets: &[Target<'_>], metadata: &str) {
+fn report(targets: &[Target<'_>], policies: &Policies, metadata: &str) {
     let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     let has_expired = |listed: &&ListedStream| {
         listed.outline.deadline.is_some_and(|deadline| u128::from(deadline.get()) <= now_ms)
     };
     let (expired, restored): (Vec<_>, Vec<_>) =
         targets.iter().map(|target| target.listed).partition(has_expired);
-    say!("restored {}; {metadata}", totals(restored.into_iter()));
+    say!(
+        "restored {}{}; {metadata}",
+        totals(restored.iter().copied()),
+        delayed(restored.iter().copied(), policies)
+    );
     if !expired.is_empty() {
         say!(
             "{} expired since the backup",

@@ -6,15 +6,17 @@ use rivermark_output::{human, printable, say};
 use rivermark_stream::backup::Outline;
 
 use crate::catalog::ListedStream;
-use crate::chain::Chain;
-use crate::report::{stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore};
+use crate::chain::{Chain, Policies};
+use crate::report::{
+    delayed, stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
+};
 
 pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     let chain = Chain::open(paths)?;
     let (latest, missing) = (chain.latest(), chain.missing());
     let catalog = latest.catalog()?;
-    chain.check(catalog.streams().filter(|_| missing.is_none()))?;
-    list(catalog.streams().collect());
+    let policies = chain.check(catalog.streams().filter(|_| missing.is_none()))?;
+    list(catalog.streams().collect(), &policies);
     for (name, _) in latest.topology.users().iter() {
         say!("user {}", printable(name));
     }
@@ -26,21 +28,37 @@ pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     warn_of_missing(&latest.summary.missing_shards);
     warn_of_unfinished_restore(&latest.topology);
     match missing {
-        None => say!("OK: {}; {}", totals(catalog.streams()), users_and_settings(&latest.topology)),
+        None => say!(
+            "OK: {}{}; {}",
+            totals(catalog.streams()),
+            delayed(catalog.streams(), &policies),
+            users_and_settings(&latest.topology)
+        ),
         Some(missing) => say!("all checksums match. A restore also needs {missing}, which was not checked"),
     }
     Ok(())
 }
 
-fn list(mut streams: Vec<&ListedStream>) {
+fn list(mut streams: Vec<&ListedStream>, policies: &Policies) {
     streams.sort_by_key(|listed| (listed.key.database(), listed.key.name()));
-    say!("{:>13} {:>7} {:>9} {:>9}  {:19}  stream", "entries", "groups", "pending", "size", "expires (UTC)");
+    let has_delayed = policies.values().any(|policy| policy.delayed > 0);
+    let column = |text: &str| if has_delayed { format!(" {text:>9}") } else { String::new() };
+    say!(
+        "{:>13} {:>7} {:>9}{} {:>9}  {:19}  stream",
+        "entries",
+        "groups",
+        "pending",
+        column("delayed"),
+        "size",
+        "expires (UTC)"
+    );
     for listed in streams {
         let Outline { totals, deadline, .. } = listed.outline;
         let [entries, groups, pending] = [totals.entries, totals.groups, totals.pending].map(human::count);
         let expires = deadline.map_or_else(|| "never".to_owned(), |deadline| human::utc(deadline.get()));
         say!(
-            "{entries:>13} {groups:>7} {pending:>9} {:>9}  {expires:19}  {}",
+            "{entries:>13} {groups:>7} {pending:>9}{} {:>9}  {expires:19}  {}",
+            column(&human::count(policies.get(&listed.key).map_or(0, |policy| policy.delayed))),
             human::bytes(listed.bytes()),
             stream_name(&listed.key)
         );
