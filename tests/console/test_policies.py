@@ -21,9 +21,10 @@ def policy(db: Redis, *names: str) -> dict:
 def give_up(db: Redis, group: str, count: int) -> None:
     """Makes `count` letters in the stream `dead`: one by MAXDELIVER, and the others by XNACK FATAL."""
     db.execute_command("XGROUP SETPOLICY", "jobs", group, "ACKWAIT", 3_600_000, "MAXDELIVER", 1, "DEADLETTER", "dead")
-    ids = [entry for entry, _ in db.xreadgroup(group, "worker-1", {"jobs": ">"}, count=count)[0][1]]
+    # A last attempt is delivered alone.
+    ids = [db.xreadgroup(group, "worker-1", {"jobs": ">"})[0][1][0][0] for _ in range(count)]
     db.execute_command("XNACK", "jobs", group, "FATAL", "IDS", count - 1, *ids[:-1])
-    db.execute_command("XNACK", "jobs", group, "FAIL", "IDS", 1, ids[-1])
+    db.execute_command("XNACK", "jobs", group, "FAIL", "IDS", 1, ids[-1], "REASON", "<b>timeout</b>")
     wait_until(lambda: [policy(db, "jobs", group)[total] for total in ["dead-lettered", "owed"]] == [count, 0])
 
 
@@ -86,7 +87,8 @@ def test_retention_says_what_it_deletes_and_asks_for_the_name(page: Browser, nod
     page.type("delay-field", "run_at")
     Select(page.find("select[name=gap-error]")).select_by_visible_text("yes")
     page.submit("retain-age", "10m")
-    page.sees("30 entries are older now", "RETAIN-AGE 600 RETAIN-BYTES 1073741824 DELAY-FIELD run_at GAP-ERROR 1")
+    page.sees("This removes 30 of 31 entries, including 30 unfinished jobs")
+    page.sees("RETAIN-AGE 600 RETAIN-BYTES 1073741824 DELAY-FIELD run_at GAP-ERROR 1")
     page.inspect("retention-preview")
     page.click("Set the policy")
     page.sees("Nothing was changed")
@@ -124,6 +126,38 @@ def test_letters_in_a_shared_stream_are_paged_and_redriven(page: Browser, nodes:
     page.click("Redrive 3 letters")
     page.sees("Sent 3 dead letters back.", "XGROUP REDRIVE jobs mail COUNT 3")
     assert (db.xlen("dead"), policy(db, "jobs", "mail")["ready"], policy(db, "jobs", "audit")["ready"]) == (54, 3, 0)
+
+
+def test_dead_letters_raise_an_alarm_and_chosen_ones_are_handled(page: Browser, nodes: Nodes, db: Redis) -> None:
+    fill(db, "jobs", 3, "mail")
+    give_up(db, "mail", 3)
+    db.xtrim("jobs", 0, approximate=False)
+    unlock(page, nodes, "")
+    page.sees("Consumers need attention", "3 jobs were dead-lettered")
+    page.click("Show the dead letters")
+    page.sees("<b>timeout</b>")
+    page.find("[name=id]").click()
+    page.click("Discard")
+    page.inspect("discard")
+    page.find("[name=confirm]").click()
+    page.click("Discard 1 dead letter")
+    page.sees("Discarded 1 dead letter.")
+    page.click("Back")
+    page.find("[name=id]").click()
+    page.click("Send back")
+    page.click("Redrive 1 dead letter")
+    page.sees("Sent 1 dead letter back.")
+    page.click("mail")
+    page.sees("4 offered = 0 acknowledged + 1 open + 3 dead-lettered + 0 discarded + 0 lost", "3 in total")
+    page.inspect("account")
+    page.click(db.xpending("jobs", "mail")["min"])
+    page.sees("Download")
+    for node in range(3):
+        assert nodes.visitor(node).ask("v1/groups").json["rows"][0]["dead_letters"]["stored"]["count"] == 1
+    add_user(db, "ann")
+    form = {"stream": "jobs", "group": "mail", "id": db.xadd("dead", {"no": "dead letter"})}
+    assert nodes.visitor().basic("ann").ask("v1/dead-letters/discard", form).json["discarded"] == 0
+    assert db.xlen("dead") == 2
 
 
 def test_defaults_are_set_edited_and_removed(page: Browser, nodes: Nodes, db: Redis) -> None:

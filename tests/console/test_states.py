@@ -74,7 +74,7 @@ def test_lost_is_the_true_number_everywhere(page: Browser, start: Callable[..., 
     assert sum(samples(nodes, "rivermark_lost_entries")) == lost
     assert [fail_if(nodes, test) for test in [f"lost>={lost}", f"lost>{lost}", "state=losing"]] == [1, 0, 1]
     page.open(nodes.url("group?name=clicks&group=slow"))
-    page.sees("Entries are removed before this group gets them.", f", {lost:,} lost.")
+    page.sees("Entries are removed before this group finishes them.", f", {lost:,} lost.")
 
 
 def make_trouble(db: Redis) -> Callable[[], None]:

@@ -142,7 +142,7 @@ impl Client {
     }
 
     /// A request that needs a login and nothing else.
-    async fn probe(&self) -> Result<Bytes, Failure> {
+    pub(crate) async fn probe(&self) -> Result<Bytes, Failure> {
         self.get(&ListRequest::<GroupColumn> { limit: 0, ..ListRequest::default() }.path()).await
     }
 

@@ -1,6 +1,7 @@
 //! `rivermark policy` and `rivermark dead-letters`: they use a node's JSON routes.
 
 mod arguments;
+mod consent;
 mod letters;
 mod report;
 
@@ -22,6 +23,12 @@ pub fn run(command: &PolicyCommand, read_endpoint: ReadEndpoint) -> ExitCode {
     with_client(&access.connection, read_endpoint, async |client| {
         let change = change_of(command);
         if let Some(change) = &change {
+            consent::to_retention(
+                client,
+                change,
+                matches!(command, PolicyCommand::Set(SetArguments { yes: true, .. })),
+            )
+            .await?;
             client
                 .change::<PolicyChangeResult>(&change.path())
                 .await
@@ -45,11 +52,13 @@ pub fn run_dead_letters(command: &DeadLettersCommand, read_endpoint: ReadEndpoin
     let group = match command {
         DeadLettersCommand::List(arguments) => &arguments.group,
         DeadLettersCommand::Redrive(arguments) => &arguments.group,
+        DeadLettersCommand::Discard(arguments) => &arguments.group,
     };
     with_client(&group.access.connection, read_endpoint, async |client| {
         match command {
             DeadLettersCommand::List(arguments) => letters::list(client, arguments).await?,
             DeadLettersCommand::Redrive(arguments) => letters::redrive(client, arguments).await?,
+            DeadLettersCommand::Discard(arguments) => letters::discard(client, arguments).await?,
         }
         Ok(Verdict::Done)
     })
@@ -65,7 +74,7 @@ fn target_of(command: &PolicyCommand) -> Option<PolicyTarget> {
 fn change_of(command: &PolicyCommand) -> Option<PolicyChange> {
     Some(match command {
         PolicyCommand::Show(_) | PolicyCommand::Default(DefaultCommand::List(_)) => return None,
-        PolicyCommand::Set(SetArguments { create, only_new, options, target }) => PolicyChange::Set {
+        PolicyCommand::Set(SetArguments { create, only_new, options, target, .. }) => PolicyChange::Set {
             target: target.target(),
             options: options.0.clone(),
             create: create.then_some(if *only_new { Creation::OnlyNew } else { Creation::AllEntries }),

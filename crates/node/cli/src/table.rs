@@ -34,6 +34,11 @@ impl Table {
         self.rows.is_empty()
     }
 
+    pub fn without_last(mut self, columns: usize) -> Self {
+        self.header.truncate(self.header.len() - columns);
+        self
+    }
+
     pub fn without_empty_columns(mut self) -> Self {
         for column in (0..self.header.len()).rev() {
             if self.rows.iter().all(|row| row[column].is_empty()) {

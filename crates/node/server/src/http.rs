@@ -121,5 +121,5 @@ async fn servingz(State(node): State<Arc<Node>>) -> impl IntoResponse {
 
 async fn metrics_text(State(node): State<Arc<Node>>) -> impl IntoResponse {
     node.scanner.refresh(Duration::ZERO).await;
-    ([(CONTENT_TYPE, "text/plain; version=0.0.4")], metrics::render(&node))
+    ([(CONTENT_TYPE, "text/plain; version=0.0.4")], metrics::render(&node).await)
 }

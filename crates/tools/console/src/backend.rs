@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest};
 use rivermark_inspect::peek::{Detail, DetailRequest};
 use rivermark_inspect::policy::{
-    DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget,
+    DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget, Removal, RemovalRequest,
 };
 use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
@@ -84,6 +84,8 @@ pub trait User: Send + Sync {
 
     /// A group's letters in the dead-letter stream `stream`.
     async fn dead_letters(&self, stream: Text, request: DeadLettersRequest) -> Result<DeadLetters, Failure>;
+
+    async fn removal(&self, request: RemovalRequest) -> Result<Removal, Failure>;
 
     fn default_policies(&self) -> Result<DefaultPolicies, Failure>;
 

@@ -26,6 +26,10 @@ pub async fn answer(route: &str, user: Result<Box<dyn User>, Failure>, query: &P
             "policy" => {
                 Json(user?.policy(PolicyTarget::parse(query)?, POLICY_GROUPS_MAX).await?).into_response()
             }
+            "policy/preview" => {
+                Json(policies::removal(&*user?, &PolicyChange::parse("policy/set", query)?).await?)
+                    .into_response()
+            }
             "default-policies" => Json(user?.default_policies()?).into_response(),
             "dead-letters" => {
                 let (user, request) = (user?, DeadLettersRequest::parse(query)?);

@@ -1,9 +1,12 @@
 //! Reads dead letters and changes policies on behalf of a user, for the pages and the JSON routes alike.
 
+use std::collections::BTreeSet;
+
 use rivermark_inspect::policy::{
-    DeadLetters, DeadLettersRequest, PolicyChange, PolicyChangeResult, PolicyReport,
+    DeadLetters, DeadLettersRequest, LETTERS_MAX, LetterAction, PolicyChange, PolicyChangeResult,
+    PolicyReport, PolicyTarget, Removal, RemovalRequest,
 };
-use rivermark_inspect::{Failure, Text};
+use rivermark_inspect::{Failure, Id, Text};
 
 use crate::backend::{Reply, User};
 
@@ -13,15 +16,60 @@ pub async fn letters(
     report: &PolicyReport,
     request: DeadLettersRequest,
 ) -> Result<DeadLetters, Failure> {
-    let stream = report.dead_letter()?;
-    if !user.may("xrange", report.db, &stream.0) {
-        return Err(Failure::may_not_run_on("xrange", stream));
+    let (streams, streams_left_out) = permitted(user, "xrange", report)?;
+    let origins = report.groups.first().map(|row| row.origins.clone()).unwrap_or_default();
+    let (request, mut pages) = (DeadLettersRequest { origins, ..request }, Vec::new());
+    for stream in streams {
+        pages.push(match user.dead_letters(stream.clone(), request.clone()).await {
+            // The first letter creates the stream.
+            Err(Failure::Missing(_)) => DeadLetters { now: report.now, stream, ..DeadLetters::default() },
+            found => found?,
+        });
     }
-    match user.dead_letters(stream.clone(), request).await {
-        // The first letter creates the stream.
-        Err(Failure::Missing(_)) => {
-            Ok(DeadLetters { now: report.now, stream: stream.clone(), ..DeadLetters::default() })
-        }
+    Ok(DeadLetters { streams_left_out, ..DeadLetters::merge(pages, &request) })
+}
+
+/// The group's dead-letter streams on which the user may run a command, and the others. The current one must be permitted.
+fn permitted(
+    user: &dyn User,
+    command: &str,
+    report: &PolicyReport,
+) -> Result<(Vec<Text>, Vec<Text>), Failure> {
+    let (streams, may) =
+        (report.dead_letter_streams()?, |stream: &Text| user.may(command, report.db, &stream.0));
+    match streams.last().filter(|current| !may(current)) {
+        Some(current) => Err(Failure::may_not_run_on(command, current)),
+        None => Ok(streams.into_iter().partition(may)),
+    }
+}
+
+/// Restricts a request to some ids. A node of an earlier release searches from the first one.
+pub fn only(ids: &[Id], request: DeadLettersRequest) -> DeadLettersRequest {
+    let ids: Vec<Id> = ids.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
+    DeadLettersRequest { from: ids.first().copied(), limit: LETTERS_MAX, ids, ..request }
+}
+
+/// Ids that are no dead letters of the group are left alone, because XDEL would delete any entry.
+async fn of_chosen(
+    user: &dyn User,
+    report: &PolicyReport,
+    target: &PolicyTarget,
+    action: LetterAction,
+    ids: &[Id],
+) -> Result<Vec<Vec<Text>>, Failure> {
+    let request = DeadLettersRequest { fields_max: Some(0), ..DeadLettersRequest::of(target.clone()) };
+    let found = letters(user, report, only(ids, request)).await?.letters;
+    let command = if action == LetterAction::Redrive { "xgroup|redrive" } else { "xdel" };
+    match found.iter().find(|letter| !user.may(command, report.db, &letter.stream.0)) {
+        Some(letter) => Err(Failure::may_not_run_on(command, &letter.stream)),
+        None => Ok(action.commands(target, &found)),
+    }
+}
+
+pub async fn removal(user: &dyn User, change: &PolicyChange) -> Result<Removal, Failure> {
+    let Some(request) = RemovalRequest::of(change) else { return Ok(Removal::default()) };
+    match user.removal(request).await {
+        Err(Failure::Missing(_)) => Ok(Removal::default()),
         found => found,
     }
 }
@@ -35,28 +83,37 @@ pub async fn commands(user: &dyn User, change: &PolicyChange) -> Result<Vec<Vec<
             report => Some(report?),
         },
     };
-    let commands = change.commands(current.as_ref())?;
+    let mut commands = match (change, &current) {
+        (PolicyChange::Chosen { target, action, ids }, Some(report)) => {
+            of_chosen(user, report, target, *action, ids).await?
+        }
+        _ => change.commands(current.as_ref())?,
+    };
     commands.iter().try_for_each(|command| user.check(db(change), command))?;
     // A redrive deletes letters, from a stream that the command does not name.
     if let (PolicyChange::Redrive { .. }, Some(report)) = (change, &current)
-        && !user.may("xgroup|redrive", report.db, &report.dead_letter()?.0)
+        && let (mut streams, forbidden) = permitted(user, "xgroup|redrive", report)?
+        && !forbidden.is_empty()
     {
-        return Err(Failure::may_not_run_on("xgroup|redrive", report.dead_letter()?));
+        commands[0].extend([Text::of("FROM")].into_iter().chain(streams.pop()));
     }
     Ok(commands)
 }
 
 pub async fn apply(user: &dyn User, change: &PolicyChange) -> Result<PolicyChangeResult, Failure> {
-    let (commands, mut last) = (commands(user, change).await?, Reply::Count(0));
+    let (commands, mut count) = (commands(user, change).await?, 0);
     for command in &commands {
-        last = user.run(db(change), command).await?;
+        if let Reply::Count(more) = user.run(db(change), command).await? {
+            count += more;
+        }
     }
-    let redriven = match (change, last) {
-        (PolicyChange::RemoveDefault { pattern }, Reply::Count(0)) => return Err(no_default(pattern)),
-        (PolicyChange::Redrive { .. }, Reply::Count(count)) => Some(count),
-        _ => None,
+    let (redriven, discarded) = match change {
+        PolicyChange::RemoveDefault { pattern } if count == 0 => return Err(no_default(pattern)),
+        PolicyChange::Chosen { action: LetterAction::Discard, .. } => (None, Some(count)),
+        PolicyChange::Chosen { .. } | PolicyChange::Redrive { .. } => (Some(count), None),
+        _ => (None, None),
     };
-    Ok(PolicyChangeResult { commands, redriven })
+    Ok(PolicyChangeResult { commands, redriven, discarded })
 }
 
 pub fn db(change: &PolicyChange) -> u8 {

@@ -11,9 +11,11 @@ pub mod policy;
 pub mod search;
 pub mod select;
 
+mod account;
 mod checkpoint;
 mod entry;
 mod growth;
+mod letter_index;
 mod losses;
 mod parameters;
 mod recording;
@@ -26,8 +28,10 @@ mod tests;
 mod text;
 mod trend;
 
-pub use checkpoint::Checkpoint;
+pub use account::{Account, DeadLetterCount, DeadLetterOrigins, DeadLetterStats};
+pub use checkpoint::{Checkpoint, Checkpoints};
 pub use entry::{Delivery, Entries, Entry};
+pub use letter_index::{CountRequest, LetterIndex};
 pub use parameters::{Parameters, link};
 pub use permissions::{Failure, Permissions, Visibility};
 pub use recording::Recording;

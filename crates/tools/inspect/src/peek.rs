@@ -1,6 +1,7 @@
 //! Reads one stream from the machine, without leaving a consumer, a cursor or a pending entry behind.
 
 mod policy;
+mod removal;
 
 use std::cmp::Reverse;
 
@@ -164,7 +165,13 @@ impl Peek<'_> {
             let may_read = (self.may)(Visibility::Entries, request.db, &request.stream.0);
             Ok(self.fill(request, found, |pending| Entry {
                 delivery: Some(delivery(&pending)),
-                ..clipped(pending.id, may_read.then(|| view.entry(pending.id)).flatten(), request)
+                ..clipped(
+                    pending.id,
+                    may_read
+                        .then(|| group.kept_entry(pending.id).or_else(|| view.entry(pending.id)))
+                        .flatten(),
+                    request,
+                )
             }))
         })
     }

@@ -59,11 +59,11 @@ macro_rules! columns {
 
 columns!(StreamColumn at "/v1/streams":
     Stream "stream", Db "db", Shard "shard", Entries "entries", Bytes "bytes", #[default] Rate "rate",
-    LastAdded "last-added", Groups "groups", State "state", Backlog "backlog");
+    LastAdded "last-added", Groups "groups", State "state", Backlog "backlog", Delayed "delayed", Lost "lost");
 columns!(GroupColumn at "/v1/groups":
     Stream "stream", Group "group", #[default] State "state", Undelivered "undelivered", Pending "pending",
     Backlog "backlog", Failed "failed", Lost "lost", LastLost "last-lost",
-    Wait "wait", Consumers "consumers", DoneIn "done-in");
+    Wait "wait", Consumers "consumers", DoneIn "done-in", DeadLettered "dead-lettered");
 
 /// A request for streams or groups. Equal rows are ordered by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::account::{Account, DeadLetterCount, DeadLetterStats};
 use crate::text::{Id, Text};
 
 /// Some of the rows that match a request.
@@ -53,6 +54,10 @@ pub struct StreamRow {
     /// streams that it has read recently.
     #[serde(default)]
     pub invalid_times: Option<u64>,
+    /// Entries that are not due yet. They are not among `entries`.
+    pub delayed: Option<u64>,
+    /// Entries that retention removed although they were unfinished.
+    pub lost: Option<u64>,
     /// Entries added per second in each minute of the last hour, oldest first. Only busy streams have a history.
     pub history: Vec<f64>,
 }
@@ -75,13 +80,14 @@ pub enum GroupState {
     Ok,
     /// Consumers work, but the backlog keeps growing.
     Behind,
-    /// An entry keeps failing, and no policy will move it away.
+    /// An entry keeps failing, and no policy will move it away; or entries recently became dead letters. One state has both,
+    /// because the nodes and command lines of earlier releases reject a state that they do not know.
     Failing,
     /// A consumer holds entries, and neither reads nor acknowledges.
     Stuck,
     /// Entries wait, and nobody reads, claims or acknowledges any.
     Stopped,
-    /// Entries were recently removed before the group got them.
+    /// Entries were recently removed before they were finished.
     Losing,
 }
 
@@ -118,12 +124,18 @@ pub struct GroupRow {
     pub pending: u64,
     /// Pending entries that were delivered five times or more, or given up.
     pub failed: u64,
-    /// Entries that were removed before the group got them. Like the other totals, it is unknown until the cluster's upgrade
+    /// Entries that were removed before the group finished them. Like the other totals, it is unknown until the cluster's upgrade
     /// is complete.
     #[serde(flatten, with = "crate::losses")]
     pub lost: Option<u64>,
-    /// When the node last saw `lost` grow.
+    /// When the node last saw `lost` or `stream_lost` grow.
     pub last_lost_at: Option<u64>,
+    /// The `lost` of the stream, if it has RETAIN-ACKED 0. That also removes what every group has skipped, which is no group's loss.
+    pub stream_lost: Option<u64>,
+    /// `None` until the cluster's upgrade is complete.
+    pub account: Option<Account>,
+    /// `None` from a node of an earlier release.
+    pub dead_letters: Option<DeadLetterStats>,
     /// Entries that the group has read, without redeliveries.
     pub delivered: Option<u64>,
     pub acked: Option<u64>,
@@ -158,6 +170,19 @@ pub struct GroupRow {
 }
 
 impl GroupRow {
+    /// The two counts overlap, so they are not added.
+    pub fn worst_loss(&self) -> Option<u64> {
+        self.lost.max(self.stream_lost)
+    }
+
+    pub fn dead_lettered(&self) -> Option<u64> {
+        self.dead_letters.as_ref().map(|letters| letters.total)
+    }
+
+    pub fn stored_dead_letters(&self) -> Option<DeadLetterCount> {
+        self.dead_letters.as_ref()?.stored
+    }
+
     pub fn backlog(&self) -> u64 {
         self.undelivered + self.pending
     }
@@ -184,7 +209,7 @@ pub struct ConsumerRow {
     pub is_stuck: bool,
 }
 
-/// Sums over rows. Abandoned groups count only in `groups` and `lost`, so that they do not dominate the sums.
+/// Sums over rows. Abandoned groups count only in `groups`, `lost` and dead letters, so that they do not dominate the sums.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Totals {
     pub streams: u64,
@@ -193,6 +218,19 @@ pub struct Totals {
     pub added_per_second: Option<f64>,
     #[serde(default)]
     pub invalid_times: u64,
+    #[serde(default)]
+    pub delayed: u64,
+    /// The `lost` of streams.
+    #[serde(default)]
+    pub streams_lost: u64,
+    #[serde(default)]
+    pub dead_lettered: u64,
+    /// Groups that have or had a dead-letter stream. They come first in the order `dead-lettered`.
+    #[serde(default)]
+    pub groups_with_deadletter: u64,
+    /// Groups whose dead letters have grown recently.
+    #[serde(default)]
+    pub groups_dead_lettering: u64,
     /// The number of groups in each state that occurs.
     pub groups: BTreeMap<GroupState, u64>,
     pub undelivered: u64,
@@ -224,6 +262,11 @@ impl Totals {
     pub(crate) fn add_group(&mut self, row: &GroupRow) {
         *self.groups.entry(row.state).or_default() += 1;
         self.add_lost(row.lost);
+        if let Some(letters) = &row.dead_letters {
+            self.dead_lettered = self.dead_lettered.saturating_add(letters.total);
+            self.groups_with_deadletter += u64::from(letters.has_stream());
+            self.groups_dead_lettering += u64::from(letters.is_growing);
+        }
         if row.state != GroupState::Abandoned {
             self.add(&Self {
                 undelivered: row.undelivered,
@@ -244,6 +287,11 @@ impl Totals {
         let earlier = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
         self.add_streams(other.streams, other.entries, other.bytes, other.added_per_second);
         self.invalid_times += other.invalid_times;
+        self.delayed += other.delayed;
+        self.streams_lost = self.streams_lost.saturating_add(other.streams_lost);
+        self.dead_lettered = self.dead_lettered.saturating_add(other.dead_lettered);
+        self.groups_with_deadletter += other.groups_with_deadletter;
+        self.groups_dead_lettering += other.groups_dead_lettering;
         for (state, count) in &other.groups {
             *self.groups.entry(*state).or_default() += count;
         }

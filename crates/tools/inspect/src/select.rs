@@ -123,6 +123,8 @@ pub fn streams(
             // Floats that are not negative have the order of their bits.
             StreamColumn::Rate => (stream.added_per_second().map_or(0, f64::to_bits), 0),
             StreamColumn::LastAdded => (Id(stream.stats.last_id).time().unwrap_or(0), 0),
+            StreamColumn::Delayed => (stream.delayed(), 0),
+            StreamColumn::Lost => (stream.lost(), 0),
             StreamColumn::Groups => (stream.groups().len() as u64, 0),
             StreamColumn::State => worst.map_or((0, 0), |group| (group.state as u64 + 1, group.backlog())),
             StreamColumn::Backlog => worst.map_or((0, 0), |group| (group.backlog(), 1)),
@@ -163,7 +165,11 @@ pub fn groups(
             GroupColumn::Pending => (row.pending, 0),
             GroupColumn::Backlog => (row.backlog(), 0),
             GroupColumn::Failed => (row.failed, 0),
-            GroupColumn::Lost => (row.lost.unwrap_or(0), 0),
+            GroupColumn::Lost => (row.worst_loss().unwrap_or(0), 0),
+            GroupColumn::DeadLettered => row
+                .dead_letters
+                .as_ref()
+                .map_or((0, 0), |letters| (letters.total, letters.has_stream().into())),
             GroupColumn::LastLost => (row.last_lost_at.unwrap_or(0), 0),
             GroupColumn::Wait => (wait, 0),
             GroupColumn::Consumers => (row.consumers_alive, row.consumers),

@@ -13,7 +13,7 @@ use rivermark_stream::Machine;
 use rivermark_stream::inspect::StreamView;
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey, UnixMillis};
 
-use crate::checkpoint::{Checkpoint, Trend};
+use crate::checkpoint::{Checkpoint, Checkpoints, Trend};
 use crate::row::{GroupRow, StreamRow, Totals, WorstGroup};
 use crate::series::Subject;
 use crate::text::{Id, Text};
@@ -62,11 +62,13 @@ struct Activity {
     /// Since the previous scan.
     newly_added: u64,
     invalid_times: Option<u32>,
+    delayed: u64,
+    lost: u64,
 }
 
 impl Activity {
     fn idle(added: u64) -> Self {
-        Self { added_before: Samples::at(added), newly_added: 0, invalid_times: None }
+        Self { added_before: Samples::at(added), newly_added: 0, invalid_times: None, delayed: 0, lost: 0 }
     }
 
     fn unless_idle(self, added: u64) -> Option<Box<Self>> {
@@ -138,6 +140,8 @@ impl<'a> StreamRef<'a> {
             groups: stats.groups.len() as u64,
             worst_group: self.worst_group().map(worst),
             invalid_times: stats.activity().invalid_times.map(u64::from),
+            delayed: Some(self.delayed()),
+            lost: Some(self.lost()),
             history: Vec::new(),
         }
     }
@@ -155,6 +159,16 @@ impl<'a> StreamRef<'a> {
     pub(crate) fn add_to(self, totals: &mut Totals) {
         totals.add_streams(1, self.stats.entries, self.stats.bytes, self.added_per_second());
         totals.invalid_times += u64::from(self.stats.activity().invalid_times.unwrap_or(0));
+        totals.delayed += self.delayed();
+        totals.streams_lost = totals.streams_lost.saturating_add(self.lost());
+    }
+
+    pub(crate) fn delayed(self) -> u64 {
+        self.stats.activity().delayed
+    }
+
+    pub(crate) fn lost(self) -> u64 {
+        self.stats.activity().lost
     }
 
     pub(crate) fn newly_added(self) -> u64 {
@@ -183,7 +197,7 @@ impl Table {
     pub(crate) fn of_one(before: &Self, view: StreamView<'_>, now: UnixMillis) -> Self {
         let mut table = Self::after(Some(before), before.shard, now);
         let index = before.streams.partition_point(|stats| before.key(stats) < Key::of(view.key));
-        table.extend(&[view], Some(before), None, index);
+        table.extend(&[view], Some(before), Checkpoints::default(), index);
         table
     }
 
@@ -205,7 +219,7 @@ impl Table {
         self.streams.iter().map(|stats| StreamRef { stats, table: self })
     }
 
-    pub(crate) fn groups(&self) -> impl Iterator<Item = &GroupRow> {
+    pub fn groups(&self) -> impl Iterator<Item = &GroupRow> {
         self.groups.iter().map(|tracked| &tracked.row)
     }
 
@@ -245,7 +259,7 @@ impl Table {
         &mut self,
         views: &[StreamView<'_>],
         before: Option<&Self>,
-        saved: Option<&Checkpoint>,
+        checkpoints: Checkpoints<'_>,
         mut index: usize,
     ) -> usize {
         // In a loop that does nothing else, the CPU overlaps the cache misses of several names.
@@ -257,7 +271,7 @@ impl Table {
                     .take_while(|known| before.key(known) < Key::of(view.key))
                     .count();
             }
-            self.push(*view, before, saved, index);
+            self.push(*view, before, checkpoints, index);
         }
         index
     }
@@ -267,7 +281,7 @@ impl Table {
         &mut self,
         view: StreamView<'_>,
         before: Option<&Self>,
-        saved: Option<&Checkpoint>,
+        checkpoints: Checkpoints<'_>,
         index: usize,
     ) {
         let known = before.and_then(|table| Some(StreamRef { stats: table.streams.get(index)?, table }));
@@ -279,19 +293,20 @@ impl Table {
         let first_group = self.groups.len() as u32;
         for group in view.groups() {
             let name = group.name.as_bytes();
-            let past = match (saved, known_groups.binary_search_by(|known| known.row.group.0.cmp(name))) {
-                (Some(saved), _) => {
-                    let subject = Subject::group(view.key.database().get(), view.key.name(), name);
-                    saved.get(&subject).map_or(Past::Unknown, Past::Saved)
+            let recall = || checkpoints.get(view.key, name).map_or(Past::Unknown, Past::Saved);
+            let past = match known_groups.binary_search_by(|known| known.row.group.0.cmp(name)) {
+                _ if checkpoints.saved.is_some() => recall(),
+                Ok(index) => Past::Scanned(&known_groups[index]),
+                Err(_) if known.is_some() || is_young => {
+                    Past::Absent { stream_lost: known.map_or(0, StreamRef::lost) }
                 }
-                (None, Ok(index)) => Past::Scanned(&known_groups[index]),
-                (None, Err(_)) if known.is_some() || is_young => Past::Absent,
-                (None, Err(_)) => Past::Unknown,
+                Err(_) => recall(),
             };
             self.groups.push(GroupTracker::observe(self.shard.get(), &view, group, past, self.moment));
         }
         let start = known.map_or(if is_young { 0 } else { view.added }, |known| known.stats.added);
         let mut activity = known.map_or(Activity::idle(start), |known| known.stats.activity().into_owned());
+        (activity.delayed, activity.lost) = (view.delayed(), view.lost());
         activity.newly_added = view.added - start;
         activity.added_before = activity.added_before.next(view.added, self.moment);
         activity.invalid_times =
@@ -321,7 +336,7 @@ impl Table {
 /// An incremental scan that builds a table. The machine may change between steps.
 pub struct StatsScan<'a> {
     before: Option<&'a Table>,
-    saved: Option<&'a Checkpoint>,
+    checkpoints: Checkpoints<'a>,
     previous_index: usize,
     next: StreamKey,
     table: Table,
@@ -335,17 +350,15 @@ impl<'a> StatsScan<'a> {
         table.groups.reserve(before.map_or(0, |before| before.groups.len()));
         Self {
             before,
-            saved: None,
+            checkpoints: Checkpoints::default(),
             previous_index: 0,
             next: StreamKey::lower_bound(KeyPosition::START),
             table,
         }
     }
 
-    /// Takes the trends of groups from a checkpoint instead of the previous table. That is needed after a start, until the
-    /// replica has caught up: the changes that it replays are not new.
-    pub fn resuming(self, saved: Option<&'a Checkpoint>) -> Self {
-        Self { saved, ..self }
+    pub fn resuming(self, checkpoints: Checkpoints<'a>) -> Self {
+        Self { checkpoints, ..self }
     }
 
     /// Reads the next streams, and returns whether any are left. Where a blob is missing, counts are estimates.
@@ -353,7 +366,7 @@ impl<'a> StatsScan<'a> {
         // A migration may have added or removed streams that the scan has passed.
         if machine.slot_epoch() != self.table.slot_epoch {
             *self = Self::begin(self.table.shard, self.before, UnixMillis::new(self.table.moment.now))
-                .resuming(self.saved);
+                .resuming(self.checkpoints);
             self.table.slot_epoch = machine.slot_epoch();
         }
         let (from, now) = (self.next.clone(), UnixMillis::new(self.table.moment.now));
@@ -366,7 +379,7 @@ impl<'a> StatsScan<'a> {
             views.push(view);
         }
         views.retain(|view| view.exists_at(now));
-        self.previous_index = self.table.extend(&views, self.before, self.saved, self.previous_index);
+        self.previous_index = self.table.extend(&views, self.before, self.checkpoints, self.previous_index);
         let Some(next) = rest.next() else { return false };
         self.next = next.key.clone();
         true

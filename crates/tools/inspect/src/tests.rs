@@ -1,5 +1,6 @@
 //! Statistics of a real machine, on a clock that the tests advance.
 
+mod accounts;
 mod clients;
 mod lists;
 mod peeking;
@@ -10,7 +11,7 @@ mod searching;
 mod series;
 mod states;
 
-use crate::{Checkpoint, GroupRow, StatsScan, Table};
+use crate::{Checkpoint, Checkpoints, GroupRow, StatsScan, Table};
 use rivermark_commands::command::Settings;
 use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder};
 use rivermark_protocol::commands::resolve;
@@ -41,8 +42,12 @@ impl Replica {
     }
 
     fn upgrade(&mut self) -> &mut Self {
+        self.upgrade_to(versions::QUEUES)
+    }
+
+    fn upgrade_to(&mut self, version: u32) -> &mut Self {
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
-        part.push(&Command::Version(versions::QUEUES));
+        part.push(&Command::Version(version));
         self.commit(part)
     }
 
@@ -92,7 +97,8 @@ impl Replica {
 
     fn scan_resuming(&mut self, saved: Option<&Checkpoint>) -> &mut Table {
         let now = UnixMillis::new(self.now);
-        let mut scan = StatsScan::begin(ShardId::new(1), self.table.as_ref(), now).resuming(saved);
+        let mut scan = StatsScan::begin(ShardId::new(1), self.table.as_ref(), now)
+            .resuming(Checkpoints { saved, inherited: None });
         while scan.step(&self.machine, &NoBlobs) {}
         let table = scan.finish();
         self.table.insert(table)

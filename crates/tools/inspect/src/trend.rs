@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use rivermark_stream::inspect::{GroupView, StreamView};
 use rivermark_types::{EntryId, UnixMillis};
 
-use crate::checkpoint::Trend;
+use crate::account::{Account, DeadLetterStats};
+use crate::checkpoint::{Counter, Trend};
 use crate::growth::Growth;
 use crate::row::{GroupRow, GroupState, StuckConsumers};
 use crate::text::{Id, Text};
@@ -18,7 +19,8 @@ const STOPPED_AFTER_MS: u64 = MINUTE_MS;
 const STOPPED_WHILE_PENDING_AFTER_MS: u64 = 15 * MINUTE_MS;
 const STUCK_AFTER_MS: u64 = 45_000;
 const ABANDONED_AFTER_MS: u64 = 24 * 60 * MINUTE_MS;
-const LOSING_FOR_MS: u64 = 10 * MINUTE_MS;
+/// How long a loss or a dead letter affects the state.
+const RECENT_FOR_MS: u64 = 10 * MINUTE_MS;
 /// A backlog that is worked off faster than this is no problem yet, even if it grows.
 const BEHIND_WAIT_MS_MIN: u64 = 5_000;
 const ALIVE_FOR_MS: u64 = 5 * MINUTE_MS;
@@ -75,8 +77,10 @@ pub(crate) enum Past<'a> {
     Scanned(&'a GroupTracker),
     /// From before the node's start.
     Saved(Trend),
-    /// The group was created after the previous scan.
-    Absent,
+    /// The group was created after the previous scan, at which its stream had this loss.
+    Absent {
+        stream_lost: u64,
+    },
     Unknown,
 }
 
@@ -105,6 +109,7 @@ pub(crate) struct GroupTracker {
     backlog: Samples,
     delivered: Samples,
     acked: Samples,
+    dead_lettered: Samples,
     /// Empty under a policy, which takes entries away from dead consumers by itself.
     holders: BTreeMap<Text, Holder>,
     /// Since when the oldest undelivered entry has waited.
@@ -127,13 +132,16 @@ impl GroupTracker {
         let row = describe(shard, stream, group, moment.now);
         let past = match past {
             // Totals never fall, so this is another group of the same name.
-            Past::Scanned(before) if before.row.delivered > row.delivered => Past::Absent,
+            Past::Scanned(before) if before.row.delivered > row.delivered => {
+                Past::Absent { stream_lost: before.trend.stream_lost.total }
+            }
             other => other,
         };
         let mut tracked = Self {
             backlog: Samples::at(row.backlog()),
             delivered: Samples::at(row.delivered.unwrap_or(0)),
             acked: Samples::at(row.acked.unwrap_or(0)),
+            dead_lettered: Samples::at(row.dead_lettered().unwrap_or(0)),
             waiting_at: (row.undelivered > 0)
                 .then(|| row.oldest_undelivered_at.unwrap_or(u64::MAX).min(moment.now)),
             passed: stream.added.saturating_sub(row.undelivered),
@@ -198,6 +206,7 @@ impl GroupTracker {
         self.backlog = before.backlog.next(row.backlog(), moment);
         self.delivered = before.delivered.next(row.delivered.unwrap_or(0), moment);
         self.acked = before.acked.next(row.acked.unwrap_or(0), moment);
+        self.dead_lettered = before.dead_lettered.next(row.dead_lettered().unwrap_or(0), moment);
         let progressed = row.acked > old.acked.or(row.acked)
             || row.pending < old.pending
             || row.last_delivered_id > old.last_delivered_id;
@@ -211,7 +220,7 @@ impl GroupTracker {
         let increase = |total: fn(&GroupRow) -> Option<u64>| {
             let before = match past {
                 Past::Scanned(before) => total(&before.row).unwrap_or(0),
-                Past::Absent => 0,
+                Past::Absent { .. } => 0,
                 Past::Saved(_) | Past::Unknown => return 0,
             };
             total(&self.row).unwrap_or(0).saturating_sub(before)
@@ -229,28 +238,43 @@ impl GroupTracker {
         let seems_losing = self.row.lost.is_none() && is_before_start && self.has_passed_unread(group, past);
         let (lost, row) = (self.row.lost.unwrap_or(0), &mut self.row);
         let before = match past {
+            // An account starts at zero.
+            Past::Scanned(before) if before.row.account.is_none() && row.account.is_some() => {
+                Trend { lost: Counter::default(), dead_lettered: Counter::default(), ..before.trend }
+            }
             Past::Scanned(before) => before.trend,
             Past::Saved(trend) => trend,
-            Past::Absent => Trend::default(),
-            // Losses of unknown age count as recent until the group has read past them.
-            Past::Unknown => Trend { lost: if is_before_start { 0 } else { lost }, ..Trend::default() },
+            Past::Absent { stream_lost } => {
+                Trend { stream_lost: Counter { total: stream_lost, grew_at: None }, ..Trend::default() }
+            }
+            // What is of unknown age counts as recent as it can be. Without policies, a loss precedes the read that passes it.
+            Past::Unknown => {
+                let is_passed = !is_before_start
+                    && self.seen_at > 0
+                    && group.policy().is_none()
+                    && stream.policy().is_none();
+                Trend {
+                    lost: Counter::default().next(lost, if is_passed { self.seen_at } else { now }),
+                    ..Trend::default()
+                }
+            }
         };
         if matches!(past, Past::Saved(_)) && self.waiting_at == Some(now) {
             self.waiting_at = before.waiting_at.or(self.waiting_at);
         }
         let is_lagging = row.undelivered > 0 && !row.is_paused;
         self.trend = Trend {
-            lost,
-            last_lost_at: if lost > before.lost || seems_losing {
-                Some(now)
-            } else {
-                before.last_lost_at.filter(|_| row.lost != Some(0))
+            lost: match row.lost {
+                Some(lost) => before.lost.next(lost, now),
+                None => Counter { total: 0, grew_at: seems_losing.then_some(now).or(before.lost.grew_at) },
             },
+            dead_lettered: before.dead_lettered.next(row.dead_lettered().unwrap_or(0), now),
+            stream_lost: before.stream_lost.next(stream.lost(), now),
             growth: is_lagging.then(|| Growth::after(before.growth, row.backlog(), now)),
             ready_at: (group.policy().is_some() && group.ready() > 0).then(|| before.ready_at.unwrap_or(now)),
             waiting_at: self.waiting_at.filter(|at| row.oldest_undelivered_at != Some(*at)),
         };
-        row.last_lost_at = self.trend.last_lost_at;
+        row.last_lost_at = self.trend.lost.grew_at.max(row.stream_lost.and(self.trend.stream_lost.grew_at));
     }
 
     /// Keeps the state `losing` working until the upgrade is complete, while the machine does not count yet.
@@ -282,12 +306,15 @@ impl GroupTracker {
             growth.is_sustained() && has_waited && (is_busy || self.progress_at > growth.since_at)
         });
         row.growing_since_at = growth.map(|growth| growth.since_at);
+        let letters = row.dead_letters.get_or_insert_default();
+        letters.last_at = self.trend.dead_lettered.grew_at;
+        letters.is_growing = letters.last_at.is_some_and(|at| age(at) < RECENT_FOR_MS);
         let conditions = [
             (GroupState::Abandoned, !is_leasing && unattended >= ABANDONED_AFTER_MS),
-            (GroupState::Losing, row.last_lost_at.is_some_and(|at| age(at) < LOSING_FOR_MS)),
+            (GroupState::Losing, row.last_lost_at.is_some_and(|at| age(at) < RECENT_FOR_MS)),
             (GroupState::Stopped, !is_leasing && row.stalled_at.is_some_and(|at| age(at) >= timeout)),
             (GroupState::Stuck, row.stuck.is_some()),
-            (GroupState::Failing, is_failing(group)),
+            (GroupState::Failing, letters.is_growing || is_failing(group)),
             (GroupState::Behind, growth.is_some()),
         ];
         row.problems = conditions.into_iter().filter(|(_, holds)| *holds).map(|(state, _)| state).collect();
@@ -300,6 +327,7 @@ impl GroupTracker {
             |total: Option<u64>, before: Samples| moment.per_second(total?.saturating_sub(before.older));
         row.delivered_per_second = rate(row.delivered, self.delivered);
         row.acked_per_second = rate(row.acked, self.acked);
+        row.dead_letters.get_or_insert_default().per_second = rate(row.dead_lettered(), self.dead_lettered);
         // A backlog that shrinks without progress is being trimmed.
         let is_draining = row.backlog() > 0 && self.progress_at >= moment.samples.older;
         let shrinking = moment.per_second(self.backlog.older.saturating_sub(row.backlog()));
@@ -311,6 +339,7 @@ impl GroupTracker {
 /// The part of a row that needs no earlier scan.
 fn describe(shard: u32, stream: &StreamView<'_>, group: GroupView<'_>, now: u64) -> GroupRow {
     let (undelivered, totals) = (group.undelivered(), group.totals());
+    let account = Account::of(group);
     GroupRow {
         stream: Text(stream.key.name().clone()),
         db: stream.key.database().get(),
@@ -319,7 +348,12 @@ fn describe(shard: u32, stream: &StreamView<'_>, group: GroupView<'_>, now: u64)
         undelivered: undelivered.map_or(0, |(_, count)| count),
         pending: group.pending,
         failed: group.failed,
-        lost: totals.as_ref().map(|totals| totals.missed),
+        lost: account
+            .map(|account| account.lost)
+            .or(totals.map(|totals| totals.missed.saturating_add(totals.lost))),
+        stream_lost: stream.policy().filter(|policy| policy.removes_acked).map(|_| stream.lost()),
+        account,
+        dead_letters: Some(DeadLetterStats::of(stream, group)),
         delivered: totals.as_ref().map(|totals| totals.delivered),
         acked: totals.as_ref().map(|totals| totals.acked),
         last_delivered_id: Id(group.cursor),

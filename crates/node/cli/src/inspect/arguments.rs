@@ -129,8 +129,8 @@ pub struct GroupsArguments {
     /// Column to sort by
     #[arg(long, value_name = "COLUMN", default_value = "state", ignore_case = true, value_parser = column::<GroupColumn>())]
     pub sort: GroupColumn,
-    /// Exit with 1 if a group meets a condition such as 'wait>10m', 'backlog>1000', 'lost>0' or 'state=stopped,losing'. May
-    /// be repeated
+    /// Exit with 1 if a group meets a condition such as 'wait>10m', 'backlog>1000', 'lost>0', 'dead-letters>0' or
+    /// 'state=stopped,losing'. May be repeated
     #[arg(long, value_name = "CONDITION")]
     pub fail_if: Vec<Condition>,
     #[command(flatten)]

@@ -3,21 +3,43 @@
 use std::str::FromStr;
 
 use rivermark_input::{duration, list};
-use rivermark_inspect::{Column, GroupColumn, GroupRow, GroupState, ListRequest};
+use rivermark_inspect::{GroupColumn, GroupRow, GroupState, ListRequest};
 
-const FORMS: &str =
-    "write a condition in quotes, such as 'wait>10m', 'backlog>1000', 'lost>0' or 'state=stopped,losing'";
+const FORMS: &str = "write a condition in quotes, such as 'wait>10m', 'backlog>1000', 'lost>0', 'dead-letters>0' or 'state=stopped,losing'";
 
-type Metric = fn(&GroupRow) -> Option<u64>;
+#[derive(Clone, Copy, Debug)]
+struct Metric {
+    name: &'static str,
+    /// The order that brings the groups in question to the front.
+    column: GroupColumn,
+    /// Of a row, at a time.
+    value: fn(&GroupRow, u64) -> Option<u64>,
+}
 
-const METRICS: [(GroupColumn, Metric); 6] = [
-    (GroupColumn::Wait, |row| row.wait_ms),
-    (GroupColumn::Backlog, |row| Some(row.backlog())),
-    (GroupColumn::Undelivered, |row| Some(row.undelivered)),
-    (GroupColumn::Pending, |row| Some(row.pending)),
-    (GroupColumn::Failed, |row| Some(row.failed)),
-    (GroupColumn::Lost, |row| row.lost),
+const fn metric(name: &'static str, column: GroupColumn, value: fn(&GroupRow, u64) -> Option<u64>) -> Metric {
+    Metric { name, column, value }
+}
+
+const METRICS: [Metric; 10] = [
+    metric("wait", GroupColumn::Wait, |row, _| row.wait_ms),
+    metric("backlog", GroupColumn::Backlog, |row, _| Some(row.backlog())),
+    metric("undelivered", GroupColumn::Undelivered, |row, _| Some(row.undelivered)),
+    metric("pending", GroupColumn::Pending, |row, _| Some(row.pending)),
+    metric("failed", GroupColumn::Failed, |row, _| Some(row.failed)),
+    metric("lost", GroupColumn::Lost, |row, _| row.worst_loss()),
+    metric("dead-lettered", GroupColumn::DeadLettered, |row, _| row.dead_lettered()),
+    metric("dead-letters", GroupColumn::DeadLettered, |row, _| Some(row.stored_dead_letters()?.count)),
+    metric("dead-letter-age", GroupColumn::DeadLettered, |row, now| {
+        Some(now.saturating_sub(row.stored_dead_letters()?.oldest_at?))
+    }),
+    metric("dead-letter-rate", GroupColumn::DeadLettered, |row, _| {
+        row.dead_letters.as_ref()?.per_second.map(millionths)
+    }),
 ];
+
+fn millionths(rate: f64) -> u64 {
+    (rate * 1e6).round() as u64
+}
 
 #[derive(Clone, Debug)]
 pub struct Condition {
@@ -27,27 +49,52 @@ pub struct Condition {
 
 #[derive(Clone, Debug)]
 enum Test {
-    AtLeast { column: GroupColumn, metric: Metric, bound: u64 },
+    AtLeast { metric: Metric, bound: u64 },
     InState(Vec<GroupState>),
 }
 
 impl Condition {
-    pub(crate) fn holds_for(&self, row: &GroupRow) -> bool {
+    pub(crate) fn holds_for(&self, row: &GroupRow, now: u64) -> bool {
         match &self.test {
-            Test::AtLeast { metric, bound, .. } => metric(row).is_some_and(|metric| metric >= *bound),
+            Test::AtLeast { metric, bound } => {
+                (metric.value)(row, now).is_some_and(|metric| metric >= *bound)
+            }
             Test::InState(states) => states.contains(&row.state),
         }
     }
 
-    /// Whether the condition is about a count that the cluster does not keep yet.
-    pub(crate) fn is_undecided_for(&self, row: &GroupRow) -> bool {
-        matches!(self.test, Test::AtLeast { column: GroupColumn::Lost, .. }) && row.lost.is_none()
+    /// Why the row cannot show that the condition does not hold.
+    pub(crate) fn doubt(&self, row: &GroupRow) -> Option<&'static str> {
+        let Test::AtLeast { metric, .. } = &self.test else { return None };
+        match metric.name {
+            "lost" if row.lost.is_none() => {
+                Some("lost entries are counted only once the cluster's upgrade is complete")
+            }
+            _ if self.is_about_dead_letters() && row.dead_letters.is_none() => {
+                Some("a node of an earlier release counts no dead letters: upgrade it")
+            }
+            "dead-letters" | "dead-letter-age"
+                if row.stored_dead_letters().is_none_or(|stored| stored.is_partial) =>
+            {
+                Some("not all dead letters could be counted: try again")
+            }
+            _ => None,
+        }
+    }
+
+    /// If so, any group with a dead-letter stream may meet it, and not only the first ones.
+    pub(crate) fn is_about_dead_letters(&self) -> bool {
+        matches!(self.test, Test::AtLeast { metric, .. } if metric.column == GroupColumn::DeadLettered)
+    }
+
+    pub(crate) fn holds_for_loss(&self, lost: u64) -> bool {
+        matches!(self.test, Test::AtLeast { metric, bound } if metric.column == GroupColumn::Lost && lost >= bound)
     }
 
     /// Changes a request so that its response begins with the groups for which the condition holds.
     pub(crate) fn worst_first(&self, request: ListRequest<GroupColumn>) -> ListRequest<GroupColumn> {
         match &self.test {
-            Test::AtLeast { column, .. } => ListRequest { sort: *column, reverse: false, ..request },
+            Test::AtLeast { metric, .. } => ListRequest { sort: metric.column, reverse: false, ..request },
             Test::InState(states) => ListRequest { states: states.clone(), ..request },
         }
     }
@@ -58,12 +105,19 @@ impl FromStr for Condition {
 
     fn from_str(typed: &str) -> Result<Self, String> {
         let text = typed.split_whitespace().collect::<String>().to_lowercase();
-        let (name, rest) = split_after(&text, |c| c.is_ascii_alphabetic());
+        let (name, rest) = split_after(&text, |c| c.is_ascii_alphabetic() || c == '-');
         let (operator, value) = split_after(rest, |c| "<>=!".contains(c));
-        let test = match (METRICS.into_iter().find(|(column, _)| column.name() == name), operator) {
-            (Some((column, metric)), ">" | ">=") => {
-                let bound = match column {
-                    GroupColumn::Wait => {
+        let test = match (METRICS.into_iter().find(|metric| metric.name == name), operator) {
+            (Some(metric), ">" | ">=") => {
+                let bound = match name {
+                    "dead-letter-rate" => {
+                        let rate =
+                            value.trim_end_matches("/s").parse().ok().filter(|rate: &f64| *rate >= 0.0);
+                        millionths(
+                            rate.ok_or_else(|| format!("`{value}` is not a number per second, such as 0.5"))?,
+                        )
+                    }
+                    "wait" | "dead-letter-age" => {
                         u64::try_from(duration::parse(value)?.as_millis()).unwrap_or(u64::MAX)
                     }
                     _ => value
@@ -71,7 +125,7 @@ impl FromStr for Condition {
                         .parse()
                         .map_err(|_| format!("`{value}` is not a whole number"))?,
                 };
-                Test::AtLeast { column, metric, bound: bound.saturating_add(u64::from(operator == ">")) }
+                Test::AtLeast { metric, bound: bound.saturating_add(u64::from(operator == ">")) }
             }
             (None, "=" | "==" | "!=") if name == "state" && !list::split(value).is_empty() => {
                 let named = list::split(value).into_iter().map(parse_state).collect::<Result<Vec<_>, _>>()?;
@@ -122,7 +176,7 @@ mod tests {
             ("state=losing, stopped", "state==ok"),
             ("state!=ok", "state!=ok,stopped"),
         ] {
-            let check = |text: &str| text.parse::<Condition>().expect(text).holds_for(&row);
+            let check = |text: &str| text.parse::<Condition>().expect(text).holds_for(&row, 0);
             assert!(check(holds) && !check(does_not), "{holds}, {does_not}");
         }
     }
@@ -130,7 +184,7 @@ mod tests {
     #[test]
     fn an_unknown_loss_is_not_taken_for_none() {
         let condition: Condition = "lost>0".parse().unwrap();
-        let is_undecided = |lost| condition.is_undecided_for(&GroupRow { lost, ..GroupRow::default() });
+        let is_undecided = |lost| condition.doubt(&GroupRow { lost, ..GroupRow::default() }).is_some();
         assert!(is_undecided(None) && !is_undecided(Some(0)));
     }
 

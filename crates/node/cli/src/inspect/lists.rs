@@ -4,7 +4,7 @@ use std::io::{IsTerminal, stdout};
 
 use crossterm::cursor::MoveTo;
 use crossterm::terminal::{Clear, ClearType};
-use rivermark_inspect::{GroupColumn, GroupRow, ListRequest, Listing, StreamRow, Text};
+use rivermark_inspect::{GroupColumn, GroupRow, ListRequest, Listing, StreamColumn, StreamRow, Text};
 use rivermark_output::human::count;
 use rivermark_output::{is_closed, say, say_err};
 use rivermark_types::glob::glob_matches;
@@ -27,6 +27,17 @@ pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> an
         let printed = print(&listing, selection, "streams", |listing| table::streams(listing).for_stdout())?;
         if selection.format == ReportFormat::Table {
             report_invalid_times(&listing);
+        }
+        // A stream's own loss outlives its groups.
+        for condition in
+            fail_if.iter().filter(|condition| condition.holds_for_loss(listing.totals.streams_lost))
+        {
+            let request = ListRequest { limit: 1, reverse: false, ..selection.request(StreamColumn::Lost) };
+            let worst: Listing<StreamRow> = client.ask(&request.path()).await?;
+            if let Some(row) = worst.rows.iter().find(|row| condition.holds_for_loss(row.lost.unwrap_or(0))) {
+                say_err!("rivermark: stream {} matches {}", row.stream, condition.typed);
+                return Ok(Verdict::Failed);
+            }
         }
         if fail_if.is_empty() { Ok(printed) } else { check.evaluate(client, fail_if).await }
     })
@@ -99,15 +110,15 @@ impl Check {
         for condition in conditions {
             for offset in (0..).step_by(ROWS_CHECKED_AT_ONCE) {
                 let request = ListRequest { offset, limit: ROWS_CHECKED_AT_ONCE, ..self.groups.clone() };
-                let Listing { mut rows, gaps, .. } =
+                let Listing { mut rows, gaps, now, totals, .. } =
                     client.ask(&condition.worst_first(request).path()).await?;
-                if verdict != Verdict::Unknown && rows.iter().any(|row| condition.is_undecided_for(row)) {
-                    say_err!(
-                        "rivermark: lost entries are counted only once the cluster's upgrade is complete"
-                    );
+                if verdict != Verdict::Unknown
+                    && let Some(doubt) = rows.iter().find_map(|row| condition.doubt(row))
+                {
+                    say_err!("rivermark: {doubt}");
                     verdict = Verdict::Unknown;
                 }
-                rows.retain(|row| condition.holds_for(row));
+                rows.retain(|row| condition.holds_for(row, now));
                 if let Some(GroupRow { group, stream, .. }) = rows.iter().find(is_selected) {
                     say_err!("rivermark: group {group} of {stream} matches {}", condition.typed);
                     return Ok(Verdict::Failed);
@@ -115,7 +126,9 @@ impl Check {
                 if !gaps.is_empty() {
                     verdict = Verdict::Unknown;
                 }
-                if rows.len() < ROWS_CHECKED_AT_ONCE {
+                let has_more_queues = condition.is_about_dead_letters()
+                    && ((offset + ROWS_CHECKED_AT_ONCE) as u64) < totals.groups_with_deadletter;
+                if rows.len() < ROWS_CHECKED_AT_ONCE && !has_more_queues {
                     break;
                 }
             }

@@ -1,6 +1,6 @@
 //! Formats streams, groups and consumers as tables and as JSON.
 
-use rivermark_inspect::{ConsumerRow, Gap, GroupRow, Listing, StreamRow, Text};
+use rivermark_inspect::{ConsumerRow, DeadLetterCount, Gap, GroupRow, Listing, StreamRow, Text};
 use rivermark_output::human::{bytes, count, duration, rate, utc};
 use rivermark_output::printable;
 use serde::Serialize;
@@ -8,8 +8,19 @@ use serde::Serialize;
 use crate::table::{Table, or_unknown};
 
 pub(crate) fn streams(listing: &Listing<StreamRow>) -> Table {
-    let header =
-        ["STREAM", "DB", "SHARD", "ENTRIES", "BYTES", "ADDED/S", "LAST ADDED", "GROUPS", "WORST BACKLOG"];
+    let header = [
+        "STREAM",
+        "DB",
+        "SHARD",
+        "ENTRIES",
+        "BYTES",
+        "ADDED/S",
+        "LAST ADDED",
+        "GROUPS",
+        "WORST BACKLOG",
+        "DELAYED",
+        "LOST",
+    ];
     let cells = |row: &StreamRow| {
         [
             row.stream.to_string(),
@@ -21,6 +32,8 @@ pub(crate) fn streams(listing: &Listing<StreamRow>) -> Table {
             ago(listing.now, row.last_added_at),
             count(row.groups),
             or_unknown(row.worst_group.as_ref().map(|worst| count(worst.backlog))),
+            or_unknown(row.delayed.map(count)),
+            or_unknown(row.lost.map(count)),
         ]
     };
     Table::new(header, 1, listing.rows.iter().map(cells))
@@ -38,8 +51,17 @@ pub(crate) fn groups(listing: &Listing<GroupRow>) -> Table {
         "WAIT",
         "CONSUMERS",
         "DONE IN",
+        "DEAD LETTERS",
+        "DEAD-LETTERED",
+        "DEAD/S",
+        "OLDEST DEAD",
     ];
+    let has_letters = |row: &GroupRow| {
+        row.dead_lettered().max(row.stored_dead_letters().map(|stored| stored.count)) > Some(0)
+    };
+    let shows_letters = listing.rows.iter().any(has_letters);
     let cells = |row: &GroupRow| {
+        let stored = row.stored_dead_letters();
         [
             stream_name(&row.stream, row.db),
             row.group.to_string(),
@@ -47,13 +69,17 @@ pub(crate) fn groups(listing: &Listing<GroupRow>) -> Table {
             count(row.undelivered),
             count(row.pending),
             count(row.failed),
-            or_unknown(row.lost.map(count)),
+            or_unknown(row.worst_loss().map(count)),
             or_unknown(row.wait_ms.map(duration)),
             format!("{}/{}", row.consumers_alive, row.consumers),
             or_unknown(row.done_in_ms.map(duration)),
+            or_unknown(stored.map(DeadLetterCount::show)),
+            or_unknown(row.dead_lettered().map(count)),
+            or_unknown(row.dead_letters.as_ref().and_then(|letters| letters.per_second).map(rate)),
+            ago(listing.now, stored.and_then(|stored| stored.oldest_at)),
         ]
     };
-    Table::new(header, 3, listing.rows.iter().map(cells))
+    Table::new(header, 3, listing.rows.iter().map(cells)).without_last(if shows_letters { 0 } else { 4 })
 }
 
 /// The name of a stream, with its database unless that is the default.

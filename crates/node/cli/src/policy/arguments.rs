@@ -8,6 +8,7 @@ use rivermark_inspect::policy::{
     Options, PolicyOption, PolicyTarget, REDRIVE_COUNT_DEFAULT, Value, parse_pause,
 };
 use rivermark_inspect::{Id, Text};
+use rivermark_types::EntryId;
 
 use crate::inspect::{ReportFormat, text};
 
@@ -32,7 +33,8 @@ Examples:
   rivermark policy set jobs --retain-age 7d --retain-bytes 1gb
   rivermark policy set jobs --retain-age off --delay-field ''
 
-A duration needs a unit. `off` switches a number off, and an empty text a name. Retention begins to delete at once.";
+A duration needs a unit. `off` switches a number off, and an empty text a name. Retention begins to delete at once, so the \
+command warns if that takes unfinished jobs or most of the stream. On a terminal, it asks.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
@@ -53,7 +55,7 @@ Examples:
   rivermark policy default list
   rivermark policy default remove 'jobs:*'
 
-A stream or a group gets a copy when it is created, in any database. The longest pattern that matches wins.";
+A stream or a group gets a copy when it is created, in any database. An exact name wins, and then the longest pattern.";
 
 pub const DEAD_LETTERS_EXAMPLES: &str = "\
 Examples:
@@ -70,9 +72,16 @@ const REDRIVE_EXAMPLES: &str = "\
 Examples:
   rivermark dead-letters redrive jobs workers --count 1    # try the oldest
   rivermark dead-letters redrive jobs workers --all
+  rivermark dead-letters redrive jobs workers --job 1770000000000-0
 
-An entry that is still in the stream becomes ready for this group alone. One that is gone is added again, and every \
-group gets it.";
+A job returns to this group alone, under its old id, even if it has left the stream.";
+
+const DISCARD_EXAMPLES: &str = "\
+Examples:
+  rivermark dead-letters discard jobs workers --job 1770000000000-0
+  rivermark dead-letters discard jobs workers --all --yes
+
+The dead letters of other groups in the same stream stay.";
 
 #[derive(Debug, Subcommand)]
 pub enum PolicyCommand {
@@ -137,6 +146,9 @@ pub enum DeadLettersCommand {
     /// Send a group's dead letters back to it, the oldest first
     #[command(after_help = REDRIVE_EXAMPLES)]
     Redrive(RedriveArguments),
+    /// Delete dead letters of a group permanently
+    #[command(after_help = DISCARD_EXAMPLES)]
+    Discard(DiscardArguments),
 }
 
 /// How to reach the cluster, and how to print its response.
@@ -187,6 +199,9 @@ pub struct SetArguments {
     /// With --create, a new group gets only the entries that are added later
     #[arg(long, requires = "create", requires = "group")]
     pub only_new: bool,
+    /// Do not ask before removing unfinished jobs or most of the stream
+    #[arg(long, short = 'y')]
+    pub yes: bool,
     #[command(flatten)]
     pub options: OptionFlags,
     #[command(flatten)]
@@ -211,13 +226,43 @@ pub struct ListArguments {
 #[derive(Debug, Args)]
 pub struct RedriveArguments {
     /// Maximum number of letters to send back
-    #[arg(long, value_name = "N", default_value_t = REDRIVE_COUNT_DEFAULT)]
+    #[arg(long, value_name = "N", default_value_t = REDRIVE_COUNT_DEFAULT, conflicts_with = "Choice")]
     pub count: usize,
-    /// Send back all letters that the group has now
-    #[arg(long, conflicts_with = "count")]
-    pub all: bool,
+    #[command(flatten)]
+    pub choice: Choice,
     #[command(flatten)]
     pub group: GroupArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct DiscardArguments {
+    #[command(flatten)]
+    pub choice: Choice,
+    /// Do not ask
+    #[arg(long, short = 'y')]
+    pub yes: bool,
+    #[command(flatten)]
+    pub group: GroupArguments,
+}
+
+#[derive(Debug, Args)]
+#[group(multiple = false)]
+pub struct Choice {
+    /// All dead letters that the group has now
+    #[arg(long)]
+    pub all: bool,
+    /// Those of these jobs, by the ids that `list` prints. May be repeated
+    #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = exact_id)]
+    pub job: Vec<Id>,
+    /// Those with these ids in the dead-letter stream: `id` in JSON. May be repeated
+    #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = exact_id)]
+    pub id: Vec<Id>,
+}
+
+fn exact_id(typed: &str) -> Result<Id, String> {
+    EntryId::parse(typed.trim().as_bytes(), 0)
+        .map(Id)
+        .map_err(|_| "write an id such as 1770000000000-0".to_owned())
 }
 
 impl PolicyCommand {

@@ -1,18 +1,24 @@
-//! `rivermark dead-letters list | redrive`.
+//! `rivermark dead-letters list | redrive | discard`.
+
+use std::collections::BTreeSet;
 
 use anyhow::Context;
 use rivermark_inspect::Id;
 use rivermark_inspect::policy::{
-    DeadLetter, DeadLetters, DeadLettersRequest, LETTERS_MAX, PolicyChange, PolicyChangeResult,
+    DeadLetter, DeadLetters, DeadLettersRequest, LETTERS_MAX, LetterAction, PolicyChange, PolicyChangeResult,
     REDRIVE_COUNT_MAX,
 };
 use rivermark_output::human::{count, utc};
 use rivermark_output::{is_closed, say, say_err};
 
-use super::arguments::{ListArguments, RedriveArguments};
-use crate::client::Client;
+use super::arguments::{Choice, DiscardArguments, GroupArguments, ListArguments, RedriveArguments};
+use super::consent;
+use crate::client::{Client, Failure};
 use crate::inspect::{FIELDS_SHOWN, ReportFormat, VALUE_BYTES_SHOWN, fields, table};
 use crate::table::or_unknown;
+
+/// Keeps a URL within what proxies accept.
+const IDS_PER_REQUEST: usize = 300;
 
 /// Passes up to `request.limit` letters to `found`, and returns the id at which more may follow.
 async fn search(
@@ -20,12 +26,15 @@ async fn search(
     mut request: DeadLettersRequest,
     mut found: impl FnMut(DeadLetter) -> anyhow::Result<()>,
 ) -> anyhow::Result<Option<Id>> {
-    let (mut wanted, mut is_stale) = (request.limit, false);
+    let (mut wanted, mut is_stale, first) = (request.limit, false, request.from);
     loop {
         request.limit = wanted.min(LETTERS_MAX);
         let page: DeadLetters = client.ask(&request.path()).await?;
         if !std::mem::replace(&mut is_stale, !page.gaps.is_empty()) {
             page.gaps.iter().for_each(|gap| say_err!("rivermark: {}", table::gap(gap)));
+        }
+        for stream in page.streams_left_out.iter().filter(|_| request.from == first) {
+            say_err!("rivermark: more dead letters may be in `{stream}`, which this user may not read");
         }
         wanted = wanted.saturating_sub(page.letters.len());
         page.letters.into_iter().try_for_each(&mut found)?;
@@ -40,12 +49,12 @@ pub async fn list(client: &Client, arguments: &ListArguments) -> anyhow::Result<
     let ListArguments { limit, from, reverse, ref group } = *arguments;
     let is_table = group.access.format == ReportFormat::Table;
     let request = DeadLettersRequest {
-        source: group.target(),
         from: from.map(|(first, last)| if reverse { last } else { first }),
         reverse,
         limit,
         bytes_max: is_table.then_some(VALUE_BYTES_SHOWN),
         fields_max: is_table.then_some(FIELDS_SHOWN),
+        ..DeadLettersRequest::of(group.target())
     };
     let mut is_empty = true;
     let print = |letter: DeadLetter| {
@@ -67,53 +76,112 @@ fn line(letter: &DeadLetter) -> String {
     let reason = or_unknown(letter.reason.as_ref().map(ToString::to_string));
     let delivery = letter.deliveries.map(|number| format!(" after delivery {number}")).unwrap_or_default();
     let consumer = letter.consumer.as_ref().map(|name| format!(" to {name}")).unwrap_or_default();
+    let error = letter.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
     let head = [
         or_unknown(letter.added_at.map(|time| utc(time) + " UTC")),
         letter.entry.id.to_string(),
-        format!("[{reason}{delivery}{consumer}]"),
+        format!("[{reason}{delivery}{consumer}{error}]"),
     ];
     head.into_iter().chain(fields(&letter.entry)).collect::<Vec<_>>().join("  ")
 }
 
-pub async fn redrive(client: &Client, arguments: &RedriveArguments) -> anyhow::Result<()> {
-    let target = arguments.group.target();
-    let mut wanted = arguments.count;
-    if arguments.all {
-        // Entries that fail again become letters again, so redriving until none is left might never end.
-        let request = DeadLettersRequest {
-            limit: usize::MAX,
-            fields_max: Some(0),
-            ..DeadLettersRequest::of(target.clone())
-        };
-        wanted = 0;
-        let count_one = |_| {
-            wanted += 1;
-            Ok(())
-        };
-        search(client, request, count_one).await?;
+/// The ids in the dead-letter stream. It fails if one that was named is not there, so that a typing mistake changes nothing.
+async fn find(client: &Client, group: &GroupArguments, choice: &Choice) -> anyhow::Result<Vec<Id>> {
+    let from = choice.id.iter().min().copied();
+    let request = DeadLettersRequest {
+        from,
+        limit: usize::MAX,
+        fields_max: Some(0),
+        ..DeadLettersRequest::of(group.target())
+    };
+    let named: BTreeSet<Id> = choice.job.iter().chain(&choice.id).copied().collect();
+    let (mut missing, mut ids) = (named.clone(), Vec::new());
+    let take = |letter: DeadLetter| {
+        let name = if choice.job.is_empty() { letter.id } else { letter.entry.id };
+        missing.remove(&name);
+        ids.extend((choice.all || named.contains(&name)).then_some(letter.id));
+        Ok(())
+    };
+    search(client, request, take).await?;
+    let Some(id) = missing.first() else { return Ok(ids) };
+    let what = if choice.job.is_empty() {
+        format!("{id}: for the ids that `list` prints, use --job")
+    } else {
+        format!("of the job {id}")
+    };
+    Err(Failure::Missing(format!("nothing was changed, because the group has no dead letter {what}")).into())
+}
+
+async fn act(
+    client: &Client,
+    group: &GroupArguments,
+    action: LetterAction,
+    ids: &[Id],
+) -> anyhow::Result<()> {
+    let mut done = 0;
+    for ids in ids.chunks(IDS_PER_REQUEST) {
+        done +=
+            apply(client, PolicyChange::Chosen { target: group.target(), action, ids: ids.to_vec() }, done)
+                .await?;
     }
+    report(group, action, done);
+    Ok(())
+}
+
+/// Returns how many dead letters it has affected.
+async fn apply(client: &Client, change: PolicyChange, done: usize) -> anyhow::Result<usize> {
+    let result = client.change::<PolicyChangeResult>(&change.path()).await;
+    let result =
+        if done == 0 { result } else { result.context(format!("stopped after {}", dead_letters(done))) }?;
+    Ok(result.redriven.or(result.discarded).unwrap_or(0) as usize)
+}
+
+fn dead_letters(number: usize) -> String {
+    format!("{} dead {}", count(number as u64), if number == 1 { "letter" } else { "letters" })
+}
+
+fn report(group: &GroupArguments, action: LetterAction, done: usize) {
+    let (field, text) = match action {
+        LetterAction::Redrive => ("redriven", format!("sent {} back", dead_letters(done))),
+        LetterAction::Discard => ("discarded", format!("discarded {}", dead_letters(done))),
+    };
+    match group.access.format {
+        ReportFormat::Json => say!("{}", serde_json::json!({ field: done })),
+        ReportFormat::Table => say!("{text}"),
+    }
+}
+
+pub async fn discard(client: &Client, arguments: &DiscardArguments) -> anyhow::Result<()> {
+    let DiscardArguments { choice, yes, group } = arguments;
+    anyhow::ensure!(
+        choice.all || choice.job.len() + choice.id.len() > 0,
+        "choose dead letters with --job, --id or --all"
+    );
+    let ids = find(client, group, choice).await?;
+    if !ids.is_empty() {
+        consent::ask(&format!("this permanently deletes {}", dead_letters(ids.len())), *yes)?;
+    }
+    act(client, group, LetterAction::Discard, &ids).await
+}
+
+pub async fn redrive(client: &Client, arguments: &RedriveArguments) -> anyhow::Result<()> {
+    let RedriveArguments { count, choice, group } = arguments;
+    if choice.job.len() + choice.id.len() > 0 {
+        return act(client, group, LetterAction::Redrive, &find(client, group, choice).await?).await;
+    }
+    // Entries that fail again become letters again, so redriving until none is left might never end.
+    let wanted = if choice.all { find(client, group, choice).await?.len() } else { *count };
     let mut sent = 0;
     while sent < wanted {
         let batch = (wanted - sent).min(REDRIVE_COUNT_MAX);
-        let result =
-            client.change(&PolicyChange::Redrive { target: target.clone(), count: batch }.path()).await;
-        let result: PolicyChangeResult = if sent == 0 {
-            result
-        } else {
-            result.context(format!("stopped after {} letters", count(sent as u64)))
-        }?;
-        let redriven = result.redriven.unwrap_or(0) as usize;
+        let redriven =
+            apply(client, PolicyChange::Redrive { target: group.target(), count: batch }, sent).await?;
         sent += redriven;
         // After a short batch, more letters may be those that have failed again. With --all, they were counted.
-        if redriven == 0 || (redriven < batch && !arguments.all) {
+        if redriven == 0 || (redriven < batch && !choice.all) {
             break;
         }
     }
-    match arguments.group.access.format {
-        ReportFormat::Json => say!("{}", serde_json::json!({ "redriven": sent })),
-        ReportFormat::Table => {
-            say!("sent {} dead {} back", count(sent as u64), if sent == 1 { "letter" } else { "letters" })
-        }
-    }
+    report(group, LetterAction::Redrive, sent);
     Ok(())
 }

@@ -6,8 +6,7 @@ use rivermark_output::human::{count, duration, utc};
 use crate::inspect::table::stream_name;
 use crate::table::{Table, or_unknown};
 
-const SUSPENDED: &str =
-    "Policies are suspended until the backup is restored, or the damaged entries are restored or trimmed.";
+const SUSPENDED: &str = "Policies are suspended until the restore or import ends, or the damaged entries are restored or trimmed.";
 
 pub fn of_group(report: &PolicyReport, row: &GroupPolicyRow) -> String {
     let state = match (&row.options, row.paused_until) {
@@ -26,13 +25,17 @@ pub fn of_group(report: &PolicyReport, row: &GroupPolicyRow) -> String {
     let totals = [Some(row.redelivered), Some(row.dead_lettered), Some(row.owed), Some(row.lost), row.missed];
     let totals = [totals.map(|total| or_unknown(total.map(count)))].into_iter();
     parts.push(Table::new(["REDELIVERED", "DEAD-LETTERED", "OWED", "LOST", "MISSED"], 0, totals).to_string());
+    parts.extend(row.account.map(|account| {
+        let ends = account.parts().map(|(name, number)| format!("{} {name}", count(number)));
+        format!("Account: {} offered = {}", count(account.offered), ends.join(" + "))
+    }));
     parts.join("\n\n")
 }
 
 pub fn of_stream(report: &PolicyReport) -> String {
     let mut parts = vec![format!("Stream {}", stream_name(&report.stream, report.db))];
     parts.extend(report.is_suspended.then(|| SUSPENDED.to_owned()));
-    parts.push(options(&report.options));
+    parts.push(options(&report.options.with_all_of_stream()));
     let next = or_unknown(report.next_due_at.map(|at| time(at, report.now)));
     let totals = [[count(report.delayed), count(report.lost), next]].into_iter();
     parts.push(Table::new(["DELAYED", "LOST", "NEXT DUE"], 0, totals).to_string());

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::process::Server;
-use crate::shell::{CommandOutput, run};
+use crate::shell::{CommandOutput, Running, run};
 
 fn rivermark(server: &Server, arguments: &str) -> CommandOutput {
     run(&format!("rivermark {arguments} {}", server.address_flag()))
@@ -149,6 +149,11 @@ fn changes_need_the_permissions_of_their_commands_and_keys() {
     assert!(user("bob", "dead-letters list jobs mail").printed().contains("f=v"));
     user("bob", "policy remove jobs mail").ends(2, "XGROUP SETPOLICY");
     user("bob", "dead-letters redrive jobs mail").ends(2, "XGROUP REDRIVE");
+    user("bob", "dead-letters discard jobs mail --all").ends(2, "XDEL on `dead`");
+    user("bob", "dead-letters redrive jobs mail --job 1").ends(2, "XGROUP REDRIVE");
+    server.perform("XGROUP SETPOLICY jobs mail DEADLETTER jobs:dead");
+    user("ann", "dead-letters list jobs mail").ends(0, "may be in `dead`");
+    assert_eq!(user("ann", "dead-letters redrive jobs mail").printed(), "sent 0 dead letters back\n");
     server.connect().check("XLEN dead", ":1");
     server.perform("ACL SETUSER default >secret");
     rivermark(&server, "policy remove jobs mail").ends(2, "log in with a user name and a password");
@@ -160,4 +165,104 @@ fn a_read_only_node_shows_policies_and_changes_none() {
     server.perform("XGROUP CREATE jobs mail 0 MKSTREAM");
     rivermark(&server, "policy set jobs mail --ackwait 1s").ends(2, "read-only");
     assert_eq!(group(&server, "jobs mail")["options"], Value::Null);
+}
+
+fn add_jobs(server: &Server, count: u64) {
+    server.perform(&(1..=count).map(|id| format!("XADD jobs {id} job {id}\n")).collect::<String>());
+}
+
+#[track_caller]
+fn fails_only_if(server: &Server, list: &str, holds: &str, does_not: &str) {
+    wait_until(|| rivermark(server, &format!("{list} --fail-if '{holds}'")).code == 1);
+    wait_until(|| rivermark(server, &format!("{list} --fail-if '{does_not}'")).code == 0);
+}
+
+#[test]
+fn dead_letters_show_in_the_state_the_conditions_and_the_metrics() {
+    let server = Server::start_with(&["--metrics-streams=jobs"]);
+    add_jobs(&server, 5);
+    give_up(&server, "other", 2);
+    give_up(&server, "mail", 5);
+    rivermark(&server, "dead-letters discard jobs mail --job 2-0")
+        .ends(0, "permanently deletes 1 dead letter");
+    fails_only_if(&server, "groups", "state!=ok", "state=ok");
+    fails_only_if(&server, "groups", "dead-letters>3", "dead-letters>4");
+    fails_only_if(&server, "streams", "dead-lettered>4", "dead-lettered>5");
+    fails_only_if(&server, "groups jobs", "dead-letter-age>1ms", "dead-letter-age>1h");
+    fails_only_if(&server, "groups", "dead-letter-rate>=0", "dead-letter-rate>5.5");
+    for (name, value) in [("stored_dead_letters", 4), ("dead_letters_total", 5), ("offered_entries_total", 5)]
+    {
+        server.wait_for_metric(&format!(
+            r#"rivermark_group_{name}{{db="db0",stream="jobs",group="mail"}} {value}"#
+        ));
+    }
+    let account = "5 offered = 0 acknowledged + 0 open + 5 dead-lettered + 0 discarded + 0 lost";
+    assert!(rivermark(&server, "policy show jobs mail").printed().contains(account));
+}
+
+#[test]
+fn the_losses_of_a_group_and_of_a_stream_fail_a_check() {
+    let server = Server::start_with(&["--metrics-streams=jobs"]);
+    add_jobs(&server, 5);
+    server.perform("XGROUP CREATE jobs g 0\nXGROUP SETPOLICY jobs g ACKWAIT 3600000\nXREADGROUP GROUP g c COUNT 2 STREAMS jobs >");
+    server.perform("XNACK jobs g FAIL IDS 2 1 2\nXTRIM jobs MAXLEN 3");
+    fails_only_if(&server, "groups", "lost>1", "lost>2");
+    server.perform("XGROUP DESTROY jobs g\nXGROUP CREATE jobs late $\nXCFGSET jobs RETAIN-ACKED 0 DELAY-FIELD at\nXADD jobs * at +1h");
+    fails_only_if(&server, "groups", "lost>2", "state!=losing");
+    server.perform("XGROUP DESTROY jobs late");
+    fails_only_if(&server, "streams", "lost>2", "lost>3");
+    server.wait_for_metric(r#"rivermark_stream_lost_entries_total{db="db0",stream="jobs"} 3"#);
+    server.wait_for_metric(r#"rivermark_stream_delayed_entries{db="db0",stream="jobs"} 1"#);
+}
+
+#[test]
+fn chosen_dead_letters_are_found_after_every_name_has_changed() {
+    let server = Server::start();
+    add_jobs(&server, 4);
+    give_up(&server, "mail", 3);
+    server.perform("RENAME jobs new\nXGROUP SETPOLICY new mail DEADLETTER later\nXNACK new mail FATAL IDS 1 4 REASON timeout");
+    server.perform(
+        "XADD dead * job forged dead-letter-stream new dead-letter-group mail dead-letter-id 9-0 \
+         dead-letter-reason fatal dead-letter-deliveries 1 dead-letter-consumer ann",
+    );
+    let list = || rivermark(&server, "dead-letters list new mail").out;
+    wait_until(|| list().contains("4-0  [fatal after delivery 1 to ann: timeout]  job=4\n"));
+    assert_eq!(list().lines().count(), 4);
+    fails_only_if(&server, "groups", "dead-letters>3", "dead-letters>4");
+    rivermark(&server, "dead-letters discard new mail").ends(2, "--job, --id or --all");
+    rivermark(&server, "dead-letters discard new mail --job 1,9").ends(1, "no dead letter of the job 9-0");
+    assert_eq!(json_of(&server, "dead-letters redrive new mail --job 2,4"), json!({"redriven": 2}));
+    assert_eq!(rivermark(&server, "dead-letters discard new mail --all").out, "discarded 2 dead letters\n");
+    server.connect().check("XLEN dead", ":1");
+    wait_until(|| group(&server, "new mail")["ready"] == 2);
+}
+
+#[test]
+fn retention_asks_a_person_and_warns_a_script() {
+    let server = Server::start();
+    for stream in ["a", "b", "c"] {
+        server.perform(&format!(
+            "XADD {stream} 1500000000000 f v\nXADD {stream} * f v\nXGROUP CREATE {stream} g 0"
+        ));
+    }
+    rivermark(&server, "policy set a --retain-age 6M").ends(2, "6m for minutes, or 180d for months");
+    rivermark(&server, "policy set a g --ackwait 1s --deadletter off").ends(2, "`off` is ambiguous");
+    let warning = "this removes 1 of 2 entries, including 1 unfinished job";
+    for (arguments, keys, end, age) in [
+        ("a", "\n", "nothing was changed", 0),
+        ("a", "y\n", "DELAYED", 86_400),
+        ("b --yes", "", "DELAYED", 86_400),
+    ] {
+        let mut terminal = Running::on_terminal(&format!(
+            "rivermark policy set {arguments} --retain-age 1d {}",
+            server.address_flag()
+        ));
+        terminal.until(warning);
+        terminal.press(keys);
+        terminal.until(end);
+        assert_eq!(json_of(&server, "policy show a")["options"]["retain_age_s"], age);
+    }
+    rivermark(&server, "policy set c --retain-age 1d").ends(0, warning);
+    assert_eq!(json_of(&server, "policy set c --full-error yes")["options"]["full_error"], true);
+    assert_eq!(json_of(&server, "policy remove c")["options"]["full_error"], Value::Null);
 }

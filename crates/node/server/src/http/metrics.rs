@@ -26,7 +26,10 @@ use crate::node::Node;
 use crate::process::version::VERSION;
 use crate::telemetry::stats::Stats;
 
-pub fn render(node: &Node) -> String {
+pub async fn render(node: &Node) -> String {
+    let led = node.cluster.raft.statuses().into_iter().filter(|replica| replica.role == RaftRole::Leader);
+    let (tables, led) = (node.scanner.tables(), led.map(|replica| replica.shard).collect());
+    let letters = streams::dead_letters(node, &tables, &led).await;
     let mut out = Exposition::default();
     process(node, &mut out);
     commands(&node.telemetry.stats, &mut out);
@@ -37,8 +40,7 @@ pub fn render(node: &Node) -> String {
     resources(node, &mut out);
     storage(node, &mut out);
     redeliveries(node, &mut out);
-    let led = node.cluster.raft.statuses().into_iter().filter(|replica| replica.role == RaftRole::Leader);
-    streams::add(&node.scanner.tables(), &led.map(|replica| replica.shard).collect(), &node.config, &mut out);
+    streams::add(&tables, &led, &letters, &node.config, &mut out);
     out.render()
 }
 

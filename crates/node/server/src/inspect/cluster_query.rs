@@ -4,6 +4,8 @@
 //! A response only counts if its slot epoch is the one in the topology by which the shards were chosen. So no stream is listed
 //! twice or missed while slots migrate.
 
+mod dead_letters;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +16,9 @@ use rivermark_cluster::Topology;
 use rivermark_console::backend::NodeLogs;
 use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest, NodeGap};
 use rivermark_inspect::peek::{Detail, DetailRequest};
-use rivermark_inspect::policy::{DeadLetters, DeadLettersRequest, PolicyReport, PolicyTarget};
+use rivermark_inspect::policy::{
+    DeadLetters, DeadLettersRequest, PolicyReport, PolicyTarget, Removal, RemovalRequest,
+};
 use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
     Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, ListRequest, Listing, Point, Series,
@@ -30,8 +34,9 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
 use super::clients;
-use super::compatibility::{KNOWS_ALL_STATES, downgrade_filter};
-use super::responder::{Freshness, InspectRequest, Responder, ShardRequest, encode, may_see_series};
+use super::compatibility::KNOWS_ALL_STATES;
+use super::messages::{Freshness, InspectRequest, ShardRequest, downgrade_request, encode};
+use super::responder::{Responder, may_see_series};
 use crate::clients::access::Account;
 use crate::process::clock::unix_ms;
 
@@ -96,13 +101,21 @@ impl ClusterQuery {
     }
 
     pub async fn groups(&self, request: ListRequest<GroupColumn>) -> Result<Listing<GroupRow>, Failure> {
-        self.list(&request, ShardRequest::Groups(request.clone())).await
+        let mut listing = self.list(&request, ShardRequest::Groups(request.clone())).await?;
+        self.count_dead_letters(&mut listing.rows).await;
+        Ok(listing)
     }
 
     pub async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure> {
         let ShardResponse { result, leader, gap, .. } =
             self.ask_owner(Slot::of(&request.stream.0), ShardRequest::Detail(request)).await?;
-        Ok(Detail { leader, gaps: Vec::from_iter(gap), ..result? })
+        let mut detail = Detail { leader, gaps: Vec::from_iter(gap), ..result? };
+        self.count_dead_letters(&mut detail.groups).await;
+        Ok(detail)
+    }
+
+    pub async fn removal(&self, request: RemovalRequest) -> Result<Removal, Failure> {
+        self.ask_owner(Slot::of(&request.target.stream.0), ShardRequest::Removal(request)).await?.result
     }
 
     pub async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {
@@ -343,18 +356,6 @@ impl ClusterQuery {
 
 fn not_joined() -> Failure {
     Failure::Unavailable("this node has not joined its cluster yet".to_owned())
-}
-
-/// The same request for a node of an earlier release; `None` if there is none.
-fn downgrade_request(request: &InspectRequest) -> Option<InspectRequest> {
-    let mut request = request.clone();
-    let InspectRequest::Shard(_, topic) = &mut request else { return None };
-    let states = match &mut **topic {
-        ShardRequest::Streams(list) => &mut list.states,
-        ShardRequest::Groups(list) => &mut list.states,
-        _ => return None,
-    };
-    downgrade_filter(states).then_some(request)
 }
 
 #[cfg(test)]

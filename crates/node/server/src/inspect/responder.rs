@@ -7,14 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_commands::{Blobs, CachedOnly, MissingBlob, StateMachine};
-use rivermark_inspect::clients::{ClientRef, ClientsRequest};
-use rivermark_inspect::peek::{Detail, DetailRequest, Peek};
-use rivermark_inspect::policy::{DeadLettersRequest, PolicyTarget};
+use rivermark_inspect::peek::{Detail, Peek};
 use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::select::Selection;
 use rivermark_inspect::{
-    EntriesRequest, Failure, GroupColumn, GroupRow, ListRequest, Point, Recording, SeriesRequest,
-    StreamColumn, StreamRow, Table, Text, Visibility, select,
+    Failure, GroupRow, Point, Recording, SeriesRequest, StreamRow, Table, Text, Visibility, select,
 };
 use rivermark_protocol::commands::table;
 use rivermark_raft::{RaftRole, ReadColdError, Replica, ReplicaError};
@@ -23,11 +20,13 @@ use rivermark_stream::Machine;
 use rivermark_types::{BlobRef, DatabaseIndex, ShardId, StreamKey};
 use rivermark_wire::peer::survey_server::Survey;
 use rivermark_wire::peer::{SurveyRequest, SurveyResponse};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::compatibility::{KNOWS_ALL_STATES, downgrade_response};
+use super::letter_indexes::LetterIndexes;
+use super::messages::{Freshness, InspectRequest, ShardRequest, encode};
 use super::misses::with_misses;
 use super::scanner::{ShardPast, StatsScanner};
 use super::search::SearchSlots;
@@ -41,42 +40,6 @@ use crate::telemetry::Telemetry;
 /// A leader that cannot confirm its leadership in this time responds like any other replica.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 const LONG_SCAN_TIMEOUT: Duration = Duration::from_millis(80);
-
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) enum InspectRequest {
-    Shard(u32, Box<ShardRequest>),
-    Logs,
-    /// The response has the points of each shard that the node has recorded.
-    Series(SeriesRequest),
-    Clients(ClientsRequest),
-    CloseClient(ClientRef),
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) enum ShardRequest {
-    Streams(ListRequest<StreamColumn>),
-    Groups(ListRequest<GroupColumn>),
-    Detail(DetailRequest),
-    Entries(EntriesRequest),
-    /// With the most groups to report.
-    Policy(PolicyTarget, usize),
-    /// With the dead-letter stream.
-    DeadLetters(Text, DeadLettersRequest),
-    /// Not an option of `Entries`, which an earlier release would answer without applying the filter.
-    Search(SearchRequest),
-}
-
-/// How current a replica is; greater is better. A response about a shard is a pair of this and a `Result`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Freshness {
-    pub leads: bool,
-    applied: u64,
-    pub applied_at: u64,
-    pub node: u64,
-    /// That of the table or the machine from which the response was read. It says which slots the response covers.
-    #[serde(default)]
-    pub slot_epoch: u64,
-}
 
 pub struct Responder {
     pub cluster: Arc<ClusterHandle>,
@@ -113,13 +76,8 @@ impl Responder {
         let replica = replica.ok_or_else(|| Status::failed_precondition("has no replica of this shard"))?;
         let freshness = self.freshness(&replica).await?;
         // Entries and policies come from the machine alone, so following a stream triggers no scans.
-        let needs_scan = !matches!(
-            topic,
-            ShardRequest::Entries(_)
-                | ShardRequest::Search(_)
-                | ShardRequest::Policy(..)
-                | ShardRequest::DeadLetters(..)
-        );
+        let needs_scan =
+            matches!(topic, ShardRequest::Streams(_) | ShardRequest::Groups(_) | ShardRequest::Detail(_));
         if needs_scan || !self.scanner.tables().contains_key(&shard) {
             self.scanner.refresh(LONG_SCAN_TIMEOUT).await;
         }
@@ -135,8 +93,15 @@ impl Responder {
             DatabaseIndex::new(db).is_some_and(|db| keys[visibility as usize].contains(db, name))
         };
         let past = &self.scanner.past_of(shard);
-        let reader =
-            ReplicaReader { replica: &replica, table, past, freshness, may: &may, searches: &self.searches };
+        let reader = ReplicaReader {
+            replica: &replica,
+            table,
+            past,
+            freshness,
+            may: &may,
+            searches: &self.searches,
+            letters: &self.scanner.letters,
+        };
         Ok(reader.answer(topic.clone()).await)
     }
 
@@ -222,6 +187,7 @@ struct ReplicaReader<'a> {
     freshness: Freshness,
     may: &'a (dyn Fn(Visibility, u8, &[u8]) -> bool + Sync),
     searches: &'a SearchSlots,
+    letters: &'a LetterIndexes,
 }
 
 impl ReplicaReader<'_> {
@@ -276,6 +242,14 @@ impl ReplicaReader<'_> {
                 .await,
             ),
             ShardRequest::Search(request) => self.encode(self.search(request).await),
+            ShardRequest::Removal(request) => {
+                let (stream, db) = (request.target.stream.clone(), request.target.db);
+                let attempt = self.attempt(&stream, db, move |peek| peek.removal(&request));
+                self.encode(self.read_copy(&stream, db, attempt, None).await)
+            }
+            ShardRequest::CountDeadLetters(requests) => {
+                self.encode(self.letters.count(self.replica, requests).await)
+            }
         }
     }
 
@@ -372,10 +346,6 @@ impl ReplicaReader<'_> {
         let slot_epoch = self.replica.with_machine(Machine::slot_epoch);
         encode(&(Freshness { slot_epoch, ..self.freshness }, answer))
     }
-}
-
-pub(super) fn encode(message: &impl Serialize) -> Bytes {
-    serde_json::to_vec(message).expect("questions and answers are plain data").into()
 }
 
 #[tonic::async_trait]

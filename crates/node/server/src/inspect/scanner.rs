@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_commands::{BlobResult, Blobs, MissingBlob};
-use rivermark_inspect::{Checkpoint, Recording, StatsScan, Table};
+use rivermark_inspect::{Checkpoint, Checkpoints, Recording, StatsScan, Table};
 use rivermark_raft::{PinnedBlobs, Replica, ReplicaStatus};
 use rivermark_stream::Machine;
 use rivermark_types::{BlobRef, ShardId};
@@ -18,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::letter_indexes::LetterIndexes;
 use super::misses::with_misses;
 use crate::cluster::handle::{ClusterHandle, position};
 use crate::health::readiness::replica_not_ready_reason;
@@ -44,6 +45,7 @@ pub struct StatsScanner {
     cluster: Arc<ClusterHandle>,
     latest: watch::Sender<ScanResult>,
     wanted: Notify,
+    pub(super) letters: LetterIndexes,
     pasts: Mutex<BTreeMap<ShardId, Arc<Mutex<ShardPast>>>>,
 }
 
@@ -85,7 +87,13 @@ impl ScanResult {
 
 impl StatsScanner {
     pub fn new(cluster: Arc<ClusterHandle>) -> Self {
-        Self { cluster, latest: watch::Sender::default(), wanted: Notify::new(), pasts: Mutex::default() }
+        Self {
+            cluster,
+            latest: watch::Sender::default(),
+            wanted: Notify::new(),
+            pasts: Mutex::default(),
+            letters: LetterIndexes::default(),
+        }
     }
 
     /// Continues from what an earlier process has saved.
@@ -159,6 +167,7 @@ impl StatsScanner {
     pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
         let mut minutes = interval_at(Instant::now() + MINUTE, MINUTE);
         minutes.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut inherited = None;
         loop {
             let is_due = tokio::select! {
                 biased;
@@ -168,8 +177,25 @@ impl StatsScanner {
             };
             let epochs = self.slot_epochs();
             if is_due || !self.latest.borrow().is_fresh_at(Instant::now(), &epochs) {
-                self.latest.send_replace(self.scan().await);
+                self.inherit(&mut inherited, &epochs);
+                self.latest.send_replace(self.scan(inherited.as_ref().map(|(trends, _)| trends)).await);
             }
+        }
+    }
+
+    /// Keeps the trends of all shards around a migration, because a group may leave one table before it appears in another.
+    fn inherit(&self, inherited: &mut Option<(Checkpoint, Instant)>, epochs: &[(ShardId, u64)]) {
+        let tables = self.tables();
+        inherited.take_if(|(_, since)| since.elapsed() > 10 * MINUTE);
+        if epochs
+            .iter()
+            .any(|(shard, epoch)| tables.get(shard).is_none_or(|table| table.slot_epoch() < *epoch))
+        {
+            let mut trends = inherited.take().map(|(trends, _)| trends).unwrap_or_default();
+            tables
+                .values()
+                .for_each(|table| trends.extend(Checkpoint::decode(&table.checkpoint(), unix_ms())));
+            *inherited = Some((trends, Instant::now()));
         }
     }
 
@@ -190,7 +216,7 @@ impl StatsScanner {
         });
     }
 
-    async fn scan(&self) -> ScanResult {
+    async fn scan(&self, inherited: Option<&Checkpoint>) -> ScanResult {
         let (began, mut tables, mut weight) = (Instant::now(), BTreeMap::new(), 0);
         let shards = self.hosted_shards();
         if self.cluster.raft.has_caught_up() {
@@ -201,7 +227,8 @@ impl StatsScanner {
             let Some(replica) = self.cluster.raft.replica(shard) else { continue };
             let before = self.tables().get(&shard).cloned();
             let (table, scans) =
-                scan_and_record(&replica, before.as_deref(), &self.past_of(shard), series_max).await;
+                scan_and_record(&replica, before.as_deref(), inherited, &self.past_of(shard), series_max)
+                    .await;
             weight += scans * table.weight();
             let table = Arc::new(table);
             // Replacing the old table at once keeps only one shard's rows in memory twice.
@@ -226,11 +253,13 @@ fn is_ready(status: &ReplicaStatus) -> bool {
 async fn scan_and_record(
     replica: &Replica,
     before: Option<&Table>,
+    inherited: Option<&Checkpoint>,
     past: &Mutex<ShardPast>,
     series_max: usize,
 ) -> (Table, usize) {
     let (status, saved) = (replica.status(), past.lock().saved.clone());
-    let (table, scans) = scan_replica(replica, before, saved.as_ref()).await;
+    let (table, scans) =
+        scan_replica(replica, before, Checkpoints { saved: saved.as_ref(), inherited }).await;
     let (mut past, applied, last_log) = (past.lock(), position(status.applied), position(status.last_log));
     let is_current =
         is_ready(&status) && (past.was_current || applied >= past.last_log.unwrap_or(last_log).min(last_log));
@@ -249,11 +278,11 @@ async fn scan_and_record(
 async fn scan_replica(
     replica: &Replica,
     before: Option<&Table>,
-    saved: Option<&Checkpoint>,
+    checkpoints: Checkpoints<'_>,
 ) -> (Table, usize) {
     let (mut fetched, mut scans) = (BTreeMap::new(), 0);
     loop {
-        let mut scan = StatsScan::begin(replica.shard(), before, replica.now()).resuming(saved);
+        let mut scan = StatsScan::begin(replica.shard(), before, replica.now()).resuming(checkpoints);
         let mut missed = Vec::new();
         loop {
             let ((has_more, misses), pinned) = replica.with_pinned(|machine| {

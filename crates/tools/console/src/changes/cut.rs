@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 
 use rivermark_inspect::peek::Detail;
+use rivermark_inspect::policy::RemovalRequest;
 use rivermark_inspect::{Failure, GroupRow, Id};
 use rivermark_output::human;
 use rivermark_types::EntryId;
@@ -54,6 +55,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
         (Confirmation::TypedText("the name of the group", name(group)), action.label().to_owned(), work)
     } else {
         preview.extend(trimming(&detail, above));
+        preview.extend(unfinished(visit, &target, below).await);
         let button = format!("Trim {}", counted(detail.row.entries - above, "entry", "entries"));
         (
             Confirmation::TypedText("the name of the stream", name(&target.stream)),
@@ -69,6 +71,14 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
         work: Ok(work),
     };
     Ok(Plan { target: Some(target), preview, offer: Some(offer) })
+}
+
+/// A node of an earlier release cannot count them.
+async fn unfinished(visit: &Visit<'_>, target: &Target, last: Id) -> Option<Block> {
+    let request = RemovalRequest { target: target.policy(), trim: Some(last), ..RemovalRequest::default() };
+    let jobs = visit.user.removal(request).await.ok()?.unfinished;
+    let warning = counted(jobs, "unfinished job is removed", "unfinished jobs are removed");
+    (jobs > 0).then(|| Block::Text(spans![Span::Badge(warning, Tone::Bad)]))
 }
 
 fn moving(row: &GroupRow, above: u64) -> Block {
@@ -111,7 +121,7 @@ fn trimming(detail: &Detail, kept: u64) -> Vec<Block> {
             + " not acknowledged all of them";
         blocks.push(Block::Text(spans![
             Span::Badge(warning, Tone::Warn),
-            " A trimmed entry cannot be delivered again."
+            " A trimmed entry cannot be delivered again, unless it becomes a dead letter."
         ]));
     }
     blocks

@@ -1,14 +1,13 @@
-//! Setting and removing policies, pausing a group, and redriving its dead letters.
+//! Setting and removing policies, pausing a group, and redriving or discarding its dead letters.
 //!
 //! A policy is set in two steps: a form, and then a preview that has no inputs, so that what runs is what it shows.
 
 use rivermark_inspect::policy::{
-    Creation, DeadLettersRequest, Options, PolicyChange, PolicyChangeResult, PolicyOption,
-    REDRIVE_COUNT_DEFAULT, REDRIVE_COUNT_MAX, Value, parse_pause,
+    Creation, DeadLettersRequest, LetterAction, Options, PolicyChange, PolicyChangeResult, PolicyOption,
+    REDRIVE_COUNT_DEFAULT, REDRIVE_COUNT_MAX, RemovalRequest, parse_pause,
 };
-use rivermark_inspect::{Failure, Id, Parameters, Text};
+use rivermark_inspect::{Failure, Parameters, Text};
 use rivermark_output::human;
-use rivermark_types::EntryId;
 
 use super::plan::{Confirmation, Offer, Plan, Work};
 use super::{policy_form, shell};
@@ -18,6 +17,7 @@ use crate::views::{letters, policy};
 use crate::visit::{Action, PolicyAction, Target, Visit};
 
 const LETTERS_SHOWN: usize = 10;
+const CHOSEN_MAX: usize = 100;
 
 /// A change, and what the page says before it is confirmed.
 struct Preview {
@@ -44,6 +44,8 @@ pub async fn plan(action: PolicyAction, visit: &Visit<'_>, form: &Parameters) ->
         PolicyAction::RemoveGroup | PolicyAction::RemoveStream => remove(visit, &target).await,
         PolicyAction::Pause | PolicyAction::Resume => pause(action, visit, &target, form).await,
         PolicyAction::Redrive => redrive(visit, &target).await,
+        PolicyAction::RedriveChosen => chosen(LetterAction::Redrive, visit, &target).await,
+        PolicyAction::Discard => chosen(LetterAction::Discard, visit, &target).await,
     }?;
     Ok(Plan { target: Some(target), ..plan })
 }
@@ -51,7 +53,14 @@ pub async fn plan(action: PolicyAction, visit: &Visit<'_>, form: &Parameters) ->
 /// Where the dialog leads back to.
 pub fn exit_href(action: PolicyAction, target: Option<&Target>) -> String {
     match target {
-        Some(target) if action == PolicyAction::Redrive => policy::letters_href(target),
+        Some(target)
+            if matches!(
+                action,
+                PolicyAction::Redrive | PolicyAction::RedriveChosen | PolicyAction::Discard
+            ) =>
+        {
+            policy::letters_href(target)
+        }
         Some(target) => policy::href(target),
         None => "policies".to_owned(),
     }
@@ -63,7 +72,10 @@ pub fn result(change: &PolicyChange, result: &PolicyChangeResult) -> Line {
         PolicyChange::Remove { .. } => "removed the policy".to_owned(),
         PolicyChange::Pause { ms: 0, .. } => "resumed the group".to_owned(),
         PolicyChange::Pause { ms, .. } => format!("paused the group for {}", human::exact_duration(*ms)),
-        PolicyChange::Redrive { .. } => {
+        PolicyChange::Chosen { action: LetterAction::Discard, .. } => {
+            format!("discarded {}", counted(result.discarded.unwrap_or(0), "dead letter", "dead letters"))
+        }
+        PolicyChange::Chosen { .. } | PolicyChange::Redrive { .. } => {
             format!("sent {} back", counted(result.redriven.unwrap_or(0), "dead letter", "dead letters"))
         }
         PolicyChange::SetDefault { .. } => "set the default policy".to_owned(),
@@ -128,7 +140,7 @@ async fn set(action: PolicyAction, visit: &Visit<'_>, target: &Target) -> Result
     };
     let create = report.is_none().then_some(Creation::AllEntries);
     let before = match &report {
-        Some(report) if target.group.is_none() => report.options.clone(),
+        Some(report) if target.group.is_none() => report.options.with_all_of_stream(),
         _ => report.as_ref().and_then(|report| report.group_options().cloned()).unwrap_or_default(),
     };
     let current = if before.0.is_empty() { Options::initial() } else { before.clone() };
@@ -150,57 +162,47 @@ async fn set(action: PolicyAction, visit: &Visit<'_>, target: &Target) -> Result
                         `ackwait` fail at once";
             blocks.push(Block::Text(sentence(note)));
         }
-        let deletions = deletions(visit, target, &options).await;
+        let parameters = parameters.and(options.parameters());
+        let change = PolicyChange::Set { target: target.policy(), options, create };
+        let deletions = deletions(visit, &change).await;
         let confirmation = if deletions.is_empty() {
             Confirmation::Button
         } else {
             Confirmation::TypedText("the name of the stream", name(&target.stream))
         };
         blocks.extend(deletions);
-        let parameters = parameters.and(options.parameters());
-        let change = PolicyChange::Set { target: target.policy(), options, create };
         Ok(Preview { confirmation, ..Preview::new(change, parameters, "Set the policy", blocks) })
     };
     form_or_preview(action, visit, form, preview).await
 }
 
-/// Says what new retention deletes. The amounts are left out if the user may not see them.
-async fn deletions(visit: &Visit<'_>, target: &Target, change: &Options) -> Vec<Block> {
-    let limit = |option| match change.get(option) {
-        Value::Number(limit @ 1..) => Some(limit),
-        _ => None,
+/// Says what new retention deletes, now and later.
+async fn deletions(visit: &Visit<'_>, change: &PolicyChange) -> Vec<Block> {
+    let Some(RemovalRequest { options, .. }) = RemovalRequest::of(change) else { return Vec::new() };
+    let amount = match policies::removal(visit.user, change).await {
+        Ok(removal) => {
+            let tone = if removal.needs_consent() { Tone::Bad } else { Tone::Plain };
+            spans![Span::Badge(format!("This removes {}", removal.show()), tone)]
+        }
+        Err(failure) => sentence(&format!("what this removes cannot be counted: {}", failure.message())),
     };
-    let (age_s, bytes) = (limit(PolicyOption::RetainAge), limit(PolicyOption::RetainBytes));
-    let oldest_ms = age_s.map(|age_s| visit.now.saturating_sub(age_s * 1000));
-    let cut = oldest_ms.map(|ms| Id(EntryId { ms, ..EntryId::MIN }));
-    let detail = match age_s.or(bytes) {
-        Some(_) => visit.user.detail(target.detail(cut)).await.ok(),
-        None => None,
-    };
-    let warning = |amount: Option<(String, bool)>, rule: &str| {
-        let badge =
-            amount.map(|(text, is_loss)| Span::Badge(text, if is_loss { Tone::Bad } else { Tone::Good }));
-        Block::Text(Line(
-            badge.into_iter().flat_map(|badge| [badge, " ".into()]).chain([rule.into()]).collect(),
-        ))
-    };
-    let by_age = age_s.map(|_| {
-        let older = detail.as_ref().and_then(|detail| Some(detail.row.entries - detail.entries_above_cut?));
-        let amount = older.map(|older| (counted(older, "entry is", "entries are") + " older now", older > 0));
-        warning(amount, "Older entries are deleted permanently, even if a group has not finished them.")
-    });
-    let by_size = bytes.map(|limit| {
-        let size = detail.as_ref().map(|detail| detail.row.bytes);
-        let amount = size.map(|size| (format!("The stream has {} now", human::bytes(size)), size > limit));
-        warning(amount, "Beyond the limit, the oldest entries are deleted permanently, even unfinished ones.")
-    });
-    let by_acks = change.is_on(PolicyOption::RetainAcked).then(|| {
-        warning(
-            None,
-            "Entries that every group has acked are deleted permanently. Plain XREAD does not count.",
-        )
-    });
-    [by_age, by_size, by_acks].into_iter().flatten().collect()
+    let rules = [
+        (
+            PolicyOption::RetainAge,
+            "older entries are deleted permanently, even if a group has not finished them",
+        ),
+        (
+            PolicyOption::RetainBytes,
+            "the oldest entries are deleted permanently; without `full-error`, even unfinished ones",
+        ),
+        (
+            PolicyOption::RetainAcked,
+            "entries that every group has acked are deleted permanently. Plain XREAD does not count",
+        ),
+    ];
+    let rules =
+        rules.into_iter().filter(|(option, _)| options.is_on(*option)).map(|(_, rule)| sentence(rule));
+    [amount].into_iter().chain(rules).map(Block::Text).collect()
 }
 
 async fn remove(visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
@@ -261,8 +263,7 @@ async fn redrive(visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
     let up_to = if found.letters.len() < count { "up to " } else { "" };
     let button = format!("Redrive {up_to}{}", counted(count as u64, "letter", "letters"));
     let hidden = found.letters.drain(found.letters.len().min(LETTERS_SHOWN)..).count() as u64;
-    let meaning = "the oldest letters are deleted, and their entries become ready for this group with a new delivery \
-                   count. An entry that has left the stream is added again, and then every group gets it";
+    let meaning = "the oldest dead letters are deleted, and their jobs become ready for this group, with a new delivery count";
     let input = Input::new("text", "count", "How many at most").value(Some(wanted.to_string()));
     let href = Action::Policy(PolicyAction::Redrive).href(target.parameters());
     let mut blocks = vec![
@@ -277,6 +278,37 @@ async fn redrive(visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
         .await
 }
 
+async fn chosen(action: LetterAction, visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
+    let ids = visit.query.ids()?;
+    if !(1..=CHOSEN_MAX).contains(&ids.len()) {
+        return Err(Failure::Invalid(format!("go back and select between 1 and {CHOSEN_MAX} dead letters")));
+    }
+    let report = visit.user.policy(target.policy(), 0).await?;
+    let found = policies::letters(visit.user, &report, policies::only(&ids, target.letters())).await?;
+    if found.letters.is_empty() {
+        let preview =
+            vec![Block::Empty(sentence("the group no longer has any of the selected dead letters"))];
+        return Ok(Plan { target: None, preview, offer: None });
+    }
+    let (verb, meaning, confirmation) = match action {
+        LetterAction::Redrive => (
+            "Redrive",
+            "their jobs become ready for this group, with a new delivery count",
+            Confirmation::Button,
+        ),
+        LetterAction::Discard => (
+            "Discard",
+            "the dead letters are deleted permanently",
+            Confirmation::Checkbox("These jobs need no further processing"),
+        ),
+    };
+    let button = format!("{verb} {}", counted(found.letters.len() as u64, "dead letter", "dead letters"));
+    let blocks = vec![Block::Text(sentence(meaning)), Block::Grid(letters::table(visit, target, &found))];
+    let parameters = target.parameters().with_all("id", ids.iter().map(ToString::to_string));
+    let change = PolicyChange::Chosen { target: target.policy(), action, ids };
+    Preview { confirmation, ..Preview::new(change, parameters, &button, blocks) }.offer(visit).await
+}
+
 fn default_of(visit: &Visit<'_>, pattern: &Text) -> Result<Option<Options>, Failure> {
     let mut rows = visit.user.default_policies()?.rows.into_iter();
     Ok(rows.find(|row| row.pattern == *pattern).map(|row| row.options))
@@ -289,8 +321,7 @@ fn matching(pattern: &Text, rest: &str) -> Block {
 async fn set_default(visit: &Visit<'_>) -> Result<Plan, Failure> {
     let (is_new, pattern) = (visit.query.flag("new")?, visit.query.text("pattern").unwrap_or_default());
     let before = default_of(visit, &pattern)?.unwrap_or_default();
-    let off = Options(PolicyOption::OF_STREAM.iter().map(|option| (*option, option.off())).collect());
-    let current = Options::initial().and(&off).and(&before);
+    let current = Options::initial().with_all_of_stream().and(&before);
     let fixed = if is_new { ("new", Text::of("true")) } else { ("pattern", pattern.clone()) };
     let fixed = Parameters::default().with(fixed.0, fixed.1).with("preview", "true");
     let mut form = Form::get(&Action::Policy(PolicyAction::SetDefault).href(fixed));

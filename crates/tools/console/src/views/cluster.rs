@@ -93,7 +93,7 @@ async fn add_streams(page: &mut Page, visit: &Visit<'_>) -> Result<Vec<(u64, Lin
     let busiest = Section::new("Busiest streams", [Block::Grid(tables::streams(&streams.rows, visit.now))]);
     page.sections.push(busiest.aside(spans![Span::link("All streams", "streams")]));
     let losses = groups_with_losses?.rows.into_iter().filter_map(|row| {
-        let (target, lost) = (Target::of(&row), counted(row.lost?, "entry", "entries"));
+        let (target, lost) = (Target::of(&row), counted(row.worst_loss()?, "entry", "entries"));
         Some((
             row.last_lost_at?,
             spans![

@@ -16,14 +16,23 @@ fn id(visit: &Visit<'_>) -> Result<Id, Failure> {
     Ok(visit.query.span("at")?.ok_or_else(|| "the URL has no `at` parameter (the entry id)".to_owned())?.0)
 }
 
+/// With the group if the link names one that has the entry pending, because only the group may still have its fields.
+async fn holder(visit: &Visit<'_>, id: Id) -> Result<Target, Failure> {
+    let Ok((target, _)) = visit.group() else { return visit.stream() };
+    let found = visit.user.entries(EntriesRequest { ids: vec![id], ..target.entries() }).await;
+    let has_fields = found.is_ok_and(|found| found.entries.iter().any(|entry| !entry.fields.is_empty()));
+    Ok(if has_fields { target } else { target.whole() })
+}
+
 pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     let (target, id) = (visit.stream()?, id(visit)?);
     let around =
         |from, to| visit.user.entries(EntriesRequest { from, to, limit: NEIGHBOURS, ..target.entries() });
+    let holder = holder(visit, id).await?;
     let opened = EntriesRequest {
         bytes_max: Some(SHOWN_BYTES_MAX),
         fields_max: Some(SHOWN_FIELDS_MAX),
-        ..target.whole_entry(id)
+        ..holder.whole_entry(id)
     };
     let (found, newer, older) =
         try_join!(visit.user.entries(opened), around(Some(id), None), around(None, Some(id)))?;
@@ -34,7 +43,7 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         page.subtitle
             .0
             .extend(id.time().iter().flat_map(|at| [", added at ".into(), Span::time(*at, visit.now)]));
-        page.sections = fields(&target, entry, visit.query.number("switch", 0..=SHOWN_FIELDS_MAX)?);
+        page.sections = fields(&holder, entry, visit.query.number("switch", 0..=SHOWN_FIELDS_MAX)?);
     } else {
         let gone = Banner::new(Tone::Warn, spans!["This entry is not in the stream."]);
         page.banners.push(gone.line(spans!["It was trimmed or deleted, or it never existed."]));
@@ -82,7 +91,7 @@ fn fields(target: &Target, entry: &Entry, switched: Option<usize>) -> Vec<Sectio
 /// The name of the file and its content. No user's text is part of the name, so no spreadsheet claims the file.
 pub async fn download(visit: &Visit<'_>) -> Result<(String, Text), Failure> {
     let (id, place) = (id(visit)?, visit.query.number("field", 0..=u32::MAX as usize)?.unwrap_or(0));
-    let found = visit.user.entries(visit.stream()?.whole_entry(id)).await?;
+    let found = visit.user.entries(holder(visit, id).await?.whole_entry(id)).await?;
     let field = found.entries.first().and_then(|entry| entry.fields.get(place));
     let (_, value) =
         field.ok_or_else(|| Failure::Missing(format!("there is no entry {id} with that field")))?;

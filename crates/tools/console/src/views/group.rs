@@ -2,7 +2,8 @@
 
 use futures_util::future::join_all;
 use rivermark_inspect::{
-    ConsumerRow, Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, GroupState, ListRequest, link,
+    ConsumerRow, DeadLetterCount, Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, GroupState,
+    ListRequest, link,
 };
 use rivermark_output::human;
 
@@ -41,6 +42,8 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         None => page.banners.push(verdict::of_group(row, visit.now)),
     }
     page.tiles = tiles(row);
+    page.tiles.extend(dead_letters(row, visit.now));
+    page.sections.extend(row.account.map(super::policy::account));
     page.sections.extend(super::policy::summary(visit, &target).await);
     page.sections.extend(charts::section(visit, Some(&target)).await?);
     if visit.may("xinfo|consumers", &target) {
@@ -59,7 +62,7 @@ fn tiles(row: &GroupRow) -> Vec<Tile> {
                 .map_or(otherwise.to_owned(), |rate| format!("{} {what} per second", human::rate(rate)))
         ]
     };
-    let lost = if row.lost.is_some() { "removed before being read" } else { "not counted yet" };
+    let lost = if row.lost.is_some() { "removed unfinished" } else { "not counted yet" };
     vec![
         Tile::new("Undelivered", row.undelivered, rate(row.delivered_per_second, "read", "not read yet")),
         Tile::new("Pending", row.pending, rate(row.acked_per_second, "acked", "read, not acknowledged")),
@@ -67,6 +70,19 @@ fn tiles(row: &GroupRow) -> Vec<Tile> {
         Tile::new("Longest wait", row.wait_ms.map(human::duration), spans!["of any of these"]),
         Tile::new("Lost", row.lost, spans![lost]),
     ]
+}
+
+fn dead_letters(row: &GroupRow, now: u64) -> Option<Tile> {
+    let (letters, stored) = (row.dead_letters.as_ref()?, row.stored_dead_letters());
+    let rate =
+        letters.per_second.filter(|rate| *rate > 0.0).map(|rate| format!("{} per second", human::rate(rate)));
+    let oldest = stored
+        .and_then(|stored| stored.oldest_at)
+        .map(|at| format!("oldest {}", human::duration(now.saturating_sub(at))));
+    let notes: Vec<String> =
+        [format!("{} in total", human::count(letters.total))].into_iter().chain(rate).chain(oldest).collect();
+    (letters.total > 0 || stored.is_none_or(|stored| stored.count > 0))
+        .then(|| Tile::new("Dead letters", stored.map(DeadLetterCount::show), spans![notes.join(" · ")]))
 }
 
 fn consumers(visit: &Visit<'_>, group: &GroupRow, gaps: &[Gap]) -> Section {
@@ -139,7 +155,10 @@ pub async fn failed(visit: &Visit<'_>) -> Result<Page, Failure> {
     page.subtitle =
         spans!["Pending entries that were delivered 5 times or more, or that a consumer has given up on."];
     page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
-    if listing.rows.is_empty() && listing.gaps.is_empty() {
+    if let count @ 1.. = listing.totals.groups_dead_lettering {
+        let groups = Span::link(&counted(count, "group has", "groups have"), "groups?state=failing");
+        page.banners.push(Banner::new(Tone::Warn, spans![groups, " new dead letters."]));
+    } else if listing.rows.is_empty() && listing.gaps.is_empty() {
         page.banners.push(Banner::new(Tone::Good, spans!["No entry keeps failing."]));
     }
     page.sections = join_all(listing.rows.iter().take(FAILED_SHOWN).map(|row| failed_in(visit, row))).await;

@@ -1,10 +1,10 @@
 //! The dead letters of one group.
 
 use rivermark_inspect::policy::{DeadLetter, DeadLetters, DeadLettersRequest};
-use rivermark_inspect::{Failure, Id, link};
+use rivermark_inspect::{Failure, Gap, Id, link};
 
 use super::{policy, tables, verdict};
-use crate::html::{Block, Grid, Heading, Page, Row, Section, Span, Tone, counted, name, spans};
+use crate::html::{Banner, Block, Form, Grid, Heading, Page, Row, Section, Span, Tone, counted, name, spans};
 use crate::policies;
 use crate::visit::{Action, PolicyAction, Target, Visit};
 
@@ -26,6 +26,9 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     });
     let gaps = [&report.gaps[..], &found.gaps].concat();
     page.banners.extend(verdict::of_gaps(&gaps, visit.now));
+    page.banners.extend(found.streams_left_out.iter().map(|stream| {
+        Banner::new(Tone::Warn, spans![format!("More may be in {}, which you may not read.", name(stream))])
+    }));
     let may_have_letters = !found.letters.is_empty() || found.next.or(from).is_some();
     if may_have_letters && visit.may("xgroup|redrive", &stream) {
         let offered = visit.offered(&[Action::Policy(PolicyAction::Redrive)], &target, &gaps);
@@ -38,7 +41,10 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         (None, Some(_)) => "There are no more dead letters.",
         (None, None) => "The group has no dead letters.",
     };
-    let mut blocks = vec![Block::grid_or(table(visit, &target, &found), if_empty)];
+    let mut blocks = vec![
+        selectable(visit, &target, &found, &gaps)
+            .unwrap_or_else(|| Block::grid_or(table(visit, &target, &found), if_empty)),
+    ];
     let first_page = visit.query.without(&["from"]);
     let mut pages = spans![];
     pages.0.extend(from.map(|_| Span::link("First page", link("letters", &first_page))));
@@ -56,9 +62,27 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     Ok(page)
 }
 
+/// The table with checkboxes, if the user can do anything with its rows.
+fn selectable(visit: &Visit<'_>, target: &Target, found: &DeadLetters, gaps: &[Gap]) -> Option<Block> {
+    let may =
+        |command| found.letters.iter().any(|letter| visit.user.may(command, target.db, &letter.stream.0));
+    let actions = [(PolicyAction::RedriveChosen, "xgroup|redrive"), (PolicyAction::Discard, "xdel")];
+    let actions: Vec<_> = actions
+        .into_iter()
+        .filter(|(_, command)| may(command))
+        .map(|(action, _)| Action::Policy(action))
+        .collect();
+    let actions = Some(visit.offered(&actions, target, gaps)).filter(|offered| !offered.is_empty())?;
+    let (mut grid, mut form) =
+        (table(visit, target, found), Form::get(&link("change", &target.parameters())));
+    grid.rows.iter_mut().for_each(|row| row.cells[0].0.insert(0, Span::Checkbox(row.key.clone())));
+    form.grid = Some(grid);
+    Some(Block::Form(actions.iter().fold(form, |form, action| form.choice(action.label(), action.word()))))
+}
+
 pub fn table(visit: &Visit<'_>, group: &Target, found: &DeadLetters) -> Grid {
-    let stream = Target { stream: found.stream.clone(), db: group.db, group: None };
     let row = |letter: &DeadLetter| {
+        let stream = Target { stream: letter.stream.clone(), db: group.db, group: None };
         let reason = letter.reason.as_ref().map(|reason| {
             Span::Badge(name(reason), if reason.0 == "fatal" { Tone::Bad } else { Tone::Warn })
         });
@@ -68,6 +92,7 @@ pub fn table(visit: &Visit<'_>, group: &Target, found: &DeadLetters) -> Grid {
             spans![reason],
             spans![letter.deliveries],
             spans![letter.consumer.as_ref().map(name)],
+            spans![letter.error.as_ref().map(ToString::to_string)],
             tables::fields(&letter.entry),
         ];
         Row::new(letter.id, cells)
@@ -78,6 +103,7 @@ pub fn table(visit: &Visit<'_>, group: &Target, found: &DeadLetters) -> Grid {
         Heading::text("Reason"),
         Heading::numeric("Deliveries"),
         Heading::text("Consumer"),
+        Heading::wide("Error"),
         Heading::wide("Fields"),
     ];
     Grid::new(headings, found.letters.iter().map(row))

@@ -1,7 +1,7 @@
 //! The policy of a group or a stream, and what it has done.
 
 use rivermark_inspect::policy::{GroupPolicyRow, Options, PolicyOption, PolicyReport};
-use rivermark_inspect::{Failure, link};
+use rivermark_inspect::{Account, Failure, link};
 use rivermark_output::human;
 
 use super::verdict;
@@ -35,7 +35,8 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     page.actions.0.extend(offered.iter().map(|action| action.button(target.parameters())));
     page.banners.extend(verdict::of_gaps(&report.gaps, visit.now));
     page.banners.extend(report.is_suspended.then(|| {
-        let why = "They resume once the backup is restored, or the damaged entries are restored or trimmed.";
+        let why =
+            "They resume once the restore or import ends, or the damaged entries are restored or trimmed.";
         Banner::new(Tone::Warn, spans!["The policies of this stream are suspended."]).line(spans![why])
     }));
     Ok(page)
@@ -44,6 +45,7 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
 fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, Vec<PolicyAction>) {
     let mut page = Page::live(&format!("Policy of {}", name(&row.group)), "groups");
     page.subtitle = spans!["Group ", target.link(), " of ", visit.stream_link(target)];
+    page.sections.extend(row.account.map(account));
     let of_stream = spans![Span::link("Policy of the stream", href(&target.whole()))];
     let Some(options) = &row.options else {
         let offer = "With a policy, the server redelivers them, waits between retries, and moves entries that \
@@ -56,9 +58,10 @@ fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, 
         Banner::new(Tone::Warn, spans!["Paused until ", Span::time(until, visit.now), "."])
             .line(spans!["Readers get no entries. Acks, leases and waits go on."])
     }));
-    let letters = match options.dead_letter() {
-        Some(_) => spans!["in total · ", Span::link("Show the letters", letters_href(target))],
-        None => spans!["no dead-letter stream"],
+    let letters = if has_letters(row) {
+        spans!["in total · ", Span::link("Show the letters", letters_href(target))]
+    } else {
+        spans!["no dead-letter stream"]
     };
     page.tiles = vec![
         Tile::new("Leased", row.leased, spans!["held by consumers"]),
@@ -72,6 +75,20 @@ fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, 
     page.sections.push(totals(row).aside(next.unwrap_or_default()));
     let pause = if row.paused_until.is_some() { PolicyAction::Resume } else { PolicyAction::Pause };
     (page, vec![PolicyAction::SetGroup, pause, PolicyAction::RemoveGroup])
+}
+
+fn has_letters(row: &GroupPolicyRow) -> bool {
+    !row.origins.is_empty() || row.options.as_ref().and_then(Options::dead_letter).is_some()
+}
+
+pub fn account(account: Account) -> Section {
+    let mut line = spans![account.offered, " offered"];
+    for (place, (label, count)) in account.parts().into_iter().enumerate() {
+        let text = format!("{} {label}", human::count(count));
+        let part = if label == "lost" && count > 0 { Span::Badge(text, Tone::Bad) } else { text.into() };
+        line.0.extend([if place == 0 { " = " } else { " + " }.into(), part]);
+    }
+    Section::new("Account", [Block::Text(line)])
 }
 
 fn totals(row: &GroupPolicyRow) -> Section {
@@ -98,7 +115,7 @@ fn of_stream(visit: &Visit<'_>, target: &Target, report: &PolicyReport) -> (Page
         Tile::new("Delayed", report.delayed, spans![next.unwrap_or_else(|| "added for later".to_owned())]),
         Tile::new("Lost", report.lost, spans!["removed by retention, unfinished"]),
     ];
-    page.sections.push(Section::new("Options", [options_table(&report.options)]));
+    page.sections.push(Section::new("Options", [options_table(&report.options.with_all_of_stream())]));
     if !report.groups.is_empty() {
         let mut section = Section::new("Groups", [Block::Grid(groups(target, &report.groups))]);
         if report.groups_left_out > 0 {
@@ -173,10 +190,16 @@ fn due(at: u64, now: u64) -> String {
 pub async fn summary(visit: &Visit<'_>, target: &Target) -> Option<Section> {
     let report = visit.user.policy(target.policy(), 0).await.ok()?;
     let (mut links, mut state) = (spans![Span::link("Open the policy", href(target))], Vec::new());
+    links.0.extend(
+        report
+            .groups
+            .first()
+            .is_some_and(has_letters)
+            .then(|| Span::link("Dead letters", letters_href(target))),
+    );
     let none = |text: &str| spans![Span::Muted(text.to_owned())];
     let options = match report.groups.first() {
         Some(row @ GroupPolicyRow { options: Some(options), .. }) => {
-            links.0.extend(options.dead_letter().map(|_| Span::link("Dead letters", letters_href(target))));
             let until = |at| [paused(), " until ".into(), Span::time(at, visit.now), " · ".into()];
             state.extend(row.paused_until.into_iter().flat_map(until));
             let [leased, waiting, ready, letters] =

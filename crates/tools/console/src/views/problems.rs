@@ -1,6 +1,6 @@
 //! What is wrong with a group in each of its states, and what to do about it.
 
-use rivermark_inspect::{Gap, GroupRow, GroupState};
+use rivermark_inspect::{DeadLetterStats, Gap, GroupRow, GroupState};
 use rivermark_output::human;
 
 use crate::html::{Banner, Grid, Heading, Line, Row, Span, Tone, counted, spans};
@@ -25,6 +25,25 @@ pub fn of(row: &GroupRow, now: u64) -> Vec<Problem> {
     [&row.state].into_iter().chain(others).filter_map(|state| Problem::new(*state, row, now)).collect()
 }
 
+fn new_dead_letters(row: &GroupRow) -> Option<&DeadLetterStats> {
+    row.dead_letters.as_ref().filter(|letters| letters.is_growing)
+}
+
+fn losing(row: &GroupRow, elapsed: Span) -> (Line, Line, &'static str) {
+    let entries =
+        row.worst_loss().map_or("Entries were".to_owned(), |lost| counted(lost, "entry was", "entries were"));
+    let (how, advice) = if row.stream_lost > row.lost {
+        (" removed by the stream's retention without an ack", "Keep acked entries, or let no group skip any.")
+    } else {
+        (" removed unfinished", "Keep more entries, add consumers, or set full-error.")
+    };
+    (
+        spans!["Entries are removed before this group finishes them."],
+        spans![entries, how, ", most recently ", elapsed, " ago."],
+        advice,
+    )
+}
+
 impl Problem {
     fn new(state: GroupState, row: &GroupRow, now: u64) -> Option<Self> {
         let time = |at: Option<u64>| Span::from(at.map(|at| Span::time(at, now)));
@@ -36,19 +55,16 @@ impl Problem {
                 spans!["No consumer was seen for a day."],
                 "Start one, or remove the group with XGROUP DESTROY.",
             ),
-            GroupState::Losing => (
-                spans!["Entries are removed before this group gets them."],
+            GroupState::Losing => losing(row, elapsed(row.last_lost_at)),
+            GroupState::Failing if let Some(letters) = new_dead_letters(row) => (
+                spans!["Jobs become dead letters."],
                 spans![
-                    row.lost.map_or("Entries were".to_owned(), |lost| counted(
-                        lost,
-                        "entry was",
-                        "entries were"
-                    )),
-                    " trimmed or deleted unread, most recently ",
-                    elapsed(row.last_lost_at),
+                    counted(letters.total, "job was", "jobs were"),
+                    " dead-lettered, most recently ",
+                    elapsed(letters.last_at),
                     " ago."
                 ],
-                "Keep more entries, or add consumers.",
+                "Fix the cause, then redrive or discard them.",
             ),
             GroupState::Stopped => (
                 spans!["Stopped since ", time(row.stalled_at), "."],
@@ -102,6 +118,9 @@ impl Problem {
         let (target, set_policy) = (Target::of(row), Action::Policy(PolicyAction::SetGroup));
         let (link, actions) = match self.state {
             GroupState::Stuck => (None, vec![Action::ClaimAll, Action::RemoveConsumer, set_policy]),
+            GroupState::Failing if new_dead_letters(row).is_some() => {
+                (Some(Span::link("Show the dead letters", super::policy::letters_href(&target))), Vec::new())
+            }
             GroupState::Failing => {
                 (Some(Span::link("Show the entries", target.failed_href())), vec![set_policy])
             }

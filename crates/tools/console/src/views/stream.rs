@@ -59,12 +59,21 @@ fn tiles(detail: &Detail, now: u64) -> Vec<Tile> {
         None => Tile::new(label, None::<Span>, spans![id.map(|id| format!("id {id}")).unwrap_or_default()]),
     };
     let row = &detail.row;
-    vec![
+    let mut tiles = vec![
         Tile::new("Entries", row.entries, spans![human::bytes(row.bytes)]),
         Tile::new("Added per second", row.added_per_second.map(human::rate), spans![row.added, " in total"]),
         edge("Oldest entry", detail.first_id),
         edge("Last added", (row.added > 0).then_some(row.last_id)),
-    ]
+    ];
+    let others =
+        [("Delayed", row.delayed, "added for later"), ("Lost", row.lost, "removed by retention, unfinished")];
+    tiles.extend(
+        others
+            .into_iter()
+            .filter(|(_, count, _)| *count > Some(0))
+            .map(|(label, count, note)| Tile::new(label, count, spans![note])),
+    );
+    tiles
 }
 
 /// With `after`, the browser has the entries up to that id and gets only the newer ones.

@@ -1,6 +1,6 @@
 //! Streams, groups and entries as tables.
 
-use rivermark_inspect::{Entry, GroupColumn, GroupRow, GroupState, StreamColumn, StreamRow};
+use rivermark_inspect::{Entry, GroupColumn, GroupRow, GroupState, StreamColumn, StreamRow, link};
 use rivermark_output::human;
 
 use super::value;
@@ -36,6 +36,11 @@ pub fn streams(rows: &[StreamRow], now: u64) -> Grid {
                 Span::Badge(counted(count, "invalid time", "invalid times"), Tone::Warn),
             ]);
         }
+        for (count, label, tone) in [(row.delayed, "delayed", Tone::Plain), (row.lost, "lost", Tone::Bad)] {
+            if let Some(count @ 1..) = count {
+                title.0.extend([" ".into(), Span::Badge(format!("{} {label}", human::count(count)), tone)]);
+            }
+        }
         let cells = [
             title,
             spans![row.entries],
@@ -53,7 +58,7 @@ pub fn streams(rows: &[StreamRow], now: u64) -> Grid {
     Grid::new(stream_columns().map(|(_, heading)| heading), rows.iter().map(row))
 }
 
-pub fn group_columns() -> [(GroupColumn, Heading); 9] {
+pub fn group_columns() -> [(GroupColumn, Heading); 10] {
     [
         (GroupColumn::Group, Heading::wide("Group")),
         (GroupColumn::Stream, Heading::wide("Stream")),
@@ -62,6 +67,7 @@ pub fn group_columns() -> [(GroupColumn, Heading); 9] {
         (GroupColumn::Pending, Heading::numeric("Pending")),
         (GroupColumn::Failed, Heading::numeric("Failed")),
         (GroupColumn::Lost, Heading::numeric("Lost")),
+        (GroupColumn::DeadLettered, Heading::numeric("Dead letters")),
         (GroupColumn::Wait, Heading::numeric("Longest wait")),
         (GroupColumn::Consumers, Heading::numeric("Consumers alive")),
     ]
@@ -77,13 +83,24 @@ pub fn groups(visit: &Visit<'_>, rows: &[GroupRow]) -> Grid {
             spans![row.undelivered],
             spans![row.pending],
             spans![if row.failed > 0 { Span::Badge(human::count(row.failed), Tone::Warn) } else { 0.into() }],
-            spans![row.lost],
+            spans![row.worst_loss()],
+            spans![dead_letters(row)],
             spans![row.wait_ms.filter(|_| row.backlog() > 0).map(human::duration)],
             spans![format!("{} of {}", human::count(row.consumers_alive), human::count(row.consumers))],
         ];
         Row::new(format!("{} {}", target.stream_label(), row.group), cells)
     };
     Grid::new(group_columns().map(|(_, heading)| heading), rows.iter().map(row))
+}
+
+/// The column is sorted by the total, so that is shown too if it is more.
+fn dead_letters(row: &GroupRow) -> Option<String> {
+    let (stored, total) = (row.stored_dead_letters()?, row.dead_lettered()?);
+    Some(if total > stored.count {
+        format!("{} of {}", stored.show(), human::count(total))
+    } else {
+        stored.show()
+    })
 }
 
 fn state(row: &GroupRow) -> Span {
@@ -112,7 +129,10 @@ pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
             let why = if visit.may("xrange", target) { "deleted or trimmed" } else { "hidden" };
             (id.into(), spans![Span::Muted(why.to_owned())])
         } else {
-            (Span::Link(id, target.entry_href(entry.id)), fields(entry))
+            (
+                Span::Link(id, link("stream", &target.parameters().with("at", entry.id.to_string()))),
+                fields(entry),
+            )
         };
         let cells = [
             spans![id],

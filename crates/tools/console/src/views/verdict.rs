@@ -149,7 +149,7 @@ pub fn of_group(row: &GroupRow, now: u64) -> Banner {
 }
 
 pub fn figures(row: &GroupRow) -> Line {
-    let (lost, note) = match row.lost {
+    let (lost, note) = match row.worst_loss() {
         None => (String::new(), LOSSES_UNKNOWN),
         Some(0) => (", none lost".to_owned(), ""),
         Some(lost) => (format!(", {} lost", human::count(lost)), ""),

@@ -9,12 +9,14 @@ pub enum PolicyAction {
     Pause,
     Resume,
     Redrive,
+    RedriveChosen,
+    Discard,
     SetDefault,
     RemoveDefault,
 }
 
 impl PolicyAction {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::SetGroup,
         Self::RemoveGroup,
         Self::SetStream,
@@ -22,6 +24,8 @@ impl PolicyAction {
         Self::Pause,
         Self::Resume,
         Self::Redrive,
+        Self::RedriveChosen,
+        Self::Discard,
         Self::SetDefault,
         Self::RemoveDefault,
     ];
@@ -38,6 +42,8 @@ impl PolicyAction {
             Self::Pause => ("pause", "Pause", GROUP),
             Self::Resume => ("resume", "Resume", GROUP),
             Self::Redrive => ("redrive", "Redrive", &["xgroup|redrive", "xinfo|policy"]),
+            Self::RedriveChosen => ("redrive-selected", "Send back", &["xgroup|redrive", "xinfo|policy"]),
+            Self::Discard => ("discard", "Discard", &["xinfo|policy"]),
             Self::SetDefault => {
                 ("set-default-policy", "Set a default policy", &["xdefault|set", "xdefault|list"])
             }

@@ -8,6 +8,7 @@ use rivermark_stream::inspect::{EntryView, StreamView};
 use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 
 use super::{Peek, RESPONSE_BYTES_TARGET, clip};
+use crate::account::{Account, DeadLetterOrigins};
 use crate::entry::Entry;
 use crate::permissions::{Failure, Visibility};
 use crate::policy::{
@@ -42,7 +43,7 @@ impl Peek<'_> {
                 return Err(unreadable());
             };
             let row = |name: GroupName| match self.policy_info(view, Some(name.clone())) {
-                Some(Outcome::GroupPolicy(info)) => Ok(group_row(&name, &info, self.now)),
+                Some(Outcome::GroupPolicy(info)) => Ok(group_row(view, &name, &info, self.now)),
                 _ => Err(unreadable()),
             };
             Ok(PolicyReport {
@@ -74,19 +75,33 @@ impl Peek<'_> {
                 group: GroupName::new(group.clone().unwrap_or_default().0),
             };
             let from = request.from.map(|id| id.0);
-            let entries = if request.reverse {
-                view.entries(EntryId::MIN, from.unwrap_or(EntryId::MAX), Direction::Backward)
+            let entries: &mut dyn Iterator<Item = EntryView> = if !request.ids.is_empty() {
+                &mut request.ids.iter().filter_map(|id| view.entry(id.0))
+            } else if request.reverse {
+                &mut view.entries(EntryId::MIN, from.unwrap_or(EntryId::MAX), Direction::Backward)
             } else {
-                view.entries(from.unwrap_or(EntryId::MIN), EntryId::MAX, Direction::Forward)
+                &mut view.entries(from.unwrap_or(EntryId::MIN), EntryId::MAX, Direction::Forward)
             };
-            let (letters, next) = search(entries, &source, request);
+            let (letters, next) = search(view, entries, &source, request);
             let (now, stream_entries) = (self.now.get(), view.length);
-            Ok(DeadLetters { now, gaps: Vec::new(), stream: stream.clone(), stream_entries, letters, next })
+            Ok(DeadLetters {
+                now,
+                stream: stream.clone(),
+                stream_entries,
+                letters,
+                next,
+                ..DeadLetters::default()
+            })
         })
     }
 }
 
-fn group_row(name: &GroupName, info: &GroupPolicyInfo, now: UnixMillis) -> GroupPolicyRow {
+fn group_row(
+    view: StreamView<'_>,
+    name: &GroupName,
+    info: &GroupPolicyInfo,
+    now: UnixMillis,
+) -> GroupPolicyRow {
     GroupPolicyRow {
         group: Text(name.as_bytes().clone()),
         options: (info.policy.ack_wait_ms > 0).then(|| Options::of_group(&info.policy)),
@@ -100,23 +115,30 @@ fn group_row(name: &GroupName, info: &GroupPolicyInfo, now: UnixMillis) -> Group
         owed: info.owed,
         lost: info.lost,
         missed: info.missed,
+        account: view.group(name).and_then(Account::of),
+        origins: view.group(name).map(|group| DeadLetterOrigins::of(&view, group)).unwrap_or_default(),
     }
 }
 
 /// Returns a page of letters, and the id at which the search goes on.
 fn search(
+    view: StreamView<'_>,
     entries: impl Iterator<Item = EntryView>,
     source: &GroupRef,
     request: &DeadLettersRequest,
 ) -> (Vec<DeadLetter>, Option<Id>) {
     let (mut letters, mut examined_bytes, mut response_bytes) = (Vec::new(), 0, 0);
+    let origins = request.origins.decoded();
     for (examined, entry) in entries.enumerate() {
-        if examined == EXAMINED_ENTRIES_MAX || examined_bytes >= EXAMINED_BYTES_MAX {
+        if request.ids.is_empty()
+            && (examined == EXAMINED_ENTRIES_MAX || examined_bytes >= EXAMINED_BYTES_MAX)
+        {
             return (letters, Some(Id(entry.id)));
         }
         let fields: Vec<(&[u8], &[u8])> = entry.fields().collect();
         examined_bytes += fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
-        let Some(original) = dead_letter::original_id(fields.iter().copied(), source) else { continue };
+        let job = dead_letter::job_id(fields.iter().copied(), source, &origins);
+        let Some(original) = job.filter(|_| !view.is_forged(entry.id)) else { continue };
         if letters.len() == request.limit || response_bytes >= RESPONSE_BYTES_TARGET {
             return (letters, Some(Id(entry.id)));
         }
@@ -131,9 +153,10 @@ fn search(
 
 fn letter(id: Id, original: Id, fields: &[(&[u8], &[u8])], request: &DeadLettersRequest) -> DeadLetter {
     let bytes_max = request.bytes_max.unwrap_or(usize::MAX);
-    let added = |field| dead_letter::value(fields.iter().copied(), field).filter(|value| !value.is_empty());
+    let (own, added) = fields.split_at(dead_letter::own_count(fields.iter().copied()).unwrap_or(0));
+    let added = |field| dead_letter::value(added.iter().copied(), field).filter(|value| !value.is_empty());
     let mut entry = Entry { id: original, added_at: original.time(), ..Entry::default() };
-    let mut own = fields.iter().take(dead_letter::own_count(fields.iter().copied()).unwrap_or(0));
+    let mut own = own.iter();
     for (name, value) in own.by_ref().take(request.fields_max.unwrap_or(usize::MAX)) {
         entry.fields.push((clip(name, bytes_max), clip(value, bytes_max)));
         entry.value_bytes.push(value.len() as u64);
@@ -145,6 +168,8 @@ fn letter(id: Id, original: Id, fields: &[(&[u8], &[u8])], request: &DeadLetters
         reason: added(dead_letter::REASON).map(|reason| clip(reason, bytes_max)),
         deliveries: added(dead_letter::DELIVERIES).and_then(|count| str::from_utf8(count).ok()?.parse().ok()),
         consumer: added(dead_letter::CONSUMER).map(|consumer| clip(consumer, bytes_max)),
+        error: added(dead_letter::ERROR).map(|error| clip(error, bytes_max)),
+        stream: Text::default(),
         entry,
     }
 }

@@ -1,13 +1,17 @@
 //! A change to policies or dead letters, its encoding as a URL, and the commands that make it.
 
+use std::collections::BTreeSet;
+
+use rivermark_commands::policy::StreamPolicy;
 use serde::{Deserialize, Serialize};
 
+use super::letters::DeadLetter;
 use super::option::{Options, PolicyOption};
 use super::report::{PolicyReport, PolicyTarget};
 use super::value::parse_pause;
 use crate::parameters::{Parameters, link};
 use crate::permissions::Failure;
-use crate::text::Text;
+use crate::text::{Id, Text};
 
 pub const REDRIVE_COUNT_DEFAULT: usize = 100;
 /// The most letters in one request, so that it does not time out.
@@ -35,6 +39,12 @@ pub enum PolicyChange {
         target: PolicyTarget,
         count: usize,
     },
+    /// Acts on dead letters, by their ids in the dead-letter stream.
+    Chosen {
+        target: PolicyTarget,
+        action: LetterAction,
+        ids: Vec<Id>,
+    },
     /// Replaces the pattern's whole default.
     SetDefault {
         pattern: Text,
@@ -45,8 +55,48 @@ pub enum PolicyChange {
     },
 }
 
-/// Which entries a group gets if it has to be created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LetterAction {
+    Redrive,
+    Discard,
+}
+
+impl LetterAction {
+    /// One for each stream that holds some of these dead letters.
+    pub fn commands(self, target: &PolicyTarget, letters: &[DeadLetter]) -> Vec<Vec<Text>> {
+        let command = |stream: &Text| {
+            let held = letters.iter().filter(|letter| letter.stream == *stream);
+            let ids: Vec<Text> = held.map(|letter| Text::of(letter.id.to_string())).collect();
+            let count = Text::of(ids.len().to_string());
+            let head = match self {
+                Self::Redrive => of_group(
+                    "REDRIVE",
+                    target,
+                    [
+                        Text::of("COUNT"),
+                        count.clone(),
+                        Text::of("FROM"),
+                        stream.clone(),
+                        Text::of("IDS"),
+                        count,
+                    ],
+                ),
+                Self::Discard => vec![Text::of("XDEL"), stream.clone()],
+            };
+            [head, ids].concat()
+        };
+        letters
+            .iter()
+            .map(|letter| &letter.stream)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .map(command)
+            .collect()
+    }
+}
+
+/// Which entries a group gets if it has to be created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Creation {
     AllEntries,
     OnlyNew,
@@ -58,6 +108,8 @@ pub struct PolicyChangeResult {
     pub commands: Vec<Vec<Text>>,
     /// How many letters a redrive sent back.
     pub redriven: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub discarded: Option<u64>,
 }
 
 impl PolicyChange {
@@ -85,6 +137,10 @@ impl PolicyChange {
                     given.word("for").ok_or_else(|| "missing parameter `for`, as in for=10m".to_owned())?;
                 Self::Pause { target: PolicyTarget::among_with_group(given)?, ms: parse_pause(&typed)? }
             }
+            "dead-letters/discard" => Self::chosen(LetterAction::Discard, given)?,
+            "dead-letters/redrive" if given.text("id").is_some() => {
+                Self::chosen(LetterAction::Redrive, given)?
+            }
             "dead-letters/redrive" => {
                 only(&["stream", "db", "group", "count"], false)?;
                 let count = given.number("count", 1..=REDRIVE_COUNT_MAX)?.unwrap_or(REDRIVE_COUNT_DEFAULT);
@@ -100,6 +156,15 @@ impl PolicyChange {
             }
             _ => return Err(Failure::Missing(format!("there is no route /v1/{route} for POST"))),
         })
+    }
+
+    fn chosen(action: LetterAction, given: &Parameters) -> Result<Self, String> {
+        given.only(&["stream", "db", "group", "id"])?;
+        let ids = given.ids()?;
+        if !(1..=REDRIVE_COUNT_MAX).contains(&ids.len()) {
+            return Err(format!("name 1 to {REDRIVE_COUNT_MAX} dead letters, as in id=1770000000000-0"));
+        }
+        Ok(Self::Chosen { target: PolicyTarget::among_with_group(given)?, action, ids })
     }
 
     /// The route and the query string.
@@ -119,6 +184,14 @@ impl PolicyChange {
             Self::Redrive { target, count } => {
                 ("dead-letters/redrive", target.parameters().with("count", count.to_string()))
             }
+            Self::Chosen { target, action, ids } => (
+                if *action == LetterAction::Redrive {
+                    "dead-letters/redrive"
+                } else {
+                    "dead-letters/discard"
+                },
+                target.parameters().with_all("id", ids.iter().map(Id::to_string)),
+            ),
             Self::SetDefault { pattern, options } => {
                 ("default-policies/set", of_pattern(pattern).and(options.parameters()))
             }
@@ -133,12 +206,14 @@ impl PolicyChange {
             Self::Set { target, .. }
             | Self::Remove { target }
             | Self::Pause { target, .. }
+            | Self::Chosen { target, .. }
             | Self::Redrive { target, .. } => Some(target),
             Self::SetDefault { .. } | Self::RemoveDefault { .. } => None,
         }
     }
 
-    /// The commands that make the change, in order. `current` is the report of the target, if that exists.
+    /// The commands that make the change, in order. `current` is the report of the target, if that exists. Those for chosen dead
+    /// letters come from [`LetterAction::commands`].
     ///
     /// # Errors
     /// The shard would reject one of them, possibly after the others have run.
@@ -150,8 +225,15 @@ impl PolicyChange {
                 of_group("SETPOLICY", target, words(&["ACKWAIT", "0"]))
             }
             Self::Remove { target } => {
-                let off = PolicyOption::OF_STREAM.iter().map(|option| (*option, option.off()));
-                of_stream(target, &Options(off.collect()))
+                // A cluster that is being upgraded refuses the options that its report does not have.
+                let known = current.map_or_else(
+                    || Options::of_stream(&StreamPolicy::default()),
+                    |report| report.options.clone(),
+                );
+                of_stream(
+                    target,
+                    &Options(known.0.into_keys().map(|option| (option, option.off())).collect()),
+                )
             }
             Self::Pause { target, ms } => {
                 if current.and_then(PolicyReport::group_options).is_none() {
@@ -162,9 +244,10 @@ impl PolicyChange {
                 of_group("SETPOLICY", target, words(&["PAUSE", &ms.to_string()]))
             }
             Self::Redrive { target, count } => {
-                current.map(PolicyReport::dead_letter).transpose()?;
+                current.map(PolicyReport::dead_letter_streams).transpose()?;
                 of_group("REDRIVE", target, words(&["COUNT", &count.to_string()]))
             }
+            Self::Chosen { .. } => return Ok(Vec::new()),
             Self::SetDefault { pattern, options } => set_default(pattern, options)?,
             Self::RemoveDefault { pattern } => [words(&["XDEFAULT", "DEL"]), vec![pattern.clone()]].concat(),
         }])

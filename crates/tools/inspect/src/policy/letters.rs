@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::report::PolicyTarget;
+use crate::account::DeadLetterOrigins;
 use crate::entry::Entry;
 use crate::parameters::{Parameters, link};
 use crate::row::Gap;
@@ -12,7 +13,7 @@ use crate::text::{Id, Text};
 pub const LETTERS_MAX: usize = 10_000;
 const LIMIT_DEFAULT: usize = 50;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLettersRequest {
     /// The group that gave the entries up.
     pub source: PolicyTarget,
@@ -25,16 +26,25 @@ pub struct DeadLettersRequest {
     pub bytes_max: Option<usize>,
     /// Clips each entry to this many fields.
     pub fields_max: Option<usize>,
+    /// Only these, by their ids in the dead-letter stream.
+    #[serde(default)]
+    pub ids: Vec<Id>,
+    /// The node that received the request takes them from the group's report.
+    #[serde(default)]
+    pub origins: DeadLetterOrigins,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetters {
     pub now: u64,
     pub gaps: Vec<Gap>,
-    /// The dead-letter stream.
+    /// The dead-letter stream that the group has, or had last.
     pub stream: Text,
     /// Its length. Other groups may share it.
     pub stream_entries: u64,
+    /// Former ones that the user may not read.
+    #[serde(default)]
+    pub streams_left_out: Vec<Text>,
     pub letters: Vec<DeadLetter>,
     /// The `from` of the next page. A page may be short or even empty, because the search for it is bounded.
     pub next: Option<Id>,
@@ -44,10 +54,15 @@ pub struct DeadLetters {
 pub struct DeadLetter {
     /// Its id in the dead-letter stream.
     pub id: Id,
+    /// That stream. [`DeadLetters::merge`] sets it.
+    #[serde(default)]
+    pub stream: Text,
     /// When the group gave the entry up.
     pub added_at: Option<u64>,
-    /// `max-deliver` or `fatal`.
+    /// `max-deliver`, `fatal` or `trimmed`.
     pub reason: Option<Text>,
+    /// The REASON of the last XNACK that gave one.
+    pub error: Option<Text>,
     pub deliveries: Option<u64>,
     /// The consumer that had the entry last.
     pub consumer: Option<Text>,
@@ -55,10 +70,38 @@ pub struct DeadLetter {
     pub entry: Entry,
 }
 
+impl DeadLetters {
+    /// Makes one page of those of several streams. The last one gives it its name.
+    pub fn merge(pages: Vec<Self>, request: &DeadLettersRequest) -> Self {
+        let order = |one: &Id, other: &Id| if request.reverse { other.cmp(one) } else { one.cmp(other) };
+        let mut all =
+            Self { next: pages.iter().filter_map(|page| page.next).min_by(order), ..Self::default() };
+        for Self { now, gaps, stream, stream_entries, letters, .. } in pages {
+            all.letters
+                .extend(letters.into_iter().map(|letter| DeadLetter { stream: stream.clone(), ..letter }));
+            all.gaps.extend(gaps);
+            (all.now, all.stream, all.stream_entries) = (now, stream, stream_entries);
+        }
+        all.letters.sort_by(|one, other| order(&one.id, &other.id));
+        if !request.ids.is_empty() {
+            // A node of an earlier release ignores them.
+            all.letters.retain(|letter| request.ids.contains(&letter.id));
+            return all;
+        }
+        // Two streams may have the same id, and the next page could not begin between them.
+        let last = all.letters.iter().take(request.limit).next_back().map(|letter| letter.id);
+        let beyond =
+            all.letters.iter().skip(request.limit).map(|letter| letter.id).find(|id| Some(*id) != last);
+        all.next = all.next.into_iter().chain(beyond).min_by(order);
+        all.letters.retain(|letter| all.next.is_none_or(|next| order(&letter.id, &next).is_lt()));
+        all
+    }
+}
+
 impl DeadLettersRequest {
     /// The oldest letters of a group, whole.
     pub fn of(source: PolicyTarget) -> Self {
-        Self { source, from: None, reverse: false, limit: LIMIT_DEFAULT, bytes_max: None, fields_max: None }
+        Self { source, limit: LIMIT_DEFAULT, ..Self::default() }
     }
 
     /// # Errors
@@ -73,6 +116,7 @@ impl DeadLettersRequest {
             limit: given.number("limit", 0..=LETTERS_MAX)?.unwrap_or(LIMIT_DEFAULT),
             bytes_max: given.number("bytes-max", 0..=u32::MAX as usize)?,
             fields_max: given.number("fields-max", 0..=u32::MAX as usize)?,
+            ..Self::default()
         })
     }
 

@@ -4,11 +4,15 @@
 mod change;
 mod letters;
 mod option;
+mod removal;
 mod report;
 mod value;
 
-pub use change::{Creation, PolicyChange, PolicyChangeResult, REDRIVE_COUNT_DEFAULT, REDRIVE_COUNT_MAX};
+pub use change::{
+    Creation, LetterAction, PolicyChange, PolicyChangeResult, REDRIVE_COUNT_DEFAULT, REDRIVE_COUNT_MAX,
+};
 pub use letters::{DeadLetter, DeadLetters, DeadLettersRequest, LETTERS_MAX};
 pub use option::{Options, PolicyOption};
+pub use removal::{Removal, RemovalRequest};
 pub use report::{DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, PolicyReport, PolicyTarget};
 pub use value::{Value, parse_pause};

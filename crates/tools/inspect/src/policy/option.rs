@@ -33,6 +33,7 @@ pub enum PolicyOption {
     RetainAcked,
     DelayField,
     GapError,
+    FullError,
 }
 
 /// Some options with their values: a policy, or a change to one.
@@ -49,8 +50,14 @@ impl PolicyOption {
         Self::Prefetch,
         Self::CloseWait,
     ];
-    pub const OF_STREAM: &[Self] =
-        &[Self::RetainAge, Self::RetainBytes, Self::RetainAcked, Self::DelayField, Self::GapError];
+    pub const OF_STREAM: &[Self] = &[
+        Self::RetainAge,
+        Self::RetainBytes,
+        Self::RetainAcked,
+        Self::DelayField,
+        Self::GapError,
+        Self::FullError,
+    ];
 
     pub fn all() -> impl Iterator<Item = Self> {
         Self::OF_GROUP.iter().chain(Self::OF_STREAM).copied()
@@ -75,6 +82,7 @@ impl PolicyOption {
             Self::RetainAcked => ("retain-acked", flag(true), "Keeps entries that every group has acked"),
             Self::DelayField => ("delay-field", Kind::Name, "The field with the time when an entry is due"),
             Self::GapError => ("gap-error", flag(false), "XREAD fails if its position was trimmed away"),
+            Self::FullError => ("full-error", flag(false), "XADD fails instead of removing unfinished jobs"),
         }
     }
 
@@ -117,7 +125,12 @@ impl PolicyOption {
 
     pub fn show(self, value: &Value) -> String {
         let typed = self.typed(value);
-        if typed.0.is_empty() { "off".to_owned() } else { typed.to_string() }
+        match typed.as_ref() {
+            b"" => "off".to_owned(),
+            // Earlier releases accepted this name.
+            b"off" => "\"off\"".to_owned(),
+            _ => typed.to_string(),
+        }
     }
 }
 
@@ -134,14 +147,22 @@ impl Options {
         ]))
     }
 
+    /// It has `full-error` only if that is on, because earlier releases reject an option that they do not know.
     pub fn of_stream(policy: &StreamPolicy) -> Self {
-        Self(BTreeMap::from([
+        let mut options = Self(BTreeMap::from([
             (PolicyOption::RetainAge, Value::Number(policy.retain_age_s)),
             (PolicyOption::RetainBytes, Value::Number(policy.retain_bytes)),
             (PolicyOption::RetainAcked, Value::Flag(!policy.removes_acked)),
             (PolicyOption::DelayField, Value::Name(policy.delay_field.clone().map(Text))),
             (PolicyOption::GapError, Value::Flag(policy.gap_error)),
-        ]))
+        ]));
+        options.0.extend(policy.full_error.then_some((PolicyOption::FullError, Value::Flag(true))));
+        options
+    }
+
+    /// Adds the options of a stream that are missing, switched off.
+    pub fn with_all_of_stream(&self) -> Self {
+        Self(PolicyOption::OF_STREAM.iter().map(|option| (*option, option.off())).collect()).and(self)
     }
 
     /// What a group's first policy has for the options that it does not name.

@@ -4,6 +4,7 @@ use rivermark_commands::policy::DefaultPolicy;
 use serde::{Deserialize, Serialize};
 
 use super::option::Options;
+use crate::account::{Account, DeadLetterOrigins};
 use crate::parameters::{Parameters, link};
 use crate::row::Gap;
 use crate::text::Text;
@@ -56,6 +57,10 @@ pub struct GroupPolicyRow {
     pub lost: u64,
     /// Entries that were removed before their delivery.
     pub missed: Option<u64>,
+    /// `None` until the cluster's upgrade is complete.
+    pub account: Option<Account>,
+    #[serde(default)]
+    pub origins: DeadLetterOrigins,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,13 +112,16 @@ impl PolicyReport {
         self.groups.first()?.options.as_ref()
     }
 
-    /// The dead-letter stream of the group that was requested.
+    /// The streams that may hold dead letters of the group that was requested, the current DEADLETTER last.
     ///
     /// # Errors
     /// It has none.
-    pub fn dead_letter(&self) -> Result<&Text, String> {
+    pub fn dead_letter_streams(&self) -> Result<Vec<Text>, String> {
         let none = || "the group has no dead-letter stream: set `deadletter` in its policy".to_owned();
-        self.group_options().and_then(Options::dead_letter).ok_or_else(none)
+        let known =
+            self.groups.first().map(|row| row.origins.streams()).filter(|streams| !streams.is_empty());
+        // A node of an earlier release reports no origins.
+        known.or_else(|| Some(vec![self.group_options()?.dead_letter()?.clone()])).ok_or_else(none)
     }
 }
 

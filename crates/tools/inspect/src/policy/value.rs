@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::text::Text;
 
 const OFF: &str = "off";
+/// They read like "no name", and would silently become one.
+const NO_NAMES: [&str; 11] = [OFF, "none", "no", "false", "null", "nil", "0", "disabled", "-", "''", "\"\""];
 
 /// Numbers have the unit of the command's argument.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,13 +64,25 @@ impl Kind {
         }
     }
 
-    /// An empty text switches the option off. So does `off`, except for a name.
+    /// An empty text switches the option off. So does `off`, unless it is ambiguous.
     pub fn parse(self, typed: &Text) -> Result<Value, String> {
         let shown = typed.to_string();
         let word = shown.trim();
         match self {
             Self::Name if typed.0.len() > POLICY_NAME_BYTES_MAX => {
                 Err(format!("the name is longer than {POLICY_NAME_BYTES_MAX} bytes"))
+            }
+            Self::Name
+                if NO_NAMES.contains(&&*word.to_ascii_lowercase())
+                    || (word.is_empty() && !shown.is_empty()) =>
+            {
+                Err(format!(
+                    "`{shown}` is ambiguous: leave the value empty ('' in a shell) to switch the option off, or choose another name"
+                ))
+            }
+            // For the other options of retention, `off` stops the deleting. For `retain-acked`, it would start it.
+            Self::Flag { default: true } if word.eq_ignore_ascii_case(OFF) => {
+                Err(format!("`{word}` is ambiguous: write yes to keep the entries, or no to delete them"))
             }
             Self::Name => Ok(Value::Name(Some(typed.clone()).filter(|name| !name.0.is_empty()))),
             Self::Flag { default } => match word.to_ascii_lowercase().as_str() {
@@ -127,7 +141,7 @@ fn parse_steps(word: &str) -> Result<Vec<u64>, String> {
 
 /// A number needs a unit, because the commands would take it as milliseconds, and the other flags as seconds.
 fn parse_duration(word: &str, unit_ms: u64, range: RangeInclusive<u64>) -> Result<u64, String> {
-    let nanos = duration::parse(word)?.as_nanos();
+    let nanos = duration::parse_unambiguous(word)?.as_nanos();
     if nanos > 0 && !word.ends_with(char::is_alphabetic) {
         return Err(format!("`{word}` needs a unit, as in {word}s or {word}m"));
     }

@@ -93,7 +93,9 @@ impl Peek<'_> {
             let name = GroupName::new(group.0.clone());
             let group = view.group(&name).ok_or_else(|| Failure::no_group(&scope.stream, group))?;
             let pending = group.pending_between(&from, &to);
-            let candidates = pending.map(|pending| (pending.id, view.entry(pending.id), Some(pending)));
+            let candidates = pending.map(|pending| {
+                (pending.id, group.kept_entry(pending.id).or_else(|| view.entry(pending.id)), Some(pending))
+            });
             Ok(scan(candidates, &matcher, scope, is_time_up))
         })?;
         Ok(SearchResults { now: self.now.get(), ..results })

@@ -12,7 +12,7 @@ use rivermark_types::limits::POLICY_MS_MAX;
 
 use crate::tests::Replica;
 
-fn peek<T>(replica: &mut Replica, visible: &[Visibility], read: impl FnOnce(Peek<'_>) -> T) -> T {
+pub(super) fn peek<T>(replica: &mut Replica, visible: &[Visibility], read: impl FnOnce(Peek<'_>) -> T) -> T {
     replica.scan();
     let (table, now) = (replica.table.as_ref().expect("scanned"), UnixMillis::new(replica.now));
     let may = &|visibility, _, _: &[u8]| visible.contains(&visibility);
@@ -23,7 +23,7 @@ fn report(replica: &mut Replica, target: &PolicyTarget) -> Result<PolicyReport, 
     peek(replica, &Visibility::ALL, |peek| peek.policy(target, 1))
 }
 
-fn change(url: &str) -> Result<PolicyChange, Failure> {
+pub(super) fn change(url: &str) -> Result<PolicyChange, Failure> {
     let (route, query) = url.split_once('?').expect(url);
     PolicyChange::parse(route, &Parameters::parse(query.as_bytes()))
 }
@@ -55,7 +55,7 @@ fn values_are_read_as_people_type_them() {
         (PolicyOption::RetainBytes, "1.5 GB", "1536mb"),
         (PolicyOption::RetainBytes, "2g", "2g"),
         (PolicyOption::RetainBytes, "1025", "1025b"),
-        (PolicyOption::RetainAcked, "off", "no"),
+        (PolicyOption::RetainAcked, "false", "no"),
         (PolicyOption::DelayField, " a\n", r" a\n"),
     ] {
         assert_eq!(option.parse(&Text::of(typed)).map(|value| option.show(&value)), Ok(shown.to_owned()));
@@ -70,6 +70,12 @@ fn values_are_read_as_people_type_them() {
         (PolicyOption::Backoff, &["1s"; 17].join(","), "at most 16"),
         (PolicyOption::MaxDeliver, "1000001", "0 to 1000000"),
         (PolicyOption::RetainBytes, "1 gbit", "not a size"),
+        (PolicyOption::RetainAge, "6M", "6m for minutes, or 180d for months"),
+        (PolicyOption::Backoff, "1s, 1M", "ambiguous"),
+        (PolicyOption::DeadLetter, "Off", "leave the value empty"),
+        (PolicyOption::DeadLetter, " ", "ambiguous"),
+        (PolicyOption::DelayField, "none ", "ambiguous"),
+        (PolicyOption::RetainAcked, "off", "yes to keep"),
         (PolicyOption::GapError, "maybe", "neither yes nor no"),
         (PolicyOption::DeadLetter, &"x".repeat(4097), "longer than 4096"),
     ] {
@@ -164,7 +170,7 @@ fn a_report_has_the_options_and_the_state_of_each_group() {
     let (row, now) = (&whole.groups[0], replica.now);
     assert_eq!((row.leased, row.paused_until, row.next_due_at), (2, Some(now + 700), Some(now + 5000)));
     assert_eq!((whole.groups.len(), whole.groups_left_out), (1, 1));
-    assert_eq!(whole.dead_letter(), Ok(&Text::of("d")));
+    assert_eq!(whole.dead_letter_streams(), Ok(vec![Text::of("d")]));
     let json = serde_json::to_string(&whole).expect("plain data");
     assert!(json.contains(r#"{"ackwait_ms":5000,"backoff_ms":[1000,10000,60000],"maxdeliver":3,"#), "{json}");
     assert_eq!(serde_json::from_str::<PolicyReport>(&json).expect(&json), whole);

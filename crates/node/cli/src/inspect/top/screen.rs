@@ -150,6 +150,10 @@ impl Screen {
                 count(groups.failed)
             ),
         ];
+        let lost = groups.lost.unwrap_or(0).max(streams.streams_lost);
+        if lost > 0 || groups.dead_lettered > 0 {
+            lines.push(format!("Lost: {}   dead-lettered: {}", count(lost), count(groups.dead_lettered)));
+        }
         let left_out = self.nodes_left_out.iter().map(|id| {
             format!("command statistics of node {id} are missing: it is unreachable from this machine")
         });

@@ -11,7 +11,7 @@ use rivermark_console::backend::{NodeLogs, Operation, Reply, User, UserRow};
 use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest, NodeGap};
 use rivermark_inspect::peek::{Detail, DetailRequest};
 use rivermark_inspect::policy::{
-    DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget,
+    DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget, Removal, RemovalRequest,
 };
 use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
@@ -198,6 +198,10 @@ impl User for ConsoleUser {
 
     async fn dead_letters(&self, stream: Text, request: DeadLettersRequest) -> Result<DeadLetters, Failure> {
         self.query.dead_letters(stream, request).await
+    }
+
+    async fn removal(&self, request: RemovalRequest) -> Result<Removal, Failure> {
+        self.query.removal(request).await
     }
 
     fn default_policies(&self) -> Result<DefaultPolicies, Failure> {

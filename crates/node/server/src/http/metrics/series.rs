@@ -170,7 +170,7 @@ pub const SERIES: &[Series] = &[
     gauge("rivermark_failed_entries", "Pending entries that were delivered 5 times or more, or given up."),
     gauge(
         "rivermark_lost_entries",
-        "Entries that were removed before a group read them, summed over existing groups.",
+        "Entries that were removed before a group finished them, summed over existing groups.",
     ),
     gauge(
         "rivermark_invalid_time_entries",
@@ -186,11 +186,27 @@ pub const SERIES: &[Series] = &[
     ),
     counter("rivermark_redeliveries_total", "Deliveries beyond an entry's first, while this node led."),
     counter("rivermark_dead_letters_total", "Entries that became dead letters, while this node led."),
+    gauge(
+        "rivermark_retention_lost_entries",
+        "Unfinished entries that retention removed, summed over existing streams.",
+    ),
+    gauge("rivermark_delayed_entries", "Delayed entries that are not due yet."),
+    gauge("rivermark_dead_lettering_groups", "Groups with a new dead letter in the last 10 minutes."),
+    gauge("rivermark_stored_dead_letters", "Dead letters that the shard's groups have now."),
+    gauge(
+        "rivermark_oldest_dead_letter_timestamp_seconds",
+        "When the oldest stored dead letter was added; 0 if there is none.",
+    ),
     gauge("redis_stream_length", "Entries in the stream."),
     gauge("redis_stream_groups", "Consumer groups of the stream."),
     counter("redis_stream_entries_added_total", "Entries that were ever added to the stream."),
     gauge("redis_stream_last_generated_id", "Millisecond part of the stream's last id."),
     gauge("rivermark_stream_bytes", "Size of the stream on each replica, in memory or on disk."),
+    gauge("rivermark_stream_delayed_entries", "Delayed entries of the stream that are not due yet."),
+    counter(
+        "rivermark_stream_lost_entries_total",
+        "Unfinished entries that retention removed from the stream.",
+    ),
     gauge(
         "rivermark_stream_invalid_time_entries",
         "Entries of the stream that XRANGEBYSCORE skips as invalid.",
@@ -203,12 +219,33 @@ pub const SERIES: &[Series] = &[
         "rivermark_group_failed_entries",
         "Pending entries of the group that were delivered 5 times or more, or given up.",
     ),
-    counter("rivermark_group_lost_entries_total", "Entries that were removed before the group read them."),
+    counter(
+        "rivermark_group_lost_entries_total",
+        "Entries that were removed before the group finished them.",
+    ),
     counter(
         "rivermark_group_delivered_entries_total",
         "Entries that the group has read, without redeliveries.",
     ),
     counter("rivermark_group_acked_entries_total", "Entries that the group has acked."),
+    counter(
+        "rivermark_group_offered_entries_total",
+        "Entries offered to the group: finished, open, dead-lettered, discarded or lost.",
+    ),
+    counter(
+        "rivermark_group_finished_entries_total",
+        "Entries that the group's account has as acknowledged, including reads with NOACK.",
+    ),
+    counter(
+        "rivermark_group_discarded_entries_total",
+        "Entries that a command removed from the group on purpose.",
+    ),
+    counter("rivermark_group_dead_letters_total", "Entries of the group that became dead letters."),
+    gauge("rivermark_group_stored_dead_letters", "Dead letters that the group has now."),
+    gauge(
+        "rivermark_group_oldest_dead_letter_timestamp_seconds",
+        "When the group's oldest stored dead letter was added; 0 if there is none.",
+    ),
     gauge(
         "rivermark_group_oldest_undelivered_timestamp_seconds",
         "When the group's oldest undelivered entry was added; 0 if there is none.",

@@ -4,29 +4,71 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rivermark_cluster::users::DEFAULT_USER;
 use rivermark_config::Config;
-use rivermark_inspect::{GroupRow, GroupState, StreamRow, Table, Totals};
+use rivermark_inspect::{DeadLetterCount, GroupRow, GroupState, StreamRow, Table, Text, Totals};
 use rivermark_output::printable;
 use rivermark_types::ShardId;
 use rivermark_types::glob::glob_matches;
 
 use super::exposition::{Exposition, timestamp};
+use crate::inspect::ClusterQuery;
+use crate::node::Node;
 
 /// Every sample repeats its names, so the number of rows alone would not bound a scrape.
 const NAME_BYTES_MAX: usize = 1024;
+/// Bounds the work of a scrape.
+const COUNTED_GROUPS_MAX: usize = 10_000;
+
+/// By database, stream and group.
+type DeadLetterCounts = BTreeMap<(u8, Text, Text), DeadLetterCount>;
+
+fn has_dead_letter_stream(row: &GroupRow) -> bool {
+    row.dead_letters.as_ref().is_some_and(|letters| !letters.origins.is_empty())
+}
+
+/// The counts that are complete.
+pub async fn dead_letters(
+    node: &Node,
+    tables: &BTreeMap<ShardId, Arc<Table>>,
+    led: &BTreeSet<ShardId>,
+) -> DeadLetterCounts {
+    let mut rows: Vec<GroupRow> = led
+        .iter()
+        .filter_map(|shard| tables.get(shard))
+        .flat_map(|table| table.groups())
+        .filter(|row| has_dead_letter_stream(row))
+        .take(COUNTED_GROUPS_MAX)
+        .cloned()
+        .collect();
+    // Every request between nodes names a user, although this one needs no permission.
+    let account = node.access.accounts().get(DEFAULT_USER).cloned();
+    if let Some(account) = account {
+        ClusterQuery { responder: Arc::clone(&node.responder), account }.count_dead_letters(&mut rows).await;
+    }
+    let complete = |row: GroupRow| {
+        let count = row.stored_dead_letters().filter(|count| !count.is_partial)?;
+        Some(((row.db, row.stream, row.group), count))
+    };
+    rows.into_iter().filter_map(complete).collect()
+}
 
 pub fn add(
     tables: &BTreeMap<ShardId, Arc<Table>>,
     led: &BTreeSet<ShardId>,
+    letters: &DeadLetterCounts,
     config: &Config,
     out: &mut Exposition,
 ) {
     let patterns: Vec<&[u8]> = config.metrics_streams.0.iter().map(String::as_bytes).collect();
     let mut rows = Rows { remaining: config.metrics_rows_max, left_out: 0 };
+    let stored = |row: &GroupRow| letters.get(&(row.db, row.stream.clone(), row.group.clone())).copied();
     for (shard, table) in tables {
         let is_led = led.contains(shard);
         if is_led {
-            totals(*shard, table.totals(), out);
+            let mut queues = table.groups().filter(|row| has_dead_letter_stream(row));
+            let sum = queues.try_fold(DeadLetterCount::default(), |sum, row| Some(sum.and(stored(row)?)));
+            totals(*shard, table.totals(), sum, out);
         }
         if patterns.is_empty() {
             continue;
@@ -40,7 +82,7 @@ pub fn add(
                 stream(&stats.row(), out);
             }
             let admitted = stats.groups().filter(|row| rows.admit(name.len().max(row.group.0.len()), is_led));
-            admitted.for_each(|row| group(row, out));
+            admitted.for_each(|row| group(row, stored(row), out));
         }
     }
     out.add("rivermark_metrics_rows_left_out", &[], rows.left_out);
@@ -62,7 +104,7 @@ impl Rows {
     }
 }
 
-fn totals(shard: ShardId, totals: &Totals, out: &mut Exposition) {
+fn totals(shard: ShardId, totals: &Totals, letters: Option<DeadLetterCount>, out: &mut Exposition) {
     let number = shard.to_string();
     let shard = ("shard", number.as_str());
     out.add("rivermark_undelivered_entries", &[shard], totals.undelivered);
@@ -70,6 +112,13 @@ fn totals(shard: ShardId, totals: &Totals, out: &mut Exposition) {
     out.add("rivermark_failed_entries", &[shard], totals.failed);
     if let Some(lost) = totals.lost.or(totals.groups.is_empty().then_some(0)) {
         out.add("rivermark_lost_entries", &[shard], lost);
+    }
+    out.add("rivermark_retention_lost_entries", &[shard], totals.streams_lost);
+    out.add("rivermark_delayed_entries", &[shard], totals.delayed);
+    out.add("rivermark_dead_lettering_groups", &[shard], totals.groups_dead_lettering);
+    if let Some(letters) = letters {
+        out.add("rivermark_stored_dead_letters", &[shard], letters.count);
+        out.add("rivermark_oldest_dead_letter_timestamp_seconds", &[shard], timestamp(letters.oldest_at));
     }
     out.add("rivermark_invalid_time_entries", &[shard], totals.invalid_times);
     out.add(
@@ -91,10 +140,12 @@ fn stream(row: &StreamRow, out: &mut Exposition) {
     out.add("redis_stream_entries_added_total", &labels, row.added);
     out.add("redis_stream_last_generated_id", &labels, row.last_id.0.ms);
     out.add("rivermark_stream_bytes", &labels, row.bytes);
+    out.add("rivermark_stream_delayed_entries", &labels, row.delayed.unwrap_or(0));
+    out.add("rivermark_stream_lost_entries_total", &labels, row.lost.unwrap_or(0));
     out.add("rivermark_stream_invalid_time_entries", &labels, row.invalid_times.unwrap_or(0));
 }
 
-fn group(row: &GroupRow, out: &mut Exposition) {
+fn group(row: &GroupRow, letters: Option<DeadLetterCount>, out: &mut Exposition) {
     let (db, stream, group) = (format!("db{}", row.db), label(&row.stream.0), label(&row.group.0));
     let labels = [("db", &*db), ("stream", &*stream), ("group", &*group)];
     out.add("redis_stream_group_lag", &labels, row.undelivered);
@@ -106,6 +157,10 @@ fn group(row: &GroupRow, out: &mut Exposition) {
         ("rivermark_group_lost_entries_total", row.lost),
         ("rivermark_group_delivered_entries_total", row.delivered),
         ("rivermark_group_acked_entries_total", row.acked),
+        ("rivermark_group_offered_entries_total", row.account.map(|account| account.offered)),
+        ("rivermark_group_finished_entries_total", row.account.map(|account| account.acknowledged)),
+        ("rivermark_group_discarded_entries_total", row.account.map(|account| account.discarded)),
+        ("rivermark_group_dead_letters_total", row.dead_lettered()),
     ] {
         total.into_iter().for_each(|total| out.add(name, &labels, total));
     }
@@ -115,6 +170,14 @@ fn group(row: &GroupRow, out: &mut Exposition) {
         timestamp(row.oldest_undelivered_at),
     );
     out.add("rivermark_group_oldest_pending_timestamp_seconds", &labels, timestamp(row.oldest_pending_at));
+    if let Some(letters) = letters {
+        out.add("rivermark_group_stored_dead_letters", &labels, letters.count);
+        out.add(
+            "rivermark_group_oldest_dead_letter_timestamp_seconds",
+            &labels,
+            timestamp(letters.oldest_at),
+        );
+    }
 }
 
 /// A label must be UTF-8, and two names must never share one. So a name that only looks escaped is escaped too.
