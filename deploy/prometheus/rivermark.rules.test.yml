@@ -124,8 +124,22 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, shard: "1" }
             exp_annotations:
-              summary: "Entries in shard 1 were removed before a group read them"
-              description: "`rivermark groups` names the group. Raise MAXLEN, or add consumers."
+              summary: "Entries in shard 1 were removed before a group finished them"
+              description: "`rivermark groups` names the group. Keep more entries, add consumers, or set FULL-ERROR."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_dead_lettering_groups{instance="a", shard="1"}', values: 0 1x9 0x9 }
+    alert_rule_test:
+      - { alertname: RivermarkDeadLettersGrow, eval_time: 0m, exp_alerts: [] }
+      - alertname: RivermarkDeadLettersGrow
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning, shard: "1" }
+            exp_annotations:
+              summary: "Jobs in shard 1 become dead letters"
+              description: "`rivermark groups` names the group, and `rivermark dead-letters list` the reasons. Fix the cause, then redrive."
+      - { alertname: RivermarkDeadLettersGrow, eval_time: 12m, exp_alerts: [] }
 
   - interval: 1m
     input_series:

@@ -66,8 +66,15 @@ groups:
         expr: sum by (cluster, shard) (rivermark_groups{state="losing"}) > 0
         labels: { severity: critical }
         annotations:
-          summary: "Entries in shard {{ $labels.shard }} were removed before a group read them"
-          description: "`rivermark groups` names the group. Raise MAXLEN, or add consumers."
+          summary: "Entries in shard {{ $labels.shard }} were removed before a group finished them"
+          description: "`rivermark groups` names the group. Keep more entries, add consumers, or set FULL-ERROR."
+
+      - alert: RivermarkDeadLettersGrow
+        expr: sum by (cluster, shard) (rivermark_dead_lettering_groups) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs in shard {{ $labels.shard }} become dead letters"
+          description: "`rivermark groups` names the group, and `rivermark dead-letters list` the reasons. Fix the cause, then redrive."
 
       - alert: RivermarkConsumersStuck
         expr: sum by (cluster, shard) (rivermark_groups{state="stuck"}) > 0
