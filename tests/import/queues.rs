@@ -139,7 +139,7 @@ fn users_need_ximport_only_for_queues() {
     let (mut source, mut target, _clusters) = two_clusters();
     add_queue(&mut source);
     add_plain_stream(&mut source, "plain");
-    source.run("ACL SETUSER reader on >secret ~* +cluster|slots +@read; XDEFAULT SET j* ACKWAIT 1s");
+    source.run("ACL SETUSER reader on >secret ~* +cluster +@read; XDEFAULT SET j* ACKWAIT 1s");
     target
         .run("ACL SETUSER writer on >secret ~* +cluster|slots +@read +@stream +multi +exec +del -@dangerous");
     let urls = format!(

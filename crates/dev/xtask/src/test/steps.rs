@@ -123,8 +123,11 @@ fn clusters() -> Vec<Definition> {
             .with(|command| command.args(["--numprocesses", TESTS_AT_ONCE, "--dist", "worksteal"])),
         module("upgrades", "cluster::upgrade", TESTS_AT_ONCE).provided(releases::require),
         pytest("browser", PYTHON_CONSOLE, "tests/console").needs(&[CHROMIUM, REDIS_CLI]),
-        module("import", "import", TESTS_AT_ONCE).needs(&SERVERS).needs(&[OPENSSL]),
-        module("backup", "backup", TESTS_AT_ONCE).needs(&[SEAWEEDFS]),
+        module("import", "import", TESTS_AT_ONCE)
+            .needs(&SERVERS)
+            .needs(&[OPENSSL])
+            .provided(releases::require),
+        module("backup", "backup", TESTS_AT_ONCE).needs(&[SEAWEEDFS]).provided(releases::require),
         module("differential", "compat", "1").needs(&SERVERS).with(in_memory),
         black_box("clients redis-py", |_| suites::command(&binary())).with(|command| command.arg("--quick")),
         module("clients redis-rs", "redis_rs", "1"),
