@@ -21,6 +21,8 @@ struct Totals {
     bytes: usize,
     /// Set if a cursor may be ahead of the stream. It only saves looking, so replicas need not agree on it.
     may_be_ahead: bool,
+    /// The same if a group may have its own copy of a job, which outlives its policy.
+    may_have_copies: bool,
     /// Present only while a group has a policy.
     policies: Option<Arc<Policies>>,
 }
@@ -43,6 +45,7 @@ impl Totals {
     fn add(&mut self, group: &Group) {
         self.bytes += group.memory_bytes();
         self.may_be_ahead |= group.lacks_position();
+        self.may_have_copies |= group.jobs.memory_bytes() > 0;
         self.update_alarms(&None, &indexed(group));
     }
 
@@ -85,6 +88,11 @@ impl Groups {
     #[inline]
     pub fn may_be_ahead(&self) -> bool {
         self.totals.may_be_ahead
+    }
+
+    #[inline]
+    pub fn may_have_copies(&self) -> bool {
+        self.totals.may_have_copies
     }
 
     pub fn recheck_ahead(&mut self) {
@@ -153,6 +161,7 @@ impl Drop for GroupMut<'_> {
         debug_assert!(self.group.is_balanced(), "the account of a group balances");
         self.totals.bytes += self.group.memory_bytes();
         self.totals.may_be_ahead |= self.group.lacks_position();
+        self.totals.may_have_copies |= self.group.jobs.memory_bytes() > 0;
         if self.before.is_some() || self.group.policy.is_some() {
             self.totals.update_alarms(&self.before, &indexed(self.group));
         }

@@ -46,7 +46,10 @@ impl Group {
     /// Starts an account from the open entries.
     pub fn open_account(&mut self, stream: &Progress) {
         self.set_undelivered(stream, self.counts.and_then(|counts| counts.undelivered(stream)));
-        (self.account, self.passed) = (Some(Box::default()), self.pending.len() as u64);
+        // The dead letters that it had before or has imported stay its own.
+        let origins = self.account.take().map(|account| account.origins).unwrap_or_default();
+        self.account.insert(Box::default()).origins = origins;
+        self.passed = self.pending.len() as u64;
     }
 
     #[inline]

@@ -141,8 +141,8 @@ impl Stream {
     /// Deletes a job that only groups have; false if there is none.
     #[inline]
     pub fn delete_kept(&mut self, id: EntryId) -> bool {
-        let is_kept =
-            self.groups.have_policies() && self.groups.values().any(|group| group.jobs.fields(id).is_some());
+        let is_kept = self.groups.may_have_copies()
+            && self.groups.values().any(|group| group.jobs.fields(id).is_some());
         if is_kept {
             self.delete_jobs(&[id]);
         }
