@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rivermark_oracle::accounts::{Action, Audit, Certainty, DeadLetter, Ownership, Step, View};
@@ -39,7 +39,7 @@ pub struct Auditor {
 }
 
 impl Auditor {
-    /// Those with odd numbers also restore and import their stream, after which a group need not find its earlier dead letters.
+    /// Those with odd numbers also restore their stream, and those from 2 on import it.
     pub fn new(options: &QueueOptions<'_>, number: u32) -> Self {
         let prefixes = [number, number + 1].map(|tag| format!("{}audit-{number}", (options.prefix)(tag)));
         let dead = prefixes.clone().map(|prefix| format!("{prefix}:dead"));
@@ -47,12 +47,7 @@ impl Auditor {
         Self {
             audit: Rc::new(RefCell::new(Audit { keys: vec![key.clone()], ..Audit::default() })),
             session: Session::new(Rc::clone(&options.nodes), number.into()),
-            chooser: Chooser::new(
-                options.seed.rotate_left(19) ^ u64::from(number),
-                key,
-                dead,
-                number % 2 == 1,
-            ),
+            chooser: Chooser::new(options.seed, key, dead, number),
             now: Rc::clone(&options.now),
             prefixes,
             pause_ms_max: options.pause_ms_max,
@@ -153,17 +148,17 @@ impl Auditor {
     async fn handle_dead_letters(&mut self) -> Result<()> {
         let dead = self.chooser.dead[self.chooser.random.random_range(0..2)].clone();
         let mut letters = self.dead_letters(&dead).await?;
-        let Chooser { random, view, key, resets, is_importing, .. } = &mut self.chooser;
+        let Chooser { random, view, key, restores, is_importing, .. } = &mut self.chooser;
         let Some(&(first, DeadLetter { group, job, .. })) = letters.choose(random) else { return Ok(()) };
         if *is_importing || view.groups[group].ownership == Ownership::NoPolicy || random.random_ratio(1, 6) {
             let command = words(&["XDEL", &dead, &first.to_string()]);
             self.session.repeat(&command, &[]).await?;
             return self.observe(&command, Action::Discard { group, job }, Certainty::WithTimers).await;
         }
-        let is_by_count = !*resets && random.random_ratio(1, 3);
+        let is_by_count = !*restores && random.random_ratio(1, 3);
         letters.retain(|(id, letter)| letter.group == group && (is_by_count || *id >= first));
         letters.truncate(random.random_range(1..=3));
-        let (ids, jobs): (Vec<_>, Vec<_>) = letters.iter().map(|(id, letter)| (*id, letter.job)).unzip();
+        let ids: Vec<EntryId> = letters.iter().map(|(id, _)| *id).collect();
         let redrive = |option| {
             words(&[
                 "XGROUP",
@@ -178,25 +173,24 @@ impl Auditor {
         };
         let (by_count, by_ids) = (redrive("COUNT"), choices::with_ids(redrive("IDS"), &ids));
         let may_repeat = is_by_count && !matches!(self.session.send(&by_count).await, Some(Wire::Integer(_)));
-        self.redrive(&by_ids, &dead, &ids).await?;
+        let left = self.redrive(&by_ids, &dead, &ids).await?;
+        let jobs =
+            letters.iter().filter(|(id, _)| !left.contains(id)).map(|(_, letter)| letter.job).collect();
         self.observe(&by_ids, Action::Redrive { group, jobs, may_repeat }, Certainty::WithTimers).await
     }
 
-    /// The group must find its dead letters, whichever names it had when it wrote them.
-    async fn redrive(&mut self, command: &Words, dead: &str, ids: &[EntryId]) -> Result<()> {
-        for attempt in 1.. {
-            let reply = self.session.repeat(command, &["ERR"]).await?;
-            if self.chooser.resets || self.dead_letters(dead).await?.iter().all(|(id, _)| !ids.contains(id)) {
-                break;
+    /// Returns the dead letters that the group has not found. Only a restore excuses that.
+    async fn redrive(&mut self, command: &Words, dead: &str, ids: &[EntryId]) -> Result<Vec<EntryId>> {
+        for _ in 0..REDRIVE_ATTEMPTS_MAX {
+            self.session.repeat(command, &["ERR"]).await?;
+            let present = self.dead_letters(dead).await?.into_iter().map(|(id, _)| id);
+            let left: Vec<EntryId> = present.filter(|id| ids.contains(id)).collect();
+            if self.chooser.restores || left.is_empty() {
+                return Ok(left);
             }
-            ensure!(
-                attempt < REDRIVE_ATTEMPTS_MAX,
-                "{} leaves dead letters: {reply:?}",
-                session::text(command)
-            );
             sleep(REDRIVE_PAUSE).await;
         }
-        Ok(())
+        bail!("{} does not find its dead letters", session::text(command))
     }
 
     async fn dead_letters(&mut self, dead: &str) -> Result<Vec<(EntryId, DeadLetter)>> {

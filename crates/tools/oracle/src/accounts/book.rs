@@ -160,9 +160,12 @@ impl Book {
             }
             Action::Delete(id, References::Drop) => self.end(*id, Case::DelRef),
             Action::Trim(References::Drop) => {
-                // Without the reply, retention may have removed some of them instead.
-                let is_dropped = |id: &&EntryId| !change.has_retention || !view.pending.contains_key(id);
-                change.trimmed.iter().filter(is_dropped).for_each(|id| self.end(*id, Case::DelRef));
+                for id in &change.trimmed {
+                    // Without the reply, retention may have removed the entry instead.
+                    if !(self.has_copy(*id) || (change.has_retention && view.pending.contains_key(id))) {
+                        self.end(*id, Case::DelRef);
+                    }
+                }
             }
             _ => {}
         }
@@ -243,7 +246,15 @@ impl Book {
             let pending: Vec<EntryId> = pending.collect();
             self.is_step_in_doubt |= self.has_stray_redrive || pending.len() as u64 >= unseen;
             if pending.len() as u64 == unseen {
-                pending.into_iter().for_each(|id| self.receive(id));
+                for id in pending {
+                    // The earlier offer is discarded, unless a timer has just given it up.
+                    if self.ownership == Ownership::DeadLetter
+                        && view.account.discarded == self.offers.account.discarded
+                    {
+                        self.end(id, Case::GivenUp);
+                    }
+                    self.receive(id);
+                }
             }
         }
     }

@@ -26,6 +26,11 @@ const CORRECT: &[(Ownership, &str, &[u64])] = &[
     (Policy, "delconsumer: 1 2 |1| 1 | 2 0 2 0 0 0; trim: 2 |1|| 2 0 1 0 0 1", &[]),
     (Owning, "trim: 2 |1| 1 | 2 0 2 0 0 0; wait: 2 |1|| 2 0 1 1 0 0", &[1]),
     (Owning, "trim: 2 |1| 1 | 2 0 2 0 0 0; delete: 2 |1| 1 | 2 0 2 0 0 0; wait: 2 |1|| 2 0 1 0 1 0", &[]),
+    (
+        Owning,
+        "wait: 1 2 |1|| 2 0 1 1 0 0; redrive: 1 2 |1| 1 | 3 0 2 1 0 0; delref: 2 |1| 1 | 3 0 2 1 0 0",
+        &[],
+    ),
     (Owning, "delref: |1|| 2 0 0 0 1 1", &[]),
     (
         Owning,

@@ -21,8 +21,9 @@ pub struct Chooser {
     pub key: String,
     pub dead: [String; 2],
     pub view: View,
-    /// Whether it restores and imports.
-    pub resets: bool,
+    /// After a restore, a group need not find its dead letters.
+    pub restores: bool,
+    imports: bool,
     pub dump: Option<Vec<u8>>,
     pub is_importing: bool,
     payloads: u64,
@@ -34,9 +35,11 @@ pub fn with_ids(mut command: Words, ids: &[EntryId]) -> Words {
 }
 
 impl Chooser {
-    pub fn new(seed: u64, key: String, dead: [String; 2], resets: bool) -> Self {
-        let (random, view) = (StdRng::seed_from_u64(seed), View::default());
-        Self { random, key, dead, view, resets, dump: None, is_importing: false, payloads: 0 }
+    pub fn new(seed: u64, key: String, dead: [String; 2], number: u32) -> Self {
+        let (restores, imports) = (number % 2 == 1, number >= 2);
+        let (random, view) =
+            (StdRng::seed_from_u64(seed.rotate_left(19) ^ u64::from(number)), View::default());
+        Self { random, key, dead, view, restores, imports, dump: None, is_importing: false, payloads: 0 }
     }
 
     pub fn creation(&mut self) -> Vec<Words> {
@@ -64,8 +67,8 @@ impl Chooser {
                 let remove = words(&["XIMPORT", "SET", key, "JOBS", AUDITED_GROUPS[group]]);
                 (with_ids(remove, &[id]), Action::Ack { group, ids: vec![id] })
             }
-            0 if self.resets => (words(&["XIMPORT", "BEGIN", key]), Action::BeginImport),
-            1..5 if self.resets => match self.dump.take() {
+            0 if self.imports => (words(&["XIMPORT", "BEGIN", key]), Action::BeginImport),
+            1..5 if self.restores => match self.dump.take() {
                 Some(dump) => (
                     [words(&["RESTORE", key, "0"]), vec![dump], words(&["REPLACE"])].concat(),
                     Action::Restore,
