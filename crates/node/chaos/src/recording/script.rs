@@ -43,7 +43,11 @@ pub fn final_state(entries: &str, pending: &str) -> FinalState {
     let stream =
         FinalStream { entries: pairs(entries).map(entry).collect(), groups: group.into_iter().collect() };
     let window = IdempotenceWindow { seconds: 100, ids: 2 };
-    FinalState { streams: [("s".to_owned(), stream)].into(), windows: [("s".to_owned(), window)].into() }
+    FinalState {
+        streams: [("s".to_owned(), stream)].into(),
+        windows: [("s".to_owned(), window)].into(),
+        ..FinalState::default()
+    }
 }
 
 pub fn request(text: &str) -> Request {

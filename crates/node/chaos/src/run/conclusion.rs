@@ -20,7 +20,7 @@ use crate::recording::{Record, Recording};
 use crate::report::{Report, RunSummary};
 use crate::verdict::final_state::{FinalState, Reader};
 use crate::verdict::recovery::idle_producers;
-use crate::verdict::{BrokerVerdict, ProgramRun, check_broker, check_program, moment};
+use crate::verdict::{BrokerVerdict, ProgramRun, account_notes, check_broker, check_program, moment};
 
 /// Commands may still take effect this long after their client has gone.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ impl Run<'_> {
         let healed =
             is_own_load.then(|| Healed { at_ns: settled.healed_ns, budget_ns: nanoseconds(REPLY_TIMEOUT) });
         let (mut broker, history) = check_broker(&recording, &state, observed_ns, healed)?;
-        broker.problems = std::mem::take(&mut self.problems);
+        broker.problems.append(&mut self.problems);
         if is_own_load {
             // The workload is made for the oracle, so a check that it cannot finish needs investigating.
             broker.problems.extend_from_slice(&broker.oracle.undecided);
@@ -66,6 +66,7 @@ impl Run<'_> {
         if let Some(reason) = invalid {
             bail!(reason);
         }
+        self.notes.extend(account_notes(&state).filter(|_| has_program));
         self.add_notes(&recording, kept.as_deref());
         let summary = RunSummary {
             command: self.command_line(),

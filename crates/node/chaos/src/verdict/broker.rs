@@ -105,7 +105,21 @@ pub fn check_broker(
     let mut oracle =
         check_except(&history, Some(&observation), is_excepted).context("cannot check the recording")?;
     oracle.add(found);
-    Ok((BrokerVerdict { oracle, problems: Vec::new(), not_checked, queues: None }, history))
+    Ok((BrokerVerdict { oracle, problems: unbalanced(state), not_checked, queues: None }, history))
+}
+
+fn unbalanced(state: &FinalState) -> Vec<String> {
+    let wrong = state.accounts.iter().filter(|(_, it)| {
+        [it.acknowledged, it.open, it.dead_lettered, it.discarded, it.lost]
+            .into_iter()
+            .fold(0, u64::wrapping_add)
+            != it.offered
+    });
+    wrong
+        .map(|((stream, group), account)| {
+            format!("the account of group {group} of {stream} does not balance: {account:?}")
+        })
+        .collect()
 }
 
 fn final_stream(
@@ -271,7 +285,6 @@ mod tests {
             ("XCFGSET s DELAY-FIELD due", delayed, "2-0 b"),
             ("XGROUP SETPOLICY t g ACKWAIT 100 DEADLETTER s", "XLEN s => :1", "1-0 a"),
             ("XDEFAULT SET t ACKWAIT 100 DEADLETTER s", "XLEN t => :0; XLEN s => :1", "1-0 a"),
-            ("XGROUP REDRIVE s g", "XADD s * f a => 1-0; XDEL s 1-0 => :1", "2-0 a"),
         ] {
             assert!(!verdict(script, last).has_passed(), "without {policy}");
             let verdict = verdict(&format!("{policy} => +OK; {script}"), last);
@@ -284,6 +297,7 @@ mod tests {
         use Invariant::*;
         for (script, last, expected) in [
             ("XADD s * f v => 1-0; XADD s * f v => 2-0", "1-0 v", AcknowledgedPresent),
+            ("XGROUP REDRIVE s g => :1; XADD s * f a => 1-0; XDEL s 1-0 => :1", "2-0 a", OnlyAttempted),
             ("XADD s * f v => !1-0", "", AcknowledgedPresent),
             ("XGROUP SETPOLICY s g ACKWAIT 100 => +OK; XADD s * f v => 1-0", "", AcknowledgedPresent),
             ("XCFGSET s RETAIN-AGE 1 => +OK; XADD s * f v => 1-0", "1-0 damaged", OnlyAttempted),
@@ -311,6 +325,15 @@ mod tests {
             let found: Vec<_> =
                 verdict.oracle.violations.iter().map(|violation| violation.invariant).collect();
             assert!(found.contains(&expected) && !verdict.has_passed(), "{script}: {}", verdict.oracle);
+        }
+    }
+
+    #[test]
+    fn an_account_must_balance() {
+        let mut state = FinalState::default();
+        for (offered, problems) in [(0, 0), (1, 1)] {
+            state.accounts.entry(("s".to_owned(), "g".to_owned())).or_default().offered = offered;
+            assert_eq!(unbalanced(&state).len(), problems);
         }
     }
 

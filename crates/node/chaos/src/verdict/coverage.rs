@@ -25,7 +25,6 @@ static RETENTION: Note = throughout(Effect::Removal(Operation::Xtrim {
 static RETENTION_IN_GROUPS: Note = throughout(Effect::GroupChange("retention by XCFGSET"));
 static DELAYS: Note = throughout(Effect::EntryChange("delayed entries"));
 static LETTERS: Note = throughout(Effect::EntryChange("dead letters"));
-static REDRIVE: Note = throughout(Effect::EntryChange("XGROUP REDRIVE of removed entries"));
 
 const fn throughout(effect: Effect) -> Note {
     Note { sent_ns: 0, applied_by_ns: u64::MAX, effect }
@@ -87,7 +86,7 @@ pub fn generations<'a>(
         let number_at = |ns: u64| deletions.partition_point(|deletion| deletion.sent_ns <= ns);
         let automation =
             recording.streams.get(stream).and_then(|key| policies.remove(key)).unwrap_or_default();
-        let standing = policy_notes(&automation, &notes);
+        let standing = policy_notes(&automation);
         let unchecked = unchecked(&records, &[&notes[..], &standing].concat(), &deletions, observed_ns);
         let mut own_notes: BTreeMap<usize, Vec<&Note>> = BTreeMap::new();
         notes.iter().for_each(|note| own_notes.entry(number_at(note.sent_ns)).or_default().push(note));
@@ -110,16 +109,13 @@ pub fn generations<'a>(
     generations
 }
 
-fn policy_notes<'a>(automation: &Automation, notes: &[&Note]) -> Vec<&'a Note> {
-    let is_removal = |note: &&Note| matches!(note.effect, Effect::Removal(_) | Effect::Deletion);
+fn policy_notes<'a>(automation: &Automation) -> Vec<&'a Note> {
     let all = [
         (automation.has_group_policy(), &REDELIVERY),
         (automation.removes, &RETENTION),
         (automation.removes, &RETENTION_IN_GROUPS),
         (automation.delays, &DELAYS),
         (automation.gets_letters, &LETTERS),
-        // The entry of a letter is added again only if the original is gone.
-        (automation.is_redriven && (automation.removes || notes.iter().any(is_removal)), &REDRIVE),
     ];
     all.into_iter().filter_map(|(applies, note)| applies.then_some(note)).collect()
 }

@@ -77,6 +77,12 @@ pub fn keep_pending_entries() -> Cure {
     cure("A worker loop", text, None)
 }
 
+pub fn keep_jobs(stream: &str) -> Cure {
+    let text = "Trimming or retention removed jobs that were not finished. Keep more entries, or let XADD fail when the stream is full. \
+                A group with DEADLETTER keeps the jobs that it has received. With RETAIN-ACKED 0, create the first group at 0.";
+    cure("A worker loop", text, format!("XCFGSET {stream} FULL-ERROR 1"))
+}
+
 pub fn keep_position() -> Cure {
     let text = "The program moved the group past these entries. After a reconnect, keep the group as it is: create it only if it is \
                 missing, ignore BUSYGROUP, and do not send XGROUP SETID.";

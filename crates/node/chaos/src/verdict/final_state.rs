@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use rivermark_commands::outcome::Account;
 use rivermark_oracle::observation::{Drained, FinalGroup, FinalPending, FinalStream};
 use rivermark_oracle::operation::Entry;
 use rivermark_resp::Reply as Wire;
@@ -30,6 +31,10 @@ pub struct IdempotenceWindow {
 pub struct FinalState {
     pub streams: BTreeMap<String, FinalStream>,
     pub windows: BTreeMap<String, IdempotenceWindow>,
+    /// By stream and group.
+    pub accounts: BTreeMap<(String, String), Account>,
+    /// What each stream's retention has removed unfinished.
+    pub lost: BTreeMap<String, u64>,
 }
 
 /// The progress of a group.
@@ -38,6 +43,10 @@ pub struct GroupState {
     pub last_delivered: EntryId,
     /// One page of them.
     pub oldest_pending: Vec<EntryId>,
+}
+
+fn number(reply: &Wire, name: &str) -> Option<u64> {
+    if let Wire::Integer(number) = field(reply, name)? { Some(number.cast_unsigned()) } else { None }
 }
 
 pub struct Reader(Connection);
@@ -53,11 +62,15 @@ impl Reader {
             let mut last = FinalStream::default();
             for (group, last_delivered) in self.cursors(key).await? {
                 let pending = self.pending(key, &group, usize::MAX).await?;
+                let account = self.account(key, &group).await?;
+                state.accounts.extend(account.map(|account| ((stream.clone(), name(&group)), account)));
                 last.groups
                     .insert(name(&group), FinalGroup { last_delivered, drained: Drained::No, pending });
             }
             last.entries = self.entries(key).await?;
             state.streams.insert(stream.clone(), last);
+            let policy = self.ask(&[b"XINFO", b"POLICY", key.name()]).await?;
+            state.lost.extend(number(&policy, "lost").map(|lost| (stream.clone(), lost)));
             let info = self.ask(&[b"XINFO", b"STREAM", key.name()]).await?;
             if let (Some(Wire::Integer(seconds)), Some(Wire::Integer(ids))) =
                 (field(&info, "idmp-duration"), field(&info, "idmp-maxsize"))
@@ -79,6 +92,22 @@ impl Reader {
             groups.push(GroupState { name: name(&group), last_delivered, oldest_pending });
         }
         Ok(groups)
+    }
+
+    /// `None` if the group is gone.
+    async fn account(&mut self, key: &StreamKey, group: &[u8]) -> Result<Option<Account>> {
+        let reply = self.ask(&[b"XINFO", b"POLICY", key.name(), group, b"ACCOUNT"]).await?;
+        let read = || {
+            Some(Account {
+                offered: number(&reply, "offered")?,
+                acknowledged: number(&reply, "acknowledged")?,
+                open: number(&reply, "open")?,
+                dead_lettered: number(&reply, "dead-lettered")?,
+                discarded: number(&reply, "discarded")?,
+                lost: number(&reply, "lost")?,
+            })
+        };
+        Ok(read())
     }
 
     /// Selects the stream's database, and returns its groups.

@@ -1,5 +1,6 @@
 //! The verdict on the program: what the faults made it lose, duplicate or leave undone.
 
+mod accounts;
 mod consumers;
 mod producers;
 mod readers;
@@ -10,6 +11,7 @@ use rivermark_output::human::count;
 use rivermark_types::EntryId;
 use serde::Serialize;
 
+pub use self::accounts::account_notes;
 use super::Impact;
 use super::coverage::generations;
 use super::cures::{self, Cure};
@@ -30,6 +32,7 @@ pub enum FindingKind {
     IdempotentIdReused,
     NeverAcknowledged,
     NeverReceived,
+    Lost,
     ProducerNeverCameBack,
     ConsumerNeverCameBack,
     Stalled,
@@ -99,7 +102,14 @@ pub fn check_program(recording: &Recording, state: &FinalState, run: &ProgramRun
             findings.extend(producers::never_written(recording, &generation, &attribution, run));
             findings.extend(producers::reused_ids(recording, &generation, &attribution));
             findings.extend(consumers::never_acknowledged(recording, &generation, run));
-            findings.extend(readers::never_received(&generation, &attribution, run));
+            let missed = readers::never_received(&generation, &attribution, run);
+            findings.extend(accounts::lost(
+                recording,
+                &generation,
+                state,
+                missed.iter().map(|finding| finding.count as u64).sum(),
+            ));
+            findings.extend(missed);
         }
     }
     findings.extend(producers::missing(recording, run));

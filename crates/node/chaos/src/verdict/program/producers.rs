@@ -18,11 +18,7 @@ pub fn written_twice(
     let (field, stream) = (recording.unique_field.as_deref(), generation.stream);
     // By the value of the unique field, or else by the digest.
     let mut copies: BTreeMap<Result<&String, &str>, Vec<(EntryId, &Attempt<'_>)>> = BTreeMap::new();
-    // An entry that no reply explains may be a copy that REDRIVE has added.
-    let may_have_copies = generation.automation.is_redriven && generation.unchecked.is_some();
-    let is_own = |writer: &Attempt<'_>| {
-        writer.record.exchange.origin == Origin::Program && (writer.id.is_some() || !may_have_copies)
-    };
+    let is_own = |writer: &Attempt<'_>| writer.record.exchange.origin == Origin::Program;
     for (id, writer) in attribution.writers.iter().filter(|(_, writer)| is_own(writer)) {
         let event = recording.unique_values.get(writer.digest).ok_or(writer.digest);
         copies.entry(event).or_default().push((*id, writer));

@@ -253,11 +253,20 @@ fn a_worker_under_a_policy_need_not_claim() {
 }
 
 #[test]
-fn an_entry_that_is_redriven_was_not_written_twice() {
-    let add = "XCFGSET s RETAIN-ACKED 0 => +OK; XADD s IDMP p 1 * f a => ?; XADD s IDMP p 1 * f a => 1-0";
-    for (last, expected) in
-        [("XGROUP REDRIVE s g => :1", None), ("PING => +PONG", Some((WrittenTwice, "1-0, 2-0")))]
+fn a_redrive_explains_no_second_entry() {
+    let script = "XCFGSET s RETAIN-ACKED 0 => +OK; XADD s IDMP p 1 * f a => ?; XADD s IDMP p 1 * f a => 1-0; XGROUP REDRIVE s g => :1";
+    assert_finds(&findings(Some("f"), script, "2-0 a", ""), Some((WrittenTwice, "1-0, 2-0")), script);
+}
+
+#[test]
+fn a_loss_that_only_an_account_shows_is_a_finding() {
+    let script = "XADD s * f a => 1-0";
+    for (of_group, of_stream, expected) in
+        [(0, 0, None), (50, 0, Some((Lost, "+ 50 lost"))), (0, 1, Some((Lost, "1 job was")))]
     {
-        assert_finds(&findings(Some("f"), &format!("{add}; {last}"), "2-0 a", ""), expected, last);
+        let mut state = final_state("1-0 a", "1-0 a");
+        state.accounts.entry(("s".to_owned(), "g".to_owned())).or_default().lost = of_group;
+        state.lost.insert("s".to_owned(), of_stream);
+        assert_finds(&check_program(&record(None, script), &state, &ProgramRun::default()), expected, script);
     }
 }
