@@ -1,9 +1,10 @@
 //! Losses and dead letters in a group's row, the count of dead letters, and what retention would remove.
 
 use bytes::Bytes;
-use rivermark_commands::NoBlobs;
 use rivermark_commands::codec::WireValue;
-use rivermark_types::{DatabaseIndex, EntryId, ShardId, StreamKey, UnixMillis, versions};
+use rivermark_commands::command::ClusterInfo;
+use rivermark_commands::{Command, NoBlobs, PartBuilder};
+use rivermark_types::{DatabaseIndex, EntryId, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
 
 use super::policies::{change, peek};
 use super::{MINUTE, Replica};
@@ -20,7 +21,11 @@ const TRIMMED_RETRIES: &str = "XNACK s g FAIL IDS 2 1 2; XTRIM s MAXLEN 0";
 
 fn with_accounts(commands: &str) -> Replica {
     let mut replica = Replica::with("");
-    replica.upgrade_to(versions::ACCOUNTS).run(commands);
+    // A dead letter needs to know the shard of its stream.
+    let owners = vec![(Slot::new(0).expect("a slot"), ShardId::new(1))];
+    let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+    part.push(&Command::ClusterInfo(Box::new(ClusterInfo { epoch: 1, owners, defaults: Vec::new() })));
+    replica.commit(part).upgrade_to(versions::ACCOUNTS).run(commands);
     replica
 }
 
