@@ -42,7 +42,7 @@ impl Auditor {
     /// Those with odd numbers also restore their stream, and those from 2 on import it.
     pub fn new(options: &QueueOptions<'_>, number: u32) -> Self {
         let prefixes = [number, number + 1].map(|tag| format!("{}audit-{number}", (options.prefix)(tag)));
-        let dead = prefixes.clone().map(|prefix| format!("{prefix}:dead"));
+        let dead = [0, 1].map(|index| format!("{}:dead-{index}", prefixes[index]));
         let key = format!("{}:0", prefixes[0]);
         Self {
             audit: Rc::new(RefCell::new(Audit { keys: vec![key.clone()], ..Audit::default() })),
