@@ -52,6 +52,8 @@ fn wrong_account(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Op
     let (offered, open) =
         (added + last.dead_lettered.saturating_sub(last.letters.len() as u64), last.pending.len() as u64);
     let lost_max = match () {
+        // Version 8 does not record that a pending entry was deleted, so it ends as lost.
+        () if stream.queue.is_upgraded => last.missed + last.lost,
         () if !stream.trims_unfinished() => 0,
         () if group.keeps_trimmed() => last.missed,
         () => last.missed + last.lost,
