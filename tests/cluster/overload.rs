@@ -197,3 +197,20 @@ fn replies_stay_in_order_after_offloaded_transactions() {
         assert_eq!(replies.next(), Some(Reply::Integer(length)));
     }
 }
+
+#[test]
+fn pipelines_of_claims_and_of_known_replies_wait_for_their_client() {
+    let cluster = Cluster::start(1, 1);
+    let mut connection = cluster.connect(0);
+    add(&mut connection, "a", 1, MIB);
+    expect(&mut connection, &["XGROUP", "CREATE", "a", "g", "0"]);
+    expect(&mut connection, &["XREADGROUP", "GROUP", "g", "c", "STREAMS", "a", ">"]);
+    for (line, count) in
+        [("XAUTOCLAIM a g c 0 0", 400), ("XREADGROUP GROUP g c COUNT 1 STREAMS a 0", 400), ("COMMAND", 2000)]
+    {
+        let (before, mut silent) = (resident_mib(cluster.pid(0)), cluster.connect(0));
+        silent.send(format!("{line}\r\n").repeat(count).as_bytes()).expect("sent");
+        cluster.wait_until("the client has replies", |_| silent.stream().peek(&mut [0]).is_ok());
+        assert!(resident_mib(cluster.pid(0)) < before + 128, "{line}");
+    }
+}

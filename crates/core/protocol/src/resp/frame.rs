@@ -59,4 +59,15 @@ impl Frame {
     pub fn fields(fields: impl IntoIterator<Item = (&'static str, Frame)>) -> Self {
         Self::Map(fields.into_iter().map(|(name, value)| (Self::literal(name), value)).collect())
     }
+
+    /// About how much it takes besides its own size.
+    pub fn memory_bytes(&self) -> usize {
+        let whole = |frame: &Self| size_of::<Self>() + frame.memory_bytes();
+        match self {
+            Self::Bulk(bytes) | Self::Verbatim(bytes) => bytes.len(),
+            Self::Array(items) | Self::Set(items) | Self::Push(items) => items.iter().map(whole).sum(),
+            Self::Map(pairs) => pairs.iter().map(|(name, value)| whole(name) + whole(value)).sum(),
+            _ => 0,
+        }
+    }
 }

@@ -59,6 +59,8 @@ pub enum Event {
     Input,
     /// This many bytes of the input were decoded.
     Decoded(usize),
+    /// A request has been collected whose reply takes about this much memory until it is written.
+    Promised(usize),
     /// The input holds no complete request.
     NeedsInput,
     /// The client will send nothing more.
@@ -140,6 +142,8 @@ pub struct Pipeline {
     /// write.
     last_request: u64,
     skipped_below: u64,
+    /// The sum of [`Event::Promised`] since all requests were last answered.
+    promised: usize,
     /// A request that was dispatched and must wait.
     held: Option<Kind>,
     gate: Gate,
@@ -164,6 +168,7 @@ impl Pipeline {
             answered: 0,
             last_request: 0,
             skipped_below: 0,
+            promised: 0,
             held: None,
             gate: Gate::Open,
             read_pace: ReadPace::default(),
@@ -181,6 +186,7 @@ impl Pipeline {
             Event::Decoded(bytes) => {
                 (self.last_request, self.decoded) = (self.decoded, self.decoded + bytes as u64)
             }
+            Event::Promised(bytes) => self.promised += bytes,
             Event::NeedsInput => self.needs_input = true,
             // Its last requests may have arrived together with the end of the input.
             Event::InputClosed => (self.is_input_closed, self.needs_input) = (true, false),
@@ -278,7 +284,7 @@ impl Pipeline {
     fn takes_requests(&self, unsent: usize) -> bool {
         let is_full = self.requests_in_flight + self.collected >= self.requests_at_once()
             || (self.decoded - self.answered >= CONNECTION_BYTES_IN_FLIGHT_MAX as u64 && !self.is_idle())
-            || unsent >= CONNECTION_OUTPUT_BYTES_MAX;
+            || unsent.max(self.promised) >= CONNECTION_OUTPUT_BYTES_MAX;
         !self.needs_input && !is_full && self.running != Kind::Exclusive && self.close_mode == CloseMode::No
     }
 
@@ -330,6 +336,9 @@ impl Pipeline {
         }
         if self.in_flight == 0 {
             self.running = Kind::Known;
+        }
+        if self.in_flight == 0 && self.collected == 0 {
+            self.promised = 0;
         }
     }
 }

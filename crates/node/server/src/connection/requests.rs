@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use futures_util::{FutureExt, StreamExt};
+use rivermark_commands::Command;
+use rivermark_commands::command::{ClaimReply, GroupReadFrom, XAutoClaim, XClaim};
 use rivermark_protocol::{Authentication, Frame, ReplyError};
 use rivermark_shards::Origin;
-use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
+use rivermark_types::limits::{CONNECTION_OUTPUT_BYTES_MAX, LIGHT_ANSWERS_BYTES_MAX};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -17,6 +19,9 @@ use crate::connection::run::{FinishedRun, PendingReply, Source, Work};
 use crate::execute::dispatch::dispatch;
 use crate::execute::exclusive::{FinishedTask, TaskResult, perform};
 use crate::execute::task::{DispatchedRequest, Next, ReplyContext, Task};
+
+/// The size of a reply to a write is not known beforehand. This keeps 16 of those in flight that can repeat the same entries.
+const REDELIVERY_BYTES: usize = CONNECTION_OUTPUT_BYTES_MAX / 16;
 
 impl Connection {
     /// Decodes and dispatches the next request.
@@ -76,10 +81,14 @@ impl Connection {
         let DispatchedRequest { context, next, topology } = dispatched;
         match next {
             Next::Reply(frame) => {
+                self.pipeline.observe(Event::Promised(frame.memory_bytes()));
                 self.run.replies.push(PendingReply { context, source: Source::Frame(frame) })
             }
             Next::Propose(shard, command) => {
                 let Kind::Propose(footprint) = kind else { unreachable!("it is a write") };
+                if redelivers(&command) {
+                    self.pipeline.observe(Event::Promised(REDELIVERY_BYTES));
+                }
                 let source = self.run.propose(&self.origin, topology, shard, &command, footprint);
                 self.run.replies.push(PendingReply { context, source });
             }
@@ -205,6 +214,14 @@ impl Connection {
             Completion::Run(run, reserved)
         }));
     }
+}
+
+fn redelivers(command: &Command) -> bool {
+    if let Command::XReadGroup(read) = command {
+        return read.claim_min_idle_ms == Some(0)
+            || read.streams.iter().any(|(_, from)| *from != GroupReadFrom::New);
+    }
+    matches!(command, Command::XClaim(XClaim { reply, .. }) | Command::XAutoClaim(XAutoClaim { reply, .. }) if *reply == ClaimReply::Entries)
 }
 
 fn kind(DispatchedRequest { next, topology, .. }: &DispatchedRequest) -> Kind {

@@ -141,7 +141,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "client|no-evict",
-        "CLIENT LIST shows it, but it has no other effect: connections are never closed for lack of memory.",
+        "It exempts the connection from `maxmemory-clients`, which counts only unread replies.",
     ),
     (
         "client|no-touch",
