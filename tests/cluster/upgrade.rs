@@ -597,6 +597,12 @@ fn stay_at_version_8(old: &Path) {
     for line in ["XGROUP CREATE s g 0 MKSTREAM", "XGROUP SETPOLICY s g ACKWAIT 100", "WATCH s", "COPY s t"] {
         ok(&mut cluster.connect(0), line);
     }
+    for refused in
+        ["XCFGSET missing FULL-ERROR 1", "XNACK s missing FAIL IDS 1 1 DELAY 1", "XINFO POLICY s g ACCOUNT"]
+    {
+        let words: Vec<_> = refused.split(' ').collect();
+        assert!(cluster.connect(0).command(&words).expect("a reply").is_error(), "{refused}");
+    }
     wait_for_version(&cluster, 8);
     assert!(has_hint());
     expect_success(&cluster.operate(&["finish-upgrade"]));

@@ -125,7 +125,7 @@ async fn copy(
 /// Proposes a command once the cluster has the version that it needs.
 pub async fn write(node: &Node, command: Command) -> Result<Outcome, ReplyError> {
     let needed = upgrade::needed_by(&command);
-    if let Some(refusal) = queue::refusal_of_first_policy(node, &command).await? {
+    if let Some(refusal) = queue::refusal_before_upgrade(node, &command).await? {
         return Ok(Outcome::Rejected(refusal));
     } else if needed > versions::FIRST {
         upgrade::prepare(node, Need::Required(needed), command.keys().cloned().collect()).await?;

@@ -6,7 +6,7 @@ mod redrive;
 use std::sync::Arc;
 
 use rivermark_cluster::{Command as ClusterCommand, Rejection, Topology};
-use rivermark_commands::command::QueueCommand;
+use rivermark_commands::command::{GroupRef, QueueCommand, XNack};
 use rivermark_commands::query::GroupsExist;
 use rivermark_commands::{Command, Outcome, Query, Rejection as Refusal};
 use rivermark_protocol::commands::parsed::QueueRequest;
@@ -21,13 +21,24 @@ use crate::cluster::settings::cluster_info;
 use crate::execute::config_command::as_partly_applied;
 use crate::node::{Node, upgrade};
 
-/// Why the shard would refuse the cluster's first policy. Such a command must not end the option to downgrade.
-pub async fn refusal_of_first_policy(node: &Node, command: &Command) -> Result<Option<Refusal>, ReplyError> {
-    let Command::Queue(command) = command else { return Ok(None) };
-    if matches!(**command, QueueCommand::SetImporting { is_importing: true, .. })
-        || node.shards.version() >= versions::QUEUES
-        || current_topology(node).await?.version() >= versions::QUEUES
+/// Why the shard would refuse a command about policies that needs a later version. It must not end the option to downgrade then.
+pub async fn refusal_before_upgrade(node: &Node, command: &Command) -> Result<Option<Refusal>, ReplyError> {
+    let needed = command.version();
+    if needed < versions::QUEUES
+        || node.shards.version() >= needed
+        || current_topology(node).await?.version() >= needed
     {
+        return Ok(None);
+    }
+    if let Command::XNack(XNack { target: GroupRef { key, group }, .. }) = command {
+        let has_queues = node.shards.version() >= versions::QUEUES;
+        let info = Query::XInfoPolicy(key.clone(), Some(group.clone()));
+        let has_policy = has_queues
+            && matches!(node.shards.query(info).await?, Outcome::GroupPolicy(it) if it.policy.ack_wait_ms > 0);
+        return Ok((!has_policy).then_some(Refusal::NackNeedsPolicy));
+    }
+    let Command::Queue(command) = command else { return Ok(None) };
+    if matches!(**command, QueueCommand::SetImporting { is_importing: true, .. }) {
         return Ok(None);
     }
     let keys = vec![command.key().clone()];

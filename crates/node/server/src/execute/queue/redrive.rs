@@ -149,6 +149,9 @@ impl Redrive<'_> {
     }
 
     async fn take(&mut self, ids: Vec<EntryId>) -> Result<(), ReplyError> {
+        if policy_of(self.shards, self.source).await?.policy.ack_wait_ms == 0 {
+            return Err(ReplyError::NoDeadLetter);
+        }
         let (key, target) = (self.letters.clone(), self.source.clone());
         let take = match origins_if_accepting(self.shards, self.source).await? {
             Some(origins) => QueueCommand::Redrive { key, target, origins, ids },
