@@ -177,3 +177,36 @@ fn assert_a_group_is_refused_after_a_restart(cluster: &mut Cluster, stream: &Str
     let reply = run(&mut cluster.connect(1), &format!("XREADGROUP GROUP late c STREAMS {} >", stream.key));
     assert!(format!("{reply:?}").contains("are damaged on every replica"), "{reply:?}");
 }
+
+#[test]
+fn a_trim_that_is_the_first_to_meet_damaged_jobs_loses_only_those() {
+    let mut cluster = start(MIB);
+    let removals =
+        [("a", "XTRIM a MINID 1000"), ("b", "XADD b MAXLEN ~ 10 * f v"), ("c", "XCFGSET c RETAIN-BYTES 1")];
+    let streams = removals.map(|(key, _)| {
+        let (mut stream, mut connection) = (Stream::new(key), cluster.connect(0));
+        stream.add(&cluster, 1200);
+        ok(&mut connection, &format!("XGROUP CREATE {key} g $"));
+        ok(&mut connection, &format!("XGROUP SETPOLICY {key} g ACKWAIT 1d DEADLETTER dead"));
+        ok(&mut connection, &format!("XNACK {key} g FAIL IDS 2 200 {LOST} FORCE DELAY 1d"));
+        stream
+    });
+    stop(&mut cluster);
+    streams.iter().for_each(|stream| (0..NODES).for_each(|node| flip(&cluster, node, stream, LOST)));
+    cluster.restart_all();
+    let mut connection = cluster.connect(0);
+    removals.iter().for_each(|(_, removal)| drop(ok(&mut connection, removal)));
+    // Retention rests while a stream has damaged entries.
+    wait_for_suspension(&cluster, &streams[2], true);
+    ok(&mut connection, "XTRIM c MINID 1000");
+    cluster.wait_until("the intact jobs are dead letters", |_| {
+        ok(&mut connection, "XLEN dead") == Reply::Integer(3)
+    });
+    for (key, _) in removals {
+        assert_eq!(
+            ok(&mut connection, &format!("XINFO POLICY {key} g ACCOUNT")).items().last(),
+            Some(&Reply::Integer(1))
+        );
+    }
+    cluster.wait_until_healthy();
+}

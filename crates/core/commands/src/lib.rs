@@ -32,7 +32,7 @@ pub use outcome::{Outcome, Rejection};
 pub use query::Query;
 pub use request_keys::{Reach, RequestKeys};
 pub use state_machine::{
-    Answer, Applied, ApplyError, Attempt, DeferredDrop, Image, ImageLookup, MachineKind, Pieces, SlotImage,
-    StateMachine,
+    Answer, Applied, ApplyError, Attempt, DeferredDrop, Image, ImageLookup, MachineKind, Pieces, Preflight,
+    SlotImage, StateMachine,
 };
 pub use tally::Tally;

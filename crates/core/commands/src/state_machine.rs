@@ -9,8 +9,8 @@ use std::{fmt, io};
 use bytes::Bytes;
 use rivermark_types::{BlobId, BlobRef, Roots, ShardId, StreamKey, UnixMillis};
 
-use crate::batch::PartOutcome;
-use crate::blobs::{BlobLocation, Blobs, Footprint, FreshBlob, MissingBlob};
+use crate::batch::{Part, PartOutcome};
+use crate::blobs::{BlobLocation, BlobResult, Blobs, Footprint, FreshBlob, MissingBlob};
 use crate::codec::DecodeError;
 use crate::effect::Effect;
 use crate::tally::Tally;
@@ -30,6 +30,12 @@ pub trait StateMachine: Any + Send + Sync {
     /// Those of [`Self::apply_payload`].
     fn apply_if_light(&mut self, payload: &Bytes, blobs: &dyn Blobs) -> Result<Attempt, ApplyError> {
         self.apply_payload(payload, blobs).map(|applied| Attempt::Applied { applied, steps: 1 })
+    }
+
+    /// What a leader must read before it proposes a payload, unless all of that is in memory. At most `in_flight` commands that the
+    /// machine has not applied precede the payload.
+    fn preflight(&self, _payload: &Bytes, _in_flight: u64, _blobs: &dyn Blobs) -> Option<Box<dyn Preflight>> {
+        None
     }
 
     /// Applies the blank log entry with which a leader begins its term.
@@ -220,4 +226,19 @@ pub struct MachineKind {
     pub restore: fn(&mut Pieces<'_>) -> io::Result<Box<dyn StateMachine>>,
     /// The blocks that a section lists; `None` if the blob is no section.
     pub blocks_of: fn(&Bytes) -> Option<Vec<BlobRef>>,
+}
+
+/// Finds damaged blobs that a payload can do without, if the log says beforehand that they are damaged.
+pub trait Preflight: Send {
+    /// Continues to read.
+    ///
+    /// # Errors
+    /// A blob is missing.
+    fn read(&mut self, blobs: &dyn Blobs) -> BlobResult<()>;
+
+    /// No replica has the blob that the last read missed.
+    fn skip_damaged(&mut self);
+
+    /// The commands to propose first, if anything is damaged.
+    fn finish(&self) -> Option<Part>;
 }

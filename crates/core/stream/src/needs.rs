@@ -7,6 +7,7 @@
 pub(crate) mod demand;
 mod lost;
 mod policies;
+pub(crate) mod preflight;
 
 use std::collections::BTreeSet;
 

@@ -12,7 +12,7 @@ use crate::alarms::Alarm;
 use crate::keyspace::Keyspace;
 
 /// How many streams or groups a batch handles for each kind of alarm.
-const DUE_MAX: usize = 256;
+pub(crate) const DUE_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueueState {

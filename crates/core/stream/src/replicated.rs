@@ -7,13 +7,14 @@ use bytes::Bytes;
 use rivermark_commands::command::Settings;
 use rivermark_commands::{
     Answer, Applied, ApplyError, Attempt, Batch, BlobLocation, Blobs, DeferredDrop, Footprint, FreshBlob,
-    Image, ImageLookup, MachineKind, Pieces, SlotImage, StateMachine,
+    Image, ImageLookup, MachineKind, Pieces, Preflight, SlotImage, StateMachine,
 };
 use rivermark_types::limits::SECTION_BLOCKS_MAX;
 use rivermark_types::{BlobId, BlobRef, Roots, StreamKey, UnixMillis};
 
 use crate::machine::decoded::DecodedBatch;
 use crate::machine::{self, LightAttempt, Machine};
+use crate::needs::preflight::JobCheck;
 use crate::snapshot::{Snapshot, SnapshotRestore};
 use crate::stream::section::blocks_of;
 
@@ -54,6 +55,10 @@ impl StateMachine for Machine {
 
     fn begin_term(&mut self) {
         self.queues.begin_term(&self.keyspace);
+    }
+
+    fn preflight(&self, payload: &Bytes, in_flight: u64, blobs: &dyn Blobs) -> Option<Box<dyn Preflight>> {
+        Some(Box::new(JobCheck::of(self, payload, in_flight, blobs)?))
     }
 
     fn fork(&self) -> Box<dyn StateMachine> {

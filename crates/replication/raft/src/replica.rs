@@ -186,6 +186,8 @@ impl Replica {
             stamps: Arc::clone(&self.stamps),
             leadership: self.leadership.clone(),
             ticker: context.ticker,
+            history: Arc::clone(&self.history),
+            latest_counts: Default::default(),
             plan: Plan::new(context.timing.election_max() * 2),
             stopping: stopping(),
         };

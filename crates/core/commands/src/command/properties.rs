@@ -51,6 +51,7 @@ pub enum Fence {
 }
 
 /// How a router splits a command that may touch very many entries.
+#[expect(clippy::large_enum_variant, reason = "it is only returned, and a box would cost an allocation")]
 pub enum Slicing<'a> {
     Whole,
     Claim(&'a XAutoClaim),

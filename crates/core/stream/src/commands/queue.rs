@@ -43,7 +43,8 @@ table! {
             Ok(set_group_policy(change, target, options).unwrap_or_else(Outcome::Rejected)),
             cost::of_all_pending(view, &target.key), demands.is_unknown = true;
         QueueCommand::SetStreamPolicy { idempotence, change: options } =>
-            Ok(set_stream_policy(change, idempotence, options)), 1, demands.is_unknown = true;
+            Ok(set_stream_policy(change, idempotence, options)), 1,
+            { demands.is_unknown = true; demands.on(&idempotence.key).runs_retention = true };
         QueueCommand::ConnectionClosed { target, connection } =>
             { shorten_leases(change, target, *connection); Ok(Outcome::Done) }, cost::of_consumer(view, target), ();
         QueueCommand::AddLetter { key, letter, .. } =>

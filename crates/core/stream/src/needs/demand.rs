@@ -47,6 +47,7 @@ pub(crate) struct Demand<'a> {
     /// A group or a consumer is created or removed, or a cursor is set.
     pub changes_groups: bool,
     pub reads_everything: bool,
+    pub runs_retention: bool,
 }
 
 pub(crate) enum PendingRead<'a> {

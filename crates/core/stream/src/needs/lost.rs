@@ -29,7 +29,6 @@ const IN_FLIGHT_MAX: u64 = (BATCHES_IN_FLIGHT_MAX * BATCH_COMMANDS_MAX) as u64;
 impl Machine {
     /// The commands that tell groups which of their jobs a trim must not try to copy, unless the log has recorded that already.
     pub fn unrecorded_damage(&self, lost: &[BlobLocation]) -> Option<Part> {
-        let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
         let missing = lost.chunk_by(|one, next| one.key == next.key).filter_map(|same| {
             let (key, ranges): (_, Vec<_>) =
                 (&same[0].key, same.iter().map(|lost| (lost.first, lost.last)).collect());
@@ -37,8 +36,7 @@ impl Machine {
             let is_missing = stream.policy.as_ref().is_none_or(|state| state.damaged != ranges);
             is_missing.then(|| QueueCommand::SetDamaged { key: key.clone(), ranges })
         });
-        missing.take(BATCH_COMMANDS_MAX).for_each(|command| part.push(&command.into()));
-        Some(part.finish()).filter(|part| part.count > 0)
+        record_of_damage(missing)
     }
 
     /// The part with [`Command::Refused`] in place of each command, or step of a transaction, that may need lost entries.
@@ -58,6 +56,12 @@ impl Machine {
         }
         screened.finish()
     }
+}
+
+pub(super) fn record_of_damage(commands: impl Iterator<Item = QueueCommand>) -> Option<Part> {
+    let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+    commands.take(BATCH_COMMANDS_MAX).for_each(|command| part.push(&command.into()));
+    Some(part.finish()).filter(|part| part.count > 0)
 }
 
 struct Screen<'a> {

@@ -206,7 +206,11 @@ fn decide(
     let is_dead_letter = dead_letter::own_count(fields()).is_some() && !stream.is_forged(id);
     // Before accounts, a dead letter that fails in turn keeps its origin.
     let keeps_origin = is_dead_letter && group.account.is_none() && !dead_letter::has_error(fields());
-    let letter = if keeps_origin { Fields::from_pairs(fields()) } else { failure.letter(&pairs) };
+    let mut letter = if keeps_origin { Fields::from_pairs(fields()) } else { failure.letter(&pairs) };
+    // The job matters more than the text of its error.
+    if failure.error.is_some() && !fits(source, &to, &letter) {
+        letter = Failure { error: None, ..failure }.letter(&pairs);
+    }
     let has_been_there = match group.account {
         Some(_) => is_dead_letter && fields().any(|pair| pair == (dead_letter::STREAM.as_bytes(), name)),
         None => dead_letter::value(letter.iter(), dead_letter::STREAM) == Some(name),

@@ -133,10 +133,7 @@ fn too_large(stream: &Stream, blobs: &dyn Blobs) -> BlobResult<Option<EntryId>> 
 
 /// How far one batch may trim, so that groups copy their jobs no faster than the timers turn them into dead letters.
 fn last_within_budget(stream: &Stream, budget: u64, blobs: &dyn Blobs) -> BlobResult<EntryId> {
-    let (first, keeping) = (stream.first_id(), stream.groups.values().filter(|group| group.keeps_trimmed()));
-    let Some(first_job) =
-        keeping.filter_map(|group| group.jobs_in_stream(&first, &EntryId::MAX).next()).min()
-    else {
+    let Some(first_job) = stream.first_job_to_copy(stream.first_id()) else {
         return Ok(EntryId::MAX);
     };
     let (last, left) = stream.oldest_bytes(budget * COPIED_BYTES_PER_STEP, blobs)?;

@@ -110,6 +110,12 @@ impl Stream {
         result
     }
 
+    /// The first job from an id on that a trim would copy.
+    pub fn first_job_to_copy(&self, from: EntryId) -> Option<EntryId> {
+        let keeping = self.groups.values().filter(|group| group.keeps_trimmed());
+        keeping.filter_map(|group| group.jobs_in_stream(&from, &EntryId::MAX).next()).min()
+    }
+
     /// Marks the pending entries that were trimmed before their groups began to own them.
     pub fn mark_trimmed_jobs(&mut self) {
         let Some(last) = self.entries.blocks.first_live().map_or(Some(EntryId::MAX), EntryId::predecessor)

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use rivermark_commands::{BlobLocation, BlobResult, Blobs, MissingBlob, StateMachine};
+use rivermark_commands::{BlobLocation, BlobResult, Blobs, MissingBlob, Part, StateMachine};
 use rivermark_history::{Pin, ShardHistory};
 use rivermark_types::BlobRef;
 use tokio::runtime::Handle;
@@ -137,6 +137,24 @@ impl ReplicaHistory {
         let repaired = self.stopping.run_until_cancelled(repairing).await.flatten();
         self.context.node.count_wait(since);
         repaired.ok_or_else(|| io::Error::other(MissingBlob(blob)))
+    }
+
+    pub(crate) fn needs_preflight(&self, payload: &Bytes, in_flight: u64) -> bool {
+        self.cell.read(|machine| machine.preflight(payload, in_flight, self).is_some())
+    }
+
+    /// See [`StateMachine::preflight`]. A blob that a silent replica may still have is not damaged: the log entry waits for it.
+    pub(crate) async fn preflight(self: &Arc<Self>, payload: &Bytes, in_flight: u64) -> Option<Part> {
+        let (check, blobs) = self.pinned(|machine| machine.preflight(payload, in_flight, &**self));
+        let mut check = check?;
+        loop {
+            match blobs.read(check, |check, blobs| check.read(blobs)).await {
+                Ok((check, ())) => return check.finish(),
+                Err(ReadColdError::Lost(interrupted, _)) => check = interrupted,
+                Err(ReadColdError::Unavailable) => return None,
+            }
+            check.skip_damaged();
+        }
     }
 
     /// Whether a log entry waits for a blob or a slot image.

@@ -1,10 +1,13 @@
 //! Executes the steps that [`crate::replica::propose::plan`] chooses.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use rivermark_commands::{BatchBuilder, PartBuilder};
+use rivermark_types::limits::BATCHES_IN_FLIGHT_MAX;
 use rivermark_types::{SessionId, ShardId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -12,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::ProposeError;
 use crate::replica::apply::Raft;
+use crate::replica::history::ReplicaHistory;
 use crate::replica::leadership::Leadership;
 use crate::replica::propose::plan::{Plan, Step};
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
@@ -36,6 +40,9 @@ pub(crate) struct Proposer {
     /// Determines when a leader sends heartbeats and checks the machine's deadlines.
     pub(crate) ticker: Ticker,
     pub(crate) plan: Plan,
+    pub(crate) history: Arc<ReplicaHistory>,
+    /// How many commands each of the latest batches had. All that are in flight are among them.
+    pub(crate) latest_counts: [u64; BATCHES_IN_FLIGHT_MAX],
     pub(crate) stopping: CancellationToken,
 }
 
@@ -163,16 +170,42 @@ impl Proposer {
         }
     }
 
-    async fn propose(&self, number: u64, parts: &[EncodedPart]) -> Result<(), ProposeError> {
+    async fn propose(&mut self, number: u64, parts: &[EncodedPart]) -> Result<(), ProposeError> {
         let bytes = parts.iter().map(|part| part.bytes.len()).sum();
         let mut builder = BatchBuilder::with_capacity(self.stamps.next(), bytes);
         parts.iter().for_each(|part| builder.push_encoded_part(&part.bytes));
+        let payload = builder.finish();
+        if self.history.needs_preflight(&payload, self.latest_counts.iter().sum()) {
+            Box::pin(self.record_damage(&payload)).await;
+        }
+        self.latest_counts[number as usize % BATCHES_IN_FLIGHT_MAX] =
+            parts.iter().map(|part| u64::from(part.count)).sum();
         let (queue, proposed) = (Arc::clone(&self.queue), Instant::now());
         let completion = BatchCompletion { queue, number: Some(number), proposed };
         let completion = Completion::new(move |result| completion.complete(result));
-        let request = self.raft.write(Payload(builder.finish())).responder(completion);
+        let request = self.raft.write(Payload(payload)).responder(completion);
         // If the Raft engine has stopped, it drops the completion, which answers all submitters.
         request.await.map(drop).map_err(|_| ProposeError::ShuttingDown)
+    }
+
+    /// Proposes what the machine must know of damaged blobs before it applies a payload.
+    async fn record_damage(&self, payload: &Bytes) {
+        let mut reading = pin!(self.history.preflight(payload, self.latest_counts.iter().sum()));
+        let mut heartbeats = self.ticker.heartbeats();
+        let record = loop {
+            tokio::select! {
+                biased;
+                record = &mut reading => break record,
+                () = self.stopping.cancelled() => return,
+                _ = heartbeats.tick() => self.send_heartbeats().await,
+            }
+        };
+        if let Some(record) = record {
+            let mut batch = BatchBuilder::new(self.stamps.next());
+            batch.push_part(&record);
+            // The write of the payload notices if the engine has stopped.
+            let _ = self.raft.write(Payload(batch.finish())).await;
+        }
     }
 
     /// Tells the followers that this node leads.
@@ -189,7 +222,9 @@ impl Proposer {
         // Without any part it would be a checkpoint, and a hundred of those a second displace the one that a comparison needs.
         let mut batch = BatchBuilder::new(self.stamps.next());
         batch.push_part(&PartBuilder::new(SessionId::NONE, 0, 0).finish());
-        if self.raft.write(Payload(batch.finish())).responder(completion).await.is_err() {
+        let payload = batch.finish();
+        Box::pin(self.record_damage(&payload)).await;
+        if self.raft.write(Payload(payload)).responder(completion).await.is_err() {
             tracing::debug!(shard = %self.shard, "the Raft engine has stopped");
         }
     }
