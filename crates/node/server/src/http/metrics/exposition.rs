@@ -12,12 +12,12 @@ const BOUNDS_US: RangeInclusive<u64> = 1 << 7..=1 << 23;
 /// The samples of one scrape.
 pub struct Exposition {
     /// The lines of each series, in the order of [`SERIES`].
-    samples: [String; SERIES.len()],
+    samples: Vec<String>,
 }
 
 impl Default for Exposition {
     fn default() -> Self {
-        Self { samples: std::array::from_fn(|_| String::new()) }
+        Self { samples: vec![String::new(); SERIES.len()] }
     }
 }
 
