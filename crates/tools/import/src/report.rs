@@ -175,6 +175,7 @@ impl Report {
                 "Policies that only the target has, such as its defaults, apply to {}",
                 abbreviate(&with_own)
             ));
+            print("Their retention, if any, now removes imported entries too. See `rivermark policy show`.");
         }
         print_left_alone(&self.left_alone, print);
         print_list("Failed:", self.failed.iter().map(|(key, reason)| format!("{key}: {reason}")));

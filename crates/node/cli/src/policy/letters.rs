@@ -95,14 +95,24 @@ async fn find(client: &Client, group: &GroupArguments, choice: &Choice) -> anyho
         ..DeadLettersRequest::of(group.target())
     };
     let named: BTreeSet<Id> = choice.job.iter().chain(&choice.id).copied().collect();
-    let (mut missing, mut ids) = (named.clone(), Vec::new());
+    let (mut missing, mut ids, mut others) = (named.clone(), Vec::new(), BTreeSet::new());
     let take = |letter: DeadLetter| {
         let name = if choice.job.is_empty() { letter.id } else { letter.entry.id };
         missing.remove(&name);
-        ids.extend((choice.all || named.contains(&name)).then_some(letter.id));
+        if choice.all || named.contains(&name) {
+            ids.push(letter.id);
+        } else {
+            others.insert(letter.id);
+        }
         Ok(())
     };
     search(client, request, take).await?;
+    if let Some(id) = ids.iter().find(|id| others.contains(id)) {
+        anyhow::bail!(
+            "nothing was changed, because two dead-letter streams of the group have an entry {id}: choose both jobs, \
+             or name the stream with XDEL or XGROUP REDRIVE's FROM"
+        );
+    }
     let Some(id) = missing.first() else { return Ok(ids) };
     let what = if choice.job.is_empty() {
         format!("{id}: for the ids that `list` prints, use --job")
