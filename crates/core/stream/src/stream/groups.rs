@@ -19,18 +19,19 @@ pub(crate) struct Groups {
 #[derive(Clone, Debug, Default)]
 struct Totals {
     bytes: usize,
+    /// Present only while it has content, because millions of streams have none.
+    extras: Option<Arc<Extras>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Extras {
+    /// How many groups have one.
+    policies: usize,
+    alarms: AlarmIndex<GroupName>,
     /// Set if a cursor may be ahead of the stream. It only saves looking, so replicas need not agree on it.
     may_be_ahead: bool,
     /// The same if a group may have its own copy of a job, which outlives its policy.
     may_have_copies: bool,
-    /// Present only while a group has a policy.
-    policies: Option<Arc<Policies>>,
-}
-
-#[derive(Clone, Debug, Default)]
-struct Policies {
-    count: usize,
-    alarms: AlarmIndex<GroupName>,
 }
 
 /// The name and the alarms of a group with a policy.
@@ -44,9 +45,18 @@ fn indexed(group: &Group) -> Indexed {
 impl Totals {
     fn add(&mut self, group: &Group) {
         self.bytes += group.memory_bytes();
-        self.may_be_ahead |= group.lacks_position();
-        self.may_have_copies |= group.jobs.memory_bytes() > 0;
+        self.note_hints(group);
         self.update_alarms(&None, &indexed(group));
+    }
+
+    #[inline]
+    fn note_hints(&mut self, group: &Group) {
+        let (is_ahead, has_copies) = (group.lacks_position(), group.jobs.memory_bytes() > 0);
+        if is_ahead || has_copies {
+            let extras = Arc::make_mut(self.extras.get_or_insert_default());
+            extras.may_be_ahead |= is_ahead;
+            extras.may_have_copies |= has_copies;
+        }
     }
 
     fn remove(&mut self, group: &Group) {
@@ -60,10 +70,10 @@ impl Totals {
             return;
         };
         let alarms = |indexed: &Indexed| indexed.as_ref().map_or(Alarms::NONE, |indexed| indexed.1);
-        let policies = Arc::make_mut(self.policies.get_or_insert_default());
-        policies.alarms.update(name, &alarms(before), &alarms(after));
-        policies.count = policies.count + usize::from(after.is_some()) - usize::from(before.is_some());
-        self.policies.take_if(|policies| policies.count == 0);
+        let extras = Arc::make_mut(self.extras.get_or_insert_default());
+        extras.alarms.update(name, &alarms(before), &alarms(after));
+        extras.policies = extras.policies + usize::from(after.is_some()) - usize::from(before.is_some());
+        self.extras.take_if(|extras| extras.policies == 0 && !extras.may_be_ahead && !extras.may_have_copies);
     }
 }
 
@@ -82,36 +92,38 @@ impl Groups {
 
     #[inline]
     pub fn have_policies(&self) -> bool {
-        self.totals.policies.is_some()
+        self.totals.extras.as_ref().is_some_and(|extras| extras.policies > 0)
     }
 
     #[inline]
     pub fn may_be_ahead(&self) -> bool {
-        self.totals.may_be_ahead
+        self.totals.extras.as_ref().is_some_and(|extras| extras.may_be_ahead)
     }
 
     #[inline]
     pub fn may_have_copies(&self) -> bool {
-        self.totals.may_have_copies
+        self.totals.extras.as_ref().is_some_and(|extras| extras.may_have_copies)
     }
 
     pub fn recheck_ahead(&mut self) {
-        self.totals.may_be_ahead = self.values().any(|group| group.lacks_position());
+        if let Some(extras) = &mut self.totals.extras {
+            Arc::make_mut(extras).may_be_ahead = self.by_name.values().any(|group| group.lacks_position());
+        }
     }
 
     pub fn earliest_alarms(&self) -> Alarms {
-        self.totals.policies.as_ref().map_or(Alarms::NONE, |policies| policies.alarms.earliest())
+        self.totals.extras.as_ref().map_or(Alarms::NONE, |extras| extras.alarms.earliest())
     }
 
     pub fn due(&self, kind: Alarm, now: UnixMillis) -> impl Iterator<Item = &GroupName> {
-        self.totals.policies.iter().flat_map(move |policies| policies.alarms.due(kind, now))
+        self.totals.extras.iter().flat_map(move |extras| extras.alarms.due(kind, now))
     }
 
     /// Whether the totals agree with the groups.
     pub fn are_valid(&self) -> bool {
-        let Policies { count, alarms } = self.totals.policies.as_deref().cloned().unwrap_or_default();
+        let Extras { policies, alarms, .. } = self.totals.extras.as_deref().cloned().unwrap_or_default();
         self.values().map(|group| group.memory_bytes()).sum::<usize>() == self.totals.bytes
-            && self.values().filter(|group| group.policy.is_some()).count() == count
+            && self.values().filter(|group| group.policy.is_some()).count() == policies
             && alarms.matches(self.iter().map(|(name, group)| (name, group.alarms())))
     }
 
@@ -160,8 +172,7 @@ impl Drop for GroupMut<'_> {
     fn drop(&mut self) {
         debug_assert!(self.group.is_balanced(), "the account of a group balances");
         self.totals.bytes += self.group.memory_bytes();
-        self.totals.may_be_ahead |= self.group.lacks_position();
-        self.totals.may_have_copies |= self.group.jobs.memory_bytes() > 0;
+        self.totals.note_hints(self.group);
         if self.before.is_some() || self.group.policy.is_some() {
             self.totals.update_alarms(&self.before, &indexed(self.group));
         }
