@@ -87,7 +87,14 @@ fn the_console_opens_alerts_fire_and_every_panel_has_data() {
     let prometheus = Prometheus::start(&compose);
     let mut router = compose.connect(ROUTER);
     (0..5).for_each(|number| add(&mut router, number));
-    for line in ["XGROUP CREATE orders billing 0", "XREADGROUP GROUP billing ann COUNT 1 STREAMS orders >"] {
+    for line in [
+        "XGROUP CREATE orders billing 0",
+        "XREADGROUP GROUP billing ann COUNT 1 STREAMS orders >",
+        "XADD mail 1 to nobody",
+        "XGROUP CREATE mail senders $",
+        "XGROUP SETPOLICY mail senders ACKWAIT 1h DEADLETTER dead",
+        "XNACK mail senders FATAL IDS 1 1 FORCE",
+    ] {
         assert!(!router.command(&line.split(' ').collect::<Vec<_>>()).expect("an answer").is_error());
     }
     for (path, shown) in [("/", " 200 OK"), ("/streams", "orders")] {
@@ -107,6 +114,7 @@ fn the_console_opens_alerts_fire_and_every_panel_has_data() {
         prometheus.wait_for_result(&target["expr"].as_str().expect("a query").replace("$stream", ".*"));
     }
 
+    prometheus.wait_for_result(r#"ALERTS{alertname="RivermarkDeadLettersGrow"}"#);
     router.command(&["XTRIM", "orders", "MAXLEN", "1"]).expect("an answer");
     prometheus.wait_for_result(r#"ALERTS{alertname="RivermarkEntriesLost", alertstate="firing"}"#);
     let reports =
