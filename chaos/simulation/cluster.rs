@@ -21,6 +21,7 @@ use rivermark_types::{Clock, ShardId, UnixMillis};
 use tokio::time::timeout;
 
 use crate::disk::Disk;
+use crate::disk::slow::DiskSpeed;
 use crate::final_checks::broken_invariant;
 use crate::history::power::{PowerCut, TriggeringDisk};
 use crate::history::{HistoryObserver, HistorySizes};
@@ -66,6 +67,8 @@ pub struct ClusterSpec {
     pub is_resharded: bool,
     /// Whether a stream of several chunks is renamed. Each chunk must fit into a segment of the log.
     pub has_large_move: bool,
+    /// Whether disks also hang and crawl.
+    pub has_slow_disks: bool,
     /// The version that the nodes support at first.
     pub version: u32,
 }
@@ -109,6 +112,7 @@ pub struct Machine {
     /// Its running replicas of stream shards, as last seen. Weak, so that they end with their process.
     running: Mutex<Vec<Weak<Replica>>>,
     pub disk: Mutex<Disk>,
+    pub disk_speed: DiskSpeed,
     pub history: Mutex<HistoryObserver>,
     pub power_cut: Arc<Mutex<PowerCut>>,
     skew_ms: Arc<AtomicI64>,
@@ -153,6 +157,7 @@ impl Machine {
             rpc_port: RPC_PORT.into(),
             protocol_version: spec.version.into(),
             disk,
+            disk_speed: DiskSpeed::default(),
             history,
             power_cut,
             skew_ms,
@@ -334,6 +339,9 @@ impl Machine {
                 let raft = &running.node.cluster.raft;
                 // Simulated nodes do not measure CPU pressure, and both batching modes must be tested.
                 raft.set_cpu_starved(self.id.is_multiple_of(2));
+                if self.spec.has_slow_disks {
+                    tokio::spawn(self.disk_speed.clone().apply_to(Arc::clone(raft)));
+                }
                 let error = loop {
                     match timeout(POLL_INTERVAL, raft.fatal()).await {
                         Ok(error) => break error,

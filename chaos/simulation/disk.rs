@@ -1,5 +1,8 @@
 //! A machine's disk, and the observed state of the replicas on it.
 
+pub mod availability;
+pub mod slow;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};

@@ -59,6 +59,7 @@ pub fn run(arguments: GrowthArguments) -> Result<()> {
         zones: 3,
         version: rivermark_types::versions::PROTOCOL_VERSION,
         is_observed: false,
+        has_slow_disks: false,
         is_resharded: false,
         has_large_move: false,
     };

@@ -7,6 +7,7 @@ use rivermark_fs::Unsynced;
 
 use crate::cluster::can_lose_disk;
 use crate::copies::DiskCopy;
+use crate::disk::slow::SlowDisk;
 use crate::history::power::Trigger;
 use crate::world::{CLIENTS, DOWN_MS_MAX, Link, RESTART_DELAY, Repair, World};
 
@@ -20,6 +21,8 @@ const LATENCY_MS_MAX: u64 = 150;
 const FREE_BYTES_MAX: u64 = 64 * 1024;
 /// The probability that a run's first fault is a directory copy. Later on, the cluster is seldom quiet enough for one.
 const COPY_FIRST: f64 = 0.25;
+/// The share of faults that are slow disks, in the seeds that have them.
+const SLOW_DISK: f64 = 0.35;
 
 #[derive(Default)]
 pub struct Nemesis {
@@ -57,6 +60,11 @@ impl Nemesis {
         }
         self.next = now + world.random_duration(PAUSE_MS_MAX);
         let until = now + world.random_duration(DURATION_MS_MAX);
+        if world.machines[0].spec.has_slow_disks && world.random.random_bool(SLOW_DISK) {
+            let (index, fault) = (world.random_machine(), SlowDisk::random(&mut world.random));
+            // Longer than other faults, so that most lead to a handover.
+            return world.slow_down_disk(index, fault, until + Duration::from_secs(1));
+        }
         match world.random.random_range(0..17) {
             0 | 1 => isolate(world, until),
             2 => partition_one_way(world, until),

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rivermark_oracle::accounts::{self, Audit, AuditCounts};
+use rivermark_oracle::availability::{self, Availability};
 use rivermark_oracle::keyspace::{self, PipelineOrder, Trial};
 use rivermark_oracle::queues::{self, Queue, QueueCounts};
 use rivermark_oracle::scans::{self, Scans};
@@ -78,6 +79,8 @@ pub struct Outcome {
     pub audits: Vec<Audit>,
     /// Empty unless the seed reshards.
     pub scans: Scans,
+    /// Empty unless the scenario is `SlowDisks`.
+    pub availability: Availability,
     /// How many migrations have moved their slots.
     pub migrations: usize,
     /// The final state, if the run got that far.
@@ -98,6 +101,7 @@ impl Outcome {
         };
         self.trials.iter().for_each(|trial| report.add(keyspace::check(trial)));
         report.add(scans::check(&self.scans));
+        report.add(availability::check(&self.availability));
         self.queues.iter().for_each(|queue| report.add(queues::check(queue)));
         self.audits.iter().for_each(|audit| report.add(accounts::check(audit).0));
         if !findings.is_empty() {

@@ -7,6 +7,7 @@ use rand::{RngExt, SeedableRng};
 use rivermark_oracle::keyspace::PipelineOrder;
 
 use crate::cluster::ClusterSpec;
+use crate::disk::slow;
 use crate::history::{HistorySizes, loss};
 use crate::scenario::Scenario;
 use crate::{goals, resharding};
@@ -60,6 +61,7 @@ impl Plan {
             zones: 0,
             version: rivermark_types::versions::PROTOCOL_VERSION,
             is_observed: true,
+            has_slow_disks: slow::are_in_seed(seed),
             is_resharded: resharding::is_in_seed(seed),
             // Its log segments would take most of `maxdisk`.
             has_large_move: seed % LARGE_MOVE_ONE_IN == 6 && !limits_disk,

@@ -20,6 +20,7 @@ use tokio::task::{JoinHandle, JoinSet, spawn_local};
 use crate::backup::Backups;
 use crate::clients::{REPLY_TIMEOUT, STREAMS, SimulatedNodes, WORKLOAD, take_failures};
 use crate::cluster::{Machine, latest_topology, name};
+use crate::disk::availability;
 use crate::history::archive::Archive;
 use crate::history::{HistoryTotals, check_files_are_freed, disk_limit, loss};
 use crate::nemesis::Nemesis;
@@ -138,6 +139,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         queues,
         audits: shared.audits.recorded(),
         scans: shared.scanner.take().map(|scanner| scanner.recorded()).unwrap_or_default(),
+        availability: world.requests.availability.take(),
         migrations: world.migration_log.switched(),
         observation,
         totals,
@@ -383,8 +385,12 @@ async fn run_operators(
     }
 }
 
-/// Performs the single writes that a scenario requests.
+/// Performs the writes that a scenario needs.
 async fn run_probes(shared: Rc<Shared>, recorder: Arc<Recorder>, requests: Rc<Requests>) {
+    let goes_on = || shared.stage.get() == Stage::Scenario(Scenario::SlowDisks);
+    if goes_on() {
+        availability::record(&requests.availability, &latest_topology(&shared.machines), goes_on).await;
+    }
     let mut number = 0;
     while matches!(shared.stage.get(), Stage::Scenario(_)) {
         if let Some(index) = requests.probe.get() {

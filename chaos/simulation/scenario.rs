@@ -13,6 +13,7 @@ mod lagging;
 mod migration;
 mod outage;
 mod rollback;
+mod stalls;
 mod upgrade;
 
 use std::time::Duration;
@@ -59,6 +60,7 @@ pub enum Scenario {
     CalmResharding,
     WithheldImage,
     CutOffRouter,
+    SlowDisks,
     /// From this version.
     Upgrade(u32),
 }
@@ -79,12 +81,16 @@ impl Scenario {
     ];
 
     /// Seeds 1, 6, 11 and so on have the general scenarios in turn, seeds 13, 38 and so on those for history, and seeds 9, 19 and so on that
-    /// for goals. So any 50 seeds in a row have all of them. Seeds that reshard have four more.
+    /// for goals. So any 50 seeds in a row have all of them. Seeds that reshard have four more. Seeds 620 to 635 of every thousand
+    /// hang each kind of disk operation instead.
     pub fn of(seed: u64) -> Option<Self> {
         let in_turn = |all: &[Self], one_in: u64, first: u64| {
             (seed % one_in == first).then(|| all[(seed / one_in) as usize % all.len()])
         };
-        in_turn(&Self::GENERAL, ONE_IN, 1)
+        (620..636)
+            .contains(&(seed % 1000))
+            .then_some(Self::SlowDisks)
+            .or_else(|| in_turn(&Self::GENERAL, ONE_IN, 1))
             .or_else(|| in_turn(&Self::OF_HISTORY, HISTORY_ONE_IN, 13))
             .or_else(|| in_turn(&[Self::InterruptedGoal], 10, 9))
             .or_else(|| {
@@ -103,7 +109,7 @@ impl Scenario {
             Self::Corruption => ClusterSpec { scrubs: true, ..spec },
             Self::ShardOutage => ClusterSpec { nodes: 4, replication: 3, shards: spec.shards.max(2), ..spec },
             Self::Rollback => ClusterSpec { nodes: 3, replication: 3, ..spec },
-            Self::HistoryPowerCuts => ClusterSpec { history: spec.history.cold(), ..spec },
+            Self::HistoryPowerCuts | Self::SlowDisks => ClusterSpec { history: spec.history.cold(), ..spec },
             Self::HistoryRot => ClusterSpec { history: spec.history.cold(), scrubs: true, ..spec },
             Self::WithheldImage => ClusterSpec { nodes: 5, replication: 5, shards: 1, ..spec },
             Self::CutOffRouter => ClusterSpec { nodes: 4, replication: 3, shards: 2, ..spec },
@@ -154,6 +160,7 @@ impl Scenario {
             Self::CalmResharding => migration::grow_and_shrink(world),
             Self::WithheldImage => lagging::withhold_the_image(world),
             Self::CutOffRouter => lagging::cut_off_a_router(world),
+            Self::SlowDisks => stalls::slow_down_disks(world, seed),
             Self::Upgrade(old) => upgrade::replace_each_node(world, old),
         }?;
         world.heal();

@@ -1,6 +1,6 @@
 //! The simulated machines and their network: advances time, and injects and repairs faults.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,10 +9,12 @@ use std::time::{Duration, UNIX_EPOCH};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rivermark_fs::{CrashOptions, Unsynced};
+use rivermark_oracle::availability::Availability;
 use rivermark_types::versions::PROTOCOL_VERSION;
 use turmoil::{Builder, Sim};
 
 use crate::cluster::{Machine, latest_topology, name};
+use crate::disk::slow::SlowDisk;
 use crate::history::power::{PowerCut, Trigger};
 use crate::resharding::{self, progress::MigrationLog};
 use crate::{determinism, upgrade};
@@ -38,6 +40,7 @@ pub enum Repair {
     /// A node that is down.
     Start(usize),
     DiskSpace(usize),
+    DiskSpeed(usize),
 }
 
 /// What a scenario asks the clients to do. They clear each request when it is done.
@@ -48,6 +51,8 @@ pub struct Requests {
     /// The goal of this many nodes.
     pub scale: Cell<Option<u64>>,
     pub resharding: Cell<Option<resharding::Request>>,
+    /// The scenario adds its faults, and the clients what they see.
+    pub availability: RefCell<Availability>,
 }
 
 pub fn new_sim(seed: u64, latency_max: Duration) -> Sim<'static> {
@@ -191,6 +196,12 @@ impl World {
         }
     }
 
+    pub fn slow_down_disk(&mut self, index: usize, fault: SlowDisk, until: Duration) {
+        self.log(&format!("on {}, {fault}", self.name(index)));
+        self.machines[index].disk_speed.set(Some(fault));
+        self.repair_at(until, Repair::DiskSpeed(index));
+    }
+
     pub fn is_down(&self, index: usize) -> bool {
         self.repairs.iter().any(|(_, repair)| matches!(repair, Repair::Start(down) if *down == index))
     }
@@ -261,6 +272,10 @@ impl World {
                 self.sim.bounce(self.name(index));
             }
             Repair::DiskSpace(index) => self.machines[index].files().set_capacity_bytes(None),
+            Repair::DiskSpeed(index) => {
+                self.log(&format!("the disk of {} works again", self.name(index)));
+                self.machines[index].disk_speed.set(None);
+            }
         }
     }
 

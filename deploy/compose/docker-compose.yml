@@ -42,7 +42,7 @@ x-node: &node
   command: ["server", "--config", "/etc/rivermark.toml", "--external-port", "6378"]
   restart: unless-stopped
   depends_on: { secret: { condition: service_completed_successfully } }
-  # A node transfers leadership before it stops, which may take three times as long as shutdown-ms-max (10 s).
+  # A node transfers leadership before it stops, which takes at most shutdown-ms-max (10 s).
   stop_grace_period: 40s
   read_only: true
   cap_drop: [ALL]

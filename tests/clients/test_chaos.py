@@ -161,6 +161,10 @@ def test_each_fault_takes_effect_without_root_and_rivermark_keeps_its_promises(p
                 wait_until(lambda: reply(port, add).startswith(b"$"))
                 control(port, "heal")
                 wait_until(lambda: reply(port + 1, add).startswith(b"$"))
+            control(port, "inject", "slow-disk", "--node", 2)
+            assert reply(port + 1, "SAVE", timeout=1.5) is None
+            wait_until(lambda: reply(port + 1, add).startswith(b"$"))
+            control(port, "heal")
             control(port, "inject", "slow-network")
             began = time.monotonic()
             assert reply(port, "PING") == b"+PONG\r\n" and time.monotonic() - began >= 0.2
@@ -173,7 +177,7 @@ def test_each_fault_takes_effect_without_root_and_rivermark_keeps_its_promises(p
             assert not any(pathlib.Path(f"/proc/{process}").exists() for process in processes)
             stopped = chaos(port, "stop")
             assert (stopped.returncode, run.wait(TIMEOUT)) == (0, 0), stopped.stdout + stopped.stderr
-            assert len(re.findall(r"^ +[\d.]+ s  \w", stopped.stdout, re.M)) == 8
+            assert len(re.findall(r"^ +[\d.]+ s  \w", stopped.stdout, re.M)) == 9
 
 
 def test_an_entry_that_disappears_fails_rivermark(port: int, tmp_path: pathlib.Path) -> None:

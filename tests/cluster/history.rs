@@ -1,6 +1,7 @@
 //! More history than memory: entries lie in files, which are read, sent, repaired and removed.
 
 mod damage;
+mod hung_disk;
 mod space;
 pub mod stream;
 

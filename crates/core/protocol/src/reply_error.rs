@@ -256,6 +256,7 @@ reply_errors! {
     PurgeUnsupported => "ERR MEMORY PURGE is not supported: the allocator gives unused memory back by itself",
     NoLatencySamples(event) => "ERR No samples available for event '{}'",
     DebugNotAllowed => "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it from a local connection, otherwise you need to set this option in the configuration file, and then restart the server.",
+    DebugDiskDelay => "ERR DEBUG SET-DISK-DELAY takes from 0 to 3600000 milliseconds, and then ALL, READ or WRITE",
     DebugClockSkewOutOfRange => "ERR DEBUG SET-CLOCK-SKEW takes from -3600000 to 3600000 milliseconds",
     DebugSleepOutOfRange => "ERR DEBUG SLEEP takes from 0 to 60 seconds",
     DebugProtocol => "ERR Wrong protocol type name. Please use one of the following: string|integer|double|null|array|set|map|push|verbatim|true|false",

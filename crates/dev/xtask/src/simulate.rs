@@ -20,6 +20,8 @@ const SEEDS: [&str; 2] =
     ["1,4,6,7,8,9,11,12,13,14,658,662,850", "15,16,17,18,19,21,26,31,36,38,41,46,355,363,660,668,853"];
 /// Audits with backups, without them and with resharding, and work queues during an upgrade.
 const ACCOUNT_SEEDS: &str = "507,502,705,900";
+/// Disks that hang and crawl: in the scenario, and among random faults with work queues and with resharding.
+const SLOW_DISK_SEEDS: &str = "627,632,472,783";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
@@ -29,7 +31,7 @@ const SAME_SCENARIO: &str = "50";
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 28] = [
+const MUTANTS: [(&str, &str, &str); 30] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -51,6 +53,8 @@ const MUTANTS: [(&str, &str, &str); 28] = [
     ("ignore-cluster", "76", SAME_SCENARIO),
     ("found-by-majority", "121", SAME_SCENARIO),
     ("count-starts-from-one", "181", SAME_SCENARIO),
+    ("lead-while-stalled", "620", EVERY_SEED),
+    ("hide-stalls", "620", EVERY_SEED),
     ("ignore-slot-epoch", "662", EVERY_SEED),
     ("skip-drain", "670", EVERY_SEED),
     ("found-shard-again", "651", EVERY_SEED),
@@ -148,6 +152,7 @@ pub fn steps() -> Vec<(String, Vec<String>)> {
         step("simulation of seeds", &["--only", SEEDS[0]]),
         step("simulation of more seeds", &["--only", SEEDS[1]]),
         step("simulation of accounts", &["--every-case", "--only", ACCOUNT_SEEDS]),
+        step("simulation of slow disks", &["--only", SLOW_DISK_SEEDS]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];
     steps.extend(MUTANTS.map(|(mutant, first, stride)| {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rivermark_config::{Config, ConsoleMode};
+use rivermark_config::{Config, ConsoleMode, DebugAccess};
 use rustix::process::Signal;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +25,7 @@ use crate::proxy::{ClientProxy, Network, PeerProxy};
 use crate::recording::Recording;
 
 const REPLICATION: u32 = 3;
+const SLOW_DISK_MS: u64 = 2_000;
 const OPERATION_TIMEOUT_S: &str = "120";
 
 /// What the proxies of all nodes share.
@@ -75,6 +76,8 @@ impl Cluster {
             replication: REPLICATION,
             // Its changes would not pass the proxies.
             console: ConsoleMode::ReadOnly,
+            // For `slow-disk`.
+            enable_debug_command: DebugAccess::Local,
             ..Config::default()
         };
         let nodes = ids.map(|id| Node::prepare(id, public(id), shared_config.clone(), directory, &wiring));
@@ -136,6 +139,7 @@ impl Cluster {
             | FaultKind::SlowNetwork => {}
             FaultKind::Kill => node.kill().await,
             FaultKind::Pause => node.signal(Signal::STOP),
+            FaultKind::SlowDisk => node.set_disk_delay(SLOW_DISK_MS).await?,
             FaultKind::Restart => node.terminate().await?,
             FaultKind::KillAll => self.kill_all().await,
             FaultKind::LostDisk => lose_disk(node).await?,
@@ -168,6 +172,11 @@ impl Cluster {
     pub async fn heal(&mut self) -> Result<()> {
         let healed = std::mem::take(&mut self.active);
         self.wiring.network.set_faults(Vec::new());
+        for node in
+            healed.iter().filter(|fault| fault.kind == FaultKind::SlowDisk).filter_map(|fault| fault.node)
+        {
+            self.nodes[usize::from(node - 1)].set_disk_delay(0).await?;
+        }
         self.start_all().await?;
         for (shard, node) in std::mem::take(&mut self.transferred) {
             self.operate(&["transfer-leader", &shard.to_string(), &node.to_string()]).await?;

@@ -40,6 +40,8 @@ pub enum FaultKind {
     RestoredDirectory,
     /// The number of shards doubles, and later returns to what it was
     Reshard,
+    /// Each operation on the disk of a node takes two seconds
+    SlowDisk,
 }
 
 use FaultKind::*;
@@ -65,7 +67,7 @@ impl FaultKind {
 
     /// Either it needs a quorum to finish, or it could destroy a second copy of the data.
     fn needs_healthy_cluster(self) -> bool {
-        !self.is_in_network() && !matches!(self, Kill | KillAll | Pause | Restart)
+        !self.is_in_network() && !matches!(self, Kill | KillAll | Pause | Restart | SlowDisk)
     }
 
     pub fn description(self) -> String {

@@ -32,7 +32,7 @@ pub enum Health {
     Healthy,
     /// The cluster serves, but something needs attention: another failure could do more harm.
     Degraded,
-    /// A shard has no leader, so its commands fail.
+    /// A shard has no leader, or a stalled one, so its commands fail.
     #[default]
     Down,
 }

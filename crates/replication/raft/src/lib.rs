@@ -43,7 +43,8 @@ pub use node::repair::damage::ScrubCounters;
 pub use node::session_seed::SESSION_SEED_FREE_BITS;
 pub use node::version::{Need, ROUTERS_KNOWN_AFTER, Upgradable, Versions, complete_upgrade};
 pub use offload::{
-    disable_offloading, drop_in_background, is_offloading_disabled, offload, offload_detached,
+    delay_inline_work, disable_offloading, drop_in_background, is_offloading_disabled, offload,
+    offload_detached,
 };
 pub use replica::Replica;
 pub use replica::apply::EffectSink;
@@ -53,6 +54,7 @@ pub use replica::history::reading::{PinnedBlobs, ReadColdError};
 pub use replica::leadership::Leadership;
 pub use replica::propose::pause::{AppliedCount, WritePause};
 pub use replica::propose::queue::EncodedPart;
+pub use replica::status::stall::StallReport;
 pub use replica::status::{FollowerStatus, RaftRole, ReplicaStatus};
 pub use rivermark_mux::Connection;
 pub use timing::Timing;

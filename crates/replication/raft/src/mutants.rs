@@ -65,6 +65,10 @@ pub enum Mutant {
     WaitForReleasedImage,
     /// The founder of a new shard starts it again if it finds no log of it.
     FoundShardAgain,
+    /// A leader that has work and applies none keeps leading.
+    LeadWhileStalled,
+    /// A replica that has work and applies none does not say so.
+    HideStalls,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

@@ -23,12 +23,14 @@ pub(crate) mod reconcile;
 pub(crate) mod repair;
 pub(crate) mod rpc;
 pub(crate) mod session_seed;
+mod stalls;
 pub(crate) mod starter;
 #[cfg(test)]
 mod tests;
 pub(crate) mod version;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -64,6 +66,8 @@ pub struct RaftNode {
     initial: Arc<InitialCluster>,
     ticker: Ticker,
     load: Arc<NodeLoad>,
+    /// See [`Self::stalled_for`].
+    stalled_ms: Arc<AtomicU64>,
     move_throttle: Arc<MoveThrottle>,
     clocks: Arc<Clocks>,
     peers: Arc<Peers>,
@@ -151,6 +155,7 @@ impl RaftNode {
             metadata: Arc::new(metadata),
             comparer: Arc::new(comparer),
             load: Arc::default(),
+            stalled_ms: Arc::default(),
             move_throttle: Arc::default(),
             scrub_counters: Arc::default(),
             bootstrap_blockers: Arc::default(),

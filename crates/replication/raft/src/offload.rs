@@ -2,14 +2,24 @@
 
 #![expect(clippy::disallowed_methods, reason = "this is the replacement")]
 
+use std::cell::RefCell;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use rivermark_fs::spawn_in_background;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, spawn_blocking};
 
+use crate::runtime::spawn;
+
 static INLINE: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    /// Present while work runs inline, see [`delay_inline_work`].
+    static DELAYS: RefCell<Option<Vec<BoxFuture<'static, ()>>>> = const { RefCell::new(None) };
+}
 
 /// From now on, all nodes in this process run such work inline on the calling task. A simulation must run nothing in
 /// parallel, so that the seed determines the order of all events.
@@ -22,12 +32,28 @@ pub fn is_offloading_disabled() -> bool {
     INLINE.load(Ordering::Relaxed)
 }
 
+/// Makes the work that is running inline return its result only after `delay`. A simulated disk cannot block, so this is how it is
+/// slow. Does nothing outside such work.
+pub fn delay_inline_work(delay: BoxFuture<'static, ()>) {
+    DELAYS.with_borrow_mut(|delays| delays.as_mut().map(|delays| delays.push(delay)));
+}
+
+async fn run_inline<T>(work: impl FnOnce() -> T) -> T {
+    let outer = DELAYS.replace(Some(Vec::new()));
+    let result = work();
+    if let Some(delays) = DELAYS.replace(outer).filter(|delays| !delays.is_empty()) {
+        // Like a thread, the task goes on if the caller stops waiting.
+        let _ = spawn(futures_util::stream::iter(delays).for_each(|delay| delay)).await;
+    }
+    result
+}
+
 /// Runs work that may block.
 ///
 /// # Errors
 /// The work panicked, or the runtime is shutting down.
 pub async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-    if is_offloading_disabled() { Ok(work()) } else { spawn_blocking(work).await }
+    if is_offloading_disabled() { Ok(run_inline(work).await) } else { spawn_blocking(work).await }
 }
 
 /// Like [`offload`], without waiting for the work.
@@ -49,7 +75,7 @@ pub(crate) async fn offload_low_priority<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     if is_offloading_disabled() {
-        return Ok(work());
+        return Ok(run_inline(work).await);
     }
     let (sender, done) = oneshot::channel();
     // Sending fails if the caller has stopped waiting.

@@ -33,7 +33,7 @@ pub(crate) mod watermarks;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -50,6 +50,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::{ProposeError, ReadError, ReplicaError};
 use crate::mutants::{self, Mutant};
+use crate::offload::offload;
 use crate::replica::apply::Raft;
 use crate::replica::data::check_history;
 use crate::replica::divergence::history::Divergence;
@@ -70,6 +71,7 @@ use crate::replica::propose::run::Proposer;
 use crate::replica::read::{ReadQueue, Reader, Round};
 use crate::replica::snapshot::scheduler::SnapshotScheduler;
 use crate::replica::stamps::Stamps;
+use crate::replica::status::stall::Stalls;
 use crate::runtime::spawn;
 use crate::type_config::LogId;
 
@@ -103,6 +105,9 @@ pub struct Replica {
     tasks: Mutex<Vec<JoinHandle<()>>>,
     pub(crate) election_clock: ElectionClock,
     pub(crate) lag_tracker: Mutex<LagTracker>,
+    pub(crate) stalls: Mutex<Stalls>,
+    /// Set while a follower takes no more log entries, because it has too many left to apply.
+    pub(crate) is_backlogged: AtomicBool,
     /// The last commit index that a leader has reported.
     leader_committed: AtomicU64,
     /// Before this time, the replica votes only for the targets of leadership transfers.
@@ -127,7 +132,9 @@ impl Replica {
         if mutants::is_on(Mutant::ForgetVote) {
             mutant_faults::forget_vote(&shard_log);
         }
-        check_history(&shard_log, &context.snapshots)?;
+        let (log, snapshots) = (shard_log.clone(), context.snapshots.clone());
+        let checked = offload(move || check_history(&log, &snapshots)).await;
+        checked.map_err(|error| ReplicaError::Failed(error.to_string()))??;
         if id.number() == 0 {
             legacy_promise::check(&context.log, shard)?;
         }
@@ -155,6 +162,8 @@ impl Replica {
             tasks: Mutex::default(),
             election_clock: ElectionClock::default(),
             lag_tracker: Mutex::default(),
+            stalls: Mutex::default(),
+            is_backlogged: AtomicBool::new(false),
             leader_committed: AtomicU64::new(0),
             votes_from: started + context.timing.vote_pause().unwrap_or_default(),
         });
@@ -335,6 +344,11 @@ impl Replica {
     fn is_behind(&self) -> bool {
         let applied = self.cell.applied_next().borrow().checked_sub(1);
         self.lags(applied.map(LogIndex::new))
+    }
+
+    /// Like [`Self::lags`], but false until it has heard from a leader.
+    pub(crate) fn is_known_to_lag(&self) -> bool {
+        self.leader_committed.load(Ordering::Relaxed) > 0 && self.is_behind()
     }
 
     /// Bootstraps the shard with these members, unless it exists. All initial members may do so, with the same list.

@@ -14,6 +14,7 @@
 mod background;
 mod directories;
 mod incremental_sync;
+mod monitor;
 mod os;
 mod simulated;
 
@@ -25,6 +26,7 @@ use std::sync::Arc;
 pub use background::spawn_in_background;
 pub use directories::{create_durably, remove_with_files};
 pub use incremental_sync::IncrementalSync;
+pub use monitor::{DiskFault, DiskMonitor, InFlight, Operation, PendingOperation};
 pub use os::OsFileSystem;
 pub use simulated::{CrashOptions, SimulatedFileSystem, Unsynced};
 

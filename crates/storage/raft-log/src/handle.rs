@@ -1,6 +1,7 @@
 //! The state behind all handles to an open log, which closes when the last handle is dropped.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
 use parking_lot::Mutex;
@@ -16,6 +17,8 @@ pub(crate) struct Handle {
     pub(crate) shared: Arc<Shared>,
     /// `None` if the writer has a thread of its own.
     pub(crate) writer: Mutex<Option<Writer>>,
+    /// While this is set, [`WriterMode::Inline`] acts as [`WriterMode::Manual`].
+    pub(crate) is_paused: AtomicBool,
     pub(crate) threads: Mutex<Vec<JoinHandle<()>>>,
     /// Set if recovery lost frames that may belong to shards of which the log holds no other trace.
     pub(crate) unattributed_damage: Option<Corruption>,
@@ -24,7 +27,7 @@ pub(crate) struct Handle {
 impl Handle {
     /// Commits what is queued, but only in [`WriterMode::Inline`].
     pub(crate) fn commit_inline(&self) {
-        if self.shared.options.writer == WriterMode::Inline {
+        if self.shared.options.writer == WriterMode::Inline && !self.is_paused.load(Ordering::Relaxed) {
             self.commit_waiting();
         }
     }

@@ -9,6 +9,7 @@ use std::fmt::Debug;
 use std::io;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
+use std::pin::Pin;
 use std::sync::Arc;
 
 use openraft::alias::{CommittedLeaderIdOf, LogIdOf, VoteOf};
@@ -24,6 +25,11 @@ use crate::shard_log::ShardLog;
 
 /// A limited read stops after this many payload bytes.
 const LIMITED_READ_BYTES: usize = 1024 * 1024;
+
+/// Runs a read that needs the disk, on a thread that may block.
+pub type Offload = fn(
+    Box<dyn FnOnce() -> io::Result<Vec<StoredEntry>> + Send>,
+) -> Pin<Box<dyn Future<Output = io::Result<Vec<StoredEntry>>> + Send>>;
 
 /// Encodes and decodes the consensus engine's entries. Only payloads are encoded; ids are stored separately.
 pub trait EntryCodec<C: RaftTypeConfig>: Send + Sync + 'static {
@@ -59,6 +65,7 @@ impl CommittedLeader for leader_id_std::CommittedLeaderId<u64> {
 pub struct LogStorage<C, K> {
     log: ShardLog,
     on_append: Arc<dyn Fn(u64) + Send + Sync>,
+    offload: Offload,
     replays: bool,
     types: PhantomData<fn() -> (C, K)>,
 }
@@ -71,7 +78,13 @@ impl<C, K> Clone for LogStorage<C, K> {
 
 impl<C, K> LogStorage<C, K> {
     pub fn new(log: ShardLog) -> Self {
-        Self { log, on_append: Arc::new(|_| {}), replays: true, types: PhantomData }
+        let offload: Offload = |read| Box::pin(std::future::ready(read()));
+        Self { log, on_append: Arc::new(|_| {}), offload, replays: true, types: PhantomData }
+    }
+
+    /// Without this, a read that misses the cache blocks the engine's thread.
+    pub fn offloading(self, offload: Offload) -> Self {
+        Self { offload, ..self }
     }
 
     /// Reports the index of the last entry of each append, once the entries can be read.
@@ -128,9 +141,16 @@ where
     C::NodeId: Copy + From<ReplicaId> + Into<ReplicaId>,
     K: EntryCodec<C>,
 {
-    fn read(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<C::Entry>> {
+    async fn read(&self, range: std::ops::Range<LogIndex>, bytes_max: usize) -> io::Result<Vec<C::Entry>> {
+        let entries = match self.log.read_cached(&range, bytes_max)? {
+            Some(entries) => entries,
+            None => {
+                let log = self.log.clone();
+                (self.offload)(Box::new(move || Ok(log.read(range, bytes_max)?))).await?
+            }
+        };
         let decode = |stored: StoredEntry| K::decode(to_engine::<C>(stored.id), stored.payload);
-        self.log.read(bounds(range), bytes_max)?.into_iter().map(decode).collect()
+        entries.into_iter().map(decode).collect()
     }
 }
 
@@ -144,7 +164,7 @@ where
         &mut self,
         range: RB,
     ) -> Result<Vec<C::Entry>, io::Error> {
-        self.read(range, usize::MAX)
+        self.read(bounds(range), usize::MAX).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<VoteOf<C>>, io::Error> {
@@ -156,7 +176,7 @@ where
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<C::Entry>, io::Error> {
-        self.read(start..end, LIMITED_READ_BYTES)
+        self.read(bounds(start..end), LIMITED_READ_BYTES).await
     }
 
     async fn get_key_log_ids(

@@ -290,6 +290,22 @@ impl ShardLog {
         }
     }
 
+    /// Like [`Self::read`], but returns `None` if that would need the disk.
+    pub(crate) fn read_cached(
+        &self,
+        range: &Range<LogIndex>,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<StoredEntry>>, LogError> {
+        let cached = |(id, source)| match source {
+            EntrySource::Cached(payload) => Some(StoredEntry { id, payload }),
+            EntrySource::OnDisk(_) => None,
+        };
+        let located = locate(&*self.readable()?, range, bytes_max);
+        let entries: Option<Vec<_>> = located.into_iter().map(cached).collect();
+        self.handle.shared.counters.lock().cache_hits += entries.as_ref().map_or(0, Vec::len) as u64;
+        Ok(entries)
+    }
+
     fn is_still_at(&self, id: LogId, place: EntryLocation) -> Result<bool, LogError> {
         let now = self.readable()?.locate(id.index);
         Ok(matches!(now, Some((now_id, EntrySource::OnDisk(now))) if (now_id, now) == (id, place)))

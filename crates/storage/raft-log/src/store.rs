@@ -63,6 +63,7 @@ impl RaftLog {
         let handle = Handle {
             shared,
             writer: Mutex::new(None),
+            is_paused: false.into(),
             threads: Mutex::default(),
             unattributed_damage: found.recovered.unattributed().cloned(),
         };
@@ -98,6 +99,14 @@ impl RaftLog {
     /// Commits everything queued, on the calling thread. For [`WriterMode::Manual`].
     pub fn commit_waiting(&self) {
         self.handle.commit_waiting();
+    }
+
+    /// Pauses or resumes the commits of [`WriterMode::Inline`], which is how a simulation makes them slow. Returns whether any
+    /// operations are queued.
+    pub fn set_paused(&self, is_paused: bool) -> bool {
+        self.handle.is_paused.store(is_paused, std::sync::atomic::Ordering::Relaxed);
+        self.handle.commit_inline();
+        self.handle.shared.queue.has_jobs()
     }
 
     /// Removes the purged segments kept for reuse, to free disk space.

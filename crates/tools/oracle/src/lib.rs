@@ -12,6 +12,7 @@
 //! The crate knows nothing of Raft, RESP or the server.
 
 pub mod accounts;
+pub mod availability;
 pub mod builder;
 mod call;
 mod chain;

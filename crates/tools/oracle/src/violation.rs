@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::call::Call;
 
 /// The invariants. Those up to `WholeTransactions` have their own files in `invariants/`. `keyspace/` decides the next five
-/// together, `scans.rs` the last, `accounts/` the two before it, and `queues/` the rest.
+/// together, `availability.rs` the last two, `scans.rs` the one before, `accounts/` the two before that, and `queues/` the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Invariant {
@@ -43,6 +43,8 @@ pub enum Invariant {
     AccountExact,
     JobOwned,
     ScanComplete,
+    WritesContinue,
+    OutageReported,
 }
 
 /// A violated invariant.

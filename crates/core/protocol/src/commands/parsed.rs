@@ -14,8 +14,8 @@ use crate::resp::{Frame, Protocol};
 
 pub use acl::{AclCommand, UserChange};
 pub use node::{
-    ClusterCommand, DebugCommand, LatencyCommand, MemoryCommand, NodeCommand, PubSubCommand, QueueRequest,
-    Save, SentinelCommand, Shutdown, ShutdownSave, WaitReplicas,
+    ClusterCommand, DebugCommand, DiskDelay, LatencyCommand, MemoryCommand, NodeCommand, PubSubCommand,
+    QueueRequest, Save, SentinelCommand, Shutdown, ShutdownSave, WaitReplicas,
 };
 
 /// A request with its grammar applied.

@@ -130,6 +130,19 @@ fn debug() {
         refuse(&format!("DEBUG SLEEP {seconds}"), "ERR DEBUG SLEEP takes from 0 to 60 seconds");
     }
     refuse("DEBUG SLEEP x", "ERR value is not a valid float");
+    let delay = Duration::from_secs(3600);
+    let reads = crate::commands::parsed::DiskDelay {
+        delay,
+        of_reads: true,
+        of_writes: false,
+        path_part: "log".into(),
+    };
+    check("DEBUG SET-DISK-DELAY 3600000 read log", DebugCommand::DiskDelay(reads));
+    for arguments in ["3600001", "-1", "1 SYNC"] {
+        let error =
+            "ERR DEBUG SET-DISK-DELAY takes from 0 to 3600000 milliseconds, and then ALL, READ or WRITE";
+        refuse(&format!("DEBUG SET-DISK-DELAY {arguments}"), error);
+    }
     check("DEBUG SET-CLOCK-SKEW -3600000", DebugCommand::ClockSkew(-3_600_000));
     refuse(
         "DEBUG SET-CLOCK-SKEW 3600001",

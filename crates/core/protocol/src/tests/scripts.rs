@@ -29,6 +29,7 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR The server is running without a config file",
     "ERR Rewriting config file",
     "ERR DEBUG SET-CLOCK-SKEW",
+    "ERR DEBUG SET-DISK-DELAY",
     "ERR DEBUG SLEEP",
     "ERR Wrong protocol type name",
     "ERR expiry cannot be switched off",

@@ -12,7 +12,8 @@ use anyhow::{Context, Result, ensure};
 use rivermark_config::local::{self, HTTP_PORT_OFFSET, RPC_PORT_OFFSET, SHUTDOWN_MS_MAX};
 use rivermark_config::{Config, InitialNode};
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::net::TcpSocket;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::process::{Child, Command};
 
 use super::Wiring;
@@ -162,6 +163,18 @@ impl Node {
         // A child keeps its id until it has been reaped.
         let pid = self.process.as_ref().and_then(|child| Pid::from_raw(child.id()?.try_into().ok()?));
         let _ = pid.map(|pid| kill_process(pid, signal));
+    }
+
+    /// Does nothing if the node is down, because a delay ends with its process.
+    pub async fn set_disk_delay(&self, ms: u64) -> Result<()> {
+        if self.process.is_none() {
+            return Ok(());
+        }
+        let (mut socket, mut reply) = (TcpStream::connect(self.client_proxy.private).await?, String::new());
+        socket.write_all(format!("DEBUG SET-DISK-DELAY {ms}\r\n").as_bytes()).await?;
+        tokio::time::timeout(EXIT_TIMEOUT, BufReader::new(socket).read_line(&mut reply)).await??;
+        ensure!(reply.starts_with("+OK"), "node {} has refused to delay its disk: {}", self.id, reply.trim());
+        Ok(())
     }
 
     pub async fn kill(&mut self) {

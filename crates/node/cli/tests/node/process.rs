@@ -67,14 +67,16 @@ impl Server {
         format!("--address 127.0.0.1:{}", self.http)
     }
 
-    /// Returns the status line and the body of an HTTP GET.
+    /// Returns the status and the body of an HTTP GET, or 0 if there is no response.
     pub fn get(&self, path: &str) -> (u16, String) {
         let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.http)) else { return (0, String::new()) };
         stream.set_read_timeout(Some(REPLY_TIMEOUT)).expect("a timeout");
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).expect("sent");
         let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("an answer");
+        // A child that another test is starting may still hold the listener with which the port was found to be free.
+        if stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut answer)).is_err() {
+            return (0, String::new());
+        }
         let status = answer.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap_or(0);
         let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
         (status, body.to_owned())

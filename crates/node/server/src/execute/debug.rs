@@ -1,17 +1,26 @@
 //! DEBUG, where `enable-debug-command` allows it.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
 use rivermark_commands::outcome::KeyType;
 use rivermark_commands::query::{KeyProperty, Property};
 use rivermark_commands::{Outcome, Query};
 use rivermark_config::DebugAccess;
+use rivermark_fs::{DiskFault, DiskMonitor, Operation};
 use rivermark_protocol::commands::CommandSpec;
-use rivermark_protocol::commands::parsed::{DebugCommand, PauseScope};
+use rivermark_protocol::commands::parsed::{DebugCommand, DiskDelay, PauseScope};
 use rivermark_protocol::{Frame, ReplyError};
 use rivermark_types::StreamKey;
 
 use crate::clients::{Client, Clients};
 use crate::cluster::shards::Shards;
 use crate::process::clock::set_skew_ms;
+
+/// How often the disk's delay was set. The operations that wait for an earlier one go on.
+static DISK_DELAYS: AtomicU64 = AtomicU64::new(0);
+const DISK_DELAY_STEP: Duration = Duration::from_millis(10);
 
 /// # Errors
 /// `enable-debug-command` forbids DEBUG for this client. All other commands pass.
@@ -26,7 +35,12 @@ pub fn allow(access: DebugAccess, client: &Client, spec: &CommandSpec) -> Result
     }
 }
 
-pub async fn execute(clients: &Clients, shards: &Shards, command: DebugCommand) -> Result<Frame, ReplyError> {
+pub async fn execute(
+    clients: &Clients,
+    shards: &Shards,
+    disk: &DiskMonitor,
+    command: DebugCommand,
+) -> Result<Frame, ReplyError> {
     match command {
         DebugCommand::Sleep(time) => {
             // In-flight requests are answered, and no new ones start. Replication continues on its own threads.
@@ -40,11 +54,30 @@ pub async fn execute(clients: &Clients, shards: &Shards, command: DebugCommand) 
             set_skew_ms(skew_ms);
             Ok(Frame::OK)
         }
+        DebugCommand::DiskDelay(delay) => {
+            tracing::warn!(?delay, "DEBUG SET-DISK-DELAY");
+            let number = DISK_DELAYS.fetch_add(1, Ordering::Relaxed) + 1;
+            disk.set_fault((!delay.delay.is_zero()).then(|| disk_fault(delay, number)));
+            Ok(Frame::OK)
+        }
         DebugCommand::Log(message) => {
             tracing::warn!(message = %String::from_utf8_lossy(&message), "DEBUG LOG");
             Ok(Frame::OK)
         }
     }
+}
+
+fn disk_fault(DiskDelay { delay, of_reads, of_writes, path_part }: DiskDelay, number: u64) -> DiskFault {
+    let path_part = String::from_utf8_lossy(&path_part).into_owned();
+    Arc::new(move |operation, path| {
+        let is_delayed = if operation == Operation::Read { of_reads } else { of_writes };
+        if is_delayed && path.to_string_lossy().contains(&path_part) {
+            let began = Instant::now();
+            while began.elapsed() < delay && DISK_DELAYS.load(Ordering::Relaxed) == number {
+                std::thread::sleep(delay.min(DISK_DELAY_STEP));
+            }
+        }
+    })
 }
 
 async fn object(shards: &Shards, key: StreamKey) -> Result<Frame, ReplyError> {

@@ -71,7 +71,9 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::Lolwut => Ok(lolwut(config.redis_version.0)),
         NodeCommand::Memory(command) => Ok(memory::execute(cluster, clients, command)),
         NodeCommand::Latency(command) => latency_command::execute(telemetry, command),
-        NodeCommand::Debug(command) => debug::execute(clients, shards, command).await,
+        NodeCommand::Debug(command) => {
+            debug::execute(clients, shards, node.cluster.raft.disk_monitor(), command).await
+        }
         NodeCommand::SlowLogGet(count) => {
             let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
             Ok(telemetry.slow_log.latest(count))

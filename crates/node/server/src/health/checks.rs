@@ -2,6 +2,7 @@
 
 mod goal;
 mod redundancy;
+mod stalls;
 pub(crate) mod zones;
 
 use std::collections::BTreeSet;
@@ -42,6 +43,7 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     findings.extend(goal::check(status));
     let health = match () {
         () if status.shards.is_empty() || active().any(|shard| shard.leader.is_none()) => Health::Down,
+        () if findings.iter().any(|finding| finding.kind == stalls::SHARD_STALLED) => Health::Down,
         () if findings.is_empty() => Health::Healthy,
         () => Health::Degraded,
     };
@@ -118,7 +120,7 @@ fn check_node(node: &NodeStatus) -> Vec<Finding> {
         let what = format!("node {id} is unreachable");
         return vec![Finding::new("node-unreachable", what, "start it, or check its network").on(id)];
     }
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(stalls::check_disk(node));
     if node.clock_ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS {
         let way = if node.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
         let seconds = node.clock_ahead_ms.unsigned_abs() as f64 / 1000.0;
@@ -172,10 +174,14 @@ fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
         let advice = "it cannot serve reads or writes until a majority of its replicas is available";
         findings.push(Finding::new("no-leader", what, advice));
     }
-    let check_replica = |replica: &ReplicaReport| Some(check_replica(shard.id, replica)?.on(replica.node));
+    let check_replica = |replica: &ReplicaReport| {
+        stalls::check_replica(shard, replica)
+            .or_else(|| Some(check_replica(shard.id, replica)?.on(replica.node)))
+    };
     findings.extend(shard.replicas.iter().filter_map(check_replica));
-    // Their nodes delete them as soon as the move is over, so only a failure means anything.
-    let failing = shard.outgoing.iter().filter(|replica| !replica.failure.is_empty());
+    // Their nodes delete them as soon as the move is over, so only a failure or a stall means anything.
+    let failing =
+        shard.outgoing.iter().filter(|replica| !replica.failure.is_empty() || replica.stall.is_some());
     findings.extend(failing.filter_map(check_replica));
     if findings.is_empty() {
         findings.extend(redundancy::check_shard(shard));
@@ -329,7 +335,10 @@ pub(crate) mod tests {
     #[test]
     fn a_cluster_is_healthy_only_without_findings() {
         assert_eq!(check_health(&status()), (Health::Healthy, Vec::new()));
-        let cases: [(&str, Health, Fault); 15] = [
+        let cases: [(&str, Health, Fault); 16] = [
+            ("the disk of node 2 hangs: a sync of /f does not return", Health::Degraded, |status| {
+                status.nodes[1].disk_stall = Some("a sync of /f".to_owned());
+            }),
             ("node 1 is also a member of cluster 7, whose nodes run at a:1", Health::Degraded, |status| {
                 status.nodes[0]
                     .other_clusters

@@ -230,6 +230,7 @@ mod tests {
             waiting_bytes: 0,
             batches_in_flight: 0,
             keys: 0,
+            stall: None,
             failure: None,
         }
     }

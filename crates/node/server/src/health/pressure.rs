@@ -19,11 +19,19 @@ const SAMPLES: usize = 13;
 const SLOW_WAIT_MS: u64 = 50;
 /// How many times longer than on the other nodes a wait must be.
 const SLOW_FACTOR: u64 = 5;
+/// Slow operations other than the log's count only if they hold up replicas for this share of the time.
+const STALLED_PERCENT_MAX: u64 = 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourcePressure {
     /// How long the log write in flight has typically been running.
     pub disk_wait_ms: u64,
+    /// How long the longest operation on any file has typically taken, within a third of a second.
+    #[serde(default)]
+    pub disk_latency_ms: u64,
+    /// The share of the time in which a replica had work and made no progress.
+    #[serde(default)]
+    pub stalled_percent: u64,
     /// How late timers typically fire.
     pub processor_wait_ms: u64,
     pub lacks_memory: bool,
@@ -46,6 +54,12 @@ impl WaitSamples {
         self.0.push_back(wait);
         median(self.0.iter().map(|wait| wait.as_millis() as u64)).unwrap_or(0)
     }
+
+    /// Adds the time waited since the last sample, `interval` ago. Returns the share of the time, in percent.
+    pub fn note_share(&mut self, waited: Duration, interval: Duration) -> u64 {
+        self.note(waited);
+        (self.0.iter().sum::<Duration>().as_millis() * 100 / (interval.as_millis() * SAMPLES as u128)) as u64
+    }
 }
 
 /// The lower one, if two values are in the middle.
@@ -67,8 +81,14 @@ impl ResourcePressure {
             })
         };
         let short = |lacks: bool, what: &str| lacks.then(|| format!("node {node} is low on {what}"));
+        let slow_files =
+            slow("disk", |of| of.disk_latency_ms).filter(|_| self.stalled_percent >= STALLED_PERCENT_MAX);
         let checks = [
-            ("disk-slow", slow("disk", |of| of.disk_wait_ms), "check the disk and what else uses it"),
+            (
+                "disk-slow",
+                slow("disk", |of| of.disk_wait_ms).or(slow_files),
+                "check the disk and what else uses it",
+            ),
             (
                 "processor-slow",
                 slow("CPU scheduling", |of| of.processor_wait_ms),
@@ -96,18 +116,28 @@ impl ResourcePressure {
 }
 
 impl From<wire::Vitals> for ResourcePressure {
-    fn from(
-        wire::Vitals { disk_wait_ms, processor_wait_ms, lacks_memory, lacks_disk_room }: wire::Vitals,
-    ) -> Self {
-        Self { disk_wait_ms, processor_wait_ms, lacks_memory, lacks_disk_room }
+    fn from(of: wire::Vitals) -> Self {
+        Self {
+            disk_wait_ms: of.disk_wait_ms,
+            disk_latency_ms: of.disk_latency_ms,
+            stalled_percent: of.stalled_percent,
+            processor_wait_ms: of.processor_wait_ms,
+            lacks_memory: of.lacks_memory,
+            lacks_disk_room: of.lacks_disk_room,
+        }
     }
 }
 
 impl From<ResourcePressure> for wire::Vitals {
-    fn from(
-        ResourcePressure { disk_wait_ms, processor_wait_ms, lacks_memory, lacks_disk_room }: ResourcePressure,
-    ) -> Self {
-        Self { disk_wait_ms, processor_wait_ms, lacks_memory, lacks_disk_room }
+    fn from(of: ResourcePressure) -> Self {
+        Self {
+            disk_wait_ms: of.disk_wait_ms,
+            disk_latency_ms: of.disk_latency_ms,
+            stalled_percent: of.stalled_percent,
+            processor_wait_ms: of.processor_wait_ms,
+            lacks_memory: of.lacks_memory,
+            lacks_disk_room: of.lacks_disk_room,
+        }
     }
 }
 
@@ -129,6 +159,23 @@ mod tests {
         ] {
             let others: Vec<ResourcePressure> = others.iter().copied().map(disk).collect();
             assert_eq!(disk(own).findings(1, &others).len(), usize::from(is_slow), "{own} {others:?}");
+        }
+    }
+
+    #[test]
+    fn slow_files_count_only_if_they_hold_up_replicas_and_other_disks_are_faster() {
+        let disk = |disk_latency_ms, stalled_percent| ResourcePressure {
+            disk_latency_ms,
+            stalled_percent,
+            ..ResourcePressure::default()
+        };
+        for (own, other, is_slow) in [
+            (disk(200, 10), disk(40, 0), true),
+            (disk(200, 9), disk(0, 0), false),
+            (disk(200, 90), disk(41, 0), false),
+            (disk(49, 90), disk(0, 0), false),
+        ] {
+            assert_eq!(own.findings(1, &[other]).len(), usize::from(is_slow), "{own:?} {other:?}");
         }
     }
 

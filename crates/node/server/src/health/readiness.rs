@@ -23,10 +23,29 @@ pub fn not_ready_reason(
     if let Some(shard) = active_shards(&topology).find(|shard| observation.leader_of(shard).is_none()) {
         return Some(format!("shard {} has no leader: {}", shard.id, cluster.raft.why_leaderless(shard.id)));
     }
+    if let Some(reason) = stall_reason(cluster) {
+        return Some(reason);
+    }
+    let stalled = cluster.raft.stalled_shards();
+    if let Some(shard) = active_shards(&topology).find(|shard| stalled.contains(&shard.id)) {
+        return Some(format!("shard {} takes no writes, because its leader has stalled", shard.id));
+    }
     let replicas = cluster.raft.statuses();
     let hosted = |shard: ShardId| replicas.iter().find(|replica| replica.shard == shard);
     let mut own = active_shards(&topology).filter(|shard| shard.replicas.contains(&cluster.id()));
     own.find_map(|shard| replica_not_ready_reason(shard.id, hosted(shard.id)))
+}
+
+/// Why this node is the cause of a stall: its disk hangs, or it leads a shard and applies nothing.
+pub(super) fn stall_reason(cluster: &ClusterHandle) -> Option<String> {
+    let of_leader = |shard| {
+        let status = cluster.raft.statuses().into_iter().find(|replica| replica.shard == shard)?;
+        let stall =
+            status.stall.filter(|stall| status.role == RaftRole::Leader && stall.awaited.is_none())?;
+        Some(format!("this node leads shard {shard}, and applies nothing: {}", stall.cause))
+    };
+    let of_disk = cluster.raft.disk_stall().map(|what| format!("the disk hangs: {what} does not return"));
+    of_disk.or_else(|| cluster.raft.stalled_shards().into_iter().find_map(of_leader))
 }
 
 /// Why the node cannot serve any shard: it is stopping, or does not know its cluster as a member yet.
@@ -79,6 +98,9 @@ pub fn replica_not_ready_reason(shard: ShardId, replica: Option<&ReplicaStatus>)
     }
     if !matches!(replica.role, RaftRole::Leader | RaftRole::Follower) {
         return Some(format!("the replica of shard {shard} is a {}", role_name(replica.role)));
+    }
+    if let Some(stall) = &replica.stall {
+        return Some(format!("the replica of shard {shard} applies nothing: {}", stall.cause));
     }
     let behind = position(replica.committed).saturating_sub(position(replica.applied));
     (replica.lags || behind > LAG_READY_MAX).then(|| format!("the replica of shard {shard} is catching up"))

@@ -49,6 +49,11 @@ pub(super) fn replica_to_wire(status: &ReplicaStatus, running: Option<&Replica>)
         failure_kind: status.failure.as_ref().map(ReplicaError::name).unwrap_or_default().to_owned(),
         advice: status.failure.as_ref().map(ReplicaError::advice).unwrap_or_default().to_owned(),
         lags: status.lags,
+        stall: status.stall.as_ref().map(|stall| wire::ReplicaStall {
+            for_ms: stall.duration.as_millis() as u64,
+            cause: stall.cause.clone(),
+            awaited: stall.awaited.map(NodeId::get),
+        }),
         is_full: running.map(|replica| replica.with_machine(is_full)),
         purged_attach: status.purged_attach,
         size: running.map(size_of),

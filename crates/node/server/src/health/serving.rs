@@ -13,7 +13,7 @@ use rivermark_raft::ReplicaError;
 use tokio::time::Instant;
 
 use crate::cluster::handle::ClusterHandle;
-use crate::health::readiness::{not_started_reason, replica_not_ready_reason};
+use crate::health::readiness::{not_started_reason, replica_not_ready_reason, stall_reason};
 use crate::health::resharding::active_shards;
 use crate::process::shutdown_signals::ShutdownSignals;
 
@@ -70,10 +70,11 @@ impl Serving {
             .keys()
             .filter(|node| **node == cluster.id() || up.borrow().contains(node))
             .count();
-        self.0.lock().update(Instant::now(), (reached, topology.nodes().len()), || {
+        let reason = self.0.lock().update(Instant::now(), (reached, topology.nodes().len()), || {
             not_started_reason(config, lifetime, cluster)
                 .or_else(|| replicas_not_ready_reason(lifetime, cluster))
-        })
+        });
+        stall_reason(cluster).or(reason)
     }
 }
 

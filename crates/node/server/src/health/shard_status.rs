@@ -7,7 +7,7 @@ use rivermark_types::{NodeId, ReplicaId};
 use rivermark_wire::peer::{self as wire, StatusResponse};
 
 use crate::health::resharding::ShardState;
-use crate::health::status::{Membership, ReplicaReport, ShardMembers, ShardSize, ShardStatus};
+use crate::health::status::{Membership, ReplicaReport, ReplicaStall, ShardMembers, ShardSize, ShardStatus};
 
 type Responses = BTreeMap<NodeId, Option<StatusResponse>>;
 /// The replicas of one shard, by node.
@@ -125,6 +125,8 @@ fn replica_report(
         term: found.map(|replica| replica.term),
         matched: follower.map(|follower| follower.matched),
         membership: found.and_then(|replica| replica.membership.as_ref()).map(membership_from_wire),
+        stall: (found.and_then(|replica| replica.stall.clone()))
+            .map(|wire::ReplicaStall { for_ms, cause, awaited }| ReplicaStall { for_ms, cause, awaited }),
     }
 }
 

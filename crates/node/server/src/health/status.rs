@@ -184,6 +184,9 @@ pub struct NodeStatus {
     /// Absent if the node did not answer, or runs an earlier release.
     #[serde(default)]
     pub vitals: Option<ResourcePressure>,
+    /// Describes an operation on the node's disk that does not return.
+    #[serde(default)]
+    pub disk_stall: Option<String>,
     /// Whether the node stores more than its `maxmemory`. Earlier releases do not report it.
     #[serde(default)]
     pub exceeds_maxmemory: bool,
@@ -321,6 +324,18 @@ pub struct ReplicaReport {
     /// Absent if the node runs an earlier release.
     #[serde(default)]
     pub membership: Option<Membership>,
+    #[serde(default)]
+    pub stall: Option<ReplicaStall>,
+}
+
+/// A replica has had work for seconds, and has applied none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaStall {
+    pub for_ms: u64,
+    /// For people.
+    pub cause: String,
+    /// The node that it waits for, if the cause is not on its own.
+    pub awaited: Option<u64>,
 }
 
 /// The latest membership in a replica's log. Replica ids are strings, because JSON numbers are too short for them.

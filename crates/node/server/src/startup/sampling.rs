@@ -17,6 +17,7 @@ use crate::telemetry::latency::LatencyEvent;
 use crate::telemetry::rates::Totals;
 
 const SAMPLED_EVERY: Duration = Duration::from_millis(100);
+const DISK_INTERVAL: Duration = Duration::from_millis(300);
 const USAGE_INTERVAL: Duration = Duration::from_secs(2);
 const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A node whose threads wait for a CPU for this share of the time is short of CPU. With dedicated cores, they hardly
@@ -57,19 +58,33 @@ impl Sampler {
     }
 }
 
-/// Samples the node's resource pressure until it stops. This measures the real machine, so a simulation does not run
+/// Samples the node's other resource pressure until it stops. This measures the real machine, so a simulation does not run
 /// it.
 pub async fn sample_pressure(node: Arc<Node>) {
-    let (mut disk, mut cpu) = (WaitSamples::default(), WaitSamples::default());
-    let mut due = Instant::now();
+    let (mut cpu, mut due) = (WaitSamples::default(), Instant::now());
     while node.lifetime.stopping.run_until_cancelled(sleep_until(due)).await.is_some() {
-        *node.health_monitor.pressure.lock() = ResourcePressure {
-            processor_wait_ms: cpu.note(due.elapsed()),
-            disk_wait_ms: disk.note(node.cluster.raft.log_busy_for()),
-            lacks_memory: node.memory.is_short(),
-            lacks_disk_room: disk::is_full(&node.config.data_dir),
-        };
+        let (processor_wait_ms, lacks_memory) = (cpu.note(due.elapsed()), node.memory.is_short());
+        let lacks_disk_room = disk::is_full(&node.config.data_dir);
+        let mut pressure = node.health_monitor.pressure.lock();
+        *pressure = ResourcePressure { processor_wait_ms, lacks_memory, lacks_disk_room, ..*pressure };
         due = Instant::now() + pressure::SAMPLED_EVERY;
+    }
+}
+
+/// Samples the waits for the node's disk until it stops.
+pub async fn sample_disk(node: Arc<Node>) {
+    let raft = &node.cluster.raft;
+    let [mut log, mut files, mut stalls] = std::array::from_fn(|_| WaitSamples::default());
+    let (mut ticks, mut stalled) = (raft.ticks(DISK_INTERVAL), Duration::ZERO);
+    while node.lifetime.stopping.run_until_cancelled(ticks.tick()).await.is_some() {
+        let before = std::mem::replace(&mut stalled, raft.stalled_for());
+        let mut pressure = node.health_monitor.pressure.lock();
+        *pressure = ResourcePressure {
+            disk_wait_ms: log.note(raft.log_busy_for()),
+            disk_latency_ms: files.note(raft.disk_monitor().take_longest()),
+            stalled_percent: stalls.note_share(stalled - before, DISK_INTERVAL),
+            ..*pressure
+        };
     }
 }
 

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::timeout;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 
 use crate::process::shutdown_request::LeadershipTransfer;
 use crate::startup::running::Running;
@@ -17,7 +18,7 @@ pub enum StopReason {
     Fatal(anyhow::Error),
 }
 
-pub async fn wait(running: &Running) -> StopReason {
+async fn signalled() -> StopReason {
     let (terminate, interrupt) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()));
     let (Ok(mut terminate), Ok(mut interrupt)) = (terminate, interrupt) else {
         return StopReason::Fatal(anyhow!("cannot install signal handlers"));
@@ -25,26 +26,56 @@ pub async fn wait(running: &Running) -> StopReason {
     tokio::select! {
         _ = terminate.recv() => StopReason::Requested("SIGTERM", LeadershipTransfer::Wait),
         _ = interrupt.recv() => StopReason::Requested("SIGINT", LeadershipTransfer::Wait),
-        transfer = running.node.lifetime.shutdown.requested() => StopReason::Requested("SHUTDOWN", transfer),
-        error = running.node.cluster.raft.fatal() => StopReason::Fatal(error.into()),
     }
 }
 
-/// Stops everything. Two of the waits depend on others, and each of them takes at most `shutdown-ms-max`.
+/// Returns once the node must stop. From then on, the process has `shutdown-ms-max` left.
+///
+/// A thread of its own takes the signals and keeps that deadline, because a disk that hangs can block any other. Whatever was
+/// acknowledged is durable, so the next start recovers as after a crash.
+pub async fn wait(running: &Running) -> StopReason {
+    let (reasons, reason) = oneshot::channel();
+    let (node, limit) = (running.node.clone(), Duration::from_millis(running.node.config.shutdown_ms_max));
+    let watch = move |runtime: tokio::runtime::Runtime| {
+        let reason = runtime.block_on(async move {
+            tokio::select! {
+                reason = signalled() => reason,
+                transfer = node.lifetime.shutdown.requested() => StopReason::Requested("SHUTDOWN", transfer),
+                error = node.cluster.raft.fatal() => StopReason::Fatal(error.into()),
+            }
+        });
+        let code = i32::from(matches!(reason, StopReason::Fatal(_)));
+        let _ = reasons.send(reason);
+        // The log may be on the same disk.
+        let log = move || tracing::warn!("the node has not stopped within shutdown-ms-max; exiting anyway");
+        std::thread::sleep(limit - limit / 20);
+        let _ = std::thread::Builder::new().spawn(log);
+        std::thread::sleep(limit / 20);
+        std::process::exit(code);
+    };
+    let started = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()
+        .and_then(|runtime| std::thread::Builder::new().name("shutdown".to_owned()).spawn(|| watch(runtime)));
+    match started.context("cannot start the thread that waits for signals") {
+        Ok(_) => reason.await.unwrap_or_else(|_| StopReason::Fatal(anyhow!("cannot wait for signals"))),
+        Err(error) => StopReason::Fatal(error),
+    }
+}
+
+/// Stops everything. The waits that depend on others end early enough to leave time for the rest.
 pub async fn stop(running: Running, transfer: LeadershipTransfer) {
     let Running { node, connections, services, rpc_closing, data_lock } = running;
-    let shutdown_timeout = Duration::from_millis(node.config.shutdown_ms_max);
+    let (began, tenth) = (Instant::now(), Duration::from_millis(node.config.shutdown_ms_max) / 10);
     // Requests that came by signal are recorded too, because SHUTDOWN ABORT checks for them.
     node.lifetime.shutdown.request(transfer);
     node.lifetime.closing.cancel();
-    if transfer == LeadershipTransfer::Wait
-        && !node.cluster.raft.transfer_all_leadership(shutdown_timeout).await
-    {
+    if transfer == LeadershipTransfer::Wait && !node.cluster.raft.transfer_all_leadership(5 * tenth).await {
         tracing::warn!("shutdown timed out transferring the leadership of some shards");
     }
     node.lifetime.stopping.cancel();
     connections.close();
-    if timeout(shutdown_timeout, connections.wait()).await.is_err() {
+    if timeout_at(began + 7 * tenth, connections.wait()).await.is_err() {
         tracing::warn!(
             left = connections.len(),
             "shutdown timed out waiting for client connections to close"
@@ -53,7 +84,7 @@ pub async fn stop(running: Running, transfer: LeadershipTransfer) {
     node.cluster.raft.shutdown().await;
     rpc_closing.cancel();
     services.close();
-    if timeout(shutdown_timeout, services.wait()).await.is_err() {
+    if timeout_at(began + 9 * tenth, services.wait()).await.is_err() {
         tracing::warn!(
             left = services.len(),
             "shutdown timed out waiting for background tasks, such as open connections on the HTTP or RPC port"

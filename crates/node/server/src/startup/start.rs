@@ -32,7 +32,7 @@ use crate::startup::initial_nodes;
 use crate::startup::platform::{Listeners, Platform};
 use crate::startup::rpc::{self, PeerPort};
 use crate::startup::running::Running;
-use crate::startup::sampling::{Sampler, sample_cpu, sample_pressure, sample_usage};
+use crate::startup::sampling::{Sampler, sample_cpu, sample_disk, sample_pressure, sample_usage};
 use crate::startup::shutdown::{self, StopReason};
 use crate::startup::trends;
 
@@ -187,6 +187,7 @@ fn spawn_loops(node: &Arc<Node>, services: &TaskTracker) {
         Arc::clone(lifetime),
     ));
     services.spawn(sampler.run(stopping.clone()));
+    services.spawn(sample_disk(Arc::clone(node)));
     services.spawn(Arc::clone(&node.scanner).run(stopping.clone()));
     services.spawn(Arc::clone(&node.sentinel).run(stopping.clone()));
     services.spawn(Arc::clone(health_monitor).run(stopping.clone()));

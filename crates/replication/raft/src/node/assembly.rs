@@ -18,6 +18,7 @@ use crate::node::hosting::HostingController;
 use crate::node::leadership::balance::LeaderBalancer;
 use crate::node::leadership::election_monitor::ElectionMonitor;
 use crate::node::leadership::fast_failover::FastFailover;
+use crate::node::leadership::stall_monitor::StallMonitor;
 use crate::node::options::Role;
 use crate::node::peers::watch::{PeerWatchTasks, PeerWatcher};
 use crate::node::reconcile::Reconciler;
@@ -219,6 +220,14 @@ impl RaftNode {
             clocks: Arc::clone(&self.clocks),
             hosted: Arc::clone(&self.hosted),
             leaders: Arc::clone(&self.view.leaders),
+            stalls: StallMonitor {
+                tick: std::time::Duration::from_millis(self.options.timing.heartbeat_ms),
+                disk: Arc::clone(&self.directory.disk),
+                disk_timer: Default::default(),
+                view: Arc::clone(&self.view),
+                info: self.directory.info.clone(),
+                stalled_ms: Arc::clone(&self.stalled_ms),
+            },
             stopping: self.lifetime.stopping(),
         }
     }

@@ -1,6 +1,6 @@
 //! The node's data directory: its identity, the numbers of its replicas, the log, the snapshots, the history and the cache.
 //!
-//! The locks on the numbers and on the identity are always taken in this order.
+//! The locks on the numbers and on the identity are always taken in this order, and never held while the disk is used.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_cluster::Topology;
-use rivermark_fs::SharedFileSystem;
+use rivermark_fs::{DiskMonitor, SharedFileSystem};
 use rivermark_history::HistoryStore;
 use rivermark_raft_log::{LogFailed, RaftLog};
 use rivermark_store::{
@@ -36,7 +36,10 @@ pub(crate) const LOG_DIRECTORY: &str = "log";
 pub(crate) struct DataDirectory {
     node: NodeId,
     pub(crate) fs: SharedFileSystem,
+    pub(crate) disk: Arc<DiskMonitor>,
     path: PathBuf,
+    /// Locked while the files of the identity and of the numbers are used.
+    identity_files: Mutex<()>,
     identity: Mutex<NodeIdentity>,
     numbers: Mutex<ReplicaNumbers>,
     /// `None` on a router.
@@ -47,15 +50,17 @@ pub(crate) struct DataDirectory {
     pub(crate) histories: Arc<Histories>,
     pub(crate) cache: Option<Arc<Cache>>,
     topology_cache: Option<Arc<TopologyCache>>,
-    /// The info that this node reports to its peers. Everything but `avoids_leadership` is derived from the directory, and is
-    /// updated here.
+    /// The info that this node reports to its peers. Everything but `avoids_leadership` and `stalls` is derived from the
+    /// directory, and is updated here.
     pub(crate) info: watch::Sender<NodeInfo>,
 }
 
 impl DataDirectory {
     /// Opens the directory. Also returns the latest topology in the cache, if there is one.
     pub(crate) async fn open(options: &NodeOptions) -> Result<(Self, Option<Topology>), StartError> {
-        let (fs, path, cache) = (Arc::clone(&options.fs), options.data_dir.clone(), options.cache.clone());
+        let disk = Arc::new(DiskMonitor::default());
+        let (fs, path, cache) =
+            (disk.watch(Arc::clone(&options.fs)), options.data_dir.clone(), options.cache.clone());
         let (node, protocol_version) = (options.node_id, options.protocol_version);
         let now =
             if mutants::is_on(Mutant::CountStartsFromOne) { UnixMillis::new(0) } else { options.clock.now() };
@@ -91,7 +96,9 @@ impl DataDirectory {
                 Self {
                     node,
                     fs,
+                    disk,
                     path,
+                    identity_files: Mutex::default(),
                     identity,
                     numbers,
                     log,
@@ -129,7 +136,7 @@ impl DataDirectory {
         if self.joined() == Some(cluster) {
             return Ok(());
         }
-        self.change(move |directory| directory.identity.lock().join(&*directory.fs, &directory.path, cluster))
+        self.change(move |directory, identity, _| identity.join(&*directory.fs, &directory.path, cluster))
             .await
     }
 
@@ -224,7 +231,8 @@ impl DataDirectory {
 
     /// Rewrites damaged copies of the identity and of the numbers. Returns whether there were any.
     pub(crate) fn repair_identity(&self) -> Result<bool, StoreError> {
-        let (numbers, identity) = (self.numbers.lock(), self.identity.lock());
+        let _files = self.identity_files.lock();
+        let (numbers, identity) = self.copy_identity();
         let numbers_repaired = numbers.repair(&*self.fs, &self.path)?;
         Ok(identity.repair(&*self.fs, &self.path)? | numbers_repaired)
     }
@@ -252,24 +260,36 @@ impl DataDirectory {
         self: &Arc<Self>,
         change: impl FnOnce(&mut ReplicaNumbers) + Send + 'static,
     ) -> Result<(), FatalError> {
-        self.change(move |directory| {
-            let mut numbers = directory.numbers.lock();
-            let mut changed = numbers.clone();
-            change(&mut changed);
-            changed.save(&*directory.fs, &directory.path, &mut directory.identity.lock())?;
-            *numbers = changed;
+        self.change(move |directory, identity, numbers| {
+            change(numbers);
+            numbers.save(&*directory.fs, &directory.path, identity)?;
             Ok(())
         })
         .await
     }
 
+    fn copy_identity(&self) -> (ReplicaNumbers, NodeIdentity) {
+        let numbers = self.numbers.lock();
+        (numbers.clone(), *self.identity.lock())
+    }
+
     /// Makes a durable change, and then updates the info that is reported to peers.
     async fn change(
         self: &Arc<Self>,
-        change: impl FnOnce(&Self) -> Result<(), IdentityError> + Send + 'static,
+        change: impl FnOnce(&Self, &mut NodeIdentity, &mut ReplicaNumbers) -> Result<(), IdentityError>
+        + Send
+        + 'static,
     ) -> Result<(), FatalError> {
         let directory = Arc::clone(self);
-        let changed = offload(move || change(&directory)).await;
+        let changed = offload(move || {
+            let _files = directory.identity_files.lock();
+            let (mut numbers, mut identity) = directory.copy_identity();
+            let changed = change(&directory, &mut identity, &mut numbers);
+            let mut current = directory.numbers.lock();
+            *directory.identity.lock() = identity;
+            changed.map(|()| *current = numbers)
+        })
+        .await;
         let failed = |error: &dyn std::error::Error| FatalError::Identity(error.to_string());
         changed.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
         self.update_info();
@@ -287,7 +307,11 @@ impl DataDirectory {
             info(&self.identity.lock(), &numbers, self.log.as_ref(), protocol_version)
         };
         self.info.send_if_modified(|reported| {
-            let info = NodeInfo { avoids_leadership: reported.avoids_leadership, ..info };
+            let info = NodeInfo {
+                avoids_leadership: reported.avoids_leadership,
+                stalls: reported.stalls.clone(),
+                ..info
+            };
             let has_changed = *reported != info;
             *reported = info;
             has_changed
@@ -327,6 +351,6 @@ fn info(identity: &NodeIdentity, numbers: &ReplicaNumbers, log: Option<&RaftLog>
             Vec::new()
         },
         protocol_version: version,
-        avoids_leadership: false,
+        ..NodeInfo::default()
     }
 }

@@ -286,7 +286,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
                     tracing::error!(shard = %self.shard, %log_id, %error, "cannot apply a committed log entry");
                 }
             })?;
+            self.cell.awaits_write_out.store(true, Ordering::Relaxed);
             self.history.admit().await;
+            self.cell.awaits_write_out.store(false, Ordering::Relaxed);
             if self.steps >= YIELD_BUDGET_STEPS {
                 self.steps = 0;
                 tokio::task::yield_now().await;

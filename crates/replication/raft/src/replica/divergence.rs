@@ -62,8 +62,7 @@ impl Replica {
     /// The replica has diverged from this leader.
     pub(crate) async fn compare_history(&self, leader: LeaderId, theirs: &History) -> Result<u64, Status> {
         self.check_leader(leader)?;
-        let own = self.network.histories.summarize(self.id, &self.log.shard(self.shard));
-        let own = own.map_err(|error| Status::unavailable(error.to_string()))?;
+        let own = self.network.histories.summary(self.id, self.log.shard(self.shard)).await?;
         match compare_logs(&own, leader, theirs) {
             Verdict::Pass => {}
             Verdict::Diverged(index) => return Err(self.diverge(leader, index)),
@@ -82,7 +81,7 @@ impl Replica {
     }
 
     /// Compares the entries of a request with those that have the same ids here. A history does not cover entries that the
-    /// leader wrote after it opened the stream.
+    /// leader wrote after it opened the stream. Blocks.
     ///
     /// # Errors
     /// The replica has diverged from this leader.

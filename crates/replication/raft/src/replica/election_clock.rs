@@ -24,6 +24,8 @@ pub(crate) struct ElectionClock {
     no_quorum_ticks: AtomicU32,
     /// The last term in which this replica began a leadership transfer, and the number of ticks since.
     transfer: Mutex<Option<(Term, u32)>>,
+    /// Locked while the leader steps down, which takes as long as its log needs to store a vote.
+    pub(crate) stepping_down: tokio::sync::Mutex<()>,
 }
 
 impl ElectionClock {
@@ -65,6 +67,10 @@ impl ElectionClock {
         *transfer = transfer.filter(|(began_in, _)| *began_in == term).or(Some((term, 0)));
     }
 
+    pub(crate) fn is_transferring(&self, term: Term) -> bool {
+        self.transfer.lock().is_some_and(|(began_in, _)| began_in == term)
+    }
+
     /// A leader must call this once per tick. Returns whether its leadership transfer began more than `ticks_max` ticks
     /// ago.
     pub(crate) fn has_transfer_failed(&self, term: Term, ticks_max: u32) -> bool {
@@ -76,9 +82,13 @@ impl ElectionClock {
         *ticks > ticks_max
     }
 
+    pub(crate) fn silent_ticks(&self) -> u32 {
+        self.silent_ticks.load(Ordering::Relaxed)
+    }
+
     /// Whether the number of ticks without a leader is now a multiple of `ticks`.
     pub(crate) fn has_been_silent_for(&self, ticks: u32) -> bool {
-        let silent = self.silent_ticks.load(Ordering::Relaxed);
+        let silent = self.silent_ticks();
         silent > 0 && silent.is_multiple_of(ticks)
     }
 }

@@ -66,7 +66,9 @@ impl Engine {
         let config = Arc::new(engine_config(shard, &context.timing));
         let log_end = network.log_end.clone();
         let on_append = move |index| _ = log_end.send_if_different(index);
-        let mut storage = LogStorage::<TypeConfig, Codec>::new(log.clone()).on_append(on_append);
+        let mut storage = LogStorage::<TypeConfig, Codec>::new(log.clone())
+            .on_append(on_append)
+            .offloading(|read| Box::pin(async { offload(read).await? }));
         let fatal = loop {
             let (cell, stopping) = (Arc::new(MachineCell::new(kind)), CancellationToken::new());
             let history = ReplicaHistory::start(
@@ -136,6 +138,9 @@ fn engine_config(shard: ShardId, timing: &Timing) -> Config {
         max_in_snapshot_log_to_keep: u64::MAX,
         install_snapshot_timeout: 60_000,
         backoff: Some("20ms 50ms 100ms ...500ms".to_owned()),
+        // Once this is full, the engine neither stores log entries nor votes, although a replica that is stalled can still do both.
+        // The backlog is limited by its size instead, see `Replica::is_backlogged`.
+        state_machine_channel_size: Some(1 << 20),
         // This only affects statistics that are never read.
         log_stage_capacity: Some(1),
         ..Config::default()

@@ -27,6 +27,8 @@ pub(crate) struct MachineCell {
     changes_saved: AtomicU64,
     /// Whether this node leads the shard.
     leads: AtomicBool,
+    /// Set while the applier waits for entries to leave the memory.
+    pub(super) awaits_write_out: AtomicBool,
     /// Images taken at checkpoints while replicas are being compared.
     pub(crate) checkpoints: Checkpoints,
     /// Cancelled once the engine has dropped its applier.
@@ -44,6 +46,7 @@ impl MachineCell {
             deadline_advanced: Notify::new(),
             changes_saved: AtomicU64::new(0),
             leads: AtomicBool::new(false),
+            awaits_write_out: AtomicBool::new(false),
             checkpoints: Checkpoints::default(),
             applier_dropped: CancellationToken::new(),
         }

@@ -178,7 +178,10 @@ impl Replica {
         at: Option<LogId>,
     ) -> Result<(), MembershipError> {
         let votes = |replica: &&ReplicaId| members.voters.iter().any(|voters| voters.contains(replica));
-        let staying = wanted.iter().filter(votes).find(|replica| self.has_caught_up(**replica));
+        let staying = wanted
+            .iter()
+            .filter(votes)
+            .find(|replica| self.has_caught_up(**replica) && !self.is_stalled_on(replica.node()));
         match staying {
             Some(replica) => {
                 self.transfer_to(*replica).await?;
@@ -211,8 +214,8 @@ impl Replica {
         result.map(drop).map_err(membership_error)
     }
 
-    /// Transfers leadership to a node whose voter has caught up. Returns before the new leader is elected. Watch
-    /// [`Self::leadership`] to see when that happens.
+    /// Transfers leadership to a node whose voter has caught up and is not stalled. Returns before the new leader is elected.
+    /// Watch [`Self::leadership`] to see when that happens.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), MembershipError> {
         let leadership = *self.leadership().borrow();
         if !leadership.is_local_leader {
@@ -228,7 +231,14 @@ impl Replica {
         if !self.has_caught_up(voter) {
             return Err(not_ready("it has not caught up"));
         }
+        if self.is_stalled_on(to) {
+            return Err(not_ready("it does not apply its log"));
+        }
         self.transfer_to(voter).await
+    }
+
+    fn is_stalled_on(&self, node: NodeId) -> bool {
+        self.stalls.lock().peers.contains(&node)
     }
 
     async fn transfer_to(&self, voter: ReplicaId) -> Result<(), MembershipError> {

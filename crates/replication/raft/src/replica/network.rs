@@ -69,9 +69,8 @@ impl ReplicaNetwork {
     }
 
     /// Returns the history that a follower compares its log with, see [`crate::replica::divergence`].
-    pub(crate) fn history(&self) -> Result<Vec<wire::LeaderRun>, Status> {
-        let summary = self.histories.summarize(self.replica, &self.log.shard(self.shard));
-        Ok(summary.map_err(|error| Status::unavailable(error.to_string()))?.history.into_wire())
+    pub(crate) async fn history(&self) -> Result<Vec<wire::LeaderRun>, Status> {
+        Ok(self.histories.summary(self.replica, self.log.shard(self.shard)).await?.history.into_wire())
     }
 
     /// Returns the header of a message to a replica.

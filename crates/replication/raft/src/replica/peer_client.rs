@@ -260,7 +260,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 let requests = stream::once(std::future::ready(first)).chain(input);
                 return Ok(mutant_faults::assume_acknowledged(requests, self.bulk()?, self.target()));
             }
-            let history = self.network.history().map_err(|status| rpc_error(&status))?;
+            let history = self.network.history().await.map_err(|status| rpc_error(&status))?;
             let first =
                 wire::AppendRequest { history, ..convert::append_to_wire(first, Some(self.target())) };
             // The engine only opens another stream once the input has been dropped. So the input ends when the responses are
@@ -331,7 +331,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             target: Some(self.target()),
             vote: Some(convert::vote_to_wire(&vote)),
             meta: encode_snapshot_meta(&snapshot.meta),
-            history: self.network.history().map_err(|status| rpc_error(&status))?,
+            history: self.network.history().await.map_err(|status| rpc_error(&status))?,
         };
         let (parts, received) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
         // The peer fetches the snapshot's blobs before it responds. Those of a superseded one may have been collected.

@@ -1,6 +1,9 @@
 //! The status of a replica, for metrics, health and the console.
 
+pub(crate) mod stall;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -10,6 +13,7 @@ use rivermark_types::{LogIndex, NodeId, ReplicaId, ShardId, Term};
 
 use crate::error::ReplicaError;
 use crate::replica::Replica;
+use crate::replica::status::stall::{StallReport, Work};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RaftRole {
@@ -70,6 +74,7 @@ pub struct ReplicaStatus {
     pub batches_in_flight: usize,
     /// The number of keys; zero for the metadata shard.
     pub keys: usize,
+    pub stall: Option<StallReport>,
     /// The replica's failure, if any. A damaged replica may still run.
     pub failure: Option<ReplicaError>,
 }
@@ -95,9 +100,43 @@ impl Replica {
         self.raft.metrics().borrow_watched().vote
     }
 
+    /// What the replica has to do next, if anything, and the index after that of the last applied log entry.
+    pub(crate) fn next_work(&self) -> (Option<Work>, u64) {
+        let applied_next = *self.cell.applied_next.borrow();
+        let (committed, last) = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.local_committed.map(|id| id.index), metrics.last_log_index)
+        };
+        let work = match () {
+            () if self.cell.awaits_write_out.load(Ordering::Relaxed) => Some(Work::WriteOut),
+            () if committed >= Some(applied_next) => Some(Work::Apply),
+            () if !self.is_leader() => None,
+            () if last >= Some(applied_next) => Some(Work::Commit),
+            () => self.proposals.has_work().then_some(Work::Propose),
+        };
+        (work, applied_next)
+    }
+
+    /// The node of the voter that has the least of this leader's log, if it lacks any.
+    pub(crate) fn slowest_voter(&self) -> Option<NodeId> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let matched = |voter| Some((metrics.replication.as_ref()?.get(&voter)?.map(|id| id.index), voter));
+        let others = metrics.membership_config.membership().voter_ids().filter(|voter| *voter != self.id);
+        let (matched, voter) = others.filter_map(matched).min()?;
+        (matched < metrics.last_log_index).then(|| voter.node())
+    }
+
+    /// The size of the log entries that are not applied yet. It walks them.
+    pub(crate) fn backlog_bytes(&self) -> u64 {
+        let applied = self.cell.applied_next.borrow().checked_sub(1).map(LogIndex::new);
+        self.log.shard(self.shard).bytes_after(applied).ok().flatten().unwrap_or_default()
+    }
+
     pub fn status(&self) -> ReplicaStatus {
         let (mut status, followers) = self.engine_status();
-        status.lags = self.lags(status.applied);
+        (status.lags, status.stall) = (self.lags(status.applied), self.stalls.lock().report.clone());
         let follower = |(id, matched): (ReplicaId, Option<LogIndex>)| FollowerStatus {
             node: id.node(),
             matched,
@@ -115,7 +154,7 @@ impl Replica {
         })
     }
 
-    /// Returns the status without `lags` and `followers`, and how much of this leader's log each follower has.
+    /// Returns the status without `lags`, `stall` and `followers`, and how much of this leader's log each follower has.
     fn engine_status(&self) -> (ReplicaStatus, BTreeMap<NodeId, (ReplicaId, Option<LogIndex>)>) {
         let log_bytes = self.log.bytes_of(self.shard);
         let (waiting_bytes, batches_in_flight) = self.proposals.load();
@@ -169,6 +208,7 @@ impl Replica {
             waiting_bytes,
             batches_in_flight,
             keys,
+            stall: None,
             failure: match &metrics.running_state {
                 Ok(()) => obstacle,
                 Err(error) => Some(ReplicaError::Failed(error.to_string())),
@@ -201,6 +241,7 @@ impl ReplicaStatus {
             waiting_bytes: 0,
             batches_in_flight: 0,
             keys: 0,
+            stall: None,
             failure: Some(failure),
         }
     }

@@ -111,9 +111,10 @@ impl SnapshotStore {
         shards.iter().filter(|(_, files)| !files.finished.is_empty()).map(|(shard, _)| *shard).collect()
     }
 
-    /// The shards that have a directory, even an empty one.
+    /// The shards that have a directory, even an empty one. It does not wait for the disk, and so returns none while another
+    /// thread is changing the files.
     pub fn directories(&self) -> Vec<ShardId> {
-        self.0.shards.lock().keys().copied().collect()
+        self.0.shards.try_lock().map_or_else(Vec::new, |shards| shards.keys().copied().collect())
     }
 
     /// Removes the directory of a shard that no longer exists.

@@ -6,9 +6,11 @@ use std::time::Duration;
 use rivermark_types::limits::{DEBUG_CLOCK_SKEW_MS_MAX, DEBUG_SLEEP_S_MAX};
 
 use crate::commands::args::Arguments;
-use crate::commands::parsed::{DebugCommand, NodeCommand, Parsed};
+use crate::commands::parsed::{DebugCommand, DiskDelay, NodeCommand, Parsed};
 use crate::reply_error::ReplyError;
 use crate::resp::Frame;
+
+const DEBUG_DISK_DELAY_MS_MAX: u64 = 3_600_000;
 
 pub(crate) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let word = arguments.bytes()?.to_ascii_uppercase();
@@ -19,6 +21,7 @@ pub(crate) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
         (b"LOG", 1) => debug(DebugCommand::Log(arguments.bytes()?)),
         (b"PROTOCOL", 1) => protocol(&mut arguments).map(Parsed::Reply),
         (b"SET-CLOCK-SKEW", 1) => debug(DebugCommand::ClockSkew(skew_ms(&mut arguments)?)),
+        (b"SET-DISK-DELAY", 1..=3) => debug(DebugCommand::DiskDelay(disk_delay(&mut arguments)?)),
         // Expiry cannot be disabled: a key expires as soon as the shard's leader proposes a batch with a later
         // timestamp.
         (b"SET-ACTIVE-EXPIRE", 1) => match arguments.integer()? {
@@ -48,6 +51,19 @@ fn skew_ms(arguments: &mut Arguments<'_>) -> Result<i64, ReplyError> {
         return Err(ReplyError::DebugClockSkewOutOfRange);
     }
     Ok(skew_ms)
+}
+
+fn disk_delay(arguments: &mut Arguments<'_>) -> Result<DiskDelay, ReplyError> {
+    let ms = u64::try_from(arguments.integer()?).ok().filter(|ms| *ms <= DEBUG_DISK_DELAY_MS_MAX);
+    let delay = Duration::from_millis(ms.ok_or(ReplyError::DebugDiskDelay)?);
+    let mut next = || if arguments.left() > 0 { arguments.bytes() } else { Ok(Default::default()) };
+    let (of_reads, of_writes) = match next()?.to_ascii_uppercase().as_slice() {
+        b"" | b"ALL" => (true, true),
+        b"READ" => (true, false),
+        b"WRITE" => (false, true),
+        _ => return Err(ReplyError::DebugDiskDelay),
+    };
+    Ok(DiskDelay { delay, of_reads, of_writes, path_part: next()? })
 }
 
 /// Returns a sample value of one of the protocol's types.
@@ -87,6 +103,8 @@ fn help(arguments: &Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Expiry is always on: 1 is accepted, 0 refused.",
             "SET-CLOCK-SKEW <milliseconds>",
             "    Set this node's clock off, as far as it stamps commands.",
+            "SET-DISK-DELAY <milliseconds> [ALL|READ|WRITE [<part-of-path>]]",
+            "    Delay each operation on this node's disk. 0 ends the delay, also for those that wait.",
             "SLEEP <seconds>",
             "    Begin no command of any client of this node for so long. Replication goes on.",
         ],

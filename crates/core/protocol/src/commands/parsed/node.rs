@@ -168,6 +168,16 @@ pub enum LatencyCommand {
     Histogram(Vec<Bytes>),
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DiskDelay {
+    pub delay: Duration,
+    pub of_reads: bool,
+    /// Syncs count as writes.
+    pub of_writes: bool,
+    /// Only paths that contain this are delayed.
+    pub path_part: Bytes,
+}
+
 /// DEBUG's subcommands. PROTOCOL is a [`crate::Parsed::Reply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DebugCommand {
@@ -176,6 +186,8 @@ pub enum DebugCommand {
     Object(StreamKey),
     /// DEBUG SET-CLOCK-SKEW: an offset in milliseconds for the clock that timestamps commands.
     ClockSkew(i64),
+    /// DEBUG SET-DISK-DELAY: how much longer operations on the node's disk take.
+    DiskDelay(DiskDelay),
     /// DEBUG LOG: contains a line for the node's log.
     Log(Bytes),
 }

@@ -242,7 +242,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "debug",
-        "Has only HELP, LOG, OBJECT, PROTOCOL, SET-CLOCK-SKEW, SLEEP and SET-ACTIVE-EXPIRE 1. SLEEP pauses \
+        "Has only HELP, LOG, OBJECT, PROTOCOL, SET-CLOCK-SKEW, SET-DISK-DELAY, SLEEP and SET-ACTIVE-EXPIRE 1. SLEEP pauses \
          the clients of this node but not its replicas, because the other nodes would elect new \
          leaders.",
     ),

@@ -13,11 +13,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clocks::{CLOCK_DIFFERENCE_MAX_MS, Clocks};
+use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
+use crate::node::leadership::handover::HANDOVER_AFTER;
 use crate::node::lifetime::Lifetime;
 use crate::node::peers::node_info::NodeInfo;
 use crate::replica::membership::lag_tracker::LAG_SAMPLE_INTERVAL;
+use crate::replica::status::stall::STALL_REPORTED_AFTER;
 use crate::ticker::Ticker;
 use crate::transport::Peers;
 
@@ -100,11 +103,15 @@ impl LeaderBalancer {
         Observation { epoch: topology.epoch(), may_lead: may_lead(reachable, &avoiding), leaders }
     }
 
-    /// Whether this node's messages are relayed, its clock is skewed, or its machine is overloaded. It could still
-    /// lead, but other nodes would do better.
+    /// Whether this node's messages are relayed, its clock is skewed, its disk hangs, or its machine is overloaded. It could
+    /// still lead, but other nodes would do better.
     fn should_avoid_leadership(&self) -> bool {
         let clock_is_wrong = self.clocks.ahead_ms().unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS;
-        clock_is_wrong || self.lifetime.avoids_leadership() || !self.peers.relay().relayed_peers().is_empty()
+        let disk_hangs = self.info.borrow().stalls.disk.current >= STALL_REPORTED_AFTER;
+        clock_is_wrong
+            || (disk_hangs && !mutants::is_on(Mutant::LeadWhileStalled))
+            || self.lifetime.avoids_leadership()
+            || !self.peers.relay().relayed_peers().is_empty()
     }
 
     fn set_avoids_leadership(&self, avoids_leadership: bool) {
@@ -124,12 +131,15 @@ impl LeaderBalancer {
         if self.lifetime.is_draining() {
             return false;
         }
-        let mut has_moved = false;
+        let (mut has_moved, stalls) = (false, self.view.peers.stalls());
         // A leader without a quorum does not count as the leader, and so may be its own target.
         for &(shard, target) in targets.iter().filter(|(_, target)| *target != self.node) {
             let Some(replica) = self.hosted.get(shard).filter(|replica| replica.is_leader()) else {
                 continue;
             };
+            if stalls.get(&target).is_some_and(|of| of.of_shard(shard).recent >= HANDOVER_AFTER) {
+                continue;
+            }
             match replica.transfer_leadership(target).await {
                 Ok(()) => {
                     tracing::info!(%shard, %target, "transferring leadership to balance leaders");

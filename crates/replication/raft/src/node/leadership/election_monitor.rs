@@ -1,4 +1,4 @@
-//! Checks each replica on every tick: its election clock may have to run, it may have lost its quorum, or its
+//! Checks each replica on every tick: its election clock may have to run, it may have stalled or lost its quorum, or its
 //! leadership transfer may have failed.
 
 use std::sync::Arc;
@@ -7,7 +7,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clocks::Clocks;
 use crate::node::hosted::HostedReplicas;
+use crate::node::leadership::handover::HANDOVER_AFTER;
 use crate::node::leadership::leaders::Leaders;
+use crate::node::leadership::stall_monitor::StallMonitor;
 use crate::node::leadership::{fast_failover, quorum_loss, transfer};
 use crate::replica::Replica;
 use crate::replica::leadership::Leadership;
@@ -24,12 +26,13 @@ pub(crate) struct ElectionMonitor {
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) leaders: Arc<Leaders>,
+    pub(crate) stalls: StallMonitor,
     pub(crate) stopping: CancellationToken,
 }
 
 impl ElectionMonitor {
     /// Runs until the node stops.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(mut self) {
         let mut ticks = self.ticker.heartbeats();
         let timeout_ticks =
             self.timing.election_max_ms * u64::from(ELECTION_TIMEOUTS_MAX) / self.timing.heartbeat_ms;
@@ -39,7 +42,12 @@ impl ElectionMonitor {
                 _ = ticks.tick() => {
                     // This detects clock skew even if nothing else reads the time.
                     self.clocks.now();
-                    self.hosted.all().into_iter().for_each(|replica| check_replica(&self.leaders, replica, timeout_ticks));
+                    let replicas = self.hosted.all();
+                    let stalls = self.stalls.sample(&replicas);
+                    for replica in replicas {
+                        let is_stalled = stalls.disk.current.max(stalls.of_shard(replica.shard).current) >= HANDOVER_AFTER;
+                        check_replica(&self.leaders, replica, is_stalled, timeout_ticks);
+                    }
                 }
                 () = self.stopping.cancelled() => return,
             }
@@ -48,12 +56,12 @@ impl ElectionMonitor {
 }
 
 /// `timeout_ticks` is the number of ticks without a leader after which a replica looks for the cause.
-fn check_replica(leaders: &Leaders, replica: Arc<Replica>, timeout_ticks: u32) {
+fn check_replica(leaders: &Leaders, replica: Arc<Replica>, is_stalled: bool, timeout_ticks: u32) {
     let Leadership { term, is_local_leader: leads, .. } = *replica.leadership().borrow();
     if leads
         && replica.election_clock.has_transfer_failed(term, timeout_ticks.div_ceil(ELECTION_TIMEOUTS_MAX))
     {
-        spawn(transfer::step_down(Arc::clone(&replica), term));
+        spawn(transfer::step_down(Arc::clone(&replica), term, "leadership transfer timed out"));
     }
     replica.election_clock.note_majority(leads && !replica.has_quorum_contact());
     leaders.set_cut_off(replica.shard(), replica.election_clock.is_cut_off());
@@ -61,7 +69,9 @@ fn check_replica(leaders: &Leaders, replica: Arc<Replica>, timeout_ticks: u32) {
         replica.proposals.refuse_behind_in_flight();
     }
     let is_needed = replica.election_clock.is_needed(leads);
-    replica.raft.runtime_config().tick(is_needed);
+    // A stalled replica lets the others campaign first. It may have the longest log, though, and then only it can win.
+    let defers = is_stalled && replica.election_clock.silent_ticks() < timeout_ticks;
+    replica.raft.runtime_config().tick(is_needed && !defers);
     if !is_needed && !replica.election_clock.is_cut_off() {
         *replica.lost_majority.lock() = None;
     }

@@ -3,6 +3,8 @@
 pub(crate) mod balance;
 pub(crate) mod election_monitor;
 pub(crate) mod fast_failover;
+pub(crate) mod handover;
 pub(crate) mod leaders;
 pub(crate) mod quorum_loss;
+pub(crate) mod stall_monitor;
 pub(crate) mod transfer;

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::node::hosted::HostedReplicas;
 use crate::node::leadership::fast_failover::log_position;
+use crate::node::leadership::handover::followers;
 use crate::node::peers::states::PeerStates;
 use crate::replica::Replica;
 use crate::type_config::Vote;
@@ -41,7 +42,8 @@ pub(crate) async fn transfer_one(replica: &Replica, peers: &PeerStates, deadline
         if Instant::now() >= deadline {
             return false;
         }
-        let mut candidates = replica.voters().into_iter().filter(|node| peers.is_up(*node));
+        let followers = followers(replica, &peers.stalls());
+        let mut candidates = followers.into_iter().map(|follower| follower.node);
         let Some(candidate) = candidates.find(|node| !tried.contains(node)) else {
             tried.clear();
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -60,13 +62,14 @@ pub(crate) async fn transfer_one(replica: &Replica, peers: &PeerStates, deadline
     }
 }
 
-/// Ends the term of a leader whose transfer target has not taken over, so that an ordinary election follows.
+/// Ends the term of a leader that cannot transfer its leadership, so that an ordinary election follows.
 ///
 /// The engine cannot cancel a leadership transfer, and accepts no writes once one has begun. Followers do not campaign
 /// either, as long as a damaged replica makes this node check which of them respond. So the leader votes for a replica
 /// that does not exist. That replica has the lowest id, so any candidate of the same term overrides the vote.
-pub(crate) async fn step_down(replica: Arc<Replica>, term: Term) {
-    tracing::warn!(shard = %replica.shard(), %term, "leadership transfer timed out; stepping down");
+pub(crate) async fn step_down(replica: Arc<Replica>, term: Term, cause: &str) {
+    let Ok(_once) = replica.election_clock.stepping_down.try_lock() else { return };
+    tracing::warn!(shard = %replica.shard(), %term, "{cause}; stepping down");
     let Some(own) = log_position(&replica).await else { return };
     let vote = Vote::new(term.get() + 1, ReplicaId::default());
     let request =

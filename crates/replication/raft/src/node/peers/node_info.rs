@@ -1,7 +1,12 @@
 //! The information that nodes exchange about themselves and their data directories.
 
-use rivermark_types::NodeId;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::raft as wire;
+
+use crate::replica::status::stall::Stall;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeInfo {
@@ -16,6 +21,30 @@ pub(crate) struct NodeInfo {
     pub(crate) protocol_version: u32,
     /// Whether the node prefers that other nodes lead its shards.
     pub(crate) avoids_leadership: bool,
+    pub(crate) stalls: NodeStalls,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct NodeStalls {
+    /// Only the replicas that are stalled, or recently were.
+    pub(crate) shards: BTreeMap<ShardId, Stall>,
+    pub(crate) disk: Stall,
+}
+
+impl NodeStalls {
+    pub(crate) fn of_shard(&self, shard: ShardId) -> Stall {
+        self.shards.get(&shard).copied().unwrap_or_default()
+    }
+}
+
+fn stall_from_wire(stall: Option<wire::Stall>) -> Stall {
+    let wire::Stall { current_ms, recent_ms } = stall.unwrap_or_default();
+    Stall { current: Duration::from_millis(current_ms), recent: Duration::from_millis(recent_ms) }
+}
+
+fn stall_to_wire(stall: Stall) -> Option<wire::Stall> {
+    let [current_ms, recent_ms] = [stall.current, stall.recent].map(|time| time.as_millis() as u64);
+    (stall != Stall::default()).then_some(wire::Stall { current_ms, recent_ms })
 }
 
 /// The error for a node whose version is too old.
@@ -36,6 +65,14 @@ impl NodeInfo {
             initial_directories: update.initial_directories.clone(),
             protocol_version: update.protocol_version,
             avoids_leadership: update.avoids_leadership,
+            stalls: NodeStalls {
+                shards: update
+                    .stalls
+                    .iter()
+                    .map(|of| (ShardId::new(of.shard), stall_from_wire(of.stall)))
+                    .collect(),
+                disk: stall_from_wire(update.disk_stall),
+            },
         }
     }
 
@@ -47,6 +84,10 @@ impl NodeInfo {
             initial_directories: self.initial_directories,
             protocol_version: self.protocol_version,
             avoids_leadership: self.avoids_leadership,
+            stalls: (self.stalls.shards.into_iter())
+                .map(|(shard, stall)| wire::ShardStall { shard: shard.get(), stall: stall_to_wire(stall) })
+                .collect(),
+            disk_stall: stall_to_wire(self.stalls.disk),
             ..Default::default()
         }
     }
@@ -60,12 +101,14 @@ mod tests {
 
     #[test]
     fn node_info_round_trips() {
+        let stall = |ms| Stall { current: Duration::from_millis(ms), recent: Duration::from_millis(2 * ms) };
         let info = NodeInfo {
             cluster: Some(7 << 100),
             empty_directory: None,
             initial_directories: vec![7, 8],
             protocol_version: PROTOCOL_VERSION,
             avoids_leadership: true,
+            stalls: NodeStalls { shards: [(ShardId::new(3), stall(500))].into(), disk: stall(750) },
         };
         for info in [info, NodeInfo { empty_directory: Some(9), ..NodeInfo::default() }] {
             assert_eq!(NodeInfo::from_wire(&info.clone().into_wire()), info);

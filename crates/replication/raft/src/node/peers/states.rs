@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rivermark_types::NodeId;
 use tokio::sync::watch;
 
-use crate::node::peers::node_info::{NodeInfo, upgrade_required_error};
+use crate::node::peers::node_info::{NodeInfo, NodeStalls, upgrade_required_error};
 
 #[derive(Debug, Default)]
 pub(crate) struct PeerStates {
@@ -80,6 +80,13 @@ impl PeerStates {
     /// The latest info from each peer, whether or not it is still reachable.
     pub(crate) fn info(&self) -> BTreeMap<NodeId, NodeInfo> {
         self.info.lock().clone()
+    }
+
+    /// The stalls of each reachable peer.
+    pub(crate) fn stalls(&self) -> BTreeMap<NodeId, NodeStalls> {
+        let info = self.info.lock();
+        let stalls = |peer: &NodeId| info.get(peer).map(|info| info.stalls.clone()).unwrap_or_default();
+        self.up.borrow().iter().map(|peer| (*peer, stalls(peer))).collect()
     }
 
     /// The protocol version that a peer last reported, whether or not it is still reachable.

@@ -2,15 +2,16 @@
 
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::stream::{self, BoxStream};
-use futures_util::{Stream, StreamExt, TryFutureExt, TryStreamExt};
+use futures_util::{FutureExt, Stream, StreamExt, TryFutureExt, TryStreamExt};
 use rivermark_wire::raft as wire;
 use tonic::Status;
 
 use crate::node::rpc::replica_lookup::{ReplicaLookup, engine_stopped};
-use crate::replica::convert;
 use crate::replica::divergence::history::History;
+use crate::replica::{Replica, convert};
 use crate::type_config::AppendRequest;
 
 pub(crate) type Responses = BoxStream<'static, Result<wire::AppendResponse, Status>>;
@@ -33,14 +34,22 @@ async fn respond(
     let log_end =
         replica.compare_history(leader, &History::from_wire(std::mem::take(&mut first.history))).await?;
     let receiver = Arc::clone(&replica);
-    let compare = move |request: AppendRequest| match request.entries.first() {
-        Some(entry) if entry.log_id.index < log_end => receiver.compare_entries(&request).map(|()| request),
-        _ => Ok(request),
+    let check = move |request: AppendRequest| match request.entries.first() {
+        Some(entry) if entry.log_id.index < log_end => {
+            compare(Arc::clone(&receiver), request).boxed().left_future()
+        }
+        // The leader opens another stream after a pause.
+        Some(_) if receiver.is_backlogged.load(Ordering::Relaxed) => {
+            ready(Err(Status::resource_exhausted("the replica has too much of the log left to apply")))
+                .right_future()
+        }
+        _ => ready(Ok(request)).right_future(),
     };
     // If the input stream fails, it ends here, and the earlier requests still get their responses.
     let requests = stream::once(ready(Ok(first)))
         .chain(requests)
-        .map(move |request| request.and_then(convert::append_from_wire).and_then(&compare))
+        .map(|request| request.and_then(convert::append_from_wire))
+        .and_then(check)
         .take_while(|request| {
             if let Err(status) = request {
                 tracing::debug!(%status, "an append stream ended");
@@ -51,4 +60,9 @@ async fn respond(
     let results = replica.raft.stream_append(requests);
     let responses = results.map(|result| result.map(convert::append_result_to_wire).map_err(engine_stopped));
     Ok(Box::pin(responses))
+}
+
+async fn compare(replica: Arc<Replica>, request: AppendRequest) -> Result<AppendRequest, Status> {
+    let histories = Arc::clone(&replica.network.histories);
+    histories.offload(move || replica.compare_entries(&request).map(|()| request)).await?
 }

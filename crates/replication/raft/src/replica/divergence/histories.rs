@@ -11,8 +11,12 @@ use rivermark_fs::SharedFileSystem;
 use rivermark_raft_log::{LeaderId, LogError, LogId, ShardLog};
 use rivermark_store::{DroppedStore, StorageError, load_history, save_history};
 use rivermark_types::{LogIndex, ReplicaId, ShardId};
+use tonic::Status;
 
+use crate::offload::offload;
 use crate::replica::divergence::history::History;
+
+const READERS_MAX: usize = 8;
 
 /// A replica's log at one moment.
 pub(crate) struct LogSummary {
@@ -30,6 +34,8 @@ pub(crate) struct Histories {
     /// The content of the file.
     saved: Mutex<Bytes>,
     is_unsaved: AtomicBool,
+    /// Leaders open their streams again and again, and each attempt would leave a thread waiting for a disk that hangs.
+    reading: Arc<tokio::sync::Semaphore>,
     pub(crate) dropped: DroppedStore,
 }
 
@@ -48,6 +54,7 @@ impl Histories {
             committed: Mutex::new(std::iter::from_fn(|| take().ok()).collect()),
             saved: Mutex::new(saved),
             is_unsaved: AtomicBool::new(false),
+            reading: Arc::new(tokio::sync::Semaphore::new(READERS_MAX)),
             dropped: DroppedStore::open(fs, data_dir)?,
             fs: Arc::clone(fs),
             data_dir: data_dir.to_owned(),
@@ -77,8 +84,28 @@ impl Histories {
         self.is_unsaved.fetch_or(self.committed.lock().remove(&shard).is_some(), Ordering::Relaxed);
     }
 
+    /// Runs a comparison that may read the log on a thread that may block.
+    pub(crate) async fn offload<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let permit = Arc::clone(&self.reading).acquire_owned().await;
+        let done = offload(move || (read(), drop(permit)).0).await;
+        done.map_err(|error| Status::unavailable(error.to_string()))
+    }
+
     /// Describes a replica's log, including what was purged from it. Reads each sampled entry once after it is committed.
-    pub(crate) fn summarize(&self, replica: ReplicaId, log: &ShardLog) -> Result<LogSummary, LogError> {
+    pub(crate) async fn summary(
+        self: &Arc<Self>,
+        replica: ReplicaId,
+        log: ShardLog,
+    ) -> Result<LogSummary, Status> {
+        let histories = Arc::clone(self);
+        let summary = self.offload(move || histories.summarize(replica, &log)).await?;
+        summary.map_err(|error| Status::unavailable(error.to_string()))
+    }
+
+    fn summarize(&self, replica: ReplicaId, log: &ShardLog) -> Result<LogSummary, LogError> {
         let outline = log.outline()?;
         let committed_end = outline.committed.map_or(0, |id| id.index.get() + 1);
         let mut history = self.with(log.shard(), replica, |history| history.before(committed_end));

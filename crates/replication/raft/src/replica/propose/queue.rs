@@ -131,6 +131,14 @@ impl ProposeQueue {
         (state.bytes, state.in_flight.len())
     }
 
+    /// Whether anything is in flight, or waits although writes are not paused.
+    pub(crate) fn has_work(&self) -> bool {
+        let state = self.state.lock();
+        !state.in_flight.is_empty()
+            || self.is_expiring.load(Ordering::Acquire)
+            || (!state.waiting.is_empty() && state.pauses.is_empty())
+    }
+
     /// Records how long a batch took from its proposal to its outcome. It must still be in flight.
     pub(crate) fn note_commit(&self, took: Duration) {
         self.state.lock().expect_again(took, self.node_load.commands());

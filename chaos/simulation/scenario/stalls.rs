@@ -1,0 +1,49 @@
+//! A scenario in which disks hang or crawl: first one at a time, and then those of a majority.
+
+use std::time::Duration;
+
+use rivermark_oracle::availability::MinorityFault;
+use rivermark_types::ShardId;
+
+use super::{ScenarioResult, expect, is_healthy, leader_of, replicas, wait};
+use crate::disk::slow::{HISTORY, SlowDisk};
+use crate::world::World;
+
+const SHARD: ShardId = ShardId::new(1);
+/// What the manual promises to writers.
+const HUNG_BOUND: Duration = Duration::from_secs(3);
+/// A disk that crawls makes progress, so it takes longer to judge it.
+const CRAWLING_BOUND: Duration = Duration::from_secs(6);
+const MINORITY_FOR: Duration = Duration::from_millis(6_500);
+/// Long enough for the status to have to report it.
+const MAJORITY_FOR: Duration = Duration::from_secs(9);
+
+pub(super) fn slow_down_disks(world: &mut World, seed: u64) -> ScenarioResult {
+    let history = SlowDisk { directory: HISTORY, ..SlowDisk::HUNG };
+    let (first, random) = (SlowDisk::hung(seed), SlowDisk::random(&mut world.random));
+    for (fault, hits_leader) in [(first, true), (random, seed.is_multiple_of(2)), (history, true)] {
+        let (leader, _) = expect(world, "the shard has a leader", |world| leader_of(world, SHARD))?;
+        let mut hosts = replicas(world).filter(|(_, replica)| replica.shard == SHARD).map(|(index, _)| index);
+        let index =
+            hosts.find(|index| (*index == leader) == hits_leader).ok_or("the shard has no follower")?;
+        drop(hosts);
+        let during = world.now()..world.now() + MINORITY_FOR;
+        world.slow_down_disk(index, fault, during.end);
+        let bound = if fault.delay.is_some() { CRAWLING_BOUND } else { HUNG_BOUND };
+        world.requests.availability.borrow_mut().faults.push(MinorityFault { during, bound });
+        wait(world, MINORITY_FOR + Duration::from_secs(1))?;
+        expect(world, "every replica has caught up", |world| {
+            (is_healthy(world) && replicas(world).all(|(_, replica)| !replica.lags)).then_some(())
+        })?;
+    }
+    // Either nothing is committed, or nothing is applied.
+    let (leader, _) = expect(world, "the shard has a leader", |world| leader_of(world, SHARD))?;
+    for index in 0..world.machines.len() {
+        match seed % 3 {
+            0 if index == leader => {}
+            0 | 1 => world.slow_down_disk(index, SlowDisk::HUNG, world.now() + MAJORITY_FOR),
+            _ => world.slow_down_disk(index, history, world.now() + MAJORITY_FOR),
+        }
+    }
+    wait(world, MAJORITY_FOR)
+}

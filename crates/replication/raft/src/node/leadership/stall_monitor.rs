@@ -1,0 +1,143 @@
+//! Samples the progress of each replica and of the disk on every tick, reports stalls to the other nodes, and has stalled leaders
+//! hand over. It takes no lock that a stalled replica could hold.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use rivermark_fs::{DiskMonitor, PendingOperation};
+use rivermark_types::NodeId;
+use tokio::sync::watch;
+
+use crate::mutants::{self, Mutant};
+use crate::node::cluster_view::ClusterView;
+use crate::node::leadership::handover::{HANDOVER_AFTER, Handover, StalledLeader, followers};
+use crate::node::leadership::transfer;
+use crate::node::peers::node_info::{NodeInfo, NodeStalls};
+use crate::replica::Replica;
+use crate::replica::status::stall::{STALL_REPORTED_AFTER, Stall, StallReport, StallTimer, Work};
+use crate::runtime::spawn;
+
+/// Peers learn of stalls in steps of this length, from the second step up to [`ANNOUNCED_MAX`]. Each step is a message to each.
+const STEP_MS: u128 = 250;
+const ANNOUNCED_MAX: Duration = Duration::from_secs(30);
+/// What a replica counts as that applies its log, but has not reached what was committed this long ago.
+const LAG: Duration = Duration::from_secs(2);
+/// An operation that has been pending for this long is named as the cause of a stall.
+const CAUSE_AFTER: Duration = Duration::from_secs(1);
+/// No snapshot can shorten the part of a log that is not applied, so without a limit a stalled follower would fill its disk.
+const BACKLOG_BYTES_MAX: u64 = 256 << 20;
+
+pub(crate) struct StallMonitor {
+    pub(crate) tick: Duration,
+    pub(crate) disk: Arc<DiskMonitor>,
+    pub(crate) disk_timer: StallTimer,
+    pub(crate) view: Arc<ClusterView>,
+    /// The info that this node reports to its peers. Only `stalls` is changed here.
+    pub(crate) info: watch::Sender<NodeInfo>,
+    /// The time during which any replica was stalled by its own node.
+    pub(crate) stalled_ms: Arc<AtomicU64>,
+}
+
+impl StallMonitor {
+    /// Must be called once per tick.
+    pub(crate) fn sample(&mut self, replicas: &[Arc<Replica>]) -> NodeStalls {
+        let (oldest, peers) = (self.disk.oldest(), self.view.peers.stalls());
+        let disk = self.disk_timer.sample(oldest.as_ref().map(|oldest| oldest.number), false, self.tick);
+        let hung = oldest.filter(|_| disk.current >= CAUSE_AFTER);
+        let (mut own, mut is_stalled) = (NodeStalls { disk: announced(disk), ..Default::default() }, false);
+        for replica in replicas {
+            let (work, mut stall) = self.sample_replica(replica, hung.as_ref(), &peers);
+            is_stalled |= work != Some(Work::Commit) && !stall.current.is_zero();
+            if let Some(work) = work.filter(|_| stall.current >= HANDOVER_AFTER && replica.is_leader()) {
+                let voters = replica.voters().len();
+                let leader =
+                    StalledLeader { work, stalled_for: stall.current, disk_wait: disk.current, voters };
+                if let Some(handover) = leader.decide(&followers(replica, &peers)) {
+                    spawn(hand_over(Arc::clone(replica), handover, describe(replica, work, hung.as_ref()).0));
+                }
+            }
+            let lags = replica.is_known_to_lag();
+            replica
+                .is_backlogged
+                .store(lags && replica.backlog_bytes() > BACKLOG_BYTES_MAX, Ordering::Relaxed);
+            if lags {
+                stall.recent = stall.recent.max(LAG);
+            }
+            own.shards.extend(Some((replica.shard, announced(stall))).filter(|of| of.1 != Stall::default()));
+        }
+        if is_stalled {
+            self.stalled_ms.fetch_add(self.tick.as_millis() as u64, Ordering::Relaxed);
+        }
+        self.info.send_if_modified(|info| std::mem::replace(&mut info.stalls, own.clone()) != own);
+        own
+    }
+
+    fn sample_replica(
+        &self,
+        replica: &Replica,
+        hung: Option<&PendingOperation>,
+        peers: &BTreeMap<NodeId, NodeStalls>,
+    ) -> (Option<Work>, Stall) {
+        let (work, applied_next) = replica.next_work();
+        let position = work.map(|_| applied_next);
+        let stall = replica.stalls.lock().timer.sample(position, work == Some(Work::Commit), self.tick);
+        let is_reported = stall.current >= STALL_REPORTED_AFTER && !mutants::is_on(Mutant::HideStalls);
+        let report = work.filter(|_| is_reported).map(|work| {
+            let (cause, awaited) = describe(replica, work, hung);
+            StallReport { duration: stall.current, cause, awaited }
+        });
+        let stalled = peers.iter().filter(|(_, of)| !of.of_shard(replica.shard).current.is_zero());
+        let mut stalls = replica.stalls.lock();
+        (stalls.report, stalls.peers) = (report, stalled.map(|(node, _)| *node).collect());
+        (work, stall)
+    }
+}
+
+async fn hand_over(replica: Arc<Replica>, handover: Handover, cause: String) {
+    let term = replica.leadership().borrow().term;
+    if replica.election_clock.is_transferring(term) || mutants::is_on(Mutant::LeadWhileStalled) {
+        return;
+    }
+    match handover {
+        Handover::StepDown => transfer::step_down(replica, term, &cause).await,
+        Handover::Transfer(targets) => {
+            for target in targets {
+                if replica.transfer_leadership(target).await.is_ok() {
+                    tracing::warn!(shard = %replica.shard, %target, cause, "the leader has stalled; transferring leadership");
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// The likely cause of a stall, and the node on which it is if that is another.
+fn describe(replica: &Replica, work: Work, hung: Option<&PendingOperation>) -> (String, Option<NodeId>) {
+    let cause = match (work, hung) {
+        (Work::Commit, None) if let Some(node) = replica.slowest_voter() => {
+            return (format!("it lacks a quorum, and waits for node {node} to store its log"), Some(node));
+        }
+        (_, Some(hung)) => format!("{} does not return", describe_operation(hung)),
+        (Work::Apply, None) if replica.history.is_awaiting() => {
+            "a log entry needs data that this replica lacks".to_owned()
+        }
+        (Work::WriteOut, None) => "entries are still being written to history files".to_owned(),
+        (Work::Apply, None) => "a log entry or a snapshot is still being applied".to_owned(),
+        (Work::Propose | Work::Commit, None) => "commands do not reach its log".to_owned(),
+    };
+    (cause, None)
+}
+
+pub(crate) fn describe_operation(PendingOperation { operation, path, .. }: &PendingOperation) -> String {
+    format!("a {operation} of {}", path.display())
+}
+
+fn announced(stall: Stall) -> Stall {
+    let round = |time: Duration| match time.min(ANNOUNCED_MAX).as_millis() / STEP_MS {
+        0 | 1 => Duration::ZERO,
+        steps => Duration::from_millis((steps * STEP_MS) as u64),
+    };
+    Stall { current: round(stall.current), recent: round(stall.recent) }
+}

@@ -1,0 +1,132 @@
+//! A disk that hangs or crawls stops no shard, and the status and the probes say what is wrong.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rivermark_tests::cluster::http_get;
+use rivermark_tests::keys::run;
+use rivermark_tests::{Cluster, Reply};
+use rustix::process::Signal;
+
+use super::stream::{Stream, ok, save};
+use super::{MIB, NODES, leader, start};
+
+const HANG: &str = "DEBUG SET-DISK-DELAY 3600000";
+const READ_OLD_ENTRIES: &str = "XREADGROUP GROUP g c COUNT 100 STREAMS old >";
+
+/// A cluster with entries that are only in files, and the node that leads their shard.
+fn cluster_with_history() -> (Cluster, u16) {
+    let cluster = start(MIB);
+    Stream::new("old").add(&cluster, 3000);
+    ok(&mut cluster.connect(0), "XGROUP CREATE old g 0");
+    (0..NODES).for_each(|node| save(&cluster, node));
+    cluster.wait_until("the preferred node leads", |cluster| {
+        let status = cluster.status(0);
+        status["healthy"] == true
+            && status["shards"][1]["leader"] == status["shards"][1]["replicas"][0]["node"]
+    });
+    let leader = leader(&cluster);
+    (cluster, leader)
+}
+
+fn wait_for_finding(cluster: &Cluster, kind: &str, node: u16, cause: &str) {
+    cluster.wait_until(
+        &format!("the status has {kind} on node {}, because of {cause}", node + 1),
+        |cluster| {
+            cluster.status(node)["findings"].as_array().into_iter().flatten().any(|finding| {
+                finding["kind"] == kind
+                    && finding["node"] == node + 1
+                    && finding["what"].to_string().contains(cause)
+            })
+        },
+    );
+}
+
+/// Whether `/livez`, `/servingz` and `/readyz` pass.
+fn probes(cluster: &Cluster, node: u16) -> [bool; 3] {
+    let passes = |(route, text)| http_get(cluster.http_port(node), route).is_ok_and(|body| body == text);
+    [("/livez", "ok\n"), ("/servingz", "serving\n"), ("/readyz", "ready\n")].map(passes)
+}
+
+fn wait_for_write(cluster: &Cluster, node: u16) {
+    cluster.wait_until("the shard takes a write", |it| {
+        !run(&mut it.connect(node), "XADD live * n 1").is_error()
+    });
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_hands_over_and_stops_in_time() {
+    let (mut cluster, hung) = cluster_with_history();
+    let (other, began) = ((hung + 1) % NODES, Instant::now());
+    ok(&mut cluster.connect(hung), HANG);
+    let mut reader = cluster.connect(other);
+    assert!(matches!(run(&mut reader, READ_OLD_ENTRIES), Reply::Array(_)));
+    println!("another leader has answered after {:.1?}", began.elapsed());
+    wait_for_write(&cluster, hung);
+    wait_for_finding(&cluster, "disk-stalled", hung, "does not return");
+    assert_ne!(cluster.status(other)["shards"][1]["leader"], hung + 1);
+    assert_eq!(probes(&cluster, hung), [true, false, false]);
+    cluster.wait_until("the others pass all probes", |cluster| probes(cluster, other) == [true; 3]);
+    cluster.signal(hung, Signal::TERM);
+    cluster.restart(hung);
+    cluster.wait_until_healthy();
+}
+
+#[test]
+fn a_follower_that_applies_nothing_still_votes_but_does_not_lead() {
+    let (cluster, first) = cluster_with_history();
+    let (stuck, healthy) = ((first + 1) % NODES, (first + 2) % NODES);
+    ok(&mut cluster.connect(stuck), &format!("{HANG} READ .history"));
+    let mut client = cluster.connect(healthy);
+    ok(&mut client, READ_OLD_ENTRIES);
+    // Each is large enough to be applied by itself, and together they are more than the engine queues by default.
+    let value = "x".repeat(65 * 1024);
+    for _ in 0..1200 {
+        assert!(
+            !client.command(&["XADD", "live", "MAXLEN", "1", "*", "v", &value]).expect("a reply").is_error()
+        );
+    }
+    wait_for_finding(&cluster, "replica-stalled", stuck, "a read of");
+    cluster.kill(first);
+    wait_for_write(&cluster, healthy);
+    assert_eq!(cluster.status(healthy)["shards"][1]["leader"], healthy + 1);
+}
+
+#[test]
+fn a_shard_whose_disks_all_hang_is_down_until_they_return() {
+    let (cluster, first) = cluster_with_history();
+    (0..NODES).for_each(|node| _ = ok(&mut cluster.connect(node), &format!("{HANG} READ .history")));
+    thread::scope(|threads| {
+        threads.spawn(|| run(&mut cluster.connect(first), READ_OLD_ENTRIES));
+        cluster.wait_until("the status says down", |cluster| {
+            let status = cluster.status(first);
+            status["health"] == "down" && status["findings"].to_string().contains("shard-stalled")
+        });
+        cluster.wait_until("no node is ready", |cluster| (0..NODES).all(|node| !probes(cluster, node)[2]));
+        assert!((0..NODES).all(|node| probes(&cluster, node)[0]));
+        (0..NODES).for_each(|node| _ = ok(&mut cluster.connect(node), "DEBUG SET-DISK-DELAY 0"));
+    });
+    wait_for_write(&cluster, first);
+    cluster.wait_until_healthy();
+}
+
+#[test]
+fn a_leader_whose_reads_are_slow_hands_over() {
+    let (cluster, slow) = cluster_with_history();
+    ok(&mut cluster.connect(slow), "DEBUG SET-DISK-DELAY 400 READ .history");
+    let (is_over, began) = (AtomicBool::new(false), Instant::now());
+    thread::scope(|threads| {
+        threads.spawn(|| {
+            let mut reader = cluster.connect(slow);
+            while !is_over.load(Ordering::Relaxed) && began.elapsed() < Duration::from_secs(90) {
+                if !matches!(run(&mut reader, READ_OLD_ENTRIES), Reply::Array(_)) {
+                    run(&mut reader, "XGROUP SETID old g 0");
+                }
+            }
+        });
+        cluster.wait_until("another node leads", |cluster| leader(cluster) != slow);
+        is_over.store(true, Ordering::Relaxed);
+    });
+    println!("leadership moved after {:.1?}", began.elapsed());
+}
