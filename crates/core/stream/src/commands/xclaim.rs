@@ -235,7 +235,9 @@ impl<'a> Claim<'a> {
                     Holder { connection: record.connection.or(self.holder.connection), ..self.holder };
                 self.assign(id, holder, self.retry_count.unwrap_or(record.delivery_count))
             }
-            _ if self.has_capacity() => self.take(id, record),
+            _ if self.has_capacity() && record.is_none_or(|record| self.admits(record)) => {
+                self.take(id, record)
+            }
             _ => Ok(()),
         }
     }

@@ -12,6 +12,8 @@ use super::group_policy::GroupPolicyState;
 
 /// Beyond this, neighbouring ranges are joined. That can overstate the stream's loss, but never hides one.
 const SKIPPED_RANGES_MAX: usize = 4096;
+/// A worker that is still busy after this many further dead letters of overrun leases is not recognised.
+const UNANSWERED_MAX: usize = 1024;
 
 /// How an offer ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,9 +36,11 @@ pub(crate) struct GroupAccount {
     pub origins: Vec<Origin>,
     /// The group's policy while its stream is being imported.
     pub suspended_policy: Option<Box<GroupPolicyState>>,
+    /// Dead letters, each with a connection whose answer may still come after a redrive. The latest last.
+    pub unanswered: Vec<(EntryId, u64)>,
 }
 
-wire_struct! { GroupAccount { acknowledged, dead_lettered, discarded, lost, skipped, origins, suspended_policy } }
+wire_struct! { GroupAccount { acknowledged, dead_lettered, discarded, lost, skipped, origins, suspended_policy, unanswered } }
 
 impl GroupAccount {
     /// Counters wrap, so that no restored value can keep the account from balancing.
@@ -103,10 +107,19 @@ impl GroupAccount {
         }
     }
 
+    pub fn note_unanswered(&mut self, id: EntryId, connections: Vec<u64>) {
+        self.unanswered.extend(connections.into_iter().map(|connection| (id, connection)));
+        self.unanswered.drain(..self.unanswered.len().saturating_sub(UNANSWERED_MAX));
+    }
+
+    pub fn take_unanswered(&mut self, id: EntryId) -> Vec<u64> {
+        self.unanswered.extract_if(.., |(of, _)| *of == id).map(|(_, connection)| connection).collect()
+    }
+
     /// For estimates. It is not part of the accounted size, which MEMORY USAGE shows.
     pub fn bytes(&self) -> usize {
         let origins =
             self.origins.iter().map(|it| size_of::<Origin>() + it.dead_letter.len() + it.stream.len());
-        size_of_val(&self.skipped[..]) + origins.sum::<usize>()
+        size_of_val(&self.skipped[..]) + size_of_val(&self.unanswered[..]) + origins.sum::<usize>()
     }
 }

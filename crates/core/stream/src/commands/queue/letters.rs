@@ -150,8 +150,10 @@ pub(crate) fn give_up(
         (Fate::Park, _) => group.postpone(id, count, NEVER),
         (Fate::Letter(..), None) => group.postpone(id, count, now.plus_ms(RETRY_MS)),
         (Fate::Letter(key, letter), Some(path)) => {
+            let unanswered = group.jobs.get(id).map(|job| [&job.superseded, job.expired.as_slice()].concat());
             group.remove_pending(id, End::DeadLettered);
             if let Some(account) = &mut group.account {
+                account.note_unanswered(id, unanswered.unwrap_or_default());
                 account.note_dead_letters(key.name(), source.key.name(), (id, id));
             }
             group

@@ -88,7 +88,13 @@ pub(super) fn requeue_job(
     if record.is_none_or(|record| record.consumer().is_none()) {
         group.release(id, 0);
     }
-    group.change_job(id, |job| (job.presence, job.fields) = (Presence::Redriven, Some(fields)));
+    let mut unanswered =
+        group.account.as_mut().map(|account| account.take_unanswered(id)).unwrap_or_default();
+    group.change_job(id, |job| {
+        (job.presence, job.fields) = (Presence::Redriven, Some(fields));
+        job.expired = unanswered.pop().or(job.expired);
+        job.superseded.extend(unanswered);
+    });
     Ok(())
 }
 

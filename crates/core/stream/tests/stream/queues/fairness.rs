@@ -25,6 +25,7 @@ fn a_job_that_crashes_its_worker_is_the_only_dead_letter() {
         ("XREADGROUP GROUP g a STREAMS j 0", 3),
         ("XAUTOCLAIM j g a 1 0", 3),
         ("XCLAIM j g a 1 1 2 3 4 5", 3),
+        ("XCLAIM j g a 0 1 2 3 4 5", 3),
     ] {
         let mut shards = Shards::with_account(
             &format!("ACKWAIT 100 BACKOFF 0 MAXDELIVER {deliveries} DEADLETTER dead"),
@@ -63,6 +64,17 @@ fn a_late_xnack_is_ignored_and_that_of_a_pool_is_not() {
     read(&mut shards, 2);
     on(&mut shards, 1, "XCLAIM j g a 0 1 JUSTID");
     assert!(counts(&mut shards, 1), "it has renewed the lease");
+}
+
+#[test]
+fn a_late_xnack_is_ignored_after_a_redrive() {
+    let mut shards = Shards::with_account("ACKWAIT 100 BACKOFF 0 MAXDELIVER 1 DEADLETTER dead", 1);
+    on(&mut shards, 1, "XREADGROUP GROUP g a STREAMS j >");
+    shards.wait(100);
+    assert_eq!(shards.redrive("j", "dead"), 1);
+    on(&mut shards, 2, "XREADGROUP GROUP g b STREAMS j >");
+    let nack = |connection| on(&mut shards, connection, "XNACK j g FAIL IDS 1 1");
+    assert_eq!([1, 2].map(nack), [0, 1].map(Outcome::Integer));
 }
 
 #[test]
