@@ -110,6 +110,7 @@ pub(crate) async fn compare(
     if Table::Forged.find(job, key, job.arguments.since..=EntryId::MAX, |_| true).await?.is_some() {
         missing.push("which entries are dead letters that can be redriven".to_owned());
     }
+    found.unselected = wanted.dead_letter_streams().filter(|name| !job.arguments.selects(&name.0)).collect();
     if !missing.is_empty() {
         found.omission = omission(job, key, source, &missing, found).await?;
         found.difference =
@@ -121,8 +122,31 @@ pub(crate) async fn compare(
         found.difference = Some(
             "its policies are suspended at the target. Finish the import, or send XIMPORT END".to_owned(),
         );
+    } else if found.orphans > 0 && wanted.are_known {
+        found.omission = jobs_without_a_policy(job, key, source).await?;
     }
     Ok(())
+}
+
+/// A group keeps its redriven jobs if its policy is removed, but only those of a group with a policy are copied.
+async fn jobs_without_a_policy(job: &Job<'_>, key: &Key, source: &Summary) -> Result<Option<String>> {
+    let is_left_behind =
+        |row: &Row| row.target.is_empty() && row.source.iter().any(|word| word == b"redriven");
+    for (name, _) in
+        source.groups.iter().filter(|(name, it)| it.pending > 0 && !source.policies.has_group(name))
+    {
+        if Table::Jobs(name)
+            .find(job, key, job.arguments.since..=source.last_id, is_left_behind)
+            .await?
+            .is_some()
+        {
+            let advice = "give it one at the source, and import again";
+            return Ok(Some(format!(
+                "the redriven jobs of group {name}, because it has no policy: {advice}"
+            )));
+        }
+    }
+    Ok(None)
 }
 
 /// What [`compare`] would find after an import.

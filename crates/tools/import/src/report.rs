@@ -7,7 +7,7 @@ use rivermark_types::EntryId;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 
 use crate::arguments::Depth;
-use crate::model::{Key, Stream};
+use crate::model::{Key, Name, Stream};
 use crate::plan::Conflict;
 use crate::progress::{self, counted};
 
@@ -36,6 +36,8 @@ pub(crate) struct Findings {
     pub waits: u64,
     /// What the target cannot take of a queue, and why. Unlike the rest that is left behind, it makes the sides unequal.
     pub omission: Option<String>,
+    /// The dead-letter streams of its groups that `--match` or `--exclude` leave out.
+    pub unselected: BTreeSet<Name>,
     /// Whether the stream or a group has a policy only at the target.
     pub has_own_policy: bool,
     /// The first difference found.
@@ -65,7 +67,9 @@ impl Findings {
             .map(move |id| format!("entry {id}, which exceeds the limit of {limit} MiB"));
         let max_deleted =
             self.max_deleted.map(|id| format!("max-deleted-entry-id {id}, which exceeds the last id"));
-        large.chain(max_deleted).chain(self.omission.clone())
+        let unselected =
+            self.unselected.iter().map(|name| format!("any dead letters in {name}, which is not selected"));
+        large.chain(max_deleted).chain(unselected).chain(self.omission.clone())
     }
 }
 

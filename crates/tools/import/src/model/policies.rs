@@ -91,6 +91,10 @@ impl Policies {
         self.by_owner.contains_key(&Some(name.clone()))
     }
 
+    pub fn dead_letter_streams(&self) -> impl Iterator<Item = Name> {
+        self.by_owner.values().filter_map(|policy| policy.options.get("deadletter").cloned()).map(Name)
+    }
+
     /// The policies that a copy lacks, or has with other options.
     pub fn missing_in<'a>(
         &'a self,

@@ -18,7 +18,8 @@ use crate::stream::pending::{DELIVERY_COUNT_MAX, Owner, PendingRecord};
 /// A page ends with the row that takes it beyond this.
 const PAGE_BYTES: usize = 64 * 1024;
 
-/// The first field of a job's row. The second is its timer: when it was delivered, or until when it waits.
+/// The first field of a job's row. The second is its timer: when it was delivered, or until when it waits. A third
+/// marks a redriven job for clients, which cannot read the others.
 struct JobRow {
     consumer: Option<ConsumerName>,
     deliveries: u64,
@@ -125,7 +126,8 @@ fn job_row(group: &Group, id: EntryId, record: &PendingRecord) -> Fields {
         Owner::Released { .. } => (None, None),
     };
     let job = encoded(&JobRow { consumer, deliveries: record.delivery_count, presence, fields, error });
-    Fields::from_pairs([(&b"job"[..], &job[..]), (b"timer", &encoded(&timer))])
+    let pairs = [(&b"job"[..], &job[..]), (b"timer", &encoded(&timer)), (b"redriven", b"1")];
+    Fields::from_pairs(pairs[..2 + usize::from(presence == Presence::Redriven)].to_vec())
 }
 
 fn import_job(group: &mut Group, id: EntryId, row: &Fields, now: UnixMillis) -> Option<()> {
