@@ -605,7 +605,20 @@ fn stay_at_version_8(old: &Path) {
     }
     wait_for_version(&cluster, 8);
     assert!(has_hint());
+    let mut client = cluster.connect(0);
+    let mut run = |line: &str| rivermark_tests::keys::run(&mut client, line);
+    run("XADD owned 1 n 1");
+    run("XGROUP CREATE owned g 0");
+    run("XGROUP SETPOLICY owned g ACKWAIT 3600000 DEADLETTER {owned}dead");
+    run("XREADGROUP GROUP g ann STREAMS owned >");
     expect_success(&cluster.operate(&["finish-upgrade"]));
+    run("XTRIM owned MAXLEN 0");
+    run("XNACK owned g FAIL IDS 1 1");
+    assert_eq!(
+        run("XLEN {owned}dead"),
+        Reply::Integer(1),
+        "a group owns its jobs as soon as the command returns"
+    );
     wait_for_version(&cluster, 9);
     assert!(!has_hint());
     cluster.assert_replicas_agree();

@@ -13,7 +13,7 @@ use rivermark_cluster::{Command, Departure, GoalChange, Node, NodeState, prefer_
 use rivermark_config::{InitialNode, Role};
 use rivermark_input::{ConnectionArguments, HttpAddress};
 use rivermark_output::say;
-use rivermark_raft::{AdminClient, Need, complete_upgrade};
+use rivermark_raft::{AdminClient, Need, Upgradable, complete_upgrade};
 use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo};
 use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ShardId, Slot};
@@ -25,6 +25,8 @@ use self::split::SplitGuard;
 use crate::admin::{RESPONSE_TIMEOUT, ask, endpoint};
 use crate::args::{OperateArguments, OperateTarget, WaitFor};
 use crate::client::Client;
+
+const SHARDS_UPGRADED_WITHIN: Duration = Duration::from_secs(30);
 
 /// # Errors
 /// The cluster cannot be reached or refuses, or the change takes longer than the caller wants to wait.
@@ -145,6 +147,7 @@ impl Operation {
     async fn finish_upgrade(&self) -> anyhow::Result<()> {
         let topology = self.operator.current_topology().await?;
         if topology.version() >= PROTOCOL_VERSION {
+            self.wait_for_shards_to_upgrade().await?;
             say!("the upgrade is already complete: the cluster has version {}", topology.version());
             return Ok(());
         }
@@ -155,8 +158,29 @@ impl Operation {
         complete_upgrade(&self.operator, Need::Requested(PROTOCOL_VERSION))
             .await
             .map_err(anyhow::Error::msg)?;
+        self.wait_for_shards_to_upgrade().await?;
         say!("the upgrade is complete: the cluster has version {PROTOCOL_VERSION}");
         Ok(())
+    }
+
+    /// Each shard learns the version through its own log, and applies commands as the earlier release did until then.
+    async fn wait_for_shards_to_upgrade(&self) -> anyhow::Result<()> {
+        let topology = self.operator.current_topology().await?;
+        let mut left: Vec<u32> = topology.slot_owners().map(|shard| shard.id.get()).collect();
+        let deadline = Instant::now() + SHARDS_UPGRADED_WITHIN;
+        loop {
+            let replicas =
+                self.operator.statuses().await.into_values().flatten().flat_map(|node| node.replicas);
+            for upgraded in replicas.filter(|replica| replica.version >= Some(PROTOCOL_VERSION)) {
+                left.retain(|shard| *shard != upgraded.shard);
+            }
+            let Some(shard) = left.first() else { return Ok(()) };
+            anyhow::ensure!(
+                Instant::now() < deadline,
+                "shard {shard} has not applied the new version yet: see `rivermark cluster status`, and run this again"
+            );
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
     }
 
     async fn cancel(&self) -> anyhow::Result<()> {

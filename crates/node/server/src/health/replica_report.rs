@@ -55,6 +55,7 @@ pub(super) fn replica_to_wire(status: &ReplicaStatus, running: Option<&Replica>)
             awaited: stall.awaited.map(NodeId::get),
         }),
         is_full: running.map(|replica| replica.with_machine(is_full)),
+        version: running.map(|replica| replica.with_machine(Machine::version)),
         purged_attach: status.purged_attach,
         size: running.map(size_of),
         membership: Some(wire::Membership {
