@@ -1,4 +1,4 @@
-"""Builds and runs the programs of docs/examples, with the commands in the table of their README."""
+"""Builds and runs the programs of docs/examples, with the commands in the table of the client guide."""
 
 import os
 import re
@@ -15,7 +15,7 @@ from pathlib import Path
 from conftest import BINARY, ROOT, require, wait_until
 
 EXAMPLES = ROOT / "docs/examples"
-README = (EXAMPLES / "README.md").read_text()
+GUIDE = (ROOT / "docs/clients.md").read_text()
 ENVIRONMENT = {
     **{name: value for name, value in os.environ.items() if name not in ("RIVERMARK_URLS", "REDIS_URL", "STREAM")},
     "PATH": os.pathsep.join([str(Path(sys.executable).parent), str(Path(BINARY).parent), os.environ["PATH"]]),
@@ -60,7 +60,7 @@ class Language:
 
 LANGUAGES = [
     Language(name, *(cell.strip(" `") for cell in cells.split("|")))
-    for name, cells in re.findall(r"^\| \[(\w+)\]\(\w+\) \|[^|]*\|(.*)\|$", README, re.MULTILINE)
+    for name, cells in re.findall(r"^\| \[(\w+)\]\(examples/\w+\) \|[^|]*\|(.*)\|$", GUIDE, re.MULTILINE)
 ]
 assert [language.name for language in LANGUAGES] == list(PREREQUISITES)
 

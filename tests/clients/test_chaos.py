@@ -1,4 +1,4 @@
-"""`rivermark chaos`, as docs/chaos.md describes it."""
+"""`rivermark chaos`, as docs/testing.md describes it."""
 
 import json
 import os
@@ -18,10 +18,12 @@ from contextlib import contextmanager, suppress
 import pytest
 import redis
 import tomllib
-from conftest import BINARY, PATIENT, ROOT, free_base_port, wait_until
+from conftest import BINARY, PATIENT, free_base_port, wait_until
+from manual import blocks
 
 CARELESS = pathlib.Path(__file__).with_name("careless_program.py")
-FIRST_COMMAND, SUITE = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/chaos.md").read_text(), re.S)
+# tests/compose runs the rest of the page.
+FIRST_COMMAND, SUITE = (block for _, block in blocks("docs/testing.md", before="Docker Compose"))
 TIMEOUT = 300
 NOBODY = 65534
 

@@ -1,4 +1,4 @@
-"""Every code block of docs/clients.md and docs/examples/README.md is run, or is an excerpt of a tested program.
+"""Every code block of docs/clients.md is run, or is an excerpt of a tested program.
 
 Only the ports of the nodes are replaced, and the duration of the chaos run.
 """
@@ -9,10 +9,9 @@ from collections.abc import Iterator
 
 import pytest
 import redis
-from conftest import NODES, ROOT, Cluster, wait_until
-from example_programs import EXAMPLES, README, running, urls
+from conftest import NODES, ROOT, Cluster, free_base_port, wait_until
+from example_programs import EXAMPLES, GUIDE, running, urls
 
-GUIDE = (ROOT / "docs/clients.md").read_text()
 PYTHON = EXAMPLES / "python"
 FIRST_PORT = 6379
 
@@ -22,8 +21,17 @@ def blocks(page: str) -> list[str]:
 
 
 # A block that is added to a page fails here, until it has a test.
-CLUSTER_CLIENT, RETRY_LOOP, IDMP_COMMANDS, IDMP_CALL, WORKER_LOOP, SENTINEL_CLIENT = blocks(GUIDE)
-FIRST_RUN, CHAOS_RUN, DELAYED_JOB = blocks(README)
+(
+    CLUSTER_CLIENT,
+    RETRY_LOOP,
+    IDMP_COMMANDS,
+    IDMP_CALL,
+    WORKER_LOOP,
+    FIRST_RUN,
+    CHAOS_RUN,
+    DELAYED_JOB,
+    SENTINEL_CLIENT,
+) = blocks(GUIDE)
 
 
 def with_ports(block: str, cluster: Cluster) -> str:
@@ -81,5 +89,13 @@ def test_the_delayed_job(shared_cluster: Cluster, client: redis.Redis) -> None:
         shell.wait_for("processed", 1)
         assert shell.orders("processed") == re.findall(r"processed (\S+)", DELAYED_JOB)
         wait_until(lambda: client.xpending("orders", "workers")["pending"] == 0)
-    [trim] = re.findall(r"`(XTRIM .*?)`", README)
+    [trim] = re.findall(r"`(XTRIM .*?)`", GUIDE)
     assert client.execute_command(*trim.split()) == 1
+
+
+def test_the_chaos_run() -> None:
+    command = CHAOS_RUN.replace("--duration 40s", "--duration 3s")
+    assert command != CHAOS_RUN
+    with running(command, PYTHON, RIVERMARK_CHAOS_PORT=str(free_base_port())) as shell:
+        assert shell.process.wait(240) == 0
+        assert shell.orders("processed")

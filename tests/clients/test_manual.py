@@ -1,9 +1,10 @@
-"""The tutorial and the pages on work queues, TLS and load balancers work as written, and no link is broken."""
+"""The tutorial and the sections on work queues, TLS and load balancers work as written, and no link is broken."""
 
 import os
 import re
 import signal
 import socket
+import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
@@ -59,7 +60,14 @@ def follow(terminal: Terminal, block: str, ids: dict[str, str], eventually: tupl
 
 
 @needs_redis_cli
-def test_the_tutorial(terminal: Terminal) -> None:
+@pytest.mark.parametrize("after_the_readme", [False, True], ids=["alone", "after-the-readme"])
+def test_the_tutorial(terminal: Terminal, after_the_readme: bool) -> None:
+    if after_the_readme:
+        dev, _ = terminal.start_cluster("rivermark dev")
+        [program] = blocks("README.md", "python")
+        terminal.run(as_shell(*program))
+        dev.send_signal(signal.SIGINT)
+        assert dev.wait() == 0
     ids: dict[str, str] = {}
     eventually = ("rivermark cluster status", "rivermark groups", "rivermark doctor", "redis-cli XAUTOCLAIM")
     for language, block in blocks("docs/tutorial.md"):
@@ -85,15 +93,27 @@ def test_work_queues(terminal: Terminal) -> None:
 @needs_redis_cli
 def test_tls_from_nothing(terminal: Terminal) -> None:
     program_path("openssl")
-    script = "".join(as_shell(*block) for block in blocks("docs/tls.md"))
+    script = "".join(as_shell(*block) for block in blocks("docs/security.md#TLS"))
     output = terminal.run(script)
     # redis-cli exits with 0 after an error reply, so only the last client shows that the entry was added.
     assert output.splitlines()[-1:] == promised_output(script), output
     assert re.search(r"^orders ", output, re.MULTILINE), output
 
 
+def test_the_configuration_for_three_machines(terminal: Terminal) -> None:
+    [(_, first)] = blocks("docs/deployment.md#Running a cluster", "toml")
+    own, shared = first.replace("10.0.0.", "127.0.0.1").replace("/etc/rivermark/", "").split("initial-nodes")
+    terminal.run("rivermark secret cluster-secret")
+    for node in (1, 2, 3):
+        text = own.replace("node-id = 1", f"node-id = {node}").replace("127.0.0.11", f"127.0.0.1{node}")
+        text += f'port = 6379\ndata-dir = "node-{node}"\ninitial-nodes{shared}'
+        (terminal.directory / f"node-{node}.toml").write_text(terminal.localize(text))
+        terminal.start(f"exec rivermark server --config node-{node}.toml")
+    wait_until(lambda: terminal.attempt("rivermark cluster status --config node-1.toml --exit-code")[0] == 0)
+
+
 def balancer_configuration(language: str, cluster: Cluster, port: int) -> str:
-    [(_, text)] = blocks("docs/load-balancers.md", language)
+    [(_, text)] = blocks("docs/deployment.md#Load balancers", language)
     for number, node_port in enumerate(cluster.ports, 1):
         address = f"10.0.0.{number}:6379"
         assert address in text
@@ -191,7 +211,14 @@ def test_links_lead_to_files_and_headings() -> None:
     assert not broken, "\n".join(broken)
 
 
-def test_the_index_lists_every_page() -> None:
-    index = ROOT / "docs/README.md"
+def test_the_readme_or_the_page_on_contributing_lists_every_page() -> None:
     pages = {*ROOT.glob("docs/*.md"), *ROOT.glob("docs/contributing/*.md"), *ROOT.glob("docs/*/README.md")}
-    assert pages - {target for target, _ in links(index)} == {index}
+    indexes = (ROOT / "README.md", ROOT / "docs/CONTRIBUTING.md")
+    assert not pages - {target for index in indexes for target, _ in links(index)}
+
+
+def test_the_pages_that_messages_and_comments_name_exist() -> None:
+    command = ["git", "grep", "-ohIE", r"docs/[A-Za-z0-9/_-]+\.md"]
+    named = set(subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True).stdout.split())
+    assert len(named) > 10
+    assert not {name for name in named if not (ROOT / name).exists()}

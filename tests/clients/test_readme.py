@@ -11,10 +11,10 @@ from manual import Terminal, as_shell, blocks, promised_output
 DEV = "cargo run --release -- dev"
 INSTALL = "cargo install --locked --path crates/node/cli"
 # Each command, the file that runs it or its equivalent, and the text there that does so. tests/compose runs the lines
-# of docs/docker-compose.md.
+# of docs/testing.md.
 RUN_ELSEWHERE = {
     "cargo test": (".ci/run", "\ncargo test\n"),
-    "docker compose up -d --wait": ("docs/docker-compose.md", "\ndocker compose up -d --wait\n"),
+    "docker compose up -d --wait": ("docs/testing.md", "\ndocker compose up -d --wait\n"),
     "cargo run --release -- chaos": ("tests/clients/test_chaos.py", '"chaos"'),
     "cargo xtask package": ("crates/dev/xtask/src/test/steps.rs", '["package", "--trial"'),
     "sudo apt install ./rivermark_VERSION_amd64.deb": ("tests/package/debian.sh", "dpkg --install"),

@@ -13,7 +13,7 @@ const PIPELINE: u64 = 500;
 const VALUE_BYTES: usize = 100;
 
 /// `RIVERMARK_ENTRIES=10000000 RIVERMARK_BIN=… cargo test --release --test extended recovery -- --ignored --nocapture`
-/// is what docs/growth/README.md quotes.
+/// measures it at scale: docs/contributing/benchmarks.md.
 #[test]
 #[ignore = "writes gigabytes: run by hand, with a release build"]
 fn a_large_replica_restarts_and_is_copied_quickly() {

@@ -1,4 +1,4 @@
-//! Every line of `docs/docker-compose.md` runs, and has the effect that the page describes. They share one cluster,
+//! Every line on Compose in `docs/testing.md` runs, and has the effect that the page describes. They share one cluster,
 //! because starting containers takes most of the time.
 
 use std::collections::BTreeSet;

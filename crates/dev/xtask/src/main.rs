@@ -48,10 +48,10 @@ enum Command {
     ReleaseCheck,
     /// Measure Rivermark beside redis-server or NATS, in one run: docs/performance.md.
     Bench(bench::BenchArguments),
-    /// Measure throughput as shards, streams, connections and so on grow: docs/growth.
+    /// Measure throughput as shards, streams, connections and so on grow: docs/performance.md.
     Growth(growth::GrowthArguments),
     /// Measure an idle cluster's CPU time, and the memory and disk writes that entries take:
-    /// docs/growth.
+    /// docs/performance.md.
     Footprint(footprint::FootprintArguments),
     /// Measure memory, disk, restarts and cold reads with more history than memory, beside redis-server and
     /// JetStream: docs/contributing/testing.md.

@@ -60,7 +60,7 @@ pub const PROMETHEUS: Tool = debian("prometheus", "prometheus --version");
 pub const PROMTOOL: Tool = debian("promtool", "promtool --version");
 pub const CHROMIUM: Tool = debian("chromium-driver", "chromium --version && chromedriver --version");
 const VENV: Tool = debian("python3-venv", "python3 -c 'import ensurepip'");
-/// For the tests of clients, and of the programs in docs/examples and docs/load-balancers.md.
+/// For the tests of clients, and of the programs in docs/examples and docs/deployment.md.
 pub const CLIENTS: [Tool; 8] = [
     debian("prometheus-redis-exporter", "prometheus-redis-exporter --version"),
     // Debian's Node modules find each other only through this path.

@@ -124,7 +124,7 @@ impl ReplicaError {
             }
             Self::Diverged(_) => {
                 "a data directory was probably restored from a copy. Once a majority follows that leader, the replica saves its \
-                 entries to a file and is rebuilt. If that does not happen, see \"Lost writes\" in docs/repair.md"
+                 entries to a file and is rebuilt. If that does not happen, see \"Lost writes\" in docs/backup.md"
             }
             Self::MajorityLost(_) => {
                 "put back the old data directory of one of these nodes, if it exists; nothing is deleted meanwhile. Otherwise \
@@ -134,7 +134,7 @@ impl ReplicaError {
             Self::NotJoined(_) => "it joins automatically once its shard has a leader",
             Self::HistoryDamaged(_) => {
                 "start the nodes that are down: one intact copy repairs all others. If the entries are damaged on every \
-                 replica, see \"Damaged history\" in docs/repair.md"
+                 replica, see \"Damaged history\" in docs/backup.md"
             }
             Self::Failed(_) => "check that node's log",
         }

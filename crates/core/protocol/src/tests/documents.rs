@@ -1,7 +1,7 @@
-//! `docs/syntax.md` and `docs/commands.md` are generated from the command table and `syntax.txt`: run
+//! The second half of `docs/commands.md` is generated from the command table and `syntax.txt`: run
 //! `UPDATE_DOCS=1 cargo test -p rivermark-protocol`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use crate::commands::{CommandGroup, table};
@@ -21,94 +21,96 @@ const CHAPTERS: [(CommandGroup, &str); 8] = [
     (CommandGroup::Sentinel, "Sentinel"),
 ];
 
-const SYNTAX_HEAD: &str = "# Command syntax
+/// Longer lists of missing commands are those of whole data types, which their reason names.
+const MISSING_NAMES_MAX: usize = 40;
 
-Every command and subcommand, with the summary that `COMMAND DOCS` returns. *Since* is the version of Redis that
-introduced it. [Differences from Redis](commands.md) lists those that behave differently, and those that are missing.
+const SYNTAX_HEAD: &str = "
+## Syntax of the stream commands
 
 Words in upper case are keywords, which you may type in any case. `[a]` is optional, `<a | b>` is a required choice, and
-`...` repeats. An entry's id is `milliseconds-sequence`, and [a time](time.md) can take its place.
+`...` repeats. An entry's id is `milliseconds-sequence`, and [a time](#times-as-ids) can take its place.
 ";
 
-const DIFFERENCES_HEAD: &str = "# Commands that differ from Redis
+const DIFFERENCES_HEAD: &str = "
+## All commands
 
-These commands differ from the Redis commands of the same name. [All others](syntax.md) have the syntax, replies and
-errors of Redis. [Compatibility](compatibility.md) has the differences that affect several commands, and the last section
-lists the [missing commands](#missing-commands).
+Commands that are only named have the syntax, replies and errors of Redis. `COMMAND DOCS` returns the summary and the
+complexity of each command, and the version that introduced it.
 ";
 
-/// Stream commands get a section each, in the order of `syntax.txt`. The others get a row each.
-fn syntax_page() -> String {
+fn difference(name: &str) -> Option<&'static str> {
+    table::differences().find(|(listed, _)| *listed == name).map(|(_, difference)| difference)
+}
+
+/// A section for each stream command about which there is something to say, in the order of `syntax.txt`.
+fn stream_syntax() -> String {
     let mut text = SYNTAX_HEAD.to_owned();
-    for (group, title) in CHAPTERS {
-        let _ = writeln!(text, "\n## {title}");
-        let mut chapter: Vec<Syntax> =
-            syntax::all().into_iter().filter(|syntax| syntax.spec.group == group).collect();
-        if group == CommandGroup::Stream {
-            text.extend(chapter.iter().map(section));
-        } else {
-            chapter.sort_by_key(|syntax| typed_name(syntax.spec.name));
-            text.push_str("\n| Syntax | Summary | Complexity | Since |\n|---|---|---|---|\n");
-            text.extend(chapter.iter().map(row));
+    for Syntax { spec, forms, notes } in syntax::all() {
+        if spec.group != CommandGroup::Stream {
+            assert!(notes.is_empty(), "{}: only stream commands have room for notes", spec.name);
+        } else if !notes.is_empty() || (difference(spec.name).is_some() && !spec.name.ends_with("|help")) {
+            let (name, forms) = (typed_name(spec.name), forms.join("\n"));
+            let notes = if notes.is_empty() { String::new() } else { format!("\n{}\n", notes.join("\n")) };
+            let _ = write!(text, "\n### {name}\n\n```text\n{forms}\n```\n\n{}\n{notes}", spec.summary);
         }
     }
     text
 }
 
-fn section(Syntax { spec, forms, notes }: &Syntax) -> String {
-    let (name, forms) = (typed_name(spec.name), forms.join("\n"));
-    let notes = if notes.is_empty() { String::new() } else { format!("\n{}\n", notes.join("\n")) };
-    format!(
-        "\n### {name}\n\n```text\n{forms}\n```\n\n{}\n*Since {}. {}.*\n{notes}",
-        spec.summary, spec.since, spec.complexity
-    )
-}
-
-fn row(Syntax { spec, forms, notes }: &Syntax) -> String {
-    assert!(notes.is_empty(), "{}: only stream commands have room for notes", spec.name);
-    let cell = |form: &String| format!("`{}`", form.replace("\n ", "").replace('|', "\\|"));
-    let forms: Vec<String> = forms.iter().map(cell).collect();
-    format!("| {} | {} | {} | {} |\n", forms.join(" or "), spec.summary, spec.complexity, spec.since)
-}
-
-fn differences_page() -> String {
+/// Names every command. Those that differ from Redis in the same way share a row.
+fn all_commands() -> String {
     let mut text = DIFFERENCES_HEAD.to_owned();
     for (group, title) in CHAPTERS {
-        let _ = write!(text, "\n## {title}\n\n| Command | How it differs, and why |\n|---|---|\n");
-        let differs = |name: &str| commands().any(|spec| spec.name == name && spec.group == group);
-        let rows = table::differences().filter(|(name, _)| differs(name));
-        let rows: BTreeSet<_> = rows.map(|(name, difference)| (typed_name(name), difference)).collect();
-        text.extend(rows.iter().map(|(name, difference)| format!("| `{name}` | {difference} |\n")));
+        let _ = writeln!(text, "\n### {title}");
+        let chapter = syntax::all().into_iter().filter(|syntax| syntax.spec.group == group);
+        let chapter: BTreeSet<_> =
+            chapter.map(|syntax| (typed_name(syntax.spec.name), difference(syntax.spec.name))).collect();
+        let mut names: BTreeMap<Option<&str>, Vec<String>> = BTreeMap::new();
+        for (name, difference) in chapter {
+            names.entry(difference).or_default().push(name);
+        }
+        if let Some(same) = names.get(&None) {
+            let _ = writeln!(text, "\nAs in Redis: {}.", same.join(", "));
+        }
+        let rows: BTreeSet<_> =
+            names.iter().filter_map(|(difference, names)| Some((names.join(", "), (*difference)?))).collect();
+        text.push_str("\n| Command | How it differs, and why |\n|---|---|\n");
+        text.extend(rows.iter().map(|(names, difference)| format!("| {names} | {difference} |\n")));
     }
-    text.push_str("\n## Missing commands\n\n| Commands of Redis | Why they are missing |\n|---|---|\n");
+    text
+}
+
+fn missing_commands() -> String {
+    let mut text =
+        "\n## Missing commands\n\n| Commands of Redis | Why they are missing |\n|---|---|\n".to_owned();
     for (names, why) in table::absent() {
         // A container stands for its subcommands if none of them is supported.
         let is_implied =
             |name: &str| name.split_once('|').is_some_and(|(container, _)| names.contains(&container));
         let alone = names.iter().filter(|name| !is_implied(name));
         let names: Vec<String> = alone.map(|name| typed_name(name)).collect();
-        let _ = writeln!(text, "| {} | {why} |", names.join(", "));
+        let cell = if names.len() > MISSING_NAMES_MAX {
+            format!("{} commands", names.len())
+        } else {
+            names.join(", ")
+        };
+        let _ = writeln!(text, "| {cell} | {why} |");
     }
     text
 }
 
-fn assert_up_to_date(file: &str, page: &str) {
-    let path = format!("{}/../../../docs/{file}", env!("CARGO_MANIFEST_DIR"));
-    let expected = format!("{page}\n<!-- Generated from the command table by `{UPDATE}`. -->\n");
+#[test]
+fn the_page_of_commands_is_up_to_date() {
+    let path = format!("{}/../../../docs/commands.md", env!("CARGO_MANIFEST_DIR"));
+    let marker = format!("<!-- The rest is generated from the command table by `{UPDATE}`. -->\n");
+    let page = std::fs::read_to_string(&path).expect("the page");
+    let (written, _) = page.split_once(&marker).expect("a marker before the generated part");
+    let expected = [written, &marker, &stream_syntax(), &all_commands(), &missing_commands()].concat();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &expected).expect("docs are writable");
+    } else {
+        assert!(page == expected, "docs/commands.md is stale: run `{UPDATE}`");
     }
-    assert!(std::fs::read_to_string(path).ok() == Some(expected), "docs/{file} is stale: run `{UPDATE}`");
-}
-
-#[test]
-fn the_syntax_page_is_up_to_date() {
-    assert_up_to_date("syntax.md", &syntax_page());
-}
-
-#[test]
-fn the_page_of_differences_is_up_to_date() {
-    assert_up_to_date("commands.md", &differences_page());
 }
 
 fn names() -> BTreeSet<&'static str> {

@@ -1,4 +1,4 @@
-//! XRANGEBYSCORE, which Redis does not have: see `docs/time.md`.
+//! XRANGEBYSCORE, which Redis does not have: see `docs/commands.md`.
 
 use rivermark_commands::BlobResult;
 use rivermark_commands::fields::Entries;
