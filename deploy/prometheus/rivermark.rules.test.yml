@@ -52,6 +52,28 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'rivermark_cluster_findings{instance="a", kind="disk-stalled"}', values: _ 1x7 }
+      - { series: 'rivermark_cluster_findings{instance="a", kind="shard-stalled"}', values: _ _ _ 1x5 }
+    alert_rule_test:
+      - { alertname: RivermarkDiskHangs, eval_time: 1m, exp_alerts: [] }
+      - { alertname: RivermarkShardStalled, eval_time: 3m, exp_alerts: [] }
+      - alertname: RivermarkDiskHangs
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: "The disk of a node hangs"
+              description: "Check or replace it. `rivermark cluster status` names the node and the file."
+      - alertname: RivermarkShardStalled
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: "A shard takes no writes"
+              description: "Its leader applies nothing, and no replica can take over. `rivermark cluster status` names the node and the cause."
+
+  - interval: 1m
+    input_series:
       - { series: 'rivermark_cluster_findings{instance="a", kind="writes-refused"}', values: _ _ _ 1x5 }
       - { series: 'rivermark_cluster_findings{instance="a", kind="drained"}', values: 1x8 }
     alert_rule_test:
