@@ -53,6 +53,13 @@ pub(crate) struct StalledLeader {
 }
 
 impl StalledLeader {
+    /// A leader that still applies its log, although an operation on its disk hangs. It may be unable to serve reads, or to
+    /// replicate to the very node that the balancer would choose.
+    pub(crate) fn on_hung_disk(voters: usize) -> Self {
+        let (stalled_for, disk_wait) = (STALL_REPORTED_AFTER, STALL_REPORTED_AFTER);
+        Self { work: Work::Apply, stalled_for, disk_wait, voters }
+    }
+
     /// `followers` are sorted.
     pub(crate) fn decide(&self, followers: &[Follower]) -> Option<Handover> {
         let Self { work, stalled_for, disk_wait, voters } = *self;
@@ -87,6 +94,12 @@ mod tests {
 
     fn decide(work: Work, stalled_ms: u64, disk_ms: u64, followers: &[Stalls]) -> Option<Handover> {
         let ms = Duration::from_millis;
+        StalledLeader { work, stalled_for: ms(stalled_ms), disk_wait: ms(disk_ms), voters: 3 }
+            .decide(&sorted(followers))
+    }
+
+    fn sorted(followers: &[Stalls]) -> Vec<Follower> {
+        let ms = Duration::from_millis;
         let follower = |(node, stalls): (u64, &Stalls)| Follower {
             replica: Stall { current: ms(stalls[0]), recent: ms(stalls[1]) },
             disk: Stall { current: ms(stalls[2]), recent: ms(stalls[3]) },
@@ -94,8 +107,7 @@ mod tests {
         };
         let mut followers: Vec<_> = (2..).zip(followers).map(follower).collect();
         followers.sort_unstable();
-        StalledLeader { work, stalled_for: ms(stalled_ms), disk_wait: ms(disk_ms), voters: 3 }
-            .decide(&followers)
+        followers
     }
 
     fn to(nodes: &[u64]) -> Option<Handover> {
@@ -119,6 +131,16 @@ mod tests {
                 assert_eq!(decide(work, stalled_ms, 0, followers), expected, "{case}");
             }
         }
+    }
+
+    #[test]
+    fn a_leader_on_a_hung_disk_hands_over_to_any_replica_on_a_working_one() {
+        let (lagging, hung) = ([0, 2000, 0, 0], [0, 0, 30_000, 30_000]);
+        let decide = |followers| StalledLeader::on_hung_disk(3).decide(&sorted(followers));
+        assert_eq!(
+            [&[lagging, FAST], &[FAST, hung], &[hung, hung]].map(|it| decide(it)),
+            [to(&[3, 2]), to(&[2]), None]
+        );
     }
 
     #[test]

@@ -50,12 +50,18 @@ impl StallMonitor {
         for replica in replicas {
             let (work, mut stall) = self.sample_replica(replica, hung.as_ref(), &peers);
             is_stalled |= work != Some(Work::Commit) && !stall.current.is_zero();
-            if let Some(work) = work.filter(|_| stall.current >= HANDOVER_AFTER && replica.is_leader()) {
-                let voters = replica.voters().len();
-                let leader =
-                    StalledLeader { work, stalled_for: stall.current, disk_wait: disk.current, voters };
+            let stalled = work.filter(|_| stall.current >= HANDOVER_AFTER);
+            if (stalled.is_some() || disk.current >= STALL_REPORTED_AFTER) && replica.is_leader() {
+                let (stalled_for, disk_wait, voters) = (stall.current, disk.current, replica.voters().len());
+                let leader = stalled.map_or(StalledLeader::on_hung_disk(voters), |work| StalledLeader {
+                    work,
+                    stalled_for,
+                    disk_wait,
+                    voters,
+                });
                 if let Some(handover) = leader.decide(&followers(replica, &peers)) {
-                    spawn(hand_over(Arc::clone(replica), handover, describe(replica, work, hung.as_ref()).0));
+                    let cause = describe(replica, leader.work, hung.as_ref()).0;
+                    spawn(hand_over(Arc::clone(replica), handover, cause));
                 }
             }
             let lags = replica.is_known_to_lag();
