@@ -1,11 +1,15 @@
 //! Writes the log to stderr, as text or JSON, filtered by `log-level` or `RUST_LOG`.
 
+mod writer;
+
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
+use crate::logs::writer::LogWriter;
 use crate::{Config, LogFormat};
 
 /// Operators select the lines of a node with the filter `rivermark_server`.
@@ -19,8 +23,14 @@ pub fn install(config: &Config) {
         Some(Ok(filter)) => filter.clone(),
         _ => filter(&config.log_level).unwrap_or_default(),
     };
+    let report_dropped =
+        |lines| tracing::warn!(target: LOG_TARGET, lines, "log lines were dropped while stderr was blocked");
+    let writer = match LogWriter::start(std::io::stderr(), report_dropped) {
+        Ok(writer) => BoxMakeWriter::new(move || writer.clone()),
+        Err(_) => BoxMakeWriter::new(std::io::stderr),
+    };
     // The subscriber would report a closed stderr on stderr, and panic.
-    let layer = fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
+    let layer = fmt::layer().with_writer(writer).log_internal_errors(false);
     let layer = match config.log_format {
         LogFormat::Text => layer.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).boxed(),
         LogFormat::Json => layer.json().flatten_event(true).boxed(),
