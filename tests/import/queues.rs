@@ -48,11 +48,12 @@ fn assert_same(source: &mut Client, target: &mut Client, lines: &[&str]) {
 
 #[test]
 fn unselected_dead_letters_and_the_jobs_of_a_removed_policy_are_named() {
-    let (mut source, target, _clusters) = two_clusters();
+    let (mut source, mut target, _clusters) = two_clusters();
     add_queue(&mut source);
     import(&source, &target, "--match jobs").exits_with(0, &["any dead letters in", "which is not selected"]);
     source.run("XGROUP REDRIVE jobs g; XTRIM jobs MINID 3; XGROUP SETPOLICY jobs g ACKWAIT 0");
-    import(&source, &target, "--replace").exits_with(1, &["Not equal", "the redriven jobs of group"]);
+    target.run("DEL jobs");
+    import(&source, &target, "").exits_with(1, &["Not equal", "the redriven jobs of group"]);
 }
 
 #[test]
