@@ -1,5 +1,7 @@
 //! Simulated nodes. Each is a whole node of the product, with its own disk and clock.
 
+mod spec;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicI64, AtomicU16, AtomicU32, Ordering};
@@ -10,7 +12,6 @@ use parking_lot::Mutex;
 use rivermark_cluster::Topology;
 use rivermark_config::{Config, DebugAccess, InitialNode, Live};
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
-use rivermark_oracle::keyspace::PipelineOrder;
 use rivermark_raft::{RaftNode, RaftRole, Replica, ReplicaStatus, ScrubOptions};
 use rivermark_raft_log::{Options, SegmentPreparation, WriterMode};
 use rivermark_server::process::clock::unix_ms;
@@ -23,10 +24,12 @@ use tokio::time::timeout;
 use crate::disk::Disk;
 use crate::disk::slow::DiskSpeed;
 use crate::final_checks::broken_invariant;
+use crate::history::HistoryObserver;
 use crate::history::power::{PowerCut, TriggeringDisk};
-use crate::history::{HistoryObserver, HistorySizes};
 use crate::network::{SimulatedDialer, listen};
 use crate::resharding::progress::SlotState;
+
+pub use spec::ClusterSpec;
 
 /// The port for clients.
 pub const RESP_PORT: u16 = 6379;
@@ -44,51 +47,6 @@ const COMPARE_EVERY: Duration = Duration::from_secs(2);
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Simulated time stands still during a scrub, so its rate must not be limited.
 const SCRUB: ScrubOptions = ScrubOptions { bytes_per_second: u64::MAX, interval: Duration::from_millis(500) };
-
-#[derive(Clone, Copy, Debug)]
-pub struct ClusterSpec {
-    /// The number of initial nodes, which are numbered from 1.
-    pub nodes: u64,
-    /// The initial number of stream shards.
-    pub shards: u32,
-    /// The replication factor.
-    pub replication: u32,
-    /// Whether leaders serve reads under a lease.
-    pub lease_reads: bool,
-    /// Whether nodes scrub their disks while they run.
-    pub scrubs: bool,
-    pub pipeline_order: PipelineOrder,
-    pub history: HistorySizes,
-    /// Node n is in zone n modulo this. Zero is no zones.
-    pub zones: u64,
-    /// Whether replicas are polled and compared all the time, which takes too long with hundreds of shards.
-    pub is_observed: bool,
-    /// Whether shards come and go, and slots move between them.
-    pub is_resharded: bool,
-    /// Whether a stream of several chunks is renamed. Each chunk must fit into a segment of the log.
-    pub has_large_move: bool,
-    /// Whether disks also hang and crawl.
-    pub has_slow_disks: bool,
-    /// The version that the nodes support at first.
-    pub version: u32,
-}
-
-impl ClusterSpec {
-    /// Over how many hash tags a client spreads its keys. Each has its own shard, unless the cluster is resharded.
-    pub fn tags(self) -> u32 {
-        if self.is_resharded { 3 } else { self.shards }
-    }
-
-    /// Whether resharding has added a shard.
-    pub fn is_added(self, shard: ShardId) -> bool {
-        shard > ShardId::new(self.shards)
-    }
-
-    /// How many lost replicas a shard tolerates.
-    pub fn minority(self) -> usize {
-        (self.replication as usize - 1) / 2
-    }
-}
 
 /// The name of a node in the simulated network.
 pub fn name(node: u64) -> String {

@@ -4,6 +4,8 @@
 //! injected while clients work: those of a scenario, if the seed has one, and random ones. After that everything is
 //! repaired, clients keep running for a while, and the final state is read.
 
+mod probes;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -20,7 +22,6 @@ use tokio::task::{JoinHandle, JoinSet, spawn_local};
 use crate::backup::Backups;
 use crate::clients::{REPLY_TIMEOUT, STREAMS, SimulatedNodes, WORKLOAD, take_failures};
 use crate::cluster::{Machine, latest_topology, name};
-use crate::disk::availability;
 use crate::history::archive::Archive;
 use crate::history::{HistoryTotals, check_files_are_freed, disk_limit, loss};
 use crate::nemesis::Nemesis;
@@ -236,7 +237,7 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
             }
         });
     }
-    tasks.spawn_local(run_probes(Rc::clone(&shared), Arc::clone(&recorder), Rc::clone(&requests)));
+    tasks.spawn_local(probes::run(Rc::clone(&shared), Arc::clone(&recorder), Rc::clone(&requests)));
     let watching = Rc::clone(&shared);
     let is_over = move || watching.are_faults_over();
     tasks.spawn_local(after_version_2(shared.machines.clone(), Rc::clone(&trials).run(is_over.clone())));
@@ -382,23 +383,5 @@ async fn run_operators(
     if let Some(resharder) = resharder {
         let found = resharder.finish(&shared.machines).await.err();
         shared.findings.borrow_mut().extend(found);
-    }
-}
-
-/// Performs the writes that a scenario needs.
-async fn run_probes(shared: Rc<Shared>, recorder: Arc<Recorder>, requests: Rc<Requests>) {
-    let goes_on = || shared.stage.get() == Stage::Scenario(Scenario::SlowDisks);
-    if goes_on() {
-        availability::record(&requests.availability, &latest_topology(&shared.machines), goes_on).await;
-    }
-    let mut number = 0;
-    while matches!(shared.stage.get(), Stage::Scenario(_)) {
-        if let Some(index) = requests.probe.get() {
-            number += 1;
-            let nodes = Rc::new(SimulatedNodes(shared.plan.spec.nodes));
-            WORKLOAD.probe(&mut Client::new(Arc::clone(&recorder), nodes, index as u64), number).await;
-            requests.probe.set(None);
-        }
-        tokio::time::sleep(TICK).await;
     }
 }

@@ -2,23 +2,21 @@
 
 mod goal;
 mod redundancy;
+mod replicas;
 mod stalls;
 pub(crate) mod zones;
 
 use std::collections::BTreeSet;
 
 use rivermark_cluster::Topology;
-use rivermark_output::human;
 use rivermark_raft::CLOCK_DIFFERENCE_MAX_MS;
 use rivermark_types::{ShardId, versions};
 
+use crate::health::checks::replicas::HISTORY_DAMAGED;
 use crate::health::status::{ClusterStatus, LostFile, NodeStatus, OtherCluster, ReplicaReport, ShardStatus};
-use crate::health::{Finding, Health, LAG_READY_MAX};
+use crate::health::{Finding, Health};
 
 pub use redundancy::is_membership_settled;
-
-/// The failure of a replica that lacks some entries, and serves everything else.
-const HISTORY_DAMAGED: &str = "history-damaged";
 
 pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(check_node).collect();
@@ -176,7 +174,7 @@ fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
     }
     let check_replica = |replica: &ReplicaReport| {
         stalls::check_replica(shard, replica)
-            .or_else(|| Some(check_replica(shard.id, replica)?.on(replica.node)))
+            .or_else(|| Some(replicas::check(shard.id, replica)?.on(replica.node)))
     };
     findings.extend(shard.replicas.iter().filter_map(check_replica));
     // Their nodes delete them as soon as the move is over, so only a failure or a stall means anything.
@@ -192,44 +190,6 @@ fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
             .on(*node)
     }));
     findings.into_iter().map(|finding| finding.of(shard.id)).collect()
-}
-
-fn check_replica(shard: u32, replica: &ReplicaReport) -> Option<Finding> {
-    let place = format!("shard {shard} on node {}", replica.node);
-    if !replica.failure.is_empty() && replica.failure_kind != HISTORY_DAMAGED {
-        // Earlier releases send no advice.
-        let advice = if replica.advice.is_empty() { "check that node's log" } else { &replica.advice };
-        return Some(Finding::new("replica-failing", format!("{place}: {}", replica.failure), advice));
-    }
-    let left = || describe_lag(replica);
-    match replica.role.as_str() {
-        "stopped" | "missing" => {
-            let what = format!("{place} is {}", replica.role);
-            Some(Finding::new("replica-missing", what, "check that node's log"))
-        }
-        "learner" => {
-            let what = format!("{place} is still a learner, {}", left());
-            Some(Finding::new("replica-filling", what, "it becomes a voter once it has caught up"))
-        }
-        // Without a leader, no replica counts as behind.
-        _ if replica.lag.is_some_and(|lag| replica.lags || lag > LAG_READY_MAX) => {
-            let advice = "its disk or network is too slow, or it has just started";
-            Some(Finding::new("replica-behind", format!("{place} is behind, {}", left()), advice))
-        }
-        _ => None,
-    }
-}
-
-/// How far a replica is behind, and how long it will take to catch up.
-fn describe_lag(replica: &ReplicaReport) -> String {
-    let entries = format!("{} log entries remaining", replica.lag.unwrap_or_default());
-    let Some(bytes) = replica.missing_bytes.filter(|bytes| *bytes > 0) else { return entries };
-    let entries = format!("{entries}, {}", human::bytes(bytes));
-    match replica.bytes_per_second {
-        None => entries,
-        Some(0) => format!("{entries}, and it is not catching up"),
-        Some(speed) => format!("{entries}: {} s at {}/s", bytes.div_ceil(speed), human::bytes(speed)),
-    }
 }
 
 #[cfg(test)]
