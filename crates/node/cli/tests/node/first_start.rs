@@ -68,13 +68,13 @@ fn clients_cannot_take_the_last_open_files() {
         .ends(1, "at least 64: raise the limit with `ulimit -n 10256`");
 
     let mut node = Running::start(&format!("ulimit -Sn 20; ulimit -Hn 64; exec {server} 2>&1"));
-    node.until("reduced maxclients from 10000 to 32, because the open file limit is 64");
+    node.until("reduced maxclients from 10000 to 24, because the open file limit is 64");
     run(&format!("rivermark health --wait-seconds 60 --address 127.0.0.1:{}", ports[2])).printed();
     let mut clients: Vec<Connection> =
-        (0..33).map(|_| Connection::open(ports[0]).expect("accepted")).collect();
-    assert!(clients[32].reply().expect("a refusal").is_error());
-    assert!(!clients[31].command(&["SAVE"]).expect("an answer").is_error());
-    for (wanted, is_refused) in [("32", false), ("33", true)] {
+        (0..25).map(|_| Connection::open(ports[0]).expect("accepted")).collect();
+    assert!(clients[24].reply().expect("a refusal").is_error());
+    assert!(!clients[23].command(&["SAVE"]).expect("an answer").is_error());
+    for (wanted, is_refused) in [("24", false), ("25", true)] {
         let reply = clients[0].command(&["CONFIG", "SET", "maxclients", wanted]).expect("an answer");
         assert_eq!(reply.is_error(), is_refused, "{wanted}: {reply:?}");
     }

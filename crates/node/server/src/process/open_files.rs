@@ -7,6 +7,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// For the log, snapshots, other nodes and HTTP. Under a low limit, half of the files are reserved.
 const RESERVED_FILES: u64 = 256;
+/// An idle node has 22 files open, and snapshots of its shards open more at once.
+const RESERVED_FILES_MIN: u64 = 40;
 const OPEN_FILES_MIN: u64 = 64;
 
 /// Raises the limit as far as the system allows, and lowers `maxclients` if that is not enough, as Redis does.
@@ -54,7 +56,7 @@ fn http_connections_within(limit: u64, clients: u64) -> usize {
 }
 
 fn reserve(limit: u64) -> u64 {
-    RESERVED_FILES.min(limit / 2)
+    (limit / 2).clamp(RESERVED_FILES_MIN, RESERVED_FILES).min(limit)
 }
 
 fn clients_within(limit: u64, wanted: u64) -> anyhow::Result<u64> {
@@ -78,7 +80,7 @@ mod tests {
     #[test]
     fn clients_get_the_files_that_the_node_does_not_need() {
         for (limit, clients) in
-            [(63, None), (64, Some(32)), (1024, Some(768)), (10_255, Some(9_999)), (10_256, Some(10_000))]
+            [(63, None), (64, Some(24)), (1024, Some(768)), (10_255, Some(9_999)), (10_256, Some(10_000))]
         {
             assert_eq!(clients_within(limit, 10_000).ok(), clients, "{limit}");
         }
@@ -87,7 +89,7 @@ mod tests {
     #[test]
     fn http_gets_a_share_of_the_reserve_and_the_spare_files() {
         for (limit, clients, connections) in [
-            (64, 32, 8),
+            (64, 24, 10),
             (1024, 768, 64),
             (1024, 700, 132),
             (11_215, 10_000, 1023),
