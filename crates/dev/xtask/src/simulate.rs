@@ -142,8 +142,9 @@ fn build_guided() -> Result<PathBuf> {
 /// The names and arguments of the simulation's steps in `cargo xtask test`. The first checks that a seed sends the same bytes every
 /// time: without that, no failure could be investigated.
 pub fn steps() -> Vec<(String, Vec<String>)> {
-    let out = output_directory().display().to_string();
     let step = |name: &str, arguments: &[&str]| {
+        // Steps that run the same seed at the same time would delete each other's files.
+        let out = output_directory().join(name.replace(' ', "-")).display().to_string();
         let arguments = [&["many", "--out", &out], arguments].concat();
         (name.to_owned(), arguments.into_iter().map(str::to_owned).collect())
     };
