@@ -21,6 +21,22 @@ groups:
           summary: "Shard {{ $labels.shard }} has no leader"
           description: "Its streams are unavailable. Bring back a majority of its nodes, which `rivermark cluster status` names."
 
+      - alert: RivermarkShardStalled
+        expr: max by (cluster) (rivermark_cluster_findings{kind="shard-stalled"}) > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "A shard takes no writes"
+          description: "Its leader applies nothing, and no replica can take over. `rivermark cluster status` names the node and the cause."
+
+      - alert: RivermarkDiskHangs
+        expr: max by (cluster) (rivermark_cluster_findings{kind="disk-stalled"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of a node hangs"
+          description: "Check or replace it. `rivermark cluster status` names the node and the file."
+
       - alert: RivermarkOneFailureFromStop
         expr: max by (cluster) (rivermark_cluster_health{health="degraded"}) == 1
         for: 10m
