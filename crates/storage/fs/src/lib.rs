@@ -12,11 +12,13 @@
 //!   stop.
 
 mod background;
+mod descriptors;
 mod directories;
 mod incremental_sync;
 mod monitor;
 mod os;
 mod simulated;
+mod space_budget;
 
 use std::fmt::Debug;
 use std::io::{self, IoSlice};
@@ -24,11 +26,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use background::spawn_in_background;
+pub use descriptors::{OpenFileCache, register_cache};
 pub use directories::{create_durably, remove_with_files};
 pub use incremental_sync::IncrementalSync;
 pub use monitor::{DiskFault, DiskMonitor, InFlight, Operation, PendingOperation};
 pub use os::OsFileSystem;
 pub use simulated::{CrashOptions, SimulatedFileSystem, Unsynced};
+pub use space_budget::SpaceBudget;
 
 pub type SharedFileSystem = Arc<dyn FileSystem>;
 

@@ -179,13 +179,12 @@ impl FileSystem for MonitoredFileSystem {
         self.monitor.run(Operation::Sync, &directory.into(), || self.inner.sync_file_system(directory))
     }
 
-    // The kernel answers these two from memory.
     fn available_bytes(&self, path: &Path) -> io::Result<u64> {
-        self.inner.available_bytes(path)
+        self.monitor.run(Operation::Read, &path.into(), || self.inner.available_bytes(path))
     }
 
     fn total_bytes(&self, path: &Path) -> io::Result<u64> {
-        self.inner.total_bytes(path)
+        self.monitor.run(Operation::Read, &path.into(), || self.inner.total_bytes(path))
     }
 }
 

@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::descriptors::with_descriptor;
 use crate::{File, FileSystem};
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -20,19 +21,20 @@ impl FileSystem for OsFileSystem {
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
-        let mut paths =
-            fs::read_dir(directory)?.map(|entry| entry.map(|e| e.path())).collect::<io::Result<Vec<_>>>()?;
+        let entries = with_descriptor(|| fs::read_dir(directory))?;
+        let mut paths = entries.map(|entry| entry.map(|e| e.path())).collect::<io::Result<Vec<_>>>()?;
         paths.sort();
         Ok(paths)
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let file = fs::File::options().read(true).write(true).create_new(true).open(path)?;
+        let file =
+            with_descriptor(|| fs::File::options().read(true).write(true).create_new(true).open(path))?;
         Ok(Arc::new(OsFile(file)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let file = fs::File::options().read(true).write(true).open(path)?;
+        let file = with_descriptor(|| fs::File::options().read(true).write(true).open(path))?;
         Ok(Arc::new(OsFile(file)))
     }
 
@@ -53,12 +55,12 @@ impl FileSystem for OsFileSystem {
     }
 
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        fs::File::open(path)?.sync_all()
+        with_descriptor(|| fs::File::open(path))?.sync_all()
     }
 
     #[cfg(target_os = "linux")]
     fn sync_file_system(&self, directory: &Path) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(fs::File::open(directory)?)?)
+        Ok(rustix::fs::syncfs(with_descriptor(|| fs::File::open(directory))?)?)
     }
 
     fn available_bytes(&self, path: &Path) -> io::Result<u64> {

@@ -4,7 +4,7 @@ use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rivermark_fs::{File, IncrementalSync};
+use rivermark_fs::{File, IncrementalSync, SpaceBudget};
 use rivermark_types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
 use super::directory::SnapshotStore;
@@ -23,6 +23,7 @@ pub struct SnapshotWriter {
     offset: u64,
     footer: Footer,
     syncer: IncrementalSync,
+    budget: SpaceBudget,
     progress: Progress,
 }
 
@@ -71,7 +72,8 @@ impl SnapshotWriter {
         let header = identity.encode_header(meta);
         let offset = header.len() as u64;
         let (syncer, progress) = (IncrementalSync::default(), Progress::Writing);
-        let mut writer = Self { store, file, temporary, identity, offset, footer, syncer, progress };
+        let budget = SpaceBudget::measure(&**store.fs(), &temporary);
+        let mut writer = Self { store, file, temporary, identity, offset, footer, syncer, budget, progress };
         writer.write(&mut [IoSlice::new(&header)], 0)?;
         Ok(writer)
     }
@@ -144,7 +146,7 @@ impl SnapshotWriter {
             return Err(StorageError { operation: "write", path: self.temporary.clone(), source }.into());
         }
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
-        let written = self.file.write_all_vectored_at(parts, offset);
+        let written = self.budget.spend(bytes).and_then(|()| self.file.write_all_vectored_at(parts, offset));
         written.and_then(|()| self.syncer.record_write(&*self.file, bytes)).map_err(|error| {
             self.progress = Progress::Failed;
             StorageError::at("write", &self.temporary)(error).into()
