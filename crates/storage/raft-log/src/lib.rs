@@ -15,6 +15,7 @@
 mod cache;
 mod counters;
 mod entry;
+mod erasure;
 mod error;
 mod handle;
 mod hard_state;
@@ -38,6 +39,7 @@ mod writer;
 
 pub use counters::{Counters, SYNC_BUCKETS, SyncTimes};
 pub use entry::{EncodedPayload, LeaderId, LogEntry, LogId, Outline, ShardLogState, StoredEntry, Vote};
+pub use erasure::Erasure;
 pub use error::{AppendError, Corruption, LogError, LogFailed, OpenError, StorageError};
 pub use on_durable::OnDurable;
 pub use openraft_storage::{CommittedLeader, EntryCodec, LogStorage};

@@ -26,6 +26,8 @@ pub(crate) enum Operation {
     MarkCorrupt,
     /// Rewrites the hard states of all shards.
     RewriteHardStates,
+    /// Leaves the rest of the active segment unused.
+    Rotate,
 }
 
 #[derive(Debug, Default)]

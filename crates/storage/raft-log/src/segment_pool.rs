@@ -27,6 +27,8 @@ struct State {
     /// The writer has filled the active segment, and waits for the next.
     is_awaited: bool,
     retiring: VecDeque<PathBuf>,
+    /// While there are any, files are not recycled.
+    erasures: usize,
     retired: u64,
     failures: u64,
     closing: bool,
@@ -122,7 +124,7 @@ impl SegmentPool {
             let mut state = self.state.lock();
             let number = state.next_spare_number;
             state.next_spare_number += 1;
-            (state.spares.pop(), number)
+            (if state.erasures == 0 { state.spares.pop() } else { None }, number)
         };
         let path = match spare {
             Some(path) => path,
@@ -167,12 +169,23 @@ impl SegmentPool {
         }
     }
 
+    pub(crate) fn count_erasure(&self, change: isize) {
+        let mut state = self.state.lock();
+        state.erasures = state.erasures.saturating_add_signed(change);
+    }
+
+    /// Whether no file is left of any retired segment.
+    pub(crate) fn has_removed_all(&self) -> bool {
+        let state = self.state.lock();
+        state.retiring.is_empty() && state.spares.is_empty()
+    }
+
     /// Retires queued segments until none is left or one fails. The failed one is tried again next time.
     fn retire_waiting(&self) {
         loop {
             let mut state = self.state.lock();
             let Some(path) = state.retiring.front().cloned() else { return };
-            let spare = (state.spares.len() < self.spares_max).then(|| {
+            let spare = (state.spares.len() < self.spares_max && state.erasures == 0).then(|| {
                 let number = state.next_spare_number;
                 state.next_spare_number += 1;
                 segment::spare_path(&self.directory, number)

@@ -1,9 +1,11 @@
 //! The state that all parts of an open log share.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
+use rivermark_fs::SharedFileSystem;
 use rivermark_types::ShardId;
 
 use crate::counters::Counters;
@@ -18,6 +20,8 @@ use crate::segment_pool::SegmentPool;
 /// Shared by the handles, the writer and the background thread.
 #[derive(Debug)]
 pub(crate) struct Shared {
+    pub(crate) fs: SharedFileSystem,
+    pub(crate) directory: PathBuf,
     pub(crate) options: Options,
     pub(crate) queue: Queue,
     pub(crate) pool: SegmentPool,

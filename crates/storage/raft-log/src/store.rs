@@ -10,6 +10,7 @@ use rivermark_fs::{SharedFileSystem, create_durably, spawn_in_background};
 use rivermark_types::ShardId;
 
 use crate::counters::Counters;
+use crate::erasure::Erasure;
 use crate::error::{Corruption, LogFailed, OpenError, StorageError};
 use crate::handle::Handle;
 use crate::on_durable::OnDurable;
@@ -48,6 +49,8 @@ impl RaftLog {
         let pool = SegmentPool::new(Arc::clone(&fs), directory.clone(), &options);
         let found = recovery::recover(&fs, &directory, &pool)?;
         let shared = Arc::new(Shared {
+            fs: Arc::clone(&fs),
+            directory: directory.clone(),
             options,
             queue: Queue::default(),
             pool,
@@ -115,6 +118,11 @@ impl RaftLog {
     /// A file could not be removed. It is removed when the log is next opened.
     pub fn release_spares(&self) -> Result<(), StorageError> {
         self.handle.shared.pool.release_spares()
+    }
+
+    /// The disk needs space for two more segments.
+    pub fn begin_erasure(&self) -> Erasure {
+        Erasure::begin(Arc::clone(&self.handle))
     }
 
     pub fn counters(&self) -> Counters {

@@ -191,6 +191,7 @@ impl Writer {
                 self.put_hard_state(job.shard)
             }
             Operation::RewriteHardStates => self.rewrite_hard_states(),
+            Operation::Rotate => self.flush().and_then(|()| self.rotate()),
         };
         self.group.callbacks.push(job.on_durable);
         result

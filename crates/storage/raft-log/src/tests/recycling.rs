@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::{Options, RaftLog, WriterMode};
-use rivermark_fs::{FileSystem, OsFileSystem, SimulatedFileSystem};
+use rivermark_fs::{FileSystem, OsFileSystem, SimulatedFileSystem, Unsynced};
 use rivermark_types::ShardId;
 
 use crate::tests::harness::{DIRECTORY, Image, Step, Tracked, open, segment_files, shard, small};
@@ -74,6 +74,30 @@ fn a_laggard_pins_segments_until_it_is_purged() {
     log.release_spares().unwrap();
     assert_eq!((files(), log.counters().spare_segments), (1, 0), "the disk has it back");
     busy.perform(&append(20)).unwrap();
+}
+
+#[test]
+fn an_erasure_leaves_no_file_that_was_written_before() {
+    let fs = SimulatedFileSystem::new();
+    let (log, _) = open(&fs, small(WriterMode::Inline));
+    let mut tracked = Tracked::new(log.shard(shard(1)));
+    for _ in 0..10 {
+        tracked.perform(&append(10)).unwrap();
+        tracked.perform(&Step::PurgeTo(tracked.image().next() - 2)).unwrap();
+    }
+    let erasure = log.begin_erasure();
+    while !erasure.rotate_unless_new(crate::OnDurable::ignore()).unwrap() {}
+    assert!(erasure.waits_for(shard(1)) && !erasure.finish().unwrap());
+    tracked.perform(&Step::PurgeTo(tracked.image().next() - 1)).unwrap();
+    assert!(!erasure.waits_for(shard(1)) && erasure.finish().unwrap());
+    let crashed = fs.crash(rivermark_fs::CrashOptions { seed: 0, unsynced: Unsynced::Lost });
+    for path in crashed.list(Path::new(DIRECTORY)).unwrap() {
+        let used = crashed.file_bytes(&path).unwrap().iter().filter(|byte| **byte != 0).count();
+        assert!(used < 300, "{path:?} has room for an entry");
+    }
+    let (log, recovered) = open(&crashed, small(WriterMode::Inline));
+    assert_eq!(recovered.corruptions, []);
+    assert_eq!(Image::of(&log.shard(shard(1))).unwrap(), *tracked.image());
 }
 
 #[test]
