@@ -3,9 +3,11 @@
 pub mod archive;
 pub mod blobs;
 pub mod disk_limit;
+pub mod erasure;
 pub mod files;
 pub mod loss;
 pub mod power;
+pub mod sharing;
 
 use std::fmt;
 use std::ops::AddAssign;
@@ -52,6 +54,7 @@ impl HistorySizes {
             file_bytes: pick(random, &[KIB, 4 * KIB, 16 * KIB, 64 * KIB]),
             frame_bytes: pick(random, &[1, 256, 1024, 32 * 1024]),
             window_blobs: pick(random, &[4, 16, 64, 4096]),
+            ..HistoryOptions::default()
         };
         Self {
             options,
@@ -77,7 +80,7 @@ impl HistorySizes {
 
 impl fmt::Display for HistorySizes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let HistoryOptions { memory_bytes, file_bytes, frame_bytes, window_blobs } = self.options;
+        let HistoryOptions { memory_bytes, file_bytes, frame_bytes, window_blobs, .. } = self.options;
         write!(
             f,
             "history-memory {memory_bytes}, {} entries per block, {} blocks per section, frames of {frame_bytes} and files of \

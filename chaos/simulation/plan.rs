@@ -8,7 +8,7 @@ use rivermark_oracle::keyspace::PipelineOrder;
 
 use crate::cluster::ClusterSpec;
 use crate::disk::slow;
-use crate::history::{HistorySizes, loss};
+use crate::history::{HistorySizes, erasure, loss, sharing};
 use crate::scenario::Scenario;
 use crate::{goals, resharding};
 
@@ -33,6 +33,10 @@ pub struct Plan {
     pub limits_disk: bool,
     /// Whether entries are damaged on every replica at the end.
     pub loses_entries: bool,
+    /// Whether removed entries are erased, during the faults and at the end.
+    pub erases: bool,
+    /// Whether a stream of many files is renamed and copied at the end, while nodes stop.
+    pub shares_files: bool,
 }
 
 impl Plan {
@@ -70,7 +74,20 @@ impl Plan {
         let scenario = Scenario::of(seed);
         let spec = scenario.map_or(spec, |scenario| scenario.fit(spec));
         let loses_entries = seed % loss::ONE_IN == 7;
-        Self { seed, spec, scenario, latency_max, faults_for, limits_memory, limits_disk, loses_entries }
+        let (erases, shares_files) =
+            (seed % erasure::ONE_IN == 3, seed % sharing::ONE_IN == 4 && spec.shards > 1);
+        Self {
+            seed,
+            spec,
+            scenario,
+            latency_max,
+            faults_for,
+            limits_memory,
+            limits_disk,
+            loses_entries,
+            erases,
+            shares_files,
+        }
     }
 
     /// Whether the whole run is without faults, so that no client may see an error.

@@ -4,6 +4,7 @@
 //! injected while clients work: those of a scenario, if the seed has one, and random ones. After that everything is
 //! repaired, clients keep running for a while, and the final state is read.
 
+mod ending;
 mod probes;
 
 use std::cell::{Cell, RefCell};
@@ -14,16 +15,15 @@ use std::time::Duration;
 
 use futures_util::future::join3;
 use rivermark_oracle::Observation;
-use rivermark_oracle::observation::Healed;
 use rivermark_oracle::queues::Queue;
 use rivermark_workload::{Client, Nodes, Recorder, drain};
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
 
 use crate::backup::Backups;
-use crate::clients::{REPLY_TIMEOUT, STREAMS, SimulatedNodes, WORKLOAD, take_failures};
-use crate::cluster::{Machine, latest_topology, name};
+use crate::clients::{STREAMS, SimulatedNodes, WORKLOAD, take_failures};
+use crate::cluster::{Machine, name};
 use crate::history::archive::Archive;
-use crate::history::{HistoryTotals, check_files_are_freed, disk_limit, loss};
+use crate::history::{HistoryTotals, erasure};
 use crate::nemesis::Nemesis;
 use crate::operator::ReplicaMover;
 use crate::outcome::{Failure, FailureKind, Outcome};
@@ -32,10 +32,10 @@ use crate::queues::{self, SimulatedQueues, accounts::Audits};
 use crate::resharding::scans::Scanner;
 use crate::resharding::{Resharder, pipelines};
 use crate::scenario::Scenario;
-use crate::trials::{Trials, hash_tags};
+use crate::trials::Trials;
 use crate::upgrade::{self, after_version_2};
-use crate::world::{CLIENTS, Requests, TICK, World, new_sim};
-use crate::{final_checks, fingerprint, idempotence, memory_limit, users};
+use crate::world::{CLIENTS, Requests, World, new_sim};
+use crate::{fingerprint, idempotence, users};
 
 /// How long a new cluster may take until it serves.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,8 +46,6 @@ const RECOVERY_PERIOD: Duration = Duration::from_secs(3);
 const DETECTION_DELAY: Duration = Duration::from_millis(500);
 /// Commands may still arrive this long after their client has given up.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
-/// A node votes this long after it started.
-const VOTE_DELAY: Duration = Duration::from_secs(1);
 /// How long it may take to stop clients, drain groups and read the final state.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -244,6 +242,9 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     if let Some(backups) = backups.clone() {
         tasks.spawn_local(after_version_2(shared.machines.clone(), backups.run(is_over.clone())));
     }
+    if shared.plan.erases {
+        tasks.spawn_local(erasure::run(shared.plan.spec, is_over.clone()));
+    }
     let _ = scanner.map(|scanner| tasks.spawn_local(scanner.run(is_over)));
     tasks.spawn_local(run_operators(Rc::clone(&shared), mover, resharder, requests));
     let is_over = || shared.are_faults_over();
@@ -274,7 +275,7 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     for key in STREAMS {
         drain(&mut operator, key).await?;
     }
-    run_final_checks(&shared, &trials, backups.as_deref()).await
+    ending::run_final_checks(&shared, &trials, backups.as_deref()).await
 }
 
 /// Starts the audits and queues that the seed has, and lets them work for a while. The queues' task ends once they are drained.
@@ -293,54 +294,6 @@ async fn start_queues(
         );
     tokio::time::sleep(queues::CALM_PERIOD).await;
     Some(task)
-}
-
-/// Reads the final state, and runs the checks that need a repaired cluster without other clients.
-async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Backups>) -> turmoil::Result {
-    let (mut observation, differences) = final_checks::observe(shared.plan.spec.nodes).await?;
-    shared.findings.borrow_mut().extend(differences);
-    observation.replicas = final_checks::run_doctor().await?;
-    trials.settle().await?;
-    final_checks::check_invariants(&shared.machines, "after the repair");
-    if let Some(backups) = backups {
-        let found =
-            backups.check(&shared.recorded_queues(), &shared.audits.recorded(), &shared.machines).await?;
-        shared.findings.borrow_mut().extend(found);
-    }
-    let tags = hash_tags(&latest_topology(&shared.machines));
-    if shared.plan.limits_memory {
-        let found = memory_limit::check(shared.plan.spec.nodes, &tags).await?;
-        shared.findings.borrow_mut().extend(found);
-    }
-    if shared.plan.limits_disk {
-        let found = disk_limit::check(shared.plan.spec.nodes, shared.plan.seed).await?;
-        shared.findings.borrow_mut().extend(found);
-    }
-    if shared.plan.loses_entries {
-        let found =
-            loss::check(shared.plan.spec, &tags, &shared.machines, &shared.down, shared.plan.seed).await;
-        shared.findings.borrow_mut().extend(found.err().map(|error| format!("lost entries: {error:#}")));
-    }
-    for down in final_checks::minorities(&shared.plan.spec) {
-        shared.down.replace(down.clone());
-        tokio::time::sleep(TICK * 2).await;
-        let found = final_checks::check_without(&down, &observation.streams).await?;
-        shared.findings.borrow_mut().extend(found);
-        shared.down.take();
-        tokio::time::sleep(VOTE_DELAY).await;
-    }
-    // What follows deletes every key.
-    final_checks::check_invariants(&shared.machines, "at the end");
-    let found = [
-        trials.check_expiry().await?,
-        trials.flush_all().await?,
-        check_files_are_freed(&shared.machines).await?,
-    ];
-    shared.findings.borrow_mut().extend(found.into_iter().flatten());
-    let budget_ns = u64::try_from(REPLY_TIMEOUT.as_nanos()).expect("seconds");
-    observation.healed = Some(Healed { at_ns: shared.healed_ns.get(), budget_ns });
-    shared.observation.replace(Some(observation));
-    Ok(())
 }
 
 /// Changes the cluster until the faults end. It must then get back to all its nodes, and reach a last number of shards.

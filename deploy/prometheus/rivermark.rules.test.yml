@@ -384,7 +384,7 @@ tests:
           - exp_labels: { severity: critical, instance: "a", shard: "1", reason: "history-damaged" }
             exp_annotations:
               summary: "Entries of shard 1 are damaged on a"
-              description: "The node cannot get an intact copy from its peers. `rivermark cluster status` names the stream and the ids. Start any node that is down; otherwise restore or trim those entries."
+              description: "The node cannot get an intact copy from its peers. `rivermark cluster status` names the stream and the ids. Start any node that is down; otherwise restore or trim those entries, or delete them with XDELDAMAGED."
 
   - interval: 1m
     input_series:

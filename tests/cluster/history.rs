@@ -1,7 +1,10 @@
 //! More history than memory: entries lie in files, which are read, sent, repaired and removed.
 
 mod damage;
+mod erasure;
 mod hung_disk;
+mod lost;
+mod moves;
 mod space;
 pub mod stream;
 

@@ -21,6 +21,7 @@ const WORKLOADS: &[&str] = &[
     "crates/tools/workload/src/actor.rs",
     "crates/tools/workload/src/accounts/choices.rs",
     "crates/tools/workload/src/queues/wire.rs",
+    "chaos/simulation/history/loss.rs",
     "chaos/simulation/queues/policies.rs",
     "chaos/simulation/trials/wire.rs",
 ];

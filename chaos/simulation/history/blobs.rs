@@ -29,7 +29,7 @@ impl DiskBlobs {
         self.has_missed.take()
     }
 
-    fn read_intact(&self) -> BTreeMap<BlobRef, Bytes> {
+    pub fn read_intact(&self) -> BTreeMap<BlobRef, Bytes> {
         let mut intact = BTreeMap::new();
         for file in HistoryFile::all(&self.disk) {
             for bytes in file.frames.iter().filter_map(|frame| file.bytes.get(frame.range.clone())) {

@@ -1,5 +1,5 @@
 //! Damages an entry on every replica. Only the commands that need it may be refused, they must change nothing, and the shard
-//! must go on under any leader.
+//! must go on under any leader. Entries go only by a command, unless the replay of a log needs them.
 //!
 //! This runs on the repaired cluster, because the other clients expect all their entries.
 
@@ -71,11 +71,21 @@ pub async fn check(
 impl Loss<'_> {
     async fn run(&mut self) -> Result<()> {
         self.write().await?;
+        let is_replayed = self.random.random_ratio(1, 3);
+        if is_replayed {
+            let claim = ["XCLAIM", &self.key, "early", "c", "0", &LOST.to_string()];
+            ask(&mut self.without(BTreeSet::new()).await?, &claim).await?;
+        }
         let hosts = self.damage().await?;
-        if self.spec.shards > 1 && self.random.random() {
-            self.rename_before_the_damage_is_known(hosts[0]).await?;
-        } else {
-            self.read_before_the_loss_is_certain(&hosts).await?;
+        match self.random.random_range(0..3) {
+            _ if is_replayed && self.is_amended().await? => return self.check_amended().await,
+            0 if self.spec.shards > 1 => self.rename_before_the_damage_is_known(hosts[0]).await?,
+            1 => self.read_before_the_loss_is_certain(&hosts).await?,
+            _ => {
+                let read = ["XREADGROUP", "GROUP", "late", "c", "STREAMS", &self.key, ">"];
+                let reply = self.without(BTreeSet::new()).await?.command(&read).await?;
+                ensure!(is_refusal(&reply), "the first command to meet the damage got {reply:?}");
+            }
         }
         let (first, last) = self.await_detection(&hosts).await?;
         for minority in minorities(&self.spec) {
@@ -84,11 +94,49 @@ impl Loss<'_> {
             sent.with_context(|| format!("with nodes {minority:?} down"))?;
         }
         let mut client = self.without(BTreeSet::new()).await?;
-        ask(&mut client, &["XTRIM", &self.key, "MINID", &(last + 1).to_string()]).await?;
-        let read = ask(&mut client, &["XREADGROUP", "GROUP", "late", "c", "STREAMS", &self.key, ">"]).await?;
+        if self.random.random() {
+            ask(&mut client, &["XTRIM", &self.key, "MINID", &(last + 1).to_string()]).await?;
+            self.entries.retain(|id, _| *id > last);
+        } else {
+            let loss = ask(&mut client, &["XDELDAMAGED", &self.key, "-", "+"]).await?;
+            ensure!(
+                loss.items().get(1) == Some(&Wire::Integer((last - first + 1) as i64)),
+                "XDELDAMAGED got {loss:?}"
+            );
+            self.entries.retain(|id, _| !(first..=last).contains(id));
+        }
+        self.deliver_the_rest().await
+    }
+
+    async fn deliver_the_rest(&self) -> Result<()> {
+        let read = ["XREADGROUP", "GROUP", "late", "c", "STREAMS", &self.key, ">"];
+        let read = ask(&mut self.without(BTreeSet::new()).await?, &read).await?;
         let delivered = read.items().first().and_then(|stream| stream.items().get(1));
-        ensure!(delivered == Some(&self.range(last + 1, u64::MAX)), "after the trim, a group got {read:?}");
+        ensure!(
+            delivered == Some(&self.range(0, u64::MAX)),
+            "without the damaged entries, a group got {read:?}"
+        );
         run_doctor().await.map(drop)
+    }
+
+    /// It is not if a snapshot has covered the log entry in time.
+    async fn is_amended(&self) -> Result<bool> {
+        let length = ask(&mut self.without(BTreeSet::new()).await?, &["XLEN", &self.key]).await?;
+        Ok(length != Wire::Integer(self.entries.len() as i64))
+    }
+
+    /// Only the damaged entries may be gone, also after another replay.
+    async fn check_amended(&mut self) -> Result<()> {
+        let left = ask(&mut self.without(BTreeSet::new()).await?, &["XRANGE", &self.key, "-", "+"]).await?;
+        let id_of = |entry: &Wire| rivermark_workload::commands::id(entry.items().first()?).map(|id| id.ms);
+        let left: BTreeSet<u64> = left.items().iter().filter_map(id_of).collect();
+        let gone: Vec<u64> =
+            self.entries.extract_if(.., |id, _| !left.contains(id)).map(|(id, _)| id).collect();
+        let is_narrow = gone.iter().all(|id| (RUN_ENTRIES / 2..=2 * RUN_ENTRIES).contains(id));
+        ensure!(gone.contains(&LOST) && is_narrow, "an amendment has removed {gone:?}");
+        self.down.replace((1..=self.spec.nodes).collect());
+        sleep(SETTLE_TIME).await;
+        self.deliver_the_rest().await
     }
 
     /// The group `early` has all entries pending, and `late` has read none.
@@ -198,18 +246,19 @@ impl Loss<'_> {
         for command in [
             format!("XREADGROUP GROUP late c STREAMS {key} >"),
             format!("XREADGROUP GROUP early c STREAMS {key} 0"),
-            format!("XGROUP CREATE {key} new 0"),
-            format!("XGROUP SETID {key} early 0"),
             format!("XCLAIM {key} early other 0 {LOST}"),
             format!("XAUTOCLAIM {key} early other 0 0"),
             format!("XDEL {key} 1 {LOST}"),
             format!("XACKDEL {key} early IDS 1 {LOST}"),
             format!("XTRIM {key} MINID {} DELREF", last + 1),
-            format!("RENAME {key} {key}:renamed"),
-            format!("RENAME {key} {other_key}"),
-            format!("COPY {key} {other_key} REPLACE"),
             format!("XREVRANGE {key} + -"),
-        ] {
+        ]
+        .into_iter()
+        .chain(
+            [format!("RENAME {key} {other_key}"), format!("COPY {key} {other_key} REPLACE")]
+                .into_iter()
+                .filter(|_| self.spec.shards > 1),
+        ) {
             let reply = client.command(&command.split(' ').collect::<Vec<_>>()).await?;
             ensure!(is_refusal(&reply), "{command} got {reply:?}");
         }

@@ -195,7 +195,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Entries of shard {{ $labels.shard }} are damaged on {{ $labels.instance }}"
-          description: "The node cannot get an intact copy from its peers. `rivermark cluster status` names the stream and the ids. Start any node that is down; otherwise restore or trim those entries."
+          description: "The node cannot get an intact copy from its peers. `rivermark cluster status` names the stream and the ids. Start any node that is down; otherwise restore or trim those entries, or delete them with XDELDAMAGED."
 
       - alert: RivermarkCertificateEnds
         expr: rivermark_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600

@@ -72,14 +72,14 @@ fn wait_for_suspension(cluster: &Cluster, stream: &Stream, is_suspended: bool) {
 }
 
 /// Kills all nodes once their entries are in files, so that a restart does not need the damaged ones.
-fn stop(cluster: &mut Cluster) {
+pub(super) fn stop(cluster: &mut Cluster) {
     cluster.assert_replicas_agree();
     (0..NODES).for_each(|node| save(cluster, node));
     cluster.kill_all();
 }
 
 /// Flips a bit in every copy of an entry that a node has.
-fn flip(cluster: &Cluster, node: u16, stream: &Stream, number: u64) {
+pub(super) fn flip(cluster: &Cluster, node: u16, stream: &Stream, number: u64) {
     assert!(stream.find(cluster, node, number).is_some(), "node {node} has no file with entry {number}");
     while let Some((path, at)) = stream.find(cluster, node, number) {
         let mut bytes = fs::read(&path).expect("a file of the node");

@@ -10,6 +10,7 @@ mod claiming;
 mod deletion;
 mod entries;
 mod groups;
+mod history;
 mod idempotence;
 mod keyspace;
 mod load;
@@ -32,6 +33,7 @@ pub use claiming::{ClaimReply, DeliveryTime, Force, NackDetails, NackMode, XAuto
 pub use deletion::{References, XAckDel, XDelEx};
 pub use entries::{MissingKey, NewEntryId, Trim, TrimKeep, TrimPrecision, XAdd, XDel, XSetId, XTrim};
 pub use groups::{ConsumerRef, GroupRef, GroupStart, XAck, XGroupCreate, XGroupSetId};
+pub use history::{Amend, AmendedRange, Erase, XDelDamaged};
 pub use idempotence::{IdempotentId, XCfgSet, XIdmpRecord};
 pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, IfExists, Rename, Restore};
 pub use load::{Load, StreamCounters, StreamTotals};
@@ -70,6 +72,7 @@ pub enum Command {
     XNack(XNack),
     XCfgSet(XCfgSet),
     XIdmpRecord(XIdmpRecord),
+    XDelDamaged(XDelDamaged),
     /// DEL and UNLINK. The outcome is how many of the keys existed.
     Delete(Vec<StreamKey>),
     /// EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT.
@@ -94,6 +97,10 @@ pub enum Command {
     /// What a leader proposes in place of a command that needs this range of lost entries, so that the session has no gap. It
     /// changes nothing.
     Refused(EntryId, EntryId),
+    /// What a leader proposes if a committed log entry needs lost entries.
+    Amend(Box<Amend>),
+    /// A step of `rivermark erase-deleted`.
+    Erase(Box<Erase>),
     /// A slice of a command that reads or removes many entries or keys.
     Slice(Box<Slice>),
     /// EXEC: applies all steps, or none if a watched key has changed.
@@ -147,6 +154,9 @@ wire_enum! {
         47 => Queue(command),
         48 => ClusterInfo(info),
         49 => Migration(command),
+        50 => Amend(amendment),
+        51 => Erase(found),
+        19 => XDelDamaged(arguments),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),
         16 => XNack(arguments),

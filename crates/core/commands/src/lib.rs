@@ -17,6 +17,7 @@ pub mod varint;
 
 mod blobs;
 mod effect;
+mod preflight;
 mod request_keys;
 mod state_machine;
 mod table;
@@ -29,10 +30,11 @@ pub use command::Command;
 pub use effect::Effect;
 pub use fields::{Entries, Fields};
 pub use outcome::{Outcome, Rejection};
+pub use preflight::{InFlight, Needs, Screened, Unreadable};
 pub use query::Query;
 pub use request_keys::{Reach, RequestKeys};
 pub use state_machine::{
-    Answer, Applied, ApplyError, Attempt, DeferredDrop, Image, ImageLookup, MachineKind, Pieces, Preflight,
-    SlotImage, StateMachine,
+    Answer, Applied, ApplyError, Attempt, DeferredDrop, Image, ImageLookup, MachineKind, Pieces, SlotImage,
+    StateMachine,
 };
 pub use tally::Tally;

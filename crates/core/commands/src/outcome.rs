@@ -69,9 +69,60 @@ pub enum Outcome {
     GroupPolicy(Box<GroupPolicyInfo>),
     Account(Box<AccountInfo>),
     StreamPolicy(Box<StreamPolicyInfo>),
+    /// Reply of XDELDAMAGED.
+    Loss(Box<Loss>),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Loss {
+    pub entries: u64,
+    pub ranges: Vec<(EntryId, EntryId)>,
+    /// How many of the entries each group had not finished.
+    pub groups: Vec<(GroupName, u64)>,
 }
 
 impl Outcome {
+    /// Whether it may hold the values of entries.
+    pub fn has_values(&self) -> bool {
+        match self {
+            Self::Entries(entries) => !entries.is_empty(),
+            Self::Streams(read) => !read.streams.is_empty(),
+            Self::Unfinished { read, .. } => !read.is_empty(),
+            Self::StreamsClaimed(_)
+            | Self::AutoClaimed(_)
+            | Self::StreamInfo(_)
+            | Self::StreamFull(_)
+            | Self::Bytes(_) => true,
+            Self::Transaction(outcomes) | Self::Posted { own: outcomes, .. } => {
+                outcomes.iter().any(Self::has_values)
+            }
+            Self::Done
+            | Self::Integer(_)
+            | Self::Nil
+            | Self::NilArray
+            | Self::EntryId(_)
+            | Self::EntryIds(_)
+            | Self::PendingSummary(_)
+            | Self::PendingRange(_)
+            | Self::Groups(_)
+            | Self::Consumers(_)
+            | Self::KeyType(_)
+            | Self::Keys(_)
+            | Self::ScanPage(_)
+            | Self::KeyspaceCounts(_)
+            | Self::KeyVersions(_)
+            | Self::Integers(_)
+            | Self::WatchFailed
+            | Self::Rejected(_)
+            | Self::Waiting { .. }
+            | Self::MoveWatermarks(_)
+            | Self::GroupPolicy(_)
+            | Self::Account(_)
+            | Self::StreamPolicy(_)
+            | Self::Loss(_) => false,
+        }
+    }
+
     /// Whether the command was not applied because it has to wait for a move, or for a command before it.
     pub fn is_deferred(&self) -> bool {
         matches!(self, Self::Rejected(Rejection::Reserved(_) | Rejection::Skipped))
@@ -135,6 +186,11 @@ pub enum Rejection {
     MoveContended,
     /// A replica's host is low on disk space.
     DiskShort,
+    /// A move would write this many bytes to this node, whose disk has no room for them.
+    NoDiskSpace {
+        node: u64,
+        bytes: u64,
+    },
     /// No replica has an intact copy of the entries from the first id to the second.
     EntriesDamaged(EntryId, EntryId),
     PolicyNeedsAckWait,

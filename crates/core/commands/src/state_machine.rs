@@ -9,10 +9,12 @@ use std::{fmt, io};
 use bytes::Bytes;
 use rivermark_types::{BlobId, BlobRef, Roots, ShardId, StreamKey, UnixMillis};
 
-use crate::batch::{Part, PartOutcome};
+use crate::batch::PartOutcome;
 use crate::blobs::{BlobLocation, BlobResult, Blobs, Footprint, FreshBlob, MissingBlob};
 use crate::codec::DecodeError;
+use crate::command::Amend;
 use crate::effect::Effect;
+use crate::preflight::{InFlight, Needs, Screened, Unreadable};
 use crate::tally::Tally;
 
 /// A deterministic machine: replicas that applied the same log entries hold the same state.
@@ -32,10 +34,43 @@ pub trait StateMachine: Any + Send + Sync {
         self.apply_payload(payload, blobs).map(|applied| Attempt::Applied { applied, steps: 1 })
     }
 
-    /// What a leader must read before it proposes a payload, unless all of that is in memory. At most `in_flight` commands that the
-    /// machine has not applied precede the payload.
-    fn preflight(&self, _payload: &Bytes, _in_flight: u64, _blobs: &dyn Blobs) -> Option<Box<dyn Preflight>> {
+    /// What a leader must read before it proposes a payload behind others. It does not block. The summary is set by this call.
+    fn foresee(&self, _next: &mut InFlight, _earlier: &[InFlight], _blobs: &dyn Blobs) -> Needs {
+        Needs::Blobs(Vec::new())
+    }
+
+    /// Tries a payload on a copy, behind others. `None` if it can be proposed as it is.
+    ///
+    /// # Errors
+    /// It needs a blob that is missing, and not known to be unreadable.
+    fn dry_run(
+        &self,
+        _payload: &Bytes,
+        _earlier: &[InFlight],
+        _unreadable: &Unreadable,
+        _blobs: &dyn Blobs,
+    ) -> BlobResult<Option<Screened>> {
+        Ok(None)
+    }
+
+    /// The amendment that lets the log entry at `index`, which is the next one, do without a blob. It gives up the lost neighbours
+    /// of that blob too. `None` if there is no such amendment yet.
+    fn amendment(
+        &self,
+        _index: u64,
+        _blob: BlobRef,
+        _lost: &BTreeSet<BlobRef>,
+        _blobs: &dyn Blobs,
+    ) -> Option<Amend> {
         None
+    }
+
+    /// Removes the entries that a committed amendment gives up. Must be called just before the amended log entry is applied.
+    ///
+    /// # Errors
+    /// A blob is missing, and the machine must be dropped.
+    fn amend(&mut self, _amendment: &Amend, _blobs: &dyn Blobs) -> BlobResult<()> {
+        Ok(())
     }
 
     /// Applies the blank log entry with which a leader begins its term.
@@ -117,9 +152,24 @@ pub trait StateMachine: Any + Send + Sync {
     /// keeps it.
     fn offer_image(&mut self, _image: SlotImage) {}
 
-    /// The id of the last migration whose image this machine has attached, or 0.
+    /// Increases whenever the machine takes over blobs of another shard, with a slot image or a staged stream.
     fn last_attach(&self) -> u64 {
         0
+    }
+
+    /// What [`Self::last_attach`] will be once the image of this migration is attached.
+    fn attach_of(&self, migration: u64) -> u64 {
+        migration
+    }
+
+    /// The blobs of the stream that this attempt has staged, unless it is no longer staged.
+    fn staged_roots(&self, _attempt: u64) -> Option<Roots> {
+        None
+    }
+
+    /// The attempts whose staged streams a payload commits. The host must have their blobs first.
+    fn committed_by(&self, _payload: &Bytes) -> Vec<u64> {
+        Vec::new()
     }
 }
 
@@ -226,19 +276,4 @@ pub struct MachineKind {
     pub restore: fn(&mut Pieces<'_>) -> io::Result<Box<dyn StateMachine>>,
     /// The blocks that a section lists; `None` if the blob is no section.
     pub blocks_of: fn(&Bytes) -> Option<Vec<BlobRef>>,
-}
-
-/// Finds damaged blobs that a payload can do without, if the log says beforehand that they are damaged.
-pub trait Preflight: Send {
-    /// Continues to read.
-    ///
-    /// # Errors
-    /// A blob is missing.
-    fn read(&mut self, blobs: &dyn Blobs) -> BlobResult<()>;
-
-    /// No replica has the blob that the last read missed.
-    fn skip_damaged(&mut self);
-
-    /// The commands to propose first, if anything is damaged.
-    fn finish(&self) -> Option<Part>;
 }

@@ -41,6 +41,7 @@ pub fn write_outcome(outcome: Outcome, version: RedisVersion, writer: &mut Reply
         Outcome::Account(info) => writer.frame(&policy::account(&info.account)),
         Outcome::GroupPolicy(info) => writer.frame(&policy::group(&info)),
         Outcome::StreamPolicy(info) => writer.frame(&policy::stream(&info)),
+        Outcome::Loss(loss) => writer.frame(&policy::loss(&loss)),
         Outcome::KeyType(KeyType::None) => writer.simple("none"),
         Outcome::KeyType(KeyType::Stream) => writer.simple("stream"),
         Outcome::Keys(keys) => write_keys(keys, writer),

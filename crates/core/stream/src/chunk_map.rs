@@ -98,31 +98,12 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
         self.runs.last_key_value().and_then(|(_, run)| run.last())
     }
 
-    /// Changes the values that match the predicate, from a key on. The runs without any stay shared with clones. After about
-    /// `seen_max` items it returns the key to continue from.
-    pub fn change_where(
-        &mut self,
-        from: Option<&K>,
-        seen_max: usize,
-        predicate: impl Fn(&V) -> bool,
-        mut change: impl FnMut(&mut V),
-    ) -> Option<K> {
-        let start =
-            from.and_then(|from| self.runs.range(..=from).next_back()).map(|(outer, _)| outer.clone());
-        let mut seen = 0;
-        for (outer, run) in
-            self.runs.range_mut((start.map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded))
-        {
-            if seen >= seen_max {
-                return Some(outer.clone());
-            }
-            seen += run.len();
-            if run.iter().any(|(_, value)| predicate(value)) {
-                let values = Arc::make_mut(run).iter_mut().map(|(_, value)| value);
-                values.filter(|value| predicate(value)).for_each(&mut change);
-            }
+    /// Changes the values that match the predicate. The runs without any stay shared with clones.
+    pub fn change_where(&mut self, predicate: impl Fn(&V) -> bool, mut change: impl FnMut(&mut V)) {
+        for run in self.runs.values_mut().filter(|run| run.iter().any(|(_, value)| predicate(value))) {
+            let values = Arc::make_mut(run).iter_mut().map(|(_, value)| value);
+            values.filter(|value| predicate(value)).for_each(&mut change);
         }
-        None
     }
 
     /// Sets the value of `key` and returns the previous one.

@@ -1,5 +1,7 @@
 //! Applies commands. The code of each is in the file named after it.
 
+pub(crate) mod damaged;
+mod erase;
 mod expire;
 mod keys;
 mod load;
@@ -28,7 +30,7 @@ use rivermark_commands::command::{Command, Route, Settings, Slice};
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_commands::{BlobResult, Tally, table};
 use rivermark_types::limits::{KEPT_JOBS_BYTES_MAX, KEPT_JOBS_BYTES_MAX_WHEN_SHORT, SLICE_ENTRIES};
-use rivermark_types::{ShardId, Slot, StreamKey, UnixMillis, versions};
+use rivermark_types::{BlobId, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
 
 use crate::bounds::Bounds;
 use crate::cost;
@@ -37,6 +39,7 @@ use crate::keyspace::{Keyspace, StreamMut, Watchers};
 use crate::migration::MigrationState;
 use crate::needs::demand::Demands;
 use crate::outbox::CrossShardState;
+use crate::outbox::sharing::Sharing;
 use crate::queries::View;
 use crate::queues::QueueState;
 use crate::stream::blob::BlobContext;
@@ -50,17 +53,33 @@ pub(crate) struct Change<'a> {
     pub queues: &'a mut QueueState,
     pub bounds: &'a mut Bounds,
     pub migration: &'a mut MigrationState,
+    pub sharing: &'a mut Sharing,
     pub version: &'a mut Version,
     pub settings: &'a mut Settings,
     pub effects: &'a mut Effects,
     pub tally: &'a mut Tally,
     pub context: &'a BlobContext<'a>,
     pub stamp: UnixMillis,
+    /// Sessions that are to forget their outcomes below a sequence, once the current part no longer uses its own.
+    pub forgotten: Vec<(SessionId, u64)>,
 }
 
 impl Change<'_> {
     pub fn version(&self) -> u32 {
         self.version.get(self.bounds)
+    }
+
+    /// Must be called whenever two streams may come to have the same blocks.
+    pub fn note_shared_blobs(&mut self) {
+        self.sharing.shared_upto = self.context.last_id.get();
+    }
+
+    /// Continues the numbering above blobs that come from another shard.
+    pub fn attach_blobs(&mut self, highest: BlobId) {
+        let last_blob = BlobId::new(self.context.last_id.get().max(highest).get() + 1);
+        self.context.last_id.set(last_blob);
+        self.migration.attach_blob = last_blob;
+        self.note_shared_blobs();
     }
 
     /// The shard that owns a slot, as far as the log has said. There is a slot map from the cluster's first migration on.
@@ -184,8 +203,9 @@ table! {
             xnack::apply(change, it), it.ids.len() as u64, demands.on(&it.target.key).fail(&it.target.group, &it.ids);
         Command::XCfgSet(it) => Ok(xcfgset::configure(change, it)), 1, ();
         Command::XIdmpRecord(it) => xcfgset::record(change, it), 1, demands.on(&it.key).ids.push(from_ref(&it.entry));
-        Command::Rename(it) => Ok(rename::rename(change, it)), 1, demands.copy(&it.from, &it.to);
-        Command::Copy(it) => Ok(rename::copy(change, it)), 1, demands.copy(&it.from, &it.to);
+        Command::XDelDamaged(it) => damaged::delete(change, it), cost::of_all_pending(view, &it.key), demands.is_unknown = true;
+        Command::Rename(it) => Ok(rename::rename(change, it)), 1, demands.replaced.push(&it.to);
+        Command::Copy(it) => Ok(rename::copy(change, it)), 1, demands.replaced.push(&it.to);
         Command::Restore(it) => Ok(rename::restore(change, it)), 1, ();
         Command::Load(it) => load::apply(change, it), 1, demands.on(&it.key).load(it);
         Command::Delete(keys) => Ok(keys::delete(change, keys)), keys.len() as u64, ();
@@ -197,6 +217,8 @@ table! {
         Command::Configure(it) => { *change.settings = *it; Ok(Outcome::Done) }, 1, demands.is_unknown = true;
         Command::Bound(it) => { change.bounds.set(it, change.stamp); Ok(Outcome::Done) }, 1, ();
         Command::Refused(first, last) => Ok(Outcome::Rejected(Rejection::EntriesDamaged(*first, *last))), 1, ();
+        Command::Amend(it) => damaged::rewind(change, it), 1, demands.is_unknown = true;
+        Command::Erase(it) => erase::apply(change, it), it.blocks.len() as u64, demands.is_unknown = true;
         // It may visit every block and every group.
         Command::Version(it) => version::raise_version(change, *it), cost::of_bytes(view.keyspace.memory_bytes()), ();
         Command::ClusterInfo(it) => Ok(queue::set_cluster_info(change, it)), 1, ();

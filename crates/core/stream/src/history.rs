@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use rivermark_commands::{BlobLocation, Blobs, Footprint, FreshBlob};
-use rivermark_types::{BlobId, BlobRef, Roots, StreamKey};
+use rivermark_types::{BlobId, BlobRef, Roots, StreamKey, versions};
 
 use crate::keyspace::Keyspace;
 use crate::machine::Machine;
@@ -13,9 +13,6 @@ use crate::stream::Stream;
 use crate::stream::blob::Blob;
 use crate::stream::block::Block;
 use crate::usage::Usage;
-
-/// How many streams one step of a release looks at.
-const RELEASED_STREAMS_MAX: usize = 1024;
 
 /// Each of these is described in [`rivermark_commands::StateMachine`].
 impl Machine {
@@ -33,7 +30,11 @@ impl Machine {
     }
 
     pub(crate) fn visit_fresh(&self, take: &mut dyn FnMut(FreshBlob) -> io::Result<()>) -> io::Result<()> {
-        let mut streams = self.streams_with_history().filter(|stream| has_fresh(stream));
+        let keyspaces = [&self.keyspace].into_iter().chain(self.migration.detached_keys());
+        let streams = keyspaces
+            .flat_map(Keyspace::fresh_streams)
+            .chain(self.cross_shard.streams().map(|(_, stream)| stream));
+        let mut streams = streams.filter(|stream| self.version.has_history() && has_fresh(stream));
         streams.try_for_each(|stream| stream.entries.blocks.fresh_blobs(take))
     }
 
@@ -41,24 +42,47 @@ impl Machine {
         if !self.version.has_history() || upto < self.migration.attach_blob {
             return None;
         }
-        let release = |stream: &mut Stream| stream.entries.blocks.release(upto);
         if from.is_none() {
-            self.cross_shard.change_blobs(has_fresh, release);
+            self.cross_shard.change_blobs(has_fresh, |stream| stream.entries.blocks.release(upto));
         }
         let image = self.migration.image.as_mut().filter(|image| image.keyspace.usage().fresh_bytes > 0);
         let keyspaces =
             image.map(|image| &mut Arc::make_mut(image).keyspace).into_iter().chain([&mut self.keyspace]);
-        keyspaces.filter_map(|keys| keys.change_where(from, RELEASED_STREAMS_MAX, has_fresh, release)).min()
+        keyspaces.filter_map(|keys| keys.release(upto, from)).min()
     }
 
     pub(crate) fn collect_roots(&self) -> Roots {
-        let mut roots = Roots { last_id: self.last_shared_blob(), ..Roots::default() };
-        for stream in self.streams_with_history() {
-            let blocks = &stream.entries.blocks;
-            roots.tails.extend(blocks.tail().map(|tail| tail.block.reference()));
-            roots.sections.extend(blocks.summaries().map(|(_, summary)| summary.reference()));
+        let leaving = self.cross_shard.outbox.streams().map(|leaving| &leaving.stream);
+        let arriving =
+            self.cross_shard.inbox.arriving.iter().filter(|(id, _)| !self.sharing.staged.contains_key(id));
+        let arriving = arriving.filter_map(|(_, arriving)| Some(&arriving.stream.as_ref()?.1));
+        let streams = self.own_and_detached().map(|(_, stream)| stream).chain(leaving).chain(arriving);
+        Roots {
+            last_id: self.last_shared_blob(),
+            last_attach: self.attach_with(self.migration.last_attach),
+            shared_upto: if self.version() >= versions::ACCOUNTS {
+                self.sharing.shared_upto
+            } else {
+                self.last_blob
+            },
+            staged: self
+                .sharing
+                .staged
+                .values()
+                .filter_map(|attempt| self.roots_of_staged(*attempt))
+                .collect(),
+            ..roots_of(streams.take_while(|_| self.version.has_history()))
         }
-        roots
+    }
+
+    /// A sum of two numbers that only increase. Without staged streams it is the migration's id, as in earlier releases.
+    pub(crate) fn attach_with(&self, migration: u64) -> u64 {
+        migration.wrapping_add(self.sharing.attempts)
+    }
+
+    pub(crate) fn roots_of_staged(&self, attempt: u64) -> Option<Roots> {
+        let (id, _) = self.sharing.staged.iter().find(|(_, staged)| **staged == attempt)?;
+        Some(roots_of(self.cross_shard.inbox.arriving.get(id)?.stream.iter().map(|(_, stream)| stream)))
     }
 
     /// Without history, the ids mean nothing to the host.
@@ -67,21 +91,53 @@ impl Machine {
     }
 
     pub(crate) fn locate_blobs(&self, wanted: &BTreeSet<BlobRef>, blobs: &dyn Blobs) -> Vec<BlobLocation> {
-        // A leaving stream returns to its old key if it cannot be read.
-        let leaving = self.cross_shard.outbox.streams().map(|leaving| (&leaving.moved.from, &leaving.stream));
-        let streams = self.own_and_detached().chain(leaving).chain(self.cross_shard.inbox.streams());
-        let streams = streams.filter(|_| self.version.has_history());
-        streams.flat_map(|(key, stream)| locate_in(key, stream, wanted, blobs)).collect()
+        self.streams_with_history().flat_map(|(key, stream)| locate_in(key, stream, wanted, blobs)).collect()
+    }
+
+    /// In each stream that needs a blob, the run of entries that lie in it and in its neighbours among `others`.
+    pub fn locate_around(
+        &self,
+        blob: BlobRef,
+        others: &BTreeSet<BlobRef>,
+        blobs: &dyn Blobs,
+    ) -> Vec<BlobLocation> {
+        self.streams_with_history()
+            .filter_map(|(key, stream)| locate_around_in(key, stream, blob, others, blobs))
+            .collect()
     }
 
     fn own_and_detached(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
         self.keyspace.iter().chain(self.migration.detached_keys().into_iter().flat_map(Keyspace::iter))
     }
 
-    fn streams_with_history(&self) -> impl Iterator<Item = &Stream> {
-        let all = self.own_and_detached().chain(self.cross_shard.streams()).map(|(_, stream)| stream);
-        all.take(if self.version.has_history() { usize::MAX } else { 0 })
+    fn streams_with_history(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
+        // A leaving stream returns to its old key if it cannot be read.
+        let leaving = self.cross_shard.outbox.streams().map(|leaving| (&leaving.moved.from, &leaving.stream));
+        let streams = self.own_and_detached().chain(leaving).chain(self.cross_shard.inbox.streams());
+        streams.take_while(|_| self.version.has_history())
     }
+}
+
+fn roots_of<'a>(streams: impl Iterator<Item = &'a Stream>) -> Roots {
+    let mut roots = Roots::default();
+    for blocks in streams.map(|stream| &stream.entries.blocks) {
+        roots.tails.extend(blocks.tail().map(|tail| tail.block.reference()));
+        roots.sections.extend(blocks.summaries().map(|(_, summary)| summary.reference()));
+    }
+    roots
+}
+
+/// See [`Machine::locate_around`].
+pub(crate) fn locate_around_in(
+    key: &StreamKey,
+    stream: &Stream,
+    blob: BlobRef,
+    others: &BTreeSet<BlobRef>,
+    blobs: &dyn Blobs,
+) -> Option<BlobLocation> {
+    let own = locate_in(key, stream, &BTreeSet::from([blob]), blobs).into_iter().next()?;
+    let mut runs = locate_in(key, stream, others, blobs).into_iter();
+    runs.find(|run| run.first <= own.first && own.last <= run.last).or(Some(own))
 }
 
 /// See [`rivermark_commands::StateMachine::locate_all`].

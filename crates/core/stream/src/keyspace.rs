@@ -1,7 +1,7 @@
 //! All keys of the shard: their streams, deadlines, versions and counts.
 //!
 //! Invariants: `deadlines` holds exactly the keys whose stream has a deadline; `counts` and `totals` agree with `streams`;
-//! no stream's version is above `version`. To keep them, deadlines and counts change only in this module.
+//! `fresh` has the key of every stream with fresh blobs; no stream's version is above `version`. To keep them, deadlines and counts change only in this module.
 
 mod splitting;
 mod stream_mut;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use rivermark_commands::DeferredDrop;
 use rivermark_commands::command::MissingKey;
 use rivermark_types::limits::{DATABASES, SLICE_ENTRIES};
-use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey, UnixMillis};
+use rivermark_types::{BlobId, DatabaseIndex, KeyPosition, StreamKey, UnixMillis};
 
 pub(crate) use self::stream_mut::{StreamMut, Watchers};
 use crate::alarms::{AlarmIndex, Alarms};
@@ -23,6 +23,9 @@ use crate::usage::Usage;
 const DISCARDED_BYTES_MIN: usize = 256 * 1024;
 /// How many keys a slice of FLUSHDB looks at. Skipping a key costs much less than removing it.
 const FLUSH_SEEN_MAX: u64 = 16 * SLICE_ENTRIES;
+
+/// How many streams one step of a release looks at.
+const RELEASED_STREAMS_MAX: usize = 1024;
 
 /// Key counts of one database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,6 +44,8 @@ pub(crate) struct Keyspace {
     removed: u64,
     /// Values that the last batch removed and that are expensive to drop.
     pub discarded: Vec<DeferredDrop>,
+    /// Set in a copy whose changes are thrown away.
+    pub is_scratch: bool,
 }
 
 /// What any change of a stream may affect.
@@ -51,9 +56,23 @@ struct Totals {
     usage: Usage,
     /// See [`rivermark_commands::Footprint::garbage`].
     garbage: u64,
+    /// So that a write-out need not visit all streams. Keys stay until the next release, even if their streams no longer have
+    /// fresh blobs.
+    fresh: ChunkMap<StreamKey, ()>,
     alarms: AlarmIndex<StreamKey>,
     /// The streams with policies that the current batch has changed.
     changed_queues: Vec<StreamKey>,
+}
+
+impl Totals {
+    /// Returns the stream's usage after the change.
+    fn recount(&mut self, shared: &mut Arc<Stream>, change: impl FnOnce(&mut Stream)) -> Usage {
+        let stream = Arc::make_mut(shared);
+        self.usage -= Usage::of(stream);
+        change(stream);
+        self.usage += Usage::of(stream);
+        Usage::of(stream)
+    }
 }
 
 impl Keyspace {
@@ -65,7 +84,9 @@ impl Keyspace {
         let (key, shared) = self.streams.get_key_value_mut(key)?;
         // If a snapshot shares the stream, the indexes move to the new copy: the snapshot does not need them,
         // and cloning them would be wasted work.
-        let indexes = (Arc::strong_count(shared) > 1).then(|| shared.entries.take_indexes());
+        let is_shared = Arc::strong_count(shared) > 1;
+        let indexes = is_shared
+            .then(|| if self.is_scratch { Default::default() } else { shared.entries.take_indexes() });
         let stream = Arc::make_mut(shared);
         if let Some(indexes) = indexes {
             stream.entries.put_indexes(indexes);
@@ -110,7 +131,11 @@ impl Keyspace {
             self.deadlines.insert((deadline, key.clone()), ());
         }
         self.totals.version = self.totals.version.max(stream.version);
-        self.totals.usage += Usage::with_key(&key, &stream);
+        let usage = Usage::with_key(&key, &stream);
+        self.totals.usage += usage;
+        if usage.fresh_bytes > 0 {
+            self.totals.fresh.insert(key.clone(), ());
+        }
         self.totals.alarms.update(&key, &Alarms::NONE, &stream.alarms());
         self.streams.insert(key, Arc::new(stream));
         true
@@ -143,6 +168,7 @@ impl Keyspace {
         let stream = self.streams.remove(key)?;
         self.totals.usage -= Usage::with_key(key, &stream);
         self.totals.alarms.update(key, &stream.alarms(), &Alarms::NONE);
+        self.totals.fresh.remove(key);
         self.count_garbage(&stream);
         self.removed += 1;
         let counts = self.counts_mut(key);
@@ -306,6 +332,8 @@ impl Keyspace {
             one.expiring += u64::from(stream.deadline.is_some());
         }
         counts == self.counts
+            && self.fresh_streams().map(|stream| Usage::of(stream).fresh_bytes).sum::<u64>()
+                == self.totals.usage.fresh_bytes
             && self.iter().map(|(key, stream)| Usage::with_key(key, stream)).sum::<Usage>()
                 == self.totals.usage
     }
@@ -327,25 +355,37 @@ impl Keyspace {
         self.totals.garbage += Usage::of(stream).cold_bytes;
     }
 
-    /// Changes the streams that match the predicate, but not their entries or alarms. See [`ChunkMap::change_where`].
-    pub fn change_where(
-        &mut self,
-        from: Option<&StreamKey>,
-        seen_max: usize,
-        predicate: impl Fn(&Stream) -> bool,
-        mut change: impl FnMut(&mut Stream),
-    ) -> Option<StreamKey> {
-        self.streams.change_where(
-            from,
-            seen_max,
-            |stream| predicate(stream),
-            |shared| {
-                let stream = Arc::make_mut(shared);
-                self.totals.usage -= Usage::of(stream);
-                change(stream);
-                self.totals.usage += Usage::of(stream);
-            },
-        )
+    /// Changes the streams that match the predicate, but not their entries or alarms.
+    pub fn change_where(&mut self, predicate: impl Fn(&Stream) -> bool, mut change: impl FnMut(&mut Stream)) {
+        self.streams
+            .change_where(|stream| predicate(stream), |shared| _ = self.totals.recount(shared, &mut change));
+    }
+
+    /// Those that may have fresh blobs, in key order.
+    pub fn fresh_streams(&self) -> impl Iterator<Item = &Stream> {
+        self.totals.fresh.iter().filter_map(|(key, ())| self.get(key))
+    }
+
+    /// Makes the blobs up to an id cold, in some streams from a key on. Returns the key to continue from.
+    pub fn release(&mut self, upto: BlobId, from: Option<&StreamKey>) -> Option<StreamKey> {
+        let start = from.cloned().or_else(|| self.totals.fresh.first().map(|(key, ())| key.clone()))?;
+        let mut keys: Vec<_> = self
+            .totals
+            .fresh
+            .iter_from(start)
+            .take(RELEASED_STREAMS_MAX + 1)
+            .map(|(key, ())| key.clone())
+            .collect();
+        let next = (keys.len() > RELEASED_STREAMS_MAX).then(|| keys.pop()).flatten();
+        for key in keys {
+            let shared = self.streams.get_mut(&key).filter(|stream| Usage::of(stream).fresh_bytes > 0);
+            let usage = shared
+                .map(|shared| self.totals.recount(shared, |stream| stream.entries.blocks.release(upto)));
+            if usage.is_none_or(|usage| usage.fresh_bytes == 0) {
+                self.totals.fresh.remove(&key);
+            }
+        }
+        next
     }
 
     fn counts_mut(&mut self, key: &StreamKey) -> &mut Counts {

@@ -14,6 +14,7 @@
 //! the changes after which the host may check blocked readers with [`Machine::readiness`].
 
 pub(crate) mod decoded;
+mod erasure;
 mod reading;
 mod slots;
 
@@ -24,7 +25,7 @@ use rivermark_commands::batch::{Batch, Part, PartOutcome};
 use rivermark_commands::command::{ClusterInfo, MessageId, MoveWatermarks, Settings};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::{
-    BlobResult, Blobs, CachedOnly, Command, Effect, MissingBlob, NoBlobs, Rejection, Tally,
+    BlobResult, Blobs, CachedOnly, Command, Effect, MissingBlob, Needs, NoBlobs, Rejection, Tally,
 };
 use rivermark_types::limits::{
     ALARM_STEPS_PER_BATCH, EXPIRED_PER_BATCH, LIGHT_STEPS_MAX, SECTION_BLOCKS_MAX,
@@ -32,6 +33,7 @@ use rivermark_types::limits::{
 use rivermark_types::{BlobId, BlobRef, SessionId, ShardId, StreamKey, UnixMillis, versions};
 
 use self::decoded::DecodedBatch;
+pub use self::erasure::{KeptCopies, Remains};
 use crate::alarms::Alarm;
 use crate::bounds::Bounds;
 use crate::commands::queue::alarms;
@@ -40,12 +42,13 @@ use crate::cost;
 use crate::effect::Effects;
 use crate::keyspace::Keyspace;
 use crate::migration::{MigrationState, pending_attach};
-use crate::needs::{self, Needs};
+use crate::needs;
 use crate::outbox::CrossShardState;
 use crate::outbox::outgoing::OutboxMessage;
+use crate::outbox::sharing::Sharing;
 use crate::queues::QueueState;
 use crate::session::{Admission, Sessions};
-use crate::stream::blob::BlobContext;
+use crate::stream::blob::{BlobContext, Position};
 use crate::version::Version;
 
 /// The state of one shard. A clone shares the streams until either side changes them.
@@ -57,6 +60,7 @@ pub struct Machine {
     pub(crate) queues: QueueState,
     pub(crate) bounds: Bounds,
     pub(crate) migration: MigrationState,
+    pub(crate) sharing: Sharing,
     pub(crate) version: Version,
     pub(crate) settings: Settings,
     pub(crate) last_stamp: UnixMillis,
@@ -68,6 +72,7 @@ pub struct Machine {
     pub(crate) numbering: Arc<()>,
     /// Set if a batch was abandoned halfway. Nothing may be read from the machine then.
     pub(crate) torn_by: Option<MissingBlob>,
+    pub(crate) torn_at: Position,
 }
 
 /// What became of a batch that was to be applied only if it is light.
@@ -100,6 +105,7 @@ impl Machine {
             queues: QueueState::default(),
             bounds: Bounds::default(),
             migration: MigrationState::default(),
+            sharing: Sharing::default(),
             version: Version::default(),
             settings,
             last_stamp: UnixMillis::default(),
@@ -107,6 +113,7 @@ impl Machine {
             section_blocks_max: SECTION_BLOCKS_MAX,
             numbering: Arc::default(),
             torn_by: None,
+            torn_at: Position::default(),
         }
     }
 
@@ -209,6 +216,7 @@ impl Machine {
                 let own = first..first + part.count as usize;
                 first = own.end;
                 outcomes.push(apply_part(change, sessions, part, decoded, own)?);
+                change.forgotten.drain(..).for_each(|(session, below)| sessions.forget_below(session, below));
             }
             due.iter().try_for_each(|due| alarms::after_commands(change, due, budget))?;
             change.effects.queues_changed(change.keyspace.take_changed_queues());
@@ -231,10 +239,23 @@ impl Machine {
             blobs,
             last_id: self.last_blob.into(),
             section_blocks_max: self.section_blocks_max,
+            zeroes_deleted: (self.version.0 >= versions::ACCOUNTS).into(),
+            failed_at: Position::default().into(),
         };
         let (mut all_effects, mut all_tally) = (Effects::default(), Tally::default());
         let (effects, tally) = (&mut all_effects, &mut all_tally);
-        let Self { keyspace, sessions, cross_shard, queues, bounds, migration, version, settings, .. } = self;
+        let Self {
+            keyspace,
+            sessions,
+            cross_shard,
+            queues,
+            bounds,
+            migration,
+            sharing,
+            version,
+            settings,
+            ..
+        } = self;
         let result = act(
             &mut Change {
                 keyspace,
@@ -242,16 +263,19 @@ impl Machine {
                 queues,
                 bounds,
                 migration,
+                sharing,
                 version,
                 settings,
                 effects,
                 tally,
                 context,
                 stamp,
+                forgotten: Vec::new(),
             },
             sessions,
         );
         (self.last_blob, self.torn_by) = (context.last_id.get(), result.as_ref().err().copied());
+        self.torn_at = context.failed_at.get();
         if self.version.has_history() != had_history {
             self.numbering = Arc::default();
         }
@@ -337,7 +361,9 @@ fn apply_part(
         let command = &decoded.commands[index];
         match change.refusal(decoded.route(index), command) {
             Some(rejection) => Ok(Outcome::Rejected(rejection)),
-            None => commands::apply(change, command),
+            None => {
+                commands::apply(change, command).inspect_err(|_| change.context.note_failed_command(index))
+            }
         }
     };
     if part.session == SessionId::NONE {

@@ -7,6 +7,7 @@ pub(crate) mod outgoing;
 pub(crate) mod pieces;
 pub(crate) mod records;
 pub(crate) mod reservations;
+pub(crate) mod sharing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

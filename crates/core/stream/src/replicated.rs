@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
-use rivermark_commands::command::Settings;
+use rivermark_commands::command::{Amend, OutboxCommand, Settings};
 use rivermark_commands::{
-    Answer, Applied, ApplyError, Attempt, Batch, BlobLocation, Blobs, DeferredDrop, Footprint, FreshBlob,
-    Image, ImageLookup, MachineKind, Pieces, Preflight, SlotImage, StateMachine,
+    Answer, Applied, ApplyError, Attempt, Batch, BlobLocation, BlobResult, Blobs, Command, DeferredDrop,
+    Footprint, FreshBlob, Image, ImageLookup, InFlight, MachineKind, Needs, Part, Pieces, Screened,
+    SlotImage, StateMachine, Unreadable,
 };
 use rivermark_types::limits::SECTION_BLOCKS_MAX;
 use rivermark_types::{BlobId, BlobRef, Roots, StreamKey, UnixMillis};
 
 use crate::machine::decoded::DecodedBatch;
 use crate::machine::{self, LightAttempt, Machine};
-use crate::needs::preflight::JobCheck;
 use crate::snapshot::{Snapshot, SnapshotRestore};
 use crate::stream::section::blocks_of;
 
@@ -57,8 +57,32 @@ impl StateMachine for Machine {
         self.queues.begin_term(&self.keyspace);
     }
 
-    fn preflight(&self, payload: &Bytes, in_flight: u64, blobs: &dyn Blobs) -> Option<Box<dyn Preflight>> {
-        Some(Box::new(JobCheck::of(self, payload, in_flight, blobs)?))
+    fn foresee(&self, next: &mut InFlight, earlier: &[InFlight], blobs: &dyn Blobs) -> Needs {
+        self.needs_behind(next, earlier, blobs)
+    }
+
+    fn dry_run(
+        &self,
+        payload: &Bytes,
+        earlier: &[InFlight],
+        unreadable: &Unreadable,
+        blobs: &dyn Blobs,
+    ) -> BlobResult<Option<Screened>> {
+        self.screen(payload, earlier, unreadable, blobs)
+    }
+
+    fn amendment(
+        &self,
+        index: u64,
+        blob: BlobRef,
+        lost: &BTreeSet<BlobRef>,
+        blobs: &dyn Blobs,
+    ) -> Option<Amend> {
+        self.plan_amendment(index, blob, lost, blobs)
+    }
+
+    fn amend(&mut self, amendment: &Amend, blobs: &dyn Blobs) -> BlobResult<()> {
+        self.remove_amended(amendment, blobs)
     }
 
     fn fork(&self) -> Box<dyn StateMachine> {
@@ -122,7 +146,27 @@ impl StateMachine for Machine {
     }
 
     fn last_attach(&self) -> u64 {
-        self.migration.last_attach
+        self.attach_with(self.migration.last_attach)
+    }
+
+    fn attach_of(&self, migration: u64) -> u64 {
+        self.attach_with(migration)
+    }
+
+    fn staged_roots(&self, attempt: u64) -> Option<Roots> {
+        self.roots_of_staged(attempt)
+    }
+
+    fn committed_by(&self, payload: &Bytes) -> Vec<u64> {
+        if self.sharing.staged.is_empty() {
+            return Vec::new();
+        }
+        let parts = Batch::decode(payload).map(|batch| batch.parts).unwrap_or_default();
+        let attempt_of = |command| {
+            let Command::Outbox(command) = command else { return None };
+            if let OutboxCommand::CommitStream { attempt, .. } = *command { Some(attempt) } else { None }
+        };
+        parts.iter().flat_map(Part::iter).flatten().filter_map(attempt_of).collect()
     }
 }
 

@@ -50,7 +50,7 @@ pub(crate) enum Admission<'a> {
 }
 
 impl Session {
-    fn first_remembered(&self) -> u64 {
+    pub fn first_remembered(&self) -> u64 {
         self.next - self.outcomes.len() as u64
     }
 
@@ -96,6 +96,11 @@ impl Sessions {
                 Admission::Take { remembered: remembered.cloned().collect(), session }
             }
         }
+    }
+
+    /// Does what the session's router would with its next part. A repeat of those commands gets [`Admission::Unknown`].
+    pub fn forget_below(&mut self, id: SessionId, sequence: u64) {
+        self.by_id.get_mut(&id).into_iter().for_each(|session| session.forget_below(sequence));
     }
 
     pub fn forget_idle(&mut self, stamp: UnixMillis) {

@@ -8,6 +8,7 @@ pub(crate) mod block;
 pub(crate) mod blocks;
 pub(crate) mod consumer;
 pub(crate) mod counts;
+mod damage;
 pub(crate) mod entries;
 pub(crate) mod field_index;
 pub(crate) mod group;

@@ -21,9 +21,15 @@ pub struct SectionRef {
 /// The blobs that a machine refers to directly. These and the blocks of the sections are all that it needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roots {
-    /// The id that the machine has issued last. Until it attaches a slot image, it will not need a blob up to this id that it
-    /// does not need now.
+    /// The id that the machine has issued last. Until `last_attach` changes, it will not need a blob up to this id that it does
+    /// not need now.
     pub last_id: BlobId,
+    /// Increases whenever the machine takes over blobs of another shard.
+    pub last_attach: u64,
+    /// Only a block up to this id may be in several sections, or be a tail as well.
+    pub shared_upto: BlobId,
     pub tails: Vec<BlobRef>,
     pub sections: Vec<SectionRef>,
+    /// Those of streams whose files are still being linked from another shard. They must be kept, but need not be here yet.
+    pub staged: Vec<Roots>,
 }

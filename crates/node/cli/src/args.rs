@@ -19,9 +19,9 @@ use crate::policy::{DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, 
 use rivermark_config::logs;
 
 use self::examples::{
-    BENCH_EXAMPLES, COMPLETIONS_EXAMPLES, DEV_EXAMPLES, DOCTOR_EXAMPLES, EXAMPLES, FORK_EXAMPLES,
-    HEALTH_EXAMPLES, LOST_WRITES_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES, SERVER_EXAMPLES,
-    STATUS_EXAMPLES,
+    BENCH_EXAMPLES, COMPLETIONS_EXAMPLES, DEV_EXAMPLES, DOCTOR_EXAMPLES, ERASE_DELETED_EXAMPLES, EXAMPLES,
+    FORK_EXAMPLES, HEALTH_EXAMPLES, LOST_WRITES_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES,
+    SERVER_EXAMPLES, STATUS_EXAMPLES,
 };
 pub use self::operate::{OperateArguments, OperateTarget, WaitFor};
 use self::settings::SettingFlags;
@@ -86,6 +86,16 @@ pub enum Action {
     Backup(rivermark_backup::BackupArguments),
     /// Restore a backup into a cluster
     Restore(rivermark_backup::RestoreArguments),
+    /// Remove the values of all deleted and trimmed entries from the files of all nodes
+    #[command(after_help = ERASE_DELETED_EXAMPLES)]
+    EraseDeleted {
+        /// How to print the report
+        #[arg(long, value_enum, default_value = "table")]
+        format: ReportFormat,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
     /// Print the XADD commands in a file of dropped log entries, for redis-cli
     #[command(after_help = LOST_WRITES_EXAMPLES)]
     LostWrites {

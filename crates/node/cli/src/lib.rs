@@ -12,6 +12,7 @@ mod args;
 mod backup;
 mod client;
 mod dev;
+mod erase;
 mod fork;
 mod inspect;
 mod lost_writes;
@@ -110,6 +111,9 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
         }
         Action::Backup(arguments) => on_one_thread(backup::backup(&arguments))?.map(|()| ExitCode::SUCCESS),
         Action::Restore(arguments) => on_one_thread(backup::restore(&arguments))?.map(|()| ExitCode::SUCCESS),
+        Action::EraseDeleted { target, format } => {
+            on_one_thread(erase::run(&target, format))?.map(|()| ExitCode::SUCCESS)
+        }
         Action::LostWrites { file } => lost_writes::print(&file).map(|()| ExitCode::SUCCESS),
         Action::Import(arguments) => import(*arguments),
         Action::Fork { name, directories } => {

@@ -45,9 +45,7 @@ impl Operation {
     async fn open(target: &OperateTarget) -> anyhow::Result<Self> {
         let client = Client::open(&target.connection, endpoint).await?;
         let operator = operator(&client, &target.connection).await?;
-        // More than a century would overflow the deadline.
-        let wait_max = Duration::from_secs(target.wait_seconds.min(u32::MAX.into()));
-        Ok(Self { operator, client, wait_max })
+        Ok(Self { operator, client, wait_max: target.wait_max() })
     }
 
     async fn perform(&self, arguments: &OperateArguments) -> anyhow::Result<()> {

@@ -24,6 +24,7 @@
 mod clients;
 mod cluster;
 mod connection;
+pub mod erasure;
 mod execute;
 pub mod health;
 mod http;

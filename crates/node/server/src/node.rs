@@ -6,6 +6,7 @@
 pub(crate) mod backup;
 pub(crate) mod coordinator;
 pub(crate) mod disk_limit;
+pub(crate) mod history_service;
 pub(crate) mod memory_limit;
 pub(crate) mod saves;
 pub(crate) mod upgrade;

@@ -36,6 +36,7 @@ pub use node::RaftNode;
 pub use node::admin_client::{AdminClient, AdminError};
 pub use node::bootstrap::discovery::rules::ClusterConflict;
 pub use node::disk_space::DiskUsage;
+pub use node::erasure::EraseError;
 pub use node::offline::reader::{ApplyPayload, LogEnd, OfflineReader};
 pub use node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_BYTES_DEFAULT, ScrubOptions};
 pub use node::repair::comparison::Comparison;
@@ -49,7 +50,7 @@ pub use offload::{
 pub use replica::Replica;
 pub use replica::apply::EffectSink;
 pub use replica::history::LostEntries;
-pub use replica::history::budget::{HistoryOptions, HistoryStats};
+pub use replica::history::budget::{DiskPressure, HistoryOptions, HistoryStats};
 pub use replica::history::reading::{PinnedBlobs, ReadColdError};
 pub use replica::leadership::Leadership;
 pub use replica::propose::pause::{AppliedCount, WritePause};

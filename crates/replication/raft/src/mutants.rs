@@ -69,6 +69,12 @@ pub enum Mutant {
     LeadWhileStalled,
     /// A replica that has work and applies none does not say so.
     HideStalls,
+    /// A committed log entry waits for entries that are damaged on every replica.
+    NeverAmend,
+    /// A replica says that it has the files of a staged stream before they are durable.
+    ConfirmBeforeLink,
+    /// An erasure leaves the log alone.
+    EraseOnlyHistory,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

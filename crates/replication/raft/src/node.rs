@@ -11,6 +11,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod cluster_view;
 pub(crate) mod data_directory;
 pub(crate) mod disk_space;
+pub(crate) mod erasure;
 pub(crate) mod hosted;
 pub(crate) mod hosting;
 pub(crate) mod leadership;

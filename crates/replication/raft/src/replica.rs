@@ -4,6 +4,7 @@
 //! it.
 
 pub(crate) mod apply;
+pub(crate) mod blobs;
 pub(crate) mod checkpoints;
 pub(crate) mod commit_coalescer;
 pub(crate) mod confirm;
@@ -40,7 +41,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::EmptyNode;
 use parking_lot::Mutex;
-use rivermark_commands::{Blobs, PartOutcome, StateMachine};
+use rivermark_commands::{PartOutcome, StateMachine};
 use rivermark_raft_log::{RaftLog, ShardLog};
 use rivermark_types::{LogIndex, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::{oneshot, watch};
@@ -56,16 +57,15 @@ use crate::replica::data::check_history;
 use crate::replica::divergence::history::Divergence;
 use crate::replica::election_clock::ElectionClock;
 use crate::replica::engine::{Engine, ReplicaContext};
-use crate::replica::history::LostEntries;
 use crate::replica::history::ReplicaHistory;
 use crate::replica::history::maintenance::Maintenance;
-use crate::replica::history::reading::PinnedBlobs;
 use crate::replica::leadership::Leadership;
 use crate::replica::leadership_task::LeadershipTask;
 use crate::replica::machine_cell::MachineCell;
 use crate::replica::membership::lag_tracker::LagTracker;
 use crate::replica::network::ReplicaNetwork;
 use crate::replica::propose::plan::Plan;
+use crate::replica::propose::preflight::Preflight;
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::propose::run::Proposer;
 use crate::replica::read::{ReadQueue, Reader, Round};
@@ -101,7 +101,7 @@ pub struct Replica {
     pub(crate) stamps: Arc<Stamps>,
     leadership: watch::Receiver<Leadership>,
     reads: Arc<ReadQueue>,
-    stopping: CancellationToken,
+    pub(crate) stopping: CancellationToken,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     pub(crate) election_clock: ElectionClock,
     pub(crate) lag_tracker: Mutex<LagTracker>,
@@ -195,8 +195,11 @@ impl Replica {
             stamps: Arc::clone(&self.stamps),
             leadership: self.leadership.clone(),
             ticker: context.ticker,
-            history: Arc::clone(&self.history),
-            latest_counts: Default::default(),
+            preflight: Preflight::new(
+                Arc::clone(&self.history),
+                Arc::clone(&self.cell),
+                Arc::clone(&self.proposals),
+            ),
             plan: Plan::new(context.timing.election_max() * 2),
             stopping: stopping(),
         };
@@ -227,6 +230,7 @@ impl Replica {
             spawn(Maintenance::new(Arc::clone(&self.history), Box::new(has_caught_up)).run(context.ticker)),
             spawn(leadership.run()),
             spawn(proposer.run()),
+            spawn(propose::amendments(raft.clone(), Arc::clone(&self.history))),
             spawn(reader.run()),
             spawn(scheduler.run(context.ticker)),
         ]);
@@ -256,23 +260,6 @@ impl Replica {
     /// Panics unless the shard's machine is of this type.
     pub fn with_machine<M: StateMachine, T>(&self, read: impl FnOnce(&M) -> T) -> T {
         self.cell.read(|machine| read(downcast(machine)))
-    }
-
-    /// The machine's cold blobs. Under its lock, only those that are cached may be used.
-    pub fn blobs(&self) -> &dyn Blobs {
-        &*self.history
-    }
-
-    pub fn lost_entries(&self) -> LostEntries {
-        self.history.lost_entries()
-    }
-
-    /// Like [`Self::with_machine`], for a caller that keeps a clone of the machine or of a stream.
-    ///
-    /// # Panics
-    /// Panics unless the shard's machine is of this type.
-    pub fn with_pinned<M: StateMachine, T>(&self, read: impl FnOnce(&M) -> T) -> (T, PinnedBlobs) {
-        self.history.pinned(|machine| read(downcast(machine)))
     }
 
     /// Returns the current time for queries and waiters. It is monotonic, and never before an applied timestamp.

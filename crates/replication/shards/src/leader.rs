@@ -13,8 +13,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 use rivermark_commands::codec::Reader;
 use rivermark_commands::command::MemoryCheck;
-use rivermark_commands::{Effect, Outcome, Part, Query, Rejection, Tally};
-use rivermark_raft::mutants::{self, Mutant};
+use rivermark_commands::{Command, Effect, Outcome, Part, Query, Rejection, Tally};
 use rivermark_raft::{EffectSink, EncodedPart, LostEntries, ProposeError, RaftNode, ReadError, Replica};
 use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId};
@@ -111,39 +110,24 @@ impl ShardHost {
     }
 }
 
-/// See [`Machine::refuse_lost`].
-fn without_lost(replica: &Replica, encoded: Bytes) -> Result<Bytes, Refusal> {
-    let (lost, is_certain) = match replica.lost_entries() {
-        LostEntries::None => return Ok(encoded),
-        _ if mutants::is_on(Mutant::LogLostCommands) => return Ok(encoded),
-        LostEntries::Unlocated => return Err(Refusal::Overloaded),
-        LostEntries::Located(lost) => (lost, true),
-        LostEntries::Suspected(lost) => (lost, false),
-    };
-    let Some(part) = Part::decode(&mut Reader::new(&encoded)).ok().filter(|part| part.check().is_ok()) else {
-        return Ok(encoded);
-    };
-    let (screened, unrecorded) = replica.with_machine(|machine: &Machine| {
-        (
-            machine.refuse_lost(&part, &lost, replica.blobs()),
-            machine.unrecorded_damage(&lost).filter(|_| is_certain),
-        )
-    });
-    // Without a session, because that of this node may be the one that waits for it.
-    if let Some(record) = &unrecorded {
-        drop(replica.submit(EncodedPart { bytes: encode(record), count: record.count }));
+/// XDELDAMAGED, and whatever reports damage, go by the ranges that the log has recorded. So those precede a part.
+fn record_damage(replica: &Replica, part: &Bytes) -> Result<(), Refusal> {
+    match replica.lost_entries() {
+        LostEntries::None | LostEntries::Suspected(_) => Ok(()),
+        LostEntries::Unlocated => {
+            let commands =
+                Part::decode(&mut Reader::new(part)).into_iter().flat_map(|part| Vec::from_iter(part.iter()));
+            let deletes = commands.flatten().any(|command| matches!(command, Command::XDelDamaged(_)));
+            if deletes { Err(Refusal::Overloaded) } else { Ok(()) }
+        }
+        LostEntries::Located(lost) => {
+            let record =
+                replica.with_machine(|machine: &Machine| machine.unrecorded_damage(&lost, replica.blobs()));
+            // Without a session, because that of this node may be the one that waits for it.
+            record.iter().for_each(|record| drop(replica.submit(EncodedPart::new(record))));
+            Ok(())
+        }
     }
-    if !is_certain || unrecorded.is_some() {
-        // The router retries until a replica has sent the entries, or all have said that they lack them and the log has recorded it.
-        return if screened == part { Ok(encoded) } else { Err(Refusal::Overloaded) };
-    }
-    Ok(encode(&screened))
-}
-
-fn encode(part: &Part) -> Bytes {
-    let mut bytes = Vec::new();
-    part.encode(&mut bytes);
-    bytes.into()
 }
 
 /// The bytes that count against `maxmemory`.
@@ -154,7 +138,8 @@ pub fn stored_by(replicas: &[Arc<Replica>]) -> u64 {
 impl LeaderEndpoint for ShardHost {
     fn propose(&self, shard: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer> {
         let answer = self.replica(shard).and_then(|replica| {
-            Ok(replica.submit(EncodedPart { bytes: without_lost(&replica, part)?, count }))
+            record_damage(&replica, &part)?;
+            Ok(replica.submit(EncodedPart { bytes: part, count }))
         });
         Box::pin(async move {
             match answer?.await {

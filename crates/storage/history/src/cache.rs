@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, UnitWeighter, Weighter};
-use rivermark_types::limits::HISTORY_FILES_OPEN_MAX;
 use rivermark_types::{BlobRef, ShardId};
 
 use crate::file::OpenFile;
@@ -56,9 +55,8 @@ pub(crate) fn byte_cache(capacity: u64) -> ByteCache {
     )
 }
 
-pub(crate) fn file_cache() -> FileCache {
-    let (files, mut options) = (HISTORY_FILES_OPEN_MAX, OptionsBuilder::new());
-    let options = options
+pub(crate) fn file_cache(files: usize) -> FileCache {
+    let options = OptionsBuilder::new()
         .shards(1)
         .weight_capacity(files as u64)
         .estimated_items_capacity(files)

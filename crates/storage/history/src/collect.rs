@@ -1,250 +1,239 @@
-//! Garbage collection: removes the files that a snapshot does not need, rewrites those that it needs only in part, and merges
-//! small ones. A new file is durable before those that it replaces are retired.
+//! Garbage collection: removes the files that a snapshot does not need, and rewrites those that it needs only in part.
+//!
+//! A full collection reads all sections. An incremental one reads only those that differ from the last snapshot's, so its cost follows
+//! what was added and removed. It may miss garbage, such as that in files which were merged meanwhile, but never takes a live blob for
+//! dead.
 
+mod difference;
+mod liveness;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rivermark_store::StoreError;
-use rivermark_types::{BlobId, Roots};
+use rivermark_types::{BlobId, BlobRef, Roots};
 
-use crate::file::{HistoryFile, by_frame};
-use crate::mark::{BlocksOf, Marker};
+use self::difference::Difference;
+use self::liveness::Liveness;
+use crate::file::HistoryFile;
+use crate::file_set::{FileKey, FileSet};
+use crate::lookup::covering;
+use crate::mark::{BlocksOf, Marker, SortedBlobs};
 use crate::shard::ShardHistory;
-use crate::table::TableEntry;
-use crate::writer::HistoryWriter;
 
-/// A file is small if it has less than this share of the full size.
-const SMALL_DIVISOR: u64 = 16;
-/// This many small files are merged.
-const MERGED_FILES: usize = 8;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extent {
+    /// It is full if the collector cannot build on the last one.
+    Incremental,
+    Full,
+}
+
+/// How much of a file must be dead for it to be rewritten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Threshold {
+    Half,
+    Tenth,
+    /// Any blob. This reads the header of every frame.
+    Any,
+}
 
 pub struct Collection {
-    /// Those of a durable snapshot.
+    /// Those of a durable snapshot, which is not older than that of the collector's last collection.
     pub roots: Roots,
-    pub blocks_of: BlocksOf,
-    /// Whether to rewrite a file of which a tenth is dead, rather than half.
-    pub is_thorough: bool,
+    pub extent: Extent,
+    pub threshold: Threshold,
+    /// Whether there is space for rewriting a file that another shard has too, which frees nothing by itself.
+    pub may_grow: Box<dyn Fn() -> bool + Send>,
 }
 
-/// What is needed of one file.
-struct Liveness {
-    file: Arc<HistoryFile>,
-    /// One bit for each entry of its table.
-    is_live: Vec<u64>,
-    live_bytes: u64,
-    all_bytes: u64,
-    /// It may have a blob that is needed and was not found.
-    may_hide_blobs: bool,
+/// Collects the garbage of one replica. Only one collection or merge of a shard may run at a time.
+pub struct Collector {
+    history: Arc<ShardHistory>,
+    blocks_of: BlocksOf,
+    /// The roots of the last collection, sorted. All their sections are still in files.
+    previous: Option<Roots>,
+    /// The files that have dead blobs. All others count as live.
+    marks: BTreeMap<FileKey, Liveness>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
-enum Verdict {
-    Keep,
-    Remove,
-    Rewrite,
-}
+/// The files in which blobs were marked dead, or may have been.
+type Touched = BTreeSet<FileKey>;
 
-impl Liveness {
-    fn has(&self, position: usize) -> bool {
-        self.is_live.get(position / 64).is_some_and(|word| word >> (position % 64) & 1 == 1)
+impl Collector {
+    pub fn new(history: Arc<ShardHistory>, blocks_of: BlocksOf) -> Self {
+        Self { history, blocks_of, previous: None, marks: BTreeMap::new() }
     }
 
-    fn verdict(&self, last_id: BlobId, is_thorough: bool) -> Verdict {
-        let dead_bytes = self.all_bytes.saturating_sub(self.live_bytes);
-        // The snapshot says nothing about later blobs.
-        if self.file.name.last > last_id || self.may_hide_blobs {
-            Verdict::Keep
-        } else if self.is_live.is_empty() {
-            Verdict::Remove
-        } else if self.file.is_damaged() || dead_bytes * (if is_thorough { 10 } else { 2 }) >= self.all_bytes
-        {
-            Verdict::Rewrite
-        } else {
-            Verdict::Keep
+    /// Takes the place of a collection if there is no new garbage, so that the next one need not look at what was added.
+    pub fn skip(&mut self, roots: Roots) {
+        if self.previous.as_ref().is_none_or(|previous| previous.last_attach != roots.last_attach) {
+            self.marks.clear();
         }
+        self.previous = Some(difference::sorted(roots));
     }
-}
 
-impl ShardHistory {
-    /// Only one collection or merge of a shard may run at a time. It ends early once `goes_on` returns false. If that happens
-    /// before files are borrowed, it leaves those alone.
+    /// It ends early once `goes_on` returns false. If that happens before files are borrowed, it leaves those alone. Returns whether
+    /// it got to the end.
     ///
     /// # Errors
     /// A file cannot be written or removed. Nothing is lost.
     pub fn collect(
-        self: &Arc<Self>,
+        &mut self,
         collection: Collection,
         goes_on: &dyn Fn() -> bool,
-    ) -> Result<(), StoreError> {
-        let Collection { roots, blocks_of, is_thorough } = collection;
-        let last_id = roots.last_id;
-        let Some(mut files) = self.mark(Marker::new(roots, BlobId::default(), blocks_of), goes_on) else {
-            return Ok(());
+    ) -> Result<bool, StoreError> {
+        let Collection { roots, extent, threshold, may_grow } = collection;
+        let roots = difference::sorted(roots);
+        let previous = self.previous.take().filter(|previous| {
+            extent == Extent::Incremental
+                && previous.last_attach == roots.last_attach
+                && !self.history.has_damaged_files()
+        });
+        let touched = previous.and_then(|previous| self.mark_difference(&previous, &roots, goes_on));
+        let touched = touched.or_else(|| self.mark_all(&roots, goes_on));
+        let Some(touched) = touched.filter(|_| goes_on()) else {
+            self.marks.clear();
+            return Ok(false);
         };
-        if !goes_on() {
-            return Ok(());
-        }
-        // Removing comes first, because it makes room for the rest.
-        let dead = files.iter().filter(|file| file.verdict(last_id, is_thorough) == Verdict::Remove);
-        let dead: std::collections::BTreeSet<u64> = dead.map(|dead| dead.file.number).collect();
-        self.retire(|file| dead.contains(&file.number));
-        files.retain(|file| file.verdict(last_id, is_thorough) == Verdict::Rewrite);
-        self.remove_retired()?;
-        for liveness in files.into_iter().take_while(|_| goes_on()) {
-            self.rewrite(std::slice::from_ref(&liveness.file), |position| liveness.has(position))?;
-            drop(liveness);
-            self.remove_retired()?;
-        }
-        Ok(())
+        self.previous = Some(roots);
+        self.sweep(touched, threshold, &may_grow, goes_on)?;
+        Ok(goes_on())
     }
 
-    /// Whether [`Self::merge_small_files`] has anything to do. Does not block.
-    pub fn has_files_to_merge(&self) -> bool {
-        self.files_to_merge().is_some()
-    }
-
-    /// Merges one run of small files.
-    ///
-    /// # Errors
-    /// A file cannot be written. Nothing is lost.
-    pub fn merge_small_files(self: &Arc<Self>) -> Result<(), StoreError> {
-        self.files_to_merge().map_or(Ok(()), |files| self.rewrite(&files, |_| true))
-    }
-
-    /// Splits each file that has blobs both up to `id` and above it. Neither a collection nor [`Self::retire_above`] can remove any
-    /// part of such a file. No collection or merge may run at the same time.
-    ///
-    /// # Errors
-    /// A file cannot be written. Nothing is lost.
-    pub fn split_files_at(self: &Arc<Self>, id: BlobId) -> Result<(), StoreError> {
-        for file in self.files_across(id) {
-            let Some(open) = self.guarded(&file, || self.open(&file)) else { continue };
-            let is_lower = |(_, entry): &(usize, TableEntry)| entry.blob.id <= id;
-            let count_lower =
-                |number| Some(self.guarded(&file, || open.page(number))?.entries().filter(is_lower).count());
-            let Some(lower) = (0..open.footer.pages()).map(count_lower).sum::<Option<usize>>() else {
-                continue;
-            };
-            let file = std::slice::from_ref(&file);
-            if self.copy_entries(file, |position| position < lower)? {
-                self.rewrite(file, |position| position >= lower)?;
+    /// `None` if it is called off.
+    fn mark_all(&mut self, roots: &Roots, goes_on: &dyn Fn() -> bool) -> Option<Touched> {
+        let (files, mut marker) =
+            (self.history.files(), Marker::new(roots.clone(), BlobId::default(), self.blocks_of));
+        self.marks.clear();
+        let touched = self.mark_dead_between(&files, BlobId::default(), roots.last_id);
+        while let Some(blobs) = marker.next_window(&self.history) {
+            goes_on().then_some(())?;
+            for absent in self.mark_live(&files, &blobs) {
+                // A damaged file may hide the blob.
+                let damaged =
+                    files.overlapping(absent.id, absent.id).into_iter().filter(|file| file.is_damaged());
+                damaged.for_each(|file| _ = self.marks.remove(&file.key()));
             }
         }
-        Ok(())
+        for section in marker.unreadable() {
+            files
+                .overlapping(section.lowest, section.highest)
+                .iter()
+                .for_each(|file| _ = self.marks.remove(&file.key()));
+        }
+        Some(touched)
     }
 
-    /// Whether [`Self::split_files_at`] has anything to do. Does not block.
-    pub fn has_files_across(&self, id: BlobId) -> bool {
-        !self.files_across(id).is_empty()
-    }
-
-    fn files_across(&self, id: BlobId) -> Vec<Arc<HistoryFile>> {
-        let is_across = |file: &&Arc<HistoryFile>| {
-            file.name.first <= id && id < file.name.last && !file.is_damaged() && !file.is_borrowed()
-        };
-        self.files().iter().filter(is_across).cloned().collect()
-    }
-
-    /// Neighbours in the order of ids, so that the ranges of files stay apart.
-    fn files_to_merge(&self) -> Option<Vec<Arc<HistoryFile>>> {
-        let is_small = |file: &Arc<HistoryFile>| {
-            file.bytes < self.shared.options.file_bytes / SMALL_DIVISOR && !file.is_damaged()
-        };
-        let files = self.files();
-        files.iter().filter(|file| is_small(file)).nth(MERGED_FILES - 1)?;
-        let mut files = Vec::clone(&files);
-        files.sort_by_key(|file| file.name.last);
-        let run = files.split(|file| !is_small(file)).find(|run| run.len() >= MERGED_FILES)?;
-        Some(run[..run.len().min(8 * MERGED_FILES)].to_vec())
-    }
-
-    /// A blob that is in several files is live in one: the newest that is intact and durable.
-    fn mark(&self, mut marker: Marker, goes_on: &dyn Fn() -> bool) -> Option<Vec<Liveness>> {
-        let new = |file: &Arc<HistoryFile>| Liveness {
-            file: Arc::clone(file),
-            is_live: Vec::new(),
-            live_bytes: 0,
-            all_bytes: 0,
-            may_hide_blobs: false,
-        };
-        let mut files: Vec<Liveness> =
-            self.files().iter().rev().filter(|file| !file.is_borrowed()).map(new).collect();
-        files.sort_by_key(|liveness| liveness.file.is_damaged());
-        while let Some(blobs) = marker.next_window(self) {
+    /// `None` if it is called off, or meets damage.
+    fn mark_difference(
+        &mut self,
+        previous: &Roots,
+        roots: &Roots,
+        goes_on: &dyn Fn() -> bool,
+    ) -> Option<Touched> {
+        let (history, files) = (Arc::clone(&self.history), self.history.files());
+        let Difference { removed, current } = Difference::between(previous, roots);
+        let [mut candidates, mut live] = [removed, current].map(|Roots { mut tails, sections, .. }| {
+            tails.extend(sections.iter().map(|section| section.blob));
+            SortedBlobs::new(tails, sections, self.blocks_of)
+        });
+        let mut live_blobs = std::iter::from_fn(|| live.next(&history)).peekable();
+        let mut touched = self.mark_dead_between(&files, previous.last_id, roots.last_id);
+        let mut dead = std::iter::from_fn(|| candidates.next(&history)).filter(|blob| {
+            while live_blobs.next_if(|live| live < blob).is_some() {}
+            live_blobs.peek() != Some(blob)
+        });
+        let size = history.shared.options.window_blobs.max(1);
+        while let window @ [_, ..] = &Vec::from_iter(dead.by_ref().take(size))[..] {
             goes_on().then_some(())?;
-            let mut is_found = vec![false; blobs.len()];
-            for Liveness { file, is_live, live_bytes, all_bytes, .. } in &mut files {
-                self.list_in(file, &blobs, &mut is_found, |open, position, entry| {
-                    is_live.resize(open.footer.entries.div_ceil(64), 0);
-                    let (word, bit) = (&mut is_live[position / 64], 1 << (position % 64));
-                    *live_bytes += if *word & bit == 0 { entry.blob_bytes.into() } else { 0 };
-                    (*word, *all_bytes) = (*word | bit, open.footer.blob_bytes);
-                    true
+            for file in covering(&files, window).into_iter().filter(|file| !file.is_borrowed()) {
+                history.list_in(file, window, &mut vec![false; window.len()], |open, position, entry| {
+                    touched.insert(file.key());
+                    self.marks
+                        .entry(file.key())
+                        .or_insert_with(|| Liveness::all(open))
+                        .set(open, position, entry, false)
                 });
             }
-            let absent =
-                || blobs.iter().zip(&is_found).filter(|(_, is_found)| !**is_found).map(|(blob, _)| blob.id);
-            for liveness in files.iter_mut().filter(|liveness| liveness.file.is_damaged()) {
-                liveness.may_hide_blobs |= absent().any(|id| liveness.file.name.covers(id));
-            }
         }
-        for Liveness { file, may_hide_blobs, .. } in &mut files {
-            *may_hide_blobs |= marker
-                .unreadable
-                .iter()
-                .any(|section| section.lowest <= file.name.last && file.name.first <= section.highest);
+        let mut added = live_blobs.filter(|blob| blob.id > previous.last_id);
+        while let window @ [_, ..] = &Vec::from_iter(added.by_ref().take(size))[..] {
+            (goes_on() && self.mark_live(&files, window).is_empty()).then_some(())?;
         }
-        Some(files)
+        (live.unreadable.is_empty() && !history.has_damaged_files()).then_some(touched)
     }
 
-    /// Replaces files by one with the entries at the positions that are live. If one of those cannot be read, they all stay.
-    fn rewrite(
-        self: &Arc<Self>,
-        files: &[Arc<HistoryFile>],
-        is_live: impl Fn(usize) -> bool,
-    ) -> Result<(), StoreError> {
-        if self.copy_entries(files, is_live)? {
-            self.retire(|file| files.iter().any(|replaced| replaced.number == file.number));
+    /// Marks the blobs as dead whose ids are above `after`, and not above `last`. A snapshot says nothing about later ones.
+    fn mark_dead_between(&mut self, files: &FileSet, after: BlobId, last: BlobId) -> Touched {
+        let mut files = files.overlapping(BlobId::new(after.get() + 1), last);
+        files.retain(|file| !file.is_borrowed());
+        for file in &files {
+            if after < file.name.first && file.name.last <= last {
+                self.marks.insert(file.key(), Liveness::default());
+                continue;
+            }
+            let read = || self.history.open(file).and_then(|open| Ok((open.entries()?, open)));
+            let Some((entries, open)) = self.history.guarded(file, read) else { continue };
+            let liveness = self.marks.entry(file.key()).or_insert_with(|| Liveness::all(&open));
+            for (position, entry) in entries.into_iter().enumerate() {
+                if after < entry.blob.id && entry.blob.id <= last {
+                    liveness.set(&open, position, entry, false);
+                }
+            }
         }
+        files.iter().map(|file| file.key()).collect()
+    }
+
+    /// A blob that is in several files is live in one: the newest that is intact and durable. Returns those that are in none.
+    fn mark_live(&mut self, files: &FileSet, blobs: &[BlobRef]) -> Vec<BlobRef> {
+        let (mut files, mut is_found) = (covering(files, blobs), vec![false; blobs.len()]);
+        files.retain(|file| !file.is_borrowed());
+        files.sort_by_key(|file| file.is_damaged());
+        for file in files {
+            let mut liveness = self.marks.get_mut(&file.key());
+            self.history.list_in(file, blobs, &mut is_found, |open, position, entry| {
+                liveness.as_mut().is_none_or(|liveness| liveness.set(open, position, entry, true))
+            });
+        }
+        blobs.iter().zip(is_found).filter(|(_, is_found)| !is_found).map(|(blob, _)| *blob).collect()
+    }
+
+    fn sweep(
+        &mut self,
+        touched: Touched,
+        threshold: Threshold,
+        may_grow: &dyn Fn() -> bool,
+        goes_on: &dyn Fn() -> bool,
+    ) -> Result<(), StoreError> {
+        let history = &self.history;
+        // Removing comes first, because it makes room for the rest.
+        let (dead, partly_live): (Vec<_>, Vec<_>) =
+            touched.into_iter().partition(|key| self.marks.get(key).is_some_and(Liveness::is_empty));
+        history.retire(dead);
+        history.remove_retired()?;
+        for key in partly_live.iter().take_while(|_| goes_on()) {
+            let (Some(file), Some(liveness)) = (history.files().get(key).cloned(), self.marks.get(key))
+            else {
+                continue;
+            };
+            if self.is_worth_rewriting(&file, liveness, threshold) && (!file.is_shared() || may_grow()) {
+                history.rewrite(&[file], |position| liveness.has(position))?;
+                history.remove_retired()?;
+            }
+        }
+        let files = history.files();
+        self.marks.retain(|key, liveness| liveness.dead_bytes() > 0 && files.get(key).is_some());
         Ok(())
     }
 
-    /// Writes the entries at the positions that are live to a new file. Returns false if one of them cannot be read.
-    fn copy_entries(
-        self: &Arc<Self>,
-        files: &[Arc<HistoryFile>],
-        is_live: impl Fn(usize) -> bool,
-    ) -> Result<bool, StoreError> {
-        let mut writer = HistoryWriter::new(Arc::clone(self));
-        for file in files {
-            let Some(open) = self.guarded(file, || self.open(file)) else { return Ok(false) };
-            let pages =
-                (0..open.footer.pages()).filter_map(|number| self.guarded(file, || open.page(number)));
-            let mut entries = Vec::new();
-            pages.for_each(|page| {
-                entries.extend(page.entries().filter(|(at, _)| is_live(*at)).map(|(_, entry)| entry))
-            });
-            if entries.len() != (0..open.footer.entries).filter(|position| is_live(*position)).count() {
-                return Ok(false);
+    fn is_worth_rewriting(&self, file: &HistoryFile, liveness: &Liveness, threshold: Threshold) -> bool {
+        let has_unlisted_blobs =
+            || self.history.guarded(file, || self.history.open(file)?.has_unlisted_blobs());
+        file.is_damaged()
+            || match threshold {
+                Threshold::Half => liveness.dead_bytes() * 2 >= liveness.all_bytes,
+                Threshold::Tenth => liveness.dead_bytes() * 10 >= liveness.all_bytes,
+                Threshold::Any => liveness.dead_bytes() > 0 || has_unlisted_blobs() == Some(true),
             }
-            for live in by_frame(&mut entries) {
-                let Some(frame) = self.guarded(file, || open.raw.frame(live)) else { return Ok(false) };
-                if frame.labels().count() == live.len() {
-                    writer.push_frame(&frame, |_| true)?;
-                    continue;
-                }
-                let unpack = || {
-                    frame
-                        .unpack()
-                        .ok_or_else(|| open.raw.corruption(&live[0], "the frame cannot be unpacked"))
-                };
-                let Some(mut blobs) = self.guarded(file, unpack) else { return Ok(false) };
-                blobs.retain(|(blob, _)| live.iter().any(|entry| entry.blob == *blob));
-                blobs
-                    .iter()
-                    .enumerate()
-                    .try_for_each(|(at, (blob, bytes))| writer.push(*blob, bytes, at > 0))?;
-            }
-        }
-        writer.finish().map(|()| true)
     }
 }

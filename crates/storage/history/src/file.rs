@@ -3,16 +3,18 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rivermark_fs::{File, FileSystem};
 use rivermark_store::{Corruption, StorageError, StoreError};
 use rivermark_types::BlobId;
 
-use crate::frame::{Frame, HEADER_BYTES, length_of};
+use crate::file_set::FileKey;
+use crate::frame::{Frame, HEADER_BYTES, blobs_in, length_of};
 use crate::table::{Footer, Page, TRAILER_BYTES, TableEntry};
+use crate::usage::Space;
 
 const EXTENSION: &str = ".history";
 pub(crate) const TEMPORARY_EXTENSION: &str = "tmp";
@@ -63,15 +65,23 @@ pub(crate) struct HistoryFile {
     pub bytes: u64,
     /// The other shard's file that stands in for this one until it is [linked](crate::borrow).
     pub lender: RwLock<Option<Arc<HistoryFile>>>,
-    /// Equal for files that are known to share their space on the disk.
-    pub storage: AtomicU64,
+    pub space: Mutex<Arc<Space>>,
     /// Set once any read of it has failed. Its other frames are still read.
     pub is_damaged: AtomicBool,
 }
 
 impl HistoryFile {
+    pub fn key(&self) -> FileKey {
+        (self.name.last, self.number)
+    }
+
     pub fn is_damaged(&self) -> bool {
         self.is_damaged.load(Ordering::Relaxed)
+    }
+
+    /// Whether another shard is known to have a link to it.
+    pub fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.space.lock()) > 1
     }
 
     pub fn is_borrowed(&self) -> bool {
@@ -189,16 +199,32 @@ impl OpenFile {
 
     /// Reads and verifies everything. Ends early if `progress`, which gets the size of each frame, returns false.
     pub fn verify(&self, progress: &mut dyn FnMut(u64) -> bool) -> Result<(), StoreError> {
-        let mut entries = Vec::with_capacity(self.footer.entries);
-        for number in 0..self.footer.pages() {
-            entries.extend(self.page(number)?.entries().map(|(_, entry)| entry));
-        }
-        for of_frame in by_frame(&mut entries) {
+        for of_frame in by_frame(&mut self.entries()?) {
             if !progress(self.raw.frame(of_frame)?.bytes().len() as u64) {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Whether a frame has blobs that the table does not list. A fetched frame is stored whole, even if only a part is wanted.
+    pub fn has_unlisted_blobs(&self) -> Result<bool, StoreError> {
+        for of_frame in by_frame(&mut self.entries()?) {
+            let start = u64::from(of_frame[0].frame_offset);
+            if blobs_in(&self.raw.read(start..start + HEADER_BYTES as u64)?) != of_frame.len() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The whole table.
+    pub fn entries(&self) -> Result<Vec<TableEntry>, StoreError> {
+        let mut entries = Vec::with_capacity(self.footer.entries);
+        for number in 0..self.footer.pages() {
+            entries.extend(self.page(number)?.entries().map(|(_, entry)| entry));
+        }
+        Ok(entries)
     }
 }
 

@@ -64,8 +64,13 @@ impl Frame {
     }
 
     fn body_offset(&self) -> usize {
-        HEADER_BYTES + (&self.0[5..]).get_u32_le() as usize * LABEL_BYTES
+        HEADER_BYTES + blobs_in(&self.0) * LABEL_BYTES
     }
+}
+
+/// The number of blobs, according to a frame's header.
+pub(crate) fn blobs_in(header: &[u8]) -> usize {
+    (&header[5..]).get_u32_le() as usize
 }
 
 /// The length of the frame that these bytes begin; `None` if they are too few to tell.

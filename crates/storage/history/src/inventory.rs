@@ -4,7 +4,6 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use rivermark_fs::FileSystem;
 use rivermark_store::StorageError;
@@ -16,6 +15,10 @@ const FILE: &str = "inventory";
 
 pub(crate) struct Inventory {
     path: PathBuf,
+    /// How many files are in the directory, including those that are retired.
+    files: u64,
+    /// A sum, so that it is independent of their order.
+    checksum: u64,
     /// Whether the files were as saved when the node started.
     pub has_matched: bool,
     /// Whether [losses](crate::losses) are recorded.
@@ -24,22 +27,27 @@ pub(crate) struct Inventory {
 
 impl Inventory {
     pub fn new(directory: &Path) -> Self {
-        Self { path: directory.join(FILE), has_matched: false, has_losses: false }
+        Self { path: directory.join(FILE), files: 0, checksum: 0, has_matched: false, has_losses: false }
     }
 
-    pub fn compare(&mut self, fs: &dyn FileSystem, files: &[Arc<HistoryFile>]) {
-        self.has_matched = words::read(fs, &self.path).is_ok_and(|saved| saved == [checksum(files)]);
+    pub fn add(&mut self, file: &HistoryFile) {
+        (self.files, self.checksum) = (self.files + 1, self.checksum.wrapping_add(checksum(file)));
     }
 
-    /// Without files to describe, it removes the inventory. That needs no space, so neither does collecting everything.
-    pub fn save(
-        &self,
-        fs: &dyn FileSystem,
-        files: Option<&Vec<Arc<HistoryFile>>>,
-    ) -> Result<(), StorageError> {
-        let saved = match files.filter(|files| !files.is_empty()) {
-            Some(files) => words::write(fs, &self.path, &[checksum(files)]).map(drop),
-            None => fs.remove(&self.path),
+    pub fn remove(&mut self, file: &HistoryFile) {
+        (self.files, self.checksum) = (self.files - 1, self.checksum.wrapping_sub(checksum(file)));
+    }
+
+    pub fn compare(&mut self, fs: &dyn FileSystem) {
+        self.has_matched = words::read(fs, &self.path).is_ok_and(|saved| saved == [self.checksum]);
+    }
+
+    /// Unless there are files and none is missing, it removes the inventory. That needs no space, so neither does collecting
+    /// everything.
+    pub fn save(&self, fs: &dyn FileSystem, is_complete: bool) -> Result<(), StorageError> {
+        let saved = match is_complete && self.files > 0 {
+            true => words::write(fs, &self.path, &[self.checksum]).map(drop),
+            false => fs.remove(&self.path),
         };
         match saved {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::StorageFull) => Ok(()),
@@ -48,10 +56,6 @@ impl Inventory {
     }
 }
 
-/// Independent of the order.
-fn checksum(files: &[Arc<HistoryFile>]) -> u64 {
-    let of_file = |file: &Arc<HistoryFile>| {
-        u64::from(crc32c::crc32c(format!("{} {}", file.name, file.bytes).as_bytes()))
-    };
-    files.iter().map(of_file).fold(0, u64::wrapping_add)
+fn checksum(file: &HistoryFile) -> u64 {
+    crc32c::crc32c(format!("{} {}", file.name, file.bytes).as_bytes()).into()
 }

@@ -11,24 +11,30 @@
 //!
 //! All methods do blocking I/O unless they say otherwise. The layout is described in `docs/formats.md`.
 
+mod amendments;
 mod borrow;
 mod cache;
 mod collect;
 mod file;
+mod file_set;
 mod frame;
 mod inventory;
+mod lookup;
 mod losses;
 mod mark;
+mod rewrite;
 mod salvage;
 mod scrub;
 mod shard;
 mod shared;
 mod store;
 mod table;
+mod usage;
 mod words;
 mod writer;
 
-pub use collect::Collection;
+pub use amendments::Amendment;
+pub use collect::{Collection, Collector, Extent, Threshold};
 pub use frame::{Frame, FrameSplitter};
 pub use mark::{BlocksOf, Marker};
 pub use shard::{Pin, ShardHistory};

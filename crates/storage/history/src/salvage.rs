@@ -1,4 +1,4 @@
-//! Finds the intact frames of a file whose table or footer is damaged, by reading it from the beginning.
+//! Finds blobs that no table leads to: in the cache, or by reading a file whose table or footer is damaged from the beginning.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,8 +6,9 @@ use std::sync::Arc;
 use rivermark_store::StoreError;
 use rivermark_types::BlobRef;
 
+use crate::cache::Key;
 use crate::file::{HistoryFile, RawFile};
-use crate::frame::Frame;
+use crate::frame::{Frame, FrameBuilder};
 use crate::shard::ShardHistory;
 use crate::table::TableEntry;
 use crate::writer::HistoryWriter;
@@ -16,7 +17,7 @@ use crate::writer::HistoryWriter;
 const SCANS_KEPT_MAX: usize = 4;
 
 impl ShardHistory {
-    /// Copies those of the blobs that only a scan finds to a new file, and returns the others.
+    /// Copies those of the blobs that only the cache or a scan has to a new file, and returns the others.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -24,19 +25,26 @@ impl ShardHistory {
         let (mut writer, mut missing) =
             (HistoryWriter::new(Arc::clone(self)), BTreeSet::from_iter(blobs.iter().copied()));
         for blob in blobs {
-            if let Some(frame) = missing.contains(&blob).then(|| self.scanned_frame_with(blob)).flatten() {
+            if let Some(frame) = missing.contains(&blob).then(|| self.salvaged_frame_with(blob)).flatten() {
                 writer.push_frame(&frame, |blob| missing.remove(&blob))?;
             }
         }
         writer.finish().map(|()| missing)
     }
 
+    pub(crate) fn salvaged_frame_with(&self, blob: BlobRef) -> Option<Frame> {
+        self.scanned_frame_with(blob).or_else(|| {
+            let mut frame = FrameBuilder::default();
+            frame.push(blob, &self.shared.cache.peek(&Key::Blob(self.shard(), blob))?);
+            frame.finish(false)
+        })
+    }
+
     /// An intact frame with the blob, from a file whose table cannot say whether it has it.
     pub(crate) fn scanned_frame_with(&self, blob: BlobRef) -> Option<Frame> {
-        let files = self.files();
+        let files = self.damaged_files();
         let lacks_table = |file: &&Arc<HistoryFile>| {
-            file.is_damaged()
-                && file.name.covers(blob.id)
+            file.name.covers(blob.id)
                 && self.open(file).and_then(|open| self.entry(&open, file, blob)).is_err()
         };
         files.iter().filter(lacks_table).find_map(|file| {

@@ -1,10 +1,12 @@
 //! Looks for damage to a shard's files. The scrub rereads them from the disk. A pass over a terabyte takes longer than some nodes run, so its position is saved.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use rivermark_store::StorageError;
 
+use crate::amendments::{self, Amendment};
 use crate::file::OpenFile;
 use crate::shard::ShardHistory;
 use crate::{losses, words};
@@ -26,9 +28,7 @@ impl ShardHistory {
     /// # Errors
     /// The record cannot be written.
     pub fn record_losses(&self, has_losses: bool) -> Result<(), StorageError> {
-        let files = self.files();
-        let damaged =
-            || files.iter().filter(|file| file.is_damaged()).map(|file| file.name.sequence).collect();
+        let damaged = || self.damaged_files().iter().map(|file| file.name.sequence).collect();
         losses::write(&*self.shared.fs, &self.directory, has_losses.then(damaged))
             .map_err(StorageError::at("record damage in", &self.directory))?;
         self.inventory.lock().has_losses = has_losses;
@@ -38,6 +38,34 @@ impl ShardHistory {
     /// See [`Self::record_losses`]. Does not block.
     pub fn has_losses(&self) -> bool {
         self.inventory.lock().has_losses
+    }
+
+    /// Does not block.
+    pub fn amendments(&self) -> Vec<Amendment> {
+        self.amendments.lock().clone()
+    }
+
+    /// Returns once it is durable. No other change of the amendments may run at the same time.
+    ///
+    /// # Errors
+    /// The record cannot be written.
+    pub fn record_amendment(&self, amendment: Amendment) -> Result<(), StorageError> {
+        self.replace_amendments([self.amendments(), vec![amendment]].concat())
+    }
+
+    /// For a replica whose snapshot covers them all.
+    ///
+    /// # Errors
+    /// The record cannot be removed.
+    pub fn forget_amendments(&self) -> Result<(), StorageError> {
+        self.replace_amendments(Vec::new())
+    }
+
+    fn replace_amendments(&self, all: Vec<Amendment>) -> Result<(), StorageError> {
+        amendments::write(&*self.shared.fs, &self.directory, &all)
+            .map_err(StorageError::at("record an amendment in", &self.directory))?;
+        *self.amendments.lock() = all;
+        Ok(())
     }
 
     /// For a replica that starts with cold blobs: raises a suspicion unless the files were those that it had left. Does not block.
@@ -66,19 +94,13 @@ impl ShardHistory {
     /// each read, and returns false to interrupt the pass.
     pub fn scrub(&self, progress: &mut dyn FnMut(u64) -> bool) {
         let (fs, position_path) = (&*self.shared.fs, self.directory.join(POSITION_FILE));
-        let mut position = words::read(fs, &position_path).unwrap_or_default().first().copied().unwrap_or(0);
-        // Later files were verified when they were written.
-        let end = self.files().iter().map(|file| file.name.sequence).max().unwrap_or(0);
-        // The list is taken again for each file, so that the pass keeps no others from being removed.
-        let next = |after: u64| {
-            let files = self.files();
-            files
-                .iter()
-                .filter(|file| after < file.name.sequence && file.name.sequence <= end)
-                .min_by_key(|file| file.name.sequence)
-                .cloned()
-        };
-        while let Some(file) = next(position) {
+        let position = words::read(fs, &position_path).unwrap_or_default().first().copied().unwrap_or(0);
+        // Later files are verified when they are written. The pass holds only keys, so that it keeps no file from being removed.
+        let mut unverified: Vec<_> =
+            self.files().iter().map(|file| (file.name.sequence, file.key())).collect();
+        unverified.retain(|(sequence, _)| *sequence > position);
+        unverified.sort_unstable();
+        for file in unverified.iter().filter_map(|(_, key)| self.files().get(key).map(Arc::clone)) {
             let mut goes_on = true;
             let mut read = |bytes| {
                 goes_on = progress(bytes);
@@ -90,8 +112,7 @@ impl ShardHistory {
             if !goes_on {
                 return;
             }
-            position = file.name.sequence;
-            let _ = words::write(fs, &position_path, &[position]);
+            let _ = words::write(fs, &position_path, &[file.name.sequence]);
         }
         let _ = fs.remove(&position_path);
     }

@@ -1,10 +1,12 @@
 //! What the shards of a node share.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use rivermark_fs::SharedFileSystem;
+use rivermark_fs::{OpenFileCache, SharedFileSystem};
 
 use crate::cache::{ByteCache, FileCache};
+use crate::usage::Usage;
 
 /// Only tests change the sizes. Replicas need not agree on them.
 #[derive(Clone, Copy, Debug)]
@@ -15,6 +17,8 @@ pub struct Options {
     pub frame_bytes: usize,
     /// How many blobs a [`crate::Marker`] lists at a time.
     pub window_blobs: usize,
+    /// How many files are kept open.
+    pub open_files: usize,
     /// A deliberate defect for the simulation: a frame is trusted to have the blob that the table says.
     pub skips_names: bool,
 }
@@ -39,5 +43,12 @@ pub(crate) struct Shared {
     pub cache: ByteCache,
     pub open_files: FileCache,
     pub counters: Counters,
+    pub usage: Arc<Usage>,
     pub last_file_number: AtomicU64,
+}
+
+impl OpenFileCache for Shared {
+    fn close_all(&self) {
+        self.open_files.clear();
+    }
 }

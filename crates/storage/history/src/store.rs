@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
-use rivermark_fs::{SharedFileSystem, remove_with_files};
+use rivermark_fs::{SharedFileSystem, register_cache, remove_with_files};
 use rivermark_store::StorageError;
 use rivermark_types::ShardId;
 
@@ -41,9 +40,10 @@ impl HistoryStore {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(StorageError::at("list", &directory))?,
         };
-        let (cache, open_files, (counters, last_file_number)) =
-            (byte_cache(cache_bytes), file_cache(), Default::default());
-        let shared = Arc::new(Shared { fs, options, cache, open_files, counters, last_file_number });
+        let (cache, open_files, (counters, usage, last_file_number)) =
+            (byte_cache(cache_bytes), file_cache(options.open_files), Default::default());
+        let shared = Arc::new(Shared { fs, options, cache, open_files, counters, usage, last_file_number });
+        register_cache(&shared);
         let store = Self { shared, directory, shards: Mutex::default() };
         for path in listed {
             match path.file_name().and_then(|name| name.to_str()?.parse().ok()) {
@@ -76,10 +76,7 @@ impl HistoryStore {
     /// The number of files of all shards, and their size. A file that two shards have shared since the node started counts once.
     /// Does not block.
     pub fn usage(&self) -> (u64, u64) {
-        let files = self.shards().into_iter().flat_map(|shard| shard.all_files());
-        let sizes: BTreeMap<_, _> =
-            files.map(|file| (file.storage.load(Ordering::Relaxed), file.bytes)).collect();
-        (sizes.len() as u64, sizes.values().sum())
+        self.shared.usage.get()
     }
 
     /// Removes the directory of a shard that no longer exists, unless some of its files are still there.

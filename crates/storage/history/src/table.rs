@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes};
 use rivermark_types::{BlobId, BlobRef};
 
 const ENTRY_BYTES: usize = NAME_BYTES + 3 * 4;
-const NAME_BYTES: usize = 16;
+pub(crate) const NAME_BYTES: usize = 16;
 const CRC_BYTES: usize = 4;
 /// As many as fit into 4 KiB with the checksum.
 const PAGE_ENTRIES: usize = 146;
@@ -36,7 +36,6 @@ pub(crate) struct Footer {
 pub(crate) fn encode(entries: &[TableEntry], table_offset: u64) -> Vec<u8> {
     debug_assert!(entries.is_sorted_by(|a, b| a.blob < b.blob), "a table lists each blob once, in order");
     let mut out = Vec::with_capacity(entries.len() * (ENTRY_BYTES + 1) + TRAILER_BYTES);
-    let seal = |out: &mut Vec<u8>, start: usize| out.put_u32_le(crc32c::crc32c(&out[start..]));
     for page in entries.chunks(PAGE_ENTRIES) {
         let start = out.len();
         for entry in page {
@@ -120,18 +119,23 @@ impl Page {
     }
 }
 
+/// Appends the checksum of the bytes from `start` on.
+pub(crate) fn seal(out: &mut Vec<u8>, start: usize) {
+    out.put_u32_le(crc32c::crc32c(&out[start..]));
+}
+
 /// The bytes before the checksum, if that is right.
-fn unsealed(bytes: &[u8]) -> Option<&[u8]> {
+pub(crate) fn unsealed(bytes: &[u8]) -> Option<&[u8]> {
     let (content, crc) = bytes.split_last_chunk::<CRC_BYTES>()?;
     (crc32c::crc32c(content) == u32::from_le_bytes(*crc)).then_some(content)
 }
 
-fn put_name(out: &mut Vec<u8>, blob: BlobRef) {
+pub(crate) fn put_name(out: &mut Vec<u8>, blob: BlobRef) {
     out.put_u64_le(blob.id.get());
     out.put_u64_le(blob.fingerprint);
 }
 
-fn take_name(mut bytes: &[u8]) -> BlobRef {
+pub(crate) fn take_name(mut bytes: &[u8]) -> BlobRef {
     BlobRef { id: BlobId::new(bytes.get_u64_le()), fingerprint: bytes.get_u64_le() }
 }
 

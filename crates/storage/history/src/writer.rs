@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rivermark_fs::{File, IncrementalSync, SharedFileSystem, create_durably};
+use rivermark_fs::{File, IncrementalSync, SharedFileSystem, SpaceBudget, create_durably};
 use rivermark_store::{StorageError, StoreError};
 use rivermark_types::BlobRef;
 
@@ -34,6 +34,7 @@ struct UnfinishedFile {
     buffer: Vec<u8>,
     entries: Vec<TableEntry>,
     syncer: IncrementalSync,
+    budget: SpaceBudget,
 }
 
 impl HistoryWriter {
@@ -107,20 +108,27 @@ pub(crate) fn create_directory(history: &ShardHistory) -> Result<(), StorageErro
     })
 }
 
+/// Creates a file that the next start removes. Also returns its sequence.
+pub(crate) fn create_temporary(
+    history: &ShardHistory,
+) -> Result<(u64, PathBuf, Arc<dyn File>), StorageError> {
+    let (fs, directory) = (&*history.shared.fs, &history.directory);
+    if history.files().is_empty() {
+        create_directory(history)?;
+    }
+    let sequence = history.last_sequence.fetch_add(1, Ordering::Relaxed) + 1;
+    let path = directory.join(format!("{sequence}.{TEMPORARY_EXTENSION}"));
+    // An operator may have removed the directory.
+    let file = fs.create(&path).or_else(|_| create_durably(fs, directory).and_then(|()| fs.create(&path)));
+    let file = file.map_err(StorageError::at("create", &path))?;
+    Ok((sequence, path, file))
+}
+
 impl UnfinishedFile {
     fn create(history: &ShardHistory) -> Result<Self, StorageError> {
-        let (fs, directory) = (Arc::clone(&history.shared.fs), &history.directory);
-        if history.files().is_empty() {
-            create_directory(history)?;
-        }
-        let sequence = history.last_sequence.fetch_add(1, Ordering::Relaxed) + 1;
-        let path = directory.join(format!("{sequence}.{TEMPORARY_EXTENSION}"));
-        // An operator may have removed the directory.
-        let file =
-            fs.create(&path).or_else(|_| create_durably(&*fs, directory).and_then(|()| fs.create(&path)));
-        let file = file.map_err(StorageError::at("create", &path))?;
-        let (buffer, entries, syncer) = Default::default();
-        Ok(Self { fs, file, temporary: Some(path), sequence, written: 0, buffer, entries, syncer })
+        let (fs, (sequence, path, file)) = (Arc::clone(&history.shared.fs), create_temporary(history)?);
+        let ((buffer, entries, syncer), budget) = (Default::default(), SpaceBudget::measure(&*fs, &path));
+        Ok(Self { fs, file, temporary: Some(path), sequence, written: 0, buffer, entries, syncer, budget })
     }
 
     fn length(&self) -> u64 {
@@ -130,7 +138,8 @@ impl UnfinishedFile {
     fn flush(&mut self) -> Result<(), StorageError> {
         let (bytes, path) =
             (self.buffer.len() as u64, self.temporary.as_ref().expect("it is not renamed yet"));
-        let written = self.file.write_all_at(&self.buffer, self.written);
+        let written =
+            self.budget.spend(bytes).and_then(|()| self.file.write_all_at(&self.buffer, self.written));
         written
             .and_then(|()| self.syncer.record_write(&*self.file, bytes))
             .map_err(StorageError::at("write", path))?;

@@ -1,5 +1,8 @@
 //! History files on the simulated disk: what is written can be read, whatever is collected, torn or damaged in between.
 
+#[path = "history/cost.rs"]
+mod cost;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,12 +12,14 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use rivermark_fs::{CrashOptions, FileSystem, SimulatedFileSystem};
 use rivermark_history::{
-    Collection, FrameSplitter, HistoryStore, HistoryWriter, Marker, Options, ShardHistory,
+    Amendment, Collection, Collector, Extent, FrameSplitter, HistoryStore, HistoryWriter, Marker, Options,
+    ShardHistory, Threshold,
 };
 use rivermark_store::StoreError;
 use rivermark_types::{BlobId, BlobRef, Roots, SectionRef, ShardId};
 
-const OPTIONS: Options = Options { file_bytes: 4000, frame_bytes: 500, window_blobs: 7, skips_names: false };
+const OPTIONS: Options =
+    Options { file_bytes: 4000, frame_bytes: 500, window_blobs: 7, open_files: 16, skips_names: false };
 /// The ids of sections begin here.
 const SECTIONS: u64 = 10_000;
 
@@ -68,7 +73,16 @@ fn write_sections(shard: &Arc<ShardHistory>, live: &BTreeSet<u64>) -> Result<Roo
 }
 
 fn collect(shard: &Arc<ShardHistory>, roots: &Roots) -> Result<(), StoreError> {
-    shard.collect(Collection { roots: roots.clone(), blocks_of, is_thorough: false }, &|| true)
+    collect_at(shard, roots.clone(), Threshold::Half)
+}
+
+fn collection(roots: Roots, extent: Extent, threshold: Threshold) -> Collection {
+    Collection { roots, extent, threshold, may_grow: Box::new(|| true) }
+}
+
+fn collect_at(shard: &Arc<ShardHistory>, roots: Roots, threshold: Threshold) -> Result<(), StoreError> {
+    let collection = collection(roots, Extent::Full, threshold);
+    Collector::new(Arc::clone(shard), blocks_of).collect(collection, &|| true).map(drop)
 }
 
 fn readable(shard: &ShardHistory, ids: impl IntoIterator<Item = u64>) -> BTreeSet<u64> {
@@ -174,6 +188,54 @@ fn recorded_losses_are_known_after_a_power_failure() {
     assert_eq!(shard.missing_of((1..20).map(name).collect()), Vec::from_iter((1..6).map(name)));
     shard.record_losses(false).expect("recorded");
     assert!(!open(&fs, OPTIONS).1.has_losses());
+}
+
+#[test]
+fn amendments_are_known_after_a_power_failure_until_they_are_forgotten() {
+    let fs = SimulatedFileSystem::new();
+    let (shard, all) = (open(&fs, OPTIONS).1, [7, 9].map(|by| Amendment { amended: 5, by }));
+    write(&shard, 1..20).expect("written");
+    all.iter().for_each(|amendment| shard.record_amendment(*amendment).expect("recorded"));
+    let fs = fs.crash(CrashOptions::random(1));
+    assert_eq!(open(&fs, OPTIONS).1.amendments(), all);
+    open(&fs, OPTIONS).1.forget_amendments().expect("forgotten");
+    assert_eq!(open(&fs, OPTIONS).1.amendments(), []);
+}
+
+#[test]
+fn the_cache_repairs_a_file_if_it_has_the_last_copy() {
+    let fs = SimulatedFileSystem::new();
+    let store =
+        HistoryStore::open(Arc::new(fs.clone()), Path::new("/data"), OPTIONS, 1 << 20).expect("opened");
+    let shard = store.shard(ShardId::new(1));
+    write(&shard, 1..20).expect("written");
+    assert_eq!(readable(&shard, 1..20).len(), 19);
+    fs.flip_bit(&files(&fs)[0], 8 * 200);
+    assert!(shard.frame_with(name(1)).is_some(), "a peer gets it");
+    assert!(shard.salvage(shard.missing_of((1..20).map(name).collect())).expect("written").is_empty());
+    assert_eq!(readable(&open(&fs, OPTIONS).1, 1..20).len(), 19);
+}
+
+#[test]
+fn the_strictest_collection_leaves_no_byte_of_a_dead_blob() {
+    let (fs, peer_fs) = (SimulatedFileSystem::new(), SimulatedFileSystem::new());
+    let ((_, shard), (_, peer)) = (open(&fs, OPTIONS), open(&peer_fs, OPTIONS));
+    write(&shard, 1..20).and_then(|()| write(&peer, 21..24)).expect("written");
+    let mut writer = HistoryWriter::new(Arc::clone(&shard));
+    let fetched = peer.frame_with(name(21)).expect("intact");
+    writer.push_frame(&fetched, |blob| blob == name(21)).and_then(|()| writer.finish()).expect("written");
+    // This file also has blobs that are later than the snapshot.
+    write(&shard, 40..45).expect("written");
+    let roots = Roots { last_id: BlobId::new(41), ..tails((2..20).chain([21, 41]).map(name)) };
+    let stored = || {
+        let bytes: Vec<u8> = files(&fs).iter().flat_map(|path| fs.file_bytes(path).expect("there")).collect();
+        [1, 22, 40].map(|id| bytes.windows(100).any(|window| window == block(id)))
+    };
+    collect_at(&shard, roots.clone(), Threshold::Half).expect("collected");
+    assert_eq!(stored(), [true; 3]);
+    collect_at(&shard, roots, Threshold::Any).expect("collected");
+    assert_eq!(stored(), [false; 3]);
+    assert!(readable(&shard, 1..50).into_iter().eq((2..20).chain([21, 41, 42, 43, 44])));
 }
 
 #[test]
@@ -386,15 +448,32 @@ fn linked_files_take_no_space_and_each_shard_collects_what_is_not_its_own() {
     assert_eq!((fs.used_bytes(), store.usage()), (used, usage));
     assert_eq!(usage.1, target.usage().1, "a shared file counts once");
     let (stays, moves): (Vec<u64>, Vec<u64>) = (1..200).partition(|id| id % 2 == 0);
-    let collect = |shard: &Arc<ShardHistory>, roots| {
-        shard.collect(Collection { roots, blocks_of, is_thorough: true }, &|| true).expect("collected")
-    };
+    let collect =
+        |shard: &Arc<ShardHistory>, roots| collect_at(shard, roots, Threshold::Tenth).expect("collected");
     collect(&source, tails(stays.iter().copied().map(name)));
     collect(&target, tails(moves.iter().copied().map(name).chain((1..10).map(namesake))));
     assert!(
         readable(&source, 1..200).into_iter().eq(stays) && readable(&target, 1..200).into_iter().eq(moves)
     );
     assert!((1..50).filter(|id| target.read(namesake(*id)).is_some()).eq(1..10));
+}
+
+#[test]
+fn a_stream_takes_only_its_own_files_along_and_they_stay_shared_while_space_is_short() {
+    let fs = SimulatedFileSystem::new();
+    let (store, source) = open(&fs, OPTIONS);
+    write(&source, 1..200).expect("written");
+    assert!(source.pin_blobs(tails([name(1), name(200)]), blocks_of).is_none());
+    let (target, roots, usage) = (store.shard(TARGET), tails([name(1), name(199)]), store.usage());
+    assert!(target.can_link());
+    target.borrow(&source.pin_blobs(roots.clone(), blocks_of).expect("they are there"));
+    target.link_borrowed(&|| true).expect("linked");
+    let short =
+        Collection { may_grow: Box::new(|| false), ..collection(roots, Extent::Full, Threshold::Half) };
+    Collector::new(Arc::clone(&target), blocks_of).collect(short, &|| true).expect("collected");
+    assert_eq!((target.usage().0, store.usage()), (2, usage));
+    fs.refuse_links();
+    assert!(!target.can_link());
 }
 
 #[test]
@@ -440,7 +519,8 @@ fn a_collection_that_is_called_off_removes_nothing_even_without_roots() {
     let fs = SimulatedFileSystem::new();
     let (_store, _source, target) = borrowed(&fs);
     target.link_borrowed(&|| true).expect("linked");
-    target.collect(Collection { roots: tails([]), blocks_of, is_thorough: true }, &|| false).expect("ended");
+    let collection = collection(tails([]), Extent::Full, Threshold::Tenth);
+    assert!(!Collector::new(Arc::clone(&target), blocks_of).collect(collection, &|| false).expect("ended"));
     assert_eq!(readable(&target, 1..200).len(), 199);
 }
 

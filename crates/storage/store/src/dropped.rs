@@ -110,6 +110,19 @@ impl DroppedStore {
         self.scan().map(drop)
     }
 
+    /// Durably removes the files of entries that were not known to be committed.
+    ///
+    /// # Errors
+    /// A file cannot be removed.
+    pub fn remove_unconfirmed(&self) -> Result<(), StorageError> {
+        let _guard = self.writing.lock();
+        for range in self.scan()?.into_iter().filter(|range| range.reason == DropReason::Unconfirmed) {
+            remove_if_present(&*self.fs, &self.directory.join(range.file_name()))?;
+            self.fs.sync_directory(&self.directory).map_err(StorageError::at("sync", &self.directory))?;
+        }
+        Ok(())
+    }
+
     /// Writes payloads with their log indexes durably. Returns the file, or `None` if there are no payloads.
     ///
     /// # Errors

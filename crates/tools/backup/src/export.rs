@@ -260,7 +260,7 @@ async fn failure(error: io::Error, blobs: &PinnedBlobs, raft: &RaftNode, shard: 
             Status::unavailable(format!("{damage} are damaged, and no replica that has them responds"))
         }
         Err(ReadColdError::Lost(..)) => Status::failed_precondition(format!(
-            "{damage} are damaged on every replica: restore or trim them, and back up again. To save everything else as it \
+            "{damage} are damaged on every replica: restore or trim them, or delete them with XDELDAMAGED, and back up again. To save everything else as it \
              is, stop the nodes and use --folder with --partial"
         )),
     }

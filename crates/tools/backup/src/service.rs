@@ -1,6 +1,7 @@
 //! A node's side of backups and restores. It is served on the RPC port, whose listener has authenticated the caller.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use rivermark_cluster::{Topology, versions};
@@ -24,6 +25,7 @@ use crate::export::{Export, ExportResult};
 /// An entry of the maximum size, plus space for the stream metadata in a load.
 const LOAD_BYTES_MAX: usize = COMMAND_BYTES_MAX + BATCH_BYTES_TARGET / 2;
 const PIECES_AHEAD: usize = 2;
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -67,7 +69,7 @@ impl Backup for Service {
         replica.read_barrier().await.map_err(|_| leaderless())?;
         let (out, responses) = mpsc::channel(PIECES_AHEAD);
         let (raft, shards) = (Arc::clone(&self.raft), Arc::clone(&self.shards));
-        let export = Export { raft, shards, replica, requests, out: out.clone() };
+        let export = Export { raft: Arc::clone(&raft), shards, replica, requests, out: out.clone() };
         tokio::spawn(async move {
             let served = tokio::select! {
                 biased;
@@ -79,6 +81,7 @@ impl Backup for Service {
                 // If this fails too, the caller is gone.
                 drop(out.send(Err(status)).await);
             }
+            end_at_stall(&raft, out).await;
         });
         Ok(Response::new(ReceiverStream::new(responses)))
     }
@@ -116,6 +119,21 @@ impl Backup for Service {
         let outcomes =
             propose_loads(&*self.shards, || Arc::clone(&self.raft.topology().borrow()), &loads).await?;
         Ok(Response::new(wire::LoadResponse { held: outcomes.iter().map(held).collect::<Result<_, _>>()? }))
+    }
+}
+
+/// A thread that waits for a hung disk cannot say so. The caller then turns to the shard's next leader.
+async fn end_at_stall(raft: &RaftNode, out: mpsc::Sender<ExportResult>) {
+    let watched = out.downgrade();
+    drop(out);
+    while let Some(out) = watched.upgrade().filter(|out| !out.is_closed()) {
+        if let Some(stall) = raft.disk_stall() {
+            return drop(
+                out.send(Err(Status::unavailable(format!("node {}: {stall}", raft.node_id())))).await,
+            );
+        }
+        drop(out);
+        tokio::time::sleep(STALL_CHECK_INTERVAL).await;
     }
 }
 

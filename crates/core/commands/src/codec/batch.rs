@@ -193,16 +193,24 @@ impl Batch {
     /// [`DecodeError`] unless the bytes are exactly one batch.
     pub fn decode(encoded: &Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(encoded);
-        match reader.byte()? {
-            BATCH_VERSION => {}
-            version => return Err(DecodeError::UnknownVersion(version)),
-        }
-        let stamp = UnixMillis::decode(&mut reader)?;
+        let stamp = Self::read_stamp(&mut reader)?;
         let mut parts = Vec::new();
         while !reader.is_empty() {
             parts.push(Part::decode(&mut reader)?);
         }
         Ok(Self { stamp, parts })
+    }
+
+    /// Decodes no more than the stamp.
+    pub fn stamp_of(encoded: &Bytes) -> Option<UnixMillis> {
+        Self::read_stamp(&mut Reader::new(encoded)).ok()
+    }
+
+    fn read_stamp(reader: &mut Reader<'_>) -> Result<UnixMillis, DecodeError> {
+        match reader.byte()? {
+            BATCH_VERSION => UnixMillis::decode(reader),
+            version => Err(DecodeError::UnknownVersion(version)),
+        }
     }
 
     pub fn encode(&self) -> Bytes {

@@ -5,8 +5,8 @@ use super::wire::{Wire, wire_enum, wire_struct};
 use crate::batch::PartOutcome;
 use crate::outcome::{
     AutoClaimed, Claimed, ConsumerFull, ConsumerInfo, DatabaseCount, Delivery, GroupFull, GroupInfo,
-    IdempotenceInfo, KeyType, Outcome, PendingEntry, PendingRecord, PendingSummary, Rejection, ScanPage,
-    StreamClaims, StreamEntries, StreamFull, StreamHead, StreamInfo, StreamsRead,
+    IdempotenceInfo, KeyType, Loss, Outcome, PendingEntry, PendingRecord, PendingSummary, Rejection,
+    ScanPage, StreamClaims, StreamEntries, StreamFull, StreamHead, StreamInfo, StreamsRead,
 };
 
 wire_enum! {
@@ -44,6 +44,7 @@ wire_enum! {
         26 => GroupPolicy(info),
         27 => StreamPolicy(info),
         28 => Account(info),
+        29 => Loss(loss),
         ; formerly 12 => super::legacy::stream_info, 13 => super::legacy::stream_full,
     }
     Rejection {
@@ -91,6 +92,7 @@ wire_enum! {
         42 => NackNeedsPolicy,
         50 => NotImporting,
         51 => InvalidRow,
+        52 => NoDiskSpace { node, bytes },
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream }
@@ -114,6 +116,7 @@ wire_struct! {
     GroupInfo { name, consumers, pending, last_delivered_id, entries_read, lag }
     ConsumerInfo { name, pending, idle_ms, inactive_ms }
     ScanPage { next, keys }
+    Loss { entries, ranges, groups }
     DatabaseCount { database, keys, expiring }
 }
 

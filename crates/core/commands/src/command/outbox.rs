@@ -44,6 +44,13 @@ pub enum OutboxCommand {
     /// For the receiver: takes a piece of a stream if it is the next one. The outcome is the number of pieces so far; after the
     /// last one it is `Done`, or the rejection of the stream.
     ReceivePiece { message_id: MessageId, index: u64, piece: Bytes, if_exists: IfExists },
+    /// For the receiver: takes a stream that only refers to the sender's blobs, and keeps it from clients. The outcome is the
+    /// number of this attempt; `Nil` if the stream is already arriving in pieces; or that of the move, if it has ended. A piece
+    /// replaces a staged stream.
+    StageStream { message_id: MessageId, records: Bytes },
+    /// For the receiver, once all its replicas have linked the files of a staged stream: stores it. The outcome is that of the
+    /// move, or `Nil` if this attempt is no longer staged.
+    CommitStream { message_id: MessageId, attempt: u64 },
     /// For the sender: the message was delivered. A renamed stream that was rejected gets its key back.
     Acknowledge { message_id: MessageId, rejection: Option<Rejection> },
     /// Returns and removes the outcome of a queued part at its receiver, or of a move at its sender. It is `Waiting`
@@ -112,6 +119,8 @@ wire_enum! {
         10 => Expedite(shard_pair),
         11 => Lease { shard, id, scope },
         12 => Release { shard, id },
+        13 => StageStream { message_id, records },
+        14 => CommitStream { message_id, attempt },
     }
     InboxMessage { 0 => Part(part), 1 => Reserve(reservation), 2 => Cancel }
     DeliveryPath { 0 => Router, 1 => OutboxRelay }

@@ -101,6 +101,7 @@ impl Command {
                 one(&it.target.key), Named, Owner, if it.details.needs_policy() { ACCOUNTS } else { FIRST }, ALLOW_OOM, Planned, Whole;
             Self::XCfgSet(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
             Self::XIdmpRecord(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
+            Self::XDelDamaged(it) => one(&it.key), Named, Owner, ACCOUNTS, ALLOW_OOM, Planned, Whole;
             Self::Delete(keys) =>
                 RequestKeys::List(keys.iter()), Named, CommandSpread::Delete(keys), FIRST, ALLOW_OOM, Planned, Whole;
             Self::Expire(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
@@ -117,6 +118,8 @@ impl Command {
             Self::Bound(_) => Keyless, Named, Everywhere, BOUNDS, ALLOW_OOM, Exempt, Whole;
             Self::Version(_) => Keyless, Named, Everywhere, MACHINE_VERSION, ALLOW_OOM, Exempt, Whole;
             Self::Refused(..) => Keyless, Named, Everywhere, HISTORY, ALLOW_OOM, Planned, Whole;
+            Self::Amend(_) => Keyless, Named, Everywhere, ACCOUNTS, ALLOW_OOM, Exempt, Whole;
+            Self::Erase(_) => Keyless, Named, Everywhere, ACCOUNTS, ALLOW_OOM, Exempt, Whole;
             Self::ClusterInfo(_) => Keyless, Named, Everywhere, QUEUES, ALLOW_OOM, Exempt, Whole;
             Self::Migration(_) => Keyless, Named, Everywhere, RESHARDING, ALLOW_OOM, Exempt, Whole;
             Self::Queue(it) => one(it.key()), Named, Owner, it.version(), it.needs_memory(), Planned, Whole;
@@ -196,6 +199,8 @@ impl OutboxCommand {
             Self::Decide { message_id: id, .. } => Keyless, Named, id.shard_pair.from, ORDERED_OUTBOX, ALLOW_OOM, Exempt;
             Self::Receive { message_id: id, .. } => Keyless, Named, id.shard_pair.to, OUTBOX, ALLOW_OOM, Exempt;
             Self::ReceivePiece { message_id: id, .. } => Keyless, Named, id.shard_pair.to, OUTBOX, ALLOW_OOM, Exempt;
+            Self::StageStream { message_id: id, .. } => Keyless, Named, id.shard_pair.to, ACCOUNTS, ALLOW_OOM, Exempt;
+            Self::CommitStream { message_id: id, .. } => Keyless, Named, id.shard_pair.to, ACCOUNTS, ALLOW_OOM, Exempt;
             Self::Acknowledge { message_id: id, .. } => Keyless, Named, id.shard_pair.from, OUTBOX, ALLOW_OOM, Exempt;
         }
     }

@@ -9,6 +9,7 @@ mod xcfgset;
 mod xclaim;
 mod xdefault;
 mod xdel;
+mod xdeldamaged;
 mod xdelex;
 mod xgroup;
 mod ximport;
@@ -88,6 +89,11 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "5.0.0",
         "O(log N) for each id, where N is the length of the stream",
         "Deletes entries and returns how many of them existed.",
+    ),
+    row("xdeldamaged", 4, WRITE, xdeldamaged::parse).keys(1, 1, &["RW", "delete"]).doc(
+        OWN_0_4,
+        "O(N) for N damaged blocks and their pending entries",
+        "Deletes the entries in a range that are damaged on every replica, and returns what is lost.",
     ),
     row("xdelex", -5, WRITE.with(FAST), xdelex::parse).keys(1, 1, &["RW", "delete"]).doc(
         "8.2.0",

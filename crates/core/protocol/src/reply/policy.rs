@@ -1,9 +1,9 @@
-//! Replies to XINFO POLICY and XDEFAULT LIST. Options have the names under which they are set.
+//! Replies to XINFO POLICY, XDEFAULT LIST and XDELDAMAGED. Options have the names under which they are set.
 
 use bytes::Bytes;
-use rivermark_commands::outcome::{Account, GroupPolicyInfo, StreamPolicyInfo};
+use rivermark_commands::outcome::{Account, GroupPolicyInfo, Loss, StreamPolicyInfo};
 use rivermark_commands::policy::{DefaultPolicy, GroupPolicy, StreamPolicy};
-use rivermark_types::UnixMillis;
+use rivermark_types::{EntryId, GroupName, UnixMillis};
 
 use crate::resp::Frame;
 
@@ -32,6 +32,23 @@ pub(super) fn account(account: &Account) -> Frame {
         ("dead-lettered", number(account.dead_lettered)),
         ("discarded", number(account.discarded)),
         ("lost", number(account.lost)),
+    ])
+}
+
+pub(super) fn loss(loss: &Loss) -> Frame {
+    let range = |(first, last): &(EntryId, EntryId)| {
+        Frame::Array([first, last].map(|id| Frame::Bulk(id.to_string().into())).into())
+    };
+    let group = |(name, lost): &(GroupName, u64)| {
+        Frame::fields([
+            ("name", Frame::Bulk(Bytes::copy_from_slice(name.as_bytes()))),
+            ("lost", number(*lost)),
+        ])
+    };
+    Frame::fields([
+        ("entries", number(loss.entries)),
+        ("ranges", Frame::Array(loss.ranges.iter().map(range).collect())),
+        ("groups", Frame::Array(loss.groups.iter().map(group).collect())),
     ])
 }
 

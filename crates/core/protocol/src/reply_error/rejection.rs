@@ -35,6 +35,9 @@ impl From<&Rejection> for ReplyError {
             Rejection::ForeignSlot => Self::SlotNotServed,
             Rejection::MemoryShort => Self::MemoryShort,
             Rejection::DiskShort => Self::DiskShort,
+            Rejection::NoDiskSpace { node, bytes } => {
+                Self::NoDiskSpace(bytes.div_ceil(1 << 20).to_string().into(), node.to_string().into())
+            }
             Rejection::EntriesDamaged(first, last) => {
                 Self::EntriesDamaged(first.to_string().into(), last.to_string().into())
             }

@@ -2,7 +2,7 @@
 //! memory until the command ends.
 
 use rivermark_commands::command::{XAckDel, XDel, XDelEx};
-use rivermark_commands::{Command, Outcome};
+use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_types::EntryId;
 use rivermark_types::limits::SLICE_ENTRIES;
 
@@ -26,6 +26,8 @@ where
             (None, refusal) => return refusal.map_err(SliceError::FirstSlice),
             (Some(Outcome::Integer(sum)), Ok(Outcome::Integer(deleted))) => *sum += deleted,
             (Some(Outcome::Integers(all)), Ok(Outcome::Integers(results))) => all.extend(results),
+            // Repeating the command would end at the same place.
+            (Some(_), Ok(damaged @ Outcome::Rejected(Rejection::EntriesDamaged(..)))) => return Ok(damaged),
             (Some(_), _) => return Err(SliceError::PartlyApplied),
         }
     }

@@ -115,7 +115,9 @@ impl<'a> StreamRecord<'a> {
         scratch.clear();
         match &self.content {
             Content::Record(record) => record.encode(scratch),
-            Content::Block(block, blobs) => Record::Block(block.get(*blobs)?).encode(scratch),
+            Content::Block(block, blobs) => {
+                Record::Block(block.get(*blobs)?.without_deleted_values()).encode(scratch)
+            }
         }
         put_varint(out, scratch.len() as u64);
         out.extend_from_slice(scratch);

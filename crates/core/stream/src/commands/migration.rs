@@ -76,9 +76,8 @@ fn attach(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) -> BlobResul
         set_cluster_info(change, &head.cluster);
     }
     change_slots(change, id, owned)?;
-    let last_blob = BlobId::new(change.context.last_id.get().get().max(head.last_blob) + 1);
-    change.context.last_id.set(last_blob);
-    (change.migration.last_attach, change.migration.attach_blob) = (id, last_blob);
+    change.attach_blobs(BlobId::new(head.last_blob));
+    change.migration.last_attach = id;
     if image.keyspace.alarms().next(Alarm::Lease).is_some() {
         // Nobody could acknowledge an entry since Detach, so consumers get that time again.
         let resumed = change.stamp.plus_ms(change.stamp.since_ms(head.stamp).min(LEASE_HOLD_MS));

@@ -30,7 +30,7 @@ table! {
             sender::post(change, *from, own, others), transaction::steps(view, own),
             transaction::demand(view, demands, &own.steps);
         OutboxCommand::BeginMove { shard_pair, moved, memory } =>
-            Ok(sender::begin_move(change, *shard_pair, moved, *memory)), 1, demands.copied.push(&moved.from);
+            Ok(sender::begin_move(change, *shard_pair, moved, *memory)), 1, ();
         OutboxCommand::PostStream(shard_pair, moved) => Ok(sender::post_stream(change, *shard_pair, moved)), 1, ();
         OutboxCommand::Decide { message_id, target } => Ok(sender::decide(change, *message_id, target)), 1, ();
         // A refused stream, which may be cold, returns to its key.
@@ -45,6 +45,11 @@ table! {
         OutboxCommand::ReceivePiece { message_id: id, index, piece, if_exists } =>
             receiver::receive_piece(change, *id, *index, piece, *if_exists), delivery_steps(view, None),
             demands.is_unknown |= view.cross_shard.inbox.arriving.contains_key(id) || !view.cross_shard.held.is_empty();
+        OutboxCommand::StageStream { message_id, records } =>
+            Ok(receiver::stage(change, *message_id, records)), cost::of_bytes(records.len()), ();
+        // The stream is cold, and what has waited for its key may read it.
+        OutboxCommand::CommitStream { message_id, attempt } =>
+            receiver::commit(change, *message_id, *attempt), delivery_steps(view, None), demands.is_unknown = true;
         OutboxCommand::Collect { message_id, .. } => Ok(collect(change, *message_id)), 1, ();
         OutboxCommand::Expedite(_) => { change.effects.push(Effect::PartsOverdue); Ok(Outcome::Done) }, 1, ();
         OutboxCommand::Lease { id, scope, .. } => Ok(lease(change, *id, scope)), 1, ();

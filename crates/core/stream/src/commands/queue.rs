@@ -43,20 +43,17 @@ table! {
             Ok(set_group_policy(change, target, options).unwrap_or_else(Outcome::Rejected)),
             cost::of_all_pending(view, &target.key), demands.is_unknown = true;
         QueueCommand::SetStreamPolicy { idempotence, change: options } =>
-            Ok(set_stream_policy(change, idempotence, options)), 1,
-            { demands.is_unknown = true; demands.on(&idempotence.key).runs_retention = true };
+            Ok(set_stream_policy(change, idempotence, options)), 1, demands.is_unknown = true;
         QueueCommand::ConnectionClosed { target, connection } =>
             { shorten_leases(change, target, *connection); Ok(Outcome::Done) }, cost::of_consumer(view, target), ();
         QueueCommand::AddLetter { key, letter, .. } =>
             letters::append(change, key, letter).map(|()| Outcome::Done), 1, demands.on(key).append(letter);
         QueueCommand::TakeLetters { key, source, ids } =>
-            redrive::take(change, key, source, None, ids), ids.len() as u64,
-            { demands.is_unknown = true; demands.on(key).delete(ids) };
+            redrive::take(change, key, source, None, ids), ids.len() as u64, demands.is_unknown = true;
         QueueCommand::Requeue { target, from, letter } =>
             redrive::requeue(change, target, from, letter).map(|()| Outcome::Done), 1, demands.is_unknown = true;
         QueueCommand::Redrive { key, target, origins, ids } =>
-            redrive::take(change, key, target, Some(origins), ids), ids.len() as u64,
-            { demands.is_unknown = true; demands.on(key).delete(ids) };
+            redrive::take(change, key, target, Some(origins), ids), ids.len() as u64, demands.is_unknown = true;
         QueueCommand::RequeueJob { target, from, letter } =>
             redrive::requeue_job(change, target, from, letter).map(|()| Outcome::Done), 1, demands.is_unknown = true;
         QueueCommand::Suspend { key, is_suspended } => Ok(suspend(change, key, *is_suspended, &[])), 1, demands.is_unknown = true;

@@ -42,6 +42,7 @@ pub(super) fn copy(change: &mut Change<'_>, command: &CopyKey) -> Outcome {
         return Outcome::Integer(0);
     }
     put(change, &command.to, stream.copied(change.version()));
+    change.note_shared_blobs();
     Outcome::Integer(1)
 }
 

@@ -17,6 +17,7 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
     if !transaction.watches.iter().all(unchanged) {
         return Ok(Outcome::WatchFailed);
     }
+    let context = change.context;
     let run = |step: &Step| match step {
         Step::Command(command) => super::apply(change, command),
         Step::Query(query) => {
@@ -35,7 +36,10 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
             queries::answer(&view, query)
         }
     };
-    transaction.steps.iter().map(run).collect::<BlobResult<_>>().map(Outcome::Transaction)
+    let outcomes = transaction.steps.iter().map(run).enumerate();
+    let outcomes =
+        outcomes.map(|(step, outcome)| outcome.inspect_err(|_| context.note_failed_step(Some(step))));
+    outcomes.collect::<BlobResult<_>>().map(Outcome::Transaction)
 }
 
 pub(super) fn steps(view: &View<'_>, transaction: &Transaction) -> u64 {

@@ -11,14 +11,10 @@ use crate::stream::Stream;
 pub(super) fn raise_version(change: &mut Change<'_>, version: u32) -> BlobResult<Outcome> {
     let had_history = change.version.has_history();
     if version >= versions::QUEUES && change.version() < versions::QUEUES {
-        change.keyspace.change_where(
-            None,
-            usize::MAX,
-            |stream| !stream.groups.is_empty(),
-            Stream::begin_counting,
-        );
+        change.keyspace.change_where(|stream| !stream.groups.is_empty(), Stream::begin_counting);
     }
-    if version >= versions::ACCOUNTS && change.version() < versions::ACCOUNTS {
+    let begins_accounts = version >= versions::ACCOUNTS && change.version() < versions::ACCOUNTS;
+    if begins_accounts {
         open_all_accounts(change);
     }
     change.version.raise(version);
@@ -31,8 +27,13 @@ pub(super) fn raise_version(change: &mut Change<'_>, version: u32) -> BlobResult
                 result = Err(missing);
             }
         };
-        change.keyspace.change_where(None, usize::MAX, |_| true, &mut renumber);
+        change.keyspace.change_where(|_| true, &mut renumber);
         change.cross_shard.change_blobs(|_| true, &mut renumber);
+    }
+    if begins_accounts {
+        // Earlier versions keep no record of copies.
+        change.note_shared_blobs();
+        change.context.zeroes_deleted.set(true);
     }
     result
 }

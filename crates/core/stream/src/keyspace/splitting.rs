@@ -12,7 +12,12 @@ impl Keyspace {
         let mut extracted = Self {
             streams: self.streams.extract(&predicate),
             deadlines: self.deadlines.extract(|(_, key)| predicate(key)),
-            totals: Totals { version: self.totals.version, alarms, ..Totals::default() },
+            totals: Totals {
+                version: self.totals.version,
+                fresh: self.totals.fresh.extract(&predicate),
+                alarms,
+                ..Totals::default()
+            },
             ..Self::default()
         };
         for (key, stream) in extracted.streams.iter() {
@@ -37,6 +42,7 @@ impl Keyspace {
         }
         self.streams.merge(&other.streams);
         self.deadlines.merge(&other.deadlines);
+        self.totals.fresh.merge(&other.totals.fresh);
         self.totals.alarms.merge(&other.totals.alarms);
         self.totals.usage += other.totals.usage;
         self.restore_version(other.totals.version);

@@ -21,7 +21,7 @@ pub(crate) struct StreamMut<'a> {
     key: &'a StreamKey,
     stream: &'a mut Stream,
     totals: &'a mut Totals,
-    cold_before: u64,
+    before: Usage,
     /// Boxed, so that streams without policies do not pay for it.
     alarms_before: Option<Box<Alarms>>,
 }
@@ -32,7 +32,7 @@ impl<'a> StreamMut<'a> {
         let before = Usage::of(stream);
         totals.usage -= before;
         let alarms_before = stream.has_policies().then(|| Box::new(stream.alarms()));
-        Self { key, stream, totals, cold_before: before.cold_bytes, alarms_before }
+        Self { key, stream, totals, before, alarms_before }
     }
 
     /// Gives the key a new version, so that WATCH notices the change.
@@ -61,7 +61,10 @@ impl Drop for StreamMut<'_> {
     fn drop(&mut self) {
         let usage = Usage::of(self.stream);
         self.totals.usage += usage;
-        self.totals.garbage += self.cold_before.saturating_sub(usage.cold_bytes);
+        self.totals.garbage += self.before.cold_bytes.saturating_sub(usage.cold_bytes);
+        if self.before.fresh_bytes == 0 && usage.fresh_bytes > 0 {
+            self.totals.fresh.insert(self.key.clone(), ());
+        }
         if self.alarms_before.is_some() || self.stream.has_policies() {
             self.update_alarms();
         }

@@ -10,6 +10,7 @@ use super::Machine;
 use crate::keyspace::Keyspace;
 use crate::migration::MigrationState;
 use crate::outbox::CrossShardState;
+use crate::outbox::sharing::Sharing;
 use crate::queries::{self, QuerySource, View};
 use crate::session::Sessions;
 
@@ -64,6 +65,7 @@ impl Machine {
             bounds: self.bounds.clone(),
             migration: MigrationState { map: self.migration.map.clone(), ..MigrationState::default() },
             queues: self.queues.clone(),
+            sharing: Sharing::default(),
             numbering: Arc::clone(&self.numbering),
             ..*self
         }

@@ -47,7 +47,6 @@ pub(crate) struct Demand<'a> {
     /// A group or a consumer is created or removed, or a cursor is set.
     pub changes_groups: bool,
     pub reads_everything: bool,
-    pub runs_retention: bool,
 }
 
 pub(crate) enum PendingRead<'a> {
@@ -140,8 +139,6 @@ pub(crate) struct Demands<'a> {
     pub by_key: BTreeMap<Cow<'a, StreamKey>, Demand<'a>>,
     /// The keys that get another key's stream.
     pub replaced: Vec<&'a StreamKey>,
-    /// The keys whose stream gets another key.
-    pub copied: Vec<&'a StreamKey>,
     /// The batch does something whose demand cannot be foreseen.
     pub is_unknown: bool,
 }
@@ -149,11 +146,6 @@ pub(crate) struct Demands<'a> {
 impl<'a> Demands<'a> {
     pub fn on(&mut self, key: &'a StreamKey) -> &mut Demand<'a> {
         self.by_key.entry(Cow::Borrowed(key)).or_default()
-    }
-
-    pub fn copy(&mut self, from: &'a StreamKey, to: &'a StreamKey) {
-        self.copied.push(from);
-        self.replaced.push(to);
     }
 
     pub fn read(&mut self, read: &'a XRead) {

@@ -34,7 +34,7 @@ impl<'a> Demands<'a> {
         (!self.is_unknown && self.replaced.iter().all(|key| !self.by_key.contains_key(*key))).then_some(self)
     }
 
-    pub fn add_policies(&mut self, view: &View<'_>) {
+    fn add_policies(&mut self, view: &View<'_>) {
         let mut targets = Vec::new();
         for (key, demand) in &mut self.by_key {
             let Some(stream) = view.keyspace.get(key).filter(|stream| stream.has_policies()) else {

@@ -116,7 +116,7 @@ fn with_history(machine: Machine) -> Machine {
 }
 
 fn dump(stream: &Stream) -> Option<Vec<u8>> {
-    super::dump(stream, usize::MAX, &NoBlobs).expect("nothing is cold")
+    super::dump(stream, usize::MAX, false, &NoBlobs).expect("nothing is cold")
 }
 
 fn undump(payload: &Bytes) -> Result<Stream, RestoreError> {

@@ -12,7 +12,7 @@ use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{DatabaseIndex, StreamKey, versions};
 
 use super::error::RestoreError;
-use super::record::{GroupRecord, tag};
+use super::record::{GroupRecord, Record, tag};
 use super::restore::frame;
 use super::stream_records::whole_records;
 use super::stream_restore::StreamRestore;
@@ -25,8 +25,13 @@ use crate::stream::blob::BlobContext;
 pub(super) const HEAD: [u8; 5] = *b"RMST\x01";
 const HASH_BYTES: usize = size_of::<u64>();
 
-/// The stream as bytes; `None` if they would exceed `bytes_max`.
-pub(crate) fn dump(stream: &Stream, bytes_max: usize, blobs: &dyn Blobs) -> BlobResult<Option<Vec<u8>>> {
+/// The stream as bytes; `None` if they would exceed `bytes_max`. With `zeroes_deleted`, they lack the values of deleted entries.
+pub(crate) fn dump(
+    stream: &Stream,
+    bytes_max: usize,
+    zeroes_deleted: bool,
+    blobs: &dyn Blobs,
+) -> BlobResult<Option<Vec<u8>>> {
     if stream.entries.memory_bytes().saturating_sub(stream.entries.block_count() * sizes::BLOCK) > bytes_max {
         return Ok(None);
     }
@@ -36,7 +41,12 @@ pub(crate) fn dump(stream: &Stream, bytes_max: usize, blobs: &dyn Blobs) -> Blob
     let mut encoded = Vec::new();
     for record in whole_records(&key, &bare, blobs) {
         encoded.clear();
-        record?.encode(&mut encoded);
+        match record? {
+            Record::Block(block) if zeroes_deleted => {
+                Record::Block(block.without_deleted_values()).encode(&mut encoded)
+            }
+            record => record.encode(&mut encoded),
+        }
         put_varint(&mut out, encoded.len() as u64);
         out.extend_from_slice(&encoded);
         if out.len() + HASH_BYTES > bytes_max {

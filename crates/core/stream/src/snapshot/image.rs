@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rivermark_commands::command::Settings;
-use rivermark_types::{BlobId, StreamKey, UnixMillis};
+use rivermark_types::{BlobId, StreamKey, UnixMillis, versions};
 
 use super::chunks::Chunks;
 use super::record::{HistoryHead, Record, Start, tag};
@@ -16,6 +16,7 @@ use crate::migration::MigrationState;
 use crate::migration::records::migration_records;
 use crate::outbox::CrossShardState;
 use crate::outbox::records::cross_shard_records;
+use crate::outbox::sharing::Sharing;
 use crate::queues::QueueState;
 use crate::session::Sessions;
 use crate::stream::Stream;
@@ -31,6 +32,7 @@ pub struct Snapshot {
     queues: QueueState,
     bounds: Bounds,
     migration: MigrationState,
+    sharing: Sharing,
     version: Version,
     last_blob: BlobId,
 }
@@ -50,6 +52,7 @@ impl Machine {
             queues: self.queues.clone(),
             bounds: self.bounds.clone(),
             migration: MigrationState { offered: None, ..self.migration.clone() },
+            sharing: self.sharing.clone(),
             version: self.version,
             last_blob: self.last_shared_blob(),
         }
@@ -111,6 +114,7 @@ impl Snapshot {
             )
             .chain(needs_history.then(|| Record::of(tag::HISTORY, &history)))
             .chain((self.queues != QueueState::default()).then(|| Record::of(tag::QUEUES, &self.queues)))
+            .chain((self.version.0 >= versions::ACCOUNTS).then(|| Record::of(tag::SHARING, &self.sharing)))
             .chain(streams)
             .chain(migration_records(&self.migration, self.bounds.slot_epoch, self.version))
             .chain(sessions)

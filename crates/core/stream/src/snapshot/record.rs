@@ -82,6 +82,7 @@ pub(crate) mod tag {
     pub const STREAM_POLICY_EXTENDED: u8 = 44;
     pub const FORGED: u8 = 45;
     pub const DAMAGED: u8 = 46;
+    pub const SHARING: u8 = 47;
 }
 
 /// One record, borrowed from the state that it describes.

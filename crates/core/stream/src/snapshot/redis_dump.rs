@@ -63,8 +63,8 @@ fn converted(foreign: &Stream<'_>) -> Result<Bytes, RdbError> {
     }
     foreign.groups.iter().try_for_each(|group| take_group(&mut restore, group)).map_err(malformed)?;
     let (_, stream) = restore.close().map_err(malformed)?.ok_or(RdbError::Malformed("no stream"))?;
-    let dumped =
-        dump(&stream, RESTORE_PAYLOAD_BYTES_MAX, &NoBlobs).map_err(|missing| malformed(missing.into()))?;
+    let dumped = dump(&stream, RESTORE_PAYLOAD_BYTES_MAX, false, &NoBlobs)
+        .map_err(|missing| malformed(missing.into()))?;
     dumped.map(Bytes::from).ok_or(RdbError::TooLarge)
 }
 

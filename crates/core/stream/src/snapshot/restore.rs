@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::varint::take_varint;
-use rivermark_types::{BlobId, EntryId, SessionId, UnixMillis};
+use rivermark_types::{BlobId, SessionId, UnixMillis};
 
 use super::error::RestoreError;
 use super::record::{End, HistoryHead, MAGIC, SessionHead, SettingsTail, Start, VERSION, tag};
@@ -17,11 +17,10 @@ use crate::keyspace::Keyspace;
 use crate::machine::Machine;
 use crate::migration::records::{MigrationRestore, SourceCounters};
 use crate::outbox::records::CrossShardRestore;
+use crate::outbox::sharing::Sharing;
 use crate::queues::QueueState;
 use crate::session::{Session, Sessions};
 use crate::stream::blob::BlobContext;
-use crate::stream::row::Row;
-use crate::stream::section::Summary;
 use crate::version::Version;
 
 /// Builds a machine from a snapshot's chunks, in order.
@@ -36,6 +35,7 @@ pub struct SnapshotRestore {
     queues: QueueState,
     bounds: Bounds,
     migration: MigrationRestore,
+    sharing: Option<Sharing>,
     version: Version,
     last_blob: BlobId,
     stream: StreamRestore,
@@ -81,6 +81,7 @@ impl SnapshotRestore {
                     queues,
                     mut bounds,
                     migration,
+                    sharing,
                     version,
                     last_blob,
                     ..
@@ -96,6 +97,7 @@ impl SnapshotRestore {
                     queues,
                     bounds,
                     migration,
+                    sharing: sharing.unwrap_or(Sharing { shared_upto: last_blob, ..Sharing::default() }),
                     version,
                     last_stamp,
                     last_blob,
@@ -126,6 +128,7 @@ impl SnapshotRestore {
             tag::SETTINGS => self.take_settings(&SettingsTail::decode(&mut reader)?)?,
             tag::BOUNDS => self.bounds = Bounds::decode(&mut reader)?,
             tag::QUEUES => self.queues = QueueState::decode(&mut reader)?,
+            tag::SHARING => self.sharing = Some(Sharing::decode(&mut reader)?),
             tag::SUSPENDED => {
                 let since = UnixMillis::decode(&mut reader)?;
                 self.stream.stream()?.change_policy(|state| state.suspended_since = Some(since));
@@ -188,15 +191,7 @@ impl SnapshotRestore {
                     && last_blob <= if has_history { u64::MAX / 2 } else { 0 }
             }
             _ if !has_history => false,
-            tag::SECTION => {
-                let (key, summary) = (EntryId::decode(reader)?, Summary::decode(reader)?);
-                summary.section.id() <= self.last_blob
-                    && self.stream.stream()?.entries.blocks.restore_section(key, summary)
-            }
-            _ => {
-                let tail = Row::decode(reader)?;
-                tail.block.id() <= self.last_blob && self.stream.stream()?.entries.blocks.restore_tail(tail)
-            }
+            _ => return self.stream.take_reference(kind, reader, self.last_blob),
         };
         is_valid.then_some(()).ok_or(RestoreError::Contradiction("a blob out of place"))
     }

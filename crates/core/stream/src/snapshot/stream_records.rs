@@ -35,15 +35,21 @@ pub(crate) fn snapshot_records<'a>(
             records.map(|record| record.expect("nothing is cold without history")).chain(suspension),
         );
     }
-    let blocks = &stream.entries.blocks;
-    let sections = blocks.summaries().map(|(key, summary)| Record::Section(*key, summary));
     Box::new(
         head_records(key, stream)
-            .chain(sections)
-            .chain(blocks.tail().map(Record::Tail))
+            .chain(reference_records(stream))
             .chain(group_records(stream))
             .chain(suspension),
     )
+}
+
+/// The records that refer to the blobs of a stream.
+pub(crate) fn reference_records(stream: &Stream) -> impl Iterator<Item = Record<'_>> {
+    let blocks = &stream.entries.blocks;
+    blocks
+        .summaries()
+        .map(|(key, summary)| Record::Section(*key, summary))
+        .chain(blocks.tail().map(Record::Tail))
 }
 
 /// The records before the entries.

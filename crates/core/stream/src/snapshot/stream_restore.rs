@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_commands::Fields;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
-use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
+use rivermark_types::{BlobId, EntryId, GroupName, StreamKey, UnixMillis};
 
 use super::error::RestoreError;
 use super::record::{
@@ -23,6 +23,8 @@ use crate::stream::group::{Group, Holder};
 use crate::stream::jobs::Job;
 use crate::stream::policy::PolicyHead;
 use crate::stream::progress::Progress;
+use crate::stream::row::Row;
+use crate::stream::section::Summary;
 
 /// No group ever has this many consumers. The limit keeps numbers from running out.
 const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;
@@ -94,6 +96,24 @@ impl StreamRestore {
             }
             tag => Err(DecodeError::UnknownTag { kind: "Record", tag }.into()),
         }
+    }
+
+    /// Takes a section or a tail, whose id must not be above `last_blob`.
+    pub fn take_reference(
+        &mut self,
+        kind: u8,
+        reader: &mut Reader<'_>,
+        last_blob: BlobId,
+    ) -> Result<(), RestoreError> {
+        let blocks = &mut self.stream()?.entries.blocks;
+        let is_valid = if kind == tag::SECTION {
+            let (key, summary) = (EntryId::decode(reader)?, Summary::decode(reader)?);
+            summary.section.id() <= last_blob && blocks.restore_section(key, summary)
+        } else {
+            let tail = Row::decode(reader)?;
+            tail.block.id() <= last_blob && blocks.restore_tail(tail)
+        };
+        is_valid.then_some(()).ok_or(RestoreError::Contradiction("a blob out of place"))
     }
 
     pub fn stream(&mut self) -> Result<&mut Stream, RestoreError> {

@@ -15,12 +15,34 @@ pub(crate) struct BlobContext<'a> {
     pub blobs: &'a dyn Blobs,
     pub last_id: Cell<BlobId>,
     pub section_blocks_max: usize,
+    /// Whether the values of deleted entries are overwritten. It depends on the version, because it changes fingerprints.
+    pub zeroes_deleted: Cell<bool>,
+    /// Filled in as a [`MissingBlob`] is passed up.
+    pub failed_at: Cell<Position>,
+}
+
+/// The numbers of a command in its batch, and of a step in its transaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Position {
+    pub command: Option<usize>,
+    pub step: Option<usize>,
 }
 
 impl BlobContext<'_> {
     /// For a stream that is built outside a machine, or before its blobs are numbered.
     pub fn detached() -> Self {
-        Self { blobs: &NoBlobs, last_id: Cell::default(), section_blocks_max: SECTION_BLOCKS_MAX }
+        let (last_id, zeroes_deleted, failed_at) = Default::default();
+        Self { blobs: &NoBlobs, last_id, section_blocks_max: SECTION_BLOCKS_MAX, zeroes_deleted, failed_at }
+    }
+
+    #[cold]
+    pub fn note_failed_step(&self, step: Option<usize>) {
+        self.failed_at.set(Position { command: None, step });
+    }
+
+    #[cold]
+    pub fn note_failed_command(&self, command: usize) {
+        self.failed_at.set(Position { command: Some(command), ..self.failed_at.get() });
     }
 
     fn next_id(&self) -> BlobId {

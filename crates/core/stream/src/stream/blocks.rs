@@ -142,6 +142,32 @@ impl Blocks {
         })
     }
 
+    /// Removes the sections and blocks whose live entries all lie from `first` to `last`, without reading them. Returns how many
+    /// entries they had.
+    pub fn remove_between(
+        &mut self,
+        first: EntryId,
+        last: EntryId,
+        context: &BlobContext<'_>,
+    ) -> BlobResult<u64> {
+        let (before, is_within) = (self.totals().live, |from, to| first <= from && to <= last);
+        let within = self.summaries().filter(|(_, summary)| is_within(summary.first_live, summary.last_live));
+        // The sections go first, so that a tail is replaced from one that can be read.
+        within.map(|(key, _)| *key).collect::<Vec<_>>().into_iter().for_each(|key| self.remove_section(key));
+        let rows =
+            self.rows(first, last, Direction::Forward, context.blobs).collect::<BlobResult<Vec<_>>>()?;
+        for row in rows.iter().filter(|row| is_within(row.first_live, row.last_live)) {
+            self.remove_block(row.first, context)?;
+        }
+        Ok(before - self.totals().live)
+    }
+
+    /// No blob has a higher one.
+    pub fn highest_id(&self) -> BlobId {
+        let sections = self.summaries().map(|(_, summary)| summary.section.id());
+        sections.chain(self.tail().map(|tail| tail.block.id())).max().unwrap_or_default()
+    }
+
     /// Removes the first section without reading it.
     pub fn remove_first_section(&mut self) {
         if let Some(&(key, _)) = self.sections.as_ref().and_then(|sections| sections.summaries.first()) {
@@ -179,7 +205,7 @@ impl Blocks {
         };
         let Sections { summaries, totals } = Arc::make_mut(sections);
         let is_fresh = |summary: &Summary| summary.section.fresh().is_some();
-        summaries.change_where(None, usize::MAX, is_fresh, |summary| {
+        summaries.change_where(is_fresh, |summary| {
             *totals -= summary.totals();
             summary.release(upto);
             *totals += summary.totals();

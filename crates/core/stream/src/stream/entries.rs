@@ -118,7 +118,7 @@ impl EntryLog {
             self.blocks.edit_row(first, context, |row| {
                 row.live -= count;
                 if let Some(first_live) = deletion.first_kept {
-                    row.block.edit(context)?.delete(&deletion);
+                    row.block.edit(context)?.delete(&deletion, context.zeroes_deleted.get());
                     (row.first_live, row.last_live) =
                         (first_live, deletion.last_kept.unwrap_or(row.last_live));
                 }
@@ -153,11 +153,23 @@ impl EntryLog {
     }
 
     /// Adds a block from a snapshot, a dump or a backup; false if it does not follow the last one.
-    pub fn restore_block(&mut self, block: Block, context: &BlobContext<'_>) -> BlobResult<bool> {
+    pub fn restore_block(&mut self, mut block: Block, context: &BlobContext<'_>) -> BlobResult<bool> {
         if self.blocks.tail().is_some_and(|tail| tail.last >= block.first()) {
             return Ok(false);
         }
+        if context.zeroes_deleted.get() {
+            block.zero_deleted();
+        }
         self.blocks.push(Row::new(Arc::new(block), context), context).map(|()| true)
+    }
+
+    /// Overwrites the values of the deleted entries in the block that may have this live one.
+    pub fn zero_deleted(&mut self, id: EntryId, context: &BlobContext<'_>) -> BlobResult<()> {
+        let Some(row) = self.blocks.cursor(context.blobs).find(id)? else { return Ok(()) };
+        if !row.block.get(context.blobs)?.has_deleted_values() {
+            return Ok(());
+        }
+        self.blocks.edit_row(row.first, context, |row| row.block.edit(context).map(Block::zero_deleted))
     }
 
     /// Gives all blobs new ids, and cuts the sections again. All must be fresh.

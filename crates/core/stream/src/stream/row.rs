@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rivermark_commands::BlobResult;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
-use rivermark_types::{BlobId, BlobRef, EntryId};
+use rivermark_types::{BlobRef, EntryId};
 
 use crate::stream::blob::{Blob, BlobContext};
 use crate::stream::block::Block;
@@ -75,26 +75,18 @@ impl WireValue for Row {
             id.encode(out);
         }
         (self.live, self.bytes).encode(out);
-        encode_reference(self.block.reference(), out);
+        self.block.reference().encode(out);
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let ((first, last), (first_live, last_live)) = WireValue::decode(reader)?;
         let (live, bytes) = WireValue::decode(reader)?;
-        let block = Blob::cold(decode_reference(reader)?);
+        let block = Blob::cold(BlobRef::decode(reader)?);
         let is_valid = [first, first_live, last_live, last].is_sorted() && live > 0;
         is_valid
             .then_some(Self { first, last, first_live, last_live, live, bytes, block })
             .ok_or(DecodeError::Invalid("row"))
     }
-}
-
-pub(super) fn encode_reference(blob: BlobRef, out: &mut Vec<u8>) {
-    (blob.id.get(), blob.fingerprint).encode(out);
-}
-
-pub(super) fn decode_reference(reader: &mut Reader<'_>) -> Result<BlobRef, DecodeError> {
-    WireValue::decode(reader).map(|(id, fingerprint)| BlobRef { id: BlobId::new(id), fingerprint })
 }
 
 impl AddAssign for Totals {

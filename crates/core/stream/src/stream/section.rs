@@ -14,7 +14,7 @@ use rivermark_types::{BlobId, BlobRef, EntryId, SectionRef};
 
 use crate::digest::Digest;
 use crate::stream::blob::{Blob, BlobContext, Content};
-use crate::stream::row::{Row, Totals, decode_reference, encode_reference};
+use crate::stream::row::{Row, Totals};
 
 /// A row in a section's blob is this many little-endian words. A fixed width is quick to decode, and compresses well.
 const ROW_WORDS: usize = 11;
@@ -140,14 +140,14 @@ impl WireValue for Summary {
         {
             count.encode(out);
         }
-        encode_reference(self.section.reference(), out);
+        self.section.reference().encode(out);
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let ((first_live, last_live), last) = WireValue::decode(reader)?;
         let ((live, count), bytes): ((u64, u64), u64) = WireValue::decode(reader)?;
         let (lowest, highest) = (BlobId::new(u64::decode(reader)?), BlobId::new(u64::decode(reader)?));
-        let section = Blob::cold(decode_reference(reader)?);
+        let section = Blob::cold(BlobRef::decode(reader)?);
         let is_valid = [first_live, last_live, last].is_sorted()
             && (1..=SECTION_BLOCKS_MAX as u64).contains(&count)
             && (count..=count * BLOCK_SIZE_MAX).contains(&live)

@@ -7,6 +7,7 @@ mod damage;
 mod estimates;
 mod naive;
 mod newer;
+mod preflight;
 mod reading;
 mod scores;
 mod workload;

@@ -134,9 +134,10 @@ impl Translation<'_> {
             // Clients cannot send these.
             Command::Load(_) | Command::Configure(_) | Command::Bound(_) | Command::Version(_) => {}
             Command::Refused(..) | Command::Slice(_) | Command::Transaction(_) | Command::Outbox(_) => {}
-            Command::ClusterInfo(_) | Command::Migration(_) => {}
+            Command::ClusterInfo(_) | Command::Migration(_) | Command::Amend(_) | Command::Erase(_) => {}
             Command::XSetId(_)
             | Command::XIdmpRecord(_)
+            | Command::XDelDamaged(_)
             | Command::Rename(_)
             | Command::Copy(_)
             | Command::Restore(_) => {

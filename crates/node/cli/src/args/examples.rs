@@ -45,6 +45,13 @@ Examples:
 Exits with 1 if it finds a problem. The replicas of a shard are compared at the same log index while the \
 cluster keeps serving. To do so, each replica reads all of its data in memory.";
 
+pub const ERASE_DELETED_EXAMPLES: &str = "\
+Examples:
+  redis-cli XDEL people 1700000000000-0
+  rivermark erase-deleted    # exits with 0 once no node's files have that entry's values
+
+All nodes must be up. It reads all entries once, while the cluster serves. Earlier backups are not changed.";
+
 pub const LOST_WRITES_EXAMPLES: &str = "\
 Examples:
   rivermark lost-writes dropped/shard-1-term-4-index-90-97.lost > lost.txt

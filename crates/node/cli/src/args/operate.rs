@@ -1,6 +1,7 @@
 //! The command lines of the subcommands that change a cluster.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use rivermark_input::{ConnectionArguments, duration};
@@ -16,6 +17,13 @@ pub struct OperateTarget {
     pub wait_seconds: u64,
     #[command(flatten)]
     pub connection: ConnectionArguments,
+}
+
+impl OperateTarget {
+    /// More than a century would overflow a deadline.
+    pub fn wait_max(&self) -> Duration {
+        Duration::from_secs(self.wait_seconds.min(u32::MAX.into()))
+    }
 }
 
 /// Options shared by the subcommands that set a goal.

@@ -4,6 +4,8 @@
 //! Receivers apply each message once, so it is harmless if the router or a former leader delivers the same one
 //! concurrently.
 
+mod streams;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +13,16 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rivermark_commands::command::{
-    DeliveryPath, IfExists, InboxMessage, MemoryCheck, MessageId, MoveTarget, OutboxCommand, Reservation,
+    DeliveryPath, InboxMessage, MemoryCheck, MessageId, MoveTarget, OutboxCommand, Reservation,
 };
-use rivermark_commands::{Outcome, Query, Rejection, StateMachine};
-use rivermark_raft::{PinnedBlobs, ReadColdError, Replica};
+use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_shards::{Unavailable, pause_after};
-use rivermark_stream::{LeavingStream, Machine, OutboxMessage, StreamPieces};
-use rivermark_types::BlobRef;
+use rivermark_stream::{Machine, OutboxMessage};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+pub use self::streams::DiskRoom;
+use self::streams::{Transfer, sender};
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
 
@@ -34,7 +36,12 @@ const RECHECKED_BYTES_MIN: u64 = 64 * 1024;
 const MESSAGES_IN_FLIGHT_MAX: usize = 4096;
 
 /// Runs until the node stops.
-pub async fn run(cluster: Arc<ClusterHandle>, shards: Arc<Shards>, stopping: CancellationToken) {
+pub async fn run(
+    cluster: Arc<ClusterHandle>,
+    shards: Arc<Shards>,
+    disk_room: DiskRoom,
+    stopping: CancellationToken,
+) {
     let mut rounds = cluster.raft.ticks(ROUND_INTERVAL);
     let (mut schedule, mut deliveries) = (Schedule::default(), FuturesUnordered::new());
     loop {
@@ -52,7 +59,9 @@ pub async fn run(cluster: Arc<ClusterHandle>, shards: Arc<Shards>, stopping: Can
             }
             () = stopping.cancelled() => return,
         };
-        deliveries.extend(due.into_iter().map(|(id, message)| try_deliver(&shards, id, message)));
+        let transfer =
+            |message_id| Transfer { cluster: &cluster, shards: &shards, disk_room: &disk_room, message_id };
+        deliveries.extend(due.into_iter().map(|(id, message)| try_deliver(transfer(id), message)));
     }
 }
 
@@ -90,20 +99,16 @@ impl Schedule {
 }
 
 /// Also returns whether a letter was delivered.
-async fn try_deliver(shards: &Shards, id: MessageId, message: OutboxMessage) -> (MessageId, bool) {
-    let is_letter = message.letter().is_some();
-    let result = deliver(shards, id, message).await.inspect_err(|error| {
+async fn try_deliver(transfer: Transfer<'_>, message: OutboxMessage) -> (MessageId, bool) {
+    let (id, is_letter) = (transfer.message_id, message.letter().is_some());
+    let result = deliver(transfer, message).await.inspect_err(|error| {
         tracing::debug!(message_id = ?id, %error, "could not deliver outbox message; retrying in the next round");
     });
     (id, is_letter && result.is_ok())
 }
 
-async fn deliver(
-    shards: &Shards,
-    message_id: MessageId,
-    mut contents: OutboxMessage,
-) -> Result<(), Unavailable> {
-    let began = Instant::now();
+async fn deliver(transfer: Transfer<'_>, mut contents: OutboxMessage) -> Result<(), Unavailable> {
+    let (Transfer { shards, message_id, .. }, began) = (transfer, Instant::now());
     let rejection = loop {
         match contents {
             OutboxMessage::Part(part) => {
@@ -126,9 +131,9 @@ async fn deliver(
                 let (message, blobs) =
                     replica.with_pinned(|machine: &Machine| machine.outbox_message(message_id));
                 let Some(OutboxMessage::Stream(stream)) = message else { return Ok(()) };
-                break deliver_stream(shards, message_id, stream, &blobs).await?;
+                break Box::pin(transfer.deliver(stream, &blobs)).await?;
             }
-            OutboxMessage::Move(pending) => match reserve(shards, message_id, &pending.reservation).await? {
+            OutboxMessage::Move(pending) => match reserve(transfer, &pending.reservation).await? {
                 Some(target) => drop(shards.transfer(OutboxCommand::Decide { message_id, target }).await?),
                 None => {
                     if began.elapsed() >= OVERDUE_AFTER {
@@ -149,17 +154,9 @@ async fn deliver(
     shards.transfer(OutboxCommand::Acknowledge { message_id, rejection }).await.map(drop)
 }
 
-/// `None` unless this node leads the shard that sends the message.
-fn sender(shards: &Shards, message_id: MessageId) -> Option<Arc<Replica>> {
-    shards.host.led_replicas().into_iter().find(|replica| replica.shard() == message_id.shard_pair.from)
-}
-
 /// `None` while the reservation is queued.
-async fn reserve(
-    shards: &Shards,
-    message_id: MessageId,
-    wanted: &Reservation,
-) -> Result<Option<MoveTarget>, Unavailable> {
+async fn reserve(transfer: Transfer<'_>, wanted: &Reservation) -> Result<Option<MoveTarget>, Unavailable> {
+    let Transfer { shards, message_id, .. } = transfer;
     let (shard, memory) = (message_id.shard_pair.to, wanted.memory);
     // A stream that stays on the same nodes is already counted in the outbox. Counting it twice would make other keys
     // fail with OOM.
@@ -174,71 +171,15 @@ async fn reserve(
         Outcome::Rejected(rejection) => return Ok(Some(MoveTarget::Refused(rejection))),
         _ => return Ok(None),
     };
+    if let Some(rejection) = transfer.lack_of_space(wanted.bytes).await {
+        return Ok(Some(MoveTarget::Refused(rejection)));
+    }
     // Other shards on the receiver's node may have reserved the same free memory. The last one to check sees all
     // reservations.
     let admission = Query::Admission { shard, keys: Vec::new(), memory };
     let fits = bytes < RECHECKED_BYTES_MIN
         || shards.query_shard(&shards.topology(), shard, admission).await? == Outcome::Done;
     Ok(Some(if fits { target } else { MoveTarget::Refused(Rejection::MoveContended) }))
-}
-
-async fn deliver_stream(
-    shards: &Shards,
-    message_id: MessageId,
-    stream: Arc<LeavingStream>,
-    blobs: &PinnedBlobs,
-) -> Result<Option<Rejection>, Unavailable> {
-    let (mut arrived, if_exists, mut pieces) = (0, stream.if_exists(), StreamPieces::new(stream));
-    for index in 0.. {
-        let piece;
-        (pieces, piece) = match blobs.read(pieces, |pieces, blobs| pieces.next(blobs)).await {
-            Ok((pieces, Some(piece))) => (pieces, piece),
-            Err(ReadColdError::Lost(_, blob)) => {
-                return abort_move(shards, message_id, if_exists, blob).await;
-            }
-            Ok((_, None)) | Err(ReadColdError::Unavailable) => break,
-        };
-        if index < arrived {
-            tokio::task::yield_now().await;
-            continue;
-        }
-        match shards.transfer(OutboxCommand::ReceivePiece { message_id, index, piece, if_exists }).await? {
-            Outcome::Integer(pieces) => arrived = pieces.unsigned_abs(),
-            Outcome::Done => return Ok(None),
-            Outcome::Rejected(rejection) => return Ok(Some(rejection)),
-            _ => break,
-        }
-    }
-    Err(Unavailable::OutcomeUnknown)
-}
-
-/// Gives up a stream that has a damaged blob on every replica. An empty piece makes the receiver drop what it has, unless a former
-/// leader has delivered all of it.
-async fn abort_move(
-    shards: &Shards,
-    message_id: MessageId,
-    if_exists: IfExists,
-    lost: BlobRef,
-) -> Result<Option<Rejection>, Unavailable> {
-    let (copy, blobs) =
-        sender(shards, message_id).ok_or(Unavailable::OutcomeUnknown)?.with_pinned(Machine::clone);
-    let found = blobs.read(copy, move |copy, blobs| Ok(copy.locate(lost, blobs))).await;
-    let damaged =
-        found.ok().and_then(|(_, found)| found).map(|at| Rejection::EntriesDamaged(at.first, at.last));
-    let abort = OutboxCommand::ReceivePiece { message_id, index: 0, piece: bytes::Bytes::new(), if_exists };
-    match shards.transfer(abort).await? {
-        Outcome::Done => Ok(None),
-        Outcome::Rejected(rejection) => {
-            // Its client may have given up waiting.
-            tracing::error!(
-                shard = %message_id.shard_pair.from,
-                ?damaged,
-                "a RENAME or COPY to another shard is undone, because entries are damaged on every replica"
-            );
-            Ok(Some(damaged.unwrap_or(rejection)))
-        }
-        _ => Err(Unavailable::OutcomeUnknown),
-    }
 }
 
 #[cfg(test)]

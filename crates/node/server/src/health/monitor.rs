@@ -241,24 +241,33 @@ impl HealthMonitor {
     }
 
     async fn poll(&self, wants_workloads: bool) -> BTreeMap<NodeId, Option<StatusResponse>> {
-        let (router, topology, peers) =
-            (self.as_router(), self.cluster.topology(), self.cluster.raft.peers());
-        let workload = router.is_some().then(|| self.workload());
-        let requests = topology.nodes().keys().map(|id| {
-            let channel = peers.control(*id).filter(|_| !self.cluster.raft.is_foreign(*id));
-            let request =
-                StatusRequest { router: router.clone(), workload: workload.clone(), wants_workloads };
-            async move {
-                if *id == self.cluster.id() {
-                    return (*id, Some(self.local(wants_workloads)));
-                }
-                let answer = async { PeerClient::new(channel?).status(request).await.ok() };
-                let answer = tokio::time::timeout(STATUS_TIMEOUT, answer).await.ok().flatten();
-                // The address may belong to another node by now.
-                (*id, answer.map(tonic::Response::into_inner).filter(|answer| answer.node == id.get()))
-            }
-        });
-        join_all(requests).await.into_iter().collect()
+        let (router, topology) = (self.as_router(), self.cluster.topology());
+        let request =
+            StatusRequest { workload: router.is_some().then(|| self.workload()), router, wants_workloads };
+        let ask = async |id: &NodeId| (*id, self.ask(*id, request.clone(), STATUS_TIMEOUT).await);
+        join_all(topology.nodes().keys().map(ask)).await.into_iter().collect()
+    }
+
+    /// `None` if the node does not respond in time.
+    pub async fn storage_of(&self, node: NodeId, timeout: Duration) -> Option<StorageStatus> {
+        Some(
+            self.ask(node, StatusRequest::default(), timeout)
+                .await?
+                .storage
+                .map(Into::into)
+                .unwrap_or_default(),
+        )
+    }
+
+    async fn ask(&self, id: NodeId, request: StatusRequest, timeout: Duration) -> Option<StatusResponse> {
+        if id == self.cluster.id() {
+            return Some(self.local(request.wants_workloads));
+        }
+        let channel = self.cluster.raft.peers().control(id).filter(|_| !self.cluster.raft.is_foreign(id))?;
+        let answer =
+            tokio::time::timeout(timeout, PeerClient::new(channel).status(request)).await.ok()?.ok()?;
+        // The address may belong to another node by now.
+        Some(answer.into_inner()).filter(|answer| answer.node == id.get())
     }
 
     /// Routers of the first release do not describe themselves, so only their ids are known, and the status omits them.

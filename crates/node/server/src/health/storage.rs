@@ -50,6 +50,14 @@ macro_rules! convert_storage {
 convert_storage!(wire::Storage => StorageStatus, StorageStatus => wire::Storage);
 
 impl StorageStatus {
+    /// How much more the node may write before it reaches its reserve; `None` without a limit.
+    pub fn disk_room(&self) -> Option<u64> {
+        Some(
+            self.disk_limit_bytes?
+                .saturating_sub(self.disk_used_bytes.saturating_add(self.disk_reserve_bytes)),
+        )
+    }
+
     /// For people: the memory for entries, the cache's hit ratio, the disk, and when it is full.
     pub fn describe(&self) -> [String; 4] {
         let share = |used, limit: Option<u64>| match limit {

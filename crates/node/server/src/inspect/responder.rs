@@ -313,7 +313,7 @@ impl ReplicaReader<'_> {
                 let range =
                     found.ok().and_then(|(_, found)| found).map(|at| format!(" {} to {}", at.first, at.last));
                 format!(
-                    "entries{} of `{stream}` are damaged on every replica: restore or trim them",
+                    "entries{} of `{stream}` are damaged on every replica: restore or trim them, or delete them with XDELDAMAGED",
                     range.unwrap_or_default()
                 )
             }

@@ -2,8 +2,12 @@
 //!
 //! A node keeps a reserve for its log and for collecting garbage. While less than that is left, it puts a hold on every shard
 //! that it has a replica of, and rejects writes from its own clients, as it does for [memory](super::memory_limit).
+//!
+//! A file system that is mostly filled by others has a smaller reserve. The node then stops writes only if a shard would otherwise
+//! lose its quorum, as it does when its nodes share the file system. One stray file must not stop shards that have a majority
+//! elsewhere.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,21 +16,26 @@ use futures_util::future::join_all;
 use rivermark_commands::Command;
 use rivermark_commands::command::Bound;
 use rivermark_config::Config;
-use rivermark_raft::DiskUsage;
+use rivermark_raft::{DiskPressure, DiskUsage};
 use rivermark_stream::Machine;
-use rivermark_types::versions;
+use rivermark_types::{NodeId, versions};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::handle::ClusterHandle;
+use crate::cluster::outbox::DiskRoom;
 use crate::cluster::shards::Shards;
 use crate::health::monitor::HealthMonitor;
 use crate::health::status::StorageStatus;
 
 const GIB: u64 = 1 << 30;
+/// Enough for three nodes to open their next log segments, and to write their snapshots.
+const SHARED_RESERVE: u64 = GIB / 2;
 const ENFORCE_INTERVAL: Duration = Duration::from_millis(200);
 const HOLD_TIMEOUT: Duration = Duration::from_millis(300);
+const ROOM_TIMEOUT: Duration = Duration::from_secs(1);
+const PEER_TIMEOUT: Duration = Duration::from_millis(200);
 /// Longer than a round can take, so that holds follow each other without a gap.
 const HOLD_MS: u64 = 1000;
 const GROWTH_SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -67,12 +76,13 @@ impl DiskLimit {
     pub async fn enforce(&self, cluster: &ClusterHandle, shards: &Shards, health_monitor: &HealthMonitor) {
         let mut growth = self.growth.lock().await;
         let (raft, maxdisk) = (&cluster.raft, self.config.maxdisk.get());
-        let (usage, history, mut replicas) = (raft.disk_usage(), raft.history_stats(), raft.replicas());
+        let (usage, history, mut replicas) = (raft.disk_usage().await, raft.history_stats(), raft.replicas());
         let space = Space::of(&usage, history.fresh_bytes, maxdisk, self.is_short());
         // Writes take no space on a node without stream shards.
-        let is_short = space.is_short && !replicas.is_empty();
+        let is_low = space.is_short && !replicas.is_empty();
+        raft.set_disk_pressure(if is_low { space.pressure() } else { DiskPressure::None });
+        let is_short = is_low && (!space.is_shared || endangers_quorum(cluster, health_monitor).await);
         if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {
-            raft.set_disk_short(is_short);
             let what = if is_short { "is nearly full: rejecting writes" } else { "has enough space again" };
             tracing::warn!(space.used, space.limit, space.reserve, maxdisk, "the disk {what}");
         }
@@ -103,6 +113,33 @@ impl DiskLimit {
     }
 }
 
+pub fn disk_room(health_monitor: &Arc<HealthMonitor>) -> DiskRoom {
+    let health_monitor = Arc::clone(health_monitor);
+    Box::new(move |node| {
+        let health_monitor = Arc::clone(&health_monitor);
+        Box::pin(async move { health_monitor.storage_of(node, ROOM_TIMEOUT).await?.disk_room() })
+    })
+}
+
+/// Whether a shard of this node has no majority of replicas on nodes that answer and have space.
+async fn endangers_quorum(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -> bool {
+    let (topology, own) = (cluster.topology(), cluster.id());
+    let shards = || topology.shards().values().filter(|shard| shard.replicas.contains(&own));
+    let peers: BTreeSet<NodeId> =
+        shards().flat_map(|shard| &shard.replicas).copied().filter(|node| *node != own).collect();
+    let if_sound = async |node: NodeId| {
+        health_monitor
+            .storage_of(node, PEER_TIMEOUT)
+            .await
+            .filter(|storage| storage.disk_room() != Some(0))
+            .map(|_| node)
+    };
+    let sound: Vec<NodeId> = join_all(peers.into_iter().map(if_sound)).await.into_iter().flatten().collect();
+    shards().any(|shard| {
+        shard.replicas.iter().filter(|node| sound.contains(node)).count() * 2 <= shard.replicas.len()
+    })
+}
+
 /// The bytes of a data directory, measured against the limit that leaves it the least room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Space {
@@ -111,6 +148,8 @@ struct Space {
     limit: Option<u64>,
     reserve: u64,
     is_short: bool,
+    /// Whether the limit is that of a file system which others have mostly filled.
+    is_shared: bool,
 }
 
 impl Space {
@@ -118,8 +157,12 @@ impl Space {
     fn of(usage: &DiskUsage, fresh: u64, maxdisk: u64, was_short: bool) -> Self {
         let own = usage.log_bytes + usage.snapshot_bytes + usage.history_bytes;
         let used = own + fresh;
-        let within = |limit: u64, size: u64| {
-            let reserve = (size / 20).clamp(GIB, 16 * GIB).min(size / 3);
+        let within = |limit: u64, size: u64, is_shared: bool| {
+            let reserve = if is_shared {
+                SHARED_RESERVE.min(size / 4)
+            } else {
+                (size / 20).clamp(GIB, 16 * GIB).min(size / 3)
+            };
             // Otherwise each small file that is collected would start and stop the producers.
             let margin = if was_short { reserve / 16 } else { 0 };
             Self {
@@ -127,18 +170,24 @@ impl Space {
                 limit: Some(limit),
                 reserve,
                 is_short: limit.saturating_sub(used) < reserve + margin || limit < used,
+                is_shared,
             }
         };
         let of_file_system =
             (usage.total_bytes != u64::MAX && usage.available_bytes != u64::MAX).then(|| {
-                let space = within(own.saturating_add(usage.available_bytes), usage.total_bytes);
-                // One stray file must not stop shards that have a majority elsewhere, and trimming would not help.
-                let is_mostly_own = used >= usage.total_bytes.saturating_sub(usage.available_bytes) / 2;
-                if is_mostly_own { space } else { Self { reserve: 0, is_short: false, ..space } }
+                let is_shared = used < usage.total_bytes.saturating_sub(usage.available_bytes) / 2;
+                within(own.saturating_add(usage.available_bytes), usage.total_bytes, is_shared)
             });
-        let limits = of_file_system.into_iter().chain((maxdisk > 0).then(|| within(maxdisk, maxdisk)));
-        let tightest = limits.min_by_key(|space| (!space.is_short, space.room()));
-        tightest.unwrap_or(Self { used, limit: None, reserve: 0, is_short: false })
+        let limits = of_file_system.into_iter().chain((maxdisk > 0).then(|| within(maxdisk, maxdisk, false)));
+        let tightest =
+            limits.min_by_key(|space| (!space.is_short, space.is_short && space.is_shared, space.room()));
+        tightest.unwrap_or(Self { used, limit: None, reserve: 0, is_short: false, is_shared: false })
+    }
+
+    /// For a disk that is short.
+    fn pressure(&self) -> DiskPressure {
+        let left = self.limit.map_or(u64::MAX, |limit| limit.saturating_sub(self.used));
+        if left < self.reserve / 2 { DiskPressure::Critical } else { DiskPressure::Short }
     }
 
     /// How much more may be written.
@@ -207,6 +256,8 @@ mod tests {
             ("enough came back", 37_800, 0, 0, 0, true, (40_000, false)),
             ("half is its own", 19_500, 19_500, 0, 0, false, (20_500, true)),
             ("less than half", 19_499, 19_501, 0, 0, false, (20_499, false)),
+            ("at the reserve of a shared one", 1000, 38_488, 0, 0, false, (1512, false)),
+            ("below that", 1000, 38_489, 0, 0, false, (1511, true)),
             ("within maxdisk", 1000, 0, 0, 1500, false, (1500, false)),
             ("near maxdisk", 1000, 0, 1, 1500, false, (1500, true)),
             ("maxdisk holds whatever others use", 1001, 38_999, 0, 1500, false, (1500, true)),

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use rivermark_config::Config;
-use rivermark_types::limits::HTTP_CONNECTIONS_MAX;
+use rivermark_types::limits::{HISTORY_FILES_OPEN_MAX, HTTP_CONNECTIONS_MAX};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// For the log, snapshots, other nodes and HTTP. Under a low limit, half of the files are reserved.
@@ -10,6 +10,7 @@ const RESERVED_FILES: u64 = 256;
 /// An idle node has 22 files open, and snapshots of its shards open more at once.
 const RESERVED_FILES_MIN: u64 = 40;
 const OPEN_FILES_MIN: u64 = 64;
+const HISTORY_FILES_OPEN_MIN: usize = 4;
 
 /// Raises the limit as far as the system allows, and lowers `maxclients` if that is not enough, as Redis does.
 ///
@@ -55,6 +56,17 @@ fn http_connections_within(limit: u64, clients: u64) -> usize {
     (reserve(limit) / 4 + spare).clamp(1, HTTP_CONNECTIONS_MAX as u64) as usize
 }
 
+/// How many history files may stay open.
+pub fn history_files() -> usize {
+    history_files_within(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
+}
+
+/// They get what HTTP and the node's other files leave of the reserve.
+fn history_files_within(limit: u64) -> usize {
+    let left = (reserve(limit) - reserve(limit) / 4).saturating_sub(RESERVED_FILES_MIN);
+    (left as usize).clamp(HISTORY_FILES_OPEN_MIN, HISTORY_FILES_OPEN_MAX)
+}
+
 fn reserve(limit: u64) -> u64 {
     (limit / 2).clamp(RESERVED_FILES_MIN, RESERVED_FILES).min(limit)
 }
@@ -84,6 +96,11 @@ mod tests {
         {
             assert_eq!(clients_within(limit, 10_000).ok(), clients, "{limit}");
         }
+    }
+
+    #[test]
+    fn history_files_stay_within_the_reserve() {
+        assert_eq!([64, 256, 1024, u64::MAX].map(history_files_within), [4, 56, 128, 128]);
     }
 
     #[test]

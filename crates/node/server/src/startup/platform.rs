@@ -13,6 +13,7 @@ use rivermark_store::Cache;
 use rivermark_types::Clock;
 
 use crate::process::clock::SystemClock;
+use crate::process::open_files;
 use crate::process::reexec::ReexecOnPanic;
 use crate::process::socket::{AnyListener, listen};
 use crate::process::usage;
@@ -106,7 +107,11 @@ impl Platform {
 fn history_options() -> HistoryOptions {
     let options = HistoryOptions::default();
     let quarter = usage::real_memory().map(|real| (real.limit_bytes / 4).max(HISTORY_MEMORY_MIN));
-    HistoryOptions { memory_bytes: quarter.unwrap_or(options.memory_bytes), ..options }
+    HistoryOptions {
+        memory_bytes: quarter.unwrap_or(options.memory_bytes),
+        open_files: open_files::history_files(),
+        ..options
+    }
 }
 
 fn log_options(config: &Config) -> rivermark_raft_log::Options {

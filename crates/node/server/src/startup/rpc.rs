@@ -9,6 +9,7 @@ use rivermark_mux::{self as mux, Connection, Silence};
 use rivermark_shards::PeerService;
 use rivermark_shards::link::peer::PeerOptions;
 use rivermark_wire::peer::StatusResponse;
+use rivermark_wire::peer::history_server::HistoryServer;
 use rivermark_wire::peer::survey_server::SurveyServer;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -20,6 +21,7 @@ use crate::cluster::shards::Shards;
 use crate::health::monitor::HealthMonitor;
 use crate::inspect::Responder;
 use crate::node::backup::NodeAccess;
+use crate::node::history_service::HistoryService;
 use crate::process::socket::AnyListener;
 use crate::security::secret::ClusterSecret;
 use crate::security::tls::{Certificates, Handshakes, perform};
@@ -114,6 +116,10 @@ fn router(port: &PeerPort, peer: &Arc<PeerService>) -> Router {
         .add_routes(port.cluster.raft.grpc_routes())
         .add_service(peer.grpc())
         .add_service(rivermark_backup::service(Arc::clone(&port.cluster.raft), Arc::new(access)))
+        .add_service(HistoryServer::new(HistoryService {
+            health_monitor: Arc::clone(&port.health_monitor),
+            shards: Arc::clone(&port.shards),
+        }))
         .add_service(SurveyServer::from_arc(Arc::clone(&port.responder)))
 }
 

@@ -22,7 +22,7 @@ use crate::health::serving;
 use crate::http::{self, console};
 use crate::inspect::Archive;
 use crate::node::memory_limit::history_memory;
-use crate::node::{Node, coordinator, upgrade};
+use crate::node::{Node, coordinator, disk_limit, upgrade};
 use crate::process::clock::unix_ms;
 use crate::process::data_lock::DataLock;
 use crate::process::socket::listen;
@@ -163,7 +163,12 @@ fn spawn_loops(node: &Arc<Node>, services: &TaskTracker) {
         Arc::clone(clients),
         stopping.clone(),
     ));
-    services.spawn(outbox::run(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
+    services.spawn(outbox::run(
+        Arc::clone(cluster),
+        Arc::clone(shards),
+        disk_limit::disk_room(health_monitor),
+        stopping.clone(),
+    ));
     let sampler = Sampler { cluster: Arc::clone(cluster), telemetry: Arc::clone(telemetry) };
     services.spawn(Arc::clone(memory).run(
         Arc::clone(cluster),

@@ -29,7 +29,7 @@ use crate::node::rpc::replica_lookup::ReplicaLookup;
 use crate::node::rpc::service::Service;
 use crate::node::session_seed::session_seed;
 use crate::replica::Replica;
-use crate::replica::history::budget::HistoryStats;
+use crate::replica::history::budget::{DiskPressure, HistoryStats};
 use crate::replica::status::ReplicaStatus;
 use crate::transport::Peers;
 
@@ -77,9 +77,8 @@ impl RaftNode {
         self.directory.history.set_memory_max(bytes);
     }
 
-    /// While the disk is short, snapshots are taken and garbage is collected sooner, and the log keeps no spare segments.
-    pub fn set_disk_short(&self, is_short: bool) {
-        self.directory.history.set_disk_short(is_short);
+    pub fn set_disk_pressure(&self, pressure: DiskPressure) {
+        self.directory.history.set_disk_pressure(pressure);
     }
 
     /// Limits how fast the replicas that move to this node are received, all together. Zero is no limit.
@@ -97,8 +96,14 @@ impl RaftNode {
         self.view.exchange.received_bytes.load(Ordering::Relaxed)
     }
 
-    pub fn disk_usage(&self) -> DiskUsage {
-        disk_space::usage(&self.directory)
+    /// If the file system does not answer at once, its part is that of an earlier call.
+    pub fn disk_usage(&self) -> BoxFuture<'_, DiskUsage> {
+        Box::pin(disk_space::usage(&self.directory))
+    }
+
+    /// The size of a full history file.
+    pub fn history_file_bytes(&self) -> u64 {
+        self.options.history.file_bytes
     }
 
     pub fn history_stats(&self) -> HistoryStats {

@@ -79,7 +79,7 @@ impl RaftNode {
     fn replica_context(&self, log: &RaftLog) -> ReplicaContext {
         let (options, snapshots) = (&self.options, &self.directory.snapshots);
         let (view, leaders) = (Arc::clone(&self.view), Arc::clone(&self.view.leaders));
-        let (placed, moving) = (Arc::clone(&view), Arc::clone(&view));
+        let [placed, moving, versioned] = [(); 3].map(|()| Arc::clone(&view));
         let on_fatal = failures::on_fatal(&self.hosted, &self.lifetime, log, snapshots);
         ReplicaContext {
             node: options.node_id,
@@ -94,6 +94,7 @@ impl RaftNode {
                 placement: Arc::new(move |shard| placed.placement(shard)),
                 is_moving_here: Arc::new(move |shard| moving.is_moving_here(shard)),
                 move_throttle: Arc::clone(&self.move_throttle),
+                version: Arc::new(move || versioned.topology().version()),
                 on_lost: failures::on_history_lost(&self.hosted),
                 on_fatal: Arc::clone(&on_fatal),
             },

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -33,10 +34,18 @@ use crate::replica::watermarks::AckWatermarks;
 
 pub(crate) const LOG_DIRECTORY: &str = "log";
 
+/// The available and the total bytes of a file system, as last measured. Only one thread at a time waits for one that hangs.
+#[derive(Default)]
+pub(crate) struct FileSystemSpace {
+    pub(crate) is_measuring: AtomicBool,
+    pub(crate) bytes: Mutex<Option<(u64, u64)>>,
+}
+
 pub(crate) struct DataDirectory {
     node: NodeId,
     pub(crate) fs: SharedFileSystem,
     pub(crate) disk: Arc<DiskMonitor>,
+    pub(crate) space: FileSystemSpace,
     path: PathBuf,
     /// Locked while the files of the identity and of the numbers are used.
     identity_files: Mutex<()>,
@@ -97,6 +106,7 @@ impl DataDirectory {
                     node,
                     fs,
                     disk,
+                    space: FileSystemSpace::default(),
                     path,
                     identity_files: Mutex::default(),
                     identity,

@@ -1,10 +1,11 @@
 //! What a node's data takes of its disk, and the space that no replica is responsible for.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rivermark_types::{BlobId, NodeId};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::cluster_view::ClusterView;
@@ -16,6 +17,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A log that has not grown by [`QUIET_BYTES_MAX`] for this long does not need spare segments.
 const QUIET_AFTER: Duration = Duration::from_secs(20);
 const QUIET_BYTES_MAX: u64 = 1 << 20;
+const MEASURE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Four segments of the log.
+const EXHAUSTED_BELOW_BYTES: u64 = 256 << 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
@@ -27,14 +31,27 @@ pub struct DiskUsage {
     pub total_bytes: u64,
 }
 
-pub(crate) fn usage(directory: &DataDirectory) -> DiskUsage {
+pub(crate) async fn usage(directory: &Arc<DataDirectory>) -> DiskUsage {
+    if !directory.space.is_measuring.swap(true, Ordering::AcqRel) {
+        let directory = Arc::clone(directory);
+        let measure = offload(move || {
+            let (fs, path) = (&directory.fs, directory.path());
+            let (available, total) =
+                (fs.available_bytes(path).unwrap_or(u64::MAX), fs.total_bytes(path).unwrap_or(u64::MAX));
+            directory.history.set_disk_exhausted(available < EXHAUSTED_BELOW_BYTES.min(total / 4));
+            *directory.space.bytes.lock() = Some((available, total));
+            directory.space.is_measuring.store(false, Ordering::Release);
+        });
+        let _ = timeout(MEASURE_TIMEOUT, measure).await;
+    }
+    let (available_bytes, total_bytes) = directory.space.bytes.lock().unwrap_or((u64::MAX, u64::MAX));
     let history = &directory.history;
     DiskUsage {
         log_bytes: directory.log.as_ref().map_or(0, |log| log.disk_bytes()),
         snapshot_bytes: history.running().iter().map(|replica| replica.snapshot().bytes).sum(),
         history_bytes: history.store.usage().1,
-        available_bytes: directory.fs.available_bytes(directory.path()).unwrap_or(u64::MAX),
-        total_bytes: directory.fs.total_bytes(directory.path()).unwrap_or(u64::MAX),
+        available_bytes,
+        total_bytes,
     }
 }
 

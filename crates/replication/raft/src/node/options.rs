@@ -88,11 +88,12 @@ impl NodeOptions {
 }
 
 pub(crate) fn history_files(options: HistoryOptions) -> rivermark_history::Options {
-    let HistoryOptions { file_bytes, frame_bytes, window_blobs, .. } = options;
+    let HistoryOptions { file_bytes, frame_bytes, window_blobs, open_files, .. } = options;
     rivermark_history::Options {
         file_bytes,
         frame_bytes,
         window_blobs,
+        open_files,
         skips_names: mutants::is_on(Mutant::SkipFingerprint),
     }
 }

@@ -37,6 +37,7 @@ use rivermark_types::{ReplicaId, ShardId, UnixMillis};
 use crate::mutants::{self, Mutant};
 use crate::offload::{drop_in_background, offload};
 use crate::replica::history::ReplicaHistory;
+use crate::replica::history::amendment::Amender;
 use crate::replica::history::attach::{InheritedDamage, LoggedAttach};
 use crate::replica::history::reading::EntryBlobs;
 use crate::replica::leadership::Leadership;
@@ -94,7 +95,8 @@ pub(crate) struct Applier {
     /// The machine's next deadline after the last payload.
     deadline: Option<UnixMillis>,
     /// Set from when a slot image is taken until its Attach is applied. That may be a later log entry, if the first is refused.
-    attaching: Option<(u64, InheritedDamage)>,
+    attaching: Option<InheritedDamage>,
+    amender: Amender,
 }
 
 impl Applier {
@@ -110,6 +112,7 @@ impl Applier {
         Self {
             shard,
             cell,
+            amender: Amender::new(Arc::clone(&history)),
             history,
             snapshots,
             log,
@@ -164,19 +167,31 @@ impl Applier {
         if mutants::is_on(Mutant::DropSessions) && self.shard != ShardId::METADATA {
             payload = mutant_faults::drop_sessions(&payload);
         }
+        if self.shard != ShardId::METADATA && self.amender.begin(index, &payload) {
+            Box::pin(self.amender.replay(index)).await?;
+        }
+        let (attach_before, committed) =
+            self.cell.read(|machine| (machine.last_attach(), machine.committed_by(&payload)));
+        for attempt in committed {
+            Box::pin(self.history.complete_staged(attempt)).await?;
+        }
         let applied = match self.apply_if_light(&payload).await? {
             Some(applied) => applied,
             None => self.apply_to_fork(index, &payload).await?,
         };
-        let (discarded, stamp, deadline) = {
+        let (discarded, stamp, deadline, attach) = {
             let mut machine = self.cell.machine.write();
             self.history.observe(&**machine);
-            (machine.take_discarded(), machine.greatest_stamp(), machine.next_change_at())
+            (
+                machine.take_discarded(),
+                machine.greatest_stamp(),
+                machine.next_change_at(),
+                machine.last_attach(),
+            )
         };
         self.note_deadline(deadline);
-        let is_applied = |(id, _): &mut (u64, _)| self.cell.read(StateMachine::last_attach) >= *id;
-        if let Some((id, damage)) = self.attaching.take_if(is_applied) {
-            self.history.note_attached(LoggedAttach { id, index }, damage);
+        if attach != attach_before {
+            self.history.note_attached(LoggedAttach { id: attach, index }, self.attaching.take());
         }
         if !discarded.is_empty() {
             drop_in_background(discarded);
@@ -213,7 +228,7 @@ impl Applier {
                 }
                 Ok(Attempt::Heavy) => return Ok(None),
                 Err(ApplyError::NeedsImage { source, id }) => {
-                    self.attaching = Some((id, Box::pin(self.history.take_image(source, id)).await?));
+                    self.attaching = Some(Box::pin(self.history.take_image(source, id)).await?);
                 }
                 Err(error) => return Err(invalid(error)),
             }
@@ -234,11 +249,11 @@ impl Applier {
                 }
                 Err(ApplyError::Missing(missing)) => {
                     drop(forked);
-                    self.history.await_repair(missing.0, index).await?;
+                    Box::pin(self.amender.resolve(missing.0, index)).await?;
                 }
                 Err(ApplyError::NeedsImage { source, id }) => {
                     drop(forked);
-                    self.attaching = Some((id, Box::pin(self.history.take_image(source, id)).await?));
+                    self.attaching = Some(Box::pin(self.history.take_image(source, id)).await?);
                 }
                 Err(error) => return Err(invalid(error)),
             }
@@ -313,6 +328,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             self.cell.replace(machine);
         }
         self.cell.read(|machine| self.history.observe(machine));
+        self.amender.reset();
         self.history.note_installed(meta.last_log_id.map_or(0, |id| id.index), bytes, roots, fill.is_some());
         self.cell.stamp.fetch_max(stamp.get(), Ordering::AcqRel);
         self.cell.note_snapshot();

@@ -3,21 +3,26 @@
 //! * `write_out.rs` moves fresh blobs from the machine to a file, when a snapshot is taken or `budget.rs` asks for it.
 //! * `reading.rs` gets cold blobs back, for log entries and for queries.
 //! * `fetch.rs` gets blobs from other replicas. That fills a new replica, and repairs damage.
+//! * `amendment.rs` gets a log entry past a blob that no replica has.
 //! * `attach.rs` takes a slot image, and the files behind it, from another shard's replica on this node.
-//! * `maintenance.rs` collects garbage and repairs in the background.
+//! * `staged.rs` does the same for a stream that moves between shards.
+//! * `maintenance.rs` repairs in the background, and runs `collection.rs`, which collects garbage.
 //!
 //! Invariants:
 //! * Every cold blob of the machine, and every blob of the latest snapshot, is in a durable file, unless that is damaged.
 //! * Only the roots of a durable snapshot decide what is garbage, because a restart replays from there.
 //! * A blob that a state does not need is not needed by any later one. So the files that serve a snapshot serve the machine too.
-//!   Only an Attach breaks this: it brings blobs with any id. So whatever is known about "all blobs up to an id" holds only for
+//!   Only an Attach breaks this, as which a staged stream counts too: it brings blobs with any id. So whatever is known about "all blobs up to an id" holds only for
 //!   states with the same [`StateMachine::last_attach`].
 
+pub(crate) mod amendment;
 pub(crate) mod attach;
 pub(crate) mod budget;
+pub(crate) mod collection;
 pub(crate) mod fetch;
 pub(crate) mod maintenance;
 pub(crate) mod reading;
+pub(crate) mod staged;
 pub(crate) mod write_out;
 
 use std::collections::BTreeSet;
@@ -25,10 +30,11 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use rivermark_commands::{BlobLocation, Footprint, StateMachine};
+use rivermark_commands::{BlobLocation, Footprint, StateMachine, Unreadable};
 use rivermark_history::ShardHistory;
-use rivermark_types::{BlobId, BlobRef, NodeId, Roots, ShardId};
+use rivermark_types::{BlobId, NodeId, Roots, ShardId};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -49,6 +55,8 @@ pub(crate) struct HistoryContext {
     /// Whether a shard is moving to this node. A replica that is rebuilt is not throttled, because its shard lacks it meanwhile.
     pub(crate) is_moving_here: Arc<dyn Fn(ShardId) -> bool + Send + Sync>,
     pub(crate) move_throttle: Arc<MoveThrottle>,
+    /// The cluster's version.
+    pub(crate) version: Arc<dyn Fn() -> u32 + Send + Sync>,
     /// Asks for the replica to be rebuilt, for this reason.
     pub(crate) on_lost: Arc<dyn Fn(ShardId, String) + Send + Sync>,
     pub(crate) on_fatal: Arc<dyn Fn(FatalError) + Send + Sync>,
@@ -70,6 +78,7 @@ pub(crate) struct ReplicaHistory {
     pub(crate) awaited_image: watch::Sender<Option<AwaitedImage>>,
     /// Tells the snapshot scheduler of an Attach.
     pub(crate) attached: Notify,
+    amendment_wanted: Notify,
     /// The node that has last sent a blob.
     last_source: AtomicU64,
     /// Set until the engine has started. The node does not serve its peers before that, so nothing may wait for them.
@@ -109,10 +118,17 @@ struct State {
     /// Describes entries that could not be repaired.
     unrepaired: Option<String>,
     lost: LostEntries,
-    /// Their blobs. Only the background repair asks peers for those.
-    lost_blobs: BTreeSet<BlobRef>,
+    /// Their blobs. Only the background repair asks peers for those that are lost.
+    unreadable: Unreadable,
     /// Describes entries for which a log entry waits.
     awaited: Option<String>,
+    awaits_amendment: bool,
+    /// A payload for the leader to propose.
+    wanted_amendment: Option<Bytes>,
+    /// The staged streams whose files this process has linked.
+    linked: BTreeSet<u64>,
+    /// How many erasures were asked for, and how many of them are done.
+    erasures: (u64, u64),
 }
 
 /// The entries that are damaged on every replica.
@@ -120,7 +136,7 @@ struct State {
 pub enum LostEntries {
     #[default]
     None,
-    /// There were some before the restart, and the replica has yet to find them again.
+    /// There are some, and the replica has yet to find out which.
     Unlocated,
     /// In the order of keys.
     Located(Arc<[BlobLocation]>),
@@ -132,6 +148,7 @@ pub enum LostEntries {
 pub(crate) struct DurableSnapshot {
     pub(crate) index: u64,
     pub(crate) bytes: u64,
+    /// Files have its blobs up to this id.
     last_blob: BlobId,
     /// The last Attach that it covers.
     pub(crate) attach: LoggedAttach,
@@ -177,6 +194,7 @@ impl ReplicaHistory {
             collecting: tokio::sync::Mutex::default(),
             awaited_image: watch::Sender::default(),
             attached: Notify::new(),
+            amendment_wanted: Notify::new(),
             last_source,
             is_starting,
             fresh_bytes,
@@ -212,7 +230,9 @@ impl ReplicaHistory {
             let known =
                 [state.snapshot.attach, state.applied_attach].into_iter().find(|at| at.id == last_attach);
             let attach = known.unwrap_or(LoggedAttach { id: last_attach, index });
-            state.snapshot = DurableSnapshot { index, bytes, last_blob: roots.last_id, attach, garbage };
+            // The blobs of a staged stream may be in no file here.
+            let last_blob = if roots.staged.is_empty() { roots.last_id } else { BlobId::default() };
+            state.snapshot = DurableSnapshot { index, bytes, last_blob, attach, garbage };
             state.files_attach = state.files_attach.max(last_attach);
             (state.claimed, state.written) =
                 (state.claimed.max(roots.last_id), state.written.max((last_attach, roots.last_id)));

@@ -228,11 +228,11 @@ impl Replica {
         }
         let voter = self.voter_ids().into_iter().find(|voter| voter.node() == to);
         let voter = voter.ok_or_else(|| not_ready("it is not a voter"))?;
-        if !self.has_caught_up(voter) {
-            return Err(not_ready("it has not caught up"));
-        }
         if self.is_stalled_on(to) {
             return Err(not_ready("it does not apply its log"));
+        }
+        if !self.has_caught_up(voter) {
+            return Err(not_ready("it has not caught up"));
         }
         self.transfer_to(voter).await
     }

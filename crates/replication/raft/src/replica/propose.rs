@@ -1,7 +1,8 @@
 //! The write path. Parts wait in a queue; the proposer turns all waiting parts into one log entry, and several such
 //! batches can be in flight at once.
 //!
-//! [`plan`] decides what to do next, [`run`] does it, and [`queue`] holds the parts until they are answered. The rules:
+//! [`plan`] decides what to do next, [`run`] does it, and [`queue`] holds the parts until they are answered. [`preflight`] keeps
+//! commands out of the log that no replica could apply. The rules:
 //! * The order of [`queue::ProposeQueue::submit`] calls is the order in the log. If the leader's lease lapses for a moment,
 //!   the engine may refuse a batch and accept a later one that was already in flight. The refused batch is then given back
 //!   as certainly not applied, because proposing it again would move it behind the later one.
@@ -18,12 +19,25 @@
 pub(crate) mod linger;
 pub(crate) mod pause;
 pub(crate) mod plan;
+pub(crate) mod preflight;
 pub(crate) mod queue;
 pub(crate) mod run;
 
+use std::sync::Arc;
+
 use openraft::errors::{ClientWriteError, ForwardReason};
 
-use crate::type_config::TypeConfig;
+use crate::replica::apply::Raft;
+use crate::replica::history::ReplicaHistory;
+use crate::type_config::{Payload, TypeConfig};
+
+/// Proposes the amendments that the applier asks for, until the replica stops. They bypass the queue, which waits for the applier.
+pub(crate) async fn amendments(raft: Raft, history: Arc<ReplicaHistory>) {
+    while let Some(payload) = history.next_amendment().await {
+        // The applier asks again unless it is committed.
+        let _ = raft.write(Payload(payload)).await;
+    }
+}
 
 /// Whether the engine refused a leader's write only because no quorum has responded to that leader recently.
 pub(crate) fn is_lease_expired(error: &ClientWriteError<TypeConfig>) -> bool {

@@ -16,6 +16,8 @@ use crate::endpoint::{QueryAnswer, Refusal};
 
 /// Heavy reads run one at a time, to leave CPU for everything else.
 static HEAVY_READS: Semaphore = Semaphore::const_new(1);
+/// Scans by XRANGEBYSCORE take turns among themselves, because each may read a whole stream for a few entries.
+static SCORE_SCANS: Semaphore = Semaphore::const_new(1);
 /// Light reads that wait for the disk. Each takes a thread.
 static COLD_READS: Semaphore = Semaphore::const_new(32);
 
@@ -77,7 +79,9 @@ async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) 
         let (lookups, outcome) = match is_light.then(|| replica.with_machine(in_memory)).flatten() {
             Some(answered) => answered,
             None => {
-                let _permit = if is_light { &COLD_READS } else { &HEAVY_READS }.acquire().await;
+                let heavy =
+                    if matches!(query, Query::XRangeByScore(_)) { &SCORE_SCANS } else { &HEAVY_READS };
+                let _permit = if is_light { &COLD_READS } else { heavy }.acquire().await;
                 Box::pin(answer_on_clone(replica, now, query)).await?
             }
         };

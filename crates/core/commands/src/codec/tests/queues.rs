@@ -1,5 +1,7 @@
 //! Random commands about policies.
 
+use rivermark_types::{BlobId, BlobRef};
+
 use super::*;
 use crate::dead_letter::Origin;
 use crate::policy::*;
@@ -46,6 +48,29 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
             force: Force::No,
             details,
         };
+        let message_id =
+            MessageId { shard_pair: ShardPair { from: ShardId::new(1), to: ShardId::new(2) }, number: 3 };
+        let amended = AmendedRange {
+            key: key.clone(),
+            is_arriving: flag,
+            first: start,
+            last: EntryId::MAX,
+            entries: 4,
+            delivered: vec![(source.group.clone(), u64::MAX)],
+        };
+        let blob = BlobRef { id: BlobId::new(5), fingerprint: u64::MAX };
+        let erase = Erase {
+            blocks: vec![(key.clone(), start)],
+            sessions: vec![(SessionId::NONE, 6)],
+            receipts: vec![message_id],
+        };
+        let of_history = [
+            Command::XDelDamaged(XDelDamaged { key: key.clone(), start, end: EntryId::MAX }),
+            Command::Amend(Box::new(Amend { index: 7, blob, ranges: vec![amended] })),
+            Command::Erase(Box::new(erase)),
+            OutboxCommand::StageStream { message_id, records: key.name().clone() }.into(),
+            OutboxCommand::CommitStream { message_id, attempt: 8 }.into(),
+        ];
         let commands = [
             QueueCommand::Redrive { key: key.clone(), target: source.clone(), origins, ids: vec![start] },
             QueueCommand::RequeueJob { target: source.clone(), from: key.clone(), letter: letter.clone() },
@@ -67,6 +92,8 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
             QueueCommand::Suspend { key, is_suspended: flag },
         ];
         let others = [Command::ClusterInfo(Box::new(info)), Command::XAutoClaim(claim), Command::XNack(nack)];
-        proptest::sample::select(commands.map(Command::from).into_iter().chain(others).collect::<Vec<_>>())
+        proptest::sample::select(
+            commands.map(Command::from).into_iter().chain(others).chain(of_history).collect::<Vec<_>>(),
+        )
     })
 }

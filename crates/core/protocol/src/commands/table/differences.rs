@@ -66,6 +66,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "With FULL, more than 256 MiB are refused, not truncated: use COUNT. `radix-tree-keys` and \
          `radix-tree-nodes` count blocks of entries.",
     ),
+    ("xdeldamaged", OWN),
     ("xrangebyscore", OWN),
     (
         "xtrim",

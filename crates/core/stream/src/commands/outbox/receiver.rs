@@ -9,11 +9,15 @@ use rivermark_commands::command::{
     Transaction,
 };
 use rivermark_commands::{BlobResult, Outcome, Rejection};
+use rivermark_types::{StreamKey, versions};
 
 use crate::commands::queue::letters;
 use crate::commands::rename::put;
 use crate::commands::{Change, integer, transaction};
+use crate::outbox::inbox::ArrivingStream;
+use crate::outbox::sharing::shared_stream;
 use crate::snapshot::RestoreError;
+use crate::stream::Stream;
 
 pub(super) fn deliver(
     change: &mut Change<'_>,
@@ -140,7 +144,10 @@ fn reserve(change: &mut Change<'_>, message_id: MessageId, reservation: &Reserva
 
 fn apply_queued(change: &mut Change<'_>, shard_pair: ShardPair) -> BlobResult<()> {
     while let Some((message_id, message)) = change.cross_shard.inbox.head(shard_pair) {
-        let Some(outcome) = apply(change, message_id, &message)? else { break };
+        // A step of a queued part is none of the current command.
+        let applied =
+            apply(change, message_id, &message).inspect_err(|_| change.context.note_failed_step(None));
+        let Some(outcome) = applied? else { break };
         return_or_keep(change, message_id, &message, outcome, DeliveryPath::OutboxRelay);
     }
     Ok(())
@@ -169,6 +176,9 @@ pub(super) fn receive_piece(
     if !is_reserved && change.cross_shard.inbox.has(message_id) {
         return Ok(change.cross_shard.outcome_of_move(message_id));
     }
+    if let Some((_, stream)) = unstage(change, message_id) {
+        change.keyspace.count_garbage(&stream);
+    }
     let arriving = change.cross_shard.inbox.arriving.entry(message_id).or_default();
     let complete = match piece {
         [] => Err(RestoreError::Incomplete),
@@ -186,6 +196,52 @@ pub(super) fn receive_piece(
         }
         Err(error) => error.into_rejection()?,
     };
+    end_move(change, message_id, outcome)
+}
+
+pub(super) fn stage(change: &mut Change<'_>, message_id: MessageId, records: &Bytes) -> Outcome {
+    let state = &*change.cross_shard;
+    let is_reserved = state.reservations.key_of(message_id).is_some();
+    if !is_reserved && state.inbox.has(message_id) {
+        return state.outcome_of_move(message_id);
+    }
+    if let Some(attempt) = change.sharing.staged.get(&message_id) {
+        return integer(*attempt);
+    }
+    let may_stage = is_reserved
+        && !state.inbox.arriving.contains_key(&message_id)
+        && change.version() >= versions::ACCOUNTS;
+    let Some((key, stream)) = may_stage.then(|| shared_stream(records).ok()).flatten() else {
+        return Outcome::Nil;
+    };
+    change.attach_blobs(stream.entries.blocks.highest_id());
+    change.sharing.attempts += 1;
+    let attempt = change.migration.last_attach + change.sharing.attempts;
+    change.sharing.staged.insert(message_id, attempt);
+    let arriving = ArrivingStream { stream: Some((key, stream)), ..ArrivingStream::default() };
+    change.cross_shard.inbox.arriving.insert(message_id, arriving);
+    integer(attempt)
+}
+
+pub(super) fn commit(change: &mut Change<'_>, message_id: MessageId, attempt: u64) -> BlobResult<Outcome> {
+    let state = &*change.cross_shard;
+    if state.reservations.key_of(message_id).is_none() && state.inbox.has(message_id) {
+        return Ok(state.outcome_of_move(message_id));
+    }
+    let is_staged = change.sharing.staged.get(&message_id) == Some(&attempt);
+    let Some((key, stream)) = is_staged.then(|| unstage(change, message_id)).flatten() else {
+        return Ok(Outcome::Nil);
+    };
+    put(change, &key, stream);
+    end_move(change, message_id, Outcome::Done)
+}
+
+fn unstage(change: &mut Change<'_>, message_id: MessageId) -> Option<(StreamKey, Stream)> {
+    change.sharing.staged.remove(&message_id)?;
+    change.cross_shard.inbox.arriving.remove(&message_id)?.stream
+}
+
+fn end_move(change: &mut Change<'_>, message_id: MessageId, outcome: Outcome) -> BlobResult<Outcome> {
     change.cross_shard.inbox.arriving.remove(&message_id);
     if change.cross_shard.reservations.remove(message_id) {
         change.cross_shard.record_move(message_id);

@@ -45,6 +45,11 @@ pub(super) fn begin_move(
     memory: MemoryCheck,
 ) -> Outcome {
     let Some(bytes) = size_of_source(change, moved) else { return Outcome::Rejected(Rejection::NoSuchKey) };
+    if let Some((first, last)) =
+        change.keyspace.get(&moved.from).and_then(|stream| stream.remaining_damage().next())
+    {
+        return Outcome::Rejected(Rejection::EntriesDamaged(first, last));
+    }
     if !change.cross_shard.leases.admit_move(&moved.from, change.stamp) {
         return Outcome::Rejected(Rejection::MoveContended);
     }
@@ -131,7 +136,10 @@ fn take(change: &mut Change<'_>, moved: Move) -> Result<OutboxMessage, Rejection
             let taken = change.keyspace.take(&moved.from);
             taken.inspect(|_| change.effects.push(Effect::KeyRemoved(moved.from.clone())))
         }
-        MoveKind::Copy => change.keyspace.get(&moved.from).map(|stream| stream.copied(change.version())),
+        MoveKind::Copy => {
+            change.note_shared_blobs();
+            change.keyspace.get(&moved.from).map(|stream| stream.copied(change.version()))
+        }
     };
     let stream = stream.ok_or(Rejection::NoSuchKey)?;
     Ok(OutboxMessage::Stream(Arc::new(LeavingStream { moved, stream })))

@@ -1,4 +1,7 @@
-//! Marks entries of a block as deleted, and removes such tombstones from its end.
+//! Marks entries of a block as deleted, overwrites their values, and removes such tombstones from its end.
+
+use std::ops::Range;
+use std::sync::Arc;
 
 use rivermark_types::EntryId;
 
@@ -47,11 +50,53 @@ impl Block {
     }
 
     /// The entries must have been chosen in this version of the block.
-    pub fn delete(&mut self, deletion: &Deletion) {
+    pub fn delete(&mut self, deletion: &Deletion, zeroes: bool) {
+        let entries = deletion.offsets.iter().filter(|_| zeroes).filter_map(|offset| self.entry_at(*offset));
+        let values = entries.flat_map(|entry| self.values_of(entry)).collect();
+        self.zero(values);
         let packed = self.packed_mut();
         deletion.offsets.iter().for_each(|offset| packed[*offset] |= DELETED);
         self.live -= deletion.count();
         self.deleted += deletion.count();
+    }
+
+    /// Whether a deleted entry still has a value, as those from before `versions::ACCOUNTS` or from Redis do.
+    pub fn has_deleted_values(&self) -> bool {
+        self.deleted_values().any(|range| self.packed[range].iter().any(|byte| *byte != 0))
+    }
+
+    pub fn zero_deleted(&mut self) {
+        self.zero(self.deleted_values().collect());
+    }
+
+    /// For a block that leaves the cluster.
+    pub fn without_deleted_values(mut self: Arc<Self>) -> Arc<Self> {
+        if self.has_deleted_values() {
+            Arc::make_mut(&mut self).zero_deleted();
+        }
+        self
+    }
+
+    fn deleted_values(&self) -> impl Iterator<Item = Range<usize>> {
+        let deleted = self.all().filter(|entry| entry.deleted).take(self.deleted as usize);
+        deleted.flat_map(|entry| self.values_of(entry))
+    }
+
+    /// Where the values of an entry lie, and its own field names. The first entry's names stay, because others share them. So do
+    /// all lengths, because they decide where blocks end.
+    fn values_of<'a>(&'a self, entry: BlockEntry<'a>) -> impl Iterator<Item = Range<usize>> {
+        let has_own_names = entry.names.is_none() && entry.id != self.first;
+        let texts = entry
+            .fields()
+            .flat_map(move |(name, value)| has_own_names.then_some(name).into_iter().chain([value]));
+        texts.map(|text| {
+            let start = text.as_ptr().addr() - self.packed.as_ptr().addr();
+            start..start + text.len()
+        })
+    }
+
+    fn zero(&mut self, ranges: Vec<Range<usize>>) {
+        ranges.into_iter().for_each(|range| self.packed_mut()[range].fill(0));
     }
 
     /// Removes the entries after `id`, which must all be deleted, so that ids stay in order when XSETID sets the last id back.

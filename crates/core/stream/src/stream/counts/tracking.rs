@@ -57,6 +57,14 @@ impl Group {
         self.account.is_some() && self.counts.is_some_and(|counts| counts.position.is_none())
     }
 
+    /// Records that entries after the cursor were removed, other than by a trim.
+    fn miss(&mut self, end: End, missed: u64) {
+        let Some(counts) = &mut self.counts else { return };
+        counts.missed = counts.missed.saturating_add(missed);
+        counts.position = counts.position.map(|position| position.wrapping_add(missed));
+        self.end_undelivered(end, missed);
+    }
+
     fn end_undelivered(&mut self, end: End, count: u64) {
         self.pass(count);
         self.book(end, count);
@@ -143,14 +151,38 @@ impl Stream {
         self.groups.change_where(
             |group| group.last_id < last && group.counts.is_some(),
             |group| {
-                let missed = (ids.len() - ids.partition_point(|id| *id <= group.last_id)) as u64;
-                let counts = group.counts.get_or_insert_default();
-                counts.missed = counts.missed.saturating_add(missed);
-                counts.position = counts.position.map(|position| position.wrapping_add(missed));
-                group.end_undelivered(End::Discarded, missed);
+                group
+                    .miss(End::Discarded, (ids.len() - ids.partition_point(|id| *id <= group.last_id)) as u64)
             },
         );
         self.delete_jobs(ids);
+    }
+
+    /// Records that all entries in a range were lost. They were `removed` many, and left a stream that was as `before`.
+    pub fn count_lost(
+        &mut self,
+        (first, last): (EntryId, EntryId),
+        removed: u64,
+        before: &Progress,
+        blobs: &dyn Blobs,
+    ) -> BlobResult<()> {
+        for name in self.groups.keys().cloned().collect::<Vec<_>>() {
+            let Group { last_id: cursor, counts, .. } = *self.groups[&name];
+            let missed = match counts.and_then(|counts| counts.undelivered(before)) {
+                _ if cursor < first => removed,
+                Some(undelivered) if cursor < last => {
+                    undelivered.saturating_sub(self.entries.count_after_exactly(cursor, blobs)?)
+                }
+                _ => 0,
+            };
+            let mut group = self.group_mut(&name).expect("it was just listed");
+            group.miss(End::Lost, missed);
+            let pending = group.pending.range(&first, &last).map(|(id, _)| *id);
+            for id in pending.filter(|id| group.jobs.fields(*id).is_none()).collect::<Vec<_>>() {
+                group.lose(id);
+            }
+        }
+        Ok(())
     }
 
     /// Must follow XSETID, which has changed the counters from `before`.

@@ -16,13 +16,13 @@ use rivermark_types::{BlobRef, Score, versions};
 use super::*;
 use crate::host::{Host, Path};
 
-const BLOCKS: TrimPrecision = TrimPrecision::Blocks { limit: Some(0) };
+pub(super) const BLOCKS: TrimPrecision = TrimPrecision::Blocks { limit: Some(0) };
 
-fn batch(commands: &[Command]) -> Batch {
+pub(super) fn batch(commands: &[Command]) -> Batch {
     Batch { stamp: at(1), parts: vec![part(0, 0, 0, commands)] }
 }
 
-fn run(host: &mut Host, command: Command) -> Outcome {
+pub(super) fn run(host: &mut Host, command: Command) -> Outcome {
     match host.apply(&batch(&[command])).0.answer {
         Answer::Parts(parts) => {
             outcomes(Applied { parts, effects: Vec::new(), tally: Default::default() }).remove(0)
@@ -31,18 +31,18 @@ fn run(host: &mut Host, command: Command) -> Outcome {
     }
 }
 
-fn ask(host: &Host, query: &Query) -> BlobResult<Outcome> {
+pub(super) fn ask(host: &Host, query: &Query) -> BlobResult<Outcome> {
     host.machine.try_query(at(1), query, &host.files)
 }
 
-fn add(ms: u64, value: &[u8], trim: Option<Trim>) -> Command {
+pub(super) fn add(ms: u64, value: &[u8], trim: Option<Trim>) -> Command {
     let Command::XAdd(add) = xadd("s") else { unreachable!("xadd makes one") };
     let fields = Fields::from_pairs([(&b"f"[..], value)]);
     Command::XAdd(XAdd { id: NewEntryId::Exact(id(ms)), fields, trim, ..add })
 }
 
 /// The ids are 1 to `length`, and the scores run the other way. A block has 5 entries and a section 20, all cold.
-fn cold_stream(length: u64) -> Host {
+pub(super) fn cold_stream(length: u64) -> Host {
     let mut host = Host::new(streams_with_sections_of::<4>());
     let settings = Settings { block_entries_max: 5, ..Settings::default() };
     let setup = [
@@ -60,11 +60,11 @@ fn keeping(keep: TrimKeep, precision: TrimPrecision) -> Trim {
     Trim { keep, precision, references: References::Keep }
 }
 
-fn xtrim(keep: TrimKeep, precision: TrimPrecision) -> Command {
+pub(super) fn xtrim(keep: TrimKeep, precision: TrimPrecision) -> Command {
     Command::XTrim(XTrim { key: key("s"), trim: keeping(keep, precision) })
 }
 
-fn xrange(start: u64, end: u64) -> Query {
+pub(super) fn xrange(start: u64, end: u64) -> Query {
     Query::XRange(XRange {
         key: key("s"),
         start: id(start),
@@ -84,19 +84,19 @@ fn by_score(count: Option<u64>) -> Query {
     })
 }
 
-fn found(host: &Host, query: &Query) -> Vec<u64> {
+pub(super) fn found(host: &Host, query: &Query) -> Vec<u64> {
     match ask(host, query) {
         Ok(Outcome::Entries(entries)) => entries.iter().map(|entry| entry.id.ms).collect(),
         other => panic!("{other:?}"),
     }
 }
 
-fn location(first: u64, last: u64) -> BlobLocation {
+pub(super) fn location(first: u64, last: u64) -> BlobLocation {
     BlobLocation { key: key("s"), first: id(first), last: id(last) }
 }
 
 /// Removes the block or the section with exactly these entries.
-fn lose(host: &mut Host, first: u64, last: u64) -> BlobRef {
+pub(super) fn lose(host: &mut Host, first: u64, last: u64) -> BlobRef {
     let has_them = |blob: &&BlobRef| host.machine.locate(**blob, &host.files) == Some(location(first, last));
     let blob = *host.files.written.keys().find(has_them).expect("a blob has these entries");
     host.files.written.remove(&blob);
@@ -346,52 +346,4 @@ fn adding_trimming_and_estimating_do_not_depend_on_the_number_of_sections() {
     let [short, long] = [1_000, 200_000].map(|length| time_of_producing(cold_stream(length), length));
     assert_eq!(short.1.len(), long.1.len(), "blobs fetched");
     assert!(long.0 < 3 * short.0, "{:?} with 50 sections, and {:?} with 10,000", short.0, long.0);
-}
-
-#[test]
-fn a_command_that_needs_lost_entries_is_refused_before_it_is_logged() {
-    let in_transaction =
-        |query| Command::Transaction(Transaction { watches: Vec::new(), steps: vec![Step::Query(query)] });
-    let skip = |ms| {
-        let target = GroupRef { key: key("s"), group: group("g") };
-        Command::XGroupSetId(XGroupSetId { target, start: GroupStart::After(id(ms)), entries_read: None })
-    };
-    // Blocks, a section, the last section and the tail.
-    for lost in [&[(31, 35), (36, 40)][..], &[(41, 60)], &[(81, 95)], &[(96, 100)]] {
-        let mut host = cold_stream(100);
-        let blobs = lost.iter().map(|(first, last)| lose(&mut host, *first, *last)).collect();
-        let (first, last) = (lost[0].0, lost[lost.len() - 1].1);
-        let ranges = host.machine.locate_all(&blobs, &host.files);
-        assert_eq!(ranges, [location(first, last)]);
-        // Returns whether it was refused. Otherwise it must apply.
-        let is_refused = |before: Option<Command>, command: Command| {
-            let (mut machine, original) = (host.machine.clone(), part(0, 0, 0, &[command]));
-            machine.try_apply(&batch(&Vec::from_iter(before)), &host.files).expect("it reads nothing");
-            let screened = machine.refuse_lost(&original, &ranges, &host.files);
-            let applied =
-                machine.try_apply(&Batch { stamp: at(1), parts: vec![screened.clone()] }, &host.files);
-            let outcomes = format!(
-                "{:?}",
-                applied.unwrap_or_else(|_| panic!("{lost:?}: {:?}", original.iter().next())).parts
-            );
-            assert_eq!(outcomes.contains("EntriesDamaged"), screened != original);
-            screened != original
-        };
-        for ms in 1..=101 {
-            let exact = is_refused(None, xtrim(TrimKeep::MinId(id(ms)), TrimPrecision::Exact));
-            assert_eq!(exact, first < ms && ms <= last, "{lost:?}, {ms}");
-            assert_eq!(is_refused(None, skip(ms)), ms < last, "{lost:?}, {ms}");
-            is_refused(None, xtrim(TrimKeep::MaxLength(ms), TrimPrecision::Exact));
-            is_refused(None, xtrim(TrimKeep::MaxLength(ms), BLOCKS));
-            is_refused(None, xtrim(TrimKeep::MinId(id(101)), TrimPrecision::Blocks { limit: Some(ms) }));
-            is_refused(None, Command::XDel(XDel { key: key("s"), ids: (ms..ms + 6).map(id).collect() }));
-            assert_eq!(is_refused(None, in_transaction(xrange(ms, ms))), (first..=last).contains(&ms));
-            assert_eq!(is_refused(Some(skip(ms)), xreadgroup("s", 100)), ms < last);
-        }
-        assert_eq!(is_refused(None, add(101, b"v", None)), last >= 95);
-        assert!(is_refused(None, in_transaction(Query::Dump(key("s")))));
-        let rename = Rename { from: key("s"), to: key("t"), if_exists: IfExists::Replace };
-        assert!(is_refused(None, Command::Rename(rename)));
-        assert!(!is_refused(None, Command::Delete(vec![key("s")])) && !is_refused(None, xadd("other")));
-    }
 }

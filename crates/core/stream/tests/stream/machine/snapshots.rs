@@ -126,12 +126,16 @@ fn a_last_id_that_is_set_back_past_a_tombstone_survives_a_snapshot() {
 fn without_history_the_bytes_are_those_of_earlier_releases() {
     let mut machine = busy();
     apply(&mut machine, 30, &[Command::Version(rivermark_types::versions::COPY_IDEMPOTENT_IDS)]);
-    let Outcome::Bytes(dump) = machine.query(at(30), &Query::Dump(key("s"))) else { panic!("no dump") };
+    // Only in a transaction is a dump part of the replicated state. Any other lacks the values of deleted entries.
+    let dump = Transaction { watches: Vec::new(), steps: vec![Step::Query(Query::Dump(key("s")))] };
+    let replies = outcomes(apply(&mut machine.clone(), 30, &[Command::Transaction(dump)])).remove(0);
+    let Outcome::Transaction(replies) = replies else { panic!("no replies") };
+    let [Outcome::Bytes(dump)] = &replies[..] else { panic!("no dump") };
     // Both end with a hash of their contents.
     let hash = |bytes: &[u8]| u64::from_le_bytes(*bytes.last_chunk().expect("it is not empty"));
     let snapshot: Vec<u8> = machine.snapshot().chunks().flatten().collect();
     assert_eq!(
-        (machine.digest(), snapshot.len(), hash(&snapshot), hash(&dump)),
+        (machine.digest(), snapshot.len(), hash(&snapshot), hash(dump)),
         (9343972194875700623, 337, 108603838629860805, 15710967203775314435)
     );
 }

@@ -6,7 +6,7 @@ use rivermark_types::EntryId;
 use rivermark_types::limits::KEPT_JOBS_BYTES_MAX_WHEN_SHORT;
 
 use crate::queues::letters::{TARGETS, values};
-use crate::queues::shards::{START, Shards, batch};
+use crate::queues::shards::Shards;
 use crate::text::{command, key};
 
 const FORGED: &str = "n 0 dead-letter-stream j dead-letter-group g dead-letter-id 1-0 dead-letter-reason fatal \
@@ -84,22 +84,39 @@ fn jobs_beyond_the_limit_on_copies_are_lost_and_the_trim_succeeds() {
     assert_eq!(shards.account("j g"), (3, [0, 0, 2, 0, 1]));
 }
 
+fn record_damage(shards: &mut Shards, first: EntryId, last: EntryId) {
+    let lost = [BlobLocation { key: key("j"), first, last }];
+    let record = shards.both[0].fresh.unrecorded_damage(&lost, &NoBlobs).expect("it is not recorded yet");
+    shards.apply_at(0, &record.iter().flatten().collect::<Vec<_>>());
+    shards.apply(&QueueCommand::Suspend { key: key("j"), is_suspended: true }.into());
+    assert_eq!(shards.both[0].fresh.unrecorded_damage(&lost, &NoBlobs), None);
+}
+
+#[test]
+fn xdeldamaged_counts_what_a_group_had_not_finished_as_lost() {
+    // Before the range, within it and after it.
+    for (delivered, acknowledged) in [(2, 0), (5, 1), (12, 1)] {
+        let mut shards = Shards::with_account("ACKWAIT 100 DEADLETTER {j}dead", 12);
+        shards.read("a", delivered);
+        assert_eq!(shards.integer("XACK j g 4"), acknowledged as i64);
+        record_damage(&mut shards, EntryId::new(4, 0), EntryId::new(6, 0));
+        let Outcome::Loss(loss) = shards.run("XDELDAMAGED j - +") else { panic!("no loss") };
+        let lost = 3 - acknowledged;
+        assert_eq!((loss.entries, loss.groups[0].1), (3, lost), "{delivered}");
+        shards.apply(&QueueCommand::Suspend { key: key("j"), is_suspended: false }.into());
+        shards.read("a", 12);
+        assert_eq!(shards.integer("XACK j g 1 2 3 7 8 9 10 11 12"), 9);
+        shards.wait(100);
+        assert_eq!(shards.account("j g"), (12, [9 + acknowledged, 0, 0, 0, lost]), "{delivered}");
+    }
+}
+
 #[test]
 fn damaged_jobs_are_lost_without_being_read() {
     let mut shards = Shards::with_account("ACKWAIT 100 DEADLETTER {j}dead", 12);
     shards.read("a", 9);
     let (first, last) = (EntryId::new(4, 0), EntryId::new(6, 0));
-    let (trim, lost) =
-        (batch(START, &[command("XTRIM j MINID 10")]), [BlobLocation { key: key("j"), first, last }]);
-    let is_admitted = |shards: &Shards| {
-        shards.both[0].cold.machine.refuse_lost(&trim.parts[0], &lost, &NoBlobs) == trim.parts[0]
-    };
-    assert!(!is_admitted(&shards));
-    let record = shards.both[0].fresh.unrecorded_damage(&lost).expect("it is not recorded yet");
-    shards.apply_at(0, &record.iter().flatten().collect::<Vec<_>>());
-    shards.apply(&QueueCommand::Suspend { key: key("j"), is_suspended: true }.into());
-    assert_eq!(shards.both[0].fresh.unrecorded_damage(&lost), None);
-    assert!(is_admitted(&shards));
+    record_damage(&mut shards, first, last);
     assert_eq!(shards.integer("XTRIM j MINID 10"), 9);
     shards.apply(&QueueCommand::Suspend { key: key("j"), is_suspended: false }.into());
     shards.wait(100);

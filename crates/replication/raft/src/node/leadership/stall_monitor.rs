@@ -65,9 +65,10 @@ impl StallMonitor {
                 }
             }
             let lags = replica.is_known_to_lag();
-            replica
-                .is_backlogged
-                .store(lags && replica.backlog_bytes() > BACKLOG_BYTES_MAX, Ordering::Relaxed);
+            replica.is_backlogged.store(
+                lags && replica.backlog_bytes() > BACKLOG_BYTES_MAX && !replica.history.awaits_amendment(),
+                Ordering::Relaxed,
+            );
             if lags {
                 stall.recent = stall.recent.max(LAG);
             }

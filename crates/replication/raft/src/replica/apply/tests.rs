@@ -53,6 +53,7 @@ fn history_of(
     path: &Path,
 ) -> Arc<ReplicaHistory> {
     let files = rivermark_history::Options {
+        open_files: 4,
         file_bytes: 1 << 20,
         frame_bytes: 1 << 10,
         window_blobs: 64,
@@ -88,6 +89,7 @@ fn history_of(
         placement: Arc::new(|_| Vec::new()),
         is_moving_here: Arc::new(|_| false),
         move_throttle: Arc::default(),
+        version: Arc::new(|| 0),
         on_lost: Arc::new(|_, _| {}),
         on_fatal: Arc::new(|_| {}),
     };

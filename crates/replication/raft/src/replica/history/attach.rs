@@ -30,7 +30,7 @@ pub(crate) struct AwaitedImage {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LoggedAttach {
-    /// That of its migration; zero if there is no Attach.
+    /// See [`rivermark_commands::StateMachine::last_attach`]; zero if there is no Attach.
     pub(crate) id: u64,
     /// That of its log entry, or a later one.
     pub(crate) index: u64,
@@ -54,7 +54,7 @@ impl ReplicaHistory {
         let (image, files, damage) =
             found.ok_or_else(|| io::Error::other(ApplyError::NeedsImage { source, id: migration }))?;
         self.awaited_image.send_replace(None);
-        self.expect_blobs_of(migration);
+        self.expect_blobs_of(self.cell.read(|machine| machine.attach_of(migration)));
         self.files.borrow(&files);
         self.cell.change_placement(|machine| machine.offer_image(image)).await;
         Ok(damage)
@@ -108,14 +108,17 @@ impl ReplicaHistory {
         InheritedDamage { is_suspect, has_losses: state.lost != LostEntries::None }
     }
 
-    /// Records that the machine has applied an Attach.
-    pub(crate) fn note_attached(&self, attach: LoggedAttach, damage: InheritedDamage) {
+    /// Records that the machine has applied an Attach. A staged stream brings no `damage`, nor files until they are linked.
+    pub(crate) fn note_attached(&self, attach: LoggedAttach, damage: Option<InheritedDamage>) {
         self.expect_blobs_of(attach.id);
         let mut state = self.state.lock();
-        (state.applied_attach, state.shares_files, state.must_collect) = (attach, true, true);
-        state.wants_repair |= damage.is_suspect || damage.has_losses;
-        if damage.has_losses {
-            state.lost = LostEntries::Unlocated;
+        state.applied_attach = attach;
+        if let Some(damage) = damage {
+            (state.shares_files, state.must_collect) = (true, true);
+            state.wants_repair |= damage.is_suspect || damage.has_losses;
+            if damage.has_losses {
+                state.lost = LostEntries::Unlocated;
+            }
         }
         self.attached.notify_one();
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rivermark_history::HistoryStore;
 use rivermark_types::ShardId;
+use rivermark_types::limits::HISTORY_FILES_OPEN_MAX;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -29,12 +30,30 @@ pub struct HistoryOptions {
     pub file_bytes: u64,
     pub frame_bytes: usize,
     pub window_blobs: usize,
+    pub open_files: usize,
 }
 
 impl Default for HistoryOptions {
     fn default() -> Self {
-        Self { memory_bytes: 256 << 20, file_bytes: 64 << 20, frame_bytes: 32 << 10, window_blobs: 256 << 10 }
+        Self {
+            memory_bytes: 256 << 20,
+            file_bytes: 64 << 20,
+            frame_bytes: 32 << 10,
+            window_blobs: 256 << 10,
+            open_files: HISTORY_FILES_OPEN_MAX,
+        }
     }
+}
+
+/// How much is left of the space that a node keeps in reserve.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DiskPressure {
+    #[default]
+    None,
+    /// Snapshots are taken and garbage is collected sooner, and the log is purged and keeps no spare segments.
+    Short,
+    /// Less than half. Files that shards share are not rewritten either, because that takes space before it frees any.
+    Critical,
 }
 
 /// The state of a node's history. Counters begin at zero when the node starts.
@@ -73,7 +92,9 @@ pub(crate) struct NodeHistory {
     /// Whether the last write-out failed. Nothing waits for the next then: a deletion may be what makes room for it.
     is_stuck: AtomicBool,
     drained: Notify,
-    is_disk_short: AtomicBool,
+    disk_pressure: Mutex<DiskPressure>,
+    /// Set while the file system has little more than the log needs.
+    is_disk_exhausted: AtomicBool,
     pub(super) unforeseen_reads: AtomicU64,
     pub(super) fetched_bytes: AtomicU64,
     apply_wait_us: AtomicU64,
@@ -85,7 +106,7 @@ impl NodeHistory {
     }
 
     pub(crate) fn new(store: HistoryStore, memory_max: u64) -> Self {
-        let (replicas, fresh_bytes, backlog, is_draining, is_stuck, drained, is_disk_short) =
+        let (replicas, fresh_bytes, backlog, is_draining, is_stuck, drained, disk_pressure) =
             Default::default();
         let (unforeseen_reads, fetched_bytes, apply_wait_us) = Default::default();
         let memory_max = AtomicU64::new(memory_max);
@@ -98,7 +119,8 @@ impl NodeHistory {
             is_draining,
             is_stuck,
             drained,
-            is_disk_short,
+            disk_pressure,
+            is_disk_exhausted: AtomicBool::new(false),
             unforeseen_reads,
             fetched_bytes,
             apply_wait_us,
@@ -118,11 +140,23 @@ impl NodeHistory {
     }
 
     pub(crate) fn is_disk_short(&self) -> bool {
-        self.is_disk_short.load(Relaxed)
+        *self.disk_pressure.lock() >= DiskPressure::Short
     }
 
-    pub(crate) fn set_disk_short(&self, is_short: bool) {
-        self.is_disk_short.store(is_short, Relaxed);
+    pub(super) fn is_disk_critical(&self) -> bool {
+        *self.disk_pressure.lock() == DiskPressure::Critical
+    }
+
+    pub(crate) fn set_disk_pressure(&self, pressure: DiskPressure) {
+        *self.disk_pressure.lock() = pressure;
+    }
+
+    pub(crate) fn is_disk_exhausted(&self) -> bool {
+        self.is_disk_exhausted.load(Relaxed)
+    }
+
+    pub(crate) fn set_disk_exhausted(&self, is_exhausted: bool) {
+        self.is_disk_exhausted.store(is_exhausted, Relaxed);
     }
 
     pub(crate) fn stats(&self) -> HistoryStats {

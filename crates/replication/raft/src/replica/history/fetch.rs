@@ -28,6 +28,8 @@ use crate::offload::{offload, offload_detached};
 
 /// How many blobs one call asks for. What it brings becomes a file, so a crash loses no more than this.
 const REQUEST_BLOBS_MAX: usize = 4096;
+/// A nearly full disk takes no more than this at a time. It may be all that is missing of a snapshot which frees the disk.
+const SMALL_REQUEST_BLOBS_MAX: usize = 256;
 /// How many missing blobs are remembered: those of about 4 GB.
 const GAPS_MAX: usize = 1 << 20;
 /// How long a peer may take for each message. Before the first, it may have to write out.
@@ -95,6 +97,8 @@ enum Purpose {
     /// For the snapshot that this node sends.
     Fill(NodeId),
     Repair,
+    /// For a stream whose files the other replicas have linked.
+    Staged,
     /// A reader waits. The other blobs of the frame are probably damaged too.
     Read,
 }
@@ -136,6 +140,11 @@ impl ReplicaHistory {
         self.complete(roots, BlobId::default(), Purpose::Repair).await
     }
 
+    /// Returns whether all blobs are here now.
+    pub(super) async fn fetch_staged(&self, roots: Roots) -> bool {
+        self.complete(roots, BlobId::default(), Purpose::Staged).await.is_ok_and(|gaps| gaps.blobs.is_empty())
+    }
+
     /// Fetches one blob that could not be read.
     pub(crate) async fn repair_blob(self: &Arc<Self>, blob: BlobRef) -> Result<(), Unrepaired> {
         self.request_repair();
@@ -166,7 +175,7 @@ impl ReplicaHistory {
                 Purpose::Fill(sender) if missing.is_empty() => {
                     drop(self.fetch_from(sender, Vec::new(), &mut BTreeSet::new(), purpose).await)
                 }
-                Purpose::Fill(_) => {}
+                Purpose::Fill(_) | Purpose::Staged => {}
                 _ => missing.first().into_iter().for_each(|blob| self.files.report_absent(*blob)),
             }
             let files = Arc::clone(&self.files);
@@ -228,6 +237,9 @@ impl ReplicaHistory {
         missing: &mut BTreeSet<BlobRef>,
         purpose: Purpose,
     ) -> Result<wire::FetchBlobsResponse, Status> {
+        if wanted.len() > SMALL_REQUEST_BLOBS_MAX && self.context.node.is_disk_exhausted() {
+            return Err(Status::resource_exhausted("the node's disk is nearly full"));
+        }
         let channel =
             self.network.peers.channel(node).ok_or_else(|| Status::unavailable("the node has no address"))?;
         let (ids, fingerprints) = wanted.iter().map(|blob| (blob.id.get(), blob.fingerprint)).unzip();

@@ -6,26 +6,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use rivermark_commands::{BlobLocation, BlobResult, Blobs, MissingBlob, Part, StateMachine};
+use rivermark_commands::{BlobLocation, BlobResult, Blobs, MissingBlob, StateMachine, Unreadable};
 use rivermark_history::{Pin, ShardHistory};
 use rivermark_types::BlobRef;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::ReplicaHistory;
 use super::fetch::Unrepaired;
+use super::{LostEntries, ReplicaHistory};
 use crate::offload::{is_offloading_disabled, offload};
 
 /// How many threads read for one log entry.
 const READS_AT_ONCE: usize = 16;
 /// A thread reads at least this many blobs, because neighbours share a frame and waking a thread costs as much as reading one.
 const BLOBS_PER_THREAD_MIN: usize = 64;
-/// How long a log entry waits before it asks again for a blob that no replica has sent.
-const REPAIR_RETRY_AFTER: Duration = Duration::from_millis(500);
 
 impl Blobs for ReplicaHistory {
     fn cached(&self, blob: BlobRef) -> Option<Bytes> {
@@ -105,56 +102,25 @@ impl Blobs for EntryBlobs<'_> {
 }
 
 impl ReplicaHistory {
-    /// Gets a blob that the log entry at `index` needs from another replica, however long that takes.
-    ///
-    /// # Errors
-    /// The replica stops, or is still starting.
-    pub(crate) async fn await_repair(self: &Arc<Self>, blob: BlobRef, index: u64) -> io::Result<()> {
-        let since = Instant::now();
-        let repairing = async {
-            while let Err(Unrepaired { applied_next, .. }) = self.repair_blob(blob).await {
-                if self.state.lock().awaited.is_none() {
-                    let what =
-                        describe(&self.locate([blob].into()).await).unwrap_or_else(|| "entries".to_owned());
-                    let what = format!("the shard applies nothing, because log entry {index} needs {what}");
-                    tracing::error!(shard = %self.shard, "{what}, which are damaged here and which no replica has sent");
-                    self.state.lock().awaited = Some(what);
-                }
-                if self.is_starting.load(Ordering::Relaxed) {
-                    return None;
-                }
-                if applied_next > index {
-                    let what = format!(
-                        "log entry {index} needs damaged entries that the other replicas no longer have"
-                    );
-                    (self.context.on_lost)(self.shard, what);
-                }
-                tokio::time::sleep(REPAIR_RETRY_AFTER).await;
-            }
-            self.state.lock().awaited = None;
-            Some(())
-        };
-        let repaired = self.stopping.run_until_cancelled(repairing).await.flatten();
-        self.context.node.count_wait(since);
-        repaired.ok_or_else(|| io::Error::other(MissingBlob(blob)))
+    pub(crate) fn unreadable(&self) -> Unreadable {
+        self.state.lock().unreadable.clone()
     }
 
-    pub(crate) fn needs_preflight(&self, payload: &Bytes, in_flight: u64) -> bool {
-        self.cell.read(|machine| machine.preflight(payload, in_flight, self).is_some())
+    /// Like [`Self::repair_blob`], and remembers a failure until the background repair has looked into it.
+    pub(crate) async fn repair_or_note(self: &Arc<Self>, blob: BlobRef) -> Result<(), Unrepaired> {
+        self.repair_blob(blob)
+            .await
+            .inspect_err(|unrepaired| self.note_unreadable(blob, unrepaired.is_certain))
     }
 
-    /// See [`StateMachine::preflight`]. A blob that a silent replica may still have is not damaged: the log entry waits for it.
-    pub(crate) async fn preflight(self: &Arc<Self>, payload: &Bytes, in_flight: u64) -> Option<Part> {
-        let (check, blobs) = self.pinned(|machine| machine.preflight(payload, in_flight, &**self));
-        let mut check = check?;
-        loop {
-            match blobs.read(check, |check, blobs| check.read(blobs)).await {
-                Ok((check, ())) => return check.finish(),
-                Err(ReadColdError::Lost(interrupted, _)) => check = interrupted,
-                Err(ReadColdError::Unavailable) => return None,
-            }
-            check.skip_damaged();
+    pub(crate) fn note_unreadable(&self, blob: BlobRef, is_lost: bool) {
+        let mut state = self.state.lock();
+        let Unreadable { lost, suspected } = &mut state.unreadable;
+        Arc::make_mut(if is_lost { lost } else { suspected }).insert(blob);
+        if is_lost && state.lost == LostEntries::None {
+            state.lost = LostEntries::Unlocated;
         }
+        state.wants_repair = true;
     }
 
     /// Whether a log entry waits for a blob or a slot image.
@@ -230,7 +196,7 @@ impl PinnedBlobs {
             (result, state, work) = running.await.map_err(|_| ReadColdError::Unavailable)?;
             let blob = match result {
                 Ok(value) => return Ok((state, value)),
-                Err(MissingBlob(blob)) if self.history.state.lock().lost_blobs.contains(&blob) => {
+                Err(MissingBlob(blob)) if self.history.unreadable().lost.contains(&blob) => {
                     return Err(ReadColdError::Lost(state, blob));
                 }
                 // The repair could be neither stored nor cached.
@@ -239,7 +205,7 @@ impl PinnedBlobs {
                 }
                 Err(MissingBlob(blob)) => blob,
             };
-            match self.history.repair_blob(blob).await {
+            match self.history.repair_or_note(blob).await {
                 Ok(()) => {}
                 Err(Unrepaired { is_certain: true, .. }) => return Err(ReadColdError::Lost(state, blob)),
                 Err(_) => return Err(ReadColdError::Unavailable),

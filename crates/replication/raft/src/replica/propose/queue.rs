@@ -181,6 +181,27 @@ impl ProposeQueue {
         self.wake.notify_one();
     }
 
+    pub(crate) fn is_in_flight(&self, number: Option<u64>) -> bool {
+        match number {
+            Some(number) => self.state.lock().in_flight.contains_key(&number),
+            None => self.is_expiring.load(Ordering::Acquire),
+        }
+    }
+
+    /// Takes some parts, by their position, out of a batch that is not proposed yet. The batch ends with its last part.
+    pub(crate) fn withdraw(&self, number: Option<u64>, is_out: impl Fn(usize) -> bool, error: &ProposeError) {
+        let mut state = self.state.lock();
+        let Some((number, mut batch)) = number.and_then(|number| state.in_flight.remove_entry(&number))
+        else {
+            return;
+        };
+        let mut positions = 0..;
+        let withdrawn = batch.extract_if(.., |_| positions.next().is_some_and(&is_out)).collect();
+        state.in_flight.extend((!batch.is_empty()).then_some((number, batch)));
+        drop(state);
+        answer_all(withdrawn, error);
+    }
+
     /// The engine dropped a batch without saying whether it was appended.
     pub(crate) fn lose(&self, number: u64) {
         let batch = self.state.lock().in_flight.remove(&number);

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rivermark_commands::{BatchBuilder, PartBuilder};
-use rivermark_types::limits::BATCHES_IN_FLIGHT_MAX;
+use openraft::async_runtime::watch::WatchReceiver;
+use rivermark_commands::{Batch, BatchBuilder, PartBuilder, Screened};
 use rivermark_types::{SessionId, ShardId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -15,9 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::ProposeError;
 use crate::replica::apply::Raft;
-use crate::replica::history::ReplicaHistory;
 use crate::replica::leadership::Leadership;
 use crate::replica::propose::plan::{Plan, Step};
+use crate::replica::propose::preflight::{BatchNumber, Preflight};
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::stamps::Stamps;
 use crate::ticker::Ticker;
@@ -40,9 +40,7 @@ pub(crate) struct Proposer {
     /// Determines when a leader sends heartbeats and checks the machine's deadlines.
     pub(crate) ticker: Ticker,
     pub(crate) plan: Plan,
-    pub(crate) history: Arc<ReplicaHistory>,
-    /// How many commands each of the latest batches had. All that are in flight are among them.
-    pub(crate) latest_counts: [u64; BATCHES_IN_FLIGHT_MAX],
+    pub(crate) preflight: Preflight,
     pub(crate) stopping: CancellationToken,
 }
 
@@ -99,9 +97,16 @@ impl Proposer {
             match wake {
                 // Tasks that are ready run first, so that what they submit joins the batch.
                 Wake::Work => tokio::task::yield_now().await,
-                Wake::Heartbeat => self.send_heartbeats().await,
+                Wake::Heartbeat => {
+                    self.preflight.forget_answered();
+                    self.send_heartbeats().await;
+                }
                 Wake::Deadlines => timer.check_at = None,
-                Wake::Leadership => self.plan.leadership_changed(),
+                Wake::Leadership => {
+                    self.plan.leadership_changed();
+                    let log_end = self.raft.metrics().borrow_watched().last_log_index;
+                    self.preflight.begin_term(log_end.map_or(0, |index| index + 1));
+                }
             }
             let deadline_passed = leads
                 && matches!(wake, Wake::Heartbeat | Wake::Deadlines)
@@ -174,12 +179,7 @@ impl Proposer {
         let bytes = parts.iter().map(|part| part.bytes.len()).sum();
         let mut builder = BatchBuilder::with_capacity(self.stamps.next(), bytes);
         parts.iter().for_each(|part| builder.push_encoded_part(&part.bytes));
-        let payload = builder.finish();
-        if self.history.needs_preflight(&payload, self.latest_counts.iter().sum()) {
-            Box::pin(self.record_damage(&payload)).await;
-        }
-        self.latest_counts[number as usize % BATCHES_IN_FLIGHT_MAX] =
-            parts.iter().map(|part| u64::from(part.count)).sum();
+        let Some(payload) = self.check(Some(number), builder.finish()).await else { return Ok(()) };
         let (queue, proposed) = (Arc::clone(&self.queue), Instant::now());
         let completion = BatchCompletion { queue, number: Some(number), proposed };
         let completion = Completion::new(move |result| completion.complete(result));
@@ -188,23 +188,52 @@ impl Proposer {
         request.await.map(drop).map_err(|_| ProposeError::ShuttingDown)
     }
 
-    /// Proposes what the machine must know of damaged blobs before it applies a payload.
-    async fn record_damage(&self, payload: &Bytes) {
-        let mut reading = pin!(self.history.preflight(payload, self.latest_counts.iter().sum()));
-        let mut heartbeats = self.ticker.heartbeats();
-        let record = loop {
-            tokio::select! {
-                biased;
-                record = &mut reading => break record,
-                () = self.stopping.cancelled() => return,
-                _ = heartbeats.tick() => self.send_heartbeats().await,
+    /// Returns what to propose for a batch. The parts that this leaves out have been answered.
+    async fn check(&mut self, number: BatchNumber, payload: Bytes) -> Option<Bytes> {
+        match self.preflight.admit(number, payload) {
+            Ok(payload) => Some(payload),
+            Err(payload) => Box::pin(self.screen(number, payload)).await,
+        }
+    }
+
+    async fn screen(&mut self, number: BatchNumber, payload: Bytes) -> Option<Bytes> {
+        let Some(screened) = self.screen_while_leading(&payload).await else {
+            let leader = self.leadership.borrow().leader;
+            self.queue.withdraw(number, |_| true, &ProposeError::NotLeader { leader });
+            return None;
+        };
+        let payload = match screened {
+            None => payload,
+            Some(Screened { record, stamp, parts }) => {
+                if let Some(record) = record {
+                    self.preflight.admit_screened(number, record.clone());
+                    // The write of the batch notices if the engine has stopped.
+                    let _ = self.raft.write(Payload(record)).await;
+                }
+                self.queue.withdraw(number, |part| parts[part].is_none(), &ProposeError::Overloaded);
+                let parts: Vec<_> = parts.into_iter().flatten().collect();
+                (!parts.is_empty()).then(|| Batch { stamp, parts }.encode())?
             }
         };
-        if let Some(record) = record {
-            let mut batch = BatchBuilder::new(self.stamps.next());
-            batch.push_part(&record);
-            // The write of the payload notices if the engine has stopped.
-            let _ = self.raft.write(Payload(batch.finish())).await;
+        self.preflight.admit_screened(number, payload.clone());
+        Some(payload)
+    }
+
+    /// `None` if the term ends first: the disk may hang.
+    async fn screen_while_leading(&mut self, payload: &Bytes) -> Option<Option<Screened>> {
+        let (mut heartbeats, mut leadership) = (self.ticker.heartbeats(), self.leadership.clone());
+        let (term, mut screening) = (leadership.borrow().term, pin!(self.preflight.screen(payload)));
+        let mut term_ended = pin!(async {
+            drop(leadership.wait_for(|now| !now.is_local_leader || now.term != term).await);
+        });
+        loop {
+            tokio::select! {
+                biased;
+                screened = &mut screening => return Some(screened),
+                () = &mut term_ended => return None,
+                () = self.stopping.cancelled() => return None,
+                _ = heartbeats.tick() => drop(self.raft.trigger().heartbeat().await),
+            }
         }
     }
 
@@ -215,15 +244,15 @@ impl Proposer {
         }
     }
 
-    async fn propose_expiry(&self) {
+    async fn propose_expiry(&mut self) {
+        self.preflight.forget_answered();
         self.queue.is_expiring.store(true, Ordering::Release);
         let flag = ClearOnDrop(Arc::clone(&self.queue.is_expiring));
         let completion = Completion::new(move |_| drop(flag));
         // Without any part it would be a checkpoint, and a hundred of those a second displace the one that a comparison needs.
         let mut batch = BatchBuilder::new(self.stamps.next());
         batch.push_part(&PartBuilder::new(SessionId::NONE, 0, 0).finish());
-        let payload = batch.finish();
-        Box::pin(self.record_damage(&payload)).await;
+        let Some(payload) = self.check(None, batch.finish()).await else { return };
         if self.raft.write(Payload(payload)).responder(completion).await.is_err() {
             tracing::debug!(shard = %self.shard, "the Raft engine has stopped");
         }

@@ -146,7 +146,8 @@ impl Policy {
         let freed = uncovered + garbage + log.pinned + (last_bytes - cost);
         let is_worthwhile =
             freed > cost.max(self.log_bytes / IDLE_DIVISOR) || garbage > footprint.cold.max(cost);
-        is_worthwhile && (log.is_idle || (is_disk_short && (garbage > 0 || uncovered >= self.log_bytes / 4)))
+        let frees_disk = garbage > 0 || log.pinned > 0 || uncovered >= self.log_bytes / 4;
+        is_worthwhile && (log.is_idle || (is_disk_short && frees_disk))
     }
 
     fn pins_others(self, log: &LogStats) -> bool {
@@ -154,10 +155,14 @@ impl Policy {
     }
 
     /// Returns the last index that may be purged: the end of the snapshot, minus a tail from which followers that were
-    /// briefly down can catch up. The tail goes too if it keeps more segments than sending the snapshot would cost.
+    /// briefly down can catch up. The tail goes too if it keeps more segments than sending the snapshot would cost, or any
+    /// on a disk that is short of space.
     fn purge_upto(self, log: &LogStats, pressure: &SnapshotPressure) -> Option<u64> {
         let snapshot = log.snapshot.filter(|snapshot| *snapshot >= log.first)?;
-        if self.pins_others(log) || (log.is_idle && log.pinned > pressure.last_bytes) {
+        if self.pins_others(log)
+            || (log.is_idle && log.pinned > pressure.last_bytes)
+            || (pressure.is_disk_short && log.pinned > 0)
+        {
             return Some(snapshot);
         }
         let tail_bytes = LOG_TAIL_BYTES.min(self.log_bytes / 4);
@@ -294,6 +299,15 @@ mod tests {
         assert!(!POLICY.is_due(&covered(idle(600, 600)), &large));
         let purged = [idle(600, 0), idle(600, 600), LogStats { pinned: 600, ..log_of(600) }];
         assert_eq!(purged.map(|log| POLICY.purge_upto(&covered(log), &large)), [None, Some(200), None]);
+    }
+
+    #[test]
+    fn a_short_disk_gets_back_the_segments_that_a_busy_shard_keeps() {
+        let (usual, log) = (pressure(1_000_000, 500, 0), LogStats { pinned: 600, ..log_of(600) });
+        let short = SnapshotPressure { is_disk_short: true, ..usual };
+        assert_eq!([usual, short].map(|pressure| POLICY.is_due(&log, &pressure)), [false, true]);
+        let covered = LogStats { snapshot: log.applied, ..log };
+        assert_eq!([usual, short].map(|pressure| POLICY.purge_upto(&covered, &pressure)), [None, Some(200)]);
     }
 
     #[test]

@@ -1,0 +1,102 @@
+//! Erases removed entries. During the faults that only has to do no harm. At the end, no disk may have a removed value afterwards,
+//! even after a power failure, and every disk of a shard must still have the others.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use rivermark_fs::{CrashOptions, FileSystem, SimulatedFileSystem, Unsynced};
+use rivermark_server::erasure::erase_deleted;
+use rivermark_types::versions::PROTOCOL_VERSION;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::clients::connect;
+use crate::cluster::{ClusterSpec, DATA_DIRECTORY, Machine};
+use crate::final_checks::ask;
+use crate::history::blobs::DiskBlobs;
+use crate::operator::{cluster_id, operator};
+
+/// One seed in this many erases.
+pub const ONE_IN: u64 = 10;
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_secs(40);
+const ENTRIES: u64 = 12;
+/// The commands after the last XADD. `$` is the stream, and `#` one in another shard.
+const REMOVALS: [&str; 7] = [
+    "XREADGROUP GROUP g c STREAMS $ >",
+    "COPY $ #",
+    "XDEL $ 5 12",
+    "XTRIM $ MINID 3",
+    "XACKDEL $ g IDS 1 8",
+    "DEL #",
+    "RENAME $ #",
+];
+const REMOVED: [u64; 5] = [1, 2, 5, 8, 12];
+
+/// It would complete an upgrade that is the business of a scenario.
+pub async fn run(spec: ClusterSpec, is_over: impl Fn() -> bool) {
+    let Ok(cluster) = cluster_id().await else { return };
+    let operator = operator(cluster, spec.nodes);
+    while !is_over() && spec.version == PROTOCOL_VERSION {
+        let _ = timeout(ATTEMPT_TIMEOUT, erase_deleted(&operator, ATTEMPT_TIMEOUT, &drop)).await;
+        sleep(PAUSE).await;
+    }
+}
+
+/// `tags` has a hash tag for each shard.
+///
+/// # Errors
+/// Says what the cluster did wrong.
+pub async fn check(spec: ClusterSpec, tags: &[String], machines: &[Arc<Machine>], seed: u64) -> Result<()> {
+    let [key, other_key] =
+        [(0, "people"), (tags.len() - 1, "moved")].map(|(at, name)| tags[at].clone() + name);
+    let (mut client, mut random) = (connect(1).await?, StdRng::seed_from_u64(seed));
+    let values: Vec<String> = (0..ENTRIES).map(|_| format!("{:032x}", random.random::<u128>())).collect();
+    ask(&mut client, &["XGROUP", "CREATE", &key, "g", "0", "MKSTREAM"]).await?;
+    for (id, value) in (1..).zip(&values) {
+        ask(&mut client, &["XADD", &key, &id.to_string(), "f", value]).await?;
+        if id == ENTRIES / 2 {
+            ask(&mut client, &["SAVE"]).await?;
+        }
+    }
+    for removal in REMOVALS {
+        let removal = removal.replace('#', &other_key).replace('$', &key);
+        ask(&mut client, &removal.split(' ').collect::<Vec<_>>()).await?;
+    }
+    let (operator, deadline) = (operator(cluster_id().await?, spec.nodes), Instant::now() + TIMEOUT);
+    // Repairs and moves from the time of the faults may still be going on.
+    while let Err(cause) = erase_deleted(&operator, deadline - Instant::now(), &drop).await {
+        ensure!(Instant::now() < deadline, "{cause}");
+        sleep(PAUSE).await;
+    }
+    let disks: Vec<_> = machines
+        .iter()
+        .map(|machine| {
+            contents(&machine.files().copy().crash(CrashOptions { seed: 0, unsynced: Unsynced::Lost }))
+        })
+        .collect();
+    for (id, value) in (1..).zip(&values) {
+        let has_it = |disk: &&Vec<u8>| disk.windows(value.len()).any(|bytes| bytes == value.as_bytes());
+        let copies = disks.iter().filter(has_it).count();
+        let is_right = if REMOVED.contains(&id) { copies == 0 } else { copies >= spec.replication as usize };
+        ensure!(is_right, "entry {id} is on {copies} disks");
+    }
+    Ok(())
+}
+
+/// All files, and the blobs in those that are compressed.
+fn contents(disk: &SimulatedFileSystem) -> Vec<u8> {
+    let (mut paths, mut bytes) = (vec![Path::new(DATA_DIRECTORY).to_owned()], Vec::new());
+    while let Some(path) = paths.pop() {
+        match disk.file_bytes(&path) {
+            Some(file) => bytes.extend(file),
+            None => paths.extend(disk.list(&path).unwrap_or_default()),
+        }
+    }
+    bytes.extend(DiskBlobs::new(disk.clone()).read_intact().into_values().flatten());
+    bytes
+}

@@ -1,0 +1,77 @@
+//! The last stage of a run.
+
+use std::time::Duration;
+
+use rivermark_oracle::observation::Healed;
+
+use super::Shared;
+use crate::backup::Backups;
+use crate::clients::REPLY_TIMEOUT;
+use crate::cluster::latest_topology;
+use crate::history::{check_files_are_freed, disk_limit, erasure, loss, sharing};
+use crate::trials::{Trials, hash_tags};
+use crate::world::TICK;
+use crate::{final_checks, memory_limit};
+
+/// A node votes this long after it started.
+const VOTE_DELAY: Duration = Duration::from_secs(1);
+
+/// Reads the final state, and runs the checks that need a repaired cluster without other clients.
+pub(super) async fn run_final_checks(
+    shared: &Shared,
+    trials: &Trials,
+    backups: Option<&Backups>,
+) -> turmoil::Result {
+    let (mut observation, differences) = final_checks::observe(shared.plan.spec.nodes).await?;
+    shared.findings.borrow_mut().extend(differences);
+    observation.replicas = final_checks::run_doctor().await?;
+    trials.settle().await?;
+    final_checks::check_invariants(&shared.machines, "after the repair");
+    if let Some(backups) = backups {
+        let found =
+            backups.check(&shared.recorded_queues(), &shared.audits.recorded(), &shared.machines).await?;
+        shared.findings.borrow_mut().extend(found);
+    }
+    let tags = hash_tags(&latest_topology(&shared.machines));
+    if shared.plan.limits_memory {
+        let found = memory_limit::check(shared.plan.spec.nodes, &tags).await?;
+        shared.findings.borrow_mut().extend(found);
+    }
+    if shared.plan.limits_disk {
+        let found = disk_limit::check(shared.plan.spec.nodes, shared.plan.seed).await?;
+        shared.findings.borrow_mut().extend(found);
+    }
+    if shared.plan.shares_files {
+        let found = sharing::check(shared.plan.spec, &tags, &shared.down, shared.plan.seed).await;
+        shared.findings.borrow_mut().extend(found.err().map(|error| format!("shared files: {error:#}")));
+    }
+    if shared.plan.erases {
+        let found = erasure::check(shared.plan.spec, &tags, &shared.machines, shared.plan.seed).await;
+        shared.findings.borrow_mut().extend(found.err().map(|error| format!("erasure: {error:#}")));
+    }
+    if shared.plan.loses_entries {
+        let found =
+            loss::check(shared.plan.spec, &tags, &shared.machines, &shared.down, shared.plan.seed).await;
+        shared.findings.borrow_mut().extend(found.err().map(|error| format!("lost entries: {error:#}")));
+    }
+    for down in final_checks::minorities(&shared.plan.spec) {
+        shared.down.replace(down.clone());
+        tokio::time::sleep(TICK * 2).await;
+        let found = final_checks::check_without(&down, &observation.streams).await?;
+        shared.findings.borrow_mut().extend(found);
+        shared.down.take();
+        tokio::time::sleep(VOTE_DELAY).await;
+    }
+    // What follows deletes every key.
+    final_checks::check_invariants(&shared.machines, "at the end");
+    let found = [
+        trials.check_expiry().await?,
+        trials.flush_all().await?,
+        check_files_are_freed(&shared.machines).await?,
+    ];
+    shared.findings.borrow_mut().extend(found.into_iter().flatten());
+    let budget_ns = u64::try_from(REPLY_TIMEOUT.as_nanos()).expect("seconds");
+    observation.healed = Some(Healed { at_ns: shared.healed_ns.get(), budget_ns });
+    shared.observation.replace(Some(observation));
+    Ok(())
+}

@@ -1,0 +1,195 @@
+//! Tries a batch on a copy of the machine, and takes out exactly those commands that need unreadable entries. Once committed, such
+//! a command could be neither applied nor skipped.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use rivermark_commands::command::{Fence, QueueCommand, Step};
+use rivermark_commands::{
+    Batch, BlobLocation, BlobResult, Blobs, Command, InFlight, MissingBlob, Part, PartBuilder, Screened,
+    Unreadable,
+};
+use rivermark_types::{BlobRef, SessionId, StreamKey, UnixMillis, versions};
+
+use crate::machine::Machine;
+use crate::machine::decoded::DecodedBatch;
+use crate::stream::blob::Position;
+
+struct DryRun<'a> {
+    /// The machine behind the batches in flight.
+    base: Machine,
+    unreadable: &'a Unreadable,
+    blobs: &'a dyn Blobs,
+    /// What precedes the batch, for each stream.
+    records: BTreeMap<StreamKey, QueueCommand>,
+    stamp: UnixMillis,
+    parts: Vec<Option<Part>>,
+}
+
+impl Machine {
+    /// See [`rivermark_commands::StateMachine::dry_run`].
+    pub(crate) fn screen(
+        &self,
+        payload: &Bytes,
+        earlier: &[InFlight],
+        unreadable: &Unreadable,
+        blobs: &dyn Blobs,
+    ) -> BlobResult<Option<Screened>> {
+        let Ok(Batch { stamp, parts }) = Batch::decode(payload) else { return Ok(None) };
+        let mut base = self.clone();
+        base.keyspace.is_scratch = true;
+        for batch in earlier.iter().flat_map(|earlier| Batch::decode(&earlier.payload)) {
+            if let Err(missing) = base.try_unless_attach(&batch, blobs) {
+                // The payload will wait behind an amendment anyway.
+                return is_lost(unreadable, missing).map(|_| None);
+            }
+        }
+        let parts = parts.into_iter().map(Some).collect();
+        let (mut run, mut is_changed) =
+            (DryRun { base, unreadable, blobs, records: BTreeMap::new(), stamp, parts }, false);
+        while let Some((missing, position)) = run.attempt()
+            && run.avoid(missing, position)?
+        {
+            is_changed = true;
+        }
+        Ok(is_changed.then(|| Screened {
+            record: run.record().as_ref().map(Batch::encode),
+            stamp,
+            parts: run.parts,
+        }))
+    }
+
+    /// Only the applier can get a slot image.
+    fn try_unless_attach(&mut self, batch: &Batch, blobs: &dyn Blobs) -> BlobResult<()> {
+        let decoded = DecodedBatch::new(batch);
+        if self.missing_for(decoded.with_migration()).is_none() {
+            self.apply_decoded(&decoded, blobs)?;
+        }
+        Ok(())
+    }
+}
+
+/// False for a blob that is only suspected.
+fn is_lost(unreadable: &Unreadable, missing: MissingBlob) -> BlobResult<bool> {
+    let is_lost = unreadable.lost.contains(&missing.0);
+    (is_lost || unreadable.suspected.contains(&missing.0)).then_some(is_lost).ok_or(missing)
+}
+
+impl DryRun<'_> {
+    /// It has no stamp of its own, so that no further timer is due in it.
+    fn record(&self) -> Option<Batch> {
+        let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+        self.records.values().for_each(|record| part.push(&record.clone().into()));
+        (part.count() > 0).then(|| Batch { stamp: UnixMillis::default(), parts: vec![part.finish()] })
+    }
+
+    /// `None` if it succeeds.
+    fn attempt(&self) -> Option<(MissingBlob, Position)> {
+        let (mut machine, parts) = (self.base.clone(), self.parts.iter().flatten().cloned().collect());
+        let mut batches = self.record().into_iter().chain([Batch { stamp: self.stamp, parts }]);
+        let missing = batches.try_for_each(|batch| machine.try_unless_attach(&batch, self.blobs)).err()?;
+        Some((missing, machine.torn_at))
+    }
+
+    /// Returns false if nothing can be changed to avoid the blob.
+    fn avoid(&mut self, missing: MissingBlob, position: Position) -> BlobResult<bool> {
+        let is_lost = is_lost(self.unreadable, missing)?;
+        let place = position.command.and_then(|command| self.place_of(command));
+        let command = place.and_then(|(part, at)| self.parts[part].as_ref()?.iter().nth(at)?.ok());
+        let neighbours = if is_lost { &self.unreadable.lost } else { &self.unreadable.suspected };
+        let locations = self.locate(missing.0, neighbours, command.as_ref());
+        if locations.iter().filter(|location| self.add_record(location, is_lost)).count() > 0 {
+            return Ok(true);
+        }
+        let (Some((part, at)), Some(mut command), Some(lost)) = (place, command, locations.first()) else {
+            return Ok(false);
+        };
+        if is_lost && !refuse(&mut command, position.step, Command::Refused(lost.first, lost.last)) {
+            return Ok(false);
+        }
+        self.parts[part] =
+            self.parts[part].as_ref().filter(|_| is_lost).map(|part| replaced(part, at, &command));
+        Ok(true)
+    }
+
+    /// The part that has the batch's command with this number, and its number there.
+    fn place_of(&self, mut command: usize) -> Option<(usize, usize)> {
+        for (number, part) in self.parts.iter().enumerate() {
+            match command.checked_sub(part.as_ref().map_or(0, |part| part.count as usize)) {
+                Some(rest) => command = rest,
+                None => return Some((number, command)),
+            }
+        }
+        None
+    }
+
+    /// All streams are searched only if the command's own do not have the blob.
+    fn locate(
+        &self,
+        blob: BlobRef,
+        neighbours: &BTreeSet<BlobRef>,
+        command: Option<&Command>,
+    ) -> Vec<BlobLocation> {
+        let own = self.base.excerpt(command.into_iter().flat_map(Command::keys));
+        let found = own.locate_around(blob, neighbours, self.blobs);
+        if found.is_empty() { self.base.locate_around(blob, neighbours, self.blobs) } else { found }
+    }
+
+    /// Returns false if the stream has all that it can be told.
+    fn add_record(&mut self, BlobLocation { key, first, last }: &BlobLocation, is_lost: bool) -> bool {
+        let version = self.base.version();
+        let Some(stream) = self.base.keyspace.get(key).filter(|_| version >= versions::QUEUES) else {
+            return false;
+        };
+        let (key, earlier) = (key.clone(), self.records.get(key));
+        let record = if is_lost && version >= versions::ACCOUNTS {
+            let mut ranges = match earlier {
+                Some(QueueCommand::SetDamaged { ranges, .. }) => ranges.clone(),
+                _ => stream.damaged().to_vec(),
+            };
+            if ranges.iter().any(|range| range.0 <= *first && *last <= range.1) {
+                return false;
+            }
+            ranges.retain(|range| range.1 < *first || *last < range.0);
+            ranges.insert(ranges.partition_point(|range| range.1 < *first), (*first, *last));
+            QueueCommand::SetDamaged { key: key.clone(), ranges }
+        } else if earlier.is_none() && !stream.is_suspended() {
+            QueueCommand::Suspend { key: key.clone(), is_suspended: true }
+        } else {
+            return false;
+        };
+        self.records.insert(key, record);
+        true
+    }
+}
+
+/// Replaces a command or its step. Returns false for what another shard has committed to, and so cannot be refused.
+fn refuse(command: &mut Command, step: Option<usize>, refusal: Command) -> bool {
+    let is_letter =
+        |command: &Command| matches!(command, Command::Queue(command) if command.carries_letter());
+    let mut is_refused = false;
+    let is_transaction = command.change_transaction(|transaction| {
+        let step = step.and_then(|step| transaction.steps.get_mut(step));
+        if let Some(step) = step.filter(|step| !matches!(step, Step::Command(command) if is_letter(command)))
+        {
+            (*step, is_refused) = (Step::Command(refusal.clone()), true);
+        }
+    });
+    if !is_transaction
+        && !is_letter(command)
+        && (command.fence() == Fence::Planned || matches!(command, Command::Erase(_)))
+    {
+        (*command, is_refused) = (refusal, true);
+    }
+    is_refused
+}
+
+fn replaced(part: &Part, at: usize, replacement: &Command) -> Part {
+    let (mut builder, mut commands) =
+        (PartBuilder::new(part.session, part.first_sequence, part.acknowledged_below), part.iter());
+    while let Some(Ok(command)) = commands.next() {
+        let command = if builder.count() as usize == at { replacement } else { &command };
+        builder.push_routed(&commands.take_route().unwrap_or_default(), command);
+    }
+    builder.finish()
+}

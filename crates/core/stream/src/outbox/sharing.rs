@@ -1,0 +1,83 @@
+//! Streams that have the same blobs: copies, and those that move to another shard together with their files.
+//!
+//! Such a move first *stages* the stream at its receiver, as references to the sender's blobs. Each replica of the receiver then links
+//! the files on its own node, and only then is the stream committed. If any cannot, the stream is sent in pieces instead.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rivermark_commands::codec::{DecodeError, Reader, WireValue};
+use rivermark_commands::command::MessageId;
+use rivermark_commands::varint::put_varint;
+use rivermark_types::limits::RESTORE_PAYLOAD_BYTES_MAX;
+use rivermark_types::{BlobId, StreamKey};
+
+use super::outgoing::LeavingStream;
+use crate::snapshot::record::tag;
+use crate::snapshot::stream_records::{group_records, head_records, reference_records};
+use crate::snapshot::stream_restore::StreamRestore;
+use crate::snapshot::{RestoreError, split_records};
+use crate::stream::Stream;
+use crate::stream::blob::BlobContext;
+
+/// Part of the replicated state from `versions::ACCOUNTS` on.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sharing {
+    /// See [`rivermark_types::Roots::shared_upto`].
+    pub shared_upto: BlobId,
+    /// How many streams were ever staged here.
+    pub attempts: u64,
+    /// The arriving streams that are staged, each with the machine's `last_attach` just after that.
+    pub staged: BTreeMap<MessageId, u64>,
+}
+
+impl WireValue for Sharing {
+    fn encode(&self, out: &mut Vec<u8>) {
+        ((self.shared_upto.get(), self.attempts), Vec::from_iter(self.staged.clone())).encode(out);
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let ((shared_upto, attempts), staged): (_, Vec<_>) = WireValue::decode(reader)?;
+        Ok(Self { shared_upto: BlobId::new(shared_upto), attempts, staged: staged.into_iter().collect() })
+    }
+}
+
+impl LeavingStream {
+    /// The accounted size of its entries.
+    pub fn entry_bytes(&self) -> u64 {
+        self.stream.entries.memory_bytes() as u64
+    }
+
+    /// The records for `StageStream`; `None` if they do not fit into a command.
+    pub fn shared_records(&self) -> Option<Bytes> {
+        let (stream, mut out, mut encoded) = (&self.stream, Vec::new(), Vec::new());
+        for record in
+            head_records(&self.moved.to, stream).chain(reference_records(stream)).chain(group_records(stream))
+        {
+            encoded.clear();
+            record.encode(&mut encoded);
+            put_varint(&mut out, encoded.len() as u64);
+            out.extend_from_slice(&encoded);
+            (out.len() <= RESTORE_PAYLOAD_BYTES_MAX).then_some(())?;
+        }
+        Some(out.into())
+    }
+}
+
+/// Decodes [`LeavingStream::shared_records`]. All its blobs are cold.
+pub(crate) fn shared_stream(records: &Bytes) -> Result<(StreamKey, Stream), RestoreError> {
+    let mut restore = StreamRestore::default();
+    for record in split_records(records) {
+        let record = record?;
+        let mut reader = Reader::new(&record);
+        match reader.byte()? {
+            kind @ (tag::SECTION | tag::TAIL) => {
+                restore.take_reference(kind, &mut reader, BlobId::new(u64::MAX / 2))?
+            }
+            tag::BLOCK => return Err(RestoreError::Contradiction("a block beside history")),
+            kind => restore.take(kind, &mut reader, &BlobContext::detached())?,
+        }
+        reader.finish()?;
+    }
+    restore.close()?.ok_or(RestoreError::Incomplete)
+}

@@ -1,0 +1,52 @@
+//! `rivermark erase-deleted`: runs an erasure, and names what it leaves.
+
+use anyhow::anyhow;
+use rivermark_output::{human, say, say_err};
+use rivermark_server::erasure::{Erased, StreamName, erase_deleted};
+
+use crate::admin::endpoint;
+use crate::args::{OperateTarget, ReportFormat};
+use crate::client::Client;
+use crate::operate::rpc::operator;
+
+/// # Errors
+/// Some files may still have removed entries.
+pub async fn run(target: &OperateTarget, format: ReportFormat) -> anyhow::Result<()> {
+    let operator = operator(&Client::open(&target.connection, endpoint).await?, &target.connection).await?;
+    let erased = erase_deleted(&operator, target.wait_max(), &|step| say_err!("{step}")).await;
+    let erased = erased.map_err(|cause| anyhow!("the erasure is not complete: {cause}"))?;
+    match format {
+        ReportFormat::Json => say!("{}", serde_json::to_string_pretty(&erased)?),
+        ReportFormat::Table => print(&erased),
+    }
+    Ok(())
+}
+
+fn print(erased: &Erased) {
+    let nodes: Vec<String> = erased.nodes.iter().map(u64::to_string).collect();
+    let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+    say!(
+        "The entries that were removed before this command are erased from the files of {noun} {}.",
+        nodes.join(", ")
+    );
+    let name = |StreamName { database, stream }: &StreamName| format!("\"{stream}\" in database {database}");
+    let jobs = erased
+        .kept_jobs
+        .iter()
+        .map(|kept| format!("{}, group \"{}\": {}", name(&kept.stream), kept.group, human::count(kept.jobs)));
+    list("Groups keep their own copies of these trimmed jobs. Acknowledge them, and erase again:", jobs);
+    let letters = erased.dead_letter_streams.iter().map(name);
+    list("Dead letters in these streams are copies of entries. Delete them there, and erase again:", letters);
+    let files = erased.kept_files.iter().map(|kept| format!("node {}: {}", kept.node, kept.path));
+    list(
+        "These files of log entries were set aside for you, and may have removed entries. Delete them:",
+        files,
+    );
+}
+
+fn list(heading: &str, lines: impl ExactSizeIterator<Item = String>) {
+    if lines.len() > 0 {
+        say!("{heading}");
+        lines.for_each(|line| say!("  {line}"));
+    }
+}

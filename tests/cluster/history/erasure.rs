@@ -1,0 +1,61 @@
+//! `rivermark erase-deleted`.
+
+use std::process::{Command, Output};
+
+use rivermark_tests::Cluster;
+use rivermark_tests::cluster::{binary, expect_success};
+
+use super::stream::{Stream, ok, save};
+use super::{MIB, NODES, start};
+
+fn erase(cluster: &Cluster) -> Output {
+    let address = format!("127.0.0.1:{}", cluster.http_port(0));
+    Command::new(binary()).args(["erase-deleted", "--address", &address]).output().expect("the binary runs")
+}
+
+/// Those of these entries whose labels are in any file of any node.
+fn on_disk(cluster: &Cluster, key: &str, numbers: &[u64]) -> Vec<u64> {
+    let mut grep = Command::new("grep");
+    grep.env("LC_ALL", "C").args(["-rhoaF"]).args(numbers.iter().map(|number| format!("-e<{key} {number}>")));
+    let found = grep.arg(cluster.data()).output().expect("grep runs").stdout;
+    let found = String::from_utf8_lossy(&found);
+    numbers.iter().copied().filter(|number| found.contains(&format!(" {number}>"))).collect()
+}
+
+#[test]
+fn removed_values_leave_all_files_and_copies_are_named() {
+    let mut cluster = start(MIB);
+    let (mut stream, mut jobs) = (Stream::new("people"), Stream::new("jobs"));
+    stream.add(&cluster, 2000);
+    jobs.add(&cluster, 2);
+    (0..NODES).for_each(|node| save(&cluster, node));
+    stream.add(&cluster, 10);
+    for command in [
+        "XGROUP CREATE jobs workers 0",
+        "XGROUP SETPOLICY jobs workers ACKWAIT 1d DEADLETTER failed",
+        "XREADGROUP GROUP workers c STREAMS jobs >",
+        "XTRIM jobs MAXLEN 0",
+        "XDEL people 1000 2005",
+    ] {
+        ok(&mut cluster.connect(0), command);
+    }
+    stream.live.retain(|number| ![1000, 2005].contains(number));
+    stream.trim_before(&cluster, 3);
+    assert_eq!(on_disk(&cluster, "people", &[2, 1000, 2005]).len(), 3);
+
+    cluster.kill(2);
+    let refused = erase(&cluster);
+    let cause = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && cause.contains("node 3 does not answer"), "{cause}");
+    cluster.restart(2);
+    let report = expect_success(&erase(&cluster));
+    for text in ["nodes 1, 2, 3.", r#""jobs" in database 0, group "workers": 2"#, r#""failed" in database 0"#]
+    {
+        assert!(report.contains(text), "{report}");
+    }
+    assert_eq!(on_disk(&cluster, "people", &[2, 1000, 2005]), [0; 0]);
+    cluster.kill_all();
+    cluster.restart_all();
+    stream.verify(&cluster, 1);
+    cluster.assert_replicas_agree();
+}

@@ -1,0 +1,80 @@
+//! Damage that no replica can repair stops no other stream, whoever meets it first.
+
+use rivermark_tests::keys::run;
+use rivermark_tests::{Cluster, Connection, Reply};
+
+use super::damage::{flip, stop};
+use super::stream::{Stream, ok, save};
+use super::{MIB, NODES, start};
+
+const LOST: u64 = 500;
+const READ: &str = "XREADGROUP GROUP g c COUNT 100 STREAMS old >";
+
+fn with_group(cluster: &Cluster) -> Stream {
+    let mut stream = Stream::new("old");
+    stream.add(cluster, 2000);
+    ok(&mut cluster.connect(0), "XGROUP CREATE old g 0");
+    ok(&mut cluster.connect(0), "XGROUP SETPOLICY old g ACKWAIT 1d");
+    stream
+}
+
+fn lost_by_group(connection: &mut Connection) -> Option<Reply> {
+    ok(connection, "XINFO POLICY old g ACCOUNT").items().last().cloned()
+}
+
+#[test]
+fn a_group_that_meets_damage_first_is_refused_until_the_entries_are_given_up() {
+    let mut cluster = start(MIB);
+    let mut stream = with_group(&cluster);
+    stop(&mut cluster);
+    (0..NODES).for_each(|node| flip(&cluster, node, &stream, LOST));
+    cluster.restart_all();
+    let mut connection = cluster.connect(1);
+    let refusal = std::iter::repeat_with(|| run(&mut connection, READ)).take(9).find(Reply::is_error);
+    assert!(format!("{refusal:?}").contains("delete them with XDELDAMAGED"), "{refusal:?}");
+    ok(&mut connection, "XADD unrelated * f v");
+
+    let loss = ok(&mut connection, "XDELDAMAGED old - +");
+    let [first, last] = [0, 1].map(|at| {
+        let id = loss.items()[3].items()[0].items()[at].text().expect("an id");
+        id.trim_end_matches("-0").parse::<u64>().expect("a number")
+    });
+    assert!((first..=last).contains(&LOST) && last - first < 40, "{loss:?}");
+    let lost = Reply::Integer((last - first + 1) as i64);
+    assert_eq!((&loss.items()[1], lost_by_group(&mut connection)), (&lost, Some(lost.clone())));
+    stream.live.retain(|number| !(first..=last).contains(number));
+    stream.verify(&cluster, 2);
+    ok(&mut connection, READ);
+    cluster.wait_until_healthy();
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_replay_that_needs_lost_entries_gives_up_only_those() {
+    let mut cluster = Cluster::start_with(1, 1, "history-memory = '16mb'");
+    let mut stream = with_group(&cluster);
+    save(&cluster, 0);
+    (0..6).for_each(|_| drop(ok(&mut cluster.connect(0), READ)));
+    ok(&mut cluster.connect(0), "XADD unrelated 1 f v");
+    cluster.kill_all();
+    flip(&cluster, 0, &stream, LOST);
+    cluster.restart_all();
+    cluster
+        .wait_until("the shard serves", |it| run(&mut it.connect(0), "XLEN unrelated") == Reply::Integer(1));
+
+    let mut connection = cluster.connect(0);
+    let mut exists =
+        |number: &u64| !ok(&mut connection, &format!("XRANGE old {number} {number}")).items().is_empty();
+    let gone: Vec<u64> = (LOST - 40..LOST + 40).filter(|number| !exists(number)).collect();
+    assert!(gone.contains(&LOST), "{gone:?}");
+    stream.live.retain(|number| !gone.contains(number));
+    cluster.kill_all();
+    cluster.restart_all();
+    stream.verify(&cluster, 0);
+    let mut connection = cluster.connect(0);
+    assert_eq!(lost_by_group(&mut connection), Some(Reply::Integer(gone.len() as i64)));
+    // The worker had got 600 entries before the restart.
+    stream
+        .assert_entries(&ok(&mut connection, READ).items()[0].items()[1], stream.live.range(601..).take(100));
+    cluster.wait_until_healthy();
+}
