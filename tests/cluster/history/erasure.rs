@@ -2,9 +2,10 @@
 
 use std::process::{Command, Output};
 
-use rivermark_tests::Cluster;
 use rivermark_tests::cluster::{binary, expect_success};
+use rivermark_tests::{Cluster, Reply};
 
+use super::moves::large_stream;
 use super::stream::{Stream, ok, save};
 use super::{MIB, NODES, start};
 
@@ -27,18 +28,23 @@ fn removed_values_leave_all_files_and_copies_are_named() {
     let mut cluster = start(MIB);
     let (mut stream, mut jobs) = (Stream::new("people"), Stream::new("jobs"));
     stream.add(&cluster, 2000);
-    jobs.add(&cluster, 2);
+    jobs.add(&cluster, 3);
     (0..NODES).for_each(|node| save(&cluster, node));
     stream.add(&cluster, 10);
     for command in [
         "XGROUP CREATE jobs workers 0",
         "XGROUP SETPOLICY jobs workers ACKWAIT 1d DEADLETTER failed",
         "XREADGROUP GROUP workers c STREAMS jobs >",
+        "XNACK jobs workers FATAL IDS 1 3",
         "XTRIM jobs MAXLEN 0",
         "XDEL people 1000 2005",
     ] {
         ok(&mut cluster.connect(0), command);
     }
+    cluster.wait_until("the dead letter has arrived", |it| {
+        ok(&mut it.connect(0), "XLEN failed") == Reply::Integer(1)
+    });
+    ok(&mut cluster.connect(0), "RENAME failed archive");
     stream.live.retain(|number| ![1000, 2005].contains(number));
     stream.trim_before(&cluster, 3);
     assert_eq!(on_disk(&cluster, "people", &[2, 1000, 2005]).len(), 3);
@@ -49,7 +55,8 @@ fn removed_values_leave_all_files_and_copies_are_named() {
     assert!(!refused.status.success() && cause.contains("node 3 does not answer"), "{cause}");
     cluster.restart(2);
     let report = expect_success(&erase(&cluster));
-    for text in ["nodes 1, 2, 3.", r#""jobs" in database 0, group "workers": 2"#, r#""failed" in database 0"#]
+    for text in
+        ["nodes 1, 2, 3.", r#""jobs" in database 0, group "workers": 2"#, r#""archive" in database 0: 1"#]
     {
         assert!(report.contains(text), "{report}");
     }
@@ -58,4 +65,22 @@ fn removed_values_leave_all_files_and_copies_are_named() {
     cluster.restart_all();
     stream.verify(&cluster, 1);
     cluster.assert_replicas_agree();
+}
+
+#[test]
+fn an_erasure_does_not_unshare_files_on_a_short_disk() {
+    let cluster = Cluster::start_with(NODES, 2, "history-memory = '16mb'");
+    let (stream, [copy, _]) = large_stream(&cluster);
+    let mut connection = cluster.connect(0);
+    ok(&mut connection, &format!("COPY {} {copy}", stream.key));
+    ok(&mut connection, &format!("XDEL {copy} 1000"));
+    ok(&mut connection, "CONFIG SET maxdisk 100mb");
+    let refused = erase(&cluster);
+    let cause = String::from_utf8_lossy(&refused.stderr);
+    assert!(
+        !refused.status.success() && cause.contains("node 1: its disk has no room for shard 2"),
+        "{cause}"
+    );
+    ok(&mut connection, "CONFIG SET maxdisk 0");
+    expect_success(&erase(&cluster));
 }

@@ -1,11 +1,13 @@
 //! A disk that hangs or crawls stops no shard, and the status and the probes say what is wrong.
 
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rivermark_tests::cluster::http_get;
+use rivermark_tests::cluster::{binary, expect_success, http_get};
 use rivermark_tests::keys::run;
+use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Reply};
 use rustix::process::Signal;
 
@@ -129,4 +131,45 @@ fn a_leader_whose_reads_are_slow_hands_over() {
         is_over.store(true, Ordering::Relaxed);
     });
     println!("leadership moved after {:.1?}", began.elapsed());
+}
+
+#[test]
+fn a_backup_turns_to_the_next_leader() {
+    let (cluster, hung) = cluster_with_history();
+    ok(&mut cluster.connect(hung), &format!("{HANG} READ .history"));
+    let address = format!("127.0.0.1:{}", cluster.http_port((hung + 1) % NODES));
+    let mut backup = Command::new("timeout");
+    backup.arg("90").arg(binary()).args(["backup", "all.backup", "--address", &address]);
+    expect_success(&backup.current_dir(cluster.data()).output().expect("the binary runs"));
+}
+
+#[test]
+fn a_node_whose_disk_hangs_can_be_replaced() {
+    let (mut cluster, hung) = cluster_with_history();
+    let new = cluster.start_node(4);
+    expect_success(&cluster.operate(&["add-node", &format!("127.0.0.1:{}", new.http_port)]));
+    ok(&mut cluster.connect(hung), HANG);
+    wait_for_write(&cluster, hung);
+    wait_for_finding(&cluster, "disk-stalled", hung, "does not return");
+    let replaced = cluster.operate(&["replace-node", &(hung + 1).to_string(), "4", "--wait-seconds", "60"]);
+    println!("{}", expect_success(&replaced));
+    wait_for_write(&cluster, (hung + 1) % NODES);
+}
+
+#[test]
+fn a_scan_by_score_holds_up_no_other_large_read() {
+    let mut cluster = Cluster::start_with(1, 1, "history-memory = '32mb'\nenable-debug-command = 'local'");
+    let (mut scanned, mut other) = (Stream::new("scanned"), Stream::new("other"));
+    scanned.add(&cluster, 3000);
+    save(&cluster, 0);
+    cluster.kill_all();
+    cluster.restart_all();
+    other.add(&cluster, 3000);
+    ok(&mut cluster.connect(0), &format!("{HANG} READ .history"));
+    let mut scanner = cluster.connect(0);
+    scanner
+        .send(&encode(&["XRANGEBYSCORE", "scanned", "-inf", "5", "COUNT", "1"]))
+        .expect("the node takes it");
+    wait_for_finding(&cluster, "disk-stalled", 0, "a read of");
+    other.assert_entries(&ok(&mut cluster.connect(0), "XRANGE other - +"), &other.live);
 }

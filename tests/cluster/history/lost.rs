@@ -1,5 +1,7 @@
 //! Damage that no replica can repair stops no other stream, whoever meets it first.
 
+use std::time::{Duration, Instant};
+
 use rivermark_tests::keys::run;
 use rivermark_tests::{Cluster, Connection, Reply};
 
@@ -73,8 +75,28 @@ fn a_replay_that_needs_lost_entries_gives_up_only_those() {
     stream.verify(&cluster, 0);
     let mut connection = cluster.connect(0);
     assert_eq!(lost_by_group(&mut connection), Some(Reply::Integer(gone.len() as i64)));
-    // The worker had got 600 entries before the restart.
-    stream
-        .assert_entries(&ok(&mut connection, READ).items()[0].items()[1], stream.live.range(601..).take(100));
+    // The worker had got 600 entries. Those that only the replay has delivered are pending, and return after ACKWAIT.
+    assert_eq!(ok(&mut connection, "XPENDING old g 601 + 100").items().len(), gone.len());
+    let next = stream.live.range(601..).skip(gone.len()).take(100);
+    stream.assert_entries(&ok(&mut connection, READ).items()[0].items()[1], next);
     cluster.wait_until_healthy();
+}
+
+#[test]
+fn nodes_that_all_meet_damage_in_their_replay_do_not_wait_for_each_other() {
+    let mut cluster = Cluster::start_with(NODES, 1, "history-memory = '16mb'");
+    let stream = with_group(&cluster);
+    (0..NODES).for_each(|node| save(&cluster, node));
+    (0..6).for_each(|_| drop(ok(&mut cluster.connect(0), READ)));
+    ok(&mut cluster.connect(0), "XADD unrelated 1 f v");
+    cluster.assert_replicas_agree();
+    cluster.kill_all();
+    (0..NODES).for_each(|node| flip(&cluster, node, &stream, LOST));
+    let began = Instant::now();
+    cluster.restart_all();
+    assert!(began.elapsed() < Duration::from_secs(19), "a request to a peer has timed out");
+    cluster
+        .wait_until("the shard serves", |it| run(&mut it.connect(0), "XLEN unrelated") == Reply::Integer(1));
+    cluster.wait_until_healthy();
+    cluster.assert_replicas_agree();
 }

@@ -9,7 +9,7 @@ use super::{MIB, NODES, history};
 const ENTRIES: u64 = 24_000;
 
 /// Returns a stream in the first shard, and two keys in the second.
-fn large_stream(cluster: &Cluster) -> (Stream, [String; 2]) {
+pub(super) fn large_stream(cluster: &Cluster) -> (Stream, [String; 2]) {
     let [from, to] = [1, 2].map(|shard| key_in(&mut cluster.connect(0), shard, 2));
     let mut stream = Stream::new(from.leak());
     stream.add(cluster, ENTRIES);

@@ -36,7 +36,7 @@ mod usage;
 mod version;
 
 pub use bounds::Bounds;
-pub use machine::{Applied, KeptCopies, Machine, Remains};
+pub use machine::{Applied, ErasureScan, Machine, Remains};
 
 pub use outbox::outgoing::{LeavingStream, OutboxMessage, PendingMove};
 pub use outbox::pieces::StreamPieces;

@@ -33,7 +33,7 @@ use rivermark_types::limits::{
 use rivermark_types::{BlobId, BlobRef, SessionId, ShardId, StreamKey, UnixMillis, versions};
 
 use self::decoded::DecodedBatch;
-pub use self::erasure::{KeptCopies, Remains};
+pub use self::erasure::{ErasureScan, Remains};
 use crate::alarms::Alarm;
 use crate::bounds::Bounds;
 use crate::commands::queue::alarms;

@@ -17,7 +17,7 @@ const DIRECT_GETRANDOM: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
 /// The seeds that a change must pass, together with those in `chaos/simulation/quick.rs`: most of the first 20, one for each
 /// scenario that those lack, three with work queues, five that reshard, and two upgrades. They are two steps, because one would approach its timeout while the other tests take the CPU.
 const SEEDS: [&str; 2] =
-    ["1,4,6,7,8,9,11,12,13,14,658,662,850", "15,16,17,18,19,21,26,31,36,38,41,46,355,363,660,668,853"];
+    ["1,3,4,6,7,8,9,11,12,13,14,658,662,850", "15,16,17,18,19,21,26,31,36,38,41,46,355,363,660,668,853"];
 /// Audits with backups, without them and with resharding, and work queues during an upgrade.
 const ACCOUNT_SEEDS: &str = "507,502,705,900";
 /// Disks that hang and crawl: in the scenario, and among random faults with work queues and with resharding.
@@ -25,13 +25,15 @@ const SLOW_DISK_SEEDS: &str = "627,632,472,783";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
+/// Seeds that are this far apart end with the same checks.
+const EVERY_TENTH_SEED: &str = "10";
 /// Seeds that are this far apart have the same scenario.
 const SAME_SCENARIO: &str = "50";
 /// The same for the two scenarios in which a node lags behind a merge.
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 30] = [
+const MUTANTS: [(&str, &str, &str); 33] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -42,7 +44,10 @@ const MUTANTS: [(&str, &str, &str); 30] = [
     ("purge-before-write-out", "63", SAME_SCENARIO),
     ("skip-fingerprint", "88", SAME_SCENARIO),
     ("resume-from-older-snapshot", "63", SAME_SCENARIO),
-    ("log-lost-commands", "57", SAME_SCENARIO),
+    ("log-lost-commands", "7", EVERY_TENTH_SEED),
+    ("never-amend", "17", EVERY_TENTH_SEED),
+    ("confirm-before-link", "14", EVERY_TENTH_SEED),
+    ("erase-only-history", "3", EVERY_TENTH_SEED),
     ("keep-silent", "177", EVERY_SEED),
     ("reuse-replica-ids", "2", EVERY_SEED),
     ("answer-for-others", "15", EVERY_SEED),

@@ -2,7 +2,7 @@
 
 use anyhow::anyhow;
 use rivermark_output::{human, say, say_err};
-use rivermark_server::erasure::{Erased, StreamName, erase_deleted};
+use rivermark_server::erasure::{Erased, KeptCopies, erase_deleted};
 
 use crate::admin::endpoint;
 use crate::args::{OperateTarget, ReportFormat};
@@ -29,17 +29,19 @@ fn print(erased: &Erased) {
         "The entries that were removed before this command are erased from the files of {noun} {}.",
         nodes.join(", ")
     );
-    let name = |StreamName { database, stream }: &StreamName| format!("\"{stream}\" in database {database}");
-    let jobs = erased
-        .kept_jobs
-        .iter()
-        .map(|kept| format!("{}, group \"{}\": {}", name(&kept.stream), kept.group, human::count(kept.jobs)));
+    let describe = |KeptCopies { database, stream, group, count }: &KeptCopies| {
+        let group = group.as_ref().map(|group| format!(", group \"{group}\"")).unwrap_or_default();
+        format!("\"{stream}\" in database {database}{group}: {}", human::count(*count))
+    };
+    let (jobs, letters) = (erased.kept_jobs.iter().map(describe), erased.dead_letters.iter().map(describe));
     list("Groups keep their own copies of these trimmed jobs. Acknowledge them, and erase again:", jobs);
-    let letters = erased.dead_letter_streams.iter().map(name);
-    list("Dead letters in these streams are copies of entries. Delete them there, and erase again:", letters);
+    list(
+        "These streams have dead letters, which are copies of entries. Delete those that must go, and erase again:",
+        letters,
+    );
     let files = erased.kept_files.iter().map(|kept| format!("node {}: {}", kept.node, kept.path));
     list(
-        "These files of log entries were set aside for you, and may have removed entries. Delete them:",
+        "These files of log entries were set aside for you, and may have removed entries. Delete them if you do not need them:",
         files,
     );
 }

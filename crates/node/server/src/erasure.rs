@@ -3,7 +3,7 @@
 //! First each shard's leader removes them from the replicated state. Then each node replaces the files that were written before.
 //! If replicas or files have moved between nodes or shards meanwhile, it begins again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -28,23 +28,20 @@ const ATTEMPTS_MAX: u32 = 5;
 pub struct Erased {
     pub nodes: Vec<u64>,
     /// Groups keep their own copies of trimmed jobs until those are done.
-    pub kept_jobs: Vec<KeptJobs>,
-    pub dead_letter_streams: BTreeSet<StreamName>,
+    pub kept_jobs: Vec<KeptCopies>,
+    pub dead_letters: Vec<KeptCopies>,
     pub kept_files: Vec<KeptFile>,
 }
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct StreamName {
+/// Copies of entries, which removing the entries does not remove.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct KeptCopies {
     pub database: u32,
     pub stream: String,
-}
-
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub struct KeptJobs {
-    #[serde(flatten)]
-    pub stream: StreamName,
-    pub group: String,
-    pub jobs: u64,
+    /// Absent for dead letters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    pub count: u64,
 }
 
 /// Log entries that a node has set aside for an operator.
@@ -133,12 +130,8 @@ impl Attempt<'_> {
             return Err(Failure::Outdated("replicas or slots have moved meanwhile".to_owned()));
         }
         for response in responses {
-            erased.kept_jobs.extend(response.jobs.iter().map(|kept| KeptJobs {
-                stream: name_of(kept),
-                group: printable(&kept.group),
-                jobs: kept.count,
-            }));
-            erased.dead_letter_streams.extend(response.dead_letter_streams.iter().map(name_of));
+            erased.kept_jobs.extend(response.jobs.iter().map(|kept| from_wire(kept, Some(&kept.group))));
+            erased.dead_letters.extend(response.dead_letters.iter().map(|kept| from_wire(kept, None)));
         }
         Ok(erased)
     }
@@ -177,13 +170,13 @@ impl Attempt<'_> {
                     }
                 }
                 None if self.admin.topology().await.is_ok_and(|now| now.shard(shard).is_none()) => {
-                    Status::aborted("it has been removed")
+                    Status::aborted("the shard has been removed")
                 }
-                None => Status::unavailable("it has no leader"),
+                None => Status::unavailable("there is none"),
             };
             let has_failed_for = failing_since.get_or_insert_with(Instant::now).elapsed();
             if status.code() != Code::Unavailable || has_failed_for >= LEADER_TIMEOUT || self.ms_left() == 0 {
-                return Err(failure(&format!("shard {shard}"), &status));
+                return Err(failure(&format!("the leader of shard {shard}"), &status));
             }
             sleep(RETRY_AFTER).await;
         }
@@ -211,6 +204,9 @@ fn failure(who: &str, status: &Status) -> Failure {
     let cause = format!("{who}: {}", status.message());
     match status.code() {
         Code::Aborted => Failure::Outdated(cause),
+        _ if std::error::Error::source(status).is_some() => {
+            Failure::Outdated(format!("the connection to {who} was lost"))
+        }
         Code::Unimplemented => {
             Failure::Final(format!("{who} runs an earlier release: upgrade all nodes first"))
         }
@@ -221,6 +217,11 @@ fn failure(who: &str, status: &Status) -> Failure {
     }
 }
 
-fn name_of(kept: &wire::KeptCopies) -> StreamName {
-    StreamName { database: kept.database, stream: printable(&kept.key) }
+fn from_wire(kept: &wire::KeptCopies, group: Option<&[u8]>) -> KeptCopies {
+    KeptCopies {
+        database: kept.database,
+        stream: printable(&kept.key),
+        group: group.map(printable),
+        count: kept.count,
+    }
 }

@@ -133,8 +133,8 @@ impl ReplicaError {
             Self::MembershipChangeStuck(_) => "start the nodes that are down",
             Self::NotJoined(_) => "it joins automatically once its shard has a leader",
             Self::HistoryDamaged(_) => {
-                "start the nodes that are down: one intact copy repairs all others. If the entries are damaged on every \
-                 replica, see \"Damaged history\" in docs/backup.md"
+                "if a node is down, start it: one intact copy repairs all others. If the entries are damaged on every \
+                 replica, restore them or give them up with XDELDAMAGED: see \"Damaged history\" in docs/backup.md"
             }
             Self::Failed(_) => "check that node's log",
         }

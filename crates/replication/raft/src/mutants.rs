@@ -71,7 +71,7 @@ pub enum Mutant {
     HideStalls,
     /// A committed log entry waits for entries that are damaged on every replica.
     NeverAmend,
-    /// A replica says that it has the files of a staged stream before they are durable.
+    /// A replica says that it has the files of a staged stream without linking them.
     ConfirmBeforeLink,
     /// An erasure leaves the log alone.
     EraseOnlyHistory,

@@ -110,17 +110,12 @@ impl DroppedStore {
         self.scan().map(drop)
     }
 
-    /// Durably removes the files of entries that were not known to be committed.
+    /// The files of both kinds.
     ///
     /// # Errors
-    /// A file cannot be removed.
-    pub fn remove_unconfirmed(&self) -> Result<(), StorageError> {
-        let _guard = self.writing.lock();
-        for range in self.scan()?.into_iter().filter(|range| range.reason == DropReason::Unconfirmed) {
-            remove_if_present(&*self.fs, &self.directory.join(range.file_name()))?;
-            self.fs.sync_directory(&self.directory).map_err(StorageError::at("sync", &self.directory))?;
-        }
-        Ok(())
+    /// The directory cannot be listed.
+    pub fn paths(&self) -> Result<Vec<PathBuf>, StorageError> {
+        Ok(self.list()?.into_iter().filter(|path| DroppedRange::parse(path).is_some()).collect())
     }
 
     /// Writes payloads with their log indexes durably. Returns the file, or `None` if there are no payloads.

@@ -80,6 +80,14 @@ pub(super) fn rewind(change: &mut Change<'_>, amendment: &Amend) -> BlobResult<O
 }
 
 impl Machine {
+    /// The range around these entries that the log has recorded as damaged on every replica.
+    pub fn recorded_range(
+        &self,
+        BlobLocation { key, first, last }: &BlobLocation,
+    ) -> Option<(EntryId, EntryId)> {
+        self.keyspace.get(key)?.damaged().iter().copied().find(|range| range.0 <= *first && *last <= range.1)
+    }
+
     /// The commands that record these ranges, which are in the order of keys, unless the log has them already.
     pub fn unrecorded_damage(&self, lost: &[BlobLocation], blobs: &dyn Blobs) -> Option<Part> {
         let missing = lost.chunk_by(|one, next| one.key == next.key).filter_map(|same| {

@@ -1,10 +1,8 @@
 //! Finds where a machine may still hold the values of removed entries, and the copies that it keeps on purpose.
 
-use std::collections::BTreeSet;
-
 use rivermark_commands::command::{Erase, MessageId};
 use rivermark_commands::query::Direction;
-use rivermark_commands::{BlobResult, Blobs};
+use rivermark_commands::{BlobResult, Blobs, dead_letter};
 use rivermark_types::{EntryId, GroupName, KeyPosition, StreamKey};
 
 use super::Machine;
@@ -16,13 +14,15 @@ pub struct Remains {
     messages: Vec<MessageId>,
 }
 
-/// Copies of entries, which removing the entries does not remove.
+/// What some blocks hold.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct KeptCopies {
-    /// Each group with the number of jobs that it has its own copy of.
-    pub jobs: Vec<(StreamKey, GroupName, u64)>,
-    /// The streams that groups have sent dead letters to.
-    pub dead_letter_streams: BTreeSet<StreamKey>,
+pub struct ErasureScan {
+    /// Those whose deleted entries still have values, for [`Erase::blocks`].
+    pub blocks: Vec<(StreamKey, EntryId)>,
+    /// The number of dead letters in each block that has any. They go by their fields, because their groups may be gone.
+    pub letters: Vec<(StreamKey, u64)>,
+    /// The place to continue from.
+    pub next: Option<(StreamKey, EntryId)>,
 }
 
 impl Machine {
@@ -54,19 +54,18 @@ impl Machine {
         state.outbox.oldest(usize::MAX).map(|(id, _)| id).chain(state.inbox.arriving.keys().copied())
     }
 
-    /// Reads the blocks from a place on, about `blocks_max` of them. Returns those whose deleted entries still have values, and the
-    /// place to continue from.
+    /// Reads the blocks from a place on, about `blocks_max` of them.
     ///
     /// # Errors
     /// A blob is missing.
-    #[expect(clippy::type_complexity, reason = "both are pairs of a key and an id")]
-    pub fn find_deleted_values(
+    pub fn scan_for_erasure(
         &self,
         from: Option<&(StreamKey, EntryId)>,
-        mut blocks_max: usize,
+        blocks_max: usize,
         blobs: &dyn Blobs,
-    ) -> BlobResult<(Vec<(StreamKey, EntryId)>, Option<(StreamKey, EntryId)>)> {
-        let (start, mut found) = (StreamKey::lower_bound(KeyPosition::START), Vec::new());
+    ) -> BlobResult<ErasureScan> {
+        let (start, mut scan, mut blocks) =
+            (StreamKey::lower_bound(KeyPosition::START), ErasureScan::default(), 0..blocks_max);
         let (start, mut first) = from.map_or((&start, EntryId::MIN), |(key, id)| (key, *id));
         for (key, stream) in self.keyspace.streams().range_from(start) {
             for row in stream.entries.blocks.rows(
@@ -76,30 +75,32 @@ impl Machine {
                 blobs,
             ) {
                 let row = row?;
-                let Some(left) = blocks_max.checked_sub(1) else {
-                    return Ok((found, Some((key.clone(), row.first))));
-                };
-                blocks_max = left;
+                if blocks.next().is_none() {
+                    return Ok(ErasureScan { next: Some((key.clone(), row.first)), ..scan });
+                }
+                let block = row.block.get(blobs)?;
                 // The last live entry is the one that trimming leaves longest.
-                found
-                    .extend(row.block.get(blobs)?.has_deleted_values().then(|| (key.clone(), row.last_live)));
+                scan.blocks.extend(block.has_deleted_values().then(|| (key.clone(), row.last_live)));
+                let letters = block
+                    .iter()
+                    .filter(|entry| dead_letter::value(entry.fields(), dead_letter::ID).is_some());
+                scan.letters
+                    .extend(Some((key.clone(), letters.count() as u64)).filter(|(_, count)| *count > 0));
             }
         }
-        Ok((found, None))
+        Ok(scan)
     }
 
-    pub fn kept_copies(&self) -> KeptCopies {
-        let mut kept = KeptCopies::default();
-        for (key, stream) in self.keyspace.iter() {
-            for (name, group) in stream.groups.iter() {
-                let jobs = group.jobs.all().iter().filter(|(_, job)| job.fields.is_some()).count() as u64;
-                kept.jobs.extend((jobs > 0).then(|| (key.clone(), name.clone(), jobs)));
-                let targets =
-                    group.origins().iter().map(|origin| &origin.dead_letter).chain(group.dead_letter());
-                kept.dead_letter_streams
-                    .extend(targets.map(|name| StreamKey::new(key.database(), name.clone())));
-            }
-        }
-        kept
+    /// Each group that has its own copies of jobs, with their number.
+    pub fn kept_jobs(&self) -> Vec<(StreamKey, GroupName, u64)> {
+        let groups = self
+            .keyspace
+            .iter()
+            .flat_map(|(key, stream)| stream.groups.iter().map(move |group| (key, group)));
+        let kept = groups.filter_map(|(key, (name, group))| {
+            let jobs = group.jobs.all().iter().filter(|(_, job)| job.fields.is_some()).count() as u64;
+            (jobs > 0).then(|| (key.clone(), name.clone(), jobs))
+        });
+        kept.collect()
     }
 }

@@ -98,6 +98,9 @@ impl DryRun<'_> {
         let command = place.and_then(|(part, at)| self.parts[part].as_ref()?.iter().nth(at)?.ok());
         let neighbours = if is_lost { &self.unreadable.lost } else { &self.unreadable.suspected };
         let locations = self.locate(missing.0, neighbours, command.as_ref());
+        // A leader that has restarted cannot find that out again while a replica is down.
+        let is_lost =
+            is_lost || locations.iter().any(|location| self.base.recorded_range(location).is_some());
         if locations.iter().filter(|location| self.add_record(location, is_lost)).count() > 0 {
             return Ok(true);
         }

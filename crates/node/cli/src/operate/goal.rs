@@ -137,7 +137,11 @@ impl Pursuit<'_> {
             self.operator.propose(&command).await?;
         }
         let is_last = plan.steps.iter().any(|step| !matches!(step, Step::Move { .. }));
-        Ok(if is_last { Round::Reached } else { Round::Pending(Box::new(progress(&wanted, &plan))) })
+        Ok(if is_last {
+            Round::Reached
+        } else {
+            Round::Pending(Box::new(progress(&wanted, &plan, &status.nodes)))
+        })
     }
 
     fn conclusion(&self, before: &Topology, progress: &Progress) -> String {

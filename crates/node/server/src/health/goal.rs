@@ -13,7 +13,10 @@ use crate::health::checks::is_membership_settled;
 use crate::health::status::{ClusterStatus, GoalStatus, NodeStatus, ReplicaReport, ShardStatus};
 
 /// What is left of the topology's goal.
-pub fn progress(topology: &Topology, plan: &Plan) -> GoalStatus {
+pub fn progress(topology: &Topology, plan: &Plan, nodes: &[NodeStatus]) -> GoalStatus {
+    // Steps wait for snapshots and votes of such a node, although it answers.
+    let hung = nodes.iter().filter(|node| node.disk_stall.is_some());
+    let hung = hung.map(|node| format!("the disk of node {} hangs: repair it, or stop the node", node.id));
     let goal = topology.goal();
     let leaving = topology.nodes().keys().filter(|node| goal.departure(**node).is_some());
     GoalStatus {
@@ -33,7 +36,7 @@ pub fn progress(topology: &Topology, plan: &Plan) -> GoalStatus {
         steps_left: plan.steps_left() as u64,
         bytes_left: plan.bytes_left,
         seconds_left: plan.seconds_left,
-        blockers: plan.blockers.iter().map(ToString::to_string).collect(),
+        blockers: plan.blockers.iter().map(ToString::to_string).chain(hung).collect(),
         stalled_ms: 0,
     }
 }

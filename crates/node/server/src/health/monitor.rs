@@ -212,7 +212,8 @@ impl HealthMonitor {
         let mut status = assemble(&topology, responses);
         status.routers = all_routers(self.as_router(), responses);
         if topology.needs_coordinator() {
-            status.goal = Some(progress(&topology, &self.plan_from(Arc::clone(&topology), &status).await));
+            let plan = self.plan_from(Arc::clone(&topology), &status).await;
+            status.goal = Some(progress(&topology, &plan, &status.nodes));
         }
         self.health.update(&mut status);
         self.events.observe(

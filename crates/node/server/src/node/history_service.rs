@@ -1,5 +1,6 @@
 //! A node's side of moves that share files, and of [erasures](crate::erasure). It is served on the RPC port.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,8 +8,8 @@ use rivermark_commands::command::Erase;
 use rivermark_commands::{Blobs, Command, Outcome, Rejection, StateMachine};
 use rivermark_raft::{EraseError, Need, ReadColdError, Replica, complete_upgrade, offload};
 use rivermark_shards::link::peer::check_hello;
-use rivermark_stream::{KeptCopies, Machine, Remains};
-use rivermark_types::{ShardId, StreamKey, versions};
+use rivermark_stream::{Machine, Remains};
+use rivermark_types::{GroupName, ShardId, StreamKey, versions};
 use rivermark_wire::peer as wire;
 use rivermark_wire::peer::history_server::History;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -71,9 +72,10 @@ impl History for HistoryService {
             raft.erase_files(applied, deadline_after(timeout_ms)).await.map_err(|error| match error {
                 EraseError::Stopped(_) => Status::aborted(error.to_string()),
                 EraseError::TimedOut(_) => Status::deadline_exceeded(error.to_string()),
-                EraseError::DiskFull | EraseError::Damaged(..) | EraseError::Failed(_) => {
-                    Status::failed_precondition(error.to_string())
-                }
+                EraseError::DiskFull
+                | EraseError::NoRoom(_)
+                | EraseError::Damaged(..)
+                | EraseError::Failed(_) => Status::failed_precondition(error.to_string()),
             })?;
         for replica in raft.replicas() {
             let (shard, own) =
@@ -119,20 +121,25 @@ impl ShardErasure<'_> {
         self.propose(Erase::default()).await?;
         let (began, last_attach) =
             (Instant::now(), self.replica.with_machine(<Machine as StateMachine>::last_attach));
+        // First, because a job may become a dead letter behind the scan.
+        let machine = self.replica.with_machine(Machine::clone);
+        let jobs = offload(move || machine.kept_jobs())
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
         let remains = self.await_messages().await;
         // A stream may be renamed between its block being found and being erased.
-        while self.erase_blocks().await? {}
+        let letters = loop {
+            if let Some(letters) = self.erase_blocks().await? {
+                break letters;
+            }
+        };
         self.await_messages().await;
         self.awaited = "its log";
         if remains.outcomes != Erase::default() {
             tokio::time::sleep_until(began + OUTCOMES_KEPT_FOR).await;
         }
         self.propose(remains.outcomes).await?;
-        let machine = self.replica.with_machine(Machine::clone);
-        let kept = offload(move || machine.kept_copies())
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(to_wire(last_attach, kept))
+        Ok(to_wire(last_attach, &jobs, &letters))
     }
 
     /// Returns what the shard held for others, once the messages among it are delivered.
@@ -145,26 +152,28 @@ impl ShardErasure<'_> {
         remains
     }
 
-    /// Reads all blocks. Returns whether any had values of deleted entries.
-    async fn erase_blocks(&mut self) -> Result<bool, Status> {
+    /// Reads all blocks. Returns how many dead letters each stream has, or `None` if any block had values of deleted entries.
+    async fn erase_blocks(&mut self) -> Result<Option<BTreeMap<StreamKey, u64>>, Status> {
         self.awaited = "its entries to be read";
         let (mut machine, blobs) = self.replica.with_pinned(Machine::clone);
-        let (mut from, mut has_found) = (None, false);
+        let (mut from, mut letters, mut is_clean) = (None, BTreeMap::new(), true);
         loop {
-            let find = move |machine: &mut Machine, blobs: &dyn Blobs| {
-                machine.find_deleted_values(from.as_ref(), BLOCKS_PER_STEP, blobs)
+            let scan = move |machine: &mut Machine, blobs: &dyn Blobs| {
+                machine.scan_for_erasure(from.as_ref(), BLOCKS_PER_STEP, blobs)
             };
-            let blocks;
-            (machine, (blocks, from)) = blobs.read(machine, find).await.map_err(|error| match error {
+            let found;
+            (machine, found) = blobs.read(machine, scan).await.map_err(|error| match error {
                 ReadColdError::Lost(..) => damaged(),
                 ReadColdError::Unavailable => Status::unavailable("it cannot read its history"),
             })?;
-            if !blocks.is_empty() {
-                has_found = true;
-                self.propose(Erase { blocks, ..Erase::default() }).await?;
+            found.letters.into_iter().for_each(|(key, count)| *letters.entry(key).or_default() += count);
+            if !found.blocks.is_empty() {
+                is_clean = false;
+                self.propose(Erase { blocks: found.blocks, ..Erase::default() }).await?;
             }
+            from = found.next;
             if from.is_none() {
-                return Ok(has_found);
+                return Ok(is_clean.then_some(letters));
             }
         }
     }
@@ -191,17 +200,20 @@ fn damaged() -> Status {
     )
 }
 
-fn to_wire(last_attach: u64, kept: KeptCopies) -> wire::EraseShardResponse {
-    let of_stream = |key: &StreamKey| wire::KeptCopies {
+fn to_wire(
+    last_attach: u64,
+    jobs: &[(StreamKey, GroupName, u64)],
+    letters: &BTreeMap<StreamKey, u64>,
+) -> wire::EraseShardResponse {
+    let copies = |key: &StreamKey, group: &[u8], count: &u64| wire::KeptCopies {
         database: key.database().get().into(),
         key: key.name().clone(),
-        ..wire::KeptCopies::default()
-    };
-    let jobs = kept.jobs.iter().map(|(key, group, count)| wire::KeptCopies {
-        group: group.as_bytes().to_vec().into(),
+        group: group.to_vec().into(),
         count: *count,
-        ..of_stream(key)
-    });
-    let dead_letter_streams = kept.dead_letter_streams.iter().map(of_stream).collect();
-    wire::EraseShardResponse { last_attach, jobs: jobs.collect(), dead_letter_streams }
+    };
+    wire::EraseShardResponse {
+        last_attach,
+        jobs: jobs.iter().map(|(key, group, count)| copies(key, group.as_bytes(), count)).collect(),
+        dead_letters: letters.iter().map(|(key, count)| copies(key, b"", count)).collect(),
+    }
 }

@@ -22,6 +22,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub enum EraseError {
     #[error("its disk is nearly full, and it needs 256 MiB for new log files: free some space")]
     DiskFull,
+    #[error(
+        "its disk has no room for shard {0} to rewrite the files that it shares with others since a COPY, a RENAME or a split: free \
+         some space, or raise `maxdisk`"
+    )]
+    NoRoom(ShardId),
     #[error("shard {0} is damaged there, so it cannot tell what to keep: {1}")]
     Damaged(ShardId, String),
     /// Another attempt may succeed.
@@ -95,9 +100,11 @@ impl Run<'_> {
         self.wait_for("the files of shards that have left it to be removed".to_owned(), is_gone).await?;
         self.awaited = "its disk".to_owned();
         let list_kept = move || {
-            directory.histories.dropped.remove_unconfirmed().map_err(failed)?;
-            let lost = directory.histories.dropped.lost().into_iter().map(|file| file.path);
-            Ok(lost.chain(erasure.damaged_files().map_err(failed)?).collect())
+            Ok([
+                directory.histories.dropped.paths().map_err(failed)?,
+                erasure.damaged_files().map_err(failed)?,
+            ]
+            .concat())
         };
         offload(list_kept).await.map_err(failed)?
     }
@@ -138,8 +145,13 @@ impl Run<'_> {
         self.awaited = format!("a snapshot of shard {shard}");
         save(replica).await?;
         let erasure = history.request_erasure();
-        self.wait_for(format!("the history of shard {shard} to be rewritten"), || history.is_erased(erasure))
-            .await?;
+        self.wait_for(format!("the history of shard {shard} to be rewritten"), || {
+            history.is_erased(erasure).is_some()
+        })
+        .await?;
+        if history.is_erased(erasure) == Some(false) {
+            return Err(EraseError::NoRoom(shard));
+        }
         let what = format!("a backup, a read or a transfer to release old files of shard {shard}");
         self.wait_for(what, || !history.files.has_retired_files()).await?;
         let files = Arc::clone(&history.files);

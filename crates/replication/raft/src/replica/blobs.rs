@@ -14,7 +14,11 @@ impl Replica {
     }
 
     pub fn lost_entries(&self) -> LostEntries {
-        self.history.lost_entries()
+        match self.history.lost_entries() {
+            // An earlier leader may have named the entries to a client already.
+            LostEntries::None if self.history.files.is_suspect() => LostEntries::Unlocated,
+            known => known,
+        }
     }
 
     /// Like [`Self::with_machine`], for a caller that keeps a clone of the machine or of a stream.

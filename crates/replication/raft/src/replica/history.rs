@@ -127,8 +127,7 @@ struct State {
     wanted_amendment: Option<Bytes>,
     /// The staged streams whose files this process has linked.
     linked: BTreeSet<u64>,
-    /// How many erasures were asked for, and how many of them are done.
-    erasures: (u64, u64),
+    erasures: collection::Erasures,
 }
 
 /// The entries that are damaged on every replica.
@@ -136,7 +135,7 @@ struct State {
 pub enum LostEntries {
     #[default]
     None,
-    /// There are some, and the replica has yet to find out which.
+    /// There may be some, and the replica has yet to find out which.
     Unlocated,
     /// In the order of keys.
     Located(Arc<[BlobLocation]>),

@@ -2,7 +2,7 @@
 //! another thread, on a clone.
 
 use rivermark_commands::command::{Fence, FirstEntry, MoveWatermarks};
-use rivermark_commands::{CachedOnly, Outcome, Query, Rejection, StateMachine, Tally};
+use rivermark_commands::{Blobs, CachedOnly, Outcome, Query, Rejection, StateMachine, Tally};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{LostEntries, ReadColdError, Replica, drop_in_background};
 use rivermark_stream::Machine;
@@ -99,7 +99,16 @@ async fn answer_on_clone(
 ) -> Result<(Tally, Outcome), Refusal> {
     let (clone, blobs) = replica.with_pinned(|machine: &Machine| machine.clone_for(query));
     let owned = query.clone();
-    match blobs.read(clone, move |clone, blobs| clone.try_query(now, &owned, blobs)).await {
+    let ask = move |clone: &mut Machine, blobs: &dyn Blobs| {
+        clone.try_query(now, &owned, blobs).or_else(|missing| {
+            // That needs no other replica to confirm it.
+            let recorded = clone.locate(missing.0, blobs).and_then(|found| clone.recorded_range(&found));
+            recorded
+                .map(|(first, last)| Outcome::Rejected(Rejection::EntriesDamaged(first, last)))
+                .ok_or(missing)
+        })
+    };
+    match blobs.read(clone, ask).await {
         Ok((clone, outcome)) => {
             let lookups = clone.lookups(now, query);
             replica.with_machine(|machine: &Machine| machine.adopt_index(&clone, query, replica.blobs()));

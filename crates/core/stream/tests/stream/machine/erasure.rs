@@ -48,9 +48,9 @@ fn what_an_earlier_version_has_deleted_is_in_no_dump_and_can_be_erased() {
     assert_eq!(absent_from(&dump), REMOVED);
     let (mut from, mut blocks) = (None, Vec::new());
     loop {
-        let found;
-        (found, from) = host.machine.find_deleted_values(from.as_ref(), 2, &host.files).expect("intact");
-        blocks.extend(found);
+        let found = host.machine.scan_for_erasure(from.as_ref(), 2, &host.files).expect("intact");
+        blocks.extend(found.blocks);
+        from = found.next;
         if from.is_none() {
             break;
         }

@@ -53,6 +53,14 @@ pub(super) async fn execute(
             None => redrive.take_oldest().await,
         };
         match result {
+            // The client has named another key.
+            Err(ReplyError::EntriesDamaged(first, last)) if sent == 0 => {
+                let [first, last, name] = [&first, &last, name].map(|text| text.escape_ascii());
+                let reason = format!(
+                    "entries {first} to {last} of '{name}' are damaged on every replica: delete them with XDELDAMAGED"
+                );
+                return Err(ReplyError::RedriveRefused(reason.into()));
+            }
             Err(error) if sent == 0 || error == ReplyError::OutcomeUnknown => return Err(error),
             // The reply must not deny the dead letters that were sent. The client can ask for more.
             Err(_) => break,

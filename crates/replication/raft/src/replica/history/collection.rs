@@ -58,6 +58,14 @@ pub(super) struct Collections {
     garbage_at_full: u64,
 }
 
+/// They are numbered from 1, and each does the work of all earlier ones.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Erasures {
+    requested: u64,
+    ended: u64,
+    refused: Option<u64>,
+}
+
 /// The state that a collection is for.
 struct Basis {
     garbage: u64,
@@ -87,7 +95,7 @@ impl Collections {
         let mut state = history.state.lock();
         if self.collector.is_some() {
             state.garbage_collected = garbage;
-            state.erasures.1 = erasure.unwrap_or(state.erasures.1);
+            state.erasures.ended = erasure.unwrap_or(state.erasures.ended);
             self.garbage_at_full = if is_full { garbage } else { self.garbage_at_full };
         } else {
             (state.wants_snapshot, state.must_collect) = (true, true);
@@ -125,11 +133,18 @@ impl Collections {
         };
         state.must_collect &= state.wants_snapshot;
         state.shares_files &= state.must_collect;
+        let history = Arc::clone(&self.history);
         let collection = Collection {
             roots,
             extent: if let Due::Now(extent) = due { extent } else { Extent::Incremental },
             threshold,
-            may_grow: Box::new(move || erasure.is_some() || !node.is_disk_critical()),
+            may_grow: Box::new(move || match erasure {
+                Some(_) if node.is_disk_short() => {
+                    history.state.lock().erasures.refused = erasure;
+                    false
+                }
+                Some(_) | None => !node.is_disk_critical(),
+            }),
         };
         let basis = Basis { garbage: state.snapshot.garbage, attach: state.files_attach, erasure };
         Some((collection, (due != Due::No).then_some(basis)))
@@ -142,17 +157,19 @@ impl ReplicaHistory {
     pub(crate) fn request_erasure(&self) -> u64 {
         let mut state = self.state.lock();
         (state.wants_snapshot, state.must_collect) = (true, true);
-        state.erasures.0 += 1;
-        state.erasures.0
+        state.erasures.requested += 1;
+        state.erasures.requested
     }
 
-    pub(crate) fn is_erased(&self, erasure: u64) -> bool {
-        self.state.lock().erasures.1 >= erasure
+    /// `None` until it has ended, and false if the disk had no room to rewrite the files that shards share.
+    pub(crate) fn is_erased(&self, erasure: u64) -> Option<bool> {
+        let Erasures { ended, refused, .. } = self.state.lock().erasures;
+        (ended >= erasure).then_some(refused != Some(ended))
     }
 
     pub(super) fn pending_erasure(&self) -> Option<u64> {
-        let (requested, done) = self.state.lock().erasures;
-        (requested > done).then_some(requested)
+        let Erasures { requested, ended, .. } = self.state.lock().erasures;
+        (requested > ended).then_some(requested)
     }
 }
 

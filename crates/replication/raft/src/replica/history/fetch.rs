@@ -194,6 +194,10 @@ impl ReplicaHistory {
 
     /// Asks each other replica in turn, and removes what it gets from `missing`.
     async fn fetch(&self, missing: &mut BTreeSet<BlobRef>, purpose: Purpose) -> Result<(), Unrepaired> {
+        // Peers that are starting too would let each request time out, and the node's other shards would wait for that.
+        if self.is_starting.load(Ordering::Relaxed) && !missing.is_empty() {
+            return Err(Unrepaired { is_certain: false, applied_next: 0 });
+        }
         let sender = if let Purpose::Fill(sender) = purpose { Some(sender) } else { None };
         let mut placed = (self.context.placement)(self.shard);
         let mut unrepaired = Unrepaired { is_certain: !placed.is_empty(), applied_next: 0 };

@@ -23,6 +23,7 @@ use crate::offload::{is_offloading_disabled, offload};
 const READS_AT_ONCE: usize = 16;
 /// A thread reads at least this many blobs, because neighbours share a frame and waking a thread costs as much as reading one.
 const BLOBS_PER_THREAD_MIN: usize = 64;
+const RANGES_NAMED_MAX: usize = 10;
 
 impl Blobs for ReplicaHistory {
     fn cached(&self, blob: BlobRef) -> Option<Bytes> {
@@ -151,17 +152,17 @@ impl ReplicaHistory {
 
 /// Names the first of these ranges, for people.
 pub(super) fn describe(locations: &[BlobLocation]) -> Option<String> {
-    let BlobLocation { key, first, last } = locations.first()?;
-    let others = if locations.len() > 1 {
-        format!(" (the first of {} ranges)", locations.len())
-    } else {
-        String::new()
+    let name = |BlobLocation { key, first, last }: &BlobLocation| {
+        format!(
+            "entries {first} to {last} of \"{}\" in database {}",
+            key.name().escape_ascii(),
+            key.database().get()
+        )
     };
-    Some(format!(
-        "entries {first} to {last} of \"{}\" in database {}{others}",
-        key.name().escape_ascii(),
-        key.database().get()
-    ))
+    let named: Vec<String> = locations.iter().take(RANGES_NAMED_MAX).map(name).collect();
+    let others = locations.len() - named.len();
+    let others = if others > 0 { format!(" and {others} more ranges") } else { String::new() };
+    (!named.is_empty()).then(|| named.join(", ") + &others)
 }
 
 /// The cold blobs of a machine at one moment. Their files stay until this is dropped.

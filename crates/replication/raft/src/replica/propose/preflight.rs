@@ -4,9 +4,11 @@
 //! tried on a copy of the machine.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use rivermark_commands::{InFlight, MissingBlob, Needs, Screened, StateMachine};
+use tokio::time::timeout;
 
 use crate::mutants::{self, Mutant};
 use crate::offload::offload;
@@ -14,6 +16,10 @@ use crate::replica::history::ReplicaHistory;
 use crate::replica::history::reading::EntryBlobs;
 use crate::replica::machine_cell::MachineCell;
 use crate::replica::propose::queue::ProposeQueue;
+use crate::runtime::spawn;
+
+/// All writes to the shard wait for a repair. One that takes longer goes on in the background.
+const REPAIR_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The number of a batch; `None` for the one that makes deadlines take effect.
 pub(super) type BatchNumber = Option<u64>;
@@ -105,7 +111,13 @@ impl Preflight {
                 Err(MissingBlob(blob)) if repaired.replace(blob) == Some(blob) => {
                     self.history.note_unreadable(blob, false);
                 }
-                Err(MissingBlob(blob)) => drop(self.history.repair_or_note(blob).await),
+                Err(MissingBlob(blob)) => {
+                    let history = Arc::clone(&self.history);
+                    let repair = spawn(async move { _ = history.repair_or_note(blob).await });
+                    if timeout(REPAIR_TIMEOUT, repair).await.is_err() {
+                        self.history.note_unreadable(blob, false);
+                    }
+                }
             }
         }
     }
