@@ -242,16 +242,13 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     if let Some(backups) = backups.clone() {
         tasks.spawn_local(after_version_2(shared.machines.clone(), backups.run(is_over.clone())));
     }
-    if shared.plan.erases {
-        tasks.spawn_local(erasure::run(shared.plan.spec, is_over.clone()));
-    }
+    let _ = shared.plan.erases.then(|| tasks.spawn_local(erasure::run(shared.plan.spec, is_over.clone())));
     let _ = scanner.map(|scanner| tasks.spawn_local(scanner.run(is_over)));
     tasks.spawn_local(run_operators(Rc::clone(&shared), mover, resharder, requests));
     let is_over = || shared.are_faults_over();
     let copying = idempotence::copy_streams(shared.plan.spec, is_over);
     let copying = after_version_2(shared.machines.clone(), copying);
-    let (limited_users, copies, ()) =
-        join3(users::create(nodes, is_over), copying, archive.run(is_over)).await;
+    let (created, copies, ()) = join3(users::create(nodes, is_over), copying, archive.run(is_over)).await;
     while let Some(ended) = tasks.join_next().await {
         ended?;
     }
@@ -261,11 +258,8 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
         shared.findings.borrow_mut().extend(found);
     }
     shared.audits.settle().await?;
-    let found = [
-        users::check(nodes, &limited_users).await?,
-        idempotence::check(&copies).await?,
-        archive.check().await?,
-    ];
+    let found =
+        [users::check(nodes, &created).await?, idempotence::check(&copies).await?, archive.check().await?];
     shared.findings.borrow_mut().extend(found.concat());
     if shared.plan.is_calm() {
         shared.findings.borrow_mut().extend(take_failures());

@@ -27,7 +27,7 @@ const ENUMS: &[(&str, &str)] = &[
     ("crates/core/commands/src/command.rs", "Command"),
     ("crates/core/commands/src/query.rs", "Query"),
     ("crates/core/commands/src/outcome.rs", "Outcome"),
-    ("crates/core/commands/src/outcome.rs", "Rejection"),
+    ("crates/core/commands/src/outcome/rejection.rs", "Rejection"),
     ("crates/core/commands/src/effect.rs", "Effect"),
     ("crates/core/cluster/src/command.rs", "Command"),
     ("crates/core/cluster/src/outcome.rs", "Outcome"),

@@ -70,15 +70,16 @@ fn removed_values_leave_all_files_and_copies_are_named() {
 #[test]
 fn an_erasure_does_not_unshare_files_on_a_short_disk() {
     let cluster = Cluster::start_with(NODES, 2, "history-memory = '16mb'");
-    let (stream, [copy, _]) = large_stream(&cluster);
+    let (stream, renamed) = large_stream(&cluster);
     let mut connection = cluster.connect(0);
-    ok(&mut connection, &format!("COPY {} {copy}", stream.key));
-    ok(&mut connection, &format!("XDEL {copy} 1000"));
+    ok(&mut connection, &format!("XADD {}neighbour * f v", stream.key));
+    ok(&mut connection, &format!("XADD {} * f v", stream.key));
     ok(&mut connection, "CONFIG SET maxdisk 100mb");
+    ok(&mut connection, &format!("RENAME {} {renamed}", stream.key));
     let refused = erase(&cluster);
     let cause = String::from_utf8_lossy(&refused.stderr);
     assert!(
-        !refused.status.success() && cause.contains("node 1: its disk has no room for shard 2"),
+        !refused.status.success() && cause.contains("node 1: its disk has no room for shard 1"),
         "{cause}"
     );
     ok(&mut connection, "CONFIG SET maxdisk 0");

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use rivermark_tests::keys::run;
+use rivermark_tests::keys::{key_in, run};
 use rivermark_tests::{Cluster, Connection, Reply};
 
 use super::damage::{flip, stop};
@@ -99,4 +99,36 @@ fn nodes_that_all_meet_damage_in_their_replay_do_not_wait_for_each_other() {
         .wait_until("the shard serves", |it| run(&mut it.connect(0), "XLEN unrelated") == Reply::Integer(1));
     cluster.wait_until_healthy();
     cluster.assert_replicas_agree();
+}
+
+/// The replay would post fewer dead letters than the other shard has received, which would then take later ones for repeats.
+#[test]
+fn a_replay_that_would_renumber_messages_waits_for_the_file() {
+    let mut cluster = Cluster::start_with(1, 2, "history-memory = '16mb'");
+    let mut connection = cluster.connect(0);
+    let [key, dead] = [1, 2].map(|shard| key_in(&mut connection, shard, 2));
+    let mut stream = Stream::new(key.clone().leak());
+    stream.add(&cluster, 2000);
+    ok(&mut connection, &format!("XGROUP CREATE {key} g {}", LOST - 1));
+    ok(&mut connection, &format!("XGROUP SETPOLICY {key} g ACKWAIT 1d DEADLETTER {dead}"));
+    save(&cluster, 0);
+    let fail = |cluster: &Cluster, number: u64| {
+        let mut connection = cluster.connect(0);
+        ok(&mut connection, &format!("XREADGROUP GROUP g c COUNT 1 STREAMS {key} >"));
+        ok(&mut connection, &format!("XNACK {key} g FATAL IDS 1 {number}"));
+        let letters = Reply::Integer((number - LOST + 1) as i64);
+        cluster.wait_until("the dead letter arrives", |_| {
+            ok(&mut connection, &format!("XLEN {dead}")) == letters
+        });
+    };
+    fail(&cluster, LOST);
+    cluster.kill_all();
+    let (path, _) = stream.find(&cluster, 0, LOST).expect("a file with the entry");
+    let intact = std::fs::read(&path).expect("a file of the node");
+    flip(&cluster, 0, &stream, LOST);
+    cluster.restart_all();
+    cluster.wait_until("the status says why", |it| it.status(0).to_string().contains("cannot be given up"));
+    std::fs::write(&path, intact).expect("a file of the node");
+    cluster.wait_until_healthy();
+    fail(&cluster, LOST + 1);
 }

@@ -8,26 +8,24 @@ use super::{MIB, NODES, history};
 
 const ENTRIES: u64 = 24_000;
 
-/// Returns a stream in the first shard, and two keys in the second.
-pub(super) fn large_stream(cluster: &Cluster) -> (Stream, [String; 2]) {
+/// Returns a stream in the first shard, and a key in the second.
+pub(super) fn large_stream(cluster: &Cluster) -> (Stream, String) {
     let [from, to] = [1, 2].map(|shard| key_in(&mut cluster.connect(0), shard, 2));
     let mut stream = Stream::new(from.leak());
     stream.add(cluster, ENTRIES);
     (0..NODES).for_each(|node| save(cluster, node));
-    (stream, [format!("{to}copy"), format!("{to}renamed")])
+    (stream, to)
 }
 
 #[test]
 fn a_large_stream_shares_its_files_or_is_refused_for_lack_of_space() {
     let mut cluster = Cluster::start_with(NODES, 2, "history-memory = '16mb'");
-    let (stream, [copy, renamed]) = large_stream(&cluster);
+    let (stream, renamed) = large_stream(&cluster);
     let written =
         |cluster: &Cluster| (0..NODES).map(|node| history(cluster, node, "written_bytes_total")).sum::<u64>();
     let (before, key) = (written(&cluster), stream.key);
     let mut connection = cluster.connect(0);
-    assert_eq!(ok(&mut connection, &format!("COPY {key} {copy}")), Reply::Integer(1));
     ok(&mut connection, &format!("RENAME {key} {renamed}"));
-    ok(&mut connection, &format!("DEL {copy}"));
     cluster.wait_until("the first shard has no files", |cluster| {
         (0..NODES)
             .flat_map(|node| history_files(cluster, node))
@@ -47,8 +45,10 @@ fn a_large_stream_shares_its_files_or_is_refused_for_lack_of_space() {
     cluster.wait_until("both shards serve", |_| {
         !run(&mut connection, &format!("EXISTS {key} {renamed}")).is_error()
     });
-    let refusal = format!("{:?}", run(&mut connection, &back));
-    assert!(refusal.contains("OOM") && refusal.contains("node 2"), "{refusal}");
+    for command in [&back, &format!("COPY {renamed} {key}")] {
+        let refusal = format!("{:?}", run(&mut connection, command));
+        assert!(refusal.contains("OOM") && refusal.contains("node 2"), "{refusal}");
+    }
     assert_eq!(ok(&mut connection, &format!("XLEN {renamed}")), Reply::Integer(ENTRIES as i64));
     ok(&mut cluster.connect(1), "CONFIG SET maxdisk 0");
     ok(&mut connection, &back);

@@ -2,14 +2,16 @@
 //! remembered for its session, and is never an error of apply.
 
 mod policy;
+mod rejection;
 
 use bytes::Bytes;
-use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, ShardId, StreamKey};
+use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, StreamKey};
 
-use crate::command::{MessageId, MoveWatermarks, Slice};
+use crate::command::{MoveWatermarks, Slice};
 use crate::fields::Entries;
 
 pub use policy::{Account, AccountInfo, GroupPolicyInfo, StreamPolicyInfo};
+pub use rejection::Rejection;
 
 /// The result of one command or query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,93 +129,6 @@ impl Outcome {
     pub fn is_deferred(&self) -> bool {
         matches!(self, Self::Rejected(Rejection::Reserved(_) | Rejection::Skipped))
     }
-}
-
-/// Why a command was refused. The protocol crate has the wording.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Rejection {
-    NoSuchKey,
-    /// XGROUP on a missing key.
-    KeyRequiredByXGroup,
-    GroupExists,
-    /// XPENDING, XCLAIM, XAUTOCLAIM: the key or the group is missing.
-    NoKeyOrGroup(StreamKey, GroupName),
-    /// XREADGROUP: the key or the group is missing.
-    NoKeyOrGroupToRead(StreamKey, GroupName),
-    /// XGROUP SETID and the like, XINFO CONSUMERS: the key exists but the group does not.
-    NoGroup(StreamKey, GroupName),
-    /// XADD: the id is not greater than the last one.
-    IdTooSmall,
-    /// XADD: the greatest possible id is already used.
-    IdsExhausted,
-    /// XSETID: the new last id is below the given MAXDELETEDID.
-    SetIdBelowGivenMaxDeleted,
-    /// XSETID: the new last id is below the stream's max deleted id.
-    SetIdBelowMaxDeleted,
-    /// XSETID: the new last id is below that of the last live entry.
-    SetIdBelowLastEntry,
-    /// XSETID: ENTRIESADDED is below the stream's length.
-    EntriesAddedBelowLength,
-    /// XIDMPRECORD: the entry does not exist.
-    NoSuchEntry,
-    /// XIDMPRECORD: the producer's id already belongs to another entry.
-    IdempotentIdTaken,
-    /// RESTORE: the key already exists.
-    KeyExists,
-    /// RESTORE: the payload is damaged, or does not come from DUMP.
-    PayloadInvalid,
-    /// DUMP: the payload would be too large to restore.
-    DumpTooLarge,
-    /// XRANGE: the range is larger than a reply may be.
-    RangeTooLarge,
-    IdleTimeNotTracked,
-    AccessFrequencyNotTracked,
-    /// Too many bytes are pending in the outbox for this shard.
-    OutboxFull(ShardId),
-    /// Cross-shard RENAMENX: both keys were created while the stream was in transit, so it got this key.
-    Displaced(StreamKey),
-    /// The shard does not own the slot of a key.
-    ForeignSlot,
-    /// The shard stores more than `maxmemory` allows.
-    OutOfMemory,
-    /// A replica's host is low on memory.
-    MemoryShort,
-    /// This move has reserved a key that the request accesses. The router retries when the stream has arrived.
-    Reserved(MessageId),
-    /// The command would have overtaken an earlier one that has not been applied.
-    Skipped,
-    /// A move conflicted with another move or a lease, and was cancelled. Its router starts over.
-    MoveContended,
-    /// A replica's host is low on disk space.
-    DiskShort,
-    /// A move would write this many bytes to this node, whose disk has no room for them.
-    NoDiskSpace {
-        node: u64,
-        bytes: u64,
-    },
-    /// No replica has an intact copy of the entries from the first id to the second.
-    EntriesDamaged(EntryId, EntryId),
-    PolicyNeedsAckWait,
-    MaxDeliverNeedsDeadLetter,
-    DeadLetterIsSource,
-    /// XADD: the value of this DELAY-FIELD is no time.
-    InvalidDueTime(Bytes),
-    /// XADD: a delayed entry has the id.
-    DelayedIdTaken,
-    DelayWithPastId,
-    /// An id that may be a distant time or a number, in a stream with DELAY-FIELD.
-    AmbiguousDueId,
-    /// FULL-ERROR.
-    QueueFull,
-    NackNeedsPolicy,
-    NotImporting,
-    InvalidRow,
-    /// XREAD with GAP-ERROR: entries after the first id were trimmed, and none is left before the second.
-    Trimmed(EntryId, EntryId),
-    /// The request was planned for another slot epoch than the shard's. Its router plans it again.
-    Resharded,
-    /// The request would begin cross-shard work with a shard whose slots are changing. Its router retries.
-    Fenced,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

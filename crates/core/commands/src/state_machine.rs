@@ -65,6 +65,12 @@ pub trait StateMachine: Any + Send + Sync {
         None
     }
 
+    /// Whether a payload, from the amended one on, may be replayed without those entries although it was once applied with them.
+    /// That must change no other stream, and nothing that another shard has seen.
+    fn confines(&self, _amendment: &Amend, _payload: &Bytes) -> bool {
+        false
+    }
+
     /// Removes the entries that a committed amendment gives up. Must be called just before the amended log entry is applied.
     ///
     /// # Errors

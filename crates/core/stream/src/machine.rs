@@ -13,6 +13,7 @@
 //! The machine does not know which node leads, which readers are waiting or which client sent a command. Effects name
 //! the changes after which the host may check blocked readers with [`Machine::readiness`].
 
+mod confinement;
 pub(crate) mod decoded;
 mod erasure;
 mod reading;

@@ -81,6 +81,10 @@ impl StateMachine for Machine {
         self.plan_amendment(index, blob, lost, blobs)
     }
 
+    fn confines(&self, amendment: &Amend, payload: &Bytes) -> bool {
+        self.is_replay_confined(amendment, payload)
+    }
+
     fn amend(&mut self, amendment: &Amend, blobs: &dyn Blobs) -> BlobResult<()> {
         self.remove_amended(amendment, blobs)
     }

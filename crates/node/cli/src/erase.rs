@@ -1,5 +1,7 @@
 //! `rivermark erase-deleted`: runs an erasure, and names what it leaves.
 
+use std::process::ExitCode;
+
 use anyhow::anyhow;
 use rivermark_output::{human, say, say_err};
 use rivermark_server::erasure::{Erased, KeptCopies, erase_deleted};
@@ -11,7 +13,7 @@ use crate::operate::rpc::operator;
 
 /// # Errors
 /// Some files may still have removed entries.
-pub async fn run(target: &OperateTarget, format: ReportFormat) -> anyhow::Result<()> {
+pub async fn run(target: &OperateTarget, format: ReportFormat) -> anyhow::Result<ExitCode> {
     let operator = operator(&Client::open(&target.connection, endpoint).await?, &target.connection).await?;
     let erased = erase_deleted(&operator, target.wait_max(), &|step| say_err!("{step}")).await;
     let erased = erased.map_err(|cause| anyhow!("the erasure is not complete: {cause}"))?;
@@ -19,7 +21,7 @@ pub async fn run(target: &OperateTarget, format: ReportFormat) -> anyhow::Result
         ReportFormat::Json => say!("{}", serde_json::to_string_pretty(&erased)?),
         ReportFormat::Table => print(&erased),
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 fn print(erased: &Erased) {

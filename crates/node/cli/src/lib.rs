@@ -111,15 +111,10 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
         }
         Action::Backup(arguments) => on_one_thread(backup::backup(&arguments))?.map(|()| ExitCode::SUCCESS),
         Action::Restore(arguments) => on_one_thread(backup::restore(&arguments))?.map(|()| ExitCode::SUCCESS),
-        Action::EraseDeleted { target, format } => {
-            on_one_thread(erase::run(&target, format))?.map(|()| ExitCode::SUCCESS)
-        }
+        Action::EraseDeleted { target, format } => on_one_thread(erase::run(&target, format))?,
         Action::LostWrites { file } => lost_writes::print(&file).map(|()| ExitCode::SUCCESS),
         Action::Import(arguments) => import(*arguments),
-        Action::Fork { name, directories } => {
-            fork::run(&name, &directories)?;
-            Ok(ExitCode::SUCCESS)
-        }
+        Action::Fork { name, directories } => fork::run(&name, &directories).map(|()| ExitCode::SUCCESS),
         Action::Secret { show: true, .. } => secret::show().map(|()| ExitCode::SUCCESS),
         Action::Secret { file, .. } => {
             secret::run(file.as_deref())?;

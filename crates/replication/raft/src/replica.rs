@@ -4,7 +4,6 @@
 //! it.
 
 pub(crate) mod apply;
-pub(crate) mod blobs;
 pub(crate) mod checkpoints;
 pub(crate) mod commit_coalescer;
 pub(crate) mod confirm;

@@ -15,8 +15,8 @@ use rivermark_types::{BlobId, BlobRef, Roots};
 
 use self::difference::Difference;
 use self::liveness::Liveness;
-use crate::file::HistoryFile;
-use crate::file_set::{FileKey, FileSet};
+use crate::file::{FileKey, HistoryFile};
+use crate::file_set::FileSet;
 use crate::lookup::covering;
 use crate::mark::{BlocksOf, Marker, SortedBlobs};
 use crate::shard::ShardHistory;

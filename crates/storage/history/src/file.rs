@@ -11,10 +11,12 @@ use rivermark_fs::{File, FileSystem};
 use rivermark_store::{Corruption, StorageError, StoreError};
 use rivermark_types::BlobId;
 
-use crate::file_set::FileKey;
 use crate::frame::{Frame, HEADER_BYTES, blobs_in, length_of};
 use crate::table::{Footer, Page, TRAILER_BYTES, TableEntry};
 use crate::usage::Space;
+
+/// A file's last id, and its number.
+pub(crate) type FileKey = (BlobId, u64);
 
 const EXTENSION: &str = ".history";
 pub(crate) const TEMPORARY_EXTENSION: &str = "tmp";

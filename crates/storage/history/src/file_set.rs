@@ -6,10 +6,7 @@ use std::sync::Arc;
 
 use rivermark_types::BlobId;
 
-use crate::file::HistoryFile;
-
-/// A file's last id, and its number.
-pub(crate) type FileKey = (BlobId, u64);
+use crate::file::{FileKey, HistoryFile};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FileSet {

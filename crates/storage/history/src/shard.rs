@@ -11,8 +11,8 @@ use rivermark_store::{StorageError, StoreError};
 use rivermark_types::{BlobId, BlobRef, ShardId};
 
 use crate::amendments::{self, Amendment};
-use crate::file::{FileName, HistoryFile, OpenFile, TEMPORARY_EXTENSION};
-use crate::file_set::{FileKey, FileSet};
+use crate::file::{FileKey, FileName, HistoryFile, OpenFile, TEMPORARY_EXTENSION};
+use crate::file_set::FileSet;
 use crate::inventory::Inventory;
 use crate::losses;
 use crate::shared::Shared;

@@ -337,6 +337,8 @@ fn outbox_command() -> impl Strategy<Value = OutboxCommand> {
             let reserve = InboxMessage::Reserve(Reservation { key: new.clone(), bytes: index, memory });
             proptest::sample::select(vec![
                 OutboxCommand::BeginMove { shard_pair, moved, memory },
+                OutboxCommand::StageStream { message_id, records: bytes.clone() },
+                OutboxCommand::CommitStream { message_id, attempt: index },
                 OutboxCommand::Deliver { message_id, message: reserve, via },
                 OutboxCommand::Deliver { message_id, message: InboxMessage::Part(bytes.clone()), via },
                 OutboxCommand::Deliver { message_id, message: InboxMessage::Cancel, via },

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use rivermark_types::{
-    BlobId, BlobRef, ConsumerName, DatabaseIndex, EntryId, GroupName, KeyPosition, Score, SessionId, ShardId,
-    Slot, StreamKey, UnixMillis,
+    ConsumerName, DatabaseIndex, EntryId, GroupName, KeyPosition, Score, SessionId, ShardId, Slot, StreamKey,
+    UnixMillis,
 };
 
 use super::reader::{DecodeError, Reader};
@@ -248,16 +248,6 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok((A::decode(reader)?, B::decode(reader)?))
-    }
-}
-
-impl Wire for BlobRef {
-    fn encode(&self, out: &mut Vec<u8>) {
-        (self.id.get(), self.fingerprint).encode(out);
-    }
-
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Wire::decode(reader).map(|(id, fingerprint)| Self { id: BlobId::new(id), fingerprint })
     }
 }
 

@@ -1,9 +1,9 @@
 //! Commands about stored bytes: those that no replica can read any more, and those that nobody may.
 
-use rivermark_types::{BlobRef, EntryId, GroupName, SessionId, StreamKey};
+use rivermark_types::{BlobId, BlobRef, EntryId, GroupName, SessionId, StreamKey};
 
 use super::MessageId;
-use crate::codec::wire_struct;
+use crate::codec::{DecodeError, Reader, WireValue, wire_struct};
 
 /// Removes the entries in this range that the log has recorded as damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +43,16 @@ pub struct Erase {
     /// Sessions that remember entries, each with the sequence below which it forgets its outcomes.
     pub sessions: Vec<(SessionId, u64)>,
     pub receipts: Vec<MessageId>,
+}
+
+impl WireValue for BlobRef {
+    fn encode(&self, out: &mut Vec<u8>) {
+        (self.id.get(), self.fingerprint).encode(out);
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        WireValue::decode(reader).map(|(id, fingerprint)| Self { id: BlobId::new(id), fingerprint })
+    }
 }
 
 wire_struct! {

@@ -89,6 +89,7 @@ fn only_newer_commands_are_missing_from_the_fixture() {
             "xdefault|help",
             "xdefault|list",
             "xdefault|set",
+            "xdeldamaged",
             "xdelex",
             "xgroup|redrive",
             "xgroup|setpolicy",

@@ -44,6 +44,7 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     // The bytes are not a request.
     "ERR Protocol error",
     // These need hundreds of megabytes or thousands of users.
+    "OOM The stream would take",
     "OOM A node's machine",
     "ERR The range holds more",
     "ERR The stream is larger than what RESTORE accepts",

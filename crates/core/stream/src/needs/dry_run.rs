@@ -146,9 +146,10 @@ impl DryRun<'_> {
         };
         let (key, earlier) = (key.clone(), self.records.get(key));
         let record = if is_lost && version >= versions::ACCOUNTS {
-            let mut ranges = match earlier {
-                Some(QueueCommand::SetDamaged { ranges, .. }) => ranges.clone(),
-                _ => stream.damaged().to_vec(),
+            let mut ranges = if let Some(QueueCommand::SetDamaged { ranges, .. }) = earlier {
+                ranges.clone()
+            } else {
+                stream.damaged().to_vec()
             };
             if ranges.iter().any(|range| range.0 <= *first && *last <= range.1) {
                 return false;

@@ -35,6 +35,10 @@ pub(crate) struct ArrivingStream {
 }
 
 impl Inbox {
+    pub fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
     pub fn has(&self, message_id: MessageId) -> bool {
         self.marks.get(&message_id.shard_pair).is_some_and(|mark| message_id.number < *mark)
             || self.ahead.contains(&message_id)

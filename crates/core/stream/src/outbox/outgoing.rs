@@ -38,7 +38,17 @@ pub struct LeavingStream {
     pub(crate) stream: Stream,
 }
 
+impl PendingMove {
+    pub fn kind(&self) -> MoveKind {
+        self.moved.kind
+    }
+}
+
 impl LeavingStream {
+    pub fn kind(&self) -> MoveKind {
+        self.moved.kind
+    }
+
     /// What the receiver does if the new key exists.
     pub fn if_exists(&self) -> IfExists {
         self.moved.if_exists

@@ -17,7 +17,7 @@ use rivermark_commands::command::{
 };
 use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_shards::{Unavailable, pause_after};
-use rivermark_stream::{Machine, OutboxMessage};
+use rivermark_stream::{Machine, OutboxMessage, PendingMove};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -133,7 +133,7 @@ async fn deliver(transfer: Transfer<'_>, mut contents: OutboxMessage) -> Result<
                 let Some(OutboxMessage::Stream(stream)) = message else { return Ok(()) };
                 break Box::pin(transfer.deliver(stream, &blobs)).await?;
             }
-            OutboxMessage::Move(pending) => match reserve(transfer, &pending.reservation).await? {
+            OutboxMessage::Move(pending) => match reserve(transfer, &pending).await? {
                 Some(target) => drop(shards.transfer(OutboxCommand::Decide { message_id, target }).await?),
                 None => {
                     if began.elapsed() >= OVERDUE_AFTER {
@@ -155,8 +155,8 @@ async fn deliver(transfer: Transfer<'_>, mut contents: OutboxMessage) -> Result<
 }
 
 /// `None` while the reservation is queued.
-async fn reserve(transfer: Transfer<'_>, wanted: &Reservation) -> Result<Option<MoveTarget>, Unavailable> {
-    let Transfer { shards, message_id, .. } = transfer;
+async fn reserve(transfer: Transfer<'_>, pending: &PendingMove) -> Result<Option<MoveTarget>, Unavailable> {
+    let (Transfer { shards, message_id, .. }, wanted) = (transfer, &pending.reservation);
     let (shard, memory) = (message_id.shard_pair.to, wanted.memory);
     // A stream that stays on the same nodes is already counted in the outbox. Counting it twice would make other keys
     // fail with OOM.
@@ -171,7 +171,7 @@ async fn reserve(transfer: Transfer<'_>, wanted: &Reservation) -> Result<Option<
         Outcome::Rejected(rejection) => return Ok(Some(MoveTarget::Refused(rejection))),
         _ => return Ok(None),
     };
-    if let Some(rejection) = transfer.lack_of_space(wanted.bytes).await {
+    if let Some(rejection) = transfer.lack_of_space(pending.kind(), wanted.bytes).await {
         return Ok(Some(MoveTarget::Refused(rejection)));
     }
     // Other shards on the receiver's node may have reserved the same free memory. The last one to check sees all

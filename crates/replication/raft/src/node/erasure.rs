@@ -23,7 +23,7 @@ pub enum EraseError {
     #[error("its disk is nearly full, and it needs 256 MiB for new log files: free some space")]
     DiskFull,
     #[error(
-        "its disk has no room for shard {0} to rewrite the files that it shares with others since a COPY, a RENAME or a split: free \
+        "its disk has no room for shard {0} to rewrite the files that it shares with others since a RENAME or a split: free \
          some space, or raise `maxdisk`"
     )]
     NoRoom(ShardId),

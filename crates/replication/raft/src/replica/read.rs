@@ -5,6 +5,8 @@
 //! With lease reads, one confirmation serves all rounds for a while, because a quorum that has just heard from its leader does
 //! not elect another one. That relies on clocks, see [`Timing::read_lease`].
 
+mod blobs;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -48,34 +48,11 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
             force: Force::No,
             details,
         };
-        let message_id =
-            MessageId { shard_pair: ShardPair { from: ShardId::new(1), to: ShardId::new(2) }, number: 3 };
-        let amended = AmendedRange {
-            key: key.clone(),
-            is_arriving: flag,
-            first: start,
-            last: EntryId::MAX,
-            entries: 4,
-            delivered: vec![(source.group.clone(), u64::MAX)],
-        };
-        let blob = BlobRef { id: BlobId::new(5), fingerprint: u64::MAX };
-        let erase = Erase {
-            blocks: vec![(key.clone(), start)],
-            sessions: vec![(SessionId::NONE, 6)],
-            receipts: vec![message_id],
-        };
-        let of_history = [
-            Command::XDelDamaged(XDelDamaged { key: key.clone(), start, end: EntryId::MAX }),
-            Command::Amend(Box::new(Amend { index: 7, blob, ranges: vec![amended] })),
-            Command::Erase(Box::new(erase)),
-            OutboxCommand::StageStream { message_id, records: key.name().clone() }.into(),
-            OutboxCommand::CommitStream { message_id, attempt: 8 }.into(),
-        ];
+        let of_history = history_commands(&source, flag);
         let commands = [
             QueueCommand::Redrive { key: key.clone(), target: source.clone(), origins, ids: vec![start] },
             QueueCommand::RequeueJob { target: source.clone(), from: key.clone(), letter: letter.clone() },
             QueueCommand::SetDamaged { key: key.clone(), ranges: vec![range] },
-            QueueCommand::SetImporting { key: key.clone(), is_importing: flag },
             QueueCommand::SetGroupPolicy { target: source.clone(), change: group },
             QueueCommand::SetStreamPolicy { idempotence, change: stream },
             QueueCommand::ConnectionClosed { target, connection: number.unwrap_or(0) },
@@ -92,8 +69,31 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
             QueueCommand::Suspend { key, is_suspended: flag },
         ];
         let others = [Command::ClusterInfo(Box::new(info)), Command::XAutoClaim(claim), Command::XNack(nack)];
-        proptest::sample::select(
-            commands.map(Command::from).into_iter().chain(others).chain(of_history).collect::<Vec<_>>(),
-        )
+        proptest::sample::select([&commands.map(Command::from)[..], &others, &of_history].concat())
     })
+}
+
+fn history_commands(source: &GroupRef, flag: bool) -> [Command; 3] {
+    let (key, start) = (&source.key, EntryId::MIN);
+    let message_id =
+        MessageId { shard_pair: ShardPair { from: ShardId::new(1), to: ShardId::new(2) }, number: 3 };
+    let amended = AmendedRange {
+        key: key.clone(),
+        is_arriving: flag,
+        first: start,
+        last: EntryId::MAX,
+        entries: 4,
+        delivered: vec![(source.group.clone(), u64::MAX)],
+    };
+    let blob = BlobRef { id: BlobId::new(5), fingerprint: u64::MAX };
+    let erase = Erase {
+        blocks: vec![(key.clone(), start)],
+        sessions: vec![(SessionId::NONE, 6)],
+        receipts: vec![message_id],
+    };
+    [
+        Command::XDelDamaged(XDelDamaged { key: key.clone(), start, end: EntryId::MAX }),
+        Command::Amend(Box::new(Amend { index: 7, blob, ranges: vec![amended] })),
+        Command::Erase(Box::new(erase)),
+    ]
 }

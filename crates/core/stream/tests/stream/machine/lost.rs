@@ -133,3 +133,31 @@ fn an_amendment_lets_a_committed_read_apply_and_the_group_miss_no_intact_entry()
     assert_eq!(next.streams[0].entries.iter().next().map(|entry| entry.id), Some(id(46)));
     assert_eq!(check(&host.machine, &host.files), Ok(()));
 }
+
+#[test]
+fn a_replay_is_amended_only_if_that_can_change_no_other_stream() {
+    let (mut host, blobs, _) = damaged(LOSSES[0]);
+    let blob = *blobs.first().expect("a blob");
+    let amendment = host.machine.amendment(7, blob, &blobs, &host.files).expect("an amendment");
+    let confines =
+        |host: &Host, command: Command| host.machine.confines(&amendment, &batch(&[command]).encode());
+    for text in ["XADD s MAXLEN ~ 9 * f v", "XREADGROUP GROUP g c STREAMS s >", "XACK s g 1", "RENAME a b"] {
+        assert!(confines(&host, command(text)), "{text}");
+    }
+    for text in [
+        "RENAME s b",
+        "XREADGROUP GROUP g c STREAMS s a > >",
+        "XREADGROUP GROUP g c NOACK STREAMS s >",
+        "XGROUP SETPOLICY s g ACKWAIT 900",
+    ] {
+        assert!(!confines(&host, command(text)), "{text}");
+    }
+    let transaction = |watches, text| {
+        Command::Transaction(Transaction { watches, steps: vec![Step::Command(command(text))] })
+    };
+    assert!(confines(&host, transaction(Vec::new(), "XDEL s 31")));
+    assert!(!confines(&host, transaction(Vec::new(), "COPY s b")));
+    assert!(!confines(&host, transaction(vec![(key("a"), 1)], "XADD a * f v")));
+    run(&mut host, command("XGROUP SETPOLICY s g ACKWAIT 900 DEADLETTER dead"));
+    assert!(!confines(&host, xadd("other")), "any batch may end a lease");
+}

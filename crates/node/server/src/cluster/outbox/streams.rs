@@ -1,12 +1,15 @@
-//! Delivers the stream of a RENAME or COPY. A large one shares its files if the receiver's nodes all have the sender too. Any other
-//! is copied in pieces, as long as the receiver's disks have space for the rest.
+//! Delivers the stream of a RENAME or COPY. A large RENAME shares its files if the receiver's nodes all have the sender too. Any other
+//! stream is copied in pieces, as long as the receiver's disks have space for the rest.
+//!
+//! Copies that shared files for good would take their space later, when they are changed or a node is rebuilt, and nothing can be
+//! refused then.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use rivermark_commands::command::{IfExists, MessageId, OutboxCommand, ShardPair};
+use rivermark_commands::command::{IfExists, MessageId, MoveKind, OutboxCommand, ShardPair};
 use rivermark_commands::{Outcome, Rejection, StateMachine};
 use rivermark_raft::{PinnedBlobs, ReadColdError, Replica};
 use rivermark_shards::Unavailable;
@@ -60,8 +63,8 @@ impl Transfer<'_> {
     }
 
     /// Refuses a stream of this size before it leaves its key, unless it will probably fit.
-    pub async fn lack_of_space(self, bytes: u64) -> Option<Rejection> {
-        if self.may_share(bytes) { None } else { Box::pin(self.lack_of_space_for_copy(bytes)).await }
+    pub async fn lack_of_space(self, kind: MoveKind, bytes: u64) -> Option<Rejection> {
+        if self.may_share(kind, bytes) { None } else { Box::pin(self.lack_of_space_for_copy(bytes)).await }
     }
 
     fn receivers(self) -> Vec<NodeId> {
@@ -69,7 +72,7 @@ impl Transfer<'_> {
         topology.shard(self.message_id.shard_pair.to).map(|shard| shard.replicas.to_vec()).unwrap_or_default()
     }
 
-    fn may_share(self, bytes: u64) -> bool {
+    fn may_share(self, kind: MoveKind, bytes: u64) -> bool {
         let (ShardPair { from, to }, topology, raft) =
             (self.message_id.shard_pair, self.shards.topology(), &self.cluster.raft);
         let stays = || {
@@ -78,7 +81,8 @@ impl Transfer<'_> {
                 .is_some_and(|from| self.receivers().iter().all(|node| from.replicas.contains(node)))
         };
         let stored = || raft.replica(to).map_or(0, |replica| replica.with_machine(Machine::footprint).cold);
-        topology.version() >= versions::ACCOUNTS
+        kind == MoveKind::Rename
+            && topology.version() >= versions::ACCOUNTS
             && bytes >= raft.history_file_bytes() / 4
             && bytes >= stored() / SHARED_PART_MIN
             && stays()
@@ -89,7 +93,7 @@ impl Transfer<'_> {
         let Self { shards, message_id, .. } = self;
         let has_history =
             || sender(shards, message_id).is_some_and(|it| it.with_machine(Machine::footprint).has_history);
-        let is_shared = self.may_share(stream.entry_bytes())
+        let is_shared = self.may_share(stream.kind(), stream.entry_bytes())
             && has_history()
             && self.receivers().iter().all(|node| self.is_up(*node));
         let Some(records) = is_shared.then(|| stream.shared_records()).flatten() else {

@@ -12,7 +12,7 @@ use openraft::EntryPayload;
 use rivermark_commands::command::Amend;
 use rivermark_commands::{Batch, BatchBuilder, Command, MissingBlob, PartBuilder, StateMachine};
 use rivermark_history::Amendment;
-use rivermark_raft_log::{EntryCodec, ShardLog};
+use rivermark_raft_log::{EntryCodec, LogId, ShardLog};
 use rivermark_types::{BlobRef, LogIndex, SessionId, UnixMillis, versions};
 use tokio::time::Instant;
 
@@ -28,6 +28,8 @@ use crate::replica::convert::log_id_from_log;
 const REPAIR_RETRY_AFTER: Duration = Duration::from_millis(500);
 /// How much of the log is read at a time.
 const READ_BYTES: usize = 1 << 20;
+const NOT_CONFINED: &str = ". They cannot be given up, because replaying the log without them could change other streams: put back \
+    an intact copy of their file, or rescue the rest with `rivermark backup --folder --partial`";
 
 /// The applier's side of amendments.
 pub(crate) struct Amender {
@@ -130,7 +132,7 @@ impl ReplicaHistory {
 
     /// Returns once the blob is repaired, or an amendment for it is committed, with the index of that.
     async fn await_blob(self: &Arc<Self>, blob: BlobRef, index: u64) -> io::Result<Option<(u64, Amend)>> {
-        let (since, mut searched) = (Instant::now(), index);
+        let (since, mut searched, mut may_amend) = (Instant::now(), index, true);
         let waiting = async {
             loop {
                 // An amendment comes first, because other replicas may have acted on it.
@@ -151,8 +153,8 @@ impl ReplicaHistory {
                         "log entry {index} needs damaged entries that the other replicas no longer have"
                     );
                     (self.context.on_lost)(self.shard, what);
-                } else if unrepaired.is_certain {
-                    self.request_amendment(blob, index).await;
+                } else if unrepaired.is_certain && may_amend {
+                    may_amend = self.request_amendment(blob, index).await?;
                 }
                 tokio::time::sleep(REPAIR_RETRY_AFTER).await;
             }
@@ -180,23 +182,39 @@ impl ReplicaHistory {
         self.state.lock().awaits_amendment
     }
 
-    /// It waits for the background repair, which finds out how far the damage goes.
-    async fn request_amendment(self: &Arc<Self>, blob: BlobRef, index: u64) {
+    /// It waits for the background repair, which finds out how far the damage goes. Returns false if there can be no amendment.
+    async fn request_amendment(self: &Arc<Self>, blob: BlobRef, index: u64) -> io::Result<bool> {
         let is_located = matches!(self.lost_entries(), LostEntries::Located(_));
         let is_known = (self.context.version)() >= versions::ACCOUNTS && !mutants::is_on(Mutant::NeverAmend);
         if !self.cell.leads() || !is_located || !is_known {
-            return;
+            return Ok(true);
         }
-        let ((fork, blobs), lost) = (self.pinned(StateMachine::fork), self.unreadable().lost);
-        if let Ok(Some(amendment)) = offload(move || fork.amendment(index, blob, &lost, &blobs)).await {
-            let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
-            part.push(&Command::Amend(amendment.into()));
-            // Without a stamp of its own it makes no timer due.
-            let mut batch = BatchBuilder::new(UnixMillis::default());
-            batch.push_part(&part.finish());
-            self.state.lock().wanted_amendment = Some(batch.finish());
-            self.amendment_wanted.notify_one();
-        }
+        let ((fork, blobs), lost, log) =
+            (self.pinned(StateMachine::fork), self.unreadable().lost, self.log());
+        let plan = move || {
+            let Some(amendment) = fork.amendment(index, blob, &lost, &blobs) else { return Ok(None) };
+            // An earlier leader may have applied the log entries of its term, and acted on them.
+            let term = log.vote()?.map_or(u64::MAX, |vote| vote.leader.term.get());
+            let spreads = |id: LogId, payload: &Bytes| {
+                (id.leader.term.get() < term && !fork.confines(&amendment, payload)).then_some(())
+            };
+            let is_confined = find_in_log(&log, index, u64::MAX - 1, spreads)?.is_none();
+            io::Result::Ok(Some(is_confined.then_some(amendment)))
+        };
+        let Some(planned) = offload(plan).await?? else { return Ok(true) };
+        let Some(amendment) = planned else {
+            self.state.lock().awaited.iter_mut().for_each(|what| *what += NOT_CONFINED);
+            tracing::error!(shard = %self.shard, "log entry {index} needs entries that are damaged on every replica{NOT_CONFINED}");
+            return Ok(false);
+        };
+        let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+        part.push(&Command::Amend(amendment.into()));
+        // Without a stamp of its own it makes no timer due.
+        let mut batch = BatchBuilder::new(UnixMillis::default());
+        batch.push_part(&part.finish());
+        self.state.lock().wanted_amendment = Some(batch.finish());
+        self.amendment_wanted.notify_one();
+        Ok(true)
     }
 
     /// The next payload to propose; `None` once the replica stops.
@@ -234,20 +252,31 @@ fn amendment_in(payload: &Bytes) -> Option<Amend> {
 /// The first wanted amendment among these log entries, with its index.
 fn find_amendment(
     log: &ShardLog,
-    mut first: u64,
+    first: u64,
     last: u64,
     is_wanted: impl Fn(&Amend) -> bool,
 ) -> io::Result<Option<(u64, Amend)>> {
+    find_in_log(log, first, last, |id, payload| {
+        Some((id.index.get(), amendment_in(payload).filter(&is_wanted)?))
+    })
+}
+
+fn find_in_log<T>(
+    log: &ShardLog,
+    mut first: u64,
+    last: u64,
+    find: impl Fn(LogId, &Bytes) -> Option<T>,
+) -> io::Result<Option<T>> {
     while first <= last {
         let entries = log.read(LogIndex::new(first)..LogIndex::new(last + 1), READ_BYTES)?;
         let Some(end) = entries.last() else { break };
         first = end.id.index.get() + 1;
         for stored in entries {
-            let entry = Codec::decode(log_id_from_log(stored.id), stored.payload)?;
-            if let EntryPayload::Normal(payload) = entry.payload
-                && let Some(amendment) = amendment_in(&payload.0).filter(&is_wanted)
+            if let EntryPayload::Normal(payload) =
+                Codec::decode(log_id_from_log(stored.id), stored.payload)?.payload
+                && let Some(found) = find(stored.id, &payload.0)
             {
-                return Ok(Some((entry.log_id.index, amendment)));
+                return Ok(Some(found));
             }
         }
     }

@@ -1,0 +1,84 @@
+//! Decides whether a log can be replayed without lost entries. Clients and other shards have acted on its first run, so whatever
+//! comes out differently must stay within the damaged streams.
+//!
+//! Dead letters do not: they take the numbers of outbox messages, to which later log entries and the receivers refer. Nor do the
+//! versions of keys, which one counter issues and which a later WATCH has recorded, nor the memory that `maxmemory` has gone by.
+
+use bytes::Bytes;
+use rivermark_commands::command::{Acknowledgement, Amend, Bound, QueueCommand, Step};
+use rivermark_commands::{Batch, Command, Part};
+use rivermark_types::StreamKey;
+
+use super::Machine;
+use crate::stream::Stream;
+
+impl Machine {
+    /// See [`rivermark_commands::StateMachine::confines`].
+    pub(crate) fn is_replay_confined(&self, amendment: &Amend, payload: &Bytes) -> bool {
+        let damaged: Vec<&StreamKey> = amendment.ranges.iter().map(|range| &range.key).collect();
+        let arriving = self.cross_shard.inbox.streams().filter(|(key, _)| damaged.contains(key));
+        let mut streams =
+            damaged.iter().filter_map(|key| self.keyspace.get(key)).chain(arriving.map(|(_, stream)| stream));
+        let Ok(Batch { parts, .. }) = Batch::decode(payload) else { return false };
+        self.bounds.bytes_max.is_none()
+            && !self.cross_shard.inbox.has_queued()
+            && streams.all(keeps_to_itself)
+            && parts
+                .iter()
+                .flat_map(Part::iter)
+                .all(|command| command.is_ok_and(|it| self.is_confined(it, &damaged)))
+    }
+
+    fn is_confined(&self, mut command: Command, damaged: &[&StreamKey]) -> bool {
+        let mut is_confined = true;
+        let is_transaction = command.change_transaction(|transaction| {
+            let is_step_confined = |step: &Step| {
+                if let Step::Command(step) = step { self.is_confined(step.clone(), damaged) } else { true }
+            };
+            is_confined = transaction.watches.is_empty() && transaction.steps.iter().all(is_step_confined);
+        });
+        if is_transaction {
+            return is_confined;
+        }
+        let concerns_all = matches!(command, Command::Migration(_) | Command::Bound(Bound::Bytes(Some(_))))
+            || matches!(&command, Command::ClusterInfo(info) if !info.defaults.is_empty());
+        !concerns_all
+            && command.keys().filter(|key| damaged.contains(key)).all(|key| self.is_plain(&command, key))
+    }
+
+    /// Whether it affects only this stream, and loses no entry there if it comes out differently.
+    fn is_plain(&self, command: &Command, key: &StreamKey) -> bool {
+        let has_no_default = || self.queues.default_for(key, self.version()).is_none();
+        matches!(
+            command,
+            Command::XAdd(_)
+                | Command::XTrim(_)
+                | Command::XDel(_)
+                | Command::XDelEx(_)
+                | Command::XDelDamaged(_)
+                | Command::XIdmpRecord(_)
+                | Command::XAck(_)
+                | Command::XAckDel(_)
+                | Command::XNack(_)
+                | Command::XClaim(_)
+                | Command::XAutoClaim(_)
+                | Command::XGroupSetId(_)
+                | Command::XGroupDestroy(_)
+                | Command::XGroupCreateConsumer(_)
+                | Command::XGroupDelConsumer(_)
+                | Command::Delete(_)
+                | Command::Expire(_)
+                | Command::Persist(_)
+        ) || matches!(command, Command::XGroupCreate(_) if has_no_default())
+            || matches!(command, Command::XReadGroup(read) if read.streams.len() == 1 && read.acknowledgement == Acknowledgement::Explicit)
+            || matches!(command, Command::Queue(it) if matches!(
+                **it,
+                QueueCommand::ConnectionClosed { .. } | QueueCommand::Suspend { .. } | QueueCommand::SetDamaged { .. }
+            ))
+    }
+}
+
+/// FULL-ERROR could refuse an XADD that was acknowledged.
+fn keeps_to_itself(stream: &Stream) -> bool {
+    !stream.has_full_error() && stream.groups.values().all(|group| group.dead_letter().is_none())
+}
