@@ -219,6 +219,9 @@ impl Applier {
             match attempt {
                 Ok(Attempt::Applied { applied, steps }) => {
                     self.steps += steps;
+                    if blobs.has_any() {
+                        self.history.note_cold_read();
+                    }
                     return Ok(Some(applied));
                 }
                 Ok(Attempt::Needs(missing)) => {
@@ -236,6 +239,7 @@ impl Applier {
     }
 
     async fn apply_to_fork(&mut self, index: u64, payload: &Bytes) -> io::Result<Applied> {
+        self.history.note_cold_read();
         loop {
             let forked = self.cell.forked.lock().await;
             let (mut fork, payload, history) =
@@ -315,7 +319,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let (fork, garbage) = (Some(self.cell.read(StateMachine::fork)), self.history.garbage());
+        let (fork, garbage) = (Some(self.cell.read(StateMachine::fork)), self.history.begin_snapshot());
         self.cell.note_snapshot();
         let (snapshots, log, history) = (self.snapshots.clone(), self.log.clone(), Arc::clone(&self.history));
         SnapshotBuilder { shard: self.shard, snapshots, log, history, fork, garbage, meta: self.meta() }

@@ -29,6 +29,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -45,6 +46,9 @@ use crate::error::{FatalError, ReplicaError};
 use crate::replica::machine_cell::MachineCell;
 use crate::replica::network::ReplicaNetwork;
 use crate::replica::snapshot::move_throttle::MoveThrottle;
+
+/// A replay cannot always do without a blob that has decayed since a log entry read it. So a snapshot covers that entry by then.
+const COLD_READS_REPLAYED_FOR: Duration = Duration::from_secs(300);
 
 /// What the history of every replica needs from its node.
 #[derive(Clone)]
@@ -114,6 +118,8 @@ struct State {
     /// A collection is wanted whatever the garbage.
     must_collect: bool,
     wants_snapshot: bool,
+    /// When the first log entry since the last snapshot was applied that may have read a file.
+    first_cold_read: Option<Instant>,
     wants_repair: bool,
     /// Describes entries that could not be repaired.
     unrepaired: Option<String>,
@@ -221,7 +227,7 @@ impl ReplicaHistory {
         self.context.node.count_fresh(self.fresh_bytes.swap(fresh, Ordering::Relaxed), fresh);
     }
 
-    /// Records that a snapshot of this state is durable. `garbage` is from [`Self::garbage`] at that state.
+    /// Records that a snapshot of this state is durable. `garbage` is from [`Self::begin_snapshot`] at that state.
     pub(crate) fn note_snapshot(&self, index: u64, bytes: u64, roots: Roots, last_attach: u64, garbage: u64) {
         let mut state = self.state.lock();
         if index >= state.snapshot.index {
@@ -257,7 +263,17 @@ impl ReplicaHistory {
         }
     }
 
-    pub(crate) fn garbage(&self) -> u64 {
+    pub(crate) fn note_cold_read(&self) {
+        self.state.lock().first_cold_read.get_or_insert_with(Instant::now);
+    }
+
+    /// Returns the garbage so far.
+    pub(crate) fn begin_snapshot(&self) -> u64 {
+        self.state.lock().first_cold_read = None;
+        self.garbage()
+    }
+
+    fn garbage(&self) -> u64 {
         self.state.lock().garbage
     }
 
@@ -274,7 +290,8 @@ impl ReplicaHistory {
             footprint: state.footprint,
             last_bytes: state.snapshot.bytes,
             garbage: state.garbage - state.snapshot.garbage,
-            is_wanted: state.wants_snapshot,
+            is_wanted: state.wants_snapshot
+                || state.first_cold_read.is_some_and(|at| at.elapsed() >= COLD_READS_REPLAYED_FOR),
             is_disk_short: self.context.node.is_disk_short(),
         }
     }

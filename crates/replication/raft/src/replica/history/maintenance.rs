@@ -125,6 +125,8 @@ impl Maintenance {
             (describe(&locations).map(|what| format!("{what} {cause}")), history.state.lock());
         if let Some(what) = unrepaired.as_ref().filter(|_| unrepaired != state.unrepaired) {
             tracing::error!(shard = %history.shard, "{what}");
+            // Or the replay after a restart may need them.
+            state.wants_snapshot = true;
         }
         (state.lost, state.unreadable) = match is_lost {
             _ if locations.is_empty() => Default::default(),
