@@ -166,10 +166,13 @@ fn a_scan_by_score_holds_up_no_other_large_read() {
     cluster.restart_all();
     other.add(&cluster, 3000);
     ok(&mut cluster.connect(0), &format!("{HANG} READ .history"));
-    let mut scanner = cluster.connect(0);
-    scanner
-        .send(&encode(&["XRANGEBYSCORE", "scanned", "-inf", "5", "COUNT", "1"]))
-        .expect("the node takes it");
+    // Together the streams that they scan would take all of it.
+    ok(&mut cluster.connect(0), "CONFIG SET maxmemory-clients 8mb");
+    let _scanners = [(); 4].map(|()| {
+        let mut scanner = cluster.connect(0);
+        let scan = encode(&["XRANGEBYSCORE", "scanned", "-inf", "5", "COUNT", "1"]);
+        scanner.send(&scan).map(|()| scanner).expect("the node takes it")
+    });
     wait_for_finding(&cluster, "disk-stalled", 0, "a read of");
     other.assert_entries(&ok(&mut cluster.connect(0), "XRANGE other - +"), &other.live);
 }

@@ -2,12 +2,13 @@
 //! another thread, on a clone.
 
 use rivermark_commands::command::{Fence, FirstEntry, MoveWatermarks};
+use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Blobs, CachedOnly, Outcome, Query, Rejection, StateMachine, Tally};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{LostEntries, ReadColdError, Replica, drop_in_background};
 use rivermark_stream::Machine;
-use rivermark_types::UnixMillis;
 use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
+use rivermark_types::{EntryId, UnixMillis};
 use tokio::sync::Semaphore;
 use tokio::task::consume_budget;
 
@@ -67,7 +68,8 @@ async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) 
         let weight =
             replica.with_machine(|machine: &Machine| machine.estimate_bytes(now, query, replica.blobs()));
         if weight > room && first == FirstEntry::IfItFits {
-            outcomes.push(Outcome::Integer(i64::try_from(weight).unwrap_or(i64::MAX)));
+            let bytes = reply_bytes(replica, now, query).unwrap_or(weight);
+            outcomes.push(Outcome::Integer(i64::try_from(bytes).unwrap_or(i64::MAX)));
             break;
         }
         (room, first) = (room.saturating_sub(weight), FirstEntry::IfItFits);
@@ -90,6 +92,14 @@ async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) 
         consume_budget().await;
     }
     Ok(outcomes)
+}
+
+/// The size of a reply that is far smaller than the work for it. The router reserves this much of `maxmemory-clients` while it waits.
+fn reply_bytes(replica: &Replica, now: UnixMillis, query: &Query) -> Option<usize> {
+    let Query::XRangeByScore(scan) = query else { return None };
+    let (key, count, direction) = (scan.key.clone(), Some(scan.count?), Direction::Forward);
+    let as_many = Query::XRange(XRange { key, start: EntryId::MIN, end: EntryId::MAX, count, direction });
+    Some(replica.with_machine(|machine: &Machine| machine.estimate_bytes(now, &as_many, replica.blobs())))
 }
 
 async fn answer_on_clone(
