@@ -134,7 +134,9 @@ fn default_policies_of_the_target_wait_for_the_end() {
 fn what_redis_cannot_take_is_named() {
     let (target, mut source, _servers) = both_sides();
     add_queue(&mut source);
-    source.run("XGROUP REDRIVE jobs g COUNT 1; XTRIM jobs MINID 3; XCLAIM jobs g ann 0 1 3 4; XDEFAULT SET j* ACKWAIT 1s");
+    source.run("XGROUP REDRIVE jobs g COUNT 1");
+    wait_until("the job is back", || !source.send("XPENDING jobs g 1 1 1").items().is_empty());
+    source.run("XTRIM jobs MINID 3; XCLAIM jobs g ann 0 1 3 4; XDEFAULT SET j* ACKWAIT 1s");
     let named = [
         "the stream's policy, the policy of group \"g\", 300 delayed entries, any redriven",
         "XDEFAULT SET \"j*\" ACKWAIT",

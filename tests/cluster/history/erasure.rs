@@ -3,6 +3,7 @@
 use std::process::{Command, Output};
 
 use rivermark_tests::cluster::{binary, expect_success};
+use rivermark_tests::keys::key_in;
 use rivermark_tests::{Cluster, Reply};
 
 use super::moves::large_stream;
@@ -69,11 +70,12 @@ fn removed_values_leave_all_files_and_copies_are_named() {
 
 #[test]
 fn an_erasure_does_not_unshare_files_on_a_short_disk() {
-    let cluster = Cluster::start_with(NODES, 2, "history-memory = '16mb'");
-    let (stream, renamed) = large_stream(&cluster);
+    // With this much memory, both streams are written out to one file.
+    let cluster = Cluster::start_with(NODES, 2, "history-memory = '256mb'");
     let mut connection = cluster.connect(0);
-    ok(&mut connection, &format!("XADD {}neighbour * f v", stream.key));
-    ok(&mut connection, &format!("XADD {} * f v", stream.key));
+    let tag = key_in(&mut connection, 1, 2);
+    ok(&mut connection, &format!("XADD {tag}neighbour * f v"));
+    let (stream, renamed) = large_stream(&cluster);
     ok(&mut connection, "CONFIG SET maxdisk 100mb");
     ok(&mut connection, &format!("RENAME {} {renamed}", stream.key));
     let refused = erase(&cluster);
