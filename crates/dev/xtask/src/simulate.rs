@@ -21,7 +21,7 @@ const SEEDS: [&str; 2] =
 /// Audits with backups, without them and with resharding, and work queues during an upgrade.
 const ACCOUNT_SEEDS: &str = "507,502,705,900";
 /// Disks that hang and crawl: in the scenario, and among random faults with work queues and with resharding.
-const SLOW_DISK_SEEDS: &str = "627,632,472,783";
+const SLOW_DISK_SEEDS: &str = "623,627,632,472,783";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";

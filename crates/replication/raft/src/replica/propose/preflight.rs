@@ -33,6 +33,23 @@ pub(crate) struct Preflight {
     numbers: Vec<BatchNumber>,
     /// The end of the log when this node became the leader. What those log entries do is known only once they are applied.
     inherited_next: u64,
+    screenings: u64,
+}
+
+/// Shows in the queue until it is dropped.
+struct Screening(Arc<ProposeQueue>);
+
+impl Screening {
+    fn begin(queue: Arc<ProposeQueue>, number: u64) -> Self {
+        *queue.screening.lock() = Some(number);
+        Self(queue)
+    }
+}
+
+impl Drop for Screening {
+    fn drop(&mut self) {
+        *self.0.screening.lock() = None;
+    }
 }
 
 impl Preflight {
@@ -41,7 +58,15 @@ impl Preflight {
         cell: Arc<MachineCell>,
         queue: Arc<ProposeQueue>,
     ) -> Self {
-        Self { history, cell, queue, in_flight: Vec::new(), numbers: Vec::new(), inherited_next: 0 }
+        Self {
+            history,
+            cell,
+            queue,
+            in_flight: Vec::new(),
+            numbers: Vec::new(),
+            inherited_next: 0,
+            screenings: 0,
+        }
     }
 
     pub(super) fn begin_term(&mut self, log_next: u64) {
@@ -95,7 +120,8 @@ impl Preflight {
         if self.awaits_inherited() {
             let _ = self.cell.applied_next().wait_for(|next| *next >= self.inherited_next).await;
         }
-        self.inherited_next = 0;
+        (self.inherited_next, self.screenings) = (0, self.screenings + 1);
+        let _screening = Screening::begin(Arc::clone(&self.queue), self.screenings);
         if self.fetch_foreseen(payload).await {
             return None;
         }

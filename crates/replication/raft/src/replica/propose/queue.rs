@@ -60,6 +60,8 @@ pub(crate) struct ProposeQueue {
     /// Set while the batch that makes deadlines take effect is in flight.
     pub(crate) is_expiring: Arc<AtomicBool>,
     pub(crate) node_load: Arc<NodeLoad>,
+    /// The number of the check that the proposer is in, while that waits for this node's disk.
+    pub(crate) screening: Mutex<Option<u64>>,
 }
 
 #[derive(Default)]

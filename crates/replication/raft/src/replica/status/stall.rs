@@ -57,6 +57,8 @@ impl StallTimer {
 #[derive(Debug, Default)]
 pub(crate) struct Stalls {
     pub(crate) timer: StallTimer,
+    /// Checkpoints bypass the proposer, so the log may move while no command gets into it.
+    pub(crate) screening_timer: StallTimer,
     pub(crate) report: Option<StallReport>,
     /// The nodes whose replicas are stalled now, and so must not lead.
     pub(crate) peers: BTreeSet<NodeId>,
