@@ -92,8 +92,11 @@ impl StallMonitor {
         let stall = replica.stalls.lock().timer.sample(position, work == Some(Work::Commit), self.tick);
         let screening = *replica.proposals.screening.lock();
         let screening = replica.stalls.lock().screening_timer.sample(screening, false, self.tick);
-        let (work, stall) =
-            if screening.current > stall.current { (Some(Work::Propose), screening) } else { (work, stall) };
+        let work = if screening.current > stall.current { Some(Work::Propose) } else { work };
+        let stall = Stall {
+            current: stall.current.max(screening.current),
+            recent: stall.recent.max(screening.recent),
+        };
         let is_reported = stall.current >= STALL_REPORTED_AFTER && !mutants::is_on(Mutant::HideStalls);
         let report = work.filter(|_| is_reported).map(|work| {
             let (cause, awaited) = describe(replica, work, hung);
