@@ -257,6 +257,11 @@ impl<'a> GroupView<'a> {
         self.group.is_paused(now)
     }
 
+    /// Whether its stream has entries that are damaged on every replica. No lease ends then, and reads of them are refused.
+    pub fn meets_damage(&self) -> bool {
+        !self.stream.damaged().is_empty()
+    }
+
     pub fn waiting(&self) -> u64 {
         self.group.pending.waiting()
     }

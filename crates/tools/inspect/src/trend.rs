@@ -296,9 +296,11 @@ impl GroupTracker {
         row.wait_ms = wait.or((row.backlog() == 0).then_some(0));
         row.stalled_at = available_at.filter(|_| !row.is_paused).map(|at| at.max(self.progress_at));
         // A running lease is the time that the policy allows for a job.
-        let is_leasing = row.ack_wait_ms.is_some() && row.oldest_pending_at.is_some();
+        let is_leasing =
+            row.ack_wait_ms.is_some() && row.oldest_pending_at.is_some() && !group.meets_damage();
         let is_busy = if row.ack_wait_ms.is_some() { is_leasing } else { row.pending > 0 };
-        let timeout = if is_busy { STOPPED_WHILE_PENDING_AFTER_MS } else { STOPPED_AFTER_MS };
+        let timeout =
+            if is_busy && !group.meets_damage() { STOPPED_WHILE_PENDING_AFTER_MS } else { STOPPED_AFTER_MS };
         let unattended = wait.unwrap_or(0).min(age(self.seen_at.max(self.progress_at)));
         // Between the runs of a consumer that reads in bursts, every backlog grows.
         let growth = self.trend.growth.filter(|growth| {

@@ -1,5 +1,9 @@
 //! The statistics and the state of a group over time.
 
+use rivermark_commands::command::QueueCommand;
+use rivermark_commands::{Command, PartBuilder};
+use rivermark_types::{DatabaseIndex, EntryId, SessionId, StreamKey, versions};
+
 use crate::GroupRow;
 use crate::GroupState::{Abandoned, Behind, Failing, Losing, Ok, Stopped, Stuck};
 
@@ -185,6 +189,17 @@ fn a_running_lease_raises_no_alarm_but_an_unread_retry_does() {
     retry.run("XGROUP SETPOLICY s g ACKWAIT 1000 BACKOFF 0; XADD s 1 f v").run(READ);
     assert_eq!(retry.run("XNACK s g FAIL IDS 1 1").group().state, Ok);
     assert_eq!(retry.restart_after(MINUTE).group().state, Stopped);
+}
+
+#[test]
+fn a_lease_that_damage_has_suspended_does_not_hide_that_a_group_has_stopped() {
+    let mut replica = waiting(0);
+    replica.upgrade_to(versions::ACCOUNTS).run("XGROUP SETPOLICY s g ACKWAIT 1000; XADD s 1 f v").run(READ);
+    replica.run("XADD s 2 f v").scan();
+    let (mut part, lost) = (PartBuilder::new(SessionId::NONE, 0, 0), EntryId::new(2, 0));
+    let key = StreamKey::new(DatabaseIndex::default(), "s".into());
+    part.push(&Command::Queue(QueueCommand::SetDamaged { key, ranges: vec![(lost, lost)] }.into()));
+    assert_eq!(replica.commit(part).after(MINUTE).group().state, Stopped);
 }
 
 #[test]
