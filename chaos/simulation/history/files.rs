@@ -24,9 +24,19 @@ pub fn all_paths(disk: &SimulatedFileSystem) -> Vec<PathBuf> {
     disk.list(&directory()).unwrap_or_default().iter().flat_map(|shard| paths_in(disk, shard)).collect()
 }
 
+/// The replay copies of all shards.
+pub fn replay_copies(disk: &SimulatedFileSystem) -> Vec<PathBuf> {
+    let shards = disk.list(&directory()).unwrap_or_default();
+    shards.iter().flat_map(|shard| with_extension(disk, shard, "replay")).collect()
+}
+
 fn paths_in(disk: &SimulatedFileSystem, directory: &Path) -> Vec<PathBuf> {
+    with_extension(disk, directory, "history")
+}
+
+fn with_extension(disk: &SimulatedFileSystem, directory: &Path, wanted: &str) -> Vec<PathBuf> {
     let mut paths = disk.list(directory).unwrap_or_default();
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "history"));
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == wanted));
     paths
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
+use rivermark_fs::FileSystem;
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 use rivermark_tests::Reply as Wire;
 use rivermark_workload::Connection;
@@ -71,12 +72,18 @@ pub async fn check(
 impl Loss<'_> {
     async fn run(&mut self) -> Result<()> {
         self.write().await?;
-        let is_replayed = self.random.random_ratio(1, 3);
+        let is_replayed = self.random.random_ratio(1, 2);
         if is_replayed {
             let claim = ["XCLAIM", &self.key, "early", "c", "0", &LOST.to_string()];
             ask(&mut self.without(BTreeSet::new()).await?, &claim).await?;
         }
         let hosts = self.damage().await?;
+        if is_replayed && self.random.random() {
+            return self.check_replay_is_exact().await;
+        }
+        for disk in self.machines.iter().map(|machine| machine.files()) {
+            files::replay_copies(&disk).iter().try_for_each(|path| disk.remove(path))?;
+        }
         match self.random.random_range(0..3) {
             _ if is_replayed && self.is_amended().await? => return self.check_amended().await,
             0 if self.spec.shards > 1 => self.rename_before_the_damage_is_known(hosts[0]).await?,
@@ -117,6 +124,21 @@ impl Loss<'_> {
             "without the damaged entries, a group got {read:?}"
         );
         run_doctor().await.map(drop)
+    }
+
+    /// With its copies, a replay gives up nothing. Entries that it has not read may be lost.
+    async fn check_replay_is_exact(&self) -> Result<()> {
+        ensure!(
+            !self.is_amended().await?,
+            "a replay has given up entries, although no replica had lost power"
+        );
+        ask(&mut self.without(BTreeSet::new()).await?, &["DEL", &self.key]).await?;
+        let deadline = Instant::now() + TIMEOUT;
+        while let Err(finding) = run_doctor().await {
+            ensure!(Instant::now() < deadline, "after the damaged stream was deleted: {finding}");
+            sleep(POLL_PAUSE).await;
+        }
+        Ok(())
     }
 
     /// It is not if a snapshot has covered the log entry in time.

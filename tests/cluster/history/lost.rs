@@ -6,10 +6,11 @@ use rivermark_tests::keys::{key_in, run};
 use rivermark_tests::{Cluster, Connection, Reply};
 
 use super::damage::{flip, stop};
-use super::stream::{Stream, ok, save};
+use super::stream::{Stream, history_files, ok, remove_replay_copies, save};
 use super::{MIB, NODES, start};
 
 const LOST: u64 = 500;
+const STREAMS: usize = 20;
 const READ: &str = "XREADGROUP GROUP g c COUNT 100 STREAMS old >";
 
 fn with_group(cluster: &Cluster) -> Stream {
@@ -60,6 +61,7 @@ fn a_replay_that_needs_lost_entries_gives_up_only_those() {
     ok(&mut cluster.connect(0), "XADD unrelated 1 f v");
     cluster.kill_all();
     flip(&cluster, 0, &stream, LOST);
+    remove_replay_copies(&cluster, 0);
     cluster.restart_all();
     cluster
         .wait_until("the shard serves", |it| run(&mut it.connect(0), "XLEN unrelated") == Reply::Integer(1));
@@ -92,6 +94,7 @@ fn nodes_that_all_meet_damage_in_their_replay_do_not_wait_for_each_other() {
     cluster.assert_replicas_agree();
     cluster.kill_all();
     (0..NODES).for_each(|node| flip(&cluster, node, &stream, LOST));
+    (0..NODES).for_each(|node| remove_replay_copies(&cluster, node));
     let began = Instant::now();
     cluster.restart_all();
     assert!(began.elapsed() < Duration::from_secs(19), "a request to a peer has timed out");
@@ -101,9 +104,8 @@ fn nodes_that_all_meet_damage_in_their_replay_do_not_wait_for_each_other() {
     cluster.assert_replicas_agree();
 }
 
-/// The replay would post fewer dead letters than the other shard has received, which would then take later ones for repeats.
-#[test]
-fn a_replay_that_would_renumber_messages_waits_for_the_file() {
+/// A node that was killed after entry [`LOST`] had become a dead letter in another shard, and a way to fail the next entry.
+fn killed_after_a_dead_letter() -> (Cluster, Stream, impl Fn(&Cluster, u64)) {
     let mut cluster = Cluster::start_with(1, 2, "history-memory = '16mb'");
     let mut connection = cluster.connect(0);
     let [key, dead] = [1, 2].map(|shard| key_in(&mut connection, shard, 2));
@@ -112,7 +114,7 @@ fn a_replay_that_would_renumber_messages_waits_for_the_file() {
     ok(&mut connection, &format!("XGROUP CREATE {key} g {}", LOST - 1));
     ok(&mut connection, &format!("XGROUP SETPOLICY {key} g ACKWAIT 1d DEADLETTER {dead}"));
     save(&cluster, 0);
-    let fail = |cluster: &Cluster, number: u64| {
+    let fail = move |cluster: &Cluster, number: u64| {
         let mut connection = cluster.connect(0);
         ok(&mut connection, &format!("XREADGROUP GROUP g c COUNT 1 STREAMS {key} >"));
         ok(&mut connection, &format!("XNACK {key} g FATAL IDS 1 {number}"));
@@ -123,6 +125,56 @@ fn a_replay_that_would_renumber_messages_waits_for_the_file() {
     };
     fail(&cluster, LOST);
     cluster.kill_all();
+    (cluster, stream, fail)
+}
+
+#[test]
+fn a_replay_reads_its_own_copy_of_damaged_entries() {
+    let (mut cluster, stream, _) = killed_after_a_dead_letter();
+    flip(&cluster, 0, &stream, LOST);
+    cluster.restart_all();
+    let mut connection = cluster.connect(0);
+    let key = key_in(&mut connection, 1, 2);
+    assert_eq!(ok(&mut connection, &format!("XLEN {key}")), Reply::Integer(2000));
+    ok(&mut connection, &format!("XADD {key} * f v"));
+    stream.assert_entries(&ok(&mut connection, &format!("XRANGE {key} {LOST} {LOST}")), [LOST].iter());
+}
+
+/// Writes that run beside a snapshot use blobs which are still in memory, and which their replay finds only in files.
+#[test]
+fn a_replay_needs_no_history_file() {
+    let mut cluster = Cluster::start_with(1, 1, "history-memory = '16mb'\nenable-debug-command = 'yes'");
+    let mut connection = cluster.connect(0);
+    let mut write = |round: usize| {
+        for key in (0..STREAMS).map(|number| format!("s{number}")) {
+            if round == 0 {
+                ok(&mut connection, &format!("XGROUP CREATE {key} g 0 MKSTREAM"));
+            }
+            ok(&mut connection, &format!("XADD {key} MAXLEN 3 * f {}", "v".repeat(3000)));
+            ok(&mut connection, &format!("XREADGROUP GROUP g c NOACK STREAMS {key} >"));
+        }
+    };
+    (0..4).for_each(&mut write);
+    ok(&mut cluster.connect(0), "DEBUG SET-DISK-DELAY 300 WRITE 1.tmp");
+    std::thread::scope(|scope| {
+        scope.spawn(|| save(&cluster, 0));
+        std::thread::sleep(Duration::from_millis(100));
+        write(4);
+    });
+    cluster.kill_all();
+    history_files(&cluster, 0)
+        .iter()
+        .for_each(|path| std::fs::remove_file(path).expect("a file of the node"));
+    cluster.restart_all();
+    let mut connection = cluster.connect(0);
+    (0..STREAMS).for_each(|it| assert_eq!(ok(&mut connection, &format!("XLEN s{it}")), Reply::Integer(3)));
+}
+
+/// The replay would post fewer dead letters than the other shard has received, which would then take later ones for repeats.
+#[test]
+fn a_replay_that_would_renumber_messages_waits_for_the_file_if_its_copy_is_lost_too() {
+    let (mut cluster, stream, fail) = killed_after_a_dead_letter();
+    remove_replay_copies(&cluster, 0);
     let (path, _) = stream.find(&cluster, 0, LOST).expect("a file with the entry");
     let intact = std::fs::read(&path).expect("a file of the node");
     flip(&cluster, 0, &stream, LOST);

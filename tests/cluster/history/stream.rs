@@ -161,12 +161,22 @@ pub fn save(cluster: &Cluster, node: u16) {
 
 /// The history files of all shards of a node, each shard's in the order of their blobs.
 pub fn history_files(cluster: &Cluster, node: u16) -> Vec<PathBuf> {
+    files_with_extension(cluster, node, "history")
+}
+
+pub fn remove_replay_copies(cluster: &Cluster, node: u16) {
+    for path in files_with_extension(cluster, node, "replay") {
+        fs::remove_file(path).expect("a file of the node");
+    }
+}
+
+fn files_with_extension(cluster: &Cluster, node: u16, extension: &str) -> Vec<PathBuf> {
     let list = |directory: PathBuf| {
         fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
     };
     let shards = list(cluster.data().join(format!("node-{}/entries", node + 1)));
     let mut files: Vec<PathBuf> =
-        shards.flat_map(list).filter(|path| path.extension().is_some_and(|end| end == "history")).collect();
+        shards.flat_map(list).filter(|path| path.extension().is_some_and(|end| end == extension)).collect();
     files.sort();
     files
 }

@@ -4,7 +4,7 @@
 //! it is *cold*. Whether a blob is fresh or cold changes no outcome and no digest.
 
 use bytes::Bytes;
-use rivermark_types::{BlobRef, EntryId, StreamKey};
+use rivermark_types::{BlobId, BlobRef, EntryId, StreamKey};
 
 /// The host's cold blobs.
 pub trait Blobs {
@@ -16,6 +16,14 @@ pub trait Blobs {
     /// # Errors
     /// The host has no intact copy.
     fn get(&self, blob: BlobRef) -> BlobResult<Bytes>;
+
+    /// Fresh blobs up to this id are in a snapshot that is being written, so a replay would find them cold.
+    fn last_in_snapshot(&self) -> BlobId {
+        BlobId::default()
+    }
+
+    /// Reports a use of such a blob. `bytes` is only called if the host wants them.
+    fn note_fresh_use(&self, _blob: BlobRef, _bytes: &dyn Fn() -> Bytes) {}
 
     /// How much memory an index that is derived from entries may take.
     fn index_bytes_max(&self) -> u64 {

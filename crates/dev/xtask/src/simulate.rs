@@ -33,7 +33,7 @@ const SAME_SCENARIO: &str = "50";
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 33] = [
+const MUTANTS: [(&str, &str, &str); 34] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -46,6 +46,7 @@ const MUTANTS: [(&str, &str, &str); 33] = [
     ("resume-from-older-snapshot", "63", SAME_SCENARIO),
     ("log-lost-commands", "7", EVERY_TENTH_SEED),
     ("never-amend", "17", EVERY_TENTH_SEED),
+    ("no-replay-copies", "7", EVERY_TENTH_SEED),
     ("confirm-before-link", "14", EVERY_TENTH_SEED),
     ("erase-only-history", "3", EVERY_TENTH_SEED),
     ("keep-silent", "177", EVERY_SEED),

@@ -71,6 +71,8 @@ pub enum Mutant {
     HideStalls,
     /// A committed log entry waits for entries that are damaged on every replica.
     NeverAmend,
+    /// A replica keeps no second copy of the blobs that log entries have read.
+    NoReplayCopies,
     /// A replica says that it has the files of a staged stream without linking them.
     ConfirmBeforeLink,
     /// An erasure leaves the log alone.

@@ -105,6 +105,13 @@ pub(crate) struct FrameBuilder {
 }
 
 impl FrameBuilder {
+    /// A frame of one blob, without compression.
+    pub fn stored(blob: BlobRef, bytes: &[u8]) -> Frame {
+        let mut builder = Self { untried: 1, ..Self::default() };
+        builder.push(blob, bytes);
+        builder.finish(false).expect("it has a blob")
+    }
+
     /// The size of the blobs so far.
     pub fn bytes(&self) -> usize {
         self.body.len()

@@ -22,6 +22,7 @@ mod inventory;
 mod lookup;
 mod losses;
 mod mark;
+mod replay_copies;
 mod rewrite;
 mod salvage;
 mod scrub;

@@ -124,7 +124,7 @@ impl ShardHistory {
             }
             Ok(blobs)
         })
-        .or_else(|| self.scanned_frame_with(blob)?.unpack())
+        .or_else(|| self.unlisted_frame_with(blob)?.unpack())
     }
 
     /// Tries each file that lists the blob, newest first, so that a repair takes effect at once.

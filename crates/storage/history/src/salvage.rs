@@ -1,4 +1,5 @@
-//! Finds blobs that no table leads to: in the cache, or by reading a file whose table or footer is damaged from the beginning.
+//! Finds blobs that no table leads to: in the cache, among the replay copies, or by reading a file whose table or footer is damaged
+//! from the beginning.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::writer::HistoryWriter;
 const SCANS_KEPT_MAX: usize = 4;
 
 impl ShardHistory {
-    /// Copies those of the blobs that only the cache or a scan has to a new file, and returns the others.
+    /// Copies those of the blobs that no table leads to to a new file, and returns the others.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -33,15 +34,17 @@ impl ShardHistory {
     }
 
     pub(crate) fn salvaged_frame_with(&self, blob: BlobRef) -> Option<Frame> {
-        self.scanned_frame_with(blob).or_else(|| {
-            let mut frame = FrameBuilder::default();
-            frame.push(blob, &self.shared.cache.peek(&Key::Blob(self.shard(), blob))?);
-            frame.finish(false)
-        })
+        let cached =
+            || Some(FrameBuilder::stored(blob, &self.shared.cache.peek(&Key::Blob(self.shard(), blob))?));
+        self.unlisted_frame_with(blob).or_else(cached)
+    }
+
+    pub(crate) fn unlisted_frame_with(&self, blob: BlobRef) -> Option<Frame> {
+        self.scanned_frame_with(blob).or_else(|| self.copied_frame_with(blob))
     }
 
     /// An intact frame with the blob, from a file whose table cannot say whether it has it.
-    pub(crate) fn scanned_frame_with(&self, blob: BlobRef) -> Option<Frame> {
+    fn scanned_frame_with(&self, blob: BlobRef) -> Option<Frame> {
         let files = self.damaged_files();
         let lacks_table = |file: &&Arc<HistoryFile>| {
             file.name.covers(blob.id)

@@ -15,6 +15,7 @@ use crate::file::{FileKey, FileName, HistoryFile, OpenFile, TEMPORARY_EXTENSION}
 use crate::file_set::FileSet;
 use crate::inventory::Inventory;
 use crate::losses;
+use crate::replay_copies::{RecentCopies, ReplayCopies};
 use crate::shared::Shared;
 use crate::table::TableEntry;
 
@@ -37,6 +38,9 @@ pub struct ShardHistory {
     /// Those that may be in a run of small files.
     pub(crate) mergeable: Mutex<BTreeSet<FileKey>>,
     pub(crate) amendments: Mutex<Vec<Amendment>>,
+    pub(crate) replay_copies: Mutex<ReplayCopies>,
+    pub(crate) recent_copies: Mutex<RecentCopies>,
+    pub(crate) replay_copy_bytes: AtomicU64,
     /// Locked while borrowed files are being linked.
     pub(crate) linking: Mutex<()>,
     absent: Mutex<BTreeSet<BlobRef>>,
@@ -67,6 +71,9 @@ impl ShardHistory {
             borrowed: Mutex::default(),
             mergeable: Mutex::default(),
             amendments: Mutex::default(),
+            replay_copies: Mutex::default(),
+            recent_copies: Mutex::default(),
+            replay_copy_bytes: AtomicU64::default(),
             linking: Mutex::default(),
             absent,
             suspicions,
@@ -82,6 +89,7 @@ impl ShardHistory {
         let listed = fs.list(&self.directory).map_err(StorageError::at("list", &self.directory))?;
         let damaged = losses::read(&**fs, &self.directory, &listed);
         *self.amendments.lock() = amendments::read(&**fs, &self.directory, &listed);
+        self.adopt_replay_copies(&listed);
         for path in listed {
             if path.extension().is_some_and(|extension| extension == TEMPORARY_EXTENSION) {
                 fs.remove(&path).map_err(StorageError::at("remove", &path))?;

@@ -13,6 +13,7 @@ pub(crate) struct Usage {
 #[derive(Debug)]
 pub(crate) struct Space {
     usage: Arc<Usage>,
+    files: u64,
     bytes: u64,
 }
 
@@ -20,7 +21,12 @@ impl Usage {
     pub fn add(self: &Arc<Self>, bytes: u64) -> Arc<Space> {
         self.files.fetch_add(1, Relaxed);
         self.bytes.fetch_add(bytes, Relaxed);
-        Arc::new(Space { usage: Arc::clone(self), bytes })
+        Arc::new(Space { usage: Arc::clone(self), files: 1, bytes })
+    }
+
+    /// For a file that takes space, but is no history file.
+    pub fn add_auxiliary(self: &Arc<Self>) -> Space {
+        Space { usage: Arc::clone(self), files: 0, bytes: 0 }
     }
 
     /// The number of files, and their size.
@@ -29,9 +35,20 @@ impl Usage {
     }
 }
 
+impl Space {
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub fn grow(&mut self, bytes: u64) {
+        self.bytes += bytes;
+        self.usage.bytes.fetch_add(bytes, Relaxed);
+    }
+}
+
 impl Drop for Space {
     fn drop(&mut self) {
-        self.usage.files.fetch_sub(1, Relaxed);
+        self.usage.files.fetch_sub(self.files, Relaxed);
         self.usage.bytes.fetch_sub(self.bytes, Relaxed);
     }
 }

@@ -538,3 +538,29 @@ fn the_directory_of_a_removed_shard_goes_once_its_files_are_no_longer_borrowed()
     target.link_borrowed(&|| true).expect("linked");
     assert_eq!((remove(), readable(&target, 1..200).len()), ((1, 1), 199));
 }
+
+#[test]
+fn a_replay_copy_stands_in_for_a_damaged_file_until_a_snapshot_covers_its_log_entry() {
+    let fs = SimulatedFileSystem::new();
+    let (store, shard) = open(&fs, OPTIONS);
+    write(&shard, 1..20).expect("written");
+    let before = store.usage();
+    for (index, id) in [(7, 1), (8, 2)] {
+        shard.rotate_replay_copies();
+        assert!(shard.claim_replay_copy(name(id)) && !shard.claim_replay_copy(name(id)));
+        shard.copy_for_replay(index, &[(name(id), block(id))]).expect("copied");
+    }
+    assert_eq!(store.usage(), (before.0, before.1 + shard.replay_copy_bytes()));
+    fs.flip_bit(&files(&fs)[0], 8 * 200);
+    let found = |shard: &ShardHistory| [1, 2, 3].map(|id| shard.read(name(id)) == Some(block(id)));
+    assert_eq!(found(&shard), [true, true, false]);
+    shard.remove_replay_copies(7).expect("removed");
+    assert_eq!(found(&shard), [false, true, false]);
+
+    let (store, shard) = open(&fs, OPTIONS);
+    shard.keep_replay_copies_until(9);
+    shard.remove_replay_copies(8).expect("removed");
+    assert!(shard.frame_with(name(2)).is_some(), "a peer gets it, also after a restart");
+    shard.remove_replay_copies(9).expect("removed");
+    assert_eq!((found(&shard), store.usage()), ([false; 3], before));
+}

@@ -110,7 +110,15 @@ impl<T: Content> Blob<T> {
         }
     }
 
+    /// Must be called wherever a cold blob would be read, and a fresh one is used without [`Self::get`].
+    pub fn note_use(&self, blobs: &dyn Blobs) {
+        if let Some(content) = self.fresh().filter(|_| self.id <= blobs.last_in_snapshot()) {
+            blobs.note_fresh_use(self.reference(), &|| content.to_blob());
+        }
+    }
+
     pub fn get(&self, blobs: &dyn Blobs) -> BlobResult<Arc<T>> {
+        self.note_use(blobs);
         match &self.place {
             Place::Fresh(content) => Ok(Arc::clone(content)),
             Place::Cold { .. } => {
@@ -132,6 +140,7 @@ impl<T: Content> Blob<T> {
         context: &BlobContext<'_>,
         change: impl FnOnce(&mut Arc<T>) -> R,
     ) -> BlobResult<R> {
+        self.note_use(context.blobs);
         if self.fresh().is_none() {
             self.place = Place::Fresh(self.get(context.blobs)?);
         }

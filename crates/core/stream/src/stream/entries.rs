@@ -78,6 +78,7 @@ impl EntryLog {
                 return Ok(());
             };
             expected_bytes = next_bytes;
+            tail.block.note_use(context.blobs);
             // If a snapshot shares the block, sealing it would only cause a copy.
             if let Some(block) = tail.block.fresh_mut().and_then(Arc::get_mut) {
                 block.seal();

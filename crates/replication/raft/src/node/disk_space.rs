@@ -80,13 +80,16 @@ pub(crate) async fn reclaim(
                     && directory.has_lost(shard)
                     && !view.placement(shard).contains(&node)
             };
-            (files.usage().0 > 0 || topology.is_shard_removed(shard)) && view.has_caught_up() && has_left()
+            (files.usage().0 > 0 || files.replay_copy_bytes() > 0 || topology.is_shard_removed(shard))
+                && view.has_caught_up()
+                && has_left()
         });
         departed.iter().for_each(|files| files.retire_above(BlobId::default()));
         if releases_spares || !departed.is_empty() {
             let (log, history) = (log.clone(), Arc::clone(history));
             let freeing = offload(move || {
                 for files in departed {
+                    files.remove_replay_copies(u64::MAX).map_err(|error| error.to_string())?;
                     files.remove_retired().map_err(|error| error.to_string())?;
                     if topology.is_shard_removed(files.shard()) {
                         history.store.remove_if_empty(&files).map_err(|error| error.to_string())?;

@@ -29,7 +29,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, WatchSender, alias};
-use rivermark_commands::{Applied, ApplyError, Attempt, Effect, StateMachine, Tally};
+use rivermark_commands::{Applied, ApplyError, Attempt, Blobs, Effect, StateMachine, Tally};
 use rivermark_raft_log::RaftLog;
 use rivermark_store::SnapshotStore;
 use rivermark_types::{ReplicaId, ShardId, UnixMillis};
@@ -40,6 +40,7 @@ use crate::replica::history::ReplicaHistory;
 use crate::replica::history::amendment::Amender;
 use crate::replica::history::attach::{InheritedDamage, LoggedAttach};
 use crate::replica::history::reading::EntryBlobs;
+use crate::replica::history::replay_copies::CopyingBlobs;
 use crate::replica::leadership::Leadership;
 use crate::replica::machine_cell::MachineCell;
 use crate::replica::mutant_faults;
@@ -175,7 +176,7 @@ impl Applier {
         for attempt in committed {
             Box::pin(self.history.complete_staged(attempt)).await?;
         }
-        let applied = match self.apply_if_light(&payload).await? {
+        let applied = match self.apply_if_light(index, &payload).await? {
             Some(applied) => applied,
             None => self.apply_to_fork(index, &payload).await?,
         };
@@ -212,16 +213,17 @@ impl Applier {
     }
 
     /// Returns `None` if the log entry is heavy.
-    async fn apply_if_light(&mut self, payload: &Bytes) -> io::Result<Option<Applied>> {
+    async fn apply_if_light(&mut self, index: u64, payload: &Bytes) -> io::Result<Option<Applied>> {
         let mut blobs = EntryBlobs::new(&self.history);
         loop {
-            let attempt = self.cell.machine.write().apply_if_light(payload, &blobs);
+            let (attempt, copies) = {
+                let blobs = CopyingBlobs::new(&self.history, &blobs, index);
+                (self.cell.machine.write().apply_if_light(payload, &blobs), blobs.into_copies())
+            };
+            self.history.write_copies(index, copies).await?;
             match attempt {
                 Ok(Attempt::Applied { applied, steps }) => {
                     self.steps += steps;
-                    if blobs.has_any() {
-                        self.history.note_cold_read();
-                    }
                     return Ok(Some(applied));
                 }
                 Ok(Attempt::Needs(missing)) => {
@@ -239,14 +241,13 @@ impl Applier {
     }
 
     async fn apply_to_fork(&mut self, index: u64, payload: &Bytes) -> io::Result<Applied> {
-        self.history.note_cold_read();
         loop {
             let forked = self.cell.forked.lock().await;
             let (mut fork, payload, history) =
                 (self.cell.read(StateMachine::fork), payload.clone(), Arc::clone(&self.history));
-            match offload(move || fork.apply_payload(&payload, &*history).map(|applied| (applied, fork)))
-                .await?
-            {
+            let apply =
+                move |blobs: &dyn Blobs| fork.apply_payload(&payload, blobs).map(|applied| (applied, fork));
+            match offload(move || CopyingBlobs::blocking(&history, index, apply)).await? {
                 Ok((applied, fork)) => {
                     self.cell.replace(fork);
                     return Ok(applied);
@@ -319,7 +320,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let (fork, garbage) = (Some(self.cell.read(StateMachine::fork)), self.history.begin_snapshot());
+        let fork = self.cell.read(StateMachine::fork);
+        let (garbage, fork) = (self.history.begin_snapshot(fork.last_blob()), Some(fork));
         self.cell.note_snapshot();
         let (snapshots, log, history) = (self.snapshots.clone(), self.log.clone(), Arc::clone(&self.history));
         SnapshotBuilder { shard: self.shard, snapshots, log, history, fork, garbage, meta: self.meta() }
@@ -333,6 +335,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         }
         self.cell.read(|machine| self.history.observe(machine));
         self.amender.reset();
+        self.history.remove_copies(meta.last_log_id.map_or(0, |id| id.index)).await;
         self.history.note_installed(meta.last_log_id.map_or(0, |id| id.index), bytes, roots, fill.is_some());
         self.cell.stamp.fetch_max(stamp.get(), Ordering::AcqRel);
         self.cell.note_snapshot();

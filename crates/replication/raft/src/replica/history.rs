@@ -3,7 +3,7 @@
 //! * `write_out.rs` moves fresh blobs from the machine to a file, when a snapshot is taken or `budget.rs` asks for it.
 //! * `reading.rs` gets cold blobs back, for log entries and for queries.
 //! * `fetch.rs` gets blobs from other replicas. That fills a new replica, and repairs damage.
-//! * `amendment.rs` gets a log entry past a blob that no replica has.
+//! * `replay_copies.rs` keeps what log entries have read for their replay, and `amendment.rs` gets one past a blob that no replica has.
 //! * `attach.rs` takes a slot image, and the files behind it, from another shard's replica on this node.
 //! * `staged.rs` does the same for a stream that moves between shards.
 //! * `maintenance.rs` repairs in the background, and runs `collection.rs`, which collects garbage.
@@ -22,6 +22,7 @@ pub(crate) mod collection;
 pub(crate) mod fetch;
 pub(crate) mod maintenance;
 pub(crate) mod reading;
+pub(crate) mod replay_copies;
 pub(crate) mod staged;
 pub(crate) mod write_out;
 
@@ -47,7 +48,7 @@ use crate::replica::machine_cell::MachineCell;
 use crate::replica::network::ReplicaNetwork;
 use crate::replica::snapshot::move_throttle::MoveThrottle;
 
-/// A replay cannot always do without a blob that has decayed since a log entry read it. So a snapshot covers that entry by then.
+/// A snapshot covers a log entry that has read a blob by then, which frees its replay copy.
 const COLD_READS_REPLAYED_FOR: Duration = Duration::from_secs(300);
 
 /// What the history of every replica needs from its node.
@@ -87,6 +88,8 @@ pub(crate) struct ReplicaHistory {
     last_source: AtomicU64,
     /// Set until the engine has started. The node does not serve its peers before that, so nothing may wait for them.
     pub(crate) is_starting: AtomicBool,
+    /// The last blob of the latest snapshot that was begun.
+    last_in_snapshot: AtomicU64,
     /// The machine's fresh bytes, as included in the node's total.
     fresh_bytes: AtomicU64,
     state: Mutex<State>,
@@ -166,7 +169,7 @@ pub(crate) struct DurableSnapshot {
 pub(crate) struct SnapshotPressure {
     pub(crate) footprint: Footprint,
     pub(crate) last_bytes: u64,
-    /// The garbage that only a new snapshot can release.
+    /// The garbage that only a new snapshot can release, or the replay copies if they are more.
     pub(crate) garbage: u64,
     pub(crate) is_wanted: bool,
     pub(crate) is_disk_short: bool,
@@ -185,6 +188,8 @@ impl ReplicaHistory {
     ) -> Arc<Self> {
         let (shard, (writing, repairing, last_source, fresh_bytes)) = (network.shard, Default::default());
         let (files, is_starting) = (context.node.store.shard(shard), AtomicBool::new(true));
+        let last = network.log.shard(shard).state().ok().and_then(|state| state.last);
+        files.keep_replay_copies_until(last.map_or(0, |id| id.index.get()));
         let lost = if files.has_losses() { LostEntries::Unlocated } else { LostEntries::None };
         let state = State { lost, ..State::default() }.into();
         let history = Arc::new(Self {
@@ -202,6 +207,7 @@ impl ReplicaHistory {
             amendment_wanted: Notify::new(),
             last_source,
             is_starting,
+            last_in_snapshot: AtomicU64::default(),
             fresh_bytes,
             state,
         });
@@ -263,12 +269,14 @@ impl ReplicaHistory {
         }
     }
 
-    pub(crate) fn note_cold_read(&self) {
+    fn note_cold_read(&self) {
         self.state.lock().first_cold_read.get_or_insert_with(Instant::now);
     }
 
     /// Returns the garbage so far.
-    pub(crate) fn begin_snapshot(&self) -> u64 {
+    pub(crate) fn begin_snapshot(&self, last_blob: BlobId) -> u64 {
+        self.last_in_snapshot.store(last_blob.get(), Ordering::Relaxed);
+        self.files.rotate_replay_copies();
         self.state.lock().first_cold_read = None;
         self.garbage()
     }
@@ -289,7 +297,7 @@ impl ReplicaHistory {
             has_new_attach: state.applied_attach.id > covered.id,
             footprint: state.footprint,
             last_bytes: state.snapshot.bytes,
-            garbage: state.garbage - state.snapshot.garbage,
+            garbage: (state.garbage - state.snapshot.garbage).max(self.files.replay_copy_bytes()),
             is_wanted: state.wants_snapshot
                 || state.first_cold_read.is_some_and(|at| at.elapsed() >= COLD_READS_REPLAYED_FOR),
             is_disk_short: self.context.node.is_disk_short(),

@@ -83,6 +83,7 @@ impl SnapshotBuilder {
             Ok((writer.finish()?, fork.roots()))
         };
         let (snapshot, roots) = offload_low_priority("snapshot", build).await??;
+        self.history.remove_copies(covered.get()).await;
         self.history.note_snapshot(covered.get(), snapshot.bytes(), roots, last_attach, self.garbage);
         tracing::info!(%shard, %covered, bytes = snapshot.bytes(), "snapshot built");
         Ok(snapshot)

@@ -50,10 +50,6 @@ impl<'a> EntryBlobs<'a> {
         Self { history, held: RefCell::default() }
     }
 
-    pub(crate) fn has_any(&self) -> bool {
-        !self.held.borrow().is_empty()
-    }
-
     /// Returns false if one cannot be read here. It may not be needed after all.
     pub(crate) async fn fetch(&mut self, blobs: Vec<BlobRef>) -> io::Result<bool> {
         let (since, each) = (Instant::now(), blobs.len().div_ceil(READS_AT_ONCE).max(BLOBS_PER_THREAD_MIN));
