@@ -1,4 +1,4 @@
-//! The breadth-first search of the small models, `identity` and `resharding`. It keeps whole states, so a model needs
+//! The breadth-first search of the small models, `identity`, `resharding` and `recovery`. It keeps whole states, so a model needs
 //! nothing but its steps.
 
 use std::collections::HashMap;

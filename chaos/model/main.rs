@@ -5,8 +5,8 @@
 //! `cargo xtask model` runs the searches listed in `searches.rs`. Each one shows that all invariants hold, or prints
 //! the shortest counterexample. The run fails if a search has an unexpected result.
 //!
-//! Smaller models cover the rules by which a node knows its cluster and its id (`identity.rs`), and those by which slots
-//! migrate between shards (`resharding.rs`).
+//! Smaller models cover the rules by which a node knows its cluster and its id (`identity.rs`), those by which slots
+//! migrate between shards (`resharding.rs`), and those by which a shard is recovered from one replica (`recovery.rs`).
 //!
 //! # Reading a trace
 //!
@@ -58,6 +58,7 @@ mod membership;
 mod node;
 mod one_id;
 mod rebuild;
+mod recovery;
 mod replication;
 mod resharding;
 mod rules;
@@ -117,6 +118,7 @@ fn main() -> ExitCode {
     let searches = chosen(|search| options.includes(search));
     let mut small_searches = identity::searches();
     small_searches.extend(resharding::searches());
+    small_searches.extend(recovery::searches());
     small_searches.retain(|search| options.matches_name(&search.name));
     if searches.is_empty() && small_searches.is_empty() {
         eprintln!("no search matches these words; some searches run only with --long");
