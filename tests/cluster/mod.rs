@@ -7,6 +7,7 @@ mod durability;
 mod findings;
 mod full_disk;
 mod goals;
+mod healing;
 mod health;
 mod history;
 mod idempotence;

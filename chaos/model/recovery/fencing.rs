@@ -87,7 +87,7 @@ fn steps_of(setup: Setup, state: &State, node: usize) -> Vec<(String, State)> {
     });
     if let Some(leader) = state.old_leader.filter(|leader| *leader != node) {
         // A leader that knows of the recovery refuses everybody, because it lacks the tag itself.
-        let is_admitted = !(setup.has(Rule::CompareRecoveries) && state.knows[node]) && !state.knows[leader];
+        let is_admitted = !(state.knows[leader] || setup.has(Rule::CompareRecoveries) && state.knows[node]);
         add(runs && !own.is_in_new && is_admitted, "joins the old voters", &|next| {
             next.replicas[node].is_in_old = true
         });

@@ -7,11 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rivermark_commands::policy::DefaultPolicy;
-use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
+use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis, versions};
 
+use crate::colocation::Colocation;
+use crate::configured_goal::ConfiguredGoal;
 use crate::goal::{GoalChange, Step};
+use crate::recovery::Recovery;
 use crate::settings::{Setting, SettingError};
-use crate::topology::{Node, NodeState};
+use crate::topology::{Node, NodeState, Topology};
 use crate::users::User;
 
 /// One replicated change, with its parsed arguments.
@@ -21,13 +24,19 @@ pub enum Command {
     /// cluster's id.
     Bootstrap(Bootstrap),
     /// Like [`Command::Bootstrap`], for a cluster that has this [version](crate::Topology::version) from the start.
-    BootstrapAt { bootstrap: Bootstrap, version: u32 },
+    BootstrapAt {
+        bootstrap: Bootstrap,
+        version: u32,
+    },
     /// Adds a new node. It holds no replicas until [`Command::SetReplicas`] assigns it some.
     AddNode(Node),
     /// Changes the addresses of a known node.
     UpdateNode(UpdateNode),
     /// Makes a node accept new work, or stop accepting it.
-    SetNodeState { node: NodeId, state: NodeState },
+    SetNodeState {
+        node: NodeId,
+        state: NodeState,
+    },
     /// Rejected while the node holds replicas. From `versions::GOALS` on, its id may be added again.
     RemoveNode(NodeId),
     /// Sets the nodes that should hold a shard's replicas. The other shard of its migration, if any, moves with it.
@@ -71,9 +80,15 @@ pub enum Command {
         steps: Vec<Step>,
     },
     /// A node adds itself, if the goal includes it. It brings its zone, so that no plan is made without it.
-    Join { node: Node, zone: String },
+    Join {
+        node: Node,
+        zone: String,
+    },
     /// An empty zone is none.
-    SetZone { node: NodeId, zone: String },
+    SetZone {
+        node: NodeId,
+        zone: String,
+    },
     /// Decides that a fenced migration will finish. Rejected if it was aborted. Needs `versions::RESHARDING`, like the commands
     /// below.
     CommitMigration(u64),
@@ -84,7 +99,15 @@ pub enum Command {
     /// Rejected while the shard has slots or is in a migration.
     RemoveShard(ShardId),
     /// Records which replica starts a new shard. The first one wins.
-    FoundShard { shard: ShardId, replica: ReplicaId },
+    FoundShard {
+        shard: ShardId,
+        replica: ReplicaId,
+    },
+    /// Needs `versions::ACCOUNTS`, like the commands below.
+    Recover(Box<Recover>),
+    /// Records that the changes which follow from a configured goal were made.
+    RecordConfiguredGoal(ConfiguredGoal),
+    RecordColocation(Colocation),
 }
 
 impl Command {
@@ -98,22 +121,20 @@ impl Command {
         matches!(self, Self::SetSettings(values) if values.is_empty())
     }
 
-    /// Whether it needs `versions::RESHARDING`.
-    pub(crate) fn is_resharding(&self) -> bool {
+    /// The version below which the machine rejects it. Only its proposer checks that of an earlier command.
+    pub(crate) fn enforced_version(&self) -> u32 {
         match self {
             Self::CommitMigration(_)
             | Self::AbortMigration(_)
             | Self::SwitchSlots(_)
             | Self::RemoveShard(_)
-            | Self::FoundShard { .. } => true,
-            Self::SetGoal(change) => change.version() >= rivermark_types::versions::RESHARDING,
-            Self::TakeSteps { steps, .. } => steps.iter().any(|step| {
-                !matches!(
-                    step,
-                    Step::Move { .. } | Step::Remove(_) | Step::FinishDrain(_) | Step::FinishRebalance
-                )
-            }),
-            _ => false,
+            | Self::FoundShard { .. } => versions::RESHARDING,
+            Self::Recover(_) | Self::RecordConfiguredGoal(_) | Self::RecordColocation(_) => {
+                versions::ACCOUNTS
+            }
+            Self::SetGoal(change) if change.version() >= versions::RESHARDING => change.version(),
+            Self::TakeSteps { steps, .. } => steps.iter().map(Step::version).max().unwrap_or(versions::FIRST),
+            _ => versions::FIRST,
         }
     }
 }
@@ -139,6 +160,16 @@ pub struct Bootstrap {
     pub shards: u32,
     /// Number of replicas per shard, including the metadata shard. At most the number of nodes.
     pub replication: u32,
+}
+
+/// Fences all replicas of a shard but one, and places the shard on the nodes that are left.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recover {
+    pub recovery: Recovery,
+    /// The survivor's node comes first.
+    pub replicas: Vec<NodeId>,
+    /// For the metadata shard, the latest topology that any node knows. Its survivor may lack changes on which nodes have acted.
+    pub latest: Option<Topology>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,8 +13,14 @@ use crate::slots::SlotRanges;
 /// Its parts are independent, so that a dead node can be replaced while the cluster grows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Goal {
-    /// The members are to be nodes 1 to this one.
+    /// The members are to be this many nodes, with the lowest ids that are not `gaps`.
     pub nodes: Option<u64>,
+    /// Ids between those of members that were removed earlier. Nobody waits for them, but one that returns counts again.
+    pub gaps: BTreeSet<NodeId>,
+    /// The ids that operators have added or removed by name since `nodes` was set, which then has no say about them.
+    pub exempt: BTreeSet<NodeId>,
+    /// Each shard is to have this many replicas from now on.
+    pub replication: Option<u32>,
     /// The nodes that operators have named. Each is a draining member.
     pub departures: BTreeMap<NodeId, Departure>,
     /// Whether replicas are to be spread over the zones and balanced over the nodes. Always set together with `nodes`
@@ -54,6 +60,8 @@ pub enum GoalChange {
     /// Merges an isolated slot's shard into a neighbour. It changes nothing for any other slot.
     Unisolate(Slot),
     Rebalance,
+    /// Replaces an earlier number of replicas.
+    Replicate(u32),
     Depart(NodeId, Departure),
     /// Drops the goal, and puts the nodes that it was draining back into service. Moves and migrations in flight finish.
     Cancel,
@@ -67,6 +75,7 @@ impl GoalChange {
             Self::ScaleWithShards { .. } | Self::Reshard(_) | Self::Isolate(_) | Self::Unisolate(_) => {
                 versions::RESHARDING
             }
+            Self::Replicate(_) => versions::ACCOUNTS,
         }
     }
 }
@@ -74,7 +83,7 @@ impl GoalChange {
 /// A change of the topology that brings the goal closer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Starts to move a replica. The shard's leader does the rest.
+    /// Starts to move, add or remove a replica. The shard's leader does the rest.
     Move { shard: ShardId, replicas: Vec<NodeId> },
     /// Removes a node that is in no shard any more.
     Remove(NodeId),
@@ -92,6 +101,29 @@ pub enum Step {
     DropShard(ShardId),
     /// Ends the isolation of a slot, or its undoing.
     FinishIsolation(Slot),
+    /// Makes the goal's number of replicas the standing one.
+    FinishReplication,
+    /// Has the replicas of an unreachable member rebuilt on others.
+    MarkDead(NodeId),
+    /// Gives a dead node that has returned replicas again.
+    MarkAlive(NodeId),
+}
+
+impl Step {
+    /// The version below which the machine rejects it.
+    pub(crate) fn version(&self) -> u32 {
+        match self {
+            Self::Move { .. } | Self::Remove(_) | Self::FinishDrain(_) | Self::FinishRebalance => {
+                versions::FIRST
+            }
+            Self::AddShard { .. }
+            | Self::BeginMigration { .. }
+            | Self::EndMigration(_)
+            | Self::DropShard(_)
+            | Self::FinishIsolation(_) => versions::RESHARDING,
+            Self::FinishReplication | Self::MarkDead(_) | Self::MarkAlive(_) => versions::ACCOUNTS,
+        }
+    }
 }
 
 impl Goal {
@@ -101,12 +133,18 @@ impl Goal {
 
     /// Whether a node with this id may join by itself.
     pub fn includes(&self, node: NodeId) -> bool {
-        self.nodes.is_some_and(|count| (1..=count).contains(&node.get()))
+        self.highest_id().is_some_and(|highest| (1..=highest).contains(&node.get()))
+            && !self.exempt.contains(&node)
+    }
+
+    /// The last id that the number of nodes covers.
+    pub(crate) fn highest_id(&self) -> Option<u64> {
+        self.nodes.map(|count| count + self.gaps.len() as u64)
     }
 
     /// Whether the number of nodes leaves no room for this id.
     pub fn excludes(&self, node: NodeId) -> bool {
-        self.nodes.is_some_and(|count| node.get() > count)
+        self.highest_id().is_some_and(|highest| node.get() > highest) && !self.exempt.contains(&node)
     }
 
     /// What is to become of a member; `None` if it stays in service.
@@ -127,6 +165,10 @@ impl fmt::Display for Goal {
         };
         let shards =
             self.shards.map(|count| format!("reshard to {count} shard{}", if count == 1 { "" } else { "s" }));
+        let replication = self.replication.map(|count| match count {
+            1 => "keep 1 replica of each shard".to_owned(),
+            _ => format!("keep {count} replicas of each shard"),
+        });
         let isolate = self.isolate.iter().map(|slot| format!("isolate slot {}", slot.get()));
         let unisolate =
             self.unisolate.iter().map(|slot| format!("undo the isolation of slot {}", slot.get()));
@@ -135,7 +177,13 @@ impl fmt::Display for Goal {
             Departure::Remove => format!("remove node {node}"),
             Departure::ReplaceWith(successor) => format!("replace node {node} with node {successor}"),
         });
-        let parts = overall.into_iter().chain(shards).chain(isolate).chain(unisolate).chain(departures);
+        let parts = overall
+            .into_iter()
+            .chain(replication)
+            .chain(shards)
+            .chain(isolate)
+            .chain(unisolate)
+            .chain(departures);
         f.write_str(&parts.collect::<Vec<_>>().join(", "))
     }
 }

@@ -106,10 +106,15 @@ fn check_nodes(topology: &Topology) -> Result<(), Violation> {
         topology.zones.values().all(|zone| (1..=ZONE_BYTES_MAX).contains(&zone.len())),
         "a zone has a name",
     )?;
-    let mut named = topology.zones.keys().chain(topology.goal.departures.keys());
+    let mut named = topology.zones.keys().chain(topology.goal.departures.keys()).chain(&topology.dead);
     require(
         named.all(|node| topology.nodes.contains_key(node)),
-        "zones and departures are those of members",
+        "zones, departures and deaths are those of members",
+    )?;
+    let mut counts = topology.replication.iter().chain(&topology.goal.replication);
+    require(
+        counts.all(|count| (1..=SHARD_REPLICAS_MAX).contains(&(*count as usize))),
+        "the wanted number of replicas is within bounds",
     )?;
     let is_possible = |count| (1..=NODES_MAX as u64).contains(&count) && topology.goal.rebalance;
     require(topology.goal.nodes.is_none_or(is_possible), "the goal's number of nodes is within bounds")

@@ -6,6 +6,8 @@
 //!
 //! The machine does not know which nodes are alive or which ones lead: it holds decisions, not observations.
 
+mod nodes;
+mod recovery;
 mod resharding;
 mod users;
 
@@ -14,12 +16,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::policy::DefaultPolicy;
-use rivermark_types::limits::{DEFAULT_POLICIES_MAX, NODES_MAX, SHARD_REPLICAS_MAX, ZONE_BYTES_MAX};
-use rivermark_types::{NodeId, ShardId, UnixMillis, versions};
+use rivermark_types::limits::{DEFAULT_POLICIES_MAX, SHARD_REPLICAS_MAX};
+use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis, versions};
 
 use crate::assignment::initial_topology;
 use crate::codec::DecodeError;
-use crate::command::{Bootstrap, Command, UpdateNode};
+use crate::colocation::Colocation;
+use crate::command::{Bootstrap, Command};
 use crate::encoding;
 use crate::goal::{Departure, GoalChange, Step};
 use crate::outcome::{Outcome, Rejection};
@@ -102,10 +105,16 @@ impl Machine {
         match command {
             Command::Bootstrap(bootstrap) => self.bootstrap(bootstrap, FIRST_VERSION),
             Command::BootstrapAt { bootstrap, version } => self.bootstrap(bootstrap, *version),
+            // The topology that it brings has the version.
+            Command::Recover(recover) => self.all_or_nothing(|machine| machine.recover(recover)),
             _ if self.topology.cluster_id.is_none() => Err(Rejection::NotBootstrapped),
-            _ if command.is_resharding() && self.topology.version < versions::RESHARDING => {
-                Err(Rejection::VersionTooLow { needed: versions::RESHARDING })
+            _ if self.topology.version < command.enforced_version() => {
+                Err(Rejection::VersionTooLow { needed: command.enforced_version() })
             }
+            Command::RecordConfiguredGoal(goal) => {
+                Ok(Change::made_if(std::mem::replace(&mut self.change().configured_goal, *goal) != *goal))
+            }
+            Command::RecordColocation(colocation) => Ok(self.record_colocation(colocation)),
             Command::AddNode(node) => self.add_node(node),
             Command::UpdateNode(update) => self.update_node(update),
             Command::SetNodeState { node, state } => self.set_node_state(*node, *state),
@@ -149,42 +158,6 @@ impl Machine {
         Ok(Change::Made)
     }
 
-    fn add_node(&mut self, node: &Node) -> Result<Change, Rejection> {
-        node.check()?;
-        if self.topology.is_removed(node.id) && self.topology.version < versions::GOALS {
-            return Err(Rejection::NodeRemoved { node: node.id });
-        }
-        self.check_may_stay(node.id)?;
-        match self.topology.node(node.id) {
-            Some(known) if known == node => return Ok(Change::None),
-            Some(_) => return Err(Rejection::NodeExists { node: node.id }),
-            None if self.topology.nodes.len() >= NODES_MAX => return Err(Rejection::NodeCount),
-            None => {}
-        }
-        self.change().removed_nodes.remove(&node.id);
-        self.change().nodes.insert(node.id, node.clone());
-        Ok(Change::Made)
-    }
-
-    fn join(&mut self, node: &Node, zone: &str) -> Result<(), Rejection> {
-        if self.topology.node(node.id).is_none() && !self.topology.goal.includes(node.id) {
-            return Err(Rejection::NodeUnknown { node: node.id });
-        }
-        self.add_node(node)?;
-        self.set_zone(node.id, zone).map(drop)
-    }
-
-    fn set_zone(&mut self, node: NodeId, zone: &str) -> Result<Change, Rejection> {
-        self.known_node(node)?;
-        if zone.len() > ZONE_BYTES_MAX {
-            return Err(Rejection::ZoneTooLong { node });
-        }
-        let (change, zones) = (Change::made_if(self.topology.zone(node) != zone), &mut self.change().zones);
-        zones.remove(&node);
-        zones.extend((!zone.is_empty()).then(|| (node, zone.to_owned())));
-        Ok(change)
-    }
-
     fn set_goal(&mut self, change: GoalChange) -> Result<Change, Rejection> {
         // A retry may arrive after the node is gone.
         if matches!(change, GoalChange::Depart(node, departure) if departure != Departure::Drain && self.topology.is_removed(node))
@@ -202,7 +175,7 @@ impl Machine {
             Step::FinishDrain(node) => _ = self.change().goal.departures.remove(node),
             Step::FinishRebalance => {
                 let goal = &mut self.change().goal;
-                (goal.nodes, goal.shards, goal.rebalance) = (None, None, false);
+                (goal.nodes, goal.shards, goal.rebalance, goal.gaps, goal.exempt) = Default::default();
             }
             Step::AddShard { shard, replicas } => self.add_shard(*shard, replicas)?,
             Step::BeginMigration { source, target, slots } => {
@@ -211,6 +184,12 @@ impl Machine {
             Step::EndMigration(id) => _ = self.end_migration(*id)?,
             Step::DropShard(shard) => self.drop_shard(*shard)?,
             Step::FinishIsolation(slot) => self.finish_isolation(*slot),
+            Step::FinishReplication => {
+                let topology = self.change();
+                topology.replication = topology.goal.replication.take().or(topology.replication);
+            }
+            Step::MarkDead(node) => self.mark_dead(*node)?,
+            Step::MarkAlive(node) => self.mark_alive(*node),
         }
         Ok(())
     }
@@ -224,58 +203,26 @@ impl Machine {
         Ok(Change::made_if(std::mem::replace(self, changed) != *self))
     }
 
-    fn check_may_stay(&self, node: NodeId) -> Result<(), Rejection> {
-        if self.topology.goal.excludes(node) { Err(Rejection::ConflictsWithGoal { node }) } else { Ok(()) }
-    }
-
-    fn update_node(&mut self, update: &UpdateNode) -> Result<Change, Rejection> {
-        let known = self.known_node(update.node)?;
-        let updated = Node {
-            id: known.id,
-            rpc_address: update.rpc_address.clone(),
-            resp_address: update.resp_address.clone(),
-            resp_tls_address: update.resp_tls_address.clone(),
-            http_address: update.http_address.clone(),
-            state: known.state,
-        };
-        updated.check()?;
-        self.replace_node(updated)
-    }
-
-    fn set_node_state(&mut self, node: NodeId, state: NodeState) -> Result<Change, Rejection> {
-        let updated = Node { state, ..self.known_node(node)?.clone() };
-        if state == NodeState::Active {
-            self.check_may_stay(node)?;
-            self.change().goal.departures.remove(&node);
-        }
-        self.replace_node(updated)
-    }
-
-    fn remove_node(&mut self, node: NodeId) -> Result<Change, Rejection> {
-        if self.topology.is_removed(node) {
-            return Ok(Change::None);
-        }
-        self.known_node(node)?;
-        if let Some(shard) = self.topology.shards_on(node).next() {
-            return Err(Rejection::NodeHoldsReplica { node, shard: shard.id });
-        }
-        let topology = self.change();
-        topology.nodes.remove(&node);
-        topology.zones.remove(&node);
-        topology.goal.departures.remove(&node);
-        topology.removed_nodes.insert(node);
-        Ok(Change::Made)
-    }
-
     fn set_replicas(&mut self, shard: ShardId, replicas: &[NodeId]) -> Result<Change, Rejection> {
         let known = self.known_shard(shard)?;
         self.check_replicas(replicas, &known.replicas)?;
         if known.replicas == replicas {
             return Ok(Change::None);
         }
-        self.change_shard(shard).replicas = replicas.to_vec();
-        self.move_partner(shard, replicas);
+        self.place(shard, replicas);
         Ok(Change::Made)
+    }
+
+    fn place(&mut self, shard: ShardId, replicas: &[NodeId]) {
+        let is_resized = self.topology.replicas(shard).len() != replicas.len();
+        let disowns_founder = is_resized && self.topology.version >= versions::ACCOUNTS;
+        let placed = self.change_shard(shard);
+        placed.replicas = replicas.to_vec();
+        // A founder that is the only voter passes for a restored copy unless its shard has always had one replica. No added shard
+        // has a replica with the number 0.
+        placed.founder =
+            placed.founder.map(|it| if disowns_founder { ReplicaId::new(it.node(), 0) } else { it });
+        self.move_partner(shard, replicas);
     }
 
     fn check_replicas(&self, replicas: &[NodeId], may_be_draining: &[NodeId]) -> Result<(), Rejection> {
@@ -362,6 +309,14 @@ impl Machine {
         Change::Made
     }
 
+    fn record_colocation(&mut self, colocation: &Colocation) -> Change {
+        let is_later = self.topology.colocation.as_ref().is_none_or(|known| known.at < colocation.at);
+        if is_later {
+            self.change().colocation = Some(colocation.clone());
+        }
+        Change::made_if(is_later)
+    }
+
     fn known_node(&self, node: NodeId) -> Result<&Node, Rejection> {
         match self.topology.node(node) {
             Some(known) => Ok(known),
@@ -376,14 +331,6 @@ impl Machine {
 
     fn change_shard(&mut self, shard: ShardId) -> &mut Shard {
         self.change().shards.get_mut(&shard).expect("the command was checked")
-    }
-
-    fn replace_node(&mut self, node: Node) -> Result<Change, Rejection> {
-        if self.topology.node(node.id) == Some(&node) {
-            return Ok(Change::None);
-        }
-        self.change().nodes.insert(node.id, node);
-        Ok(Change::Made)
     }
 
     /// The topology for writing. It is copied first if a reader holds it.

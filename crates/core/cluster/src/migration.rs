@@ -1,10 +1,10 @@
 //! Migrations: slots on their way from one shard to another on the same nodes, and what the shards are told about them.
 
-use rivermark_commands::command::{MigrationCommand, SlotMap};
+use rivermark_commands::command::{ClusterInfo, MigrationCommand, SlotMap};
 use rivermark_types::{ShardId, Slot};
 
 use crate::slots::SlotRanges;
-use crate::topology::{Migration, MigrationPhase, Shard, Topology};
+use crate::topology::{Migration, MigrationPhase, Topology};
 
 impl Topology {
     /// The migrations that have begun and not ended, ordered by id. No shard is in two.
@@ -22,7 +22,7 @@ impl Topology {
         self.last_migration != 0
     }
 
-    /// See [`Shard::slot_epoch`]. Zero for an unknown shard.
+    /// See [`crate::Shard::slot_epoch`]. Zero for an unknown shard.
     pub fn slot_epoch(&self, shard: ShardId) -> u64 {
         self.shard(shard).map_or(0, |shard| shard.slot_epoch)
     }
@@ -30,11 +30,6 @@ impl Topology {
     /// The epoch at which slots last changed their owner, or zero.
     pub fn slot_map_epoch(&self) -> u64 {
         self.slot_map_epoch
-    }
-
-    /// Whether the planner may have steps to take.
-    pub fn needs_coordinator(&self) -> bool {
-        !self.goal.is_empty() || !self.migrations.is_empty() || self.stream_shards().any(Shard::is_unused)
     }
 
     /// The first slot of each range with its owner, in order.
@@ -45,6 +40,15 @@ impl Topology {
             .collect();
         owners.sort_unstable();
         owners
+    }
+
+    /// What a shard needs to know to apply policies.
+    pub fn cluster_info(&self) -> ClusterInfo {
+        ClusterInfo {
+            epoch: self.epoch,
+            owners: self.range_owners(),
+            defaults: self.default_policies.clone(),
+        }
     }
 
     /// What a shard needs to know about the others at this epoch.

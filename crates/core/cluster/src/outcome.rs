@@ -101,6 +101,12 @@ pub enum Rejection {
     #[error("each shard has {replicas} replicas, so the cluster needs at least {replicas} nodes")]
     TooFewNodes { replicas: u64 },
     #[error(
+        "each replica of a shard needs a node of its own, and only {nodes} can take one: add nodes first"
+    )]
+    ReplicationAboveNodes { nodes: u64 },
+    #[error("another shard was recovered meanwhile: run the command again")]
+    RecoveredMeanwhile,
+    #[error(
         "the cluster is scaling, which decides whether node {node} is a member: wait for that, or run `rivermark cluster cancel`"
     )]
     ConflictsWithGoal { node: NodeId },

@@ -3,9 +3,9 @@
 //! [`plan`] is a pure function of the topology and of what the nodes report, and remembers nothing. So any node can take over
 //! as the coordinator at any moment, and every node can say what is left.
 
+mod liveness;
 mod migrations;
 mod placement;
-
 mod schedule;
 mod shares;
 mod statistics;
@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_types::{NodeId, ShardId};
 
+pub use self::liveness::{Absences, are_too_many_away, review_members};
 use self::migrations::Scheduler;
 pub use self::placement::Move;
 use self::placement::Placement;
@@ -22,7 +23,7 @@ use self::shares::Transfer;
 pub use self::statistics::{FILL_PERCENT_MAX, NodeStatistics, ShardStatistics, Size, Statistics};
 use crate::goal::{Departure, Step};
 use crate::slots::SlotRanges;
-use crate::topology::{Migration, Topology};
+use crate::topology::{Migration, Shard, Topology};
 
 /// A migration that has not begun.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,8 +72,8 @@ impl Plan {
 /// Roughly what a migration takes until it has ended.
 const MIGRATION_SECONDS: u64 = 1;
 
-/// Plans the steps to the topology's goal. Nodes leave first, then slots change shards, and then replicas are balanced: in any other
-/// order, data would be copied twice.
+/// Plans the steps to the topology's goal. Redundancy is restored first, and nodes leave. Then slots change shards, and then replicas
+/// are balanced: in any other order, data would be copied twice. Only a split waits for the moves that make room for it.
 pub fn plan(topology: &Topology, statistics: &Statistics) -> Plan {
     let goal = topology.goal();
     let joins: Vec<NodeId> = topology.missing_nodes().collect();
@@ -82,17 +83,24 @@ pub fn plan(topology: &Topology, statistics: &Statistics) -> Plan {
     departures.sort_by_key(|(node, _)| statistics.is_up(*node));
     let mut blockers: BTreeSet<Blocker> = joins.iter().copied().map(Blocker::NotJoined).collect();
     let mut placement = Placement::new(topology, statistics);
-    // Replicas that moved before the last node has joined would have to move again.
-    for (node, departure) in
-        departures.iter().filter(|(node, _)| joins.is_empty() || goal.departures.contains_key(node))
-    {
-        blockers
-            .extend(placement.evacuate(*node, *departure).map(|shard| Blocker::NoEligibleNode(shard, *node)));
-    }
+    restore_redundancy(topology, &mut placement, &departures, joins.is_empty(), &mut blockers);
     let (transfers, ready) = shares::transfers(topology);
+    let placed = topology.shards().values().filter(|shard| !topology.is_idle(shard)).map(|shard| shard.id);
+    let moving: Vec<ShardId> = placed.filter(|shard| statistics.shard(*shard).is_moving()).collect();
     let are_nodes_final = joins.is_empty() && placement.moves.is_empty();
     let mut migrations =
         Scheduler::run(topology, statistics, if are_nodes_final { &transfers[..ready] } else { &[] });
+    if are_nodes_final && should_move_first(topology, &transfers, &migrations.blockers) {
+        let mut balanced = placement.clone();
+        balanced.spread();
+        balanced.balance();
+        // If no shard fits anywhere, its halves may.
+        if !moving.is_empty()
+            || !schedule::start(topology, statistics, &balanced.moves, &mut BTreeSet::new()).is_empty()
+        {
+            (placement, migrations) = (balanced, Scheduler::run(topology, statistics, &[]));
+        }
+    }
     blockers.append(&mut migrations.blockers);
     migrations.merges.iter().for_each(|(shard, recipient)| placement.gather(*shard, *recipient));
     let are_slots_final = transfers.is_empty() && topology.migrations().is_empty();
@@ -113,8 +121,8 @@ pub fn plan(topology: &Topology, statistics: &Statistics) -> Plan {
     );
     let removals =
         departures.iter().filter(|(_, departure)| *departure != Departure::Drain).map(|(node, _)| *node);
-    let placed = topology.shards().values().filter(|shard| !topology.is_idle(shard)).map(|shard| shard.id);
-    let moving: Vec<ShardId> = placed.filter(|shard| statistics.shard(*shard).is_moving()).collect();
+    let is_replicated = topology.shards_to_resize().next().is_none() && moving.is_empty();
+    steps.extend((goal.replication.is_some() && is_replicated).then_some(Step::FinishReplication));
     let has_surplus = topology.nodes().keys().any(|node| goal.excludes(*node));
     if are_slots_final && moves.is_empty() && moving.is_empty() {
         steps.extend(goal.isolate.union(&goal.unisolate).copied().map(Step::FinishIsolation));
@@ -134,6 +142,48 @@ pub fn plan(topology: &Topology, statistics: &Statistics) -> Plan {
         blockers,
         bytes_left,
     }
+}
+
+/// Plans the moves after which every shard has the cluster's number of replicas, on nodes that stay and are alive.
+fn restore_redundancy(
+    topology: &Topology,
+    placement: &mut Placement<'_>,
+    departures: &[(NodeId, Departure)],
+    have_all_joined: bool,
+    blockers: &mut BTreeSet<Blocker>,
+) {
+    let (goal, wanted) = (topology.goal(), topology.replication());
+    topology.shards_to_resize().for_each(|shard| placement.shrink(shard.id, wanted));
+    // Without a node that can take them, nothing remains to do until an operator adds one.
+    for node in topology.dead_nodes().filter(|node| !goal.departures.contains_key(node)) {
+        placement.evacuate(node, Departure::Drain);
+    }
+    // Replicas that moved before the last node has joined would have to move again.
+    for (node, departure) in
+        departures.iter().filter(|(node, _)| have_all_joined || goal.departures.contains_key(node))
+    {
+        blockers
+            .extend(placement.evacuate(*node, *departure).map(|shard| Blocker::NoEligibleNode(shard, *node)));
+    }
+    let count = if have_all_joined { wanted } else { wanted.min(topology.standing_replication()) };
+    let stuck: Vec<&Shard> =
+        topology.shards_to_resize().filter(|shard| !placement.grow(shard.id, count)).collect();
+    blockers.extend(
+        stuck.first().filter(|_| goal.replication.is_some()).map(|shard| Blocker::NoNodeToGrow(shard.id)),
+    );
+}
+
+/// A split needs space on its source's nodes, and new nodes are empty. Shards that are about to merge must stay together.
+fn should_move_first(topology: &Topology, transfers: &[Transfer], blockers: &BTreeSet<Blocker>) -> bool {
+    let lacks_room = blockers.iter().any(|blocker| matches!(blocker, Blocker::NoRoomToSplit(..)));
+    (topology.goal().nodes.is_some() || topology.goal().rebalance && lacks_room)
+        && !transfers.is_empty()
+        && topology.migrations().is_empty()
+        && transfers.iter().all(|transfer| is_split(topology, transfer))
+}
+
+fn is_split(topology: &Topology, transfer: &Transfer) -> bool {
+    topology.shard(transfer.source).is_some_and(|source| !source.slots.without(&transfer.slots).is_empty())
 }
 
 fn finish_departure(
@@ -175,12 +225,7 @@ fn describe(topology: &Topology, statistics: &Statistics, transfer: Transfer) ->
 
 /// Whether the topology's goal separates slots that share a shard now.
 pub fn splits(topology: &Topology) -> bool {
-    let is_part = |transfer: &Transfer| {
-        topology
-            .shard(transfer.source)
-            .is_some_and(|source| !source.slots.without(&transfer.slots).is_empty())
-    };
-    shares::transfers(topology).0.iter().any(is_part)
+    shares::transfers(topology).0.iter().any(|transfer| is_split(topology, transfer))
 }
 
 /// Whether a rebalance would spread some shard better over the zones. The coordinator then starts one.

@@ -13,10 +13,11 @@ use crate::topology::Topology;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
+    /// See [`crate::planner::Move`].
     Move {
         shard: ShardId,
-        from: NodeId,
-        to: NodeId,
+        from: Option<NodeId>,
+        to: Option<NodeId>,
         bytes: u64,
     },
     AddShard {
@@ -53,14 +54,14 @@ pub fn preview(topology: &Topology, statistics: &Statistics) -> Preview {
     };
     if first.migrations.is_empty() {
         preview.actions.extend(first.moves.iter().map(|next| {
-            let bytes = statistics.shard(next.shard).size.disk;
+            let bytes = next.to.map_or(0, |_| statistics.shard(next.shard).size.disk);
             Action::Move { shard: next.shard, from: next.from, to: next.to, bytes }
         }));
         preview.actions.extend(first.removals.into_iter().map(Action::RemoveNode));
         return preview;
     }
     let sizes = statistics.shards.iter().map(|(id, shard)| (*id, shard.size)).collect();
-    let machine = Machine::at(Topology { version: versions::RESHARDING, ..topology.clone() });
+    let machine = Machine::at(Topology { version: versions::PROTOCOL_VERSION, ..topology.clone() });
     let mut rehearsal = Rehearsal { machine, sizes, actions: Vec::new() };
     while rehearsal.round() {}
     let copied = |action: &Action| if let Action::Move { bytes, .. } = action { *bytes } else { 0 };
@@ -100,7 +101,13 @@ impl Rehearsal {
     }
 
     fn statistics(&self, topology: &Topology) -> Statistics {
-        let node = NodeStatistics { used: Size::default(), limit: Size::UNLIMITED, bytes_per_second: None };
+        let alive = topology.nodes().keys().filter(|node| !topology.is_dead(**node));
+        let node = NodeStatistics {
+            used: Size::default(),
+            limit: Size::UNLIMITED,
+            disk_reserve: 0,
+            bytes_per_second: None,
+        };
         let shard = |id: &ShardId| ShardStatistics {
             size: self.sizes.get(id).copied().unwrap_or_default(),
             has_leader: true,
@@ -110,7 +117,7 @@ impl Rehearsal {
             ..ShardStatistics::default()
         };
         Statistics {
-            nodes: topology.nodes().keys().map(|id| (*id, node)).collect(),
+            nodes: alive.map(|id| (*id, node)).collect(),
             shards: topology.shards().keys().map(|id| (*id, shard(id))).collect(),
         }
     }
@@ -119,14 +126,15 @@ impl Rehearsal {
         let size = |shard: &ShardId| self.sizes.get(shard).copied().unwrap_or_default();
         match step {
             Step::Move { shard, replicas } => {
-                let changes = topology.replicas(*shard).iter().zip(replicas).filter(|(from, to)| from != to);
-                let bytes = size(shard).disk;
-                self.actions.extend(changes.map(|(from, to)| Action::Move {
+                let before = topology.replicas(*shard);
+                let from = before.iter().copied().find(|node| !replicas.contains(node));
+                let to = replicas.iter().copied().find(|node| !before.contains(node));
+                self.actions.push(Action::Move {
                     shard: *shard,
-                    from: *from,
-                    to: *to,
-                    bytes,
-                }));
+                    from,
+                    to,
+                    bytes: to.map_or(0, |_| size(shard).disk),
+                });
             }
             Step::AddShard { shard, replicas } => {
                 self.actions.push(Action::AddShard { shard: *shard, replicas: replicas.clone() });
@@ -153,7 +161,10 @@ impl Rehearsal {
             Step::FinishDrain(_)
             | Step::FinishRebalance
             | Step::EndMigration(_)
-            | Step::FinishIsolation(_) => {}
+            | Step::FinishIsolation(_)
+            | Step::FinishReplication
+            | Step::MarkDead(_)
+            | Step::MarkAlive(_) => {}
         }
     }
 }

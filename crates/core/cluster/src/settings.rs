@@ -29,6 +29,8 @@ pub enum Setting {
     StreamIdmpMaxsize,
     /// `pipeline-order`.
     PipelineOrder,
+    /// `rebuild-after-seconds`.
+    RebuildAfterSeconds,
 }
 
 /// The unit of a setting, which also determines how its value is written.
@@ -84,13 +86,14 @@ fn not_a_value(setting: Setting) -> &'static str {
 
 impl Setting {
     /// Every setting, ordered by number.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::StreamNodeMaxEntries,
         Self::StreamNodeMaxBytes,
         Self::ClusterRedirects,
         Self::StreamIdmpDuration,
         Self::StreamIdmpMaxsize,
         Self::PipelineOrder,
+        Self::RebuildAfterSeconds,
     ];
 
     /// The number that identifies the setting in encodings.
@@ -102,6 +105,7 @@ impl Setting {
             Self::StreamIdmpDuration => 4,
             Self::StreamIdmpMaxsize => 5,
             Self::PipelineOrder => 6,
+            Self::RebuildAfterSeconds => 7,
         }
     }
 
@@ -109,6 +113,7 @@ impl Setting {
     pub const fn version(self) -> u32 {
         match self {
             Self::PipelineOrder => versions::PIPELINE_ORDER,
+            Self::RebuildAfterSeconds => versions::ACCOUNTS,
             _ => versions::FIRST,
         }
     }
@@ -179,6 +184,14 @@ impl Setting {
                 min: 0,
                 max: 1,
                 summary: "With `strict`, a connection's commands for different shards never overlap, not even XADDs.",
+            },
+            Self::RebuildAfterSeconds => SettingSpec {
+                name: "rebuild-after-seconds",
+                unit: Unit::Seconds,
+                default: 15 * 60,
+                min: 0,
+                max: u32::MAX as u64,
+                summary: "How long a node may be unreachable before its replicas are rebuilt on other nodes; 0 means never.",
             },
         }
     }

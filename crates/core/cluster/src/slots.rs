@@ -1,8 +1,9 @@
 //! Sets of slots, stored as sorted, disjoint, non-adjacent ranges, so that each set has exactly one representation.
 
 use std::fmt;
+use std::sync::Arc;
 
-use rivermark_types::Slot;
+use rivermark_types::{SLOT_COUNT, ShardId, Slot};
 
 /// All slots from `first` to `last`, inclusive; never empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -152,6 +153,34 @@ impl fmt::Display for SlotRanges {
         }
         Ok(())
     }
+}
+
+/// The owner of every slot, for constant-time lookup. Shared between topologies with the same owners.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SlotOwners(Arc<[ShardId]>);
+
+impl SlotOwners {
+    /// Marks slots without an owner. The metadata shard never owns slots, so its id is free for this.
+    const UNASSIGNED: ShardId = ShardId::METADATA;
+
+    pub(crate) fn none() -> Self {
+        Self(vec![Self::UNASSIGNED; usize::from(SLOT_COUNT)].into())
+    }
+
+    pub(crate) fn get(&self, slot: Slot) -> Option<ShardId> {
+        Some(self.0[usize::from(slot.get())]).filter(|owner| *owner != Self::UNASSIGNED)
+    }
+
+    pub(crate) fn set(&mut self, slots: &SlotRanges, owner: ShardId) {
+        let table = Arc::make_mut(&mut self.0);
+        for range in slots.as_slice() {
+            table[slot_indices(*range)].fill(owner);
+        }
+    }
+}
+
+fn slot_indices(range: SlotRange) -> std::ops::RangeInclusive<usize> {
+    usize::from(range.first().get())..=usize::from(range.last().get())
 }
 
 #[cfg(test)]

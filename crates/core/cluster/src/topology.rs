@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::limits::SHARDS_MAX;
-use rivermark_types::{NodeId, ReplicaId, SLOT_COUNT, ShardId, Slot, UnixMillis};
+use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis};
 
 use crate::address;
+use crate::colocation::Colocation;
+use crate::configured_goal::ConfiguredGoal;
 use crate::goal::Goal;
 use crate::outcome::Rejection;
+use crate::recovery::Recovery;
 use crate::settings::ClusterSettings;
-use crate::slots::{SlotRange, SlotRanges};
+use crate::slots::{SlotOwners, SlotRanges};
 use crate::users::Users;
 
 /// The [version](Topology::version) of a cluster that has never recorded one. Nodes of every release can be its members.
@@ -166,6 +169,16 @@ pub struct Topology {
     pub(crate) last_shard: u32,
     /// Each is the only slot of its shard.
     pub(crate) isolated: BTreeSet<Slot>,
+    /// The number of replicas of each shard, from when it first changes.
+    pub(crate) replication: Option<u32>,
+    /// Only members.
+    pub(crate) dead: BTreeSet<NodeId>,
+    pub(crate) recoveries: BTreeMap<ShardId, Recovery>,
+    /// What was last adopted.
+    pub(crate) configured_goal: ConfiguredGoal,
+    pub(crate) colocation: Option<Colocation>,
+    /// The number of nodes that was last asked for, from `versions::ACCOUNTS` on.
+    pub(crate) requested_nodes: Option<u64>,
 }
 
 impl Default for Topology {
@@ -192,6 +205,12 @@ impl Default for Topology {
             slot_map_epoch: 0,
             last_shard: 0,
             isolated: BTreeSet::new(),
+            replication: None,
+            dead: BTreeSet::new(),
+            recoveries: BTreeMap::new(),
+            configured_goal: ConfiguredGoal::default(),
+            colocation: None,
+            requested_nodes: None,
         }
     }
 }
@@ -356,32 +375,4 @@ impl Topology {
     pub fn for_earlier_releases(&self) -> Self {
         Self { users: Arc::new(self.users.without_newer_rules()), ..self.clone() }
     }
-}
-
-/// The owner of every slot, for constant-time lookup. Shared between topologies with the same owners.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SlotOwners(Arc<[ShardId]>);
-
-impl SlotOwners {
-    /// Marks slots without an owner. The metadata shard never owns slots, so its id is free for this.
-    const UNASSIGNED: ShardId = ShardId::METADATA;
-
-    pub(crate) fn none() -> Self {
-        Self(vec![Self::UNASSIGNED; usize::from(SLOT_COUNT)].into())
-    }
-
-    pub(crate) fn get(&self, slot: Slot) -> Option<ShardId> {
-        Some(self.0[usize::from(slot.get())]).filter(|owner| *owner != Self::UNASSIGNED)
-    }
-
-    pub(crate) fn set(&mut self, slots: &SlotRanges, owner: ShardId) {
-        let table = Arc::make_mut(&mut self.0);
-        for range in slots.as_slice() {
-            table[slot_indices(*range)].fill(owner);
-        }
-    }
-}
-
-fn slot_indices(range: SlotRange) -> std::ops::RangeInclusive<usize> {
-    usize::from(range.first().get())..=usize::from(range.last().get())
 }

@@ -39,7 +39,7 @@ pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, IfE
 pub use load::{Load, StreamCounters, StreamTotals};
 pub use migration::{MigrationCommand, Route, SlotMap};
 pub use moves::{MemoryCheck, Move, MoveKind, MoveTarget, MoveWatermarks, Reservation, Scope};
-pub use outbox::{DeliveryPath, InboxMessage, MessageId, OutboxCommand, ShardPair};
+pub use outbox::{DeliveryPath, InboxMessage, MessageId, OutboxCommand, Resume, ShardPair};
 pub use properties::{CommandSpread, Fence, Slicing};
 pub use queue::{ClusterInfo, QueueCommand, QueueTable};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};

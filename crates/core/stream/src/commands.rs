@@ -62,6 +62,8 @@ pub(crate) struct Change<'a> {
     pub stamp: UnixMillis,
     /// Sessions that are to forget their outcomes below a sequence, once the current part no longer uses its own.
     pub forgotten: Vec<(SessionId, u64)>,
+    /// Whether all sessions are to end then.
+    pub forgets_sessions: bool,
 }
 
 impl Change<'_> {

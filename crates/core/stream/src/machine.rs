@@ -218,6 +218,9 @@ impl Machine {
                 first = own.end;
                 outcomes.push(apply_part(change, sessions, part, decoded, own)?);
                 change.forgotten.drain(..).for_each(|(session, below)| sessions.forget_below(session, below));
+                if std::mem::take(&mut change.forgets_sessions) {
+                    *sessions = Sessions::default();
+                }
             }
             due.iter().try_for_each(|due| alarms::after_commands(change, due, budget))?;
             change.effects.queues_changed(change.keyspace.take_changed_queues());
@@ -272,6 +275,7 @@ impl Machine {
                 context,
                 stamp,
                 forgotten: Vec::new(),
+                forgets_sessions: false,
             },
             sessions,
         );
@@ -311,9 +315,19 @@ impl Machine {
         self.keyspace.get(key).is_some_and(|stream| !stream.is_suspended())
     }
 
-    /// The oldest unacknowledged outbox messages, at most `count` for each receiver.
+    /// The oldest unacknowledged outbox messages, at most `count` for each receiver. A barrier must wait until it is the oldest.
     pub fn pending_messages(&self, count: usize) -> Vec<(MessageId, OutboxMessage)> {
-        self.cross_shard.outbox.oldest(count).map(|(id, message)| (id, message.clone())).collect()
+        let mut previous = None;
+        let is_due = |(id, message): &(MessageId, &OutboxMessage)| {
+            previous.replace(id.shard_pair) != Some(id.shard_pair)
+                || !matches!(message, OutboxMessage::Barrier { .. })
+        };
+        self.cross_shard
+            .outbox
+            .oldest(count)
+            .filter(is_due)
+            .map(|(id, message)| (id, message.clone()))
+            .collect()
     }
 
     /// The current state of an unacknowledged outbox message.

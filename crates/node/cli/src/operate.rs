@@ -3,6 +3,7 @@
 mod goal;
 mod preview;
 mod progress;
+mod recover;
 pub mod rpc;
 mod split;
 
@@ -50,6 +51,7 @@ impl Operation {
 
     async fn perform(&self, arguments: &OperateArguments) -> anyhow::Result<()> {
         let depart = |node: &u64, departure| GoalChange::Depart(NodeId::new(*node), departure);
+        let mut replication = None;
         let (change, goal) = match arguments {
             OperateArguments::AddNode { node, target } => {
                 return self.add_node(node, &target.connection).await;
@@ -60,10 +62,17 @@ impl Operation {
             OperateArguments::TransferLeader { shard, node, .. } => {
                 return self.transfer_leader(ShardId::new(*shard), NodeId::new(*node)).await;
             }
-            OperateArguments::Scale { nodes, shards, split, .. } => (
-                self.guard(split.force).await?.scale(*nodes, *shards, split.goal.dry_run).await?,
-                &split.goal,
-            ),
+            OperateArguments::Recover { shard, accept_data_loss, .. } => {
+                return self.recover(ShardId::new(*shard), *accept_data_loss).await;
+            }
+            OperateArguments::Scale { nodes, shards, replication: wanted, split, .. } => {
+                let mut guard = self.guard(split.force).await?;
+                // A chart passes the current number before every upgrade, which must not be completed by that.
+                replication = wanted.filter(|wanted| *wanted as usize != guard.topology.replication());
+                guard.lower_replication(replication)?;
+                (guard.scale((*nodes).into(), *shards, split.goal.dry_run).await?, &split.goal)
+            }
+            OperateArguments::SetReplication { replicas, goal } => (GoalChange::Replicate(*replicas), goal),
             OperateArguments::Reshard { shards, split } => {
                 (self.guard(split.force).await?.admit(GoalChange::Reshard(*shards)).await?, &split.goal)
             }
@@ -82,9 +91,20 @@ impl Operation {
         let ends_at_removal = matches!(arguments, OperateArguments::Scale { wait_for: WaitFor::Removal, .. });
         let Self { operator, client, wait_max } = self;
         if goal.dry_run {
-            return preview::print(&operator.topology().await?, &status(client).await?, change);
+            return preview::print(&operator.topology().await?, &status(client).await?, change, replication);
         }
-        Pursuit { operator, client, wait_max: *wait_max, change, ends_at_removal }.run().await
+        Pursuit { operator, client, wait_max: *wait_max, change, replication, ends_at_removal }.run().await?;
+        self.mention_few_replicas().await;
+        Ok(())
+    }
+
+    /// More nodes do not make a cluster any safer by themselves.
+    async fn mention_few_replicas(&self) {
+        let hints = status(&self.client).await.map(|status| status.hints).unwrap_or_default();
+        hints
+            .iter()
+            .filter(|hint| hint.kind == "few-replicas")
+            .for_each(|hint| say!("{}; {}", hint.what, hint.advice));
     }
 
     async fn guard(&self, is_forced: bool) -> anyhow::Result<SplitGuard<'_>> {
@@ -139,6 +159,7 @@ impl Operation {
         })
         .await?;
         say!("it has no replicas yet: assign some with `rivermark cluster rebalance` or `replace-node`");
+        self.mention_few_replicas().await;
         Ok(())
     }
 

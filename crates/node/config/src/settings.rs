@@ -132,8 +132,13 @@ settings! {
     /// Have one for each node. An existing cluster ignores it: use `rivermark cluster reshard`.
     "shards" shards: u32 = 3, min(1), flag("N");
     /// The number of replicas of each shard in a new cluster.
-    /// Three replicas survive the loss of one node, and five the loss of two.
+    /// Three replicas survive the loss of one node, and five the loss of two. An existing cluster ignores it: use
+    /// `rivermark cluster set-replication`.
     "replication" replication: u32 = 3, min(1), flag("N");
+    /// A TOML file with the numbers of `nodes`, `shards` and `replication` that the cluster is to have; empty: none.
+    /// It is read every second. The cluster pursues a number once it has changed in the files of all nodes that respond, but it
+    /// removes no node for it.
+    "goal-file" goal_file: PathBuf = PathBuf::new(), flag("FILE");
 
     ["Leaders and elections"]
     /// The time between a leader's heartbeats, in milliseconds.

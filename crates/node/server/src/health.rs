@@ -1,6 +1,8 @@
 //! The health of a cluster and the reasons for it, as status, doctor, INFO and the metrics show them.
 
+mod absences;
 mod advice;
+mod assembly;
 pub mod checks;
 pub mod doctor;
 pub(crate) mod events;
@@ -9,6 +11,7 @@ pub(crate) mod history;
 pub(crate) mod monitor;
 pub(crate) mod pressure;
 pub(crate) mod readiness;
+pub mod recovery;
 mod replica_report;
 pub mod resharding;
 pub(crate) mod routers;

@@ -4,8 +4,10 @@
 //! the whole [`Node`]: node startup, the listeners, and a connection's dispatcher.
 
 pub(crate) mod backup;
+pub(crate) mod colocation;
 pub(crate) mod coordinator;
 pub(crate) mod disk_limit;
+pub(crate) mod goal_file;
 pub(crate) mod history_service;
 pub(crate) mod memory_limit;
 pub(crate) mod saves;

@@ -128,7 +128,7 @@ impl ReplicaError {
             }
             Self::MajorityLost(_) => {
                 "put back the old data directory of one of these nodes, if it exists; nothing is deleted meanwhile. Otherwise \
-                 back up the remaining directories with `rivermark backup --folder`, and restore into a new cluster"
+                 run `rivermark cluster recover` with the shard's id: it says what may be lost, and revives the shard from this replica"
             }
             Self::MembershipChangeStuck(_) => "start the nodes that are down",
             Self::NotJoined(_) => "it joins automatically once its shard has a leader",

@@ -39,6 +39,8 @@ pub use node::disk_space::DiskUsage;
 pub use node::erasure::EraseError;
 pub use node::offline::reader::{ApplyPayload, LogEnd, OfflineReader};
 pub use node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_BYTES_DEFAULT, ScrubOptions};
+pub use node::recovery::assessment::{RecoveryPlan, RecoveryRefusal};
+pub use node::recovery::client::RecoveryError;
 pub use node::repair::comparison::Comparison;
 pub use node::repair::damage::ScrubCounters;
 pub use node::session_seed::SESSION_SEED_FREE_BITS;

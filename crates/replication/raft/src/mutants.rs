@@ -77,6 +77,12 @@ pub enum Mutant {
     ConfirmBeforeLink,
     /// An erasure leaves the log alone.
     EraseOnlyHistory,
+    /// The replicas from before a recovery go on, and the recovered shard takes the next term.
+    RecoverWithoutFence,
+    /// A recovered shard goes on as if it had lost nothing.
+    RecoverWithoutResuming,
+    /// No node is ever marked as dead.
+    NeverRebuild,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

@@ -21,6 +21,7 @@ pub(crate) mod offline;
 pub(crate) mod options;
 pub(crate) mod peers;
 pub(crate) mod reconcile;
+pub(crate) mod recovery;
 pub(crate) mod repair;
 pub(crate) mod rpc;
 pub(crate) mod session_seed;

@@ -51,8 +51,9 @@ pub struct BackupArguments {
     /// Read the data directory of a stopped node instead of a running cluster. Repeat it for every surviving directory
     #[arg(long = "folder", value_name = "DIR", conflicts_with = "since")]
     pub(crate) directories: Vec<PathBuf>,
-    /// Leave out shards and entries that are missing or damaged in all data directories
-    #[arg(long, requires = "directories")]
+    /// Leave out shards that are down or, with --folder, whatever is missing or damaged in all directories. A backup that lacks
+    /// something does not count as the cluster's last one, and deletes no earlier ones
+    #[arg(long, conflicts_with = "verify")]
     pub(crate) partial: bool,
     /// Check a backup or a chain of them without a cluster, and list its streams
     #[arg(long, conflicts_with_all = ["since", "replace", "directories"])]

@@ -60,7 +60,7 @@ async fn back_up_cluster(
     let base = arguments.since.as_deref().map(|since| open_base(since, path)).transpose()?;
     let known = base.as_ref().map(BackupFile::catalog).transpose()?.unwrap_or_default();
     let destination = Destination::open(path, arguments.replace)?;
-    let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
+    let remote = RemoteCluster::connect_for_backup(connecting, arguments).await?;
     if let Some(base) =
         base.as_ref().filter(|base| base.topology.cluster_id() != remote.topology.cluster_id())
     {
@@ -68,7 +68,8 @@ async fn back_up_cluster(
     }
     let name = destination.name.clone();
     let writer = Arc::new(Mutex::new(begin(destination, base.as_ref())?));
-    let mut source = read_cluster(&remote, known, &writer, &name, arguments.mib_per_second).await?;
+    let mut source =
+        read_cluster(&remote, known, &writer, &name, arguments.mib_per_second, arguments.partial).await?;
     // The shards were read later than the topology, so a restore may have begun in between.
     if let Ok(latest) = remote.operator.topology().await
         && latest.epoch() > source.topology.epoch()
@@ -78,6 +79,12 @@ async fn back_up_cluster(
     }
     // A slow bucket must not keep this thread from answering the nodes' pings.
     let source = offload(move || finish(&mut writer.lock(), &source, started).map(|()| source)).await??;
+    if !source.missing_shards.is_empty() {
+        say_err!(
+            "this backup does not count as the cluster's last backup: back up again once all shards serve"
+        );
+        return Ok(false);
+    }
     if !source.topology.unfinished_restores().is_empty() {
         say_err!(
             "this backup does not count as the cluster's last backup. Finish the restore, or abandon it with \

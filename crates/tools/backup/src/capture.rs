@@ -5,8 +5,9 @@
 //! instant, so the images must also have every slot.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use futures_util::{StreamExt, stream};
 use rivermark_cluster::{Shard, Topology};
 use rivermark_types::{NodeId, ShardId};
@@ -25,6 +26,10 @@ use crate::remote::{RemoteCluster, is_permanent, node_error};
 /// A failed step has blocked moves or writes. They get this many times as long to catch up, counting at most one full
 /// pause.
 const RECOVERY_FACTOR: u32 = 4;
+/// A partial backup waits this long for a shard, so that an election does not make it partial.
+const SHARD_AWAITED_FOR: Duration = Duration::from_secs(5);
+
+const CANNOT_READ: &str = "cannot read shard";
 
 /// A shard's state at one moment, which its leader keeps until this is dropped.
 pub(crate) struct Image {
@@ -43,13 +48,18 @@ pub(crate) struct Image {
 pub(crate) async fn take_images(
     remote: &RemoteCluster,
     topology: &mut Topology,
+    may_be_partial: bool,
 ) -> anyhow::Result<(Vec<Image>, Coverage)> {
-    let mut retry_timeout = remote.retry_timeout();
+    let (mut retry_timeout, started) = (remote.retry_timeout(), Instant::now());
     loop {
         let mut began = Instant::now();
         let attempt = async {
-            let prepared =
-                try_join_all(shards_to_capture(topology).map(|shard| prepare(remote, shard))).await?;
+            let preparing = shards_to_capture(topology).map(|shard| prepare(remote, shard));
+            let prepared = if may_be_partial && started.elapsed() >= SHARD_AWAITED_FOR.min(remote.wait_max) {
+                without_unavailable(join_all(preparing).await)?
+            } else {
+                try_join_all(preparing).await?
+            };
             began = Instant::now();
             capture(topology, prepared).await
         };
@@ -58,7 +68,10 @@ pub(crate) async fn take_images(
             Err(status) => status,
         };
         sleep(began.elapsed().min(WRITE_PAUSE_MAX) * RECOVERY_FACTOR).await;
-        retry_timeout.pause(&failure).await?;
+        retry_timeout.pause(&failure).await.map_err(|error| match may_be_partial || !is_down(&failure) {
+            true => error,
+            false => anyhow::anyhow!("{error}. To save the other shards, add --partial"),
+        })?;
         // Replicas and slots may have moved, also to new nodes.
         if let Ok(latest) = remote.operator.topology().await {
             remote.operator.add_nodes_of(&latest);
@@ -67,11 +80,31 @@ pub(crate) async fn take_images(
     }
 }
 
+fn is_down(failure: &Status) -> bool {
+    !is_permanent(failure) && failure.message().starts_with(CANNOT_READ)
+}
+
+/// Fails if no shard is left.
+fn without_unavailable(attempts: Vec<Result<Image, Status>>) -> Result<Vec<Image>, Status> {
+    let has_any = attempts.iter().any(Result::is_ok);
+    attempts.into_iter().filter(|attempt| !(has_any && attempt.as_ref().is_err_and(is_down))).collect()
+}
+
+pub(crate) fn missing_shards<'a>(
+    topology: &'a Topology,
+    images: &[Image],
+) -> impl Iterator<Item = &'a Shard> {
+    shards_to_capture(topology).filter(|shard| images.iter().all(|image| image.shard != shard.id))
+}
+
 async fn capture(topology: &Topology, mut images: Vec<Image>) -> Result<(Vec<Image>, Coverage), Status> {
     try_join_all(images.iter_mut().filter(|image| !image.is_legacy).map(Image::take)).await?;
-    let coverage = Coverage::of(topology, images.iter().map(|image| (image.shard, &image.info)));
+    let (missing, unknown) = (missing_shards(topology, &images).collect::<Vec<_>>(), wire::Image::default());
+    let described = images.iter().map(|image| (image.shard, &image.info));
+    let coverage = Coverage::of(topology, described.chain(missing.iter().map(|shard| (shard.id, &unknown))));
     let coverage = coverage.ok_or_else(|| Status::unavailable(STILL_MIGRATING))?;
-    if !moves_are_balanced(images.iter().map(|image| &image.info)) {
+    let lacks_shares = !missing.is_empty() || topology.recoveries().next().is_some();
+    if !moves_are_balanced(images.iter().map(|image| &image.info), lacks_shares) {
         return Err(Status::unavailable(
             "RENAME or COPY was moving a stream between shards at every attempt",
         ));
@@ -89,11 +122,14 @@ async fn capture(topology: &Topology, mut images: Vec<Image>) -> Result<(Vec<Ima
     Ok((images, coverage))
 }
 
-/// After a migration, the balances may lack the share of a shard that was removed. But then no leader is of version 2, so all
+/// The balances may lack the share of a shard that was removed after a migration, is left out, or was recovered. But then no leader is of version 2, so all
 /// images are of one instant, and it is enough that no stream is leaving a shard at that instant.
-fn moves_are_balanced<'a>(mut images: impl Iterator<Item = &'a wire::Image> + Clone) -> bool {
+fn moves_are_balanced<'a>(
+    mut images: impl Iterator<Item = &'a wire::Image> + Clone,
+    lacks_shares: bool,
+) -> bool {
     let balance = images.clone().try_fold(0, |all, image| Some(all ^ image.move_balance?));
-    balance.is_some_and(|balance| balance == 0 || images.any(|image| image.slot_epoch > 0))
+    balance.is_some_and(|balance| balance == 0 || lacks_shares || images.any(|image| image.slot_epoch > 0))
 }
 
 /// Asks all replicas at once, so that an unresponsive one delays nothing. Only the leader accepts.
@@ -110,10 +146,7 @@ async fn prepare(remote: &RemoteCluster, shard: &Shard) -> Result<Image, Status>
     let most_relevant =
         errors.iter().max_by_key(|status| (is_permanent(status), status.code() == Code::Unavailable));
     let most_relevant = most_relevant.expect("a shard has replicas");
-    Err(Status::new(
-        most_relevant.code(),
-        format!("cannot read shard {}: {}", shard.id, most_relevant.message()),
-    ))
+    Err(Status::new(most_relevant.code(), format!("{CANNOT_READ} {}: {}", shard.id, most_relevant.message())))
 }
 
 async fn prepare_at(remote: &RemoteCluster, shard: ShardId, node: NodeId) -> Result<Image, Status> {
@@ -205,7 +238,7 @@ mod tests {
         ] {
             let images =
                 balances.map(|move_balance| wire::Image { move_balance, slot_epoch, ..Default::default() });
-            assert_eq!(moves_are_balanced(images.iter()), expected, "{balances:?} {slot_epoch}");
+            assert_eq!(moves_are_balanced(images.iter(), false), expected, "{balances:?} {slot_epoch}");
         }
     }
 }

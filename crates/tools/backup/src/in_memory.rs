@@ -33,7 +33,7 @@ impl InMemoryBackup {
     pub async fn take(operator: AdminClient) -> anyhow::Result<Self> {
         let remote = connect(operator).await?;
         let writer = Arc::new(Mutex::new(Writer::new(Vec::new(), rand::random(), Vec::new())?));
-        let source = read_cluster(&remote, Catalog::default(), &writer, NAME, 0).await?;
+        let source = read_cluster(&remote, Catalog::default(), &writer, NAME, 0, false).await?;
         let mut writer = writer.lock();
         writer.finish(&source)?;
         Ok(Self(std::mem::take(&mut writer.out)))

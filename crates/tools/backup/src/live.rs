@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
-use crate::capture::{Image, bad_response, next_part, take_images};
+use crate::capture::{Image, bad_response, missing_shards, next_part, take_images};
 use crate::catalog::{Catalog, ListedStream, listings};
 use crate::coverage::Coverage;
 use crate::packing::Piece;
@@ -41,10 +41,12 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
     writer: &Arc<Mutex<Writer<W>>>,
     name: &str,
     mib_per_second: u32,
+    may_be_partial: bool,
 ) -> anyhow::Result<BackupSource> {
     let (mut interruptions, mut topology) = (0, remote.topology.clone());
     loop {
-        let (images, coverage) = take_images(remote, &mut topology).await?;
+        let (images, coverage) = take_images(remote, &mut topology, may_be_partial).await?;
+        let missing_shards = missing_shards(&topology, &images).map(|shard| shard.id.get()).collect();
         let moment =
             UnixMillis::new(images.iter().map(|image| image.info.moment_ms).min().unwrap_or_default());
         let legacy: BTreeSet<_> =
@@ -57,11 +59,7 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
                          shards: upgrade all nodes, and back up again"
                     );
                 }
-                return Ok(BackupSource {
-                    moment,
-                    topology: remote.topology.clone(),
-                    missing_shards: Vec::new(),
-                });
+                return Ok(BackupSource { moment, topology: remote.topology.clone(), missing_shards });
             }
             Err(status) if is_permanent(&status) || interruptions == INTERRUPTIONS_MAX => {
                 anyhow::bail!("{}", status.message())

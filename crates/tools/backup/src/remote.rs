@@ -16,7 +16,7 @@ use rivermark_wire::backup::backup_client::BackupClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use crate::arguments::ClusterArguments;
+use crate::arguments::{BackupArguments, ClusterArguments};
 use crate::catalog::encoded;
 
 const PAUSE: Duration = Duration::from_millis(100);
@@ -28,7 +28,7 @@ pub(crate) struct RemoteCluster {
     pub operator: AdminClient,
     /// Has every change that was acknowledged before the command began.
     pub topology: Topology,
-    wait_max: Duration,
+    pub wait_max: Duration,
     /// Counts failed calls, and so selects the node for the next one.
     failed_calls: AtomicUsize,
 }
@@ -54,6 +54,19 @@ impl RemoteCluster {
                 }
             }
         }
+    }
+
+    /// A partial backup does not wait for the metadata shard. Nodes know its last state.
+    pub async fn connect_for_backup(
+        connecting: ConnectFuture<'_>,
+        arguments: &BackupArguments,
+    ) -> anyhow::Result<Self> {
+        if !arguments.partial {
+            return Self::connect(connecting, &arguments.cluster).await;
+        }
+        let (operator, wait_max) = (connecting.await?, Duration::from_secs(arguments.cluster.wait_seconds));
+        let topology = operator.topology().await?;
+        Ok(Self { operator, topology, wait_max, failed_calls: AtomicUsize::new(0) })
     }
 
     pub fn cluster(&self) -> Bytes {

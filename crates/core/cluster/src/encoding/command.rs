@@ -6,8 +6,10 @@ use bytes::Bytes;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 
 use super::goal::{
-    read_change, read_replicas, read_steps, read_zone, write_change, write_replicas, write_steps, write_zone,
+    read_change, read_colocation, read_configured_goal, read_replicas, read_steps, read_zone, write_change,
+    write_colocation, write_configured_goal, write_replicas, write_steps, write_zone,
 };
+use super::recovery::{read_recover, write_recover};
 use super::topology::{
     read_default_policy, read_node, read_setting_pair, state_number, state_of_number, write_default_policy,
     write_node, write_setting,
@@ -77,6 +79,9 @@ impl Command {
                 w.number(1, u64::from(shard.get()));
                 w.number(2, replica.get());
             }),
+            Self::Recover(recover) => writer.message(28, |w| write_recover(w, recover)),
+            Self::RecordConfiguredGoal(goal) => writer.message(29, |w| write_configured_goal(w, *goal)),
+            Self::RecordColocation(colocation) => writer.message(30, |w| write_colocation(w, colocation)),
         }
         writer.into_bytes()
     }
@@ -120,6 +125,9 @@ impl Command {
             25 => read_number(message, "migration id").map(Self::SwitchSlots),
             26 => field.narrow().map(ShardId::new).map(Self::RemoveShard),
             27 => read_found_shard(message),
+            28 => read_recover(message).map(|recover| Self::Recover(Box::new(recover))),
+            29 => read_configured_goal(message).map(Self::RecordConfiguredGoal),
+            30 => read_colocation(message).map(Self::RecordColocation),
             _ => Err(DecodeError::Unknown { what: "command", number: tag }),
         }
     }
@@ -352,14 +360,15 @@ mod tests {
             let unknown = DecodeError::Unknown { what: "command", number: *tag };
             Command::decode(&writer.into_bytes()) != Err(unknown)
         };
-        let versions: [&[u64]; 5] = [
+        let versions: [&[u64]; 6] = [
             &[1, 2, 3, 4, 5, 6, 8, 9, 10, 11],
             &[12, 13, 14, 15, 16],
             &[17, 18],
             &[19, 20, 21, 22],
             &[23, 24, 25, 26, 27],
+            &[28, 29, 30],
         ];
         assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
-        assert_eq!(Setting::ALL.map(Setting::version), [1, 1, 1, 1, 1, 3]);
+        assert_eq!(Setting::ALL.map(Setting::version), [1, 1, 1, 1, 1, 3, 9]);
     }
 }

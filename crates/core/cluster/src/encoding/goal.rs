@@ -1,9 +1,11 @@
-//! Encodes goals, their changes and steps, and zones.
+//! Encodes goals, their changes and steps, and what bears on them: zones and colocated keys.
 
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 use super::migration::{read_slot, read_transfer, write_transfer};
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::colocation::Colocation;
+use crate::configured_goal::ConfiguredGoal;
 use crate::goal::{Departure, Goal, GoalChange, Step};
 
 pub(super) fn write_goal(writer: &mut Writer, goal: &Goal) {
@@ -17,6 +19,9 @@ pub(super) fn write_goal(writer: &mut Writer, goal: &Goal) {
     goal.shards.into_iter().for_each(|count| writer.number(4, count.into()));
     goal.isolate.iter().for_each(|slot| writer.number(5, slot.get().into()));
     goal.unisolate.iter().for_each(|slot| writer.number(6, slot.get().into()));
+    goal.gaps.iter().for_each(|node| writer.number(7, node.get()));
+    goal.exempt.iter().for_each(|node| writer.number(8, node.get()));
+    goal.replication.into_iter().for_each(|count| writer.number(9, count.into()));
 }
 
 pub(super) fn read_goal(mut reader: Reader<'_>) -> Result<Goal, DecodeError> {
@@ -29,6 +34,9 @@ pub(super) fn read_goal(mut reader: Reader<'_>) -> Result<Goal, DecodeError> {
             4 => goal.shards = Some(field.narrow()?),
             5 => goal.isolate.extend([read_slot(field)?]),
             6 => goal.unisolate.extend([read_slot(field)?]),
+            7 => goal.gaps.extend([NodeId::new(field.number()?)]),
+            8 => goal.exempt.extend([NodeId::new(field.number()?)]),
+            9 => goal.replication = Some(field.narrow()?),
             _ => reader.unknown("goal field", tag)?,
         }
     }
@@ -70,6 +78,7 @@ pub(super) fn write_change(writer: &mut Writer, change: GoalChange) {
             w.number(1, nodes);
             w.number(2, shards.into());
         }),
+        GoalChange::Replicate(count) => writer.number(9, count.into()),
     }
 }
 
@@ -85,6 +94,7 @@ pub(super) fn read_change(mut reader: Reader<'_>) -> Result<GoalChange, DecodeEr
         6 => read_slot(field).map(GoalChange::Isolate),
         7 => read_slot(field).map(GoalChange::Unisolate),
         8 => read_scale_with_shards(field.message()?),
+        9 => field.narrow().map(GoalChange::Replicate),
         _ => Err(DecodeError::Unknown { what: "goal change", number: tag }),
     }
 }
@@ -120,6 +130,9 @@ pub(super) fn write_steps(writer: &mut Writer, epoch: u64, steps: &[Step]) {
             Step::EndMigration(id) => writer.number(8, *id),
             Step::DropShard(shard) => writer.number(9, shard.get().into()),
             Step::FinishIsolation(slot) => writer.number(10, slot.get().into()),
+            Step::FinishReplication => writer.message(11, |_| {}),
+            Step::MarkDead(node) => writer.number(12, node.get()),
+            Step::MarkAlive(node) => writer.number(13, node.get()),
         }
     }
 }
@@ -146,6 +159,9 @@ pub(super) fn read_steps(mut reader: Reader<'_>) -> Result<(u64, Vec<Step>), Dec
             8 => steps.push(Step::EndMigration(field.number()?)),
             9 => steps.push(Step::DropShard(ShardId::new(field.narrow()?))),
             10 => steps.push(Step::FinishIsolation(read_slot(field)?)),
+            11 => steps.push(Step::FinishReplication),
+            12 => steps.push(Step::MarkDead(NodeId::new(field.number()?))),
+            13 => steps.push(Step::MarkAlive(NodeId::new(field.number()?))),
             _ => reader.unknown("step", tag)?,
         }
     }
@@ -184,4 +200,45 @@ pub(super) fn read_zone(mut reader: Reader<'_>) -> Result<(NodeId, String), Deco
         }
     }
     Ok((node.ok_or(DecodeError::Missing("node id"))?, zone.ok_or(DecodeError::Missing("zone"))?))
+}
+
+pub(super) fn write_configured_goal(writer: &mut Writer, goal: ConfiguredGoal) {
+    goal.nodes.into_iter().for_each(|count| writer.number(1, count));
+    goal.shards.into_iter().for_each(|count| writer.number(2, count.into()));
+    goal.replication.into_iter().for_each(|count| writer.number(3, count.into()));
+}
+
+pub(super) fn read_configured_goal(mut reader: Reader<'_>) -> Result<ConfiguredGoal, DecodeError> {
+    let mut goal = ConfiguredGoal::default();
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => goal.nodes = Some(field.number()?),
+            2 => goal.shards = Some(field.narrow()?),
+            3 => goal.replication = Some(field.narrow()?),
+            _ => reader.unknown("configured goal field", tag)?,
+        }
+    }
+    Ok(goal)
+}
+
+pub(super) fn write_colocation(writer: &mut Writer, Colocation { node, at, names }: &Colocation) {
+    writer.number(1, node.get());
+    writer.number(2, at.get());
+    writer.bytes(3, &names[0]);
+    writer.bytes(4, &names[1]);
+}
+
+pub(super) fn read_colocation(mut reader: Reader<'_>) -> Result<Colocation, DecodeError> {
+    let (node, at, names) = Default::default();
+    let mut colocation = Colocation { node, at, names };
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => colocation.node = NodeId::new(field.number()?),
+            2 => colocation.at = UnixMillis::new(field.number()?),
+            3 => colocation.names[0] = field.bytes(),
+            4 => colocation.names[1] = field.bytes(),
+            _ => reader.unknown("colocation field", tag)?,
+        }
+    }
+    Ok(colocation)
 }

@@ -4,6 +4,7 @@ mod command;
 mod goal;
 mod migration;
 mod outcome;
+mod recovery;
 pub(crate) mod snapshot;
 mod topology;
 mod user;

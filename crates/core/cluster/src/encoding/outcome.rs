@@ -86,6 +86,8 @@ fn write_rejection(writer: &mut Writer, rejection: &Rejection) {
         }
         Rejection::MigrationUnknown { id } => of_value(writer, 36, *id),
         Rejection::MigrationPhase { id } => of_value(writer, 37, *id),
+        Rejection::ReplicationAboveNodes { nodes } => of_value(writer, 38, *nodes),
+        Rejection::RecoveredMeanwhile => kind(39),
     }
 }
 
@@ -169,6 +171,8 @@ fn read_rejection(mut reader: Reader<'_>) -> Result<Rejection, DecodeError> {
         35 => Rejection::BadMigration { from: shard()?, to: ShardId::new(narrow()?) },
         36 => Rejection::MigrationUnknown { id: id()? },
         37 => Rejection::MigrationPhase { id: id()? },
+        38 => Rejection::ReplicationAboveNodes { nodes: id()? },
+        39 => Rejection::RecoveredMeanwhile,
         number => return Err(DecodeError::Unknown { what: "rejection", number }),
     })
 }

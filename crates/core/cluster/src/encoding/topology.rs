@@ -7,10 +7,15 @@ use rivermark_commands::codec::{self, WireValue};
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 
-use super::goal::{read_goal, read_zone, write_goal, write_zone};
+use super::goal::{
+    read_colocation, read_configured_goal, read_goal, read_zone, write_colocation, write_configured_goal,
+    write_goal, write_zone,
+};
 use super::migration::{read_migration, read_range, read_slot, write_migration, write_range};
+use super::recovery::{read_recovery, write_recovery};
 use super::user;
 use crate::codec::{DecodeError, Field, Reader, UnknownFields, Writer};
+use crate::configured_goal::ConfiguredGoal;
 use crate::invariants;
 use crate::settings::Setting;
 use crate::slots::SlotRanges;
@@ -102,6 +107,14 @@ pub(super) fn write(writer: &mut Writer, topology: &Topology) {
     writer.number_unless_zero(18, topology.slot_map_epoch);
     writer.number_unless_zero(19, topology.last_shard.into());
     topology.isolated.iter().for_each(|slot| writer.number(20, slot.get().into()));
+    topology.replication.into_iter().for_each(|count| writer.number(21, count.into()));
+    topology.dead.iter().for_each(|node| writer.number(22, node.get()));
+    topology.recoveries().for_each(|recovery| writer.message(23, |w| write_recovery(w, recovery)));
+    if topology.configured_goal != ConfiguredGoal::default() {
+        writer.message(24, |w| write_configured_goal(w, topology.configured_goal));
+    }
+    topology.colocation.iter().for_each(|it| writer.message(25, |w| write_colocation(w, it)));
+    topology.requested_nodes.into_iter().for_each(|count| writer.number(26, count));
 }
 
 pub(super) fn read(mut reader: Reader<'_>) -> Result<Topology, DecodeError> {
@@ -145,6 +158,12 @@ pub(super) fn read(mut reader: Reader<'_>) -> Result<Topology, DecodeError> {
             18 => topology.slot_map_epoch = field.number()?,
             19 => topology.last_shard = field.narrow()?,
             20 => topology.isolated.extend([read_slot(field)?]),
+            21 => topology.replication = Some(field.narrow()?),
+            22 => topology.dead.extend([NodeId::new(field.number()?)]),
+            23 => topology.recoveries.extend([read_recovery(field.message()?).map(|it| (it.shard, it))?]),
+            24 => topology.configured_goal = read_configured_goal(field.message()?)?,
+            25 => topology.colocation = Some(read_colocation(field.message()?)?),
+            26 => topology.requested_nodes = Some(field.number()?),
             _ => reader.unknown("topology field", tag)?,
         }
     }

@@ -3,9 +3,9 @@
 //! A migration needs both shards on the same nodes. Otherwise a source that gives everything moves to the target's nodes, and any
 //! other first splits the slots off into a shard that then does so.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use rivermark_types::ShardId;
+use rivermark_types::{NodeId, ShardId};
 
 use crate::goal::Step;
 use crate::planner::schedule::Blocker;
@@ -28,6 +28,8 @@ pub(super) struct Scheduler<'a> {
     /// The shards that are in a migration, or begin one now.
     busy: BTreeSet<ShardId>,
     added: u32,
+    /// What each node's disk may hold once the splits so far have rewritten their files, if more than now.
+    committed: BTreeMap<NodeId, u64>,
     pub(super) steps: Vec<Step>,
     /// The shards that must move, each with the shard whose nodes it needs.
     pub(super) merges: Vec<(ShardId, ShardId)>,
@@ -44,7 +46,10 @@ impl<'a> Scheduler<'a> {
         });
         let busy = topology.migrations().iter().flat_map(|migration| migration.shards()).collect();
         let (steps, merges, blockers) = Default::default();
-        let mut scheduler = Self { topology, statistics, spare, busy, added: 0, steps, merges, blockers };
+        let committed =
+            if transfers.is_empty() { BTreeMap::new() } else { after_rewrites(topology, statistics) };
+        let mut scheduler =
+            Self { topology, statistics, spare, busy, added: 0, committed, steps, merges, blockers };
         scheduler.end_migrations();
         // The fence needs an answer from every shard that may have cross-shard work.
         let needed = topology.stream_shards().filter(|shard| !shard.is_unused() && !transfers.is_empty());
@@ -143,15 +148,48 @@ impl<'a> Scheduler<'a> {
         are_up
     }
 
-    /// Both shards rewrite the files that they share.
+    /// Both shards rewrite the files that they share. The space is reserved for this source if it has room.
     fn has_room_to_split(&mut self, source: &Shard) -> bool {
         let more = Size { disk: self.statistics.shard(source.id).size.disk, ..Size::default() };
-        let is_short = |known: &NodeStatistics| {
+        let blocker = source.replicas.iter().find_map(|node| {
+            let known = self.statistics.nodes.get(node)?;
             let limit = Size { disk: known.limit.disk, ..Size::UNLIMITED };
-            NodeStatistics { limit, ..*known }.lacks_room_for(more).is_some()
-        };
-        let short = source.replicas.iter().find(|node| self.statistics.nodes.get(node).is_some_and(is_short));
-        self.blockers.extend(short.map(|node| Blocker::NoRoomToSplit(source.id, *node)));
-        short.is_none()
+            let is_short = |disk| {
+                NodeStatistics { used: Size { disk, ..known.used }, limit, ..*known }
+                    .lacks_room_for(more)
+                    .is_some()
+            };
+            let committed = self.committed.get(node).copied().unwrap_or_default();
+            let is_rewriting = committed > known.used.disk && is_short(committed);
+            is_short(known.used.disk)
+                .then_some(Blocker::NoRoomToSplit(source.id, *node))
+                .or(is_rewriting.then_some(Blocker::Rewriting(*node)))
+        });
+        self.blockers.extend(blocker);
+        if blocker.is_none() && !self.busy.contains(&source.id) {
+            for node in &source.replicas {
+                let used = self.statistics.nodes.get(node).map_or(0, |known| known.used.disk);
+                let committed = self.committed.entry(*node).or_default();
+                *committed = used.max(*committed).saturating_add(more.disk);
+            }
+        }
+        blocker.is_none()
     }
+}
+
+/// Each shard counts the files that it shares with another one, so the sum of their sizes bounds what the rewrites will take.
+fn after_rewrites(topology: &Topology, statistics: &Statistics) -> BTreeMap<NodeId, u64> {
+    let mut bytes = BTreeMap::<NodeId, u64>::new();
+    for shard in topology.shards().values() {
+        let size = |id| statistics.shard(id).size.disk;
+        let unattached = topology
+            .migration_of(shard.id)
+            .filter(|it| it.target == shard.id)
+            .map_or(0, |it| size(it.source));
+        for node in &shard.replicas {
+            let sum = bytes.entry(*node).or_default();
+            *sum = sum.saturating_add(size(shard.id).max(unattached));
+        }
+    }
+    bytes
 }

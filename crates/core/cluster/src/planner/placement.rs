@@ -1,7 +1,7 @@
-//! Decides where replicas should be: off the nodes that leave, spread over the zones, and balanced over the nodes.
+//! Decides where replicas should be: off the nodes that leave or are dead, spread over the zones, and balanced over the nodes.
 //!
-//! Each move lowers one of three costs, and raises none before it: the number of replicas on departing nodes, the sum of the
-//! squared numbers of a shard's replicas in each zone, and the sum of the squared loads. So planning again after any move ends too.
+//! Each move lowers one of three costs, and raises none before it: the number of replicas that are surplus, missing or on such
+//! nodes, the sum of the squared numbers of a shard's replicas in each zone, and the sum of the squared loads. So planning again after any move ends too.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -12,12 +12,12 @@ use crate::goal::Departure;
 use crate::planner::statistics::{Size, Statistics};
 use crate::topology::{NodeState, Topology};
 
-/// The move of one replica.
+/// The move of one replica. One that is added comes from no node, and one that is removed goes to none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     pub shard: ShardId,
-    pub from: NodeId,
-    pub to: NodeId,
+    pub from: Option<NodeId>,
+    pub to: Option<NodeId>,
     /// The shard's nodes afterwards, preferred leader first.
     pub replicas: Vec<NodeId>,
     /// Whether it only serves to balance the load.
@@ -31,6 +31,7 @@ pub(super) fn balances(from_load: u64, to_load: u64, weight: u64) -> bool {
 
 /// The placement after the moves so far. Nodes, zones and shards are indexes, because a large plan looks at each of them
 /// thousands of times.
+#[derive(Clone)]
 pub(super) struct Placement<'a> {
     topology: &'a Topology,
     statistics: &'a Statistics,
@@ -39,6 +40,7 @@ pub(super) struct Placement<'a> {
     pub(super) moves: Vec<Move>,
 }
 
+#[derive(Clone)]
 struct PlacedNode {
     id: NodeId,
     zone: usize,
@@ -47,6 +49,7 @@ struct PlacedNode {
     received: Size,
 }
 
+#[derive(Clone)]
 struct PlacedShard {
     id: ShardId,
     replicas: Vec<usize>,
@@ -61,7 +64,7 @@ impl<'a> Placement<'a> {
         let nodes = topology.nodes().values().map(|node| PlacedNode {
             id: node.id,
             zone: zones.range(..topology.zone(node.id)).count(),
-            is_active: node.state == NodeState::Active,
+            is_active: node.state == NodeState::Active && !topology.is_dead(node.id),
             load: 0,
             received: Size::default(),
         });
@@ -87,12 +90,7 @@ impl<'a> Placement<'a> {
             }
             let rank = |to: &usize| {
                 let target = &self.nodes[*to];
-                let more = target.received + self.statistics.shard(self.shards[shard].id).size;
-                let is_unfit = self
-                    .statistics
-                    .nodes
-                    .get(&target.id)
-                    .is_none_or(|known| known.lacks_room_for(more).is_some());
+                let is_unfit = self.is_unfit(shard, *to);
                 // A replica that still works waits for the right zone. A dead one is replaced wherever that is possible.
                 let delays_repair = is_unfit && !self.statistics.is_up(node);
                 let is_successor = departure == Departure::ReplaceWith(target.id);
@@ -104,6 +102,50 @@ impl<'a> Placement<'a> {
             }
         }
         stuck
+    }
+
+    /// Removes replicas until the shard has this many.
+    pub(super) fn shrink(&mut self, shrunk: ShardId, count: usize) {
+        let Some(shard) = self.index_of(shrunk) else { return };
+        while let replicas @ [preferred, _, ..] = &self.shards[shard].replicas[..]
+            && replicas.len() > count
+        {
+            let rank = |from: &usize| {
+                let PlacedNode { id, is_active, load, .. } = self.nodes[*from];
+                (
+                    !self.statistics.is_up(id),
+                    !is_active,
+                    self.in_zone_of(shard, *from),
+                    load,
+                    from != preferred,
+                )
+            };
+            self.record(shard, replicas.iter().copied().max_by_key(rank), None, false);
+        }
+    }
+
+    /// Adds replicas until the shard has this many. Returns false if too few nodes that respond can take one.
+    pub(super) fn grow(&mut self, grown: ShardId, count: usize) -> bool {
+        let Some(shard) = self.index_of(grown) else { return true };
+        while self.shards[shard].replicas.len() < count {
+            let rank =
+                |to: &usize| (self.is_unfit(shard, *to), self.in_zone_of(shard, *to), self.nodes[*to].load);
+            let up = self.targets(shard).filter(|to| self.statistics.is_up(self.nodes[*to].id));
+            let Some(to) = up.min_by_key(rank) else { return false };
+            self.record(shard, None, Some(to), false);
+        }
+        true
+    }
+
+    /// Whether the node is down, or has no room for the shard.
+    fn is_unfit(&self, shard: usize, to: usize) -> bool {
+        let more = self.nodes[to].received + self.statistics.shard(self.shards[shard].id).size;
+        self.statistics.nodes.get(&self.nodes[to].id).is_none_or(|known| known.lacks_room_for(more).is_some())
+    }
+
+    /// How many replicas of the shard are in the node's zone.
+    fn in_zone_of(&self, shard: usize, node: usize) -> usize {
+        self.shards[shard].replicas.iter().filter(|it| self.nodes[**it].zone == self.nodes[node].zone).count()
     }
 
     /// Moves a shard to the nodes of the shard that it merges into, each replica within its zone if it can.
@@ -225,14 +267,29 @@ impl<'a> Placement<'a> {
     }
 
     fn push(&mut self, shard: usize, from: usize, to: usize, is_for_balance: bool) {
+        self.record(shard, Some(from), Some(to), is_for_balance);
+    }
+
+    fn record(&mut self, shard: usize, from: Option<usize>, to: Option<usize>, is_for_balance: bool) {
         let shard = &mut self.shards[shard];
-        shard.replicas.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
+        let at = shard.replicas.iter().position(|node| Some(*node) == from).unwrap_or(shard.replicas.len());
+        shard.replicas.splice(at..at + usize::from(from.is_some()), to);
         shard.moves += 1;
-        self.nodes[from].load -= shard.weight;
-        self.nodes[to].load += shard.weight;
-        self.nodes[to].received = self.nodes[to].received + self.statistics.shard(shard.id).size;
+        if let Some(from) = from {
+            self.nodes[from].load -= shard.weight;
+        }
+        if let Some(to) = to {
+            self.nodes[to].load += shard.weight;
+            self.nodes[to].received = self.nodes[to].received + self.statistics.shard(shard.id).size;
+        }
         let id = |node: usize| self.nodes[node].id;
         let replicas = shard.replicas.iter().copied().map(id).collect();
-        self.moves.push(Move { shard: shard.id, from: id(from), to: id(to), replicas, is_for_balance });
+        self.moves.push(Move {
+            shard: shard.id,
+            from: from.map(id),
+            to: to.map(id),
+            replicas,
+            is_for_balance,
+        });
     }
 }

@@ -21,18 +21,24 @@ pub enum Blocker {
     NotJoined(NodeId),
     #[error("node {0} is unreachable: start it, or replace or remove it")]
     Unreachable(NodeId),
-    #[error("shard {0} has no leader: start a majority of its nodes")]
+    #[error("shard {0} has no leader: start a majority of its nodes, or run `rivermark cluster recover {0}`")]
     NoLeader(ShardId),
     #[error(
-        "another replica would fill more than {FILL_PERCENT_MAX}% of the {1} of node {0}: enlarge it, trim streams or add a node"
+        "another replica would fill more than {FILL_PERCENT_MAX}% of the {1} of node {0}, or take its reserve: enlarge it, trim streams or add a node"
     )]
     NoRoom(NodeId, &'static str),
     #[error("no other active node can take over the replica of shard {0} on node {1}: add a node")]
     NoEligibleNode(ShardId, NodeId),
     #[error(
-        "rewriting the files of shard {0} after a split would fill more than {FILL_PERCENT_MAX}% of the disk of node {1}: enlarge it or trim streams"
+        "rewriting the files of shard {0} after a split would fill more than {FILL_PERCENT_MAX}% of the disk of node {1}, or take its reserve: enlarge it, trim streams or add a node"
     )]
     NoRoomToSplit(ShardId, NodeId),
+    #[error(
+        "the disk of node {0} has room for the next split once it has rewritten the files of earlier ones"
+    )]
+    Rewriting(NodeId),
+    #[error("no other node that responds can take a replica of shard {0}: start or add one")]
+    NoNodeToGrow(ShardId),
 }
 
 /// What a node is receiving, including the moves that start now.
@@ -67,22 +73,24 @@ pub(super) fn start(
     let unit = |shard: ShardId| topology.migration_of(shard).map_or(shard, |migration| migration.source);
     for next in moves.iter().filter(|next| seen.insert(unit(next.shard))) {
         let (shard, weight) = (statistics.shard(next.shard), statistics.weight(next.shard));
-        let receiving = incoming.entry(next.to).or_default();
-        let replaces_dead = !next.is_for_balance && !statistics.is_up(next.from);
-        if let Some(blocker) = blocker(statistics, next, replaces_dead, *receiving) {
+        let receiving = next.to.and_then(|to| incoming.get(&to)).copied().unwrap_or_default();
+        let replaces_dead = !next.is_for_balance && next.from.is_some_and(|from| !statistics.is_up(from));
+        if let Some(blocker) = blocker(statistics, next, replaces_dead, receiving) {
             blockers.insert(blocker);
             continue;
         }
         // It was planned for the loads after all earlier moves, some of which may be held up.
-        let load = |node| loads.get(&node).copied().unwrap_or_default();
+        let load = |node: Option<NodeId>| node.and_then(|node| loads.get(&node)).copied().unwrap_or_default();
         let is_useful = !next.is_for_balance || balances(load(next.from), load(next.to), weight);
         // A replica that is still being filled, or cannot be, is not worth waiting for.
-        let redirects = !next.is_for_balance && shard.incoming.keys().eq([&next.from]);
+        let redirects = !next.is_for_balance && next.from.is_some() && shard.incoming.keys().eq(&next.from);
         let is_free = shard.is_settled && topology.migration_of(next.shard).is_none();
         if is_useful && receiving.replicas < INCOMING_MAX && (is_free || replaces_dead || redirects) {
-            receiving.add(shard.size);
-            *loads.entry(next.from).or_default() -= weight;
-            *loads.entry(next.to).or_default() += weight;
+            next.from.into_iter().for_each(|from| *loads.entry(from).or_default() -= weight);
+            if let Some(to) = next.to {
+                incoming.entry(to).or_default().add(shard.size);
+                *loads.entry(to).or_default() += weight;
+            }
             steps.push(Step::Move { shard: next.shard, replicas: next.replicas.clone() });
         }
     }
@@ -102,23 +110,26 @@ fn blocker(
     receiving: Incoming,
 ) -> Option<Blocker> {
     let shard = statistics.shard(next.shard);
-    let Some(target) = statistics.nodes.get(&next.to) else { return Some(Blocker::Unreachable(next.to)) };
+    if let Some(to) = next.to.filter(|to| !statistics.is_up(*to)) {
+        return Some(Blocker::Unreachable(to));
+    }
     if !shard.has_leader {
         return Some(Blocker::NoLeader(next.shard));
     }
     // While its voters change, a shard needs a majority of the old ones and of the new ones.
-    let down = next.replicas.iter().chain([&next.from]).find(|node| !statistics.is_up(**node));
+    let down = next.replicas.iter().chain(&next.from).find(|node| !statistics.is_up(**node));
     if let Some(node) = down.filter(|_| !replaces_dead) {
         return Some(Blocker::Unreachable(*node));
     }
-    target.lacks_room_for(receiving.size + shard.size).map(|resource| Blocker::NoRoom(next.to, resource))
+    let (to, target) = statistics.nodes.get_key_value(&next.to?)?;
+    target.lacks_room_for(receiving.size + shard.size).map(|resource| Blocker::NoRoom(*to, resource))
 }
 
 /// Returns the bytes that are left to copy, and the seconds that the busiest node needs for its part.
 pub(super) fn estimate(statistics: &Statistics, moves: &[Move]) -> (u64, u64) {
     let in_flight =
         statistics.shards.values().flat_map(|shard| shard.incoming.iter().map(|(node, left)| (*node, *left)));
-    let planned = moves.iter().map(|next| (next.to, statistics.shard(next.shard).size.disk));
+    let planned = moves.iter().filter_map(|next| Some((next.to?, statistics.shard(next.shard).size.disk)));
     let mut by_node = BTreeMap::<NodeId, (u64, u64)>::new();
     for (node, bytes) in in_flight.chain(planned) {
         let (count, total) = by_node.entry(node).or_default();

@@ -52,6 +52,8 @@ impl Add for Size {
 pub struct NodeStatistics {
     pub used: Size,
     pub limit: Size,
+    /// It refuses writes while less than this is left of its disk.
+    pub disk_reserve: u64,
     /// How fast it receives replicas; `None` if there is no limit.
     pub bytes_per_second: Option<u64>,
 }
@@ -72,7 +74,10 @@ impl NodeStatistics {
         ];
         let exceeds =
             |used: u64, limit: u64| u128::from(used) * 100 > u128::from(limit) * u128::from(FILL_PERCENT_MAX);
-        resources.into_iter().find(|(_, used, limit)| exceeds(*used, *limit)).map(|(name, ..)| name)
+        let exceeded = resources.into_iter().find(|(_, used, limit)| exceeds(*used, *limit));
+        exceeded
+            .map(|(name, ..)| name)
+            .or((limit.disk.saturating_sub(used.disk) < self.disk_reserve).then_some("disk"))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests the planner against a model of a cluster, in which moves take any number of rounds.
 
+mod redundancy;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
@@ -36,9 +38,14 @@ fn id(node: u64) -> NodeId {
 }
 
 impl Model {
+    /// A cluster of release 0.3.0.
     fn new(nodes: u64, shards: u32, zones: u64) -> Self {
-        let mut machine = machine(nodes, shards, 3);
-        machine.apply(&raise_version(versions::RESHARDING, nodes));
+        Self::at(versions::RESHARDING, nodes, shards, zones)
+    }
+
+    fn at(version: u32, nodes: u64, shards: u32, zones: u64) -> Self {
+        let mut machine = machine(nodes, shards, nodes.min(3) as u32);
+        machine.apply(&raise_version(version, nodes));
         let topology = machine.topology();
         let voters = topology
             .shards()
@@ -81,6 +88,7 @@ impl Model {
         let of_node = NodeStatistics {
             used: Size::default(),
             limit: Size { disk: self.disk_limit, ..Size::UNLIMITED },
+            disk_reserve: 0,
             bytes_per_second: Some(GIB),
         };
         let shards = self.voters.iter().map(|(shard, voters)| {
@@ -196,7 +204,7 @@ impl Model {
     }
 
     fn finish(&mut self) {
-        while self.machine.topology().needs_coordinator() {
+        while self.machine.topology().needs_coordinator() || self.plan().steps_left() > 0 {
             assert!(self.rounds < 2000, "{:?}", self.plan());
             self.round(|_| true);
         }

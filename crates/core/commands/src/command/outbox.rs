@@ -5,7 +5,7 @@
 //! number once, after all lower ones. Finally the message is acknowledged, which removes it from the outbox.
 
 use bytes::Bytes;
-use rivermark_types::ShardId;
+use rivermark_types::{ShardId, Slot, UnixMillis};
 
 use super::{IfExists, MemoryCheck, Move, MoveTarget, Reservation, Scope, Transaction};
 use crate::codec::{wire_enum, wire_struct};
@@ -21,7 +21,7 @@ pub struct ShardPair {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MessageId {
     pub shard_pair: ShardPair,
-    /// The messages of a shard pair are numbered from 0, without gaps.
+    /// The messages of a shard pair are numbered from 0. Only a recovery leaves a gap, which a barrier closes.
     pub number: u64,
 }
 
@@ -63,10 +63,27 @@ pub enum OutboxCommand {
     Lease { shard: ShardId, id: u64, scope: Scope },
     /// Ends a lease. The outcome is `Done`, or `Nil` if it had expired and a move may have happened.
     Release { shard: ShardId, id: u64 },
+    /// The first command of a shard that was recovered from one replica.
+    Resume(Resume),
     /// Version 2's equivalent of [`Self::BeginMove`]: takes the stream at once. Its own outcome is the stream's size.
     PostStream(ShardPair, Move),
     /// Version 2's equivalent of [`Self::Deliver`]: applies a part whether or not earlier ones have arrived.
     Receive { message_id: MessageId, part: Bytes, via: DeliveryPath },
+}
+
+/// What a recovered shard needs to go on although it may have lost log entries that others have acted on. See decision 0038.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Resume {
+    pub shard: ShardId,
+    /// The number of the recovery.
+    pub recovery: u64,
+    /// Later than the stamp of any lost log entry.
+    pub now: UnixMillis,
+    /// The other shards that may have exchanged messages with it.
+    pub peers: Vec<ShardId>,
+    /// Those in the topology; 0 during a migration, which is repeated instead.
+    pub slot_epoch: u64,
+    pub slots: Vec<(Slot, Slot)>,
 }
 
 impl OutboxCommand {
@@ -88,6 +105,11 @@ pub enum InboxMessage {
     Reserve(Reservation),
     /// The move is cancelled. This undoes its reservation, or takes its place if it has not been applied yet.
     Cancel,
+    /// No earlier message will come any more: those that the receiver lacks were lost in a recovery. A barrier of the recovered shard
+    /// is answered with one in the other direction.
+    Barrier {
+        is_answer: bool,
+    },
 }
 
 /// How a part of a transaction reaches its receiver.
@@ -103,6 +125,7 @@ pub enum DeliveryPath {
 wire_struct! {
     ShardPair { from, to }
     MessageId { shard_pair, number }
+    Resume { shard, recovery, now, peers, slot_epoch, slots }
 }
 
 wire_enum! {
@@ -121,7 +144,8 @@ wire_enum! {
         12 => Release { shard, id },
         13 => StageStream { message_id, records },
         14 => CommitStream { message_id, attempt },
+        15 => Resume(resume),
     }
-    InboxMessage { 0 => Part(part), 1 => Reserve(reservation), 2 => Cancel }
+    InboxMessage { 0 => Part(part), 1 => Reserve(reservation), 2 => Cancel, 3 => Barrier { is_answer } }
     DeliveryPath { 0 => Router, 1 => OutboxRelay }
 }

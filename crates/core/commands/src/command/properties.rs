@@ -194,6 +194,7 @@ impl OutboxCommand {
             Self::Lease { shard, .. } => Keyless, Named, *shard, ORDERED_OUTBOX, ALLOW_OOM, Fence::CrossShard(Vec::new());
             Self::Release { shard, .. } => Keyless, Named, *shard, ORDERED_OUTBOX, ALLOW_OOM, Exempt;
             Self::Collect { shard, .. } => Keyless, Named, *shard, ORDERED_OUTBOX, ALLOW_OOM, Exempt;
+            Self::Resume(resume) => Keyless, Named, resume.shard, ACCOUNTS, ALLOW_OOM, Exempt;
             Self::Expedite(shard_pair) => Keyless, Named, shard_pair.from, ORDERED_OUTBOX, ALLOW_OOM, Exempt;
             Self::Deliver { message_id: id, .. } => Keyless, Named, id.shard_pair.to, ORDERED_OUTBOX, ALLOW_OOM, Exempt;
             Self::Decide { message_id: id, .. } => Keyless, Named, id.shard_pair.from, ORDERED_OUTBOX, ALLOW_OOM, Exempt;

@@ -82,7 +82,7 @@ fn receive(
             }
             OutboxMessage::Stream(leaving) if change.exists(&leaving.moved.to) => displaced.push(leaving),
             OutboxMessage::Stream(leaving) => put(change, &leaving.moved.to, leaving.stream.clone()),
-            OutboxMessage::Move(_) | OutboxMessage::Cancel => {}
+            OutboxMessage::Move(_) | OutboxMessage::Cancel | OutboxMessage::Barrier { .. } => {}
         }
     }
     Ok(displaced)

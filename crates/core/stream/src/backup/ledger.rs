@@ -106,6 +106,8 @@ impl Ledger {
             let shard_pair = ShardPair { from: *from, to: shard };
             (sender.outbox.next_number(shard_pair)..inbox.next_of(shard_pair).number)
                 .map(move |number| MessageId { shard_pair, number })
+                // One is enough, and a recovery may have skipped a trillion.
+                .find(|id| reservations.key_of(*id).is_none())
         });
         let applied = undecided.chain(unposted).chain(inbox.ahead.iter().copied());
         let queued = inbox.queued().filter(|(_, message)| matches!(message, InboxMessage::Part(_)));

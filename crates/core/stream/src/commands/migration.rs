@@ -97,6 +97,15 @@ fn attach(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) -> BlobResul
     Ok(())
 }
 
+/// For a recovered shard that has missed whole migrations. The keys that it would have got in them are lost.
+pub(super) fn skip_to(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) -> BlobResult<()> {
+    let gone = change.bounds.slot_set().without(owned);
+    change_slots(change, id, owned)?;
+    let extracted = change.keyspace.extract(|key: &StreamKey| gone.contains(key.slot()));
+    change.keyspace.count_as_garbage(&extracted);
+    Ok(())
+}
+
 fn change_slots(change: &mut Change<'_>, id: u64, slots: &[(Slot, Slot)]) -> BlobResult<()> {
     // Both shards must number blobs and count entries in the same way, even if a leader has yet to record the version.
     raise_version(change, versions::RESHARDING)?;

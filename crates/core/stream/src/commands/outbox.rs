@@ -1,6 +1,7 @@
 //! Applies outbox commands. A message is posted by one shard, received by another, and acknowledged at the first.
 
 mod receiver;
+mod recovery;
 mod sender;
 
 use bytes::Bytes;
@@ -41,7 +42,8 @@ table! {
         // Held dead letters may wait for the reservation that these two end. A piece may also continue a cold stream.
         OutboxCommand::Deliver { message_id, message, via } =>
             receiver::deliver(change, *message_id, message, *via), delivery_steps(view, command.part()),
-            demands.is_unknown |= *message == InboxMessage::Cancel && !view.cross_shard.held.is_empty();
+            demands.is_unknown |= (*message == InboxMessage::Cancel && !view.cross_shard.held.is_empty())
+                || matches!(message, InboxMessage::Barrier { .. });
         OutboxCommand::ReceivePiece { message_id: id, index, piece, if_exists } =>
             receiver::receive_piece(change, *id, *index, piece, *if_exists), delivery_steps(view, None),
             demands.is_unknown |= view.cross_shard.inbox.arriving.contains_key(id) || !view.cross_shard.held.is_empty();
@@ -50,6 +52,8 @@ table! {
         // The stream is cold, and what has waited for its key may read it.
         OutboxCommand::CommitStream { message_id, attempt } =>
             receiver::commit(change, *message_id, *attempt), delivery_steps(view, None), demands.is_unknown = true;
+        OutboxCommand::Resume(resume) =>
+            recovery::resume(change, resume), cost::of_bytes(view.keyspace.memory_bytes()), demands.is_unknown = true;
         OutboxCommand::Collect { message_id, .. } => Ok(collect(change, *message_id)), 1, ();
         OutboxCommand::Expedite(_) => { change.effects.push(Effect::PartsOverdue); Ok(Outcome::Done) }, 1, ();
         OutboxCommand::Lease { id, scope, .. } => Ok(lease(change, *id, scope)), 1, ();

@@ -1,7 +1,7 @@
 //! The messages that a shard has received. It remembers their numbers forever, because a sender may be down for any
 //! time.
 //!
-//! Messages may arrive out of order, but all of them arrive. One that is early is queued. Version 2 applies it at once,
+//! Messages may arrive out of order, but all of them arrive unless a barrier says otherwise. One that is early is queued. Version 2 applies it at once,
 //! so the applied numbers of a shard pair are those below a mark, and a few above it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,8 @@ pub(crate) struct Inbox {
     pub arriving: BTreeMap<MessageId, ArrivingStream>,
     queued: BTreeMap<MessageId, InboxMessage>,
     queued_bytes: usize,
+    /// Those of the queued messages that are barriers.
+    barriers: BTreeSet<MessageId>,
 }
 
 /// A stream of which only some pieces are here. Clients do not see it.
@@ -49,10 +51,20 @@ impl Inbox {
         MessageId { shard_pair, number: self.marks.get(&shard_pair).copied().unwrap_or(0) }
     }
 
-    /// The next message to apply, if it is queued.
-    pub fn head(&self, shard_pair: ShardPair) -> Option<(MessageId, InboxMessage)> {
+    /// The next message to apply, if it is queued. It first passes over the messages that a barrier has declared lost.
+    pub fn advance(&mut self, shard_pair: ShardPair) -> Option<(MessageId, InboxMessage)> {
+        let next = self.next_of(shard_pair);
+        if self.has_barrier_after(next) {
+            let (&first, _) = self.queued.range(next..).next()?;
+            self.marks.insert(shard_pair, first.number);
+            self.ahead.retain(|id| !(next..first).contains(id));
+        }
         let next = self.next_of(shard_pair);
         self.queued.get(&next).map(|message| (next, message.clone()))
+    }
+
+    pub fn has_barrier_after(&self, id: MessageId) -> bool {
+        self.barriers.range(id..).next().is_some_and(|barrier| barrier.shard_pair == id.shard_pair)
     }
 
     /// Replaces any message that is queued under the same number.
@@ -63,8 +75,9 @@ impl Inbox {
             InboxMessage::Reserve(reservation) => {
                 InboxMessage::Reserve(Reservation { key: reservation.key.detached(), ..*reservation })
             }
-            InboxMessage::Cancel => InboxMessage::Cancel,
+            InboxMessage::Cancel | InboxMessage::Barrier { .. } => message.clone(),
         };
+        self.barriers.extend(matches!(message, InboxMessage::Barrier { .. }).then_some(message_id));
         self.queued_bytes += bytes_of(&message);
         self.queued_bytes -= self.queued.insert(message_id, message).as_ref().map_or(0, bytes_of);
     }
@@ -100,6 +113,7 @@ impl Inbox {
     /// Records that a message has been applied.
     pub fn add(&mut self, message_id: MessageId) {
         self.queued_bytes -= self.queued.remove(&message_id).as_ref().map_or(0, bytes_of);
+        self.barriers.remove(&message_id);
         self.ahead.insert(message_id);
         let mark = self.marks.entry(message_id.shard_pair).or_default();
         while self.ahead.remove(&MessageId { number: *mark, ..message_id }) {

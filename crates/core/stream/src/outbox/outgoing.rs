@@ -23,6 +23,10 @@ pub enum OutboxMessage {
     Move(Arc<PendingMove>),
     Stream(Arc<LeavingStream>),
     Cancel,
+    /// See [`rivermark_commands::command::InboxMessage::Barrier`].
+    Barrier {
+        is_answer: bool,
+    },
 }
 
 #[derive(Clone, Debug)]
@@ -131,6 +135,12 @@ impl Outbox {
         queue.next = number.saturating_add(1);
         self.insert(MessageId { shard_pair, number }, message);
         number
+    }
+
+    /// Later messages get at least this number.
+    pub fn skip_to(&mut self, shard_pair: ShardPair, number: u64) {
+        let queue = self.queues.entry(shard_pair).or_default();
+        queue.next = queue.next.max(number);
     }
 
     /// False if the number was never issued, or is in use.

@@ -68,6 +68,9 @@ pub(crate) fn cross_shard_records(
                 (Record::of(tag::PENDING_MOVE, &(id, PendingMove::clone(pending))), None)
             }
             OutboxMessage::Cancel => (Record::of(tag::OUTBOX_CANCEL, &id), None),
+            OutboxMessage::Barrier { is_answer } => {
+                (Record::of(tag::OUTBOX_BARRIER, &(id, *is_answer)), None)
+            }
             OutboxMessage::Stream(leaving) => (
                 Record::of(tag::LEAVING, &(id, leaving.moved.clone())),
                 Some(snapshot_records(&leaving.moved.to, &leaving.stream, version)),
@@ -174,6 +177,10 @@ impl CrossShardRestore {
                 self.restore_message(id, OutboxMessage::Move(Arc::new(pending)))?;
             }
             tag::OUTBOX_CANCEL => self.restore_message(MessageId::decode(reader)?, OutboxMessage::Cancel)?,
+            tag::OUTBOX_BARRIER => {
+                let (id, is_answer) = WireValue::decode(reader)?;
+                self.restore_message(id, OutboxMessage::Barrier { is_answer })?;
+            }
             tag::QUEUED => {
                 let (id, message): (_, InboxMessage) = WireValue::decode(reader)?;
                 self.cross_shard.inbox.enqueue(id, &message);

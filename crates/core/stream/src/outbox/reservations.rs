@@ -28,9 +28,13 @@ impl Reservations {
         self.by_key.insert(key.clone(), message_id);
         self.by_move.insert(message_id, (key, bytes));
         self.bytes += u128::from(bytes);
+        self.count_as_reserved(message_id);
+        true
+    }
+
+    pub fn count_as_reserved(&mut self, message_id: MessageId) {
         let below = self.reserved_below.entry(message_id.shard_pair).or_default();
         *below = message_id.number.saturating_add(1).max(*below);
-        true
     }
 
     /// False if the move has none.

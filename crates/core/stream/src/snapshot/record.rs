@@ -83,6 +83,7 @@ pub(crate) mod tag {
     pub const FORGED: u8 = 45;
     pub const DAMAGED: u8 = 46;
     pub const SHARING: u8 = 47;
+    pub const OUTBOX_BARRIER: u8 = 48;
 }
 
 /// One record, borrowed from the state that it describes.

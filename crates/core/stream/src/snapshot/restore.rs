@@ -160,7 +160,10 @@ impl SnapshotRestore {
                 self.take_outcome(outcome)?;
                 return Ok(reader.finish()?);
             }
-            tag::SEQUENCES..=tag::RECEIPT | tag::PENDING_MOVE..=tag::WATERMARKS | tag::HELD_LETTER => {
+            tag::SEQUENCES..=tag::RECEIPT
+            | tag::PENDING_MOVE..=tag::WATERMARKS
+            | tag::HELD_LETTER
+            | tag::OUTBOX_BARRIER => {
                 self.close_stream()?;
                 return self.cross_shard.take(record);
             }

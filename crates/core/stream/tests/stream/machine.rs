@@ -13,6 +13,7 @@ mod lost;
 mod moving;
 mod outbox;
 mod outbox_v2;
+mod recovery;
 mod scores;
 mod sessions;
 mod sharing;

@@ -27,9 +27,11 @@ pub(super) fn status(status: &ClusterStatus, render: fn(&Table) -> String) -> St
     let (id, epoch, shards) = (&status.cluster_id, status.epoch, status.slot_owners());
     let version =
         status.cluster_version.map(|version| format!("cluster version: {version}\n")).unwrap_or_default();
-    sections.push(format!(
-        "cluster {id}, epoch {epoch}\n{version}stream shards: {shards}\nlast backup: {last_backup}"
-    ));
+    let mut facts = vec![format!("cluster {id}, epoch {epoch}\n{version}stream shards: {shards}")];
+    facts.extend((status.replication > 0).then(|| format!("replication: {}", status.replication)));
+    facts.push(format!("last backup: {last_backup}"));
+    facts.extend(status.recoveries.iter().map(ToString::to_string));
+    sections.push(facts.join("\n"));
     sections.join("\n\n")
 }
 
@@ -60,6 +62,7 @@ fn age(for_ms: u64) -> String {
 fn nodes(status: &ClusterStatus) -> Table {
     let cells = |node: &NodeStatus| {
         let state = match (node.reachable, node.is_draining) {
+            (false, _) if node.is_dead => "dead",
             (false, _) => "unreachable",
             (true, true) => "draining",
             (true, false) => "up",
@@ -176,7 +179,8 @@ mod tests {
             "cluster_id": "c0ffee", "epoch": 3, "cluster_version": 8, "healthy": false, "health": "degraded", "for_ms": 5000,
             "findings": [{"what": "node 2 is unreachable", "advice": "start it", "for_ms": 4000}],
             "hints": [{"what": "there is no secret", "advice": "set one"}],
-            "nodes": [node(1, true), node(2, false)],
+            "nodes": [node(1, true), node(2, false)], "replication": 2,
+            "recoveries": [{"shard": 0, "node": 1, "at_ms": 60_000, "last_log": 900, "entries_lost": 2}],
             "shards": [{"id": 0, "slots": "", "leader": 1, "term": 2, "replicas": [
                 {"node": 1, "role": "leader", "last_log": 1500, "committed": 1500, "applied": 1500, "lag": 0},
                 {"node": 2, "role": "unreachable"},
@@ -202,7 +206,9 @@ SHARD  SLOTS     NODE  ROLE         LAG  TERM    LOG  COMMITTED  APPLIED  SNAPSH
 cluster c0ffee, epoch 3
 cluster version: 8
 stream shards: 0
-last backup: never";
+replication: 2
+last backup: never
+shard 0 was recovered from node 1 at 1970-01-01 00:01:00 UTC: at least 2 log entries after entry 900 are lost";
         assert_eq!(status(&serde_json::from_value(cluster).unwrap(), Table::to_string), expected);
     }
 }

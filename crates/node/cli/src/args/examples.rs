@@ -70,8 +70,18 @@ pub const SCALE_EXAMPLES: &str = "\
 Examples:
   # Start nodes 4 to 6 before or after, with the same initial-nodes as the others.
   rivermark cluster scale --nodes 6
+  rivermark cluster scale --nodes 3 --replication 3
   rivermark cluster scale --nodes 3 --dry-run
   rivermark cluster scale --nodes 3 --shards 3 --wait-for removal";
+
+pub const RECOVER_EXAMPLES: &str = "\
+Examples:
+  # Says what may be lost, and changes nothing.
+  rivermark cluster recover 4
+  rivermark cluster recover 4 --accept-data-loss
+
+Use it only if most of the shard's disks are gone for good. A node that returns with its data loses nothing. \
+If shard 0 is down too, recover it first.";
 
 pub const RESHARD_EXAMPLES: &str = "\
 Examples:

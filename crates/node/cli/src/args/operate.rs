@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use rivermark_input::{ConnectionArguments, duration};
-use rivermark_types::limits::SHARDS_MAX;
+use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
 
-use super::examples::{ADD_NODE_EXAMPLES, ISOLATE_EXAMPLES, RESHARD_EXAMPLES, SCALE_EXAMPLES};
+use super::examples::{
+    ADD_NODE_EXAMPLES, ISOLATE_EXAMPLES, RECOVER_EXAMPLES, RESHARD_EXAMPLES, SCALE_EXAMPLES,
+};
 
 /// Options shared by the subcommands that change a cluster.
 #[derive(Clone, Debug, Args)]
@@ -39,15 +41,22 @@ pub struct GoalArguments {
 /// Options shared by the subcommands that may split shards.
 #[derive(Clone, Debug, Args)]
 pub struct SplitArguments {
-    /// Split shards even if a command of the last day worked only because its keys shared one
+    /// Split shards even if a command of the last day worked only because its keys shared one; remove the last nodes of a zone
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]
     pub goal: GoalArguments,
 }
 
-fn shard_count() -> clap::builder::RangedI64ValueParser<u32> {
-    clap::value_parser!(u32).range(1..=SHARDS_MAX as i64)
+/// A sign is refused. +1 would be taken for 1, and as an increment the command could not be repeated after a timeout.
+fn total(max: usize) -> impl Fn(&str) -> Result<u32, String> + Clone {
+    move |text| match text.trim().parse::<u32>() {
+        _ if text.trim().starts_with(['+', '-']) => {
+            Err("give the total that the cluster is to have, without a sign".to_owned())
+        }
+        Ok(count) if (1..=max).contains(&(count as usize)) => Ok(count),
+        _ => Err(format!("give a whole number in 1..={max}")),
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -72,14 +81,19 @@ pub enum OperateArguments {
         target: OperateTarget,
     },
     /// Make nodes 1 to N the members: those above are drained and removed, and missing ones join when they start
+    ///
+    /// The ids of nodes that were removed or replaced earlier are skipped, unless those nodes run again
     #[command(after_help = SCALE_EXAMPLES)]
     Scale {
         /// Number of nodes
-        #[arg(long, value_name = "N")]
-        nodes: u64,
+        #[arg(long, value_name = "N", value_parser = total(NODES_MAX))]
+        nodes: u32,
         /// Number of stream shards; without it, shards are only added, up to one for each node
-        #[arg(long, value_name = "M", value_parser = shard_count())]
+        #[arg(long, value_name = "M", value_parser = total(SHARDS_MAX))]
         shards: Option<u32>,
+        /// Number of replicas of each shard; without it, that stays as it is
+        #[arg(long, value_name = "R", value_parser = total(SHARD_REPLICAS_MAX))]
+        replication: Option<u32>,
         /// When to return; the cluster continues in any case
         #[arg(long, value_enum, value_name = "WHAT", default_value = "goal")]
         wait_for: WaitFor,
@@ -91,11 +105,33 @@ pub enum OperateArguments {
     #[command(after_help = RESHARD_EXAMPLES)]
     Reshard {
         /// Number of stream shards, not counting those of isolated slots
-        #[arg(value_name = "N", value_parser = shard_count())]
+        #[arg(value_name = "N", value_parser = total(SHARDS_MAX))]
         shards: u32,
         /// How to connect to the cluster.
         #[command(flatten)]
         split: SplitArguments,
+    },
+    /// Add or remove replicas until each shard has N
+    SetReplication {
+        /// Number of replicas of each shard: 3 survive the loss of one node, and 5 that of two
+        #[arg(value_name = "N", value_parser = total(SHARD_REPLICAS_MAX))]
+        replicas: u32,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        goal: GoalArguments,
+    },
+    /// Revive a shard that has lost most of its replicas, from the best one that is left
+    #[command(after_help = RECOVER_EXAMPLES)]
+    Recover {
+        /// Id of the shard
+        #[arg(value_name = "SHARD")]
+        shard: u32,
+        /// Recover it, and give up the writes that only the lost replicas had. Without this, nothing is changed
+        #[arg(long)]
+        accept_data_loss: bool,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        target: OperateTarget,
     },
     /// Give the hash slot of a busy stream a shard of its own
     #[command(after_help = ISOLATE_EXAMPLES)]
@@ -189,6 +225,7 @@ impl OperateArguments {
             Self::AddNode { target, .. }
             | Self::Cancel { target }
             | Self::FinishUpgrade { target }
+            | Self::Recover { target, .. }
             | Self::Undrain { target, .. }
             | Self::TransferLeader { target, .. } => target,
             Self::Scale { split, .. } | Self::Reshard { split, .. } | Self::Isolate { split, .. } => {
@@ -197,6 +234,7 @@ impl OperateArguments {
             Self::Drain { goal, .. }
             | Self::RemoveNode { goal, .. }
             | Self::ReplaceNode { goal, .. }
+            | Self::SetReplication { goal, .. }
             | Self::Rebalance { goal } => &goal.target,
         }
     }

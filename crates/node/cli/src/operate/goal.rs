@@ -25,6 +25,8 @@ pub(super) struct Pursuit<'a> {
     pub(super) client: &'a Client,
     pub(super) wait_max: Duration,
     pub(super) change: GoalChange,
+    /// That of a `scale`.
+    pub(super) replication: Option<u32>,
     /// Whether a `scale` returns once the surplus nodes are gone.
     pub(super) ends_at_removal: bool,
 }
@@ -32,19 +34,23 @@ pub(super) struct Pursuit<'a> {
 impl Pursuit<'_> {
     pub(super) async fn run(&self) -> anyhow::Result<()> {
         let topology = self.operator.topology().await?;
-        let wanted = topology.with_goal(self.change)?;
-        let is_scale = node_count(self.change).is_some();
-        let needs_version = is_scale || self.change.version() > versions::GOALS;
+        let changes = topology.in_order(Some(self.change), self.replication);
+        let wanted =
+            changes.iter().try_fold(topology.clone(), |topology, change| topology.with_goal(*change))?;
+        let (is_scale, version) =
+            (node_count(self.change).is_some(), changes.iter().map(|it| it.version()).max().unwrap_or(0));
+        let needs_version = is_scale || version > versions::GOALS;
         if needs_version {
-            let need = Need::Required(self.change.version());
-            complete_upgrade(self.operator, need).await.map_err(anyhow::Error::msg)?;
+            complete_upgrade(self.operator, Need::Required(version)).await.map_err(anyhow::Error::msg)?;
         }
-        let set_at = if needs_version || topology.version() >= versions::GOALS {
-            Some(self.operator.change(&Command::SetGoal(self.change)).await?)
+        let mut set_at = None;
+        if needs_version || topology.version() >= versions::GOALS {
+            for change in changes {
+                set_at = Some(self.operator.change(&Command::SetGoal(change)).await?);
+            }
         } else {
             self.mark_draining().await?;
-            None
-        };
+        }
         if !wanted.goal().is_empty() {
             say!("goal: {}", wanted.goal());
         }
@@ -93,9 +99,12 @@ impl Pursuit<'_> {
 
     /// A round while the cluster carries out the goal.
     async fn check(&self, status: &ClusterStatus, set_at: u64) -> anyhow::Result<Round> {
-        if let Some(goal) =
-            status.goal.as_ref().filter(|goal| is_pending(self.change, self.ends_at_removal, goal, status))
-        {
+        let replication = self.replication.filter(|_| !self.ends_at_removal).map(GoalChange::Replicate);
+        let changes = || [self.change].into_iter().chain(replication);
+        let is_left = |goal: &&GoalStatus| {
+            changes().any(|change| is_pending(change, self.ends_at_removal, goal, status))
+        };
+        if let Some(goal) = status.goal.as_ref().filter(is_left) {
             return Ok(Round::Pending(Box::new(goal.clone())));
         }
         let Some(topology) =
@@ -103,7 +112,7 @@ impl Pursuit<'_> {
         else {
             return Ok(Round::Unknown);
         };
-        if !is_reached(self.change, self.ends_at_removal, &topology, set_at) {
+        if !changes().all(|change| is_reached(change, self.ends_at_removal, &topology, set_at)) {
             bail!("another command has cancelled or replaced the goal: see `rivermark cluster status`");
         }
         Ok(Round::Reached)
@@ -152,9 +161,10 @@ impl Pursuit<'_> {
             {
                 format!("no member has an id above {count}")
             }
-            GoalChange::ScaleWithShards { nodes, shards } => {
+            GoalChange::ScaleWithShards { shards, .. } => {
                 format!(
-                    "the members are nodes 1 to {nodes}, with {}, and their replicas are balanced",
+                    "the members are {}, with {}, and their replicas are balanced",
+                    progress.members(),
                     stream_shards(shards)
                 )
             }
@@ -165,9 +175,11 @@ impl Pursuit<'_> {
             }
             GoalChange::Isolate(slot) => format!("slot {} has a shard of its own", slot.get()),
             GoalChange::Unisolate(slot) => format!("slot {} is not isolated", slot.get()),
-            GoalChange::Scale(count) => {
-                format!("the members are nodes 1 to {count}, and their replicas are balanced")
+            GoalChange::Scale(_) => {
+                format!("the members are {}, and their replicas are balanced", progress.members())
             }
+            GoalChange::Replicate(1) => "each shard has 1 replica".to_owned(),
+            GoalChange::Replicate(count) => format!("each shard has {count} replicas"),
             GoalChange::Depart(node, Departure::Drain) => {
                 format!("node {node} is drained and holds no replicas")
             }
@@ -215,6 +227,7 @@ fn is_pending(change: GoalChange, ends_at_removal: bool, goal: &GoalStatus, stat
             (goal.nodes, goal.shards) == (Some(nodes), Some(shards))
         }
         GoalChange::Reshard(count) => goal.shards == Some(count),
+        GoalChange::Replicate(count) => goal.replication == Some(count),
         GoalChange::Isolate(slot) => goal.isolating.contains(&slot.get()),
         GoalChange::Unisolate(slot) => goal.unisolating.contains(&slot.get()),
         GoalChange::Depart(node, _) => goal.leaving.contains(&node.get()),
@@ -227,8 +240,10 @@ fn is_reached(change: GoalChange, ends_at_removal: bool, topology: &Topology, se
     let (goal, is_cancelled) = (topology.goal(), topology.cancelled_at() > set_at);
     let highest = topology.nodes().keys().max().map_or(0, |node| node.get());
     let has_nodes = |count| {
+        // Other commands may have added or removed nodes by name meanwhile.
+        let are_members = || (highest, topology.nodes().len() as u64) == (count, count);
         goal.nodes.is_none_or(|wanted| wanted == count)
-            && (highest, topology.nodes().len() as u64) == (count, count)
+            && topology.requested_nodes().map_or_else(are_members, |it| it == count)
     };
     let has_shards =
         |count| goal.shards.is_none_or(|wanted| wanted == count) && topology.shard_count() == count;
@@ -241,6 +256,7 @@ fn is_reached(change: GoalChange, ends_at_removal: bool, topology: &Topology, se
             !is_cancelled && has_nodes(nodes) && has_shards(shards)
         }
         GoalChange::Reshard(count) => !is_cancelled && has_shards(count),
+        GoalChange::Replicate(count) => topology.replication() == count as usize,
         GoalChange::Isolate(slot) => {
             !is_cancelled && topology.isolated_slots().contains(&slot) && !goal.unisolate.contains(&slot)
         }

@@ -9,12 +9,20 @@ use rivermark_server::health::status::{ClusterStatus, GoalStatus};
 
 /// # Errors
 /// The cluster would refuse the goal.
-pub(super) fn print(topology: &Topology, status: &ClusterStatus, change: GoalChange) -> anyhow::Result<()> {
-    let (wanted, mut statistics) = (topology.with_goal(change)?, statistics(status));
+pub(super) fn print(
+    topology: &Topology,
+    status: &ClusterStatus,
+    change: GoalChange,
+    replication: Option<u32>,
+) -> anyhow::Result<()> {
+    let changes = topology.in_order(Some(change), replication);
+    let wanted = changes.iter().try_fold(topology.clone(), |topology, change| topology.with_goal(*change))?;
+    let (version, mut statistics) =
+        (changes.iter().map(|change| change.version()).max().unwrap_or(0), statistics(status));
     if !wanted.goal().is_empty() {
         say!("goal: {}", wanted.goal());
     }
-    if change.version() >= versions::RESHARDING && topology.version() < change.version() {
+    if version >= versions::RESHARDING && topology.version() < version {
         say!(
             "the cluster's version is raised, which needs all nodes to run this release and stops earlier routers"
         );
@@ -46,9 +54,17 @@ pub(super) fn print(topology: &Topology, status: &ClusterStatus, change: GoalCha
 
 fn describe(action: &Action) -> String {
     match action {
-        Action::Move { shard, from, to, bytes } => {
-            format!("shard {shard} moves from node {from} to node {to}: {}", human::bytes(*bytes))
-        }
+        Action::Move { shard, from, to, bytes } => match (from, to) {
+            (Some(from), Some(to)) => {
+                format!("shard {shard} moves from node {from} to node {to}: {}", human::bytes(*bytes))
+            }
+            (None, Some(to)) => {
+                format!("shard {shard} gets a replica on node {to}: {}", human::bytes(*bytes))
+            }
+            (from, None) => {
+                format!("shard {shard} gives up its replica on node {}", from.unwrap_or_default())
+            }
+        },
         Action::AddShard { shard, replicas } => {
             let nodes: Vec<String> = replicas.iter().map(ToString::to_string).collect();
             format!(

@@ -56,6 +56,14 @@ impl Progress {
         self.moves
     }
 
+    /// Those of the latest status, for people.
+    pub(super) fn members(&self) -> String {
+        match self.nodes.last() {
+            Some(highest) if *highest == self.nodes.len() as u64 => format!("nodes 1 to {highest}"),
+            _ => format!("nodes {}", self.nodes.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")),
+        }
+    }
+
     /// According to the latest status.
     pub(super) fn is_on(&self, shard: ShardId, node: NodeId) -> bool {
         self.replicas.get(&shard.get()).is_some_and(|nodes| nodes.contains(&node.get()))
@@ -82,9 +90,20 @@ impl Progress {
         for shard in &status.shards {
             let placed: BTreeSet<u64> = shard.replicas.iter().map(|replica| replica.node).collect();
             let Some(known) = self.replicas.insert(shard.id, placed.clone()) else { continue };
-            for (from, to) in known.difference(&placed).zip(placed.difference(&known)) {
+            let (id, mut left, mut entered) =
+                (shard.id, known.difference(&placed), placed.difference(&known));
+            loop {
+                lines.push(match (left.next(), entered.next()) {
+                    (Some(from), Some(to)) => {
+                        format!("moving shard {id} from node {from} to node {to}{suffix}")
+                    }
+                    (None, Some(to)) => format!("adding a replica of shard {id} on node {to}{suffix}"),
+                    (Some(from), None) => {
+                        format!("removing the replica of shard {id} on node {from}{suffix}")
+                    }
+                    (None, None) => break,
+                });
                 self.moves += 1;
-                lines.push(format!("moving shard {} from node {from} to node {to}{suffix}", shard.id));
             }
         }
         let removed = before.difference(&self.nodes).filter(|node| Some(**node) != self.departing);

@@ -1,6 +1,8 @@
-//! Decides whether a goal may split shards, and how many shards a `scale` asks for.
+//! Decides whether a goal may split shards or give up a zone, and how many shards a `scale` asks for.
 //!
 //! A split is the one change that clients can notice: a command that needs a single shard gets CROSSSLOT once its keys are apart.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
 use rivermark_cluster::planner::splits;
@@ -29,6 +31,14 @@ impl SplitGuard<'_> {
         Ok(change)
     }
 
+    /// Fewer replicas may be what makes fewer nodes possible.
+    pub(super) fn lower_replication(&mut self, replication: Option<u32>) -> anyhow::Result<()> {
+        if let Some(count) = replication.filter(|count| (*count as usize) < self.topology.replication()) {
+            self.topology = self.topology.with_goal(GoalChange::Replicate(count))?;
+        }
+        Ok(())
+    }
+
     /// Shards that were not asked for are added only if nothing stands in the way. Unless `is_dry_run`, that raises the version.
     pub(super) async fn scale(
         &self,
@@ -37,6 +47,11 @@ impl SplitGuard<'_> {
         is_dry_run: bool,
     ) -> anyhow::Result<GoalChange> {
         let change = scale_change(&self.topology, nodes, shards);
+        if let Some(reason) =
+            lost_zones(&self.topology, &self.topology.with_goal(change)?).filter(|_| !self.is_forced)
+        {
+            bail!("the goal was refused, because {reason}");
+        }
         if shards.is_some() || change == GoalChange::Scale(nodes) {
             return self.admit(change).await;
         }
@@ -79,6 +94,31 @@ fn scale_change(topology: &Topology, nodes: u64, shards: Option<u32>) -> GoalCha
     topology.scale_change(nodes, Some(wanted).filter(|wanted| *wanted != current))
 }
 
+/// Names the zones that would have no node left, and nodes that could go instead. Those that have yet to join may be in any zone.
+fn lost_zones(before: &Topology, wanted: &Topology) -> Option<String> {
+    let mut zones = BTreeMap::<&str, Vec<_>>::new();
+    before
+        .active_nodes()
+        .filter(|node| !before.is_dead(*node))
+        .for_each(|node| zones.entry(before.zone(node)).or_default().push(node));
+    let kept: BTreeSet<&str> = wanted.active_nodes().map(|node| wanted.zone(node)).collect();
+    let lost: Vec<&str> =
+        zones.keys().copied().filter(|zone| !zone.is_empty() && !kept.contains(zone)).collect();
+    let surplus = before.active_nodes().count().saturating_sub(wanted.active_nodes().count());
+    let take_from_largest =
+        || zones.values_mut().filter(|nodes| nodes.len() > 1).max_by_key(|nodes| nodes.len())?.pop();
+    let instead: Vec<String> =
+        std::iter::from_fn(take_from_largest).take(surplus).map(|node| node.to_string()).collect();
+    let way = match instead.len() == surplus {
+        true => format!(
+            "Remove nodes {} with `rivermark cluster remove-node` instead, or pass --force",
+            instead.join(", ")
+        ),
+        false => "Keep more nodes, or pass --force".to_owned(),
+    };
+    (!lost.is_empty()).then(|| format!("it removes all nodes of zone {}. {way}", lost.join(" and of zone ")))
+}
+
 /// A command that only repeats the pending goal resumes waiting for it, and is not refused.
 fn begins_split(before: &Topology, wanted: &Topology) -> bool {
     let (old, new) = (before.goal(), wanted.goal());
@@ -94,8 +134,6 @@ fn describe(ColocatedKeys { node, age_ms, names: [one, other] }: &ColocatedKeys)
 
 #[cfg(test)]
 pub(super) mod tests {
-    use std::collections::BTreeSet;
-
     use rivermark_cluster::command::Bootstrap;
     use rivermark_cluster::{Command, Machine, Node, NodeState};
     use rivermark_types::{NodeId, Slot};

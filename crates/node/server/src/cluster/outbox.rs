@@ -109,21 +109,24 @@ async fn try_deliver(transfer: Transfer<'_>, message: OutboxMessage) -> (Message
 
 async fn deliver(transfer: Transfer<'_>, mut contents: OutboxMessage) -> Result<(), Unavailable> {
     let (Transfer { shards, message_id, .. }, began) = (transfer, Instant::now());
+    let notify = async |message| {
+        let command = OutboxCommand::Deliver { message_id, message, via: DeliveryPath::OutboxRelay };
+        shards.transfer(command).await.map(|_| None)
+    };
     let rejection = loop {
         match contents {
+            // Only a recovered shard can have missed that its receiver took all messages, and was removed.
+            _ if shards.topology().is_shard_removed(message_id.shard_pair.to) => break None,
             OutboxMessage::Part(part) => {
                 break shards
                     .deliver_part(message_id, part, DeliveryPath::OutboxRelay)
                     .await
                     .map(|_| None)?;
             }
-            OutboxMessage::Cancel => {
-                let cancel = OutboxCommand::Deliver {
-                    message_id,
-                    message: InboxMessage::Cancel,
-                    via: DeliveryPath::OutboxRelay,
-                };
-                break shards.transfer(cancel).await.map(|_| None)?;
+            OutboxMessage::Cancel => break notify(InboxMessage::Cancel).await?,
+            OutboxMessage::Barrier { is_answer } => {
+                shards.announce_version(message_id.shard_pair.to).await;
+                break notify(InboxMessage::Barrier { is_answer }).await?;
             }
             OutboxMessage::Stream(_) => {
                 // It is taken again, because only files that were pinned with it are certain to have its blobs.

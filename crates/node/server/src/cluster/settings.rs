@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use rivermark_cluster::Topology;
 use rivermark_commands::Command;
-use rivermark_commands::command::{Bound, ClusterInfo, MigrationCommand, Settings, SlotMap};
+use rivermark_commands::command::{Bound, MigrationCommand, Settings, SlotMap};
 use rivermark_raft::Replica;
 use rivermark_shards::SubmitFuture;
 use rivermark_stream::Machine;
@@ -38,11 +38,6 @@ pub fn shard_settings(topology: &Topology) -> Settings {
     }
 }
 
-pub fn cluster_info(topology: &Topology) -> ClusterInfo {
-    let owners = topology.range_owners();
-    ClusterInfo { epoch: topology.epoch(), owners, defaults: topology.default_policies().to_vec() }
-}
-
 /// The commands that bring a shard's machine up to date. Most epochs change nothing for it, and must not cost a log entry.
 fn missing_commands(topology: &Topology, shard: ShardId, machine: &Machine) -> Vec<Command> {
     let Some(placed) = topology.shard(shard) else { return Vec::new() };
@@ -55,7 +50,7 @@ fn missing_commands(topology: &Topology, shard: ShardId, machine: &Machine) -> V
         return Vec::from_iter(map);
     }
     let (version, settings) = (topology.version(), shard_settings(topology));
-    let (known, info) = (machine.cluster_info(), cluster_info(topology));
+    let (known, info) = (machine.cluster_info(), topology.cluster_info());
     let lacks_info =
         known.epoch <= info.epoch && (&known.owners, &known.defaults) != (&info.owners, &info.defaults);
     let slots: Vec<_> = placed.slots.as_slice().iter().map(|range| (range.first(), range.last())).collect();

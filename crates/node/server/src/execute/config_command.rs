@@ -172,7 +172,9 @@ async fn replicate(node: &Node, settings: BTreeMap<Setting, u64>) -> Result<(), 
         let refused = |reason: String| ReplyError::ConfigRefused(setting.spec().name.into(), reason.into());
         complete_upgrade(&*node.health_monitor, Need::Required(setting.version())).await.map_err(refused)?;
     }
-    let concerns_shards = settings.keys().any(|setting| *setting != Setting::PipelineOrder);
+    let concerns_shards = settings
+        .keys()
+        .any(|setting| !matches!(setting, Setting::PipelineOrder | Setting::RebuildAfterSeconds));
     cluster.change(ClusterCommand::SetSettings(settings)).await?.map_err(internal)?;
     if concerns_shards {
         shards

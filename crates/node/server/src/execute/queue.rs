@@ -17,7 +17,6 @@ use rivermark_types::limits::DEFAULT_POLICIES_MAX;
 use rivermark_types::versions;
 
 use crate::cluster::reply::internal;
-use crate::cluster::settings::cluster_info;
 use crate::execute::config_command::as_partly_applied;
 use crate::node::{Node, upgrade};
 
@@ -94,6 +93,6 @@ async fn change_defaults(node: &Node, command: ClusterCommand) -> Result<(), Rep
         }
         Err(rejection) => return Err(internal(rejection)),
     }
-    let info = Command::ClusterInfo(Box::new(cluster_info(&node.cluster.topology())));
+    let info = Command::ClusterInfo(Box::new(node.cluster.topology().cluster_info()));
     node.shards.propose(info).await.map(drop).map_err(as_partly_applied)
 }

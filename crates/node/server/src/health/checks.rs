@@ -1,5 +1,6 @@
 //! Health checks: derives the cluster's health and findings from the status of its nodes.
 
+pub mod copies;
 mod goal;
 mod redundancy;
 mod replicas;
@@ -19,7 +20,7 @@ use crate::health::{Finding, Health};
 pub use redundancy::is_membership_settled;
 
 pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
-    let mut findings: Vec<Finding> = status.nodes.iter().flat_map(check_node).collect();
+    let mut findings: Vec<Finding> = status.nodes.iter().flat_map(|node| check_node(status, node)).collect();
     findings.extend(status.nodes.iter().flat_map(|node| pressure_findings(status, node.id)));
     findings.extend(status.has_unfinished_restore.then(unfinished_restore));
     findings.extend(status.nodes.iter().filter_map(|node| refused_writes(node, &status.shards)));
@@ -36,6 +37,7 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     // If a new shard does not form, its goal is blocked.
     let active = || status.shards.iter().filter(|shard| shard.state.is_active());
     findings.extend(active().flat_map(check_shard));
+    findings.extend(active().filter_map(|shard| copies::check_shard(status, shard)));
     findings.extend(zones::check(status));
     findings.retain(|finding| !goal::explains(status, finding));
     findings.extend(goal::check(status));
@@ -112,11 +114,10 @@ fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> 
     Some(Finding::new("writes-refused", format!("node {id} {cause}, so {effect}"), advice).on(id))
 }
 
-fn check_node(node: &NodeStatus) -> Vec<Finding> {
+fn check_node(status: &ClusterStatus, node: &NodeStatus) -> Vec<Finding> {
     let id = node.id;
     if !node.reachable {
-        let what = format!("node {id} is unreachable");
-        return vec![Finding::new("node-unreachable", what, "start it, or check its network").on(id)];
+        return vec![copies::unreachable(status, node)];
     }
     let mut findings = Vec::from_iter(stalls::check_disk(node));
     if node.clock_ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS {
@@ -159,19 +160,14 @@ fn cluster_conflict(node: u64, OtherCluster { id, addresses }: &OtherCluster) ->
 fn lost_writes(node: u64, LostFile { shard, path }: &LostFile) -> Finding {
     let what = format!("shard {shard} has lost acknowledged writes, which node {node} has saved in {path}");
     let advice = format!(
-        "a data directory was probably restored from a copy. On node {node}, `rivermark lost-writes {path}` prints \
+        "the shard was recovered, or a data directory was restored from a copy. On node {node}, `rivermark lost-writes {path}` prints \
          the writes. Resend the ones you need, then move the file away to clear this finding"
     );
     Finding::new("writes-lost", what, advice).of(*shard)
 }
 
 fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    if shard.leader.is_none() {
-        let what = format!("shard {} has no leader", shard.id);
-        let advice = "it cannot serve reads or writes until a majority of its replicas is available";
-        findings.push(Finding::new("no-leader", what, advice));
-    }
+    let mut findings = Vec::from_iter(shard.leader.is_none().then(|| copies::no_leader(shard)));
     let check_replica = |replica: &ReplicaReport| {
         stalls::check_replica(shard, replica)
             .or_else(|| Some(replicas::check(shard.id, replica)?.on(replica.node)))

@@ -20,13 +20,10 @@ pub fn progress(topology: &Topology, plan: &Plan, nodes: &[NodeStatus]) -> GoalS
     let goal = topology.goal();
     let leaving = topology.nodes().keys().filter(|node| goal.departure(**node).is_some());
     GoalStatus {
-        // Migrations outlive a goal that was cancelled.
-        description: if goal.is_empty() {
-            "finish the migrations in flight".to_owned()
-        } else {
-            goal.to_string()
-        },
+        description: describe(topology, plan),
         nodes: goal.nodes,
+        replication: goal.replication,
+        is_repair: goal.is_empty() && topology.migrations().is_empty(),
         shards: goal.shards,
         isolating: goal.isolate.iter().map(|slot| slot.get()).collect(),
         unisolating: goal.unisolate.iter().map(|slot| slot.get()).collect(),
@@ -38,6 +35,22 @@ pub fn progress(topology: &Topology, plan: &Plan, nodes: &[NodeStatus]) -> GoalS
         seconds_left: plan.seconds_left,
         blockers: plan.blockers.iter().map(ToString::to_string).chain(hung).collect(),
         stalled_ms: 0,
+    }
+}
+
+fn describe(topology: &Topology, plan: &Plan) -> String {
+    let goal = topology.goal();
+    let is_rebuilt =
+        |node: &NodeId| goal.is_empty() || plan.moves.iter().any(|next| next.from == Some(*node));
+    let rebuilt = topology.dead_nodes().filter(|node| goal.departure(*node).is_none()).filter(is_rebuilt);
+    let rebuilt = rebuilt.map(|node| format!("rebuild the replicas of node {node}"));
+    let parts: Vec<String> =
+        (!goal.is_empty()).then(|| goal.to_string()).into_iter().chain(rebuilt).collect();
+    match parts.is_empty() {
+        false => parts.join(", "),
+        // Migrations outlive a goal that was cancelled.
+        true if topology.needs_coordinator() => "finish the migrations in flight".to_owned(),
+        true => format!("bring each shard to {} replicas", topology.replication()),
     }
 }
 
@@ -97,7 +110,12 @@ fn of_node(node: &NodeStatus) -> NodeStatistics {
         memory: usage.and_then(|of| of.memory_limit_bytes).unwrap_or(u64::MAX),
         disk: storage.disk_limit_bytes.unwrap_or(u64::MAX),
     };
-    NodeStatistics { used, limit, bytes_per_second: node.move_bytes_per_second }
+    NodeStatistics {
+        used,
+        limit,
+        disk_reserve: storage.disk_reserve_bytes,
+        bytes_per_second: node.move_bytes_per_second,
+    }
 }
 
 fn of_shard(shard: &ShardStatus) -> ShardStatistics {

@@ -1,19 +1,19 @@
 //! Polls all nodes for their status, and combines the responses into the status of the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rivermark_cluster::planner::{self, Plan};
-use rivermark_cluster::{NodeState, Topology};
-use rivermark_config::{Config, Role};
+use rivermark_cluster::planner::{self, Absences, Plan};
+use rivermark_cluster::{Adoption, Topology};
+use rivermark_config::{Config, GoalFile, Role};
 use rivermark_raft::{ReplicaStatus, offload};
 use rivermark_shards::stored_by;
 use rivermark_types::versions::FIRST;
-use rivermark_types::{NodeId, ShardId, UnixMillis};
+use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer::peer_client::PeerClient;
 use rivermark_wire::peer::{self as wire, Router, StatusRequest, StatusResponse};
 use tokio::time::Instant;
@@ -21,18 +21,17 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
 use crate::cluster::handle::ClusterHandle;
-use crate::health::Health;
-use crate::health::checks::{pressure_findings, unfinished_upgrade, zones};
+use crate::health::Finding;
+use crate::health::absences::AbsenceTracker;
+use crate::health::assembly::{all_routers, assemble};
+use crate::health::checks::pressure_findings;
 use crate::health::events::Events;
 use crate::health::goal::{Leaderless, progress, statistics};
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
 use crate::health::pressure::ResourcePressure;
 use crate::health::replica_report::replica_to_wire;
 use crate::health::routers::Routers;
-use crate::health::shard_status::shard_statuses;
-use crate::health::status::{
-    ClusterStatus, LocalNodeInfo, LostFile, NodeStatus, OtherCluster, RouterStatus, StorageStatus,
-};
+use crate::health::status::{ClusterStatus, LocalNodeInfo, StorageStatus};
 use crate::health::usage::NodeUsage;
 use crate::health::workload::shard_loads;
 use crate::process::version::VERSION;
@@ -49,6 +48,9 @@ pub struct HealthMonitor {
     /// The writes of this node's clients between the last two checks.
     shard_loads: Mutex<Vec<wire::ShardLoad>>,
     leaderless: Mutex<Leaderless>,
+    absences: Mutex<AbsenceTracker>,
+    /// What `goal-file` held when it was last read; `None` if there is no such setting.
+    pub goal_file: Mutex<Option<Result<GoalFile, String>>>,
     started: Instant,
     /// The cluster's health over successive checks.
     pub health: HealthHistory,
@@ -77,6 +79,8 @@ impl HealthMonitor {
             telemetry,
             shard_loads: Mutex::default(),
             leaderless: Mutex::default(),
+            absences: Mutex::default(),
+            goal_file: Mutex::default(),
             started,
             health,
             events: Events::default(),
@@ -121,7 +125,19 @@ impl HealthMonitor {
             age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
             one: one.into(),
             other: other.into(),
+            node: None,
         });
+        let (topology, now) = (self.cluster.topology(), self.cluster.raft.now());
+        let recorded = topology.colocation(now).map(|recorded| {
+            let [one, other] = recorded.names.clone();
+            wire::Colocation {
+                age_ms: now.since_ms(recorded.at),
+                one,
+                other,
+                node: Some(recorded.node.get()),
+            }
+        });
+        let colocation = colocation.into_iter().chain(recorded).min_by_key(|it| it.age_ms);
         wire::Workload { node: self.cluster.id().get(), colocation, shards: self.shard_loads.lock().clone() }
     }
 
@@ -181,6 +197,12 @@ impl HealthMonitor {
             storage: Some((*self.storage.lock()).into()),
             usage: self.usage.lock().map(Into::into),
             move_bytes_per_second: self.config.move_bytes_per_second(),
+            configured_goal: self
+                .goal_file
+                .lock()
+                .as_ref()
+                .map(|read| format!("{read:?}"))
+                .unwrap_or_default(),
             workload: with_workloads.then(|| self.workload()),
             router_workloads: if with_workloads { self.routers.workloads() } else { Vec::new() },
         }
@@ -211,16 +233,37 @@ impl HealthMonitor {
     ) -> ClusterStatus {
         let mut status = assemble(&topology, responses);
         status.routers = all_routers(self.as_router(), responses);
-        if topology.needs_coordinator() {
+        self.absences.lock().update(&mut status.nodes, Instant::now());
+        if topology.needs_coordinator() || topology.may_need_repair() {
             let plan = self.plan_from(Arc::clone(&topology), &status).await;
-            status.goal = Some(progress(&topology, &plan, &status.nodes));
+            let has_work = topology.needs_coordinator() || plan.steps_left() > 0;
+            status.goal = has_work.then(|| progress(&topology, &plan, &status.nodes));
         }
+        status.hints.extend(self.goal_file_hints());
         self.health.update(&mut status);
         self.events.observe(
             &status,
             responses.values().flatten().map(|answer| (answer.node, answer.replicas_rebuilt)),
         );
         status
+    }
+
+    /// At the last check.
+    pub fn absences(&self) -> Absences {
+        self.absences.lock().latest.clone()
+    }
+
+    /// What follows from `goal-file`, or why it cannot be read.
+    pub fn adoption(&self) -> Option<Result<Adoption, String>> {
+        let (read, topology) = (self.goal_file.lock().clone()?, self.cluster.topology());
+        let may_split = |file: &GoalFile| file.is_forced || self.workload().colocation.is_none();
+        topology.cluster_id().map(|_| read.map(|file| topology.adopt(file.goal, may_split(&file))))
+    }
+
+    fn goal_file_hints(&self) -> Vec<Finding> {
+        let reasons = self.adoption().map(|read| read.map_or_else(|reason| vec![reason], |it| it.refusals));
+        let what = format!("the cluster does not follow {}", self.config.goal_file.display());
+        reasons.into_iter().flatten().map(|reason| Finding::new("goal-file-refused", &what, reason)).collect()
     }
 
     /// Plans the steps to a topology's goal, from what the nodes report now.
@@ -293,87 +336,4 @@ impl HealthMonitor {
             protocol_version: self.cluster.raft.protocol_version(self.cluster.id())?,
         })
     }
-}
-
-fn assemble(topology: &Topology, responses: &BTreeMap<NodeId, Option<StatusResponse>>) -> ClusterStatus {
-    let shards = shard_statuses(topology, responses);
-    let nodes: Vec<NodeStatus> = topology
-        .nodes()
-        .values()
-        .map(|node| {
-            let answer = responses.get(&node.id).and_then(Option::as_ref);
-            let led = shards.iter().filter(|shard| shard.leader == Some(node.id.get()));
-            let lost_files = answer.iter().flat_map(|answer| &answer.lost_files);
-            NodeStatus {
-                id: node.id.get(),
-                resp_address: node.resp_address.clone(),
-                resp_tls_address: node.resp_tls_address.clone(),
-                rpc_address: node.rpc_address.clone(),
-                http_address: node.http_address.clone(),
-                reachable: answer.is_some(),
-                version: answer.map(|answer| answer.version.clone()).unwrap_or_default(),
-                uptime_ms: answer.map_or(0, |answer| answer.uptime_ms),
-                clients: answer.map_or(0, |answer| answer.clients),
-                leads: led.map(|shard| shard.id).collect(),
-                is_draining: node.state == NodeState::Draining,
-                clock_ahead_ms: answer.map_or(0, |answer| answer.clock_ahead_ms),
-                detours: answer.map_or_else(Vec::new, |answer| answer.detours.clone()),
-                vitals: answer.and_then(|answer| answer.vitals).map(ResourcePressure::from),
-                disk_stall: answer.map(|answer| answer.disk_stall.clone()).filter(|what| !what.is_empty()),
-                storage: answer.and_then(|answer| answer.storage).map(StorageStatus::from),
-                usage: answer.and_then(|answer| answer.usage).map(NodeUsage::from),
-                zone: topology.zone(node.id).to_owned(),
-                move_bytes_per_second: answer
-                    .map(|answer| answer.move_bytes_per_second)
-                    .filter(|rate| *rate > 0),
-                open_to_all: answer.is_some_and(|answer| answer.open_to_all),
-                exceeds_maxmemory: answer.is_some_and(|answer| answer.exceeds_maxmemory),
-                disconnected_from: answer.map_or_else(Vec::new, |answer| answer.disconnected_from.clone()),
-                is_stopping: answer.is_some_and(|answer| answer.is_stopping),
-                other_clusters: (answer.iter().flat_map(|answer| answer.other_clusters.clone()))
-                    .map(|wire::OtherCluster { id, addresses }| OtherCluster { id, addresses })
-                    .collect(),
-                lost_files: lost_files
-                    .map(|file| LostFile { shard: file.shard, path: file.path.clone() })
-                    .collect(),
-            }
-        })
-        .collect();
-    ClusterStatus {
-        cluster_id: topology.cluster_id().map_or_else(String::new, |id| format!("{id:032x}")),
-        epoch: topology.epoch(),
-        cluster_version: topology.cluster_id().map(|_| topology.version()),
-        healthy: false,
-        health: Health::Down,
-        for_ms: 0,
-        findings: Vec::new(),
-        hints: unfinished_upgrade(topology).into_iter().chain(zones::hint(&nodes)).collect(),
-        nodes,
-        shards,
-        routers: Vec::new(),
-        last_backup_ms: topology.last_backup().map(UnixMillis::get),
-        has_unfinished_restore: !topology.unfinished_restores().is_empty(),
-        goal: None,
-        migrations: topology.migrations().iter().map(Into::into).collect(),
-    }
-}
-
-/// The routers known to any node.
-fn all_routers(
-    this: Option<Router>,
-    responses: &BTreeMap<NodeId, Option<StatusResponse>>,
-) -> Vec<RouterStatus> {
-    let reported = responses.values().flatten().flat_map(|answer| answer.routers.iter().cloned());
-    let statuses: BTreeSet<RouterStatus> = this
-        .into_iter()
-        .chain(reported.filter(|router| router.protocol_version != FIRST))
-        .map(|router| RouterStatus {
-            id: router.node,
-            resp_address: router.resp_address,
-            http_address: router.http_address,
-            version: router.version,
-            protocol_version: router.protocol_version,
-        })
-        .collect();
-    statuses.into_iter().collect()
 }

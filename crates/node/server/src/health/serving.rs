@@ -2,23 +2,27 @@
 //!
 //! Readiness asks for every shard, so one shard without a majority would take all nodes out of a balancer. Here a node must first
 //! have caught up, which makes rolling restarts safe. From then on, only its own state counts.
+//!
+//! A node that is isolated also closes its client connections. Balancers and Sentinel clients choose a node only when they connect.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rivermark_cluster::Shard;
+use rivermark_cluster::{Shard, Topology};
 use rivermark_config::Config;
 use rivermark_raft::ReplicaError;
+use rivermark_router::Observation;
 use tokio::time::Instant;
 
+use crate::clients::Clients;
 use crate::cluster::handle::ClusterHandle;
 use crate::health::readiness::{not_started_reason, replica_not_ready_reason, stall_reason};
 use crate::health::resharding::active_shards;
 use crate::process::shutdown_signals::ShutdownSignals;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a node may reach fewer than half the nodes.
+/// How long a node may be isolated.
 const ISOLATED_MAX: Duration = Duration::from_secs(10);
 /// A node that has run for this long is connected to the peers that are up.
 const PEERS_KNOWN_AFTER: Duration = Duration::from_secs(3);
@@ -30,26 +34,53 @@ pub struct Serving(Mutex<Latch>);
 struct Latch {
     is_set: bool,
     isolated_since: Option<Instant>,
+    closed_at: Option<Instant>,
+}
+
+/// Why the node is isolated, if it is. Dead nodes alone do not make it so, as long as the shards work without them.
+fn isolation(topology: &Topology, observation: &Observation) -> Option<String> {
+    let members = topology.nodes().len();
+    let reached = topology.nodes().keys().filter(|node| observation.is_reachable(**node)).count();
+    let (mut working, mut own, mut own_working) = (0, 0, 0);
+    for shard in topology.slot_owners() {
+        let (works, is_own) = (observation.has_quorum(shard), shard.replicas.contains(&observation.local));
+        (working, own, own_working) = (
+            working + usize::from(works),
+            own + usize::from(is_own),
+            own_working + usize::from(works && is_own),
+        );
+    }
+    let is_of_use = reached * 2 >= members
+        || working * 2 >= topology.slot_owners().count()
+        || (own > 0 && own_working == own);
+    (!is_of_use).then(|| format!("this node reaches only {reached} of {members} nodes"))
 }
 
 impl Latch {
-    /// `reached` of the `members` respond. `not_caught_up` is asked only while the node does not serve.
+    /// `not_caught_up` is asked only while the node does not serve.
     fn update(
         &mut self,
         now: Instant,
-        (reached, members): (usize, usize),
+        isolation: Option<String>,
         not_caught_up: impl FnOnce() -> Option<String>,
     ) -> Option<String> {
-        self.isolated_since = (reached * 2 < members).then(|| self.isolated_since.unwrap_or(now));
+        self.isolated_since = isolation.as_ref().map(|_| self.isolated_since.unwrap_or(now));
         let reason = match self.isolated_since {
-            Some(since) if !self.is_set || now - since >= ISOLATED_MAX => {
-                Some(format!("this node reaches only {reached} of {members} nodes"))
-            }
+            Some(since) if !self.is_set || now - since >= ISOLATED_MAX => isolation,
             _ if self.is_set => None,
             _ => not_caught_up(),
         };
         self.is_set = reason.is_none();
         reason
+    }
+
+    /// Again and again, because a client may have come back before its balancer has noticed.
+    fn should_close_clients(&mut self, now: Instant) -> bool {
+        let is_due = self
+            .isolated_since
+            .is_some_and(|since| now - since.max(self.closed_at.unwrap_or(since)) >= ISOLATED_MAX);
+        self.closed_at = is_due.then_some(now).or(self.closed_at);
+        is_due
     }
 }
 
@@ -64,13 +95,8 @@ impl Serving {
         if lifetime.closing.is_cancelled() {
             return not_started_reason(config, lifetime, cluster);
         }
-        let (topology, up) = (cluster.topology(), cluster.raft.peers_up());
-        let reached = topology
-            .nodes()
-            .keys()
-            .filter(|node| **node == cluster.id() || up.borrow().contains(node))
-            .count();
-        let reason = self.0.lock().update(Instant::now(), (reached, topology.nodes().len()), || {
+        let isolation = isolation(&cluster.topology(), &cluster.observation());
+        let reason = self.0.lock().update(Instant::now(), isolation, || {
             not_started_reason(config, lifetime, cluster)
                 .or_else(|| replicas_not_ready_reason(lifetime, cluster))
         });
@@ -104,12 +130,20 @@ fn replicas_not_ready_reason(lifetime: &ShutdownSignals, cluster: &ClusterHandle
 pub async fn follow(
     serving: Arc<Serving>,
     config: Arc<Config>,
+    clients: Arc<Clients>,
     cluster: Arc<ClusterHandle>,
     lifetime: Arc<ShutdownSignals>,
 ) {
     let mut ticks = cluster.raft.ticks(CHECK_INTERVAL);
     while lifetime.stopping.run_until_cancelled(ticks.tick()).await.is_some() {
-        serving.check(&config, &lifetime, &cluster);
+        let reason = serving.check(&config, &lifetime, &cluster);
+        if serving.0.lock().should_close_clients(Instant::now()) && clients.count() > 0 {
+            tracing::warn!(reason, "closing all client connections, so that the clients turn to other nodes");
+            clients
+                .all()
+                .iter()
+                .for_each(|client| if client.is_blocked() { client.kill() } else { client.retire() });
+        }
     }
 }
 
@@ -131,10 +165,12 @@ mod tests {
             (71, 6, false, false),
             (72, 6, true, true),
         ] {
-            let reason = latch.update(start + Duration::from_secs(at_s), (reached, 6), || {
-                (!has_caught_up).then(String::new)
-            });
+            let reason =
+                latch.update(start + Duration::from_secs(at_s), (reached < 3).then(String::new), || {
+                    (!has_caught_up).then(String::new)
+                });
             assert_eq!(reason.is_none(), serves, "at {at_s} s");
+            assert_eq!(latch.should_close_clients(start + Duration::from_secs(at_s)), at_s == 70);
         }
     }
 }

@@ -8,6 +8,7 @@ use rivermark_raft::RaftRole;
 use serde::{Deserialize, Serialize};
 
 use crate::health::pressure::ResourcePressure;
+use crate::health::recovery::RecoveryStatus;
 use crate::health::resharding::{MigrationStatus, ShardState};
 pub use crate::health::storage::StorageStatus;
 use crate::health::usage::NodeUsage;
@@ -55,15 +56,29 @@ pub struct ClusterStatus {
     /// Those in flight.
     #[serde(default)]
     pub migrations: Vec<MigrationStatus>,
+    /// The number of replicas that each shard is to have. Zero from earlier releases.
+    #[serde(default)]
+    pub replication: u32,
+    /// Absent if the replicas of an unreachable node are never rebuilt elsewhere.
+    #[serde(default)]
+    pub rebuild_after_seconds: Option<u64>,
+    #[serde(default)]
+    pub recoveries: Vec<RecoveryStatus>,
 }
 
-/// What operators have asked for, and how much of it is left.
+/// What operators have asked for, or the cluster repairs by itself, and how much of it is left.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GoalStatus {
     /// For people, such as `scale to 6 nodes`.
     pub description: String,
-    /// The members are to be nodes 1 to this one.
+    /// The number of members to have.
     pub nodes: Option<u64>,
+    /// The number of replicas that is being changed to.
+    #[serde(default)]
+    pub replication: Option<u32>,
+    /// Whether the cluster only restores its redundancy, which `cancel` does not stop.
+    #[serde(default)]
+    pub is_repair: bool,
     /// The number of stream shards to have, besides isolated ones.
     #[serde(default)]
     pub shards: Option<u32>,
@@ -161,6 +176,12 @@ pub struct NodeStatus {
     pub http_address: String,
     /// Whether the node responded to this status request.
     pub reachable: bool,
+    /// For how long the queried node has seen that no node reaches it.
+    #[serde(default)]
+    pub unreachable_ms: Option<u64>,
+    /// Whether it has been unreachable for so long that its replicas belong on other nodes.
+    #[serde(default)]
+    pub is_dead: bool,
     /// Empty if the node did not answer.
     pub version: String,
     /// The time since the process started.

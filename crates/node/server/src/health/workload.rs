@@ -51,7 +51,7 @@ fn latest_colocation(workloads: &[&Workload]) -> Option<ColocatedKeys> {
     let reported = workloads.iter().filter_map(|of| Some((of.node, of.colocation.as_ref()?)));
     let (node, latest) = reported.min_by_key(|(_, colocation)| colocation.age_ms)?;
     let names = [&latest.one, &latest.other].map(|name| name.escape_ascii().to_string());
-    Some(ColocatedKeys { node, age_ms: latest.age_ms, names })
+    Some(ColocatedKeys { node: latest.node.unwrap_or(node), age_ms: latest.age_ms, names })
 }
 
 /// Reduces the writes that were counted during `elapsed` to a rate and the busiest slot for each shard.
@@ -98,7 +98,12 @@ mod tests {
     fn a_router_counts_once_and_the_latest_colocation_wins() {
         let workload = |node, age_ms: Option<u64>| Workload {
             node,
-            colocation: age_ms.map(|age_ms| Colocation { age_ms, one: "a\n".into(), other: "b".into() }),
+            colocation: age_ms.map(|age_ms| Colocation {
+                age_ms,
+                one: "a\n".into(),
+                other: "b".into(),
+                node: None,
+            }),
             shards: Vec::new(),
         };
         let responses = [(1, Some(900)), (2, None)].map(|(node, age_ms)| StatusResponse {

@@ -185,9 +185,12 @@ fn spawn_loops(node: &Arc<Node>, services: &TaskTracker) {
     ));
     services.spawn(upgrade::complete_on_demand(Arc::clone(node)));
     services.spawn(coordinator::run(Arc::clone(node)));
+    services.spawn(crate::node::goal_file::follow(Arc::clone(node)));
+    services.spawn(crate::node::colocation::record(Arc::clone(node)));
     services.spawn(serving::follow(
         Arc::clone(&node.serving),
         Arc::clone(&node.config),
+        Arc::clone(&node.clients),
         Arc::clone(cluster),
         Arc::clone(lifetime),
     ));

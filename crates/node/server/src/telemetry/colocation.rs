@@ -4,15 +4,18 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_types::StreamKey;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Long enough to cover a daily job.
-const REMEMBERED_FOR: Duration = Duration::from_secs(24 * 60 * 60);
+const REMEMBERED_FOR: Duration = rivermark_cluster::Colocation::REMEMBERED_FOR;
 /// The names are only shown to an operator, and routers send them with every status request.
 const NAME_BYTES_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-pub struct Colocation(Mutex<State>);
+pub struct Colocation {
+    state: Mutex<State>,
+    pub noticed: Notify,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -24,24 +27,27 @@ struct State {
 
 impl Colocation {
     pub fn record(&self, one: &StreamKey, other: &StreamKey) {
-        self.0.lock().record([one, other], Instant::now());
+        if self.state.lock().record([one, other], Instant::now()) {
+            self.noticed.notify_one();
+        }
     }
 
     /// Since the process started.
     pub fn commands(&self) -> u64 {
-        self.0.lock().commands
+        self.state.lock().commands
     }
 
     /// The age of the latest such command and the names of two of its keys, if it came within the last day.
     pub fn latest(&self) -> Option<(Duration, [Vec<u8>; 2])> {
-        self.0.lock().latest(Instant::now())
+        self.state.lock().latest(Instant::now())
     }
 }
 
 impl State {
-    fn record(&mut self, keys: [&StreamKey; 2], now: Instant) {
+    /// Returns whether the keys could be separated.
+    fn record(&mut self, keys: [&StreamKey; 2], now: Instant) -> bool {
         if keys[0].slot() == keys[1].slot() {
-            return;
+            return false;
         }
         self.commands += 1;
         self.at = Some(now);
@@ -49,6 +55,7 @@ impl State {
             name.clear();
             name.extend_from_slice(&key.name()[..key.name().len().min(NAME_BYTES_MAX)]);
         }
+        true
     }
 
     fn latest(&self, now: Instant) -> Option<(Duration, [Vec<u8>; 2])> {

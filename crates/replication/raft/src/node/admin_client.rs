@@ -139,17 +139,7 @@ impl AdminClient {
     /// # Errors
     /// No node returned one.
     pub async fn topology(&self) -> Result<Topology, AdminError> {
-        let topologies = self.peers.nodes().into_iter().map(|node| async move {
-            let mut client =
-                RaftClient::new(self.peers.control(node)?).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
-            let call = async {
-                let mut updates = client.watch_topology(wire::WatchTopologyRequest::default()).await.ok()?;
-                updates.get_mut().message().await.ok().flatten()
-            };
-            let update = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok().flatten()?;
-            Topology::decode(&update.topology).ok()
-        });
-        let topologies = join_all(topologies).await;
+        let topologies = join_all(self.peers.nodes().into_iter().map(|node| self.topology_of(node))).await;
         let of_cluster = topologies.into_iter().flatten().filter(|topology| {
             topology.cluster_id().is_some_and(|cluster_id| low_half(cluster_id) == self.cluster)
         });
@@ -157,6 +147,22 @@ impl AdminClient {
             Some(topology) => Ok(topology),
             None => Err(self.diagnose().await),
         }
+    }
+
+    /// `None` if the node does not respond, or knows no cluster.
+    pub(crate) async fn topology_of(&self, node: NodeId) -> Option<Topology> {
+        let mut client =
+            RaftClient::new(self.peers.control(node)?).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let call = async {
+            let mut updates = client.watch_topology(wire::WatchTopologyRequest::default()).await.ok()?;
+            updates.get_mut().message().await.ok().flatten()
+        };
+        let update = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok().flatten()?;
+        Topology::decode(&update.topology).ok()
+    }
+
+    pub(crate) fn target(&self, shard: ShardId, node: NodeId) -> wire::Target {
+        wire::Target { shard: shard.get(), to_node: node.get(), cluster: self.cluster, ..Default::default() }
     }
 
     /// Finds out why no node responds. gRPC errors do not distinguish a failed connection from rejected credentials.
@@ -221,13 +227,7 @@ impl AdminClient {
 
     async fn propose_at(&self, node: NodeId, command: &Command) -> Result<Outcome, ProposeError> {
         let channel = self.peers.control(node).ok_or(ProposeError::NotLeader { leader: None })?;
-        let target = wire::Target {
-            shard: ShardId::METADATA.get(),
-            to_node: node.get(),
-            cluster: self.cluster,
-            ..Default::default()
-        };
-        propose_over(channel, target, command).await
+        propose_over(channel, self.target(ShardId::METADATA, node), command).await
     }
 }
 

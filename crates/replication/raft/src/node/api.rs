@@ -21,6 +21,7 @@ use crate::node::bootstrap::discovery::rules::ClusterConflict;
 use crate::node::disk_space::{self, DiskUsage};
 use crate::node::leadership::quorum_loss::why_leaderless;
 use crate::node::leadership::transfer::transfer_all;
+use crate::node::recovery::survivor::Survivor;
 use crate::node::repair::comparison::Comparison;
 use crate::node::repair::damage::ScrubCounters;
 use crate::node::rpc::append_handler::handle_appends;
@@ -145,8 +146,20 @@ impl RaftNode {
             view: Arc::clone(&self.view),
             discovery: Arc::clone(&self.discovery),
             dialer: Arc::clone(&self.options.dialer),
+            survivor: Arc::new(Survivor {
+                view: Arc::clone(&self.view),
+                directory: Arc::clone(&self.directory),
+                hosted: Arc::clone(&self.hosted),
+                clocks: Arc::clone(&self.clocks),
+                taking_over: tokio::sync::Mutex::default(),
+            }),
         };
         service.routes()
+    }
+
+    /// The cluster's time.
+    pub fn now(&self) -> rivermark_types::UnixMillis {
+        self.clocks.now()
     }
 
     /// Returns the leader of a shard, whether or not this node hosts it. This is only a hint: the leader may have changed.

@@ -1,6 +1,6 @@
 //! The replicas that this node hosts: running, damaged, or waiting to join their shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
@@ -19,12 +19,15 @@ pub(crate) struct HostedReplicas {
     damaged: RwLock<BTreeMap<ShardId, ReplicaDamage>>,
     /// Why replicas of this node are not members of their shards yet.
     unjoined: Mutex<BTreeMap<ShardId, String>>,
+    /// The survivors of recoveries that have yet to start.
+    revived: Mutex<BTreeSet<ShardId>>,
     leaders: Arc<Leaders>,
 }
 
 impl HostedReplicas {
     pub(crate) fn new(leaders: Arc<Leaders>) -> Self {
-        Self { running: RwLock::default(), damaged: RwLock::default(), unjoined: Mutex::default(), leaders }
+        let (running, damaged, unjoined, revived) = Default::default();
+        Self { running, damaged, unjoined, revived, leaders }
     }
 
     /// The running replica of a shard. The metadata shard counts as well.
@@ -80,8 +83,23 @@ impl HostedReplicas {
     /// Stops a replica that is inconsistent with others, until an operator has inspected it. Its data is kept.
     pub(crate) async fn fence(&self, shard: ShardId, what: String) {
         tracing::error!(%shard, what, "the replica is inconsistent with other replicas; stopping it and keeping its data");
+        self.set_aside(shard, what).await;
+    }
+
+    /// Stops a replica, and keeps it from being started or rebuilt.
+    pub(crate) async fn set_aside(&self, shard: ShardId, what: String) {
         self.damaged.write().insert(shard, ReplicaDamage { what, successor: None, obstacle: None });
         self.stop(shard).await;
+    }
+
+    /// Has a replica that was set aside started, whatever the topology says.
+    pub(crate) fn revive(&self, shard: ShardId) {
+        self.forget_damage(shard);
+        self.revived.lock().insert(shard);
+    }
+
+    pub(crate) fn take_revived(&self) -> BTreeSet<ShardId> {
+        std::mem::take(&mut self.revived.lock())
     }
 
     /// Records why a damaged replica cannot be rebuilt yet.

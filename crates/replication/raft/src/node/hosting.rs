@@ -54,6 +54,14 @@ impl HostingController {
         if topology.cluster_id().is_none() {
             return Ok(false);
         }
+        // The node cannot catch up before the metadata shard runs.
+        for shard in self.hosted.take_revived() {
+            self.bootstrapper
+                .starter
+                .start(shard)
+                .await
+                .map_err(|source| FatalError::Replica { shard, source })?;
+        }
         // A stale topology may not show yet that a shard has been added or bootstrapped, or that it has left this node. The
         // caller's may be from before the node caught up.
         let has_caught_up = self.view.has_caught_up();

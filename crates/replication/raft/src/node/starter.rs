@@ -11,6 +11,7 @@ use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::options::InitialCluster;
+use crate::node::recovery::fence::quarantine_if_fenced;
 use crate::replica::Replica;
 use crate::replica::engine::ReplicaContext;
 
@@ -29,7 +30,9 @@ impl ReplicaStarter {
         if let Some(replica) = self.hosted.get(shard) {
             return Ok(Some(replica));
         }
-        if self.hosted.is_damaged(shard) {
+        if self.hosted.is_damaged(shard)
+            || quarantine_if_fenced(&self.view.topology(), &self.directory, &self.hosted, shard)
+        {
             return Ok(None);
         }
         let Some(number) = self.number_of(shard).await? else { return Ok(None) };
@@ -51,20 +54,21 @@ impl ReplicaStarter {
     /// support replica numbers.
     async fn number_of(&self, shard: ShardId) -> Result<Option<u64>, ReplicaError> {
         let holds_data = self.directory.holds_data(shard) || mutants::is_on(Mutant::ReuseReplicaIds);
-        let is_added = self
-            .view
-            .topology()
-            .shard(shard)
-            .is_some_and(|known| known.founder.is_some() || known.is_unused());
+        let topology = self.view.topology();
+        let is_added =
+            topology.shard(shard).is_some_and(|known| known.founder.is_some() || known.is_unused());
         let began_here = !is_added && self.initial.initial_replicas(shard).contains(&self.context.node);
-        if let Some(known) = self.directory.replica_number(shard, holds_data, began_here) {
+        let may_stay = |number: &u64| {
+            holds_data || topology.admits_replica(shard, ReplicaId::new(self.context.node, *number))
+        };
+        if let Some(known) = self.directory.replica_number(shard, holds_data, began_here).filter(may_stay) {
             return Ok(Some(known));
         }
         if let Err(reason) = self.view.peers.check_replica_number_support() {
             self.hosted.note_unjoined(shard, &reason);
             return Ok(None);
         }
-        let number = ReplicaNumbers::draw();
+        let number = topology.tag_number(shard, ReplicaNumbers::draw());
         self.directory.set_replica_number(shard, number).await?;
         Ok(Some(number))
     }

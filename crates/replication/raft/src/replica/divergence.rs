@@ -27,7 +27,7 @@ use crate::codec::Codec;
 use crate::offload::offload;
 use crate::replica::Replica;
 use crate::replica::convert::{leader_to_log, log_id_from_log};
-use crate::replica::divergence::histories::LogSummary;
+use crate::replica::divergence::histories::{Histories, LogSummary};
 use crate::replica::divergence::history::{Divergence, History};
 use crate::type_config::{AppendRequest, Entry};
 
@@ -144,23 +144,30 @@ impl Replica {
         ))
     }
 
-    /// Saves the entries from `first` on that contain writes. Returns the file, or `None` if there are no such entries.
     pub(crate) async fn save_entries(
         &self,
         first: LogIndex,
         reason: DropReason,
     ) -> io::Result<Option<PathBuf>> {
-        let (shard, log, histories) =
-            (self.shard, self.log.shard(self.shard), Arc::clone(&self.network.histories));
-        let Some(last) = log.state()?.last else { return Ok(None) };
-        let range = DroppedRange { shard, term: last.leader.term, first, last: last.index, reason };
-        let save = move || {
-            let writes = read_range(&log, first.get(), last.index.get() + 1)
-                .filter_map(|entry| entry.and_then(|entry| payload_with_writes(shard, entry)).transpose());
-            histories.dropped.save(range, writes).map_err(io::Error::other)
-        };
-        offload(save).await?
+        save_entries(self.log.shard(self.shard), Arc::clone(&self.network.histories), first, reason).await
     }
+}
+
+/// Saves the entries from `first` on that contain writes. Returns the file, or `None` if there are no such entries.
+pub(crate) async fn save_entries(
+    log: ShardLog,
+    histories: Arc<Histories>,
+    first: LogIndex,
+    reason: DropReason,
+) -> io::Result<Option<PathBuf>> {
+    let (shard, Some(last)) = (log.shard(), log.state()?.last) else { return Ok(None) };
+    let range = DroppedRange { shard, term: last.leader.term, first, last: last.index, reason };
+    let save = move || {
+        let writes = read_range(&log, first.get(), last.index.get() + 1)
+            .filter_map(|entry| entry.and_then(|entry| payload_with_writes(shard, entry)).transpose());
+        histories.dropped.save(range, writes).map_err(io::Error::other)
+    };
+    offload(save).await?
 }
 
 /// Fails at an entry that the log does not hold.

@@ -100,6 +100,13 @@ impl AckWatermarks {
         self.0.lock().get(&shard)?.get(&replica).copied().flatten()
     }
 
+    /// How far each member of a shard has acknowledged the log of any leader.
+    pub(crate) fn indexes(&self, shard: ShardId) -> Vec<(ReplicaId, LogIndex)> {
+        let watermarks = self.0.lock();
+        let members = watermarks.get(&shard).into_iter().flatten();
+        members.filter_map(|(replica, watermark)| Some((*replica, (*watermark)?.index))).collect()
+    }
+
     /// Returns how many members of a shard this node tracks.
     pub(crate) fn members(&self, shard: ShardId) -> usize {
         self.0.lock().get(&shard).map_or(0, BTreeMap::len)

@@ -11,6 +11,7 @@ use rivermark_commands::command::{
 use rivermark_commands::{BlobResult, Outcome, Rejection};
 use rivermark_types::{StreamKey, versions};
 
+use super::recovery::post_barrier;
 use crate::commands::queue::letters;
 use crate::commands::rename::put;
 use crate::commands::{Change, integer, transaction};
@@ -33,6 +34,9 @@ pub(super) fn deliver(
         }
         return Ok(duplicate_outcome(change, message_id, message, via));
     }
+    if let InboxMessage::Barrier { is_answer } = *message {
+        return take_barrier(change, message_id, is_answer);
+    }
     if inbox.next_of(message_id.shard_pair) == message_id
         && let Some(outcome) = apply(change, message_id, message)?
     {
@@ -43,6 +47,29 @@ pub(super) fn deliver(
         change.cross_shard.inbox.enqueue(message_id, message);
     }
     Ok(Outcome::Waiting { progress: 0 })
+}
+
+/// The sender is done with all earlier moves, so whatever is left of them here belongs to lost log entries.
+fn take_barrier(change: &mut Change<'_>, barrier: MessageId, is_answer: bool) -> BlobResult<Outcome> {
+    let (state, ShardPair { from, to }) = (&*change.cross_shard, barrier.shard_pair);
+    if state.inbox.is_queued(barrier) {
+        return Ok(Outcome::Nil);
+    }
+    let moves = state.reservations.iter().map(|(id, _)| id).chain(state.inbox.arriving.keys().copied());
+    for id in moves.filter(|id| id.shard_pair == barrier.shard_pair && *id < barrier).collect::<Vec<_>>() {
+        change.sharing.staged.remove(&id);
+        change.cross_shard.reservations.remove(id);
+        if let Some((_, stream)) = change.cross_shard.inbox.arriving.remove(&id).and_then(|it| it.stream) {
+            change.keyspace.count_garbage(&stream);
+        }
+    }
+    change.cross_shard.record_move(barrier);
+    change.cross_shard.reservations.count_as_reserved(barrier);
+    change.cross_shard.inbox.enqueue(barrier, &InboxMessage::Barrier { is_answer });
+    if !is_answer {
+        post_barrier(change, ShardPair { from: to, to: from }, true);
+    }
+    apply_all_queued(change).map(|()| Outcome::Nil)
 }
 
 pub(super) fn receive(
@@ -115,8 +142,10 @@ fn apply(
             Ok(part) => transaction::apply(change, &part)?,
             Err(_) => Outcome::Rejected(Rejection::PayloadInvalid),
         },
-        InboxMessage::Reserve(reservation) => reserve(change, message_id, reservation),
-        InboxMessage::Cancel => Outcome::Nil,
+        InboxMessage::Reserve(reservation) if !change.cross_shard.inbox.has_barrier_after(message_id) => {
+            reserve(change, message_id, reservation)
+        }
+        InboxMessage::Reserve(_) | InboxMessage::Cancel | InboxMessage::Barrier { .. } => Outcome::Nil,
     };
     change.cross_shard.inbox.add(message_id);
     Ok(Some(outcome))
@@ -143,7 +172,7 @@ fn reserve(change: &mut Change<'_>, message_id: MessageId, reservation: &Reserva
 }
 
 fn apply_queued(change: &mut Change<'_>, shard_pair: ShardPair) -> BlobResult<()> {
-    while let Some((message_id, message)) = change.cross_shard.inbox.head(shard_pair) {
+    while let Some((message_id, message)) = change.cross_shard.inbox.advance(shard_pair) {
         // A step of a queued part is none of the current command.
         let applied =
             apply(change, message_id, &message).inspect_err(|_| change.context.note_failed_step(None));

@@ -56,6 +56,7 @@ impl Shard {
             OutboxMessage::Part(part) => InboxMessage::Part(part),
             OutboxMessage::Move(pending) => InboxMessage::Reserve(pending.reservation.clone()),
             OutboxMessage::Cancel => InboxMessage::Cancel,
+            OutboxMessage::Barrier { is_answer } => InboxMessage::Barrier { is_answer },
             OutboxMessage::Stream(stream) => {
                 for (index, piece) in (0..).zip(pieces_of(&stream)) {
                     let if_exists = stream.if_exists();

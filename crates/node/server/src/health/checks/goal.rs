@@ -22,11 +22,12 @@ pub(super) fn check(status: &ClusterStatus) -> Option<Finding> {
     let cause =
         cause.as_deref().unwrap_or("see the other findings, and the logs of the nodes that receive replicas");
     let limit = if migration.is_some() { ", but not the migrations in flight" } else { "" };
-    Some(Finding::new(
-        "goal-blocked",
-        what,
-        format!("{cause}. `rivermark cluster cancel` drops the goal{limit}"),
-    ))
+    let way_out = if goal.is_repair {
+        String::new()
+    } else {
+        format!(". `rivermark cluster cancel` drops the goal{limit}")
+    };
+    Some(Finding::new("goal-blocked", what, format!("{cause}{way_out}")))
 }
 
 /// Whether a finding only describes a step towards the goal.
@@ -36,7 +37,7 @@ pub(super) fn explains(status: &ClusterStatus, finding: &Finding) -> bool {
     let replica =
         shard.and_then(|shard| shard.replicas.iter().find(|replica| Some(replica.node) == finding.node));
     let members = shard.and_then(|shard| shard.members.as_ref());
-    let is_moving = shard.is_some_and(|shard| !shard.outgoing.is_empty());
+    let is_moving = shard.is_some_and(|shard| !shard.outgoing.is_empty() || goal.replication.is_some());
     let (votes, learns) = members.zip(finding.node).map_or((false, false), |(members, node)| {
         (members.voters.contains(&node), members.learners.contains(&node))
     });

@@ -27,7 +27,7 @@ pub(super) async fn plan(node: &Node, operation: Operation) -> Result<Vec<(Shard
         Operation::Drain { node: drained } => {
             let wanted = topology.with_goal(drain_of(NodeId::new(drained))).map_err(invalid)?;
             let plan = planner::plan(&wanted, &statistics(&node.health_monitor.cluster_status().await));
-            let moves = plan.moves.into_iter().filter(|planned| planned.from.get() == drained);
+            let moves = plan.moves.into_iter().filter(|planned| planned.from == Some(NodeId::new(drained)));
             Ok(moves.map(|planned| (planned.shard, planned.replicas)).collect())
         }
     }

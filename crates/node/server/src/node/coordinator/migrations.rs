@@ -20,7 +20,7 @@ use rivermark_types::ShardId;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::handle::ClusterHandle;
-use crate::cluster::settings::{cluster_info, shard_settings};
+use crate::cluster::settings::shard_settings;
 use crate::cluster::shards::Shards;
 
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -120,6 +120,10 @@ impl<'a> Driver<'a> {
             self.change(ClusterCommand::SwitchSlots(id)).await?;
             let pause_ms = began.elapsed().as_millis();
             tracing::info!(id, %source, %target, slots = %migration.slots, pause_ms, "migrated slots");
+        } else if has_recovered_shard(topology, migration) {
+            self.propose(source, topology.detach_command(migration)).await?;
+            self.propose(target, topology.attach_command(migration)).await?;
+            sleep(IDLE_INTERVAL).await;
         }
         Ok(())
     }
@@ -132,7 +136,7 @@ impl<'a> Driver<'a> {
             // Its leader would propose these within a second, but it may serve before that.
             let settings = vec![
                 Command::Configure(shard_settings(topology)),
-                Command::ClusterInfo(Box::new(cluster_info(topology))),
+                Command::ClusterInfo(Box::new(topology.cluster_info())),
             ];
             self.shards.clients.submit(target, settings).await.map_err(|error| error.to_string())?;
         }
@@ -193,13 +197,19 @@ fn retired(topology: &Topology) -> impl Iterator<Item = ShardId> {
     topology.stream_shards().filter(|shard| shard.is_retired()).map(|shard| shard.id).filter(is_free)
 }
 
+/// Its survivor may lack the Detach or the Attach, so they are repeated until the migration ends.
+fn has_recovered_shard(topology: &Topology, migration: &Migration) -> bool {
+    migration.shards().into_iter().any(|shard| topology.recovery(shard).is_some())
+}
+
 fn jobs_of(topology: &Topology, mut removable: Vec<ShardId>) -> impl Iterator<Item = Job> {
     // A fence waits for an answer from every shard.
     if topology.migrations().iter().any(|migration| migration.phase == MigrationPhase::Fencing) {
         removable.clear();
     }
-    let unfinished =
-        topology.migrations().iter().filter(|migration| migration.phase != MigrationPhase::Switched);
+    let unfinished = topology.migrations().iter().filter(|migration| {
+        migration.phase != MigrationPhase::Switched || has_recovered_shard(topology, migration)
+    });
     unfinished.map(|migration| Job::Migrate(migration.id)).chain(removable.into_iter().map(Job::Remove))
 }
 

@@ -11,6 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rivermark_cluster::Topology;
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::join_response::Result as Answer;
@@ -134,7 +135,7 @@ impl Joiner {
         let others = self.view.placement(shard).into_iter().filter(|node| Some(*node) != known);
         let mut refusals = Vec::new();
         for node in known.into_iter().chain(others).filter(|node| *node != self.caller.node) {
-            match send_join(&self.caller, shard, node, args).await {
+            match self.send_join(shard, node, args).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => refusals.push(format!("node {node}: {reason}")),
             }
@@ -144,49 +145,51 @@ impl Joiner {
         }
         Err(refusals.join("; "))
     }
-}
 
-/// Like [`Joiner::join`], but asks only one node.
-pub(crate) async fn send_join(
-    caller: &RpcCaller,
-    shard: ShardId,
-    node: NodeId,
-    args: JoinArgs,
-) -> Result<(), String> {
-    let (channel, target) = caller.channel_to(shard, node).ok_or("address unknown")?;
-    let JoinArgs { successor, replaces_replica, abandoned } = args;
-    let request = wire::JoinRequest { target: Some(target), successor, replaces_replica, abandoned };
-    let mut client = RaftClient::new(channel);
-    let call = tokio::time::timeout(RESPONSE_TIMEOUT, client.join(request)).await;
-    let response = call.map_err(|_| "request timed out".to_owned())?;
-    let response = response.map_err(|status| match status.code() {
-        Code::Unimplemented => "it runs an earlier release: upgrade it".to_owned(),
-        _ => status.message().to_owned(),
-    })?;
-    match response.into_inner().result {
-        Some(Answer::Joined(_)) => Ok(()),
-        Some(Answer::Refused(reason)) => Err(reason),
-        None => Err("empty response".to_owned()),
+    /// Like [`Self::join`], but asks only one node.
+    pub(crate) async fn send_join(&self, shard: ShardId, node: NodeId, args: JoinArgs) -> Result<(), String> {
+        let (channel, target) = self.caller.channel_to(shard, node).ok_or("address unknown")?;
+        let JoinArgs { successor, replaces_replica, abandoned } = args;
+        let recovery = latest_recovery(&self.view.topology(), shard);
+        let request =
+            wire::JoinRequest { target: Some(target), successor, replaces_replica, abandoned, recovery };
+        let mut client = RaftClient::new(channel);
+        let call = tokio::time::timeout(RESPONSE_TIMEOUT, client.join(request)).await;
+        let response = call.map_err(|_| "request timed out".to_owned())?;
+        let response = response.map_err(|status| match status.code() {
+            Code::Unimplemented => "it runs an earlier release: upgrade it".to_owned(),
+            _ => status.message().to_owned(),
+        })?;
+        match response.into_inner().result {
+            Some(Answer::Joined(_)) => Ok(()),
+            Some(Answer::Refused(reason)) => Err(reason),
+            None => Err("empty response".to_owned()),
+        }
     }
 }
 
-/// Handles another node's join request on the shard's leader. `placed` are the nodes that the shard is assigned to.
+fn latest_recovery(topology: &Topology, shard: ShardId) -> u64 {
+    topology.recovery(shard).map_or(0, |recovery| recovery.number)
+}
+
+/// Handles another node's join request on the shard's leader. `recovery` is the latest that the node knows.
 ///
 /// # Errors
 /// A human-readable reason for refusing.
 pub(crate) async fn handle_join(
     hosted: &HostedReplicas,
     shard: ShardId,
-    placed: &[NodeId],
+    topology: &Topology,
     node: NodeId,
     args: JoinArgs,
+    recovery: u64,
 ) -> Result<(), String> {
     let Some(replica) = hosted.get(shard) else {
         let is_damaged = hosted.is_damaged(shard);
         let reason = if is_damaged { "its replica is damaged too" } else { "it does not host the shard" };
         return Err(reason.to_owned());
     };
-    if !placed.contains(&node) {
+    if !topology.replicas(shard).contains(&node) {
         return Err(format!("the shard is not assigned to node {node}"));
     }
     if let Some(loss) = replica.loss() {
@@ -196,5 +199,10 @@ pub(crate) async fn handle_join(
         return replica.remove_learner(ReplicaId::new(node, number)).await.map_err(|error| error.to_string());
     }
     let successor = ReplicaId::new(node, args.successor);
+    // No replica may be a member both before and after a recovery: it would pass the new term on to the old voters.
+    let are_admitted = [replica.id, successor].into_iter().all(|id| topology.admits_replica(shard, id));
+    if recovery != latest_recovery(topology, shard) || !are_admitted {
+        return Err("the shard was recovered, and one of the two replicas is from before that".to_owned());
+    }
     replica.admit(successor, args.replaces_replica).await.map_err(|error| error.to_string())
 }

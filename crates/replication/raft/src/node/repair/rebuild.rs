@@ -38,11 +38,12 @@ use tokio_util::sync::CancellationToken;
 use crate::error::ReplicaError;
 use crate::mutants::{self, Mutant};
 use crate::node::bootstrap::founder::is_forming;
-use crate::node::bootstrap::join::{FORMING_INTERVAL, JoinArgs, Joiner, send_join};
+use crate::node::bootstrap::join::{FORMING_INTERVAL, JoinArgs, Joiner};
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::leadership::transfer::transfer_one;
+use crate::node::recovery::fence;
 use crate::node::repair::damage::ScrubCounters;
 use crate::node::repair::image_wait;
 use crate::replica::Replica;
@@ -74,6 +75,8 @@ impl ReplicaRebuilder {
         let mut tasks: BTreeMap<ShardId, JoinHandle<()>> = BTreeMap::new();
         let (mut rounds, mut topology) = (ticker.ticks(INTERVAL), self.view.follow_topology());
         loop {
+            // Here, because the reconciler may be waiting for the very replica that has to stop.
+            fence::stop_fenced(&self.view.topology(), &self.directory, &self.hosted).await;
             tasks.retain(|_, task| !task.is_finished());
             let damaged = self.hosted.damaged();
             for (shard, _) in damaged.into_iter().filter(|(_, damaged)| damaged.successor.is_some()) {
@@ -116,7 +119,7 @@ impl ReplicaRebuilder {
     async fn rebuild(self: Arc<Self>, shard: ShardId) {
         // The replica may have been found inconsistent in the meantime, and then its data must be kept.
         let Some(successor) = self.hosted.successor(shard) else { return };
-        match self.replace(shard, successor).await {
+        match self.replace(shard, self.view.topology().tag_number(shard, successor)).await {
             Ok(()) => {
                 tracing::info!(%shard, "removed the damaged replica's data; rebuilding it from its peers");
                 self.counters.rebuilt.fetch_add(1, Ordering::Relaxed);
@@ -146,9 +149,9 @@ impl ReplicaRebuilder {
         self.view.peers.check_replica_number_support()?;
         // With a new number, the leader has to commit an entry. Another diverged replica responds to its heartbeats
         // until it detects the divergence, but never accepts its entries.
-        let successor = ReplicaNumbers::draw();
+        let successor = self.view.topology().tag_number(shard, ReplicaNumbers::draw());
         let args = JoinArgs { successor, replaces_replica: true, abandoned: None };
-        send_join(&self.joiner.caller, shard, leader.replica.node(), args).await?;
+        self.joiner.send_join(shard, leader.replica.node(), args).await?;
         if replica.divergence().is_none_or(|now| now.leader != leader) {
             return Ok(());
         }
@@ -182,6 +185,12 @@ impl ReplicaRebuilder {
         let may_count = is_placed_here || !self.hosted.is_removed(shard, self.directory.replica_id(shard));
         if may_count && !mutants::is_on(Mutant::SkipLeave) {
             self.request_removal(shard, successor).await?;
+        }
+        if self.hosted.successor(shard).is_none() {
+            return Err("its data must be kept".to_owned());
+        }
+        if let Some(recovery) = fence::fenced_by(&self.view.topology(), &self.directory, shard) {
+            fence::save_lost_writes(recovery, &self.directory).await;
         }
         discard_replica(&self.hosted, &self.directory, shard, successor)
             .await

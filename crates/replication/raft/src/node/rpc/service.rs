@@ -22,6 +22,7 @@ use crate::node::bootstrap::join::{JoinArgs, handle_join};
 use crate::node::cluster_view::ClusterView;
 use crate::node::metadata::MetadataProposer;
 use crate::node::peers::updates::updates;
+use crate::node::recovery::survivor::Survivor;
 use crate::node::repair::comparison::take_step;
 use crate::node::rpc::append_handler::handle_appends;
 use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
@@ -55,6 +56,7 @@ pub(crate) struct Service {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) discovery: Arc<Discovery>,
     pub(crate) dialer: Arc<dyn Dialer>,
+    pub(crate) survivor: Arc<Survivor>,
 }
 
 impl Service {
@@ -207,16 +209,34 @@ impl RaftCalls for Service {
 
     async fn join(&self, request: Request<wire::JoinRequest>) -> Reply<wire::JoinResponse> {
         use wire::join_response::{Joined, Result as R};
-        let wire::JoinRequest { target, successor, replaces_replica, abandoned } = request.into_inner();
+        let wire::JoinRequest { target, successor, replaces_replica, abandoned, recovery } =
+            request.into_inner();
         let from = NodeId::new(target.as_ref().map_or(0, |target| target.from_node));
         let shard = self.lookup.shard(target)?;
-        let (hosted, placed) = (&self.lookup.hosted, self.view.placement(shard));
+        let (hosted, topology) = (&self.lookup.hosted, self.view.topology());
         let args = JoinArgs { successor, replaces_replica, abandoned };
-        let result = match handle_join(hosted, shard, &placed, from, args).await {
+        let result = match handle_join(hosted, shard, &topology, from, args, recovery).await {
             Ok(()) => R::Joined(Joined {}),
             Err(reason) => R::Refused(reason),
         };
         Ok(Response::new(wire::JoinResponse { result: Some(result) }))
+    }
+
+    async fn inspect_replica(
+        &self,
+        request: Request<wire::InspectReplicaRequest>,
+    ) -> Reply<wire::InspectReplicaResponse> {
+        let shard = self.lookup.shard(request.into_inner().target)?;
+        Ok(Response::new(self.survivor.inspect(shard).await))
+    }
+
+    async fn recover(&self, request: Request<wire::RecoverRequest>) -> Reply<wire::RecoverResponse> {
+        let (wire::RecoverRequest { target, replica, command }, survivor) =
+            (request.into_inner(), Arc::clone(&self.survivor));
+        self.lookup.shard(target)?;
+        let taken_over = spawn(async move { survivor.take_over(replica.into(), command).await }).await;
+        taken_over.map_err(engine_stopped)?.map_err(Status::failed_precondition)?;
+        Ok(Response::new(wire::RecoverResponse {}))
     }
 
     async fn checkpoint(&self, request: Request<wire::CheckpointRequest>) -> Reply<wire::CheckpointResponse> {

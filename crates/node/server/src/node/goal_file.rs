@@ -1,0 +1,55 @@
+//! Reads this node's `goal-file`, and has the cluster adopt it while this node leads the metadata shard.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rivermark_cluster::{Adoption, Command, versions};
+use rivermark_config::GoalFile;
+use rivermark_raft::{Need, complete_upgrade, offload};
+
+use crate::node::Node;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the node stops.
+pub async fn follow(node: Arc<Node>) {
+    let Node { config, cluster, health_monitor, lifetime, .. } = &*node;
+    let mut ticks = cluster.raft.ticks(INTERVAL);
+    let rounds = async {
+        while !config.goal_file.as_os_str().is_empty() {
+            let path = config.goal_file.clone();
+            let Ok(read) = offload(move || GoalFile::read(&path)).await else { return };
+            *health_monitor.goal_file.lock() = Some(read);
+            if cluster.leads_metadata()
+                && let Some(Ok(adoption)) = health_monitor.adoption()
+                && let Err(reason) = adopt(&node, adoption).await
+            {
+                tracing::info!(reason, "cannot adopt the goal file yet");
+            }
+            ticks.tick().await;
+        }
+    };
+    lifetime.stopping.run_until_cancelled(rounds).await;
+}
+
+async fn adopt(
+    Node { cluster, health_monitor, .. }: &Node,
+    Adoption { changes, record, .. }: Adoption,
+) -> Result<(), String> {
+    // A file that only describes the cluster does not end the option to go back to an earlier release.
+    let may_record = cluster.topology().version() >= versions::ACCOUNTS || !changes.is_empty();
+    let Some(record) = record.filter(|_| may_record) else { return Ok(()) };
+    // An orchestrator updates the files one by one, and the next leader might otherwise go back to the old numbers.
+    let responses = health_monitor.poll_nodes().await;
+    let own = responses.get(&cluster.id()).and_then(Option::as_ref).map(|own| &own.configured_goal);
+    if let Some(other) = responses.values().flatten().find(|other| Some(&other.configured_goal) != own) {
+        return Err(format!("that of node {} is different", other.node));
+    }
+    complete_upgrade(&**health_monitor, Need::Required(versions::ACCOUNTS)).await?;
+    for command in changes.into_iter().map(Command::SetGoal).chain([Command::RecordConfiguredGoal(record)]) {
+        tracing::info!(?command, "adopting the goal file");
+        let changed = cluster.change(command).await.map_err(|error| error.to_string())?;
+        changed.map_err(|rejection| rejection.to_string())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,89 @@
+//! Growing and shrinking make nothing worse.
+
+use std::fs;
+
+use rivermark_tests::Cluster;
+use rivermark_tests::cluster::expect_success;
+use rivermark_tests::keys::{exec, key_in};
+use rivermark_tests::load::Load;
+use serde_json::Value;
+
+use super::{finish_without_errors, has_copies, items, kinds, refusal};
+use crate::cluster::history::stream::ok;
+
+fn members(cluster: &Cluster) -> Vec<u64> {
+    items(&cluster.status(0)["nodes"]).filter_map(|node| node["id"].as_u64()).collect()
+}
+
+#[test]
+fn one_node_grows_to_three_copies_and_shrinks_again_under_load() {
+    let mut cluster = Cluster::start(1, 3);
+    let load = Load::start(6, &[cluster.port(0)]);
+    (2..=3).for_each(|id| _ = cluster.start_node(id));
+    let printed = expect_success(&cluster.operate(&["scale", "--nodes", "3"]));
+    assert!(printed.contains("run `rivermark cluster set-replication 3`"), "{printed}");
+    assert_eq!(kinds(&cluster.status(0)["hints"]), ["few-replicas"]);
+    assert!(refusal(&cluster.operate(&["set-replication", "5"])).contains("add nodes first"));
+
+    expect_success(&cluster.operate(&["set-replication", "3"]));
+    assert!(has_copies(&cluster, 3) && kinds(&cluster.status(0)["hints"]).is_empty());
+    cluster.assert_replicas_agree();
+    expect_success(&cluster.operate(&["scale", "--nodes", "1", "--replication", "1"]));
+    assert!(has_copies(&cluster, 1) && members(&cluster) == [1]);
+    finish_without_errors(load, &cluster);
+}
+
+#[test]
+fn a_sign_a_lost_zone_and_keys_that_were_watched_before_a_restart_are_refused() {
+    let mut cluster = Cluster::start(4, 1);
+    let mut connection = cluster.connect(0);
+    let [one, other] = [1, 2].map(|shard| key_in(&mut connection, shard, 2));
+    ok(&mut connection, &format!("WATCH {one}"));
+    assert!(!exec(&mut connection, &[format!("XADD {other} * f v")]).is_error());
+    for node in 0..4 {
+        cluster.configure(node, |config| {
+            _ = config.insert("zone".to_owned(), ["a", "a", "b", "c"][usize::from(node)].into())
+        });
+        cluster.signal(node, rustix::process::Signal::TERM);
+        cluster.restart(node);
+    }
+    cluster.wait_until_healthy();
+    assert!(refusal(&cluster.operate(&["reshard", "2"])).contains("a command on node 1 worked only because"));
+    assert!(refusal(&cluster.operate(&["reshard", "+1"])).contains("without a sign"));
+    let refused = refusal(&cluster.operate(&["scale", "--nodes", "3"]));
+    assert!(refused.contains("all nodes of zone c. Remove nodes 2 with"), "{refused}");
+    expect_success(&cluster.operate(&["remove-node", "2"]));
+}
+
+#[test]
+fn a_dead_node_is_replaced_while_the_cluster_scales_and_is_not_awaited_later() {
+    let mut cluster = Cluster::start(3, 3);
+    cluster.kill(1);
+    (4..=6).for_each(|id| _ = cluster.start_node(id));
+    assert!(
+        refusal(&cluster.operate(&["scale", "--nodes", "5", "--wait-seconds", "4"]))
+            .contains("replace or remove it")
+    );
+    expect_success(&cluster.operate(&["replace-node", "2", "4"]));
+    cluster.wait_until("the goal is reached", |it| has_copies(it, 3));
+    let printed = expect_success(&cluster.operate(&["scale", "--nodes", "5"]));
+    assert!(printed.contains("the members are nodes 1, 3, 4, 5, 6"), "{printed}");
+}
+
+#[test]
+fn the_cluster_follows_its_goal_file_but_removes_no_node() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("goal.toml");
+    let state = |text: &str| fs::write(&path, text).expect("a file of ours");
+    state("nodes = 1");
+    let mut cluster = Cluster::start_with(1, 1, &format!("goal-file = {path:?}"));
+    (2..=3).for_each(|id| _ = cluster.start_node(id));
+    state("nodes = 3\nshards = 2\nreplication = 3");
+    let owners = |status: &Value| items(&status["shards"]).filter(|shard| shard["slots"] != "").count();
+    cluster.wait_until("it has the goal", |it| has_copies(it, 3) && owners(&it.status(0)) == 2);
+    for (text, advice) in [("nodes = 2", "it removes no nodes"), ("nodes = three", "it is not TOML")] {
+        state(text);
+        cluster.wait_until(advice, |it| it.status(0)["hints"].to_string().contains(advice));
+    }
+    assert_eq!(members(&cluster), [1, 2, 3]);
+}

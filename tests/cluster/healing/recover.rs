@@ -1,0 +1,118 @@
+//! `rivermark cluster recover`, and a backup while a shard is down.
+
+use std::fs;
+use std::process::{Command, Output};
+
+use rivermark_tests::cluster::{binary, expect_success};
+use rivermark_tests::keys::{exec, key_in, run};
+use rivermark_tests::{Cluster, Connection, Reply};
+
+use super::{has_copies, holders, items, kinds, refusal};
+use crate::cluster::history::stream::ok;
+
+fn backup(cluster: &Cluster, arguments: &[&str]) -> Output {
+    let mut command = Command::new(binary());
+    command.args([
+        "backup",
+        "--wait-seconds",
+        "1",
+        "--address",
+        &format!("127.0.0.1:{}", cluster.http_port(0)),
+    ]);
+    command
+        .arg("--into-directory")
+        .arg(cluster.data().join("backups"))
+        .args(arguments)
+        .output()
+        .expect("it runs")
+}
+
+fn recover(cluster: &Cluster, shard: &str) -> String {
+    expect_success(&cluster.operate(&["recover", shard, "--accept-data-loss", "--wait-seconds", "30"]))
+}
+
+fn add_to_both(connection: &mut Connection, [one, other]: [&String; 2]) {
+    let reply = exec(connection, &[format!("XADD {one} * f v"), format!("XADD {other} * f v")]);
+    assert!(reply.items().len() == 2 && !reply.items().iter().any(Reply::is_error), "{reply:?}");
+}
+
+fn length(cluster: &Cluster, key: &str) -> Reply {
+    run(&mut cluster.connect(0), &format!("XLEN {key}"))
+}
+
+#[test]
+fn shards_that_have_lost_two_disks_are_saved_around_and_then_recovered_with_all_that_is_left() {
+    let mut cluster = Cluster::start(6, 6);
+    let mut connection = cluster.connect(0);
+    let keys: Vec<String> = (1..=6).map(|shard| key_in(&mut connection, shard, 6)).collect();
+    (0..6).for_each(|at| add_to_both(&mut connection, [&keys[at], &keys[(at + 1) % 6]]));
+    assert!(refusal(&cluster.operate(&["recover", "3", "--accept-data-loss"])).contains("needs no recovery"));
+    let old = cluster.data().join("backups/rivermark-20200101T000000Z.backup");
+    fs::create_dir(cluster.data().join("backups")).and_then(|()| fs::write(&old, "")).expect("files of ours");
+    cluster.assert_replicas_agree();
+    // Node 5 loses its disk, and node 6 its machine.
+    (4..6).for_each(|node| cluster.kill(node));
+    cluster.wait_for_exit(4);
+    fs::remove_dir_all(cluster.data().join("node-5")).expect("a data directory");
+    cluster.start_again(4);
+    cluster.wait_until("the status names the fix", |it| {
+        it.status(0).to_string().contains("`rivermark cluster recover 4`")
+    });
+
+    assert!(refusal(&backup(&cluster, &["--keep-days", "1"])).contains("add --partial"));
+    let saved = backup(&cluster, &["--keep-days", "1", "--partial"]);
+    assert!(saved.status.success() && old.exists(), "{saved:?}");
+    assert_eq!(
+        String::from_utf8_lossy(&saved.stderr).matches("it lacks the streams of shard").count(),
+        2,
+        "{saved:?}"
+    );
+    assert!(cluster.status(0)["last_backup_ms"].is_null());
+
+    let warning = refusal(&cluster.operate(&["recover", "3"]));
+    assert!(warning.contains("is on node 4") && warning.contains("explicit ids can recur"), "{warning}");
+    ["3", "4"].into_iter().for_each(|shard| drop(recover(&cluster, shard)));
+    (0..6).for_each(|at| add_to_both(&mut connection, [&keys[at], &keys[(at + 1) % 6]]));
+    keys.iter().for_each(|key| assert_eq!(length(&cluster, key), Reply::Integer(4), "{key}"));
+    expect_success(&cluster.operate(&["remove-node", "6"]));
+    cluster.wait_until("all shards have three copies", |it| has_copies(it, 3));
+    cluster.wait_until_healthy();
+    assert_eq!(items(&cluster.status(0)["recoveries"]).map(|it| &it["shard"]).collect::<Vec<_>>(), [3, 4]);
+    expect_success(&backup(&cluster, &[]));
+}
+
+#[test]
+fn old_voters_that_return_save_what_the_survivor_lacked_and_are_rebuilt() {
+    let mut cluster = Cluster::start(3, 2);
+    let mut connection = cluster.connect(1);
+    let keys = [1, 2].map(|shard| key_in(&mut connection, shard, 2));
+    add_to_both(&mut connection, [&keys[0], &keys[1]]);
+    cluster.assert_replicas_agree();
+    cluster.kill(0);
+    add_to_both(&mut connection, [&keys[0], &keys[1]]);
+    let lost = ok(&mut connection, &format!("XADD {} * f lost", keys[0]));
+    ok(&mut connection, "CONFIG SET stream-idmp-maxsize 7");
+    (1..3).for_each(|node| cluster.kill(node));
+    cluster.start_again(0);
+
+    assert!(refusal(&cluster.operate(&["recover", "1", "--accept-data-loss"])).contains("recover 0` first"));
+    ["0", "1", "2"].into_iter().for_each(|shard| drop(recover(&cluster, shard)));
+    cluster.wait_for_service(0);
+    let mut connection = cluster.connect(0);
+    assert!(ok(&mut connection, &format!("XADD {} * f new", keys[0])).text() > lost.text());
+    add_to_both(&mut connection, [&keys[1], &keys[0]]);
+    assert!(kinds(&cluster.status(0)["findings"]).contains(&"replicas-missing"));
+
+    (1..3).for_each(|node| cluster.start_again(node));
+    cluster.wait_until("they have replicas again", |it| has_copies(it, 3));
+    cluster.assert_replicas_agree();
+    assert_eq!(keys.each_ref().map(|key| length(&cluster, key)), [3, 2].map(Reply::Integer));
+    let status = cluster.status(1);
+    assert!(items(&status["shards"]).all(|shard| holders(shard) == [1, 2, 3].into()));
+    let mut files =
+        items(&status["nodes"]).flat_map(|node| items(&node["lost_files"])).filter(|file| file["shard"] == 1);
+    let path = files.next().and_then(|file| file["path"].as_str()).expect("the lost writes are saved");
+    let printed =
+        expect_success(&Command::new(binary()).args(["lost-writes", path]).output().expect("it runs"));
+    assert!(printed.contains("lost"), "{printed}");
+}
