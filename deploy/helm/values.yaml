@@ -4,7 +4,7 @@
 nodes: 3
 # The number of stream shards. Have one for each node. Change it with `helm upgrade`; no pod is restarted for that.
 shards: 3
-# The number of replicas of each shard. Fixed at installation.
+# The number of replicas of each shard. Change it with `helm upgrade`; no pod is restarted for that.
 replication: 3
 
 image:
@@ -66,7 +66,7 @@ placement:
   # At most one node on each machine: required, preferred or none.
   machines: required
   # Equally many nodes in each zone: required, preferred or none. `required` schedules nothing on machines without the label.
-  zones: required
+  zones: preferred
   # The label that has the zone of a machine. From Kubernetes 1.35 on, pods inherit this one, and nodes take their zone from it.
   zoneLabel: topology.kubernetes.io/zone
   # Where pods do not inherit the label: the zones in which nodes 1, 2, … run. It describes the pods and does not place them.
@@ -104,11 +104,12 @@ podDisruptionBudget:
 
 scaling:
   # Whether a hook empties the surplus nodes before an upgrade or a rollback deletes their pods. Turn it off where the chart is
-  # only rendered; an ordinary Job then adds nodes, and you remove them by hand before you lower `nodes`.
+  # only rendered, and remove nodes by hand before you lower `nodes`.
   hook: true
   # How long the Job waits for that. Give Helm a `--timeout` that is as long.
   waitSeconds: 3600
-  # Whether to split shards even if a command of the last day worked only because its keys shared one.
+  # Whether to split shards even if a command of the last day worked only because its keys shared one, and to remove the last
+  # nodes of a zone.
   force: false
 
 backup:
@@ -131,7 +132,8 @@ backup:
     accessModes: [ReadWriteOnce]
 
 restore:
-  # A Job restores these backups: names of files on the backup volume, or s3://BUCKET/KEY. Empty the list afterwards.
+  # Backups to restore at installation: names of files on the backup volume, or s3://BUCKET/KEY. Helm waits for that, so give it
+  # a `--timeout` that is long enough. Where the chart is only rendered, empty the list afterwards.
   files: []
   # Such as ["--match", "orders:*"].
   extraArgs: []

@@ -26,6 +26,10 @@ def secret(api: Api, name: str) -> dict[str, str]:
 
 def environment(api: Api, pod: Resource, container: Resource) -> dict[str, str]:
     variables: dict[str, str] = {}
+    for source in container.get("envFrom", []):
+        # The chart refers only to optional ConfigMaps.
+        for found in api.list(f"{CORE}/configmaps?fieldSelector=metadata.name={source['configMapRef']['name']}"):
+            variables |= found.get("data", {})
     for variable in container.get("env", []):
         match variable.get("valueFrom"):
             case {"secretKeyRef": {"name": name, "key": key}}:
@@ -59,6 +63,18 @@ def prepare_volume(api: Api, directory: Path, pod: Resource, volume: Resource) -
         subprocess.run(["chgrp", str(pod["spec"]["securityContext"]["fsGroup"]), owned], check=True)
     path.chmod(0o2770)
     return path
+
+
+def update_volumes(directory: Path, pod: Resource, config_maps: dict[str, Resource]) -> None:
+    """A running container sees each file of a ConfigMap change at once."""
+    for volume in pod["spec"]["volumes"]:
+        path = directory / "pods" / pod["metadata"]["uid"] / volume["name"]
+        source = config_maps.get(volume.get("configMap", {}).get("name"), {})
+        for name, text in source.get("data", {}).items() if path.exists() else []:
+            if not (path / name).exists() or (path / name).read_text() != text:
+                (path / ".next").write_text(text)
+                (path / ".next").chmod(0o644)
+                (path / ".next").replace(path / name)
 
 
 def start(api: Api, directory: Path, pod: Resource, container: Resource, network: str) -> subprocess.Popen[bytes]:

@@ -20,6 +20,7 @@ Resource = dict[str, Any]
 GATEWAY = "10.77.0.1"
 NAMESPACE = "streams"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
+BATCH = f"/apis/batch/v1/namespaces/{NAMESPACE}"
 ZONE_LABEL = "topology.kubernetes.io/zone"
 
 

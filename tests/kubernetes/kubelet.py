@@ -1,6 +1,7 @@
 """Stands in for the kubelets, the volume provisioner and the DNS server of six machines in three zones.
 
-While the file `down-ZONE` exists, that zone's machines have no power.
+While the file `down-ZONE` exists, that zone's machines have no power. While `stale` exists, running pods keep their
+ConfigMaps, as they do for a minute or so on a real kubelet.
 """
 
 import itertools
@@ -37,6 +38,7 @@ class Pod:
         self.deleted_at: float | None = None
         self.is_terminated = False
         self.reported: tuple[str, bool] | None = None
+        self.conditions: dict[str, Resource] = {}
         name = self.network
         link = f"netns add {name}\nlink add {name} type veth peer eth0 netns {name}\nlink set {name} master pods up\n"
         run("ip", "-batch", "-", stdin=link)
@@ -102,9 +104,11 @@ class Pod:
     def report(self, pod: Resource) -> None:
         if self.reported != (self.phase, self.is_ready):
             now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-            conditions = [{"type": "Ready", "status": str(self.is_ready), "lastTransitionTime": now}]
+            for kind, holds in (("Initialized", "True"), ("Ready", str(self.is_ready))):
+                if self.conditions.get(kind, {}).get("status") != holds:
+                    self.conditions[kind] = {"type": kind, "status": holds, "lastTransitionTime": now}
             addresses = {"podIP": self.address, "podIPs": [{"ip": self.address}]}
-            status = {"phase": self.phase, "conditions": conditions, **addresses}
+            status = {"phase": self.phase, "conditions": list(self.conditions.values()), **addresses}
             patch = {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status}
             self.api.call("PATCH", f"{CORE}/pods/{pod['metadata']['name']}/status", patch)
             self.reported = (self.phase, self.is_ready)
@@ -146,11 +150,13 @@ class Dns:
 
 
 def provision(api: Api, claim: Resource) -> None:
-    """As in a cloud: a volume appears once a pod that uses it is being scheduled, and stays in that zone."""
+    """As in a cloud: a volume appears once a pod that uses it is being scheduled, and stays in that zone, if any."""
     metadata = claim["metadata"]
     machine = metadata.get("annotations", {}).get("volume.kubernetes.io/selected-node")
     if machine and "volumeName" not in claim["spec"]:
-        zone = {"key": ZONE_LABEL, "operator": "In", "values": [ZONES[machine]]}
+        labels = api.call("GET", f"/api/v1/nodes/{machine}")["metadata"]["labels"]
+        key = ZONE_LABEL if ZONE_LABEL in labels else "kubernetes.io/hostname"
+        zone = {"key": key, "operator": "In", "values": [labels[key]]}
         spec = {
             "accessModes": claim["spec"]["accessModes"],
             "capacity": claim["spec"]["resources"]["requests"],
@@ -185,7 +191,10 @@ def main(directory: Path) -> None:
             gone = running.pop(uid)
             gone.kill()
             run("ip", "netns", "delete", gone.network)
+        config_maps = {found["metadata"]["name"]: found for found in api.list(f"{CORE}/configmaps")}
         for uid, pod in pods.items():
+            if not (directory / "stale").exists():
+                containers.update_volumes(directory, pod, config_maps)
             state = running[uid] = running.get(uid) or Pod(api, directory)
             try:
                 if "deletionTimestamp" in pod["metadata"]:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import redis
 from containers import secret
-from control_plane import CORE, Api, Resource, wait_until
+from control_plane import BATCH, CORE, Api, Resource, wait_until
 from programs import CHART, run
 from redis.backoff import NoBackoff
 from redis.retry import Retry
@@ -24,12 +24,35 @@ class Release:
     def __init__(self, api: Api, directory: Path, name: str) -> None:
         self.api, self.directory, self.name = api, directory, name
 
-    def install(self, *values: str) -> None:
+    def install(self, *values: str, flags: list[str] = WAIT, chart: Path = CHART) -> None:
         settings = [f"--set={value}" for value in ("preStopSeconds=1", *values)]
-        run("helm", "install", self.name, CHART, *WAIT, "--wait-for-jobs", *settings)
+        run("helm", "install", self.name, chart, *flags, "--wait-for-jobs", *settings)
 
     def upgrade(self, *values: str, flags: list[str] = WAIT) -> None:
         run("helm", "upgrade", self.name, CHART, "--reset-then-reuse-values", *flags, *(f"--set={v}" for v in values))
+
+    def remove(self) -> None:
+        """With its volumes."""
+        run("helm", "uninstall", self.name)
+        run("kubectl", "delete", "jobs,pods,pvc", f"--selector=app.kubernetes.io/instance={self.name}")
+
+    def jobs(self, component: str) -> list[str]:
+        """Their uids."""
+        selector = f"app.kubernetes.io/instance={self.name},app.kubernetes.io/component={component}"
+        return [job["metadata"]["uid"] for job in self.api.list(f"{BATCH}/jobs?labelSelector={selector}")]
+
+    def back_up(self, job: str) -> bool:
+        """Whether the CronJob would take a backup now."""
+        assert not self.api.call("GET", f"{BATCH}/cronjobs/{self.name}-backup")["spec"]["suspend"]
+        run("kubectl", "create", "job", job, f"--from=cronjob/{self.name}-backup")
+
+        def status() -> Resource:
+            return self.api.call("GET", f"{BATCH}/jobs/{job}")["status"]
+
+        wait_until("an attempt has ended", lambda: status().keys() & {"succeeded", "failed"})
+        has_succeeded = "succeeded" in status()
+        run("kubectl", "delete", "job", job)
+        return has_succeeded
 
     def pods(self) -> dict[int, Resource]:
         selector = f"app.kubernetes.io/instance={self.name},app.kubernetes.io/component=node"

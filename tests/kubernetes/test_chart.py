@@ -98,18 +98,54 @@ def test_scaling_restarts_no_pod(helm: Path) -> None:
         return find(render(helm, values), "StatefulSet")["spec"]["template"]
 
     for values in (VALUES["defaults"], VALUES["rendered"]):
-        assert template({**values, "nodes": 3}) == template({**values, "nodes": 9, "shards": 9})
+        assert template({**values, "nodes": 3}) == template({**values, "nodes": 9, "shards": 9, "replication": 5})
     assert template({}) != template({"config": {"maxclients": 5}})
 
 
-@pytest.mark.parametrize("hook", [True, False])
-def test_the_job_asks_for_the_nodes_and_shards(helm: Path, hook: bool) -> None:
+def jobs(manifests: list[Resource]) -> set[tuple[str, str | None]]:
+    """The component of each, and the events whose hook it is."""
+    found = (manifest["metadata"] for manifest in manifests if manifest["kind"] == "Job")
+    return {(m["labels"]["app.kubernetes.io/component"], m.get("annotations", {}).get("helm.sh/hook")) for m in found}
+
+
+@pytest.mark.parametrize("flags", [[], ["--is-upgrade"]])
+def test_the_goal_is_configuration(helm: Path, flags: list[str]) -> None:
+    manifests = render(helm, {"nodes": 6, "shards": 8}, *flags)
+    files = find(manifests, "ConfigMap")["data"]
+    assert files["goal.toml"] == "nodes = 6\nshards = 8\nreplication = 3\nforce = false\n"
+    assert "goal-file" not in files["rivermark.toml"], "an earlier image would not start"
+    assert jobs(manifests) == {("scale", "pre-rollback")}
+    assert not jobs(render(helm, {"nodes": 6, "scaling": {"hook": False}}, *flags))
+
+
+def test_an_image_without_goal_files_is_scaled_by_a_job(helm: Path) -> None:
+    manifests = render(helm, {"nodes": 6, "image": {"tag": "0.4.0"}})
+    assert jobs(manifests) == {("scale", "pre-rollback"), ("scale", None)}
+    assert "--replication" not in json.dumps(manifests)
+
+
+def test_a_restore_is_no_lasting_part_of_a_release(helm: Path) -> None:
+    def lasting(values: Resource) -> list[Resource]:
+        return [m for m in render(helm, values) if "helm.sh/hook" not in m["metadata"].get("annotations", {})]
+
+    plain = {"backup": {"enabled": True}, "auth": {"existingSecret": "own"}}
+    values = {**plain, "restore": {"files": ["a.backup"]}}
+    assert lasting(values) == lasting(plain)
+    assert ("restore", "post-install") in jobs(render(helm, values))
+    assert "restore" not in dict(jobs(render(helm, values, "--is-upgrade")))
+    # Argo CD would run a hook at every sync.
+    rendered = render(helm, {**values, "scaling": {"hook": False}})
+    assert ("restore", None) in jobs(rendered)
+    assert find(rendered, "CronJob", "backup")["spec"]["suspend"]
+
+
+def test_the_hook_asks_for_the_whole_goal(helm: Path) -> None:
     def command(force: bool) -> str:
-        values = {"nodes": 3, "shards": 8, "scaling": {"hook": hook, "force": force}}
+        values = {"nodes": 3, "shards": 8, "scaling": {"force": force}}
         (container,) = find(render(helm, values), "Job", "scale")["spec"]["template"]["spec"]["containers"]
         return " ".join(container["args"])
 
-    assert command(False) == "cluster scale --nodes 3 --shards 8 --wait-for removal --wait-seconds 3600"
+    assert command(False) == "cluster scale --nodes 3 --shards 8 --replication 3 --wait-for removal --wait-seconds 3600"
     assert command(True) == f"{command(False)} --force"
 
 
@@ -149,6 +185,7 @@ def test_the_default_image_is_this_release() -> None:
         ("persistence.size=20GB", "persistence.size"),
         ("placement.zones=yes", "placement.zones.*required.*preferred"),
         ("config.shards=6", "config.shards is set by the chart"),
+        ("config.goal-file=goal.toml", "config.goal-file is set by the chart"),
         ("fullnameOverride=1st", "cannot name a Service"),
         ("auth.password=a,auth.existingSecret=b", "put the password into that Secret"),
         ("auth.password=a,auth.enabled=false", "clients would need no password"),

@@ -1,5 +1,6 @@
 """The life of a release on a real control plane. story.py runs it; the tests build on each other."""
 
+import shutil
 import time
 from pathlib import Path
 
@@ -7,10 +8,14 @@ import control_plane
 import pytest
 import redis
 from control_plane import CORE, NAMESPACE, ZONE_LABEL, Api, ApiError, wait_until
-from programs import issue_certificate, run
+from kubelet import ZONES
+from programs import ROOT, issue_certificate, run
 from release import WAIT, Load, Release
 
 VALUES = ["shards=6", "backup.enabled=true", "backup.suspend=true"]
+BRIEFLY = ["--wait", "--timeout=5s"]
+# The commit of 0.4.0, whose chart has no goal file.
+EARLIER_RELEASE = "f92eeea"
 
 
 @pytest.fixture(scope="module")
@@ -33,6 +38,109 @@ def release(api: Api, directory: Path) -> Release:
     return release
 
 
+def test_the_defaults_need_no_zones(api: Api, directory: Path) -> None:
+    release = Release(api, directory, "rivermark-plain")
+    run("kubectl", "label", "nodes", "--all", f"{ZONE_LABEL}-")
+    try:
+        release.install()
+        release.settle(3)
+        release.remove()
+    finally:
+        for machine, zone in ZONES.items():
+            run("kubectl", "label", "node", machine, f"{ZONE_LABEL}={zone}")
+
+
+@pytest.mark.parametrize(
+    ("name", "mistake", "repair", "nodes"),
+    [
+        ("pending", "nodes=4,placement.zones=required,placement.zoneLabel=absent", "placement.zones=preferred", 4),
+        ("crashing", "nodes=4,config.no-such-setting=1", "nodes=3,config.no-such-setting=null", 3),
+        ("crowded", r"nodeSelector.kubernetes\.io/hostname=machine-0", "nodes=1,replication=1", 1),
+    ],
+    ids=["pending", "crashing", "crowded"],
+)
+def test_an_upgrade_repairs_an_installation(
+    api: Api, directory: Path, name: str, mistake: str, repair: str, nodes: int
+) -> None:
+    release = Release(api, directory, f"rivermark-{name}")
+    with pytest.raises(AssertionError, match="INSTALLATION FAILED"):
+        release.install(mistake, flags=BRIEFLY)
+    release.upgrade(repair)
+    release.settle(nodes)
+    assert not release.jobs("scale")
+    release.remove()
+
+
+def test_one_node_grows_to_three_copies_and_back(api: Api, directory: Path) -> None:
+    release = Release(api, directory, "rivermark-single")
+    release.install("nodes=1,replication=1")
+    uids = release.uids()
+    with Load(release):
+        release.upgrade("nodes=3,replication=3")
+        release.settle(3)
+        assert {len(shard["replicas"]) for shard in release.status()["shards"]} == {3}
+        assert not release.jobs("scale")
+        with pytest.raises(AssertionError, match="pre-upgrade hooks failed"):
+            release.upgrade("nodes=1,replication=1")
+        assert "it removes all nodes of zone" in next(directory.glob(f"{release.name}-scale-*.log")).read_text()
+        release.upgrade("nodes=1,replication=1,scaling.force=true")
+        release.settle(1)
+    assert release.uids() == uids
+    release.remove()
+
+
+def test_a_release_of_the_earlier_chart_grows_and_rolls_back(api: Api, directory: Path, tmp_path: Path) -> None:
+    run("git", "-C", ROOT, "archive", f"--output={tmp_path}/chart.tar", EARLIER_RELEASE, "deploy/helm")
+    run("tar", "-C", tmp_path, "-xf", tmp_path / "chart.tar")
+    release = Release(api, directory, "rivermark-earlier")
+    release.install(chart=tmp_path / "deploy/helm")
+    with Load(release):
+        release.upgrade("nodes=4")
+        release.settle(4)
+        run("helm", "rollback", release.name, *WAIT)
+        release.settle(3)
+    release.remove()
+
+
+def test_a_restore_happens_once(api: Api, directory: Path) -> None:
+    single = "nodes=1,replication=1,backup.enabled=true,backup.schedule=@yearly"
+    source = Release(api, directory, "rivermark-source")
+    source.install(single)
+    source.client(source.endpoints()[1]).xadd("orders", {"item": "book"})
+    assert source.back_up("first")
+    (backup,) = directory.glob("volumes/*/rivermark-*.backup")
+    # So old that the next backup deletes it.
+    old = shutil.copy2(backup, backup.with_name("rivermark-2001-01-01T000000Z.backup"))
+    shutil.chown(old, backup.stat().st_uid)
+    values = f"{single},backup.persistence.existingClaim={source.name}-backups,restore.extraArgs={{--skip-existing}}"
+
+    release = Release(api, directory, "rivermark-once")
+    release.install(values, f"restore.files={{{old.name}}}")
+    assert release.client(release.endpoints()[1]).delete("orders") == 1
+    jobs = release.jobs("restore")
+    release.upgrade()
+    release.upgrade("restore.files=null")
+    run("helm", "rollback", release.name, "1", *WAIT)
+    assert release.jobs("restore") == jobs
+    assert not release.client(release.endpoints()[1]).exists("orders")
+
+    late = Release(api, directory, "rivermark-late")
+    with pytest.raises(AssertionError, match="INSTALLATION FAILED"):
+        late.install(values, f"restore.files={{{old.name}}},config.no-such-setting=1", flags=BRIEFLY)
+    late.upgrade("config.no-such-setting=null", flags=[*WAIT, "--no-hooks"])
+    assert not late.back_up("too-early")
+    assert "finishes-the-restore" in next(directory.glob("too-early-*.log")).read_text()
+    assert old.exists()
+    late.upgrade()
+    assert late.client(late.endpoints()[1]).xlen("orders") == 1
+    assert late.back_up("after-the-restore")
+    assert release.back_up("after-the-rollback")
+    assert not old.exists()
+    for finished in (late, release, source):
+        finished.remove()
+    shutil.rmtree(backup.parent)
+
+
 def test_nodes_know_their_zones_and_need_a_password(release: Release) -> None:
     zones = {node: pod["metadata"]["labels"][ZONE_LABEL] for node, pod in release.pods().items()}
     assert sorted(zones.values()) == ["a", "b", "c"]
@@ -45,11 +153,17 @@ def test_nodes_know_their_zones_and_need_a_password(release: Release) -> None:
 def test_scaling_under_load(release: Release) -> None:
     uids, password = release.uids(), release.password()
     with Load(release) as load:
-        for nodes in (6, 3, 6):
-            started = time.monotonic()
-            release.upgrade(f"nodes={nodes}")
-            release.settle(nodes)
-            print(f"\n{nodes} nodes after {time.monotonic() - started:.0f} s", end="")
+        release.upgrade("nodes=6")
+        release.settle(6)
+        assert not release.jobs("scale")
+        # The remaining nodes never see another number than 6.
+        (release.directory / "stale").touch()
+        try:
+            for nodes in (3, 6):
+                release.upgrade(f"nodes={nodes}")
+                release.settle(nodes)
+        finally:
+            (release.directory / "stale").unlink()
     assert uids.items() <= release.uids().items()
     assert release.password() == password
     assert not {1, 2, 3} & set(load.disconnected)
@@ -113,10 +227,23 @@ def test_a_rollback_repairs_a_broken_upgrade(release: Release) -> None:
     assert [release.uids()[node] for node in (1, 2)] == [uids[1], uids[2]]
 
 
-@pytest.mark.parametrize("value", ["replication=1", "persistence.size=1Ti"])
-def test_fixed_values_are_refused(release: Release, value: str) -> None:
+def test_the_claim_template_is_fixed(release: Release) -> None:
     with pytest.raises(AssertionError, match="an upgrade cannot change"):
-        release.upgrade(value)
+        release.upgrade("persistence.size=1Ti")
+
+
+def test_an_outage_is_no_broken_installation(release: Release) -> None:
+    uids, outages = release.uids(), [release.directory / f"down-{zone}" for zone in "abc"]
+    for outage in outages:
+        outage.touch()
+    try:
+        wait_until("all nodes are down", lambda: not release.endpoints())
+        release.upgrade(flags=[])
+    finally:
+        for outage in outages:
+            outage.unlink()
+    release.settle(3)
+    assert release.uids() == uids
 
 
 def test_a_lost_volume_is_filled_again(release: Release) -> None:
@@ -155,7 +282,14 @@ def test_a_failed_hook_deletes_no_pod(release: Release) -> None:
         assert release.uids() == uids
     finally:
         outage.unlink()
-    release.upgrade("nodes=3", "scaling.waitSeconds=100")
+    release.upgrade("nodes=5", "scaling.waitSeconds=100")
+    release.settle(5)
+
+
+def test_shrinking_after_kubectl_scale(release: Release) -> None:
+    for replicas in (6, 5):
+        run("kubectl", "scale", "statefulset", release.name, f"--replicas={replicas}")
+    release.upgrade("nodes=3", flags=[*WAIT, "--force-conflicts"])
     release.settle(3)
 
 

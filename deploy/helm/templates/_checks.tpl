@@ -6,7 +6,7 @@
 {{- fail (printf "%q cannot name a Service: set fullnameOverride to lower-case letters, digits and hyphens, beginning with a letter" $name) }}
 {{- end }}
 {{- if lt (int $values.nodes) (int $values.replication) }}
-{{- fail (printf "nodes is %d, but each shard has %d replicas on different nodes: set nodes to at least %[2]d, or install with a lower replication" (int $values.nodes) (int $values.replication)) }}
+{{- fail (printf "nodes is %d, but each shard has %d replicas on different nodes: set nodes to at least %[2]d, or lower replication" (int $values.nodes) (int $values.replication)) }}
 {{- end }}
 {{- if and $values.auth.password $values.auth.existingSecret }}
 {{- fail "auth.password has no effect with auth.existingSecret: put the password into that Secret, and remove auth.password" }}
@@ -40,6 +40,7 @@
 {{- define "rivermark.checkConfig" -}}
 {{- $owners := dict
   "set the value of that name at the top level" (list "shards" "replication")
+  "set nodes, shards and replication at the top level" (list "goal-file")
   "set placement.zoneLabel or placement.nodeZones" (list "zone")
   "use the values under auth" (list "requirepass" "protected-mode" "cluster-secret" "cluster-secret-file")
   "use the values under tls" (list "tls-port" "tls-cluster" "tls-auth-clients" "tls-cert-file" "tls-key-file" "tls-ca-cert-file")
@@ -57,7 +58,6 @@
 
 {{/* What an upgrade cannot change, as annotations of the StatefulSet. */}}
 {{- define "rivermark.fixedValues" -}}
-rivermark/replication: {{ int .Values.replication | quote }}
 rivermark/cluster-tls: {{ include "rivermark.hasClusterTls" . | default "false" | quote }}
 rivermark/persistence: {{ toJson .Values.persistence | quote }}
 {{- end }}
@@ -70,9 +70,12 @@ rivermark/persistence: {{ toJson .Values.persistence | quote }}
 {{- $old := merge (dict) (.metadata.annotations | default dict) $new }}
 {{- $delete := printf "kubectl delete statefulset %s --namespace %s" $name $.Release.Namespace }}
 {{- $remedies := dict
-  "replication" "keep the old value, or restore a backup into a new release"
-  "cluster-tls" (printf "nodes with and without it cannot connect. Keep tls.enabled and tls.cluster so that it stays, or stop all nodes with `%s --cascade=foreground` and upgrade with --no-hooks" $delete)
+  "cluster-tls" (printf "nodes with and without it cannot connect. Keep tls.enabled and tls.cluster so that it stays, or stop all nodes with `%s --cascade=foreground` and upgrade again" $delete)
   "persistence" (printf "a StatefulSet's claim template is immutable. Enlarge the claims with kubectl, run `%s --cascade=orphan`, and upgrade again" $delete) }}
+{{- if not (include "rivermark.live" $ | fromYaml).hasServed }}
+{{- /* All pods are replaced at once then, but not their claims. */}}
+{{- $remedies = dict "persistence" (printf "the claims exist already. Run `%s`, delete those claims data-%s-N that hold no data, and upgrade again" $delete $name) }}
+{{- end }}
 {{- range $what, $remedy := $remedies }}
 {{- $key := printf "rivermark/%s" $what }}
 {{- if ne (get $old $key) (get $new $key) }}

@@ -77,6 +77,7 @@ because a hook runs before the ConfigMap is updated.
 The pod template of a Job that runs one command. Takes root, component and args, and optionally:
   address, waitSeconds  the command goes to this HTTP port, once that serves
   backups               the backup volume is mounted
+  envFrom               sources of variables, besides `jobs.extraEnvFrom`
   isHook                the pod uses nothing that the upgrade may be about to create
 */}}
 {{- define "rivermark.jobPod" -}}
@@ -113,7 +114,7 @@ spec:
         {{- with $jobs.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- with $jobs.extraEnvFrom }}
+      {{- with concat ($jobs.extraEnvFrom | default list) (.envFrom | default list) }}
       envFrom: {{- toYaml . | nindent 8 }}
       {{- end }}
       resources: {{- toYaml $jobs.resources | nindent 8 }}

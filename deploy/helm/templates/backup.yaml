@@ -1,7 +1,9 @@
 {{- $backup := .Values.backup }}
 {{- if $backup.enabled }}
 {{- $args := concat (list "backup" "--into-directory" "/backups" "--keep-days" (int $backup.keepDays | toString)) $backup.extraArgs }}
-{{- $pod := dict "root" . "component" "backup" "args" $args "address" (include "rivermark.httpAddress" .) "waitSeconds" 120 "backups" true -}}
+{{- $pod := dict "root" . "component" "backup" "args" $args "address" (include "rivermark.httpAddress" .) "waitSeconds" 120 "backups" true }}
+{{- $pendingRestore := dict "name" (printf "%s-restore" (include "rivermark.fullname" .)) "optional" true }}
+{{- $_ := set $pod "envFrom" (list (dict "configMapRef" $pendingRestore)) -}}
 apiVersion: batch/v1
 kind: CronJob
 metadata: {{- include "rivermark.metadata" (dict "root" . "suffix" "backup" "component" "backup") | nindent 2 }}
@@ -9,7 +11,7 @@ spec:
   schedule: {{ quote $backup.schedule }}
   timeZone: {{ quote $backup.timeZone }}
   {{- /* A backup of the cluster before it is restored would count as a success, and delete older ones. */}}
-  suspend: {{ or $backup.suspend (not (empty .Values.restore.files)) }}
+  suspend: {{ or $backup.suspend (eq (include "rivermark.restoreMode" .) "job") }}
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:

@@ -1,15 +1,32 @@
+{{- /* The nodes follow goal.toml by themselves, except that surplus nodes have to be emptied before their pods are deleted. */}}
+{{- $name := include "rivermark.fullname" . }}
+{{- $nodes := int .Values.nodes }}
 {{- $seconds := int .Values.scaling.waitSeconds }}
-{{- $args := list "cluster" "scale" "--nodes" (int .Values.nodes | toString) "--shards" (int .Values.shards | toString) }}
+{{- $isEarlier := include "rivermark.pinsEarlierImage" . }}
+{{- $args := list "cluster" "scale" "--nodes" (toString $nodes) "--shards" (int .Values.shards | toString) }}
+{{- if not $isEarlier }}
+{{- $args = concat $args (list "--replication" (int .Values.replication | toString)) }}
+{{- end }}
 {{- $args = concat $args (list "--wait-for" "removal" "--wait-seconds" (toString $seconds)) }}
 {{- if .Values.scaling.force }}
 {{- $args = append $args "--force" }}
 {{- end }}
 {{- /* The command follows the progress on one node, which has to stay. Node 1 always does, and is the last to be upgraded. */}}
-{{- $address := printf "%s-1.%s:8379" (include "rivermark.fullname" .) (include "rivermark.nodesDomain" .) }}
+{{- $address := printf "%s-1.%s:8379" $name (include "rivermark.nodesDomain" .) }}
 {{- $pod := dict "root" . "component" "scale" "args" $args "address" $address }}
 
 {{- if .Values.scaling.hook }}
-{{- $hook := dict "helm.sh/hook" "pre-upgrade,pre-rollback" "helm.sh/hook-delete-policy" "before-hook-creation" }}
+{{- $live := include "rivermark.live" . | fromYaml }}
+{{- $shrinks := lt $nodes (int $live.nodes) }}
+{{- /* Nodes adopt a number only when they see it change, which they do not if the last hook has failed or was a moment ago. */}}
+{{- $last := lookup "batch/v1" "Job" .Release.Namespace (printf "%s-scale" $name) }}
+{{- $undoesShrinking := gt $nodes (dig "metadata" "annotations" "rivermark/nodes" $nodes $last | int) }}
+{{- /* The rollout that would replace such nodes waits for the new pods, which wait to be admitted. */}}
+{{- $growsEarlierNodes := and $live.ignoresGoal (gt $nodes (int $live.nodes)) }}
+{{- $isNeeded := and $live.hasServed (or $shrinks $undoesShrinking $growsEarlierNodes $isEarlier) }}
+{{- /* A rollback runs the hooks that were stored with its target, when nobody knew whether it would shrink the cluster. */}}
+{{- $events := empty $isNeeded | ternary "pre-rollback" "pre-upgrade,pre-rollback" }}
+{{- $hook := dict "helm.sh/hook" $events "helm.sh/hook-delete-policy" "before-hook-creation" "rivermark/nodes" (toString $nodes) }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -22,11 +39,8 @@ spec:
   template: {{- include "rivermark.jobPod" (merge (dict "isHook" true "waitSeconds" 60) $pod) | nindent 4 }}
 {{- end }}
 
-{{- /*
-Not a post-install hook: with --wait, that would run only once all pods are ready, and those beyond the initial nodes become
-ready only after it has run.
-*/}}
-{{- if or (not .Values.scaling.hook) (and .Release.IsInstall (gt (int .Values.nodes) (int .Values.replication))) }}
+{{- /* Not a post-install hook: with --wait, that would run only once the pods are ready that it has to admit. */}}
+{{- if and $isEarlier (or (not .Values.scaling.hook) (and .Release.IsInstall (gt $nodes (int .Values.replication)))) }}
 ---
 {{ include "rivermark.job" (merge (dict "waitSeconds" $seconds "retries" 6) $pod) }}
 {{- end }}

@@ -5,9 +5,12 @@
 {{- $placement := .Values.placement }}
 {{- $nodes := dict "matchLabels" (include "rivermark.nodeSelector" . | fromYaml) }}
 {{- $credentials := dict "root" . "tls" .Values.tls.enabled }}
-{{- /* Nodes read these only when they start. Certificates are not among them, and `shards` counts only at bootstrap. */}}
-{{- $config := regexReplaceAll "(?m)^shards = .*$" (include "rivermark.config" .) "" }}
-{{- $checksum := list $config $placement.nodeZones .Values.auth.password | toJson | sha256sum }}
+{{- /* Nodes read these only when they start. Certificates and the goal are not among them. */}}
+{{- $checksum := list (include "rivermark.config" .) $placement.nodeZones .Values.auth.password | toJson | sha256sum }}
+{{- $annotations := dict "checksum/config" $checksum }}
+{{- if not (include "rivermark.pinsEarlierImage" .) }}
+{{- $_ := set $annotations "rivermark/reads-goal-file" "true" }}
+{{- end }}
 
 {{- $affinity := deepCopy .Values.affinity }}
 {{- $machine := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $nodes }}
@@ -39,12 +42,14 @@ spec:
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
+    # Without it, a pod that is deleted before the rollout has reached it returns with the old template.
+    rollingUpdate: {partition: 0}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector: {{- toYaml $nodes | nindent 4 }}
   template:
     metadata:
       labels: {{- include "rivermark.podLabels" (dict "root" . "component" "node" "extra" .Values.podLabels) | nindent 8 }}
-      annotations: {{- merge (dict "checksum/config" $checksum) .Values.podAnnotations | toYaml | nindent 8 }}
+      annotations: {{- merge $annotations .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       serviceAccountName: {{ include "rivermark.serviceAccountName" . | quote }}
       {{- include "rivermark.podDefaults" . | nindent 6 }}
@@ -77,6 +82,8 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: {{ printf "metadata.labels['%s']" $placement.zoneLabel | quote }}}
             {{- end }}
+            # Not in the configuration file, where an earlier image would refuse it, also in a pod that the rollout has not reached.
+            - {name: RIVERMARK_GOAL_FILE, value: /config/goal.toml}
             # Not the root of the volume, which belongs to root and may hold lost+found.
             - {name: RIVERMARK_DATA_DIR, value: /data/node}
             - {name: RIVERMARK_ADVERTISE_RPC_ADDRESS, value: "{{ $host }}:16379"}

@@ -1,0 +1,65 @@
+{{/*
+What the release looks like before this upgrade, as YAML. Without an API server, `lookup` finds nothing.
+  nodes        how many nodes it may have
+  hasServed    whether any of their pods has ever been ready
+  ignoresGoal  whether a node is too old to read the goal file
+*/}}
+{{- define "rivermark.live" -}}
+{{- $name := include "rivermark.fullname" . }}
+{{- $namespace := .Release.Namespace }}
+{{- $live := dict "nodes" 0 "hasServed" false "ignoresGoal" false }}
+{{- if .Release.IsUpgrade }}
+{{- /* `kubectl scale` may have changed the StatefulSet, and to enlarge volumes it is deleted while its pods stay. */}}
+{{- $replicas := lookup "apps/v1" "StatefulSet" $namespace $name | dig "spec" "replicas" 0 }}
+{{- $goal := lookup "v1" "ConfigMap" $namespace $name | dig "data" "goal.toml" "" }}
+{{- $stated := regexFind "nodes = [0-9]+" $goal | trimPrefix "nodes = " | atoi }}
+{{- $_ := set $live "nodes" (max $replicas $stated) }}
+{{- range $id := untilStep 1 (max $live.nodes (add1 .Values.nodes) | add1 | int) 1 }}
+{{- with lookup "v1" "Pod" $namespace (printf "%s-%d" $name $id) }}
+{{- $_ := set $live "nodes" (max $live.nodes $id) }}
+{{- if include "rivermark.hasBeenReady" . }}
+{{- $_ := set $live "hasServed" true }}
+{{- end }}
+{{- if not (dig "metadata" "annotations" "rivermark/reads-goal-file" "" .) }}
+{{- $_ := set $live "ignoresGoal" true }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- toYaml $live }}
+{{- end }}
+
+{{/* Takes a pod. A kubelet first reports it as initialized and not ready, so a later change of the latter means that it was ready. */}}
+{{- define "rivermark.hasBeenReady" -}}
+{{- $conditions := dict }}
+{{- range dig "status" "conditions" list . }}{{ $_ := set $conditions .type . }}{{ end }}
+{{- $changed := dig "Ready" "lastTransitionTime" "" $conditions }}
+{{- $initialized := dig "Initialized" "lastTransitionTime" "" $conditions }}
+{{- if or (eq (dig "Ready" "status" "" $conditions) "True") (gt $changed $initialized) }}true{{ end }}
+{{- end }}
+
+{{/* Whether the values ask for an image that does not read the goal file. Only its tag can tell. */}}
+{{- define "rivermark.pinsEarlierImage" -}}
+{{ if has .Values.image.tag (list "0.4.0" "v0.4.0") }}true{{ end }}
+{{- end }}
+
+{{/*
+What becomes of `restore.files`:
+  hook   a hook restores them: at installation, or in the upgrade that repairs an installation which did not get that far
+  job    an ordinary Job does, because the chart is only rendered, and hooks would run at every sync
+  empty  nothing
+*/}}
+{{- define "rivermark.restoreMode" -}}
+{{- if .Values.restore.files }}
+{{- $name := printf "%s-restore" (include "rivermark.fullname" .) }}
+{{- if not (or .Values.scaling.hook (lookup "v1" "ServiceAccount" .Release.Namespace "default")) }}job
+{{- else if .Release.IsInstall }}hook
+{{- else }}
+{{- with $pending := lookup "v1" "ConfigMap" .Release.Namespace $name }}
+{{- /* The Job goes on when Helm stops waiting for it. An older one is that of an earlier installation. */}}
+{{- $job := lookup "batch/v1" "Job" $.Release.Namespace $name }}
+{{- if lt (dig "status" "completionTime" "" $job) $pending.metadata.creationTimestamp }}hook{{ end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
