@@ -110,7 +110,8 @@ def test_a_restore_happens_once(api: Api, directory: Path) -> None:
     assert source.back_up("first")
     (backup,) = directory.glob("volumes/*/rivermark-*.backup")
     # So old that the next backup deletes it.
-    old = shutil.copy2(backup, backup.with_name("rivermark-2001-01-01T000000Z.backup"))
+    old = backup.with_name("rivermark-2001-01-01T000000Z.backup")
+    shutil.copy2(backup, old)
     shutil.chown(old, backup.stat().st_uid)
     values = f"{single},backup.persistence.existingClaim={source.name}-backups,restore.extraArgs={{--skip-existing}}"
 
