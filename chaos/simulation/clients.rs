@@ -1,13 +1,13 @@
 //! The size of the simulation's workload, and how its clients reach the nodes.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use rivermark_tests::Reply as Wire;
 use rivermark_workload::{Connection, Nodes, Workload};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::cluster::{RESP_PORT, host};
 use crate::network::SimulatedSocket;
@@ -18,11 +18,15 @@ pub const WORKLOAD: Workload = Workload { streams: STREAMS, writers_per_stream: 
 /// How long a client waits for a reply: longer than nodes retry.
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// turmoil never frees the port of a refused connection, so clients back off once a run has had this many.
+const REFUSALS_MAX: u32 = 2_000;
+const REFUSAL_PAUSE: Duration = Duration::from_millis(500);
 /// Errors that a single Redis would not return to this workload. CROSSSLOT is left to the oracle, which knows the keys.
 const FAILURES: &[&str] =
     &["CLUSTERDOWN", "TRYAGAIN", "TIMEOUT", "LOADING", "OOM", "MOVED", "ASK", "ERR internal"];
 
 thread_local! {
+    static REFUSALS: Cell<u32> = const { Cell::new(0) };
     static SEEN_FAILURES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -55,8 +59,11 @@ fn observe_reply(reply: &io::Result<Wire>) {
 pub async fn connect(node: u64) -> io::Result<Connection> {
     let address = host(node, RESP_PORT);
     let connecting = timeout(CONNECT_TIMEOUT, SimulatedSocket::connect(&address));
-    let socket = connecting.await.map_err(|_| io::ErrorKind::TimedOut)??;
-    Ok(Connection::new(socket, REPLY_TIMEOUT).observed_by(observe_reply))
+    let socket = connecting.await.map_err(|_| io::ErrorKind::TimedOut)?;
+    if socket.is_err() && REFUSALS.replace(REFUSALS.get() + 1) >= REFUSALS_MAX {
+        sleep(REFUSAL_PAUSE).await;
+    }
+    Ok(Connection::new(socket?, REPLY_TIMEOUT).observed_by(observe_reply))
 }
 
 /// A cluster with this many nodes.

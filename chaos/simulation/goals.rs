@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::ClusterSpec;
 
+const REPLICATION: u32 = 3;
 /// How long a healed cluster may take to reach a goal.
 const REACH_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -22,20 +23,22 @@ pub fn are_in_seed(seed: u64) -> bool {
 
 /// One node can leave. It shares a zone with the first.
 pub fn fit(spec: ClusterSpec) -> ClusterSpec {
-    ClusterSpec { nodes: 4, replication: 3, zones: 3, ..spec }
+    ClusterSpec { nodes: 4, replication: REPLICATION, zones: 3, ..spec }
 }
 
 pub fn random_command(random: &mut StdRng, nodes: u64) -> Command {
     // The checks ask the first node for the cluster's status.
     let (node, other) =
         (NodeId::new(random.random_range(2..=nodes)), NodeId::new(random.random_range(1..=nodes)));
-    Command::SetGoal(match random.random_range(0..9) {
+    Command::SetGoal(match random.random_range(0..10) {
         0..3 => GoalChange::Scale(random.random_range(nodes - 1..=nodes)),
         3 => GoalChange::Rebalance,
         4 => GoalChange::Depart(node, Departure::Drain),
         5 => GoalChange::Depart(node, Departure::Remove),
         6 => GoalChange::Depart(node, Departure::ReplaceWith(other)),
         7 => GoalChange::Cancel,
+        // Fewer would not tolerate the loss of a disk.
+        8 => GoalChange::Replicate(random.random_range(REPLICATION..=REPLICATION + 1)),
         _ => return Command::SetNodeState { node, state: NodeState::Active },
     })
 }
@@ -60,9 +63,10 @@ pub fn is_reached(topology: &Topology, nodes: u64) -> bool {
 /// The cluster does not get there.
 pub async fn restore(operator: &AdminClient, nodes: u64) -> Result<(), String> {
     let (deadline, scale) = (Instant::now() + REACH_TIMEOUT, Command::SetGoal(GoalChange::Scale(nodes)));
-    let mut is_set = false;
+    let (replicate, mut is_set) = (Command::SetGoal(GoalChange::Replicate(REPLICATION)), false);
     loop {
-        is_set = is_set || operator.propose(&scale).await.is_ok();
+        is_set =
+            is_set || operator.propose(&replicate).await.is_ok() && operator.propose(&scale).await.is_ok();
         let topology = operator.current_topology().await.unwrap_or_default();
         if is_set && is_reached(&topology, nodes) {
             return Ok(());

@@ -24,6 +24,7 @@ mod outcome;
 mod plan;
 mod queues;
 mod quick;
+mod redundancy;
 mod resharding;
 mod run;
 mod scenario;

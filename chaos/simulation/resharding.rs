@@ -30,7 +30,7 @@ use crate::trials::{CHANGING_TAGS, hash_tag, hash_tag_where};
 use crate::world::TICK;
 
 /// These of every thousand seeds reshard.
-const SEEDS: Range<u64> = 650..800;
+const SEEDS: [Range<u64>; 3] = [650..800, 955..960, 985..1000];
 const SHARDS: RangeInclusive<u32> = 1..=4;
 /// Short enough that many goals replace one that is not reached yet.
 const PAUSE_MS: Range<u64> = 100..2_000;
@@ -40,7 +40,7 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub fn is_in_seed(seed: u64) -> bool {
-    SEEDS.contains(&(seed % 1_000))
+    SEEDS.iter().any(|seeds| seeds.contains(&(seed % 1_000)))
 }
 
 /// Whether this many shards have the slots, and no goal or migration is left.

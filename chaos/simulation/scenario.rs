@@ -5,13 +5,16 @@
 
 mod addresses;
 mod changes;
+mod client;
 mod damage;
+mod deaths;
 mod disks;
 mod goal;
 mod history;
 mod lagging;
 mod migration;
 mod outage;
+mod recovery;
 mod rollback;
 mod stalls;
 mod upgrade;
@@ -61,6 +64,8 @@ pub enum Scenario {
     WithheldImage,
     CutOffRouter,
     SlowDisks,
+    DeadNodes,
+    Recovery,
     /// From this version.
     Upgrade(u32),
 }
@@ -82,14 +87,18 @@ impl Scenario {
 
     /// Seeds 1, 6, 11 and so on have the general scenarios in turn, seeds 13, 38 and so on those for history, and seeds 9, 19 and so on that
     /// for goals. So any 50 seeds in a row have all of them. Seeds that reshard have four more. Seeds 620 to 635 of every thousand
-    /// hang each kind of disk operation instead.
+    /// hang each kind of disk operation instead, and seeds 940 to 999 kill nodes for good.
     pub fn of(seed: u64) -> Option<Self> {
         let in_turn = |all: &[Self], one_in: u64, first: u64| {
             (seed % one_in == first).then(|| all[(seed / one_in) as usize % all.len()])
         };
-        (620..636)
-            .contains(&(seed % 1000))
-            .then_some(Self::SlowDisks)
+        let of_range = match seed % 1000 {
+            620..636 => Some(Self::SlowDisks),
+            940..960 => Some(Self::DeadNodes),
+            960.. => Some(Self::Recovery),
+            _ => None,
+        };
+        of_range
             .or_else(|| in_turn(&Self::GENERAL, ONE_IN, 1))
             .or_else(|| in_turn(&Self::OF_HISTORY, HISTORY_ONE_IN, 13))
             .or_else(|| in_turn(&[Self::InterruptedGoal], 10, 9))
@@ -113,6 +122,7 @@ impl Scenario {
             Self::HistoryRot => ClusterSpec { history: spec.history.cold(), scrubs: true, ..spec },
             Self::WithheldImage => ClusterSpec { nodes: 5, replication: 5, shards: 1, ..spec },
             Self::CutOffRouter => ClusterSpec { nodes: 4, replication: 3, shards: 2, ..spec },
+            Self::DeadNodes => ClusterSpec { nodes: 5, replication: 3, shards: spec.shards.max(2), ..spec },
             // Version 2 has no such setting.
             Self::Upgrade(2) => ClusterSpec { version: 2, pipeline_order: PipelineOrder::Default, ..spec },
             Self::Upgrade(version) => ClusterSpec { version, ..spec },
@@ -161,6 +171,8 @@ impl Scenario {
             Self::WithheldImage => lagging::withhold_the_image(world),
             Self::CutOffRouter => lagging::cut_off_a_router(world),
             Self::SlowDisks => stalls::slow_down_disks(world, seed),
+            Self::DeadNodes => deaths::kill_nodes_for_good(world, spec),
+            Self::Recovery => recovery::recover_shards(world, spec),
             Self::Upgrade(old) => upgrade::replace_each_node(world, old),
         }?;
         world.heal();

@@ -11,7 +11,7 @@ use crate::cluster::latest_topology;
 use crate::history::{check_files_are_freed, disk_limit, erasure, loss, sharing};
 use crate::trials::{Trials, hash_tags};
 use crate::world::TICK;
-use crate::{final_checks, memory_limit};
+use crate::{final_checks, memory_limit, redundancy};
 
 /// A node votes this long after it started.
 const VOTE_DELAY: Duration = Duration::from_secs(1);
@@ -22,6 +22,8 @@ pub(super) async fn run_final_checks(
     trials: &Trials,
     backups: Option<&Backups>,
 ) -> turmoil::Result {
+    let found = redundancy::check(&shared.machines).await?;
+    shared.findings.borrow_mut().extend(found);
     let (mut observation, differences) = final_checks::observe(shared.plan.spec.nodes).await?;
     shared.findings.borrow_mut().extend(differences);
     observation.replicas = final_checks::run_doctor().await?;

@@ -4,27 +4,23 @@
 //! The oracle allows no loss. So the usual clients are partitioned meanwhile, and the scenario writes to streams of its
 //! own.
 
-use std::cell::RefCell;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::time::Duration;
 
 use rand::RngExt;
 use rivermark_fs::{FileSystem, SimulatedFileSystem, Unsynced};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 use rivermark_server::health::status::ClusterStatus;
-use rivermark_tests::Reply;
-use tokio::time::sleep;
 
+use super::client::{cut_off_the_usual_clients, lost_writes, remove_lost_writes, retry, run_client};
 use super::{SETTLE_TIME, ScenarioResult, expect, is_healthy, leaders, random_machines, replicas, wait};
-use crate::clients::{STREAMS, connect};
-use crate::cluster::{ClusterSpec, DATA_DIRECTORY};
-use crate::final_checks::{ask, get_json};
-use crate::world::{CLIENTS, Repair, World};
+use crate::clients::STREAMS;
+use crate::cluster::ClusterSpec;
+use crate::final_checks::get_json;
+use crate::world::{Repair, World};
 
 /// After this time, a replica has saved that an entry is committed.
 const COMMIT_SAVED: Duration = Duration::from_millis(3_500);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// An acknowledged XADD.
 #[derive(Clone)]
@@ -37,9 +33,7 @@ struct Added {
 /// One node is down while the other two acknowledge writes and lose power. One of those is restored from a copy, and
 /// forms a majority with the node that was down. Then the node with the writes returns.
 pub(super) fn lose_acknowledged_writes(world: &mut World, spec: ClusterSpec) -> ScenarioResult {
-    let links = (0..world.machines.len()).map(|index| (world.name(index), CLIENTS.to_owned())).collect();
-    world.cut(links, Duration::MAX);
-    wait(world, SETTLE_TIME * 2)?;
+    cut_off_the_usual_clients(world)?;
     let [witness, restored, absent] = random_machines(world, 3)[..] else { unreachable!("three were drawn") };
     let copy = world.machines[restored].files().copy();
     world.go_down(absent, Unsynced::Kept);
@@ -97,8 +91,7 @@ fn check_files(world: &mut World, witness: usize, lost: &[Added], must_be_report
             .iter()
             .any(|finding| finding.kind == "writes-lost" && finding.what.contains(&*path.to_string_lossy()))
     };
-    let (disk, directory) = (world.machines[witness].files(), Path::new(DATA_DIRECTORY).join("dropped"));
-    let files = disk.list(&directory).unwrap_or_default();
+    let (disk, files) = (world.machines[witness].files(), lost_writes(world, witness));
     for Added { key, id, value } in lost {
         if !files.iter().any(|path| contains(&disk, path, value) && (!must_be_reported || is_reported(path)))
         {
@@ -108,8 +101,7 @@ fn check_files(world: &mut World, witness: usize, lost: &[Added], must_be_report
         }
     }
     world.log(&format!("{} writes are lost, and saved in {files:?}", lost.len()));
-    let remove = |path: &PathBuf| disk.remove(path).and_then(|()| disk.sync_directory(&directory));
-    files.iter().try_for_each(remove).map_err(|error| error.to_string())
+    remove_lost_writes(world, witness)
 }
 
 fn contains(disk: &SimulatedFileSystem, path: &Path, value: &str) -> bool {
@@ -118,21 +110,6 @@ fn contains(disk: &SimulatedFileSystem, path: &Path, value: &str) -> bool {
         file.read_exact_at(&mut bytes, 0).map(|()| bytes)
     });
     read.is_ok_and(|bytes| bytes.windows(value.len()).any(|window| window == value.as_bytes()))
-}
-
-/// Runs a client on a host of its own until it is done.
-fn run_client<T: 'static>(
-    world: &mut World,
-    name: &str,
-    client: impl Future<Output = T> + 'static,
-) -> ScenarioResult<T> {
-    let result = Rc::new(RefCell::new(None));
-    let done = Rc::clone(&result);
-    world.sim.client(name, async move {
-        done.replace(Some(client.await));
-        Ok(())
-    });
-    expect(world, &format!("the {name} is done"), |_| result.take())
 }
 
 /// Adds an entry in the shard of each long-lived stream.
@@ -154,15 +131,4 @@ async fn missing(node: u64, added: Vec<Added>) -> Vec<Added> {
         }
     }
     missing
-}
-
-async fn retry(node: u64, words: &[&str]) -> Reply {
-    loop {
-        if let Ok(mut connection) = connect(node).await
-            && let Ok(reply) = ask(&mut connection, words).await
-        {
-            return reply;
-        }
-        sleep(RETRY_PAUSE).await;
-    }
 }

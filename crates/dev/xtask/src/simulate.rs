@@ -22,6 +22,8 @@ const SEEDS: [&str; 2] =
 const ACCOUNT_SEEDS: &str = "507,502,705,900";
 /// Disks that hang and crawl: in the scenario, and among random faults with work queues and with resharding.
 const SLOW_DISK_SEEDS: &str = "623,627,632,472,783";
+/// Nodes that stay dead, and recoveries of shards, one of them during a migration.
+const DEATH_SEEDS: &str = "941,962,965,986";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
@@ -33,7 +35,7 @@ const SAME_SCENARIO: &str = "50";
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 34] = [
+const MUTANTS: [(&str, &str, &str); 37] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -61,6 +63,9 @@ const MUTANTS: [(&str, &str, &str); 34] = [
     ("count-starts-from-one", "181", SAME_SCENARIO),
     ("lead-while-stalled", "620", EVERY_SEED),
     ("hide-stalls", "620", EVERY_SEED),
+    ("never-rebuild", "940", EVERY_SEED),
+    ("recover-without-fence", "960", EVERY_SEED),
+    ("recover-without-resuming", "960", EVERY_SEED),
     ("ignore-slot-epoch", "662", EVERY_SEED),
     ("skip-drain", "670", EVERY_SEED),
     ("found-shard-again", "651", EVERY_SEED),
@@ -160,6 +165,7 @@ pub fn steps() -> Vec<(String, Vec<String>)> {
         step("simulation of more seeds", &["--only", SEEDS[1]]),
         step("simulation of accounts", &["--every-case", "--only", ACCOUNT_SEEDS]),
         step("simulation of slow disks", &["--only", SLOW_DISK_SEEDS]),
+        step("simulation of dead nodes", &["--only", DEATH_SEEDS]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];
     steps.extend(MUTANTS.map(|(mutant, first, stride)| {

@@ -1,0 +1,84 @@
+//! Clients that a scenario runs by itself, each on a host of its own.
+
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use rivermark_cluster::{Command, GoalChange};
+use rivermark_fs::FileSystem;
+use rivermark_raft::AdminClient;
+use rivermark_tests::Reply;
+use tokio::time::sleep;
+
+use super::{SETTLE_TIME, ScenarioResult, expect, wait};
+use crate::clients::connect;
+use crate::cluster::{DATA_DIRECTORY, latest_topology};
+use crate::final_checks::ask;
+use crate::world::{CLIENTS, World};
+
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// For a scenario that loses acknowledged writes, which the oracle does not allow.
+pub(super) fn cut_off_the_usual_clients(world: &mut World) -> ScenarioResult {
+    let links = (0..world.machines.len()).map(|index| (world.name(index), CLIENTS.to_owned())).collect();
+    world.cut(links, Duration::MAX);
+    wait(world, SETTLE_TIME * 2)
+}
+
+/// Runs a client until it is done. A run may use each name once.
+pub(super) fn run_client<T: 'static>(
+    world: &mut World,
+    name: &str,
+    client: impl Future<Output = T> + 'static,
+) -> ScenarioResult<T> {
+    let result = Rc::new(RefCell::new(None));
+    let done = Rc::clone(&result);
+    world.sim.client(name, async move {
+        done.replace(Some(client.await));
+        Ok(())
+    });
+    expect(world, &format!("the {name} is done"), |_| result.take())
+}
+
+pub(super) async fn retry(node: u64, words: &[&str]) -> Reply {
+    loop {
+        if let Ok(mut connection) = connect(node).await
+            && let Ok(reply) = ask(&mut connection, words).await
+        {
+            return reply;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// It has to be called by the client that uses it.
+pub(super) fn operator(world: &World) -> impl FnOnce() -> AdminClient + use<> {
+    let cluster_id =
+        latest_topology(&world.machines).cluster_id().expect("the cluster has been bootstrapped");
+    let nodes = world.machines.len() as u64;
+    move || crate::operator::operator(cluster_id, nodes)
+}
+
+pub(super) fn set_goal(world: &mut World, name: &str, change: GoalChange) -> ScenarioResult {
+    let operator = operator(world);
+    world.log(&format!("the goal changes: {change:?}"));
+    run_client(world, name, async move {
+        let operator = operator();
+        while operator.change(&Command::SetGoal(change)).await.is_err() {
+            sleep(RETRY_PAUSE).await;
+        }
+    })
+}
+
+/// The files in which a machine has saved lost writes.
+pub(super) fn lost_writes(world: &World, index: usize) -> Vec<PathBuf> {
+    world.machines[index].files().list(&Path::new(DATA_DIRECTORY).join("dropped")).unwrap_or_default()
+}
+
+/// Clears their findings, as an operator would.
+pub(super) fn remove_lost_writes(world: &World, index: usize) -> ScenarioResult {
+    let (disk, directory) = (world.machines[index].files(), Path::new(DATA_DIRECTORY).join("dropped"));
+    let remove = |path: &PathBuf| disk.remove(path).and_then(|()| disk.sync_directory(&directory));
+    lost_writes(world, index).iter().try_for_each(remove).map_err(|error| error.to_string())
+}
