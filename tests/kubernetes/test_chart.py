@@ -119,7 +119,7 @@ def test_the_goal_is_configuration(helm: Path, flags: list[str]) -> None:
 
 
 def test_an_image_without_goal_files_is_scaled_by_a_job(helm: Path) -> None:
-    manifests = render(helm, {"nodes": 6, "image": {"tag": "0.4.0"}})
+    manifests = render(helm, {"nodes": 6, "image": {"tag": "0.3.0"}})
     assert jobs(manifests) == {("scale", "pre-rollback"), ("scale", None)}
     assert "--replication" not in json.dumps(manifests)
 

@@ -40,7 +40,7 @@ What the release looks like before this upgrade, as YAML. Without an API server,
 
 {{/* Whether the values ask for an image that does not read the goal file. Only its tag can tell. */}}
 {{- define "rivermark.pinsEarlierImage" -}}
-{{ if has .Values.image.tag (list "0.4.0" "v0.4.0") }}true{{ end }}
+{{ if has .Values.image.tag (list "0.3.0" "v0.3.0") }}true{{ end }}
 {{- end }}
 
 {{/*

@@ -26,6 +26,7 @@ fn one_node_grows_to_three_copies_and_shrinks_again_under_load() {
     assert!(refusal(&cluster.operate(&["set-replication", "5"])).contains("add nodes first"));
 
     expect_success(&cluster.operate(&["set-replication", "3"]));
+    assert!(refusal(&cluster.operate(&["set-replication", "1"])).contains("--force"));
     assert!(has_copies(&cluster, 3) && kinds(&cluster.status(0)["hints"]).is_empty());
     cluster.assert_replicas_agree();
     expect_success(&cluster.operate(&["scale", "--nodes", "1", "--replication", "1"]));

@@ -49,6 +49,17 @@ fn shards_that_have_lost_two_disks_are_saved_around_and_then_recovered_with_all_
     assert!(refusal(&cluster.operate(&["recover", "3", "--accept-data-loss"])).contains("needs no recovery"));
     let old = cluster.data().join("backups/rivermark-20200101T000000Z.backup");
     fs::create_dir(cluster.data().join("backups")).and_then(|()| fs::write(&old, "")).expect("files of ours");
+    let full = cluster.data().join("backups/rivermark-20200102T000000Z.backup");
+    let (address, full) = (format!("127.0.0.1:{}", cluster.http_port(0)), full.to_str().expect("UTF-8"));
+    let back_up = |arguments: &[&str]| {
+        Command::new(binary())
+            .args(["backup", "--address", &address])
+            .args(arguments)
+            .output()
+            .expect("it runs")
+    };
+    expect_success(&back_up(&[full]));
+    let last_backup = cluster.status(0)["last_backup_ms"].clone();
     cluster.assert_replicas_agree();
     // Node 5 loses its disk, and node 6 its machine.
     (4..6).for_each(|node| cluster.kill(node));
@@ -67,7 +78,10 @@ fn shards_that_have_lost_two_disks_are_saved_around_and_then_recovered_with_all_
         2,
         "{saved:?}"
     );
-    assert!(cluster.status(0)["last_backup_ms"].is_null());
+    assert_eq!(cluster.status(0)["last_backup_ms"], last_backup);
+    let incremental =
+        back_up(&["--partial", "--wait-seconds", "1", "--since", full, &format!("{full}.next")]);
+    assert!(refusal(&incremental).contains("leave out --since"));
 
     let warning = refusal(&cluster.operate(&["recover", "3"]));
     assert!(warning.contains("is on node 4") && warning.contains("explicit ids can recur"), "{warning}");
@@ -109,10 +123,92 @@ fn old_voters_that_return_save_what_the_survivor_lacked_and_are_rebuilt() {
     assert_eq!(keys.each_ref().map(|key| length(&cluster, key)), [3, 2].map(Reply::Integer));
     let status = cluster.status(1);
     assert!(items(&status["shards"]).all(|shard| holders(shard) == [1, 2, 3].into()));
-    let mut files =
-        items(&status["nodes"]).flat_map(|node| items(&node["lost_files"])).filter(|file| file["shard"] == 1);
-    let path = files.next().and_then(|file| file["path"].as_str()).expect("the lost writes are saved");
+    let files = items(&status["nodes"]).flat_map(|node| items(&node["lost_files"]));
+    let files: Vec<_> = files.filter(|file| file["shard"] == 1).collect();
+    assert_eq!(files.len(), 2, "each old voter saves the lost writes");
+    let path = files[0]["path"].as_str().expect("a path");
     let printed =
         expect_success(&Command::new(binary()).args(["lost-writes", path]).output().expect("it runs"));
     assert!(printed.contains("lost"), "{printed}");
+}
+
+#[test]
+fn a_shard_that_the_recovered_metadata_has_forgotten_is_saved_and_its_id_is_not_reused() {
+    let mut cluster = Cluster::start(3, 1);
+    let (directory, copy) = (cluster.data().join("node-1"), cluster.data().join("copy"));
+    cluster.assert_replicas_agree();
+    cluster.kill(0);
+    cluster.wait_for_exit(0);
+    expect_success(&Command::new("cp").arg("-a").args([&directory, &copy]).output().expect("it runs"));
+    cluster.start_again(0);
+    expect_success(&cluster.operate(&["reshard", "2"]));
+    let key = key_in(&mut cluster.connect(1), 2, 2);
+    ok(&mut cluster.connect(1), &format!("XADD {key} * f lost"));
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.wait_for_exit(0);
+    fs::remove_dir_all(&directory).and_then(|()| fs::rename(&copy, &directory)).expect("files of ours");
+    cluster.start_again(0);
+    ["0", "1"].into_iter().for_each(|shard| drop(recover(&cluster, shard)));
+
+    (1..3).for_each(|node| cluster.start_again(node));
+    cluster.wait_until("its writes are saved", |it| {
+        let status = it.status(0);
+        items(&status["nodes"]).flat_map(|node| items(&node["lost_files"])).any(|file| file["shard"] == 2)
+    });
+    expect_success(&cluster.operate(&["reshard", "2"]));
+    assert_eq!(length(&cluster, &key), Reply::Integer(0));
+    assert!(items(&cluster.status(0)["shards"]).all(|shard| shard["id"] != 2));
+}
+
+#[test]
+fn a_retired_shard_that_has_lost_its_majority_is_a_finding_until_it_is_recovered() {
+    let mut cluster = Cluster::start(3, 2);
+    expect_success(&cluster.operate(&["reshard", "1"]));
+    let status = cluster.status(0);
+    let retired = items(&status["shards"]).find(|shard| shard["state"] == "retired").expect("it lingers");
+    let (retired, active) = if retired["id"] == 1 { ("1", "2") } else { ("2", "1") };
+    for node in 1..3 {
+        cluster.kill(node);
+        cluster.wait_for_exit(node);
+        fs::remove_dir_all(cluster.data().join(format!("node-{}", node + 1))).expect("a data directory");
+    }
+    (1..3).for_each(|node| cluster.start_again(node));
+    ["0", active].into_iter().for_each(|shard| drop(recover(&cluster, shard)));
+    cluster.wait_until("the status names the fix", |it| {
+        kinds(&it.status(0)["findings"]) == ["retired-shard-down"]
+    });
+    recover(&cluster, retired);
+    cluster.wait_until_healthy();
+    expect_success(&backup(&cluster, &[]));
+}
+
+#[test]
+fn of_two_recoveries_that_know_nothing_of_each_other_the_later_prevails() {
+    let mut cluster = Cluster::start(3, 1);
+    cluster.assert_replicas_agree();
+    (0..3).for_each(|node| cluster.kill(node));
+    // The earlier one has more epochs.
+    for (node, changes) in [(1, 20), (0, 1)] {
+        cluster.start_again(node);
+        let address = format!("127.0.0.1:{}", cluster.http_port(node));
+        for shard in ["0", "1"] {
+            let arguments = ["cluster", "recover", shard, "--accept-data-loss", "--address", &address];
+            let recovers =
+                || Command::new(binary()).args(arguments).output().is_ok_and(|it| it.status.success());
+            cluster.wait_until("the shard is recovered", |_| recovers());
+        }
+        cluster.wait_for_service(node);
+        let mut connection = cluster.connect(node);
+        (1..=changes)
+            .for_each(|size| drop(ok(&mut connection, &format!("CONFIG SET stream-idmp-maxsize {size}"))));
+        ok(&mut connection, &format!("XADD through-{node} * f v"));
+        if node == 1 {
+            cluster.kill(node);
+        }
+    }
+    (1..3).for_each(|node| cluster.start_again(node));
+    cluster.wait_until("all have replicas again", |it| has_copies(it, 3));
+    assert_eq!(["through-0", "through-1"].map(|key| length(&cluster, key)), [1, 0].map(Reply::Integer));
+    let status = cluster.status(0);
+    assert!(items(&status["nodes"][1]["lost_files"]).any(|file| file["shard"] == 1), "{status}");
 }

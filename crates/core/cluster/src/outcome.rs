@@ -90,7 +90,7 @@ pub enum Rejection {
     #[error("node {node} has not said yet which release it runs: try again")]
     VersionUnknown { node: NodeId },
     #[error(
-        "no other active node can take over the replica of shard {shard} on node {node}; add a node first"
+        "no other active node can take over the replica of shard {shard} on node {node}; add a node first, or lower the replication"
     )]
     NoEligibleNode { shard: ShardId, node: NodeId },
     #[error("node {node} cannot replace itself: name the old node and the new one")]
@@ -98,7 +98,9 @@ pub enum Rejection {
     /// Only a node with a replica of the shard can lead it.
     #[error("node {node} has no replica of shard {shard}")]
     NotAReplica { shard: ShardId, node: NodeId },
-    #[error("each shard has {replicas} replicas, so the cluster needs at least {replicas} nodes")]
+    #[error(
+        "each shard has {replicas} replicas, so the cluster needs at least {replicas} nodes: lower that with --replication"
+    )]
     TooFewNodes { replicas: u64 },
     #[error(
         "each replica of a shard needs a node of its own, and only {nodes} can take one: add nodes first"

@@ -8,6 +8,8 @@ use crate::topology::Topology;
 
 /// The low bits of a replica's number, which all replicas of a shard share from a recovery on.
 const TAG_MASK: u64 = 0xffff;
+/// More shards than the lost log entries of the metadata shard can have added. Their replicas may return.
+pub(crate) const SHARD_IDS_SKIPPED: u32 = 10_000;
 
 /// The latest recovery of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub struct Recovery {
     pub last_write_at: Option<UnixMillis>,
     /// How many more log entries a quorum was known to have acknowledged.
     pub entries_lost: u64,
+    /// For the metadata shard: the highest shard id that was known. The cluster fills it in.
+    pub last_shard: u32,
 }
 
 impl Recovery {
@@ -49,6 +53,12 @@ impl Topology {
 
     pub fn next_recovery_number(&self) -> u64 {
         self.recoveries().map(|recovery| recovery.number).max().unwrap_or(0) + 1
+    }
+
+    /// Whether a shard can only have been added by log entries that the metadata shard has lost.
+    pub fn is_shard_forgotten(&self, shard: ShardId) -> bool {
+        let known = self.recovery(ShardId::METADATA).and_then(|it| shard.get().checked_sub(it.last_shard));
+        known.is_some_and(|beyond| (1..=SHARD_IDS_SKIPPED).contains(&beyond))
     }
 
     /// Whether a replica may be a member of its shard. None from before a recovery may.

@@ -72,7 +72,9 @@ impl Operation {
                 guard.lower_replication(replication)?;
                 (guard.scale((*nodes).into(), *shards, split.goal.dry_run).await?, &split.goal)
             }
-            OperateArguments::SetReplication { replicas, goal } => (GoalChange::Replicate(*replicas), goal),
+            OperateArguments::SetReplication { replicas, force, goal } => {
+                (self.guard(*force).await?.set_replication(*replicas)?, goal)
+            }
             OperateArguments::Reshard { shards, split } => {
                 (self.guard(split.force).await?.admit(GoalChange::Reshard(*shards)).await?, &split.goal)
             }

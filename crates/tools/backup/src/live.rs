@@ -44,9 +44,15 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
     may_be_partial: bool,
 ) -> anyhow::Result<BackupSource> {
     let (mut interruptions, mut topology) = (0, remote.topology.clone());
+    let is_incremental = known.streams().next().is_some();
     loop {
         let (images, coverage) = take_images(remote, &mut topology, may_be_partial).await?;
-        let missing_shards = missing_shards(&topology, &images).map(|shard| shard.id.get()).collect();
+        let missing_shards: Vec<_> = missing_shards(&topology, &images).map(|shard| shard.id.get()).collect();
+        if let Some(shard) = missing_shards.first().filter(|_| is_incremental) {
+            anyhow::bail!(
+                "shard {shard} is down, and an incremental backup would record its streams as deleted: leave out --since"
+            );
+        }
         let moment =
             UnixMillis::new(images.iter().map(|image| image.info.moment_ms).min().unwrap_or_default());
         let legacy: BTreeSet<_> =

@@ -18,6 +18,7 @@ pub(super) fn write_recovery(writer: &mut Writer, recovery: &Recovery) {
     writer.number(8, recovery.at.get());
     recovery.last_write_at.into_iter().for_each(|at| writer.number(9, at.get()));
     writer.number(10, recovery.entries_lost);
+    writer.number_unless_zero(11, recovery.last_shard.into());
 }
 
 pub(super) fn read_recovery(mut reader: Reader<'_>) -> Result<Recovery, DecodeError> {
@@ -34,6 +35,7 @@ pub(super) fn read_recovery(mut reader: Reader<'_>) -> Result<Recovery, DecodeEr
             8 => recovery.at = UnixMillis::new(field.number()?),
             9 => recovery.last_write_at = Some(UnixMillis::new(field.number()?)),
             10 => recovery.entries_lost = field.number()?,
+            11 => recovery.last_shard = field.narrow()?,
             _ => reader.unknown("recovery field", tag)?,
         }
     }

@@ -5,7 +5,7 @@ use rivermark_types::{ShardId, versions};
 use super::Machine;
 use crate::command::Recover;
 use crate::outcome::Rejection;
-use crate::recovery::Recovery;
+use crate::recovery::{Recovery, SHARD_IDS_SKIPPED};
 use crate::topology::Topology;
 
 /// Nodes adopt the topology with the greatest epoch, and the old voters of the metadata shard may return with later ones.
@@ -37,8 +37,18 @@ impl Machine {
         }
         let topology = self.change();
         topology.record_replication();
-        topology.recoveries.insert(shard, Recovery { number, ..recovery.clone() });
-        topology.epoch += if shard == ShardId::METADATA { EPOCHS_SKIPPED } else { 0 };
+        let mut recovery = Recovery { number, ..recovery.clone() };
+        if shard == ShardId::METADATA {
+            recovery.last_shard = topology.next_shard_id().get() - 1;
+            topology.last_shard = recovery.last_shard.saturating_add(SHARD_IDS_SKIPPED);
+            // Two recoveries may know nothing of each other. The clock lets the later one prevail.
+            topology.epoch = (topology.epoch + EPOCHS_SKIPPED).max(recovery.at.get());
+        }
+        topology.recoveries.insert(shard, recovery);
+        // The operator has given these nodes up, so their other shards need not wait for the delay.
+        let lost: Vec<_> =
+            topology.replicas(shard).iter().filter(|it| !replicas.contains(it)).copied().collect();
+        topology.dead.extend(lost);
         self.place(shard, replicas);
         self.change_shard(shard).is_bootstrapped = true;
         Ok(())

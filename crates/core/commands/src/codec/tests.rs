@@ -342,6 +342,19 @@ fn outbox_command() -> impl Strategy<Value = OutboxCommand> {
                 OutboxCommand::Deliver { message_id, message: reserve, via },
                 OutboxCommand::Deliver { message_id, message: InboxMessage::Part(bytes.clone()), via },
                 OutboxCommand::Deliver { message_id, message: InboxMessage::Cancel, via },
+                OutboxCommand::Deliver {
+                    message_id,
+                    message: InboxMessage::Barrier { is_answer: true },
+                    via,
+                },
+                OutboxCommand::Resume(Resume {
+                    shard,
+                    recovery: number,
+                    now: UnixMillis::new(index),
+                    peers: vec![shard_pair.to],
+                    slot_epoch: index,
+                    slots: vec![(Slot::of(&bytes), Slot::of(&bytes))],
+                }),
                 OutboxCommand::Decide {
                     message_id,
                     target: MoveTarget::Refused(Rejection::Reserved(message_id)),

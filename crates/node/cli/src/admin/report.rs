@@ -180,7 +180,7 @@ mod tests {
             "findings": [{"what": "node 2 is unreachable", "advice": "start it", "for_ms": 4000}],
             "hints": [{"what": "there is no secret", "advice": "set one"}],
             "nodes": [node(1, true), node(2, false)], "replication": 2,
-            "recoveries": [{"shard": 0, "node": 1, "at_ms": 60_000, "last_log": 900, "entries_lost": 2}],
+            "recoveries": [{"shard": 0, "node": 1, "at_ms": 60_000, "last_log": 900, "entries_known_lost": 2}],
             "shards": [{"id": 0, "slots": "", "leader": 1, "term": 2, "replicas": [
                 {"node": 1, "role": "leader", "last_log": 1500, "committed": 1500, "applied": 1500, "lag": 0},
                 {"node": 2, "role": "unreachable"},

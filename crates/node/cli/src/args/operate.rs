@@ -116,6 +116,9 @@ pub enum OperateArguments {
         /// Number of replicas of each shard: 3 survive the loss of one node, and 5 that of two
         #[arg(value_name = "N", value_parser = total(SHARD_REPLICAS_MAX))]
         replicas: u32,
+        /// Go below 3 replicas, although the shards then do not survive the loss of a node
+        #[arg(long)]
+        force: bool,
         /// How to connect to the cluster.
         #[command(flatten)]
         goal: GoalArguments,

@@ -1,9 +1,9 @@
 //! `rivermark cluster recover`: says what a recovery may lose, and carries it out.
 
 use anyhow::{anyhow, bail};
-use rivermark_cluster::versions;
+use rivermark_cluster::{Command, Shard, versions};
 use rivermark_output::{human, say};
-use rivermark_raft::{Need, RecoveryPlan, complete_upgrade};
+use rivermark_raft::{Need, RecoveryPlan, RecoveryRefusal, complete_upgrade};
 use rivermark_server::health::status::ClusterStatus;
 use rivermark_types::ShardId;
 
@@ -17,24 +17,31 @@ fn has_leader(status: &ClusterStatus, shard: ShardId) -> bool {
 impl Operation {
     pub(super) async fn recover(&self, shard: ShardId, accepts_data_loss: bool) -> anyhow::Result<()> {
         let mut topology = self.operator.topology().await?;
-        let plan = self.operator.plan_recovery(&topology, shard).await?;
+        let is_spent =
+            topology.shard(shard).is_some_and(Shard::is_retired) && topology.migration_of(shard).is_none();
+        let plan = match self.operator.plan_recovery(&topology, shard).await {
+            Err(RecoveryRefusal::NoSurvivor(_)) if is_spent => {
+                return self.remove(shard, accepts_data_loss).await;
+            }
+            planned => planned?,
+        };
         describe(&plan).iter().for_each(|line| say!("{line}"));
         if shard != ShardId::METADATA && !has_leader(&status(&self.client).await?, ShardId::METADATA) {
             bail!(
                 "nothing was changed: shard 0 has no leader either. Run `rivermark cluster recover 0` first"
             );
         }
-        if !accepts_data_loss {
-            bail!(
-                "nothing was changed. To recover the shard, run `rivermark cluster recover {shard} --accept-data-loss`"
-            );
-        }
+        confirm(shard, accepts_data_loss)?;
         if topology.version() < versions::ACCOUNTS {
+            let (refusal, rescue) = (
+                "nothing was changed: a recovery needs a complete upgrade",
+                "rescue the data directories with `rivermark backup --folder`",
+            );
+            if shard == ShardId::METADATA {
+                bail!("{refusal}, and that needs shard 0. Start a node that has its data, or {rescue}");
+            }
             complete_upgrade(&self.operator, Need::Required(versions::ACCOUNTS)).await.map_err(|reason| {
-                anyhow!(
-                    "nothing was changed: a recovery needs a complete upgrade, and {reason}. Start the lost nodes with empty \
-                     directories, or rescue the data with `rivermark backup --folder`"
-                )
+                anyhow!("{refusal}, and {reason}. Start new nodes under the lost ids, or {rescue}")
             })?;
             topology = self.operator.current_topology().await?;
         }
@@ -48,6 +55,23 @@ impl Operation {
         );
         Ok(())
     }
+
+    async fn remove(&self, shard: ShardId, accepts_data_loss: bool) -> anyhow::Result<()> {
+        say!(
+            "shard {shard} is retired and has no streams, so it can be removed. Dead letters that it had yet to send are lost"
+        );
+        confirm(shard, accepts_data_loss)?;
+        self.operator.change(&Command::RemoveShard(shard)).await?;
+        say!("shard {shard} is removed");
+        Ok(())
+    }
+}
+
+fn confirm(shard: ShardId, accepts_data_loss: bool) -> anyhow::Result<()> {
+    if !accepts_data_loss {
+        bail!("nothing was changed. To go on, run `rivermark cluster recover {shard} --accept-data-loss`");
+    }
+    Ok(())
 }
 
 fn describe(plan: &RecoveryPlan) -> Vec<String> {
@@ -73,12 +97,13 @@ fn describe(plan: &RecoveryPlan) -> Vec<String> {
         lost => format!("at least {} log entries with acknowledged writes are lost", human::count(lost)),
     });
     lines.push(match recovery.last_write_at {
-        Some(at) => format!("it has every write until {}: later ones may be lost", human::utc(at.get())),
+        Some(at) => format!("it has every write until {} UTC: later ones may be lost", human::utc(at.get())),
         None => "it has every write until its last snapshot: later ones may be lost".to_owned(),
     });
+    lines.push("`*` reuses no id, but lost explicit ids can recur. Jobs whose acknowledgement is lost are delivered again".to_owned());
     lines.push(
-        "`*` reuses no id, but lost explicit ids can recur. Jobs whose acknowledgement is lost are delivered again. A lost transaction \
-         or RENAME over several shards stays applied on the others"
+        "other shards keep their part of a lost transaction or move. So what has come from them since then is lost whole: dead \
+         letters, and streams that were renamed or migrated, with their older entries"
             .to_owned(),
     );
     lines

@@ -31,6 +31,17 @@ impl SplitGuard<'_> {
         Ok(change)
     }
 
+    /// # Errors
+    /// A typo would delete the only redundancy.
+    pub(super) fn set_replication(&self, count: u32) -> anyhow::Result<GoalChange> {
+        if (count as usize) < self.topology.replication().min(3) && !self.is_forced {
+            bail!(
+                "with a replication of {count}, the loss of one node stops shards. If you want that, add --force"
+            );
+        }
+        Ok(GoalChange::Replicate(count))
+    }
+
     /// Fewer replicas may be what makes fewer nodes possible.
     pub(super) fn lower_replication(&mut self, replication: Option<u32>) -> anyhow::Result<()> {
         if let Some(count) = replication.filter(|count| (*count as usize) < self.topology.replication()) {

@@ -38,6 +38,7 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let active = || status.shards.iter().filter(|shard| shard.state.is_active());
     findings.extend(active().flat_map(check_shard));
     findings.extend(active().filter_map(|shard| copies::check_shard(status, shard)));
+    findings.extend(status.shards.iter().filter_map(copies::check_retired));
     findings.extend(zones::check(status));
     findings.retain(|finding| !goal::explains(status, finding));
     findings.extend(goal::check(status));

@@ -18,7 +18,7 @@ pub struct RecoveryStatus {
     /// The time of the last write in that log, if it is known. Writes after it may be lost.
     pub last_write_ms: Option<u64>,
     /// How many log entries are known to be lost although a quorum had them. Each may hold many writes.
-    pub entries_lost: u64,
+    pub entries_known_lost: u64,
 }
 
 impl From<&Recovery> for RecoveryStatus {
@@ -29,22 +29,24 @@ impl From<&Recovery> for RecoveryStatus {
             at_ms: recovery.at.get(),
             last_log: recovery.last_entry.1,
             last_write_ms: recovery.last_write_at.map(UnixMillis::get),
-            entries_lost: recovery.entries_lost,
+            entries_known_lost: recovery.entries_lost,
         }
     }
 }
 
 impl std::fmt::Display for RecoveryStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { shard, node, last_log, entries_lost, .. } = self;
+        let Self { shard, node, last_log, entries_known_lost, .. } = self;
         write!(f, "shard {shard} was recovered from node {node} at {} UTC: ", human::utc(self.at_ms))?;
-        match (*entries_lost, self.last_write_ms) {
+        match (*entries_known_lost, self.last_write_ms) {
             (0, Some(ms)) => write!(f, "writes after {} UTC may be lost", human::utc(ms)),
             (0, None) => write!(f, "writes after log entry {last_log} may be lost"),
             (_, Some(ms)) => {
-                write!(f, "at least {entries_lost} log entries after {} UTC are lost", human::utc(ms))
+                write!(f, "at least {entries_known_lost} log entries after {} UTC are lost", human::utc(ms))
             }
-            (_, None) => write!(f, "at least {entries_lost} log entries after entry {last_log} are lost"),
+            (_, None) => {
+                write!(f, "at least {entries_known_lost} log entries after entry {last_log} are lost")
+            }
         }
     }
 }

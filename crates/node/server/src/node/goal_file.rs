@@ -15,13 +15,20 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub async fn follow(node: Arc<Node>) {
     let Node { config, cluster, health_monitor, lifetime, .. } = &*node;
     let mut ticks = cluster.raft.ticks(INTERVAL);
+    // The numbers that the cluster had while it could not record them. An operator who overrides one completes the upgrade.
+    let mut unrecorded = None;
     let rounds = async {
         while !config.goal_file.as_os_str().is_empty() {
             let path = config.goal_file.clone();
             let Ok(read) = offload(move || GoalFile::read(&path)).await else { return };
             *health_monitor.goal_file.lock() = Some(read);
+            let mut adoption = health_monitor.adoption().and_then(Result::ok).unwrap_or_default();
+            if adoption.changes.is_empty() && adoption.refusals.is_empty() {
+                unrecorded = adoption.record;
+            } else if adoption.record == unrecorded {
+                adoption.changes.clear();
+            }
             if cluster.leads_metadata()
-                && let Some(Ok(adoption)) = health_monitor.adoption()
                 && let Err(reason) = adopt(&node, adoption).await
             {
                 tracing::info!(reason, "cannot adopt the goal file yet");

@@ -20,6 +20,7 @@ use crate::node::bootstrap::founder::{Founder, found_again, is_forming};
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
+use crate::node::recovery::fence::{fenced_by, save_lost_writes};
 use crate::node::repair::rebuild::discard_replica;
 use crate::replica::Replica;
 
@@ -75,6 +76,10 @@ impl HostingController {
         for replica in self.hosted.all() {
             replica.note_members();
             let (shard, placed) = (replica.shard(), topology.replicas(replica.shard()));
+            // The rebuilder removes such a replica, once it has saved its writes.
+            if fenced_by(topology, &self.directory, shard).is_some() {
+                continue;
+            }
             let is_unwanted = !placed.contains(&self.node);
             if is_unwanted && self.hosted.is_removed(shard, self.directory.replica_id(shard)) {
                 if !self.has_needed_image(topology, shard) {
@@ -134,6 +139,7 @@ impl HostingController {
             tracing::info!(%shard, "removing the replica: its shard was removed from the cluster");
             self.hosted.stop(shard).await;
             self.hosted.forget_damage(shard);
+            save_lost_writes(topology, &self.directory, shard).await;
             if let Err(error) = self.directory.remove_shard(shard).await {
                 tracing::error!(%shard, %error, "cannot remove the replica's data");
             }

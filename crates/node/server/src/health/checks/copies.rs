@@ -4,6 +4,7 @@ use rivermark_cluster::planner::are_too_many_away;
 use rivermark_output::human;
 
 use crate::health::Finding;
+use crate::health::resharding::ShardState;
 use crate::health::status::{ClusterStatus, NodeStatus, ShardStatus};
 
 /// More replicas than this are a choice. Fewer are a risk.
@@ -11,7 +12,8 @@ const RECOMMENDED: u32 = 3;
 
 /// For a cluster that has grown beyond the number of replicas with which it began.
 pub fn hint(nodes: &[NodeStatus], replication: u32) -> Option<Finding> {
-    let possible = (nodes.iter().filter(|node| !node.is_draining).count() as u32).min(RECOMMENDED);
+    let possible =
+        (nodes.iter().filter(|node| !node.is_draining && !node.is_dead).count() as u32).min(RECOMMENDED);
     let what = match replication {
         1 => "each shard has only 1 replica, so the loss of any disk loses data",
         _ => "each shard has only 2 replicas, so the loss of any node stops shards",
@@ -30,15 +32,32 @@ pub(super) fn check_shard(status: &ClusterStatus, shard: &ShardStatus) -> Option
     (count < wanted && !is_raised).then(|| Finding::new("replicas-missing", what, advice).of(shard.id))
 }
 
+fn intact_replicas(shard: &ShardStatus) -> usize {
+    shard.replicas.iter().filter(|replica| replica.last_log > Some(0)).count()
+}
+
+/// It has no streams, but backups and migrations wait for it until it is removed, and that needs its leader.
+pub(super) fn check_retired(shard: &ShardStatus) -> Option<Finding> {
+    let id = shard.id;
+    let is_down = shard.leader.is_none() && intact_replicas(shard) <= shard.replicas.len() / 2;
+    let advice = format!(
+        "backups and resharding wait for it. Start its nodes or, if they are lost for good, run `rivermark cluster recover {id}`"
+    );
+    (shard.state == ShardState::Retired && is_down).then(|| {
+        Finding::new("retired-shard-down", format!("retired shard {id} has no leader"), advice).of(id)
+    })
+}
+
 pub(super) fn no_leader(shard: &ShardStatus) -> Finding {
-    let (id, replicas) = (shard.id, &shard.replicas);
+    let (id, replicas, intact) = (shard.id, &shard.replicas, intact_replicas(shard));
     let mut advice =
         "it cannot serve reads or writes until a majority of its replicas is available".to_owned();
-    let intact = replicas.iter().filter(|replica| replica.last_log > Some(0)).count();
     if (1..=replicas.len() / 2).contains(&intact) {
         advice += &format!(
             ". If the others are lost for good, `rivermark cluster recover {id}` revives it from what is left"
         );
+    } else if intact == 0 {
+        advice += ". If all are lost for good, save the other shards with `rivermark backup --partial`";
     }
     Finding::new("no-leader", format!("shard {id} has no leader"), advice)
 }
@@ -54,6 +73,9 @@ pub(super) fn unreachable(status: &ClusterStatus, node: &NodeStatus) -> Finding 
     let reachable = status.nodes.iter().filter(|it| it.reachable).count();
     let removal = format!("If it is gone for good, run `rivermark cluster remove-node {id}`");
     let outlook = match status.rebuild_after_seconds {
+        _ if status.shards.iter().any(|shard| shard.id == 0 && shard.leader.is_none()) => {
+            "Its replicas cannot move until shard 0 has a leader".to_owned()
+        }
         _ if !held.iter().all(|shard| has_spare(shard)) => {
             "If it is gone for good, add a node: no other one can take its replicas".to_owned()
         }

@@ -69,16 +69,20 @@ pub(crate) fn assess(
     let mut indexes: Vec<u64> = acknowledged.values().copied().collect();
     indexes.sort_unstable_by(|one, other| other.cmp(one));
     let beyond_survivor = |rank: usize| indexes.get(rank).map_or(0, |index| index.saturating_sub(last.index));
+    let now_ms = responses().map(|response| response.now_ms).max().unwrap_or(0);
+    // Two recoveries may know nothing of each other. The clock lets the later one prevail.
+    let first_term = (term + TERMS_SKIPPED).max(now_ms);
     let recovery = Recovery {
         shard,
         number: topology.next_recovery_number(),
         survivor,
-        term: term + if mutants::is_on(Mutant::RecoverWithoutFence) { 1 } else { TERMS_SKIPPED },
+        term: if mutants::is_on(Mutant::RecoverWithoutFence) { term + 1 } else { first_term },
         last_entry: (last.term, last.index),
         committed: best.committed,
-        at: UnixMillis::new(responses().map(|response| response.now_ms).max().unwrap_or(0)),
+        at: UnixMillis::new(now_ms),
         last_write_at: best.last_write_ms.map(UnixMillis::new),
         entries_lost: beyond_survivor(indexes.len().max(placed.len()) / 2),
+        last_shard: 0,
     };
     let (responding, silent): (Vec<NodeId>, _) =
         placed.iter().partition(|node| inspections.get(node).is_some_and(Option::is_some));

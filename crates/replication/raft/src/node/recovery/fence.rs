@@ -55,15 +55,21 @@ pub(crate) async fn stop_fenced(topology: &Topology, directory: &DataDirectory, 
     }
 }
 
-/// Saves the writes that a fenced replica has and the survivor had not, as far as they are still in its log.
-pub(crate) async fn save_lost_writes(recovery: &Recovery, directory: &DataDirectory) {
-    let Some(log) = directory.log.as_ref().map(|log| log.shard(recovery.shard)) else { return };
+/// Before a replica's data is removed: saves the writes in its log that the cluster has lost in a recovery, if any.
+pub(crate) async fn save_lost_writes(topology: &Topology, directory: &DataDirectory, shard: ShardId) {
+    let Some(log) = directory.log.as_ref().map(|log| log.shard(shard)) else { return };
     let saving = async {
-        let Some((first, reason)) = first_lost(recovery, &log)? else { return Ok(None) };
+        let lost = match fenced_by(topology, directory, shard) {
+            Some(recovery) => first_lost(recovery, &log)?,
+            None if topology.is_shard_forgotten(shard) => {
+                log.state()?.first.map(|it| (it.index, DropReason::Lost))
+            }
+            None => None,
+        };
+        let Some((first, reason)) = lost else { return Ok(None) };
         let saved = save_entries(log.clone(), Arc::clone(&directory.histories), first, reason).await?;
         io::Result::Ok(saved.map(|file| (file, reason)))
     };
-    let shard = recovery.shard;
     match saving.await {
         Ok(None) => {}
         Ok(Some((file, reason))) => tracing::warn!(%shard, file = %file.display(), ?reason,

@@ -189,9 +189,7 @@ impl ReplicaRebuilder {
         if self.hosted.successor(shard).is_none() {
             return Err("its data must be kept".to_owned());
         }
-        if let Some(recovery) = fence::fenced_by(&self.view.topology(), &self.directory, shard) {
-            fence::save_lost_writes(recovery, &self.directory).await;
-        }
+        fence::save_lost_writes(&self.view.topology(), &self.directory, shard).await;
         discard_replica(&self.hosted, &self.directory, shard, successor)
             .await
             .map_err(|error| error.to_string())
