@@ -66,6 +66,8 @@ impl Topology {
                 if departure != Departure::Drain && goal.includes(node) {
                     self.exempt(&mut goal, node)?;
                 }
+                // Its replicas are on the others by now, so its successor would get none.
+                goal.rebalance |= matches!(departure, Departure::ReplaceWith(_)) && self.dead.contains(&node);
                 // A drain is the first half of a removal.
                 if departure != Departure::Drain || !goal.departures.contains_key(&node) {
                     goal.departures.insert(node, departure);
@@ -220,6 +222,11 @@ impl Topology {
 
     fn check_replicas_can_move(&self) -> Result<(), Rejection> {
         let joining = self.missing_nodes().count();
+        if let Some(count) =
+            self.goal.replication.filter(|it| *it as usize > self.active_nodes().count() + joining)
+        {
+            return Err(Rejection::TooFewNodes { replicas: count.into() });
+        }
         for shard in self.shards.values().filter(|shard| !self.is_idle(shard)) {
             let surplus =
                 self.replication.map_or(0, |_| shard.replicas.len().saturating_sub(self.replication()));

@@ -99,7 +99,7 @@ pub enum Rejection {
     #[error("node {node} has no replica of shard {shard}")]
     NotAReplica { shard: ShardId, node: NodeId },
     #[error(
-        "each shard has {replicas} replicas, so the cluster needs at least {replicas} nodes: lower that with --replication"
+        "each shard has {replicas} replicas, so the cluster needs at least {replicas} nodes: lower the replication first"
     )]
     TooFewNodes { replicas: u64 },
     #[error(

@@ -208,6 +208,11 @@ impl Operation {
         let topology = self.operator.current_topology().await?;
         if topology.goal().is_empty() {
             say!("the cluster has no goal");
+            if topology.dead_nodes().next().is_some() {
+                say!(
+                    "it rebuilds the replicas of dead nodes all the same: `CONFIG SET rebuild-after-seconds 0` stops that"
+                );
+            }
             return Ok(());
         }
         self.operator.propose(&Command::SetGoal(GoalChange::Cancel)).await?;

@@ -163,6 +163,25 @@ fn replicas_move_before_shards_split_and_splits_share_the_free_space() {
 }
 
 #[test]
+fn a_node_that_more_replicas_will_need_cannot_be_drained() {
+    let mut model = Model::current(4, 1, 0);
+    model.set(GoalChange::Replicate(4)).expect("possible");
+    assert!(model.set(GoalChange::Depart(id(1), Departure::Drain)).is_err());
+}
+
+#[test]
+fn the_successor_of_a_node_that_was_rebuilt_elsewhere_gets_replicas() {
+    let mut model = Model::current(4, 4, 0);
+    model.down.insert(id(4));
+    model.review(DELAY_MS);
+    model.finish();
+    model.apply(&Command::AddNode(node(5)));
+    model.depart(4, Departure::ReplaceWith(id(5)));
+    model.finish();
+    assert!(model.voters.values().any(|voters| voters.contains(&id(5))));
+}
+
+#[test]
 fn a_recovered_shard_admits_no_earlier_replica_and_gets_its_number_back() {
     let mut model = Model::current(5, 2, 0);
     let (shard, old) = (ShardId::new(2), ReplicaId::new(id(4), 0));

@@ -5,7 +5,7 @@ use rivermark_output::human;
 
 use crate::health::Finding;
 use crate::health::resharding::ShardState;
-use crate::health::status::{ClusterStatus, NodeStatus, ShardStatus};
+use crate::health::status::{ClusterStatus, NodeStatus, ReplicaReport, ShardStatus};
 
 /// More replicas than this are a choice. Fewer are a risk.
 const RECOMMENDED: u32 = 3;
@@ -33,7 +33,8 @@ pub(super) fn check_shard(status: &ClusterStatus, shard: &ShardStatus) -> Option
 }
 
 fn intact_replicas(shard: &ShardStatus) -> usize {
-    shard.replicas.iter().filter(|replica| replica.last_log > Some(0)).count()
+    let is_intact = |replica: &&ReplicaReport| replica.last_log > Some(0) && replica.role != "learner";
+    shard.replicas.iter().chain(&shard.outgoing).filter(is_intact).count()
 }
 
 /// It has no streams, but backups and migrations wait for it until it is removed, and that needs its leader.
@@ -64,7 +65,9 @@ pub(super) fn no_leader(shard: &ShardStatus) -> Finding {
 
 pub(super) fn unreachable(status: &ClusterStatus, node: &NodeStatus) -> Finding {
     let id = node.id;
-    let holds = |shard: &ShardStatus, id: u64| shard.replicas.iter().any(|replica| replica.node == id);
+    let holds = |shard: &ShardStatus, id: u64| {
+        shard.replicas.iter().chain(&shard.outgoing).any(|replica| replica.node == id)
+    };
     let has_spare = |shard: &ShardStatus| {
         status.nodes.iter().any(|it| it.reachable && !it.is_draining && !holds(shard, it.id))
     };
@@ -76,11 +79,14 @@ pub(super) fn unreachable(status: &ClusterStatus, node: &NodeStatus) -> Finding 
         _ if status.shards.iter().any(|shard| shard.id == 0 && shard.leader.is_none()) => {
             "Its replicas cannot move until shard 0 has a leader".to_owned()
         }
+        _ if held.iter().any(|shard| shard.leader.is_none()) => {
+            "A shard that has no leader may need its data".to_owned()
+        }
         _ if !held.iter().all(|shard| has_spare(shard)) => {
             "If it is gone for good, add a node: no other one can take its replicas".to_owned()
         }
         _ if held.is_empty() => format!("It holds no replicas. {removal}"),
-        _ if node.is_dead => format!("Its replicas are being rebuilt on other nodes. {removal}"),
+        _ if node.is_dead => format!("Its replicas are to be rebuilt on other nodes. {removal}"),
         None => removal,
         Some(_) if are_too_many_away(away, reachable) => {
             format!("No replicas are rebuilt while so many nodes are unreachable. {removal}")

@@ -22,7 +22,7 @@ pub struct RecoveryPlan {
     /// The survivor's present id.
     pub(crate) inspected: ReplicaId,
     /// The shard's nodes that do not respond. They may still have their data.
-    pub silent: Vec<NodeId>,
+    pub silent: BTreeSet<NodeId>,
     /// How many more log entries than the survivor any replica was known to have. Not all were necessarily acknowledged to clients.
     pub entries_behind: u64,
 }
@@ -84,9 +84,12 @@ pub(crate) fn assess(
         entries_lost: beyond_survivor(indexes.len().max(placed.len()) / 2),
         last_shard: 0,
     };
-    let (responding, silent): (Vec<NodeId>, _) =
-        placed.iter().partition(|node| inspections.get(node).is_some_and(Option::is_some));
-    let others = responding.into_iter().filter(|node| *node != inspected.node());
+    let responds = |node: &NodeId| inspections.get(node).is_some_and(Option::is_some);
+    // A voter whose replica is moving away is no longer placed, but its return would restore the majority just as well.
+    let voters = best.voters.iter().flat_map(|set| &set.replicas).map(|id| ReplicaId::from(*id).node());
+    let silent: BTreeSet<NodeId> =
+        placed.iter().copied().chain(voters).filter(|node| !responds(node)).collect();
+    let others = placed.iter().copied().filter(|node| responds(node) && *node != inspected.node());
     let replicas = [inspected.node()].into_iter().chain(others).take(topology.replication()).collect();
     let latest = (shard == ShardId::METADATA).then(|| topology.clone());
     Ok(RecoveryPlan {
@@ -173,6 +176,11 @@ mod tests {
         let plan = assess_logs([Some((3, 90)), Some((4, 80)), None], [0; 3]).expect("possible");
         assert_eq!(plan.recover.recovery.survivor, ReplicaId::new(NodeId::new(2), 0x1_0007));
         assert!(plan.recover.recovery.term > 1000);
+        assert_eq!(
+            plan.silent,
+            [3, 4, 5].map(NodeId::new).into(),
+            "voters count although they are not placed"
+        );
     }
 
     #[test]
