@@ -8,6 +8,9 @@ use rivermark_commands::{ImageLookup, StateMachine};
 use rivermark_raft::RaftNode;
 use rivermark_types::ShardId;
 
+/// More than a run has.
+const EPOCHS_SEARCHED: u64 = 2_000;
+
 /// A replica's part in its shard's last migration.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SlotState {
@@ -20,8 +23,9 @@ impl SlotState {
     pub fn of_replicas(raft: &RaftNode) -> BTreeMap<ShardId, Self> {
         let read = |machine: &rivermark_stream::Machine| {
             let slot_epoch = machine.slot_epoch();
-            let has_image =
-                (1..=slot_epoch).any(|id| matches!(machine.slot_image(id), ImageLookup::Found(_)));
+            // Ids are epochs, which a recovery makes huge.
+            let has_image = (slot_epoch.saturating_sub(EPOCHS_SEARCHED)..=slot_epoch)
+                .any(|id| matches!(machine.slot_image(id), ImageLookup::Found(_)));
             Self { slot_epoch, has_image }
         };
         let topology = Arc::clone(&raft.topology().borrow());

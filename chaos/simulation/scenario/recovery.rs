@@ -81,7 +81,7 @@ fn recover_all(world: &mut World) -> ScenarioResult<BTreeSet<ShardId>> {
     let (mut recovered, mut shard) = (BTreeSet::new(), ShardId::METADATA);
     loop {
         let operator = operator(world);
-        if run_client(world, &format!("operator-{shard}"), async move { recover(&operator(), shard).await })??
+        if run_client(world, &format!("operator-{shard}"), async move { recover(&operator(), shard).await })?
         {
             world.log(&format!("shard {shard} is recovered"));
             recovered.insert(shard);
@@ -94,7 +94,7 @@ fn recover_all(world: &mut World) -> ScenarioResult<BTreeSet<ShardId>> {
 }
 
 /// Returns whether the shard needed it.
-async fn recover(operator: &AdminClient, shard: ShardId) -> Result<bool, String> {
+async fn recover(operator: &AdminClient, shard: ShardId) -> bool {
     loop {
         let topology = if shard == ShardId::METADATA {
             operator.topology().await
@@ -103,10 +103,10 @@ async fn recover(operator: &AdminClient, shard: ShardId) -> Result<bool, String>
         };
         if let Ok(topology) = topology {
             match operator.plan_recovery(&topology, shard).await {
-                Ok(plan) if operator.recover(&plan).await.is_ok() => return Ok(true),
-                Ok(_) => {}
-                Err(refusal @ RecoveryRefusal::NoSurvivor(_)) => return Err(refusal.to_string()),
-                Err(_) => return Ok(false),
+                Ok(plan) if operator.recover(&plan).await.is_ok() => return true,
+                // A new shard that has lost its founder is about to be dropped.
+                Ok(_) | Err(RecoveryRefusal::NoSurvivor(_)) => {}
+                Err(_) => return false,
             }
         }
         sleep(RETRY_PAUSE).await;
