@@ -64,7 +64,9 @@ impl Maintenance {
                 self.history
                     .change_files(|files| {
                         files.remove_retired()?;
-                        files.merge_small_files()
+                        files.merge_small_files()?;
+                        // An erasure waits for a moment without retired files, which one merge after another would never leave.
+                        Ok(files.remove_retired()?)
                     })
                     .await;
             }
