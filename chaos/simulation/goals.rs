@@ -71,6 +71,10 @@ pub async fn restore(operator: &AdminClient, nodes: u64) -> Result<(), String> {
         if is_set && is_reached(&topology, nodes) {
             return Ok(());
         }
+        // A scale skips a node that is being replaced, and waits for another id, which the simulation lacks.
+        if !topology.goal().exempt.is_empty() {
+            is_set &= operator.propose(&Command::SetGoal(GoalChange::Cancel)).await.is_err();
+        }
         if Instant::now() >= deadline {
             return Err(format!(
                 "the goal of {nodes} nodes was not reached: {:?}, {:?}",

@@ -42,6 +42,7 @@ pub async fn check(nodes: u64, tags: &[String]) -> Result<Option<String>> {
             None => None,
         };
         ask(&mut limited, &["CONFIG", "SET", "maxmemory", "0"]).await?;
+        sleep(ENFORCED_WITHIN).await;
         if pair.is_some() {
             return Ok(finding);
         }

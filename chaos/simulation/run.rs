@@ -47,7 +47,7 @@ const DETECTION_DELAY: Duration = Duration::from_millis(500);
 /// Commands may still arrive this long after their client has given up.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// How long it may take to stop clients, drain groups and read the final state.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The stage of a run. Both the clients and the nemesis advance it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -23,7 +23,8 @@ use crate::operator::{cluster_id, operator};
 pub const ONE_IN: u64 = 10;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(500);
-const TIMEOUT: Duration = Duration::from_secs(40);
+/// Each replica takes a few seconds, one after the other.
+const TIMEOUT: Duration = Duration::from_secs(90);
 const ENTRIES: u64 = 12;
 /// The commands after the last XADD. `$` is the stream, and `#` one in another shard.
 const REMOVALS: [&str; 7] = [

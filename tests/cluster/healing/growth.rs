@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use rivermark_tests::Cluster;
 use rivermark_tests::cluster::expect_success;
 use rivermark_tests::keys::{exec, key_in};
@@ -31,6 +33,46 @@ fn one_node_grows_to_three_copies_and_shrinks_again_under_load() {
     cluster.assert_replicas_agree();
     expect_success(&cluster.operate(&["scale", "--nodes", "1", "--replication", "1"]));
     assert!(has_copies(&cluster, 1) && members(&cluster) == [1]);
+    finish_without_errors(load, &cluster);
+}
+
+#[test]
+fn one_node_with_a_disk_that_is_three_quarters_full_grows_to_three_and_six_and_refuses_no_write() {
+    let mut cluster =
+        Cluster::start_with(1, 3, "history-memory = '16mb'\nsnapshot-log-mib = 8\nlog-spare-mib = 0");
+    let (mut connection, mut random) = (cluster.connect(0), StdRng::seed_from_u64(1));
+    let tags = [1, 2, 3].map(|shard| key_in(&mut connection, shard, 3));
+    for number in 0..1800 {
+        let (key, mut value) = (format!("{}{}", tags[number % 3], number % 30), vec![0; 64 << 10]);
+        random.fill_bytes(&mut value);
+        let added = connection.command(&[b"XADD", key.as_bytes(), b"*", b"f", &value]).expect("a reply");
+        assert!(!added.is_error(), "{added:?}");
+    }
+    ok(&mut connection, "SAVE");
+    let used = |cluster: &Cluster| cluster.status(0)["nodes"][0]["storage"]["disk_used_bytes"].as_i64();
+    cluster.wait_until("the log is purged", |it| {
+        used(it).is_some_and(|used| (110 << 20..200 << 20).contains(&used))
+    });
+    let limit = used(&cluster).expect("it is known") * 4 / 3;
+    ok(&mut connection, &format!("CONFIG SET maxdisk {limit}"));
+
+    let load = Load::start(3, &[cluster.port(0)]);
+    for (new, nodes) in [(2..=3, "3"), (4..=6, "6")] {
+        new.for_each(|id| {
+            _ = cluster.start_node_with(id, |config| _ = config.insert("maxdisk".to_owned(), limit.into()))
+        });
+        expect_success(&cluster.operate(&[
+            "scale",
+            "--nodes",
+            nodes,
+            "--replication",
+            "3",
+            "--wait-seconds",
+            "100",
+        ]));
+        assert!(has_copies(&cluster, 3));
+    }
+    assert_eq!(items(&cluster.status(0)["shards"]).filter(|shard| shard["state"] == "active").count(), 1 + 6);
     finish_without_errors(load, &cluster);
 }
 

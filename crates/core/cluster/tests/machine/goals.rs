@@ -26,6 +26,8 @@ struct Model {
     zones: u64,
     voters: BTreeMap<ShardId, BTreeSet<NodeId>>,
     down: BTreeSet<NodeId>,
+    /// The move off a dead node does not wait for another one, and may outlast the absence.
+    has_had_absences: bool,
     bytes: BTreeMap<u32, u64>,
     disk_limit: u64,
     moves: usize,
@@ -58,6 +60,7 @@ impl Model {
             zones,
             voters,
             down,
+            has_had_absences: false,
             bytes,
             disk_limit: u64::MAX,
             moves: 0,
@@ -135,14 +138,17 @@ impl Model {
         self.apply(&Command::TakeSteps { epoch: topology.epoch(), steps });
         self.drive(&finishes);
         let (statistics, topology) = (self.statistics(), self.machine.topology());
+        self.has_had_absences |= !self.down.is_empty();
+        // The two shards of a migration leave a dead node together, which counts as one move.
+        let paired = if self.has_had_absences { INCOMING_MAX } else { 0 };
         for node in topology.nodes().keys() {
             let incoming = statistics.shards.values().filter(|shard| shard.incoming.contains_key(node));
             assert!(
-                incoming.count() <= INCOMING_MAX + topology.migrations().len(),
+                incoming.count() <= INCOMING_MAX + paired.max(topology.migrations().len()),
                 "node {node} receives too many replicas"
             );
         }
-        assert!(!self.down.is_empty() || statistics.shards.values().all(|shard| shard.incoming.len() <= 1));
+        assert!(self.has_had_absences || statistics.shards.values().all(|shard| shard.incoming.len() <= 1));
         for (shard, voters) in self.voters.iter_mut().filter(|(shard, _)| finishes(shard.get())) {
             if statistics.shards[shard].incoming.keys().all(|node| !self.down.contains(node)) {
                 *voters = topology.replicas(*shard).iter().copied().collect();

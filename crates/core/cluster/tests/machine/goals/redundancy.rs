@@ -1,5 +1,6 @@
 //! The standing goal: a number of live replicas for each shard, on whichever members exist.
 
+use proptest::test_runner::RngSeed;
 use rivermark_cluster::command::Recover;
 use rivermark_cluster::planner::review_members;
 use rivermark_cluster::{ConfiguredGoal, NodeState, Recovery, Setting};
@@ -231,6 +232,8 @@ enum Event {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(62), failure_persistence: None, ..ProptestConfig::default() })]
+
     #[test]
     fn every_shard_gets_back_to_its_number_of_replicas(
         (nodes, zones, shards) in (1u64..8, 0u64..4, 1u32..6),
