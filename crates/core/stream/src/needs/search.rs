@@ -15,7 +15,7 @@ use crate::queries::View;
 use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::block::Block;
-use crate::stream::entries::Span;
+use crate::stream::entries::{Finder, Span};
 use crate::stream::group::Group;
 use crate::stream::row::Row;
 use crate::stream::section::ROW_BYTES;
@@ -24,7 +24,7 @@ use crate::stream::trim::{lowest_cursor, removed_max};
 /// How far apart the trims of a batch may end. All between is fetched, though much may be dropped unread. This many is more than
 /// a batch can add.
 const TRIMMED_MAX: u64 = 2 * BATCH_COMMANDS_MAX as u64;
-/// A read with CLAIM skips any number of deleted entries, so it may need all that are idle.
+/// A read with CLAIM may need all idle entries: it skips any number of deleted ones, and of those that consumers have read again.
 const IDLE_MAX: usize = 1024;
 
 /// Its methods return `None` once the needs are unknown.
@@ -268,11 +268,7 @@ impl<'a> Search<'a> {
                 let own = group.consumers.get(consumer).pending.range_from(&from);
                 self.ids(stream, own.take(widened(count)).map(|(id, ())| *id))
             }
-            PendingRead::Ready if group.pending.ready() > IDLE_MAX as u64 => None,
-            PendingRead::Ready => self.ids(
-                stream,
-                group.pending.by_claim_order().take(group.pending.ready() as usize).map(|(id, _)| id),
-            ),
+            PendingRead::Ready => self.ready(stream, group, widened(1)),
             PendingRead::Idle { min_idle_ms } => {
                 let now = self.view.now;
                 let idle = group
@@ -283,6 +279,21 @@ impl<'a> Search<'a> {
                 (idle.len() <= IDLE_MAX).then(|| self.ids(stream, idle.into_iter()))?
             }
         }
+    }
+
+    /// The first `count` ready entries that a read delivers, and those that it skips on the way. An entry whose block is missing may
+    /// turn out to be gone, and the search after the fetch then goes further.
+    fn ready(&mut self, stream: &Stream, group: &Group, mut count: usize) -> Option<()> {
+        let (mut finder, mut reached) = (Finder::new(&stream.entries, self.view.blobs), Vec::new());
+        for (id, record) in group.pending.by_claim_order() {
+            if count == 0 || !record.is_ready() {
+                break;
+            }
+            (reached.len() < IDLE_MAX).then(|| reached.push(id))?;
+            let is_gone = matches!(group.jobs.entry(id, &mut finder), Ok(None));
+            count -= usize::from(!is_gone && !group.is_exhausted(id, record.delivery_count));
+        }
+        self.ids(stream, reached.into_iter())
     }
 
     fn ids(&mut self, stream: &Stream, ids: impl Iterator<Item = EntryId>) -> Option<()> {

@@ -316,6 +316,27 @@ fn a_read_of_pending_entries_asks_for_those_behind_the_ones_that_its_batch_ackno
     assert_eq!(host.files.take_reads().len(), 2, "the section and the block of entry 51");
 }
 
+#[test]
+fn a_read_of_one_of_many_ready_entries_is_light() {
+    use crate::text::command;
+    let mut host = cold_stream(2000);
+    for text in [
+        "XREADGROUP GROUP g gone STREAMS s >",
+        "XGROUP SETPOLICY s g ACKWAIT 9000",
+        "XGROUP DELCONSUMER s g gone",
+    ] {
+        run(&mut host, command(text));
+    }
+    // The read has to look beyond its COUNT.
+    run(&mut host, Command::XDel(XDel { key: key("s"), ids: (1..=11).map(id).collect() }));
+    host.evict_all();
+    assert_ne!(
+        host.apply(&batch(&[command("XREADGROUP GROUP g worker COUNT 1 STREAMS s >")])).1,
+        Path::Heavy
+    );
+    assert!((1..=4).contains(&host.files.take_reads().len()));
+}
+
 /// The fastest of several rounds, so that a busy machine does not matter.
 fn time_of_producing(mut host: Host, length: u64) -> (Duration, BTreeSet<BlobRef>) {
     let mut next = length;
