@@ -156,7 +156,11 @@ impl fmt::Display for Outcome {
             self.spec.shards,
             self.spec.replication,
             if self.spec.lease_reads { " lease reads," } else { "" },
-            if self.spec.pipeline_order == PipelineOrder::Strict { " strict pipelines," } else { "" },
+            match self.spec.pipeline_order {
+                PipelineOrder::Default => "",
+                PipelineOrder::Strict => " strict pipelines,",
+                PipelineOrder::Relaxed => " relaxed pipelines,",
+            },
             self.simulated.as_secs_f64(),
             self.history.events.len(),
             self.trials.len(),

@@ -16,6 +16,8 @@ use crate::{goals, resharding};
 const SHARDS: [u32; 10] = [1, 2, 2, 2, 2, 2, 2, 2, 3, 3];
 /// One seed in this many renames a large stream, which costs a lot of CPU time.
 const LARGE_MOVE_ONE_IN: u64 = 8;
+/// Of the seeds whose pipelines are not strict.
+const RELAXED_ONE_IN: u64 = 3;
 
 /// The parameters that are drawn from the seed before the run starts.
 #[derive(Clone, Copy, Debug)]
@@ -50,8 +52,11 @@ impl Plan {
         let has_five = random.random_bool(0.2);
         let replication = if has_five { 5 } else { 3 };
         nodes = nodes.max(replication.into());
-        let pipeline_order =
-            if random.random_ratio(1, 4) { PipelineOrder::Strict } else { PipelineOrder::Default };
+        let pipeline_order = match random.random_ratio(1, 4) {
+            true => PipelineOrder::Strict,
+            false if seed.is_multiple_of(RELAXED_ONE_IN) => PipelineOrder::Relaxed,
+            false => PipelineOrder::Default,
+        };
         let limits_memory = shards > 1 && random.random_ratio(1, 4);
         let (limits_disk, history) = (random.random_ratio(1, 10), HistorySizes::new(seed));
         let spec = ClusterSpec {

@@ -123,8 +123,10 @@ impl Scenario {
             Self::WithheldImage => ClusterSpec { nodes: 5, replication: 5, shards: 1, ..spec },
             Self::CutOffRouter => ClusterSpec { nodes: 4, replication: 3, shards: 2, ..spec },
             Self::DeadNodes => ClusterSpec { nodes: 5, replication: 3, shards: spec.shards.max(2), ..spec },
-            // Version 2 has no such setting.
-            Self::Upgrade(2) => ClusterSpec { version: 2, pipeline_order: PipelineOrder::Default, ..spec },
+            // Version 2 has no such setting, and version 8 no such value.
+            Self::Upgrade(version) if version == 2 || spec.pipeline_order == PipelineOrder::Relaxed => {
+                ClusterSpec { version, pipeline_order: PipelineOrder::Default, ..spec }
+            }
             Self::Upgrade(version) => ClusterSpec { version, ..spec },
             _ => spec,
         }

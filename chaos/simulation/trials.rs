@@ -89,8 +89,9 @@ impl Trials {
         let Wire::Bulk(dump) = ask(&mut connection, &["DUMP", "template"]).await? else {
             bail!("DUMP returned no payload");
         };
-        if spec.pipeline_order == PipelineOrder::Strict {
-            ask(&mut connection, &["CONFIG", "SET", "pipeline-order", "strict"]).await?;
+        if spec.pipeline_order != PipelineOrder::Default {
+            let order = format!("{:?}", spec.pipeline_order);
+            ask(&mut connection, &["CONFIG", "SET", "pipeline-order", &order]).await?;
             // The other nodes learn of a setting a moment later.
             sleep(FINAL_READ_PAUSE).await;
         }

@@ -73,27 +73,47 @@ fn a_command_does_not_overtake_one_for_a_shard_that_stalls() {
     }
 }
 
+/// Those of shards 1 and 2.
+fn log_entries(cluster: &Cluster) -> u64 {
+    let status = cluster.status(0);
+    let longest = |shard: usize| {
+        status["shards"][shard]["replicas"].as_array()?.iter().filter_map(|it| it["last_log"].as_u64()).max()
+    };
+    [1, 2].into_iter().map(|shard| longest(shard).expect("a log")).sum()
+}
+
+#[test]
+fn doctor_suggests_relaxed_pipelines_in_which_expiries_and_trims_take_a_few_log_entries() {
+    let cluster = Cluster::start(3, 3);
+    let mut client = cluster.connect(0);
+    let round = ["XADD b * n 1", "EXPIRE b 900", "XADD c * n 1", "XTRIM c MAXLEN 3"].map(str::to_owned);
+    let mut send = |lines: &[String]| {
+        let before = log_entries(&cluster);
+        assert!(!pipeline(&mut client, lines).iter().any(Reply::is_error));
+        log_entries(&cluster) - before
+    };
+    let lines: Vec<String> = round.into_iter().cycle().take(200).collect();
+    cluster.wait_until("doctor suggests the setting", |it| {
+        assert!(send(&lines) >= 100);
+        it.doctor(1).is_some_and(|report| report["hints"].to_string().contains("pipeline-order relaxed"))
+    });
+    send(&["CONFIG SET pipeline-order relaxed".to_owned()]);
+    let taken = send(&lines);
+    assert!((2..=12).contains(&taken), "{taken} log entries");
+    assert_eq!(run(&mut client, "XLEN c"), Reply::Integer(3));
+    assert!(matches!(run(&mut client, "TTL b"), Reply::Integer(1..)));
+}
+
 #[test]
 fn pairs_of_xadd_and_xack_take_a_few_log_entries() {
     let cluster = Cluster::start(3, 3);
     let mut worker = cluster.connect(0);
     deliver_jobs(&mut worker, "b", 100);
-    let log_entries = || -> u64 {
-        let status = cluster.status(0);
-        let longest = |shard: usize| {
-            status["shards"][shard]["replicas"]
-                .as_array()?
-                .iter()
-                .filter_map(|it| it["last_log"].as_u64())
-                .max()
-        };
-        [1, 2].into_iter().map(|shard| longest(shard).expect("a log")).sum()
-    };
-    let before = log_entries();
+    let before = log_entries(&cluster);
     let pairs: Vec<_> =
         (1..=100).flat_map(|id| [format!("XADD c * job {id}"), format!("XACK b g {id}")]).collect();
     assert!(!pipeline(&mut worker, &pairs).iter().any(Reply::is_error));
-    let taken = log_entries() - before;
+    let taken = log_entries(&cluster) - before;
     assert!((2..=12).contains(&taken), "{taken} log entries");
     assert_eq!(
         (pending(&mut worker, "b"), run(&mut worker, "XLEN c")),

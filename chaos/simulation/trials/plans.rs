@@ -155,16 +155,18 @@ impl Planner<'_> {
 
     fn pipelines(&mut self) -> Scripts {
         let [results, jobs, audit] = self.keys;
-        let mut pipeline = Vec::new();
+        let (mut pipeline, expires) = (Vec::new(), self.random.random_ratio(1, 3));
         for job in 1..=2 {
             pipeline.push(Command::Stream(results, self.add()));
             if self.random.random() {
                 pipeline.push(Command::Stream(self.pick([jobs, audit]), self.add()));
             }
-            pipeline.push(Command::Stream(jobs, Action::Xack(job)));
+            let expire = expires.then_some(Action::Expire(ExpireForm::Seconds)).filter(|_| job == 1);
+            pipeline.push(Command::Stream(jobs, expire.unwrap_or(Action::Xack(job))));
         }
         pipeline.push(Command::Stream(self.pick([results, audit]), Action::Xlen));
-        let reads = [Command::Stream(jobs, Action::Xpending), Command::Stream(results, Action::Xlen)];
+        let effect = if expires { Action::Pttl } else { Action::Xpending };
+        let reads = [Command::Stream(jobs, effect), Command::Stream(results, Action::Xlen)];
         let observer =
             Script { pause_ms_max: SHORT_PAUSE_MS_MAX, ..one_by_one(reads.into_iter().cycle().take(6)) };
         (vec![self.fill(jobs)], vec![pipelined(vec![pipeline]), observer])

@@ -24,7 +24,8 @@ impl Topology {
     /// How long a member may be unreachable before its replicas are rebuilt on others; `None` if they never are.
     pub fn rebuild_after_ms(&self) -> Option<u64> {
         let seconds = self.settings.get(Setting::RebuildAfterSeconds);
-        (seconds > 0 && self.version >= Setting::RebuildAfterSeconds.version()).then_some(seconds * 1000)
+        (seconds > 0 && self.version >= Setting::RebuildAfterSeconds.version(seconds))
+            .then_some(seconds * 1000)
     }
 
     /// The members whose replicas belong on other nodes, because they have been unreachable for too long.

@@ -13,7 +13,7 @@ use rivermark_types::limits::{
 use rivermark_types::size::{self, SizeError, Units};
 use rivermark_types::versions;
 
-const ORDERS: [&str; 2] = ["default", "strict"];
+const ORDERS: [&str; 3] = ["default", "strict", "relaxed"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Setting {
@@ -43,8 +43,8 @@ pub enum Unit {
     Seconds,
     /// `no` (0) or `yes` (1).
     YesNo,
-    /// `default` (0) or `strict` (1).
-    DefaultOrStrict,
+    /// `default` (0), `strict` (1) or `relaxed` (2).
+    PipelineOrder,
 }
 
 /// The description of a setting.
@@ -80,7 +80,7 @@ fn not_a_value(setting: Setting) -> &'static str {
         Unit::Entries | Unit::Seconds => "argument couldn't be parsed into an integer",
         Unit::Bytes => "argument must be a memory value",
         Unit::YesNo => "argument must be 'yes' or 'no'",
-        Unit::DefaultOrStrict => "argument(s) must be one of the following: default, strict",
+        Unit::PipelineOrder => "argument(s) must be one of the following: default, strict, relaxed",
     }
 }
 
@@ -109,9 +109,10 @@ impl Setting {
         }
     }
 
-    /// The version that the cluster must have before the setting is changed.
-    pub const fn version(self) -> u32 {
+    /// The version that the cluster must have before the setting gets this value.
+    pub const fn version(self, value: u64) -> u32 {
         match self {
+            Self::PipelineOrder if value == PipelineOrder::Relaxed as u64 => versions::ACCOUNTS,
             Self::PipelineOrder => versions::PIPELINE_ORDER,
             Self::RebuildAfterSeconds => versions::ACCOUNTS,
             _ => versions::FIRST,
@@ -179,11 +180,11 @@ impl Setting {
             },
             Self::PipelineOrder => SettingSpec {
                 name: "pipeline-order",
-                unit: Unit::DefaultOrStrict,
+                unit: Unit::PipelineOrder,
                 default: 0,
                 min: 0,
-                max: 1,
-                summary: "With `strict`, a connection's commands for different shards never overlap, not even XADDs.",
+                max: PipelineOrder::Relaxed as u64,
+                summary: "Which of a connection's commands for different shards overlap: XADDs; none (`strict`); also XTRIM and EXPIRE (`relaxed`).",
             },
             Self::RebuildAfterSeconds => SettingSpec {
                 name: "rebuild-after-seconds",
@@ -205,7 +206,7 @@ impl Setting {
             Unit::Entries | Unit::Seconds => parse_digits(text),
             Unit::Bytes => parse_bytes(text),
             Unit::YesNo => parse_bool(text),
-            Unit::DefaultOrStrict => {
+            Unit::PipelineOrder => {
                 (0..).zip(ORDERS).find(|(_, name)| name.eq_ignore_ascii_case(text)).map(|(value, _)| value)
             }
         };
@@ -227,7 +228,7 @@ impl Setting {
         match self.spec().unit {
             Unit::Entries | Unit::Seconds | Unit::Bytes => value.to_string(),
             Unit::YesNo => if value == 0 { "no" } else { "yes" }.to_owned(),
-            Unit::DefaultOrStrict => ORDERS[usize::from(value != 0)].to_owned(),
+            Unit::PipelineOrder => ORDERS[(value as usize).min(ORDERS.len() - 1)].to_owned(),
         }
     }
 }
@@ -302,7 +303,8 @@ impl ClusterSettings {
     }
 
     pub fn pipeline_order(&self) -> PipelineOrder {
-        if self.get(Setting::PipelineOrder) == 0 { PipelineOrder::Default } else { PipelineOrder::Strict }
+        [PipelineOrder::Default, PipelineOrder::Strict, PipelineOrder::Relaxed]
+            [self.get(Setting::PipelineOrder) as usize]
     }
 
     fn get_u32(&self, setting: Setting) -> u32 {
@@ -332,6 +334,8 @@ pub enum PipelineOrder {
     Default,
     /// None.
     Strict,
+    /// XTRIM with KEEPREF, and EXPIRE with a positive relative time, count as XADDs.
+    Relaxed,
 }
 
 /// What a node does with a request for a shard it does not lead.

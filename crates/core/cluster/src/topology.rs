@@ -13,7 +13,7 @@ use crate::configured_goal::ConfiguredGoal;
 use crate::goal::Goal;
 use crate::outcome::Rejection;
 use crate::recovery::Recovery;
-use crate::settings::ClusterSettings;
+use crate::settings::{ClusterSettings, PipelineOrder, Setting};
 use crate::slots::{SlotOwners, SlotRanges};
 use crate::users::Users;
 
@@ -373,6 +373,10 @@ impl Topology {
     /// A form that every release can decode. A router that failed to decode the topology would keep its old users
     /// forever, instead of learning from the version that it must stop.
     pub fn for_earlier_releases(&self) -> Self {
-        Self { users: Arc::new(self.users.without_newer_rules()), ..self.clone() }
+        let mut settings = self.settings.clone();
+        if settings.pipeline_order() == PipelineOrder::Relaxed {
+            settings.set(Setting::PipelineOrder, PipelineOrder::Default as u64);
+        }
+        Self { users: Arc::new(self.users.without_newer_rules()), settings, ..self.clone() }
     }
 }

@@ -111,7 +111,7 @@ fn page() -> String {
         let spec = setting.spec();
         let values = match spec.unit {
             Unit::YesNo => "`yes`, `no`".to_owned(),
-            Unit::DefaultOrStrict => "`default`, `strict`".to_owned(),
+            Unit::PipelineOrder => "`default`, `strict`, `relaxed`".to_owned(),
             Unit::Bytes | Unit::Entries | Unit::Seconds => format!("{} to {}", spec.min, spec.max),
         };
         let (default, summary) = (setting.render(spec.default), spec.summary.trim_end_matches('.'));

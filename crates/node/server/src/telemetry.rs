@@ -9,6 +9,7 @@ pub(crate) mod slow_log;
 pub(crate) mod stats;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rivermark_config::Config;
@@ -32,6 +33,8 @@ pub struct Telemetry {
     pub latency: LatencyMonitor,
     pub slot_load: SlotLoad,
     pub colocation: Colocation,
+    /// How often a pipeline has waited for a commit that `pipeline-order relaxed` would spare it, since this was last taken.
+    avoidable_waits: AtomicU64,
     /// The connections that ran MONITOR.
     pub monitors: Arc<Monitors>,
 }
@@ -46,8 +49,17 @@ impl Telemetry {
             latency: LatencyMonitor::default(),
             slot_load: SlotLoad::default(),
             colocation: Colocation::default(),
+            avoidable_waits: AtomicU64::default(),
             monitors: Arc::default(),
         }
+    }
+
+    pub fn note_avoidable_wait(&self) {
+        self.avoidable_waits.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn take_avoidable_waits(&self) -> u64 {
+        self.avoidable_waits.swap(0, Ordering::Relaxed)
     }
 
     /// Whether requests must be kept until they are answered, in case they turn out to be slow.

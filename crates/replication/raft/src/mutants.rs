@@ -83,6 +83,8 @@ pub enum Mutant {
     RecoverWithoutResuming,
     /// No node is ever marked as dead.
     NeverRebuild,
+    /// The default order of pipelines is the relaxed one.
+    RelaxEveryPipeline,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

@@ -269,7 +269,7 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
     // A node of an earlier release would stop at a setting that it does not know.
     let settings = Setting::ALL.into_iter().map(|setting| (setting, saved.settings().get(setting)));
     let (settings, newer): (Vec<_>, Vec<_>) =
-        settings.partition(|(setting, _)| setting.version() <= remote.topology.version());
+        settings.partition(|(setting, value)| setting.version(*value) <= remote.topology.version());
     for (setting, value) in newer.into_iter().filter(|(setting, value)| *value != setting.spec().default) {
         let (name, value) = (setting.spec().name, setting.render(value));
         say_err!(

@@ -369,6 +369,7 @@ mod tests {
             &[28, 29, 30],
         ];
         assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
-        assert_eq!(Setting::ALL.map(Setting::version), [1, 1, 1, 1, 1, 3, 9]);
+        assert_eq!(Setting::ALL.map(|setting| setting.version(1)), [1, 1, 1, 1, 1, 3, 9]);
+        assert_eq!(Setting::PipelineOrder.version(2), 9);
     }
 }

@@ -3,14 +3,14 @@
 //! A shard keeps the order of a connection's writes, but shards know nothing of each other. So requests for different shards
 //! overlap only if all are XADDs, all are XACKs or all are reads. In a run of XADDs and XACKs, the XACKs are held back until the
 //! XADDs are applied: a late XACK costs at most a redelivery, and an early one can lose a job. With `pipeline-order strict`,
-//! requests for different shards never overlap.
+//! requests for different shards never overlap. With `relaxed`, the trims and expiries that go with XADDs count as XADDs.
 //!
 //! Nor do requests that were planned for different slot maps: a migration may have refused the earlier one, which is then planned
 //! again, while the later one is already at the new owner of their key.
 
 use rivermark_cluster::settings::PipelineOrder;
 use rivermark_commands::Command;
-use rivermark_commands::command::References;
+use rivermark_commands::command::{Deadline, References};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_types::ShardId;
 
@@ -22,6 +22,8 @@ pub struct Footprint {
     shard: Option<ShardId>,
     /// The epoch of the slot map that they were planned for.
     slot_map: u64,
+    /// Whether they would fit one run with `pipeline-order relaxed`, and the order is not strict.
+    is_relaxable: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,13 +40,16 @@ impl Footprint {
     pub fn of_write(shard: ShardId, command: &Command, order: PipelineOrder) -> Self {
         // The result of a trim with ACKED or DELREF depends on the XACKs before it.
         let is_add = matches!(command, Command::XAdd(add) if add.trim.is_none_or(|trim| trim.references == References::Keep));
+        let (is_ack, is_upkeep) = (matches!(command, Command::XAck(_)), is_upkeep(command));
+        let is_relaxed = order == PipelineOrder::Relaxed || mutants::is_on(Mutant::RelaxEveryPipeline);
         let class = match order {
             PipelineOrder::Strict => Class::Ordered,
-            _ if is_add => Class::Adds,
-            _ if matches!(command, Command::XAck(_)) => Class::Acks,
+            _ if is_add || is_upkeep && is_relaxed => Class::Adds,
+            _ if is_ack => Class::Acks,
             _ => Class::Ordered,
         };
-        Self { class, shard: Some(shard), slot_map: 0 }
+        let is_relaxable = order != PipelineOrder::Strict && (is_add || is_ack || is_upkeep);
+        Self { class, shard: Some(shard), slot_map: 0, is_relaxable }
     }
 
     pub fn of_read(mut shards: impl Iterator<Item = ShardId>, order: PipelineOrder) -> Self {
@@ -53,6 +58,7 @@ impl Footprint {
             class: if order == PipelineOrder::Strict { Class::Ordered } else { Class::Reads },
             shard,
             slot_map: 0,
+            is_relaxable: false,
         }
     }
 
@@ -62,14 +68,15 @@ impl Footprint {
 
     pub fn and(self, other: Self) -> Self {
         if self.slot_map != other.slot_map {
-            return Self { class: Class::Ordered, shard: None, ..other };
+            return Self { class: Class::Ordered, shard: None, is_relaxable: false, ..other };
         }
         let class = match (self.class, other.class) {
             (one, other) if one == other => one,
             (Class::Ordered | Class::Reads, _) | (_, Class::Ordered | Class::Reads) => Class::Ordered,
             _ => Class::AddsAndAcks,
         };
-        Self { class, shard: self.shard.filter(|_| self.shard == other.shard), ..self }
+        let is_relaxable = self.is_relaxable && other.is_relaxable;
+        Self { class, shard: self.shard.filter(|_| self.shard == other.shard), is_relaxable, ..self }
     }
 
     /// Whether these requests can form a run, which holds its XACKs back.
@@ -77,8 +84,19 @@ impl Footprint {
         self.shard.is_some() || self.class != Class::Ordered
     }
 
+    /// Whether only the setting keeps them from it.
+    pub fn fits_only_if_relaxed(self) -> bool {
+        self.is_relaxable && !self.fits_one_run()
+    }
+
     /// Whether these requests can be submitted without waiting for each other.
     pub fn may_overlap(self) -> bool {
         self.shard.is_some() || !matches!(self.class, Class::Ordered | Class::AddsAndAcks)
     }
+}
+
+/// Whether it only bounds a stream, as XADD with MAXLEN does. A deadline that may have passed would be a DEL.
+fn is_upkeep(command: &Command) -> bool {
+    matches!(command, Command::XTrim(it) if it.trim.references == References::Keep)
+        || matches!(command, Command::Expire(it) if matches!(it.deadline, Deadline::InMs(1..)))
 }

@@ -226,6 +226,11 @@ impl Pipeline {
         is_admitted
     }
 
+    /// Whether a request that is held back would have been admitted with `pipeline-order relaxed`.
+    pub fn fits_only_if_relaxed(&self, kind: Kind) -> bool {
+        matches!(self.collecting.and(kind), Some(Kind::Propose(all)) if all.fits_only_if_relaxed())
+    }
+
     /// The next action while `unsent` bytes of replies are buffered. `is_written` is true if nothing is buffered, not
     /// even encrypted bytes.
     pub fn next(&self, unsent: usize, is_written: bool) -> Action {

@@ -74,6 +74,9 @@ impl Connection {
         let pause = pause.filter(|_| !dispatched.begins_pause());
         let kind = kind(&dispatched);
         if !self.pipeline.admit(kind, pause.is_some()) {
+            if self.pipeline.fits_only_if_relaxed(kind) {
+                self.node.telemetry.note_avoidable_wait();
+            }
             self.gate = pause;
             self.held = Some(dispatched);
             return;

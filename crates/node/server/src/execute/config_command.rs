@@ -168,9 +168,11 @@ fn default_password(value: &str) -> UserChange {
 /// Changes the cluster's settings, then sends every shard those that affect how it applies commands.
 async fn replicate(node: &Node, settings: BTreeMap<Setting, u64>) -> Result<(), ReplyError> {
     let Node { cluster, shards, .. } = node;
-    for setting in settings.keys() {
+    for (setting, value) in &settings {
         let refused = |reason: String| ReplyError::ConfigRefused(setting.spec().name.into(), reason.into());
-        complete_upgrade(&*node.health_monitor, Need::Required(setting.version())).await.map_err(refused)?;
+        complete_upgrade(&*node.health_monitor, Need::Required(setting.version(*value)))
+            .await
+            .map_err(refused)?;
     }
     let concerns_shards = settings
         .keys()

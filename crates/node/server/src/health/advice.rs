@@ -1,4 +1,4 @@
-//! The advice of `doctor` on when to reshard. The cluster never does so by itself, because more shards on the same CPUs are slower.
+//! The advice of `doctor` on throughput. The cluster never reshards by itself, because more shards on the same CPUs are slower.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,8 @@ use crate::health::status::{ClusterStatus, NodeStatus, ShardStatus};
 const CPU_BOUND_PERCENT: u64 = 80;
 /// With fewer writes, something else keeps the node busy.
 const WRITES_PER_SECOND_MIN: u64 = 100;
+/// Fewer take a small share of even one connection's time.
+const AVOIDABLE_WAITS_PER_SECOND_MIN: u64 = 20;
 
 pub(super) fn hints(status: &ClusterStatus, workloads: &[&Workload]) -> Vec<Finding> {
     // Shards and leaders are about to change.
@@ -19,7 +21,7 @@ pub(super) fn hints(status: &ClusterStatus, workloads: &[&Workload]) -> Vec<Find
         return Vec::new();
     }
     let hot = status.nodes.iter().filter_map(|node| hot_slot(node, &status.shards, workloads));
-    few_shards(status).into_iter().chain(hot).collect()
+    few_shards(status).into_iter().chain(hot).chain(ordered_pipelines(workloads)).collect()
 }
 
 fn few_shards(status: &ClusterStatus) -> Option<Finding> {
@@ -29,6 +31,16 @@ fn few_shards(status: &ClusterStatus) -> Option<Finding> {
         format!("there are fewer shards ({shards}) than nodes ({nodes}), so some nodes lead no streams");
     let advice = format!("have one shard for each node: run `rivermark cluster reshard {nodes}`");
     (shards < nodes).then(|| Finding::new("few-shards", what, advice))
+}
+
+fn ordered_pipelines(workloads: &[&Workload]) -> Option<Finding> {
+    let waits: u64 = workloads.iter().map(|of| of.avoidable_waits_per_second).sum();
+    let what = format!(
+        "pipelines with EXPIRE or XTRIM wait for another shard {} times per second",
+        human::count(waits)
+    );
+    let advice = "if those need not be ordered with commands for other streams, run `CONFIG SET pipeline-order relaxed`";
+    (waits >= AVOIDABLE_WAITS_PER_SECOND_MIN).then(|| Finding::new("ordered-pipelines", what, advice))
 }
 
 fn hot_slot(node: &NodeStatus, shards: &[ShardStatus], workloads: &[&Workload]) -> Option<Finding> {

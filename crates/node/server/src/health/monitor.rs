@@ -45,8 +45,8 @@ pub struct HealthMonitor {
     pub(crate) cluster: Arc<ClusterHandle>,
     clients: Arc<Clients>,
     telemetry: Arc<Telemetry>,
-    /// The writes of this node's clients between the last two checks.
-    shard_loads: Mutex<Vec<wire::ShardLoad>>,
+    /// What this node's clients did between the last two checks.
+    sampled: Mutex<wire::Workload>,
     leaderless: Mutex<Leaderless>,
     absences: Mutex<AbsenceTracker>,
     /// What `goal-file` held when it was last read; `None` if there is no such setting.
@@ -77,7 +77,7 @@ impl HealthMonitor {
             cluster,
             clients,
             telemetry,
-            shard_loads: Mutex::default(),
+            sampled: Mutex::default(),
             leaderless: Mutex::default(),
             absences: Mutex::default(),
             goal_file: Mutex::default(),
@@ -116,8 +116,11 @@ impl HealthMonitor {
 
     fn sample_load(&self, elapsed: Duration) {
         let (topology, writes) = (self.cluster.topology(), self.telemetry.slot_load.take());
-        *self.shard_loads.lock() =
-            shard_loads(&writes, elapsed, |slot| topology.shard_of(slot).map(ShardId::get));
+        *self.sampled.lock() = wire::Workload {
+            shards: shard_loads(&writes, elapsed, |slot| topology.shard_of(slot).map(ShardId::get)),
+            avoidable_waits_per_second: self.telemetry.take_avoidable_waits() / elapsed.as_secs().max(1),
+            ..wire::Workload::default()
+        };
     }
 
     fn workload(&self) -> wire::Workload {
@@ -138,7 +141,7 @@ impl HealthMonitor {
             }
         });
         let colocation = colocation.into_iter().chain(recorded).min_by_key(|it| it.age_ms);
-        wire::Workload { node: self.cluster.id().get(), colocation, shards: self.shard_loads.lock().clone() }
+        wire::Workload { node: self.cluster.id().get(), colocation, ..self.sampled.lock().clone() }
     }
 
     /// The role, the addresses and the configuration file of this node.

@@ -104,7 +104,7 @@ mod tests {
                 other: "b".into(),
                 node: None,
             }),
-            shards: Vec::new(),
+            ..Workload::default()
         };
         let responses = [(1, Some(900)), (2, None)].map(|(node, age_ms)| StatusResponse {
             workload: Some(workload(node, age_ms)),

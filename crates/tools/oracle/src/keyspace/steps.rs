@@ -3,7 +3,7 @@
 //! A command over several shards has one step on each, except RENAME, COPY and a transaction with WATCH, which are a
 //! single step. Keys that may be apart are treated as apart, since steps that can happen separately can also happen at once.
 
-use super::trial::{Action, Command, Layout, Outcome, PipelineOrder, Request, Trial, Value};
+use super::trial::{Action, Command, ExpireForm, Layout, Outcome, PipelineOrder, Request, Trial, Value};
 use crate::violation::Invariant;
 
 /// A set of steps, as one bit for each index.
@@ -122,15 +122,21 @@ enum Rule {
 fn pipeline_rule(trial: &Trial, earlier: &Request, later: &Command) -> Rule {
     let shards = shards_of(&earlier.command, trial.shards);
     let is_same_shard = shards.len() == 1 && shards == shards_of(later, trial.shards);
+    let is_add = |action: &Action| match action {
+        Action::Xtrim(_) | Action::Expire(ExpireForm::Seconds | ExpireForm::Millis) => {
+            trial.pipeline_order == PipelineOrder::Relaxed
+        }
+        _ => matches!(action, Action::Xadd { .. }),
+    };
     let may_overlap = match (&earlier.command, later) {
-        (Command::Stream(_, first), Command::Stream(_, second)) => match (first, second) {
-            (Action::Xadd { .. }, Action::Xadd { .. }) | (Action::Xack(_), Action::Xack(_)) => !is_same_shard,
-            (Action::Xack(_), Action::Xadd { .. }) => true,
-            _ => false,
-        },
+        (Command::Stream(_, Action::Xack(_)), Command::Stream(_, Action::Xack(_))) => !is_same_shard,
+        (Command::Stream(_, Action::Xack(_)), Command::Stream(_, second)) => is_add(second),
+        (Command::Stream(_, first), Command::Stream(_, second)) => {
+            is_add(first) && is_add(second) && !is_same_shard
+        }
         _ => false,
     };
-    if !earlier.command.is_write() || (may_overlap && trial.pipeline_order == PipelineOrder::Default) {
+    if !earlier.command.is_write() || (may_overlap && trial.pipeline_order != PipelineOrder::Strict) {
         return Rule::Unordered;
     }
     // Within a shard, a write is sent without waiting for the outcome of the one before it.

@@ -184,6 +184,8 @@ pub enum PipelineOrder {
     #[default]
     Default,
     Strict,
+    /// XTRIM with KEEPREF and a relative EXPIRE count as XADDs.
+    Relaxed,
 }
 
 /// Where keys with different values of [`Key::shard`] are. Keys with the same value are always on one shard.

@@ -2,7 +2,7 @@
 
 use rivermark_oracle::Invariant;
 use rivermark_oracle::keyspace::{
-    Action, Command, Key, Layout, MoveKind, Outcome, PipelineOrder, Request, Trial, Value, check,
+    Action, Command, ExpireForm, Key, Layout, MoveKind, Outcome, PipelineOrder, Request, Trial, Value, check,
 };
 
 const A: Key = Key { shard: 0, index: 0 };
@@ -201,6 +201,23 @@ fn only_strict_pipelines_order_adds_on_different_shards_and_acks_before_adds() {
     ]);
     assert_eq!(broken(&held_back), None);
     assert_eq!(broken(&strict(held_back)), Some(Invariant::PipelineOrder));
+}
+
+#[test]
+fn only_relaxed_pipelines_let_a_relative_expiry_overtake_an_add() {
+    let seen = |form, pipeline_order| {
+        let overtaking = trial([
+            (1, 2, add(B, 1), integer(1)),
+            (10, 50, add(A, 2), integer(1)),
+            (10, 51, Command::Stream(B, Action::Expire(form)), integer(1)),
+            (20, 21, Command::Stream(B, Action::Pttl), integer(1)),
+            length(30, A, 0),
+        ]);
+        broken(&Trial { pipeline_order, ..overtaking })
+    };
+    assert_eq!(seen(ExpireForm::Seconds, PipelineOrder::Relaxed), None);
+    assert_eq!(seen(ExpireForm::Seconds, PipelineOrder::Default), Some(Invariant::PipelineOrder));
+    assert_eq!(seen(ExpireForm::AtSeconds, PipelineOrder::Relaxed), Some(Invariant::PipelineOrder));
 }
 
 #[test]
