@@ -112,6 +112,7 @@ struct State {
     shares_files: bool,
     /// How many snapshots are being received.
     fills: usize,
+    fills_begun: u64,
     snapshot: DurableSnapshot,
     /// The roots of the latest snapshot, while they wait for a collection.
     roots: Option<Roots>,

@@ -112,10 +112,11 @@ impl ReplicaHistory {
         last_attach: u64,
         sender: NodeId,
     ) -> Result<Fill, Status> {
-        let (fill, own) = {
+        let (fill, own, number) = {
             let mut state = self.state.lock();
             state.fills += 1;
-            (Fill(Arc::clone(self)), state.snapshot)
+            state.fills_begun += 1;
+            (Fill(Arc::clone(self)), state.snapshot, state.fills_begun)
         };
         self.outlast_collection(last_attach).await;
         let mut after = if own.attach.id == last_attach { own.last_blob } else { BlobId::default() };
@@ -123,7 +124,9 @@ impl ReplicaHistory {
             after = self.files.last_id();
         }
         let gaps = self.complete(roots, after, Purpose::Fill(sender)).await?;
-        if !gaps.is_certain {
+        // A sender that has gone on to a later snapshot no longer keeps the blobs of this one.
+        let is_superseded = self.state.lock().fills_begun > number;
+        if !gaps.is_certain || (is_superseded && !gaps.blobs.is_empty()) {
             return Err(Status::unavailable("no replica has sent some blobs of the snapshot"));
         }
         gaps.blobs.first().into_iter().for_each(|blob| self.files.report_absent(*blob));
