@@ -137,7 +137,10 @@ impl LeaderBalancer {
             let Some(replica) = self.hosted.get(shard).filter(|replica| replica.is_leader()) else {
                 continue;
             };
-            if stalls.get(&target).is_some_and(|of| of.of_shard(shard).recent >= HANDOVER_AFTER) {
+            // A stalled leader hands over by itself, if that helps. Otherwise the stall would only begin again, and be reported later.
+            let is_stalled = self.info.borrow().stalls.of_shard(shard).current >= HANDOVER_AFTER;
+            if is_stalled || stalls.get(&target).is_some_and(|of| of.of_shard(shard).recent >= HANDOVER_AFTER)
+            {
                 continue;
             }
             match replica.transfer_leadership(target).await {
