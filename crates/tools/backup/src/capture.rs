@@ -53,9 +53,10 @@ pub(crate) async fn take_images(
     let (mut retry_timeout, started) = (remote.retry_timeout(), Instant::now());
     loop {
         let mut began = Instant::now();
+        let is_partial = may_be_partial && started.elapsed() >= SHARD_AWAITED_FOR.min(remote.wait_max);
         let attempt = async {
             let preparing = shards_to_capture(topology).map(|shard| prepare(remote, shard));
-            let prepared = if may_be_partial && started.elapsed() >= SHARD_AWAITED_FOR.min(remote.wait_max) {
+            let prepared = if is_partial {
                 without_unavailable(join_all(preparing).await)?
             } else {
                 try_join_all(preparing).await?
@@ -68,10 +69,14 @@ pub(crate) async fn take_images(
             Err(status) => status,
         };
         sleep(began.elapsed().min(WRITE_PAUSE_MAX) * RECOVERY_FACTOR).await;
-        retry_timeout.pause(&failure).await.map_err(|error| match may_be_partial || !is_down(&failure) {
-            true => error,
-            false => anyhow::anyhow!("{error}. To save the other shards, add --partial"),
-        })?;
+        match retry_timeout.pause(&failure).await {
+            Err(error) if !may_be_partial && is_down(&failure) => {
+                anyhow::bail!("{error}. To save the other shards, add --partial")
+            }
+            // The wait has ended before the first attempt that may leave shards out.
+            Err(_) if is_down(&failure) && !is_partial => {}
+            paused => paused?,
+        }
         // Replicas and slots may have moved, also to new nodes.
         if let Ok(latest) = remote.operator.topology().await {
             remote.operator.add_nodes_of(&latest);
