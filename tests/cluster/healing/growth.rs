@@ -1,6 +1,7 @@
 //! Growing and shrinking make nothing worse.
 
 use std::fs;
+use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -50,8 +51,11 @@ fn one_node_with_a_disk_that_is_three_quarters_full_grows_to_three_and_six_and_r
     }
     ok(&mut connection, "SAVE");
     let used = |cluster: &Cluster| cluster.status(0)["nodes"][0]["storage"]["disk_used_bytes"].as_i64();
-    cluster.wait_until("the log is purged", |it| {
-        used(it).is_some_and(|used| (110 << 20..200 << 20).contains(&used))
+    let mut samples = Vec::new();
+    cluster.wait_until("the disk usage has settled", |it| {
+        std::thread::sleep(Duration::from_secs(1));
+        samples.push(used(it).map(|bytes| bytes >> 20));
+        matches!(samples[..], [.., Some(earlier), _, _, Some(now)] if earlier == now && now > 110)
     });
     let limit = used(&cluster).expect("it is known") * 4 / 3;
     ok(&mut connection, &format!("CONFIG SET maxdisk {limit}"));

@@ -81,7 +81,7 @@ fn shards_that_have_lost_two_disks_are_saved_around_and_then_recovered_with_all_
     assert_eq!(cluster.status(0)["last_backup_ms"], last_backup);
     let incremental =
         back_up(&["--partial", "--wait-seconds", "1", "--since", full, &format!("{full}.next")]);
-    assert!(refusal(&incremental).contains("leave out --since"));
+    assert!(refusal(&incremental).contains("leave out --since"), "{incremental:?}");
 
     let warning = refusal(&cluster.operate(&["recover", "3"]));
     assert!(warning.contains("is on node 4") && warning.contains("explicit ids can recur"), "{warning}");

@@ -10,9 +10,8 @@ use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis, versions};
 
 use crate::colocation::Colocation;
-use crate::configured_goal::ConfiguredGoal;
-use crate::goal::{GoalChange, Step};
-use crate::recovery::Recovery;
+use crate::goal::{ConfiguredGoal, GoalChange, Step};
+use crate::recovery::record::Recovery;
 use crate::settings::{Setting, SettingError};
 use crate::topology::{Node, NodeState, Topology};
 use crate::users::User;

@@ -1,16 +1,9 @@
 //! The goal that the nodes' configuration states. Each number is adopted once, when it changes, so that operators can still cancel
 //! it or set another one.
 
-use crate::goal::GoalChange;
+use crate::goal::{ConfiguredGoal, GoalChange};
 use crate::planner::splits;
 use crate::topology::Topology;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ConfiguredGoal {
-    pub nodes: Option<u64>,
-    pub shards: Option<u32>,
-    pub replication: Option<u32>,
-}
 
 /// What follows from a configured goal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

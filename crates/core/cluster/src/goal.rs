@@ -187,3 +187,11 @@ impl fmt::Display for Goal {
         f.write_str(&parts.collect::<Vec<_>>().join(", "))
     }
 }
+
+/// The numbers that the nodes' configuration states.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConfiguredGoal {
+    pub nodes: Option<u64>,
+    pub shards: Option<u32>,
+    pub replication: Option<u32>,
+}

@@ -9,10 +9,9 @@ use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis};
 
 use crate::address;
 use crate::colocation::Colocation;
-use crate::configured_goal::ConfiguredGoal;
-use crate::goal::Goal;
+use crate::goal::{ConfiguredGoal, Goal};
 use crate::outcome::Rejection;
-use crate::recovery::Recovery;
+use crate::recovery::record::Recovery;
 use crate::settings::{ClusterSettings, PipelineOrder, Setting};
 use crate::slots::{SlotOwners, SlotRanges};
 use crate::users::Users;
@@ -356,6 +355,11 @@ impl Topology {
     /// The shard that owns a slot. `None` only before Bootstrap.
     pub fn shard_of(&self, slot: Slot) -> Option<ShardId> {
         self.owners.get(slot)
+    }
+
+    /// The recorded command, while it is recent.
+    pub fn colocation(&self, now: UnixMillis) -> Option<&Colocation> {
+        self.colocation.as_ref().filter(|it| it.is_recent(now))
     }
 
     pub fn settings(&self) -> &ClusterSettings {

@@ -315,19 +315,9 @@ impl Machine {
         self.keyspace.get(key).is_some_and(|stream| !stream.is_suspended())
     }
 
-    /// The oldest unacknowledged outbox messages, at most `count` for each receiver. A barrier must wait until it is the oldest.
+    /// The oldest unacknowledged outbox messages that may be sent, at most `count` for each receiver.
     pub fn pending_messages(&self, count: usize) -> Vec<(MessageId, OutboxMessage)> {
-        let mut previous = None;
-        let is_due = |(id, message): &(MessageId, &OutboxMessage)| {
-            previous.replace(id.shard_pair) != Some(id.shard_pair)
-                || !matches!(message, OutboxMessage::Barrier { .. })
-        };
-        self.cross_shard
-            .outbox
-            .oldest(count)
-            .filter(is_due)
-            .map(|(id, message)| (id, message.clone()))
-            .collect()
+        self.cross_shard.outbox.sendable(count).map(|(id, message)| (id, message.clone())).collect()
     }
 
     /// The current state of an unacknowledged outbox message.

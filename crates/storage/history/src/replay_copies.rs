@@ -3,7 +3,9 @@
 //!
 //! They are not synced. Most are removed before the kernel writes them, and a power failure only leaves the originals alone.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(crate) mod state;
+
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -13,35 +15,13 @@ use rivermark_fs::{File, SpaceBudget};
 use rivermark_store::StorageError;
 use rivermark_types::BlobRef;
 
+use self::state::CopyFile;
 use crate::frame::{self, Frame, FrameBuilder, HEADER_BYTES};
 use crate::shard::ShardHistory;
-use crate::usage::Space;
 
 const EXTENSION: &str = "replay";
 /// Consecutive log entries mostly read the same blobs. A copy that is made twice only costs space.
 const RECENT_MAX: usize = 4096;
-
-/// A shard's files, by their sequence.
-#[derive(Default)]
-pub(crate) struct ReplayCopies(BTreeMap<u64, CopyFile>);
-
-struct CopyFile {
-    path: PathBuf,
-    space: Space,
-    /// The last log entry that has read one of its blobs. `None` for a file of an earlier process, until the host says.
-    last_index: Option<u64>,
-    /// The snapshot that it follows, while more can be added.
-    open: Option<(u64, SpaceBudget)>,
-    /// Where each blob's frame lies. It is only made once a blob is damaged.
-    offsets: Option<BTreeMap<BlobRef, u64>>,
-}
-
-/// What the applier can find out without waiting for the disk.
-#[derive(Default)]
-pub(crate) struct RecentCopies {
-    generation: u64,
-    blobs: BTreeSet<BlobRef>,
-}
 
 impl ShardHistory {
     pub(crate) fn adopt_replay_copies(&self, listed: &[PathBuf]) {

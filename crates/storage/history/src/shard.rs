@@ -15,7 +15,7 @@ use crate::file::{FileKey, FileName, HistoryFile, OpenFile, TEMPORARY_EXTENSION}
 use crate::file_set::FileSet;
 use crate::inventory::Inventory;
 use crate::losses;
-use crate::replay_copies::{RecentCopies, ReplayCopies};
+use crate::replay_copies::state::{RecentCopies, ReplayCopies};
 use crate::shared::Shared;
 use crate::table::TableEntry;
 

@@ -9,14 +9,14 @@ use super::goal::{
     read_change, read_colocation, read_configured_goal, read_replicas, read_steps, read_zone, write_change,
     write_colocation, write_configured_goal, write_replicas, write_steps, write_zone,
 };
-use super::recovery::{read_recover, write_recover};
+use super::recovery::{read_recovery, write_recovery};
 use super::topology::{
     read_default_policy, read_node, read_setting_pair, state_number, state_of_number, write_default_policy,
     write_node, write_setting,
 };
 use super::user::{read_user, write_user};
 use crate::codec::{DecodeError, Reader, UnknownFields, Writer};
-use crate::command::{Bootstrap, Command, SetUser, UpdateNode};
+use crate::command::{Bootstrap, Command, Recover, SetUser, UpdateNode};
 use crate::settings::Setting;
 
 impl Command {
@@ -344,6 +344,25 @@ fn read_number(mut reader: Reader<'_>, what: &'static str) -> Result<u64, Decode
         }
     }
     number.ok_or(DecodeError::Missing(what))
+}
+
+fn write_recover(writer: &mut Writer, recover: &Recover) {
+    writer.message(1, |w| write_recovery(w, &recover.recovery));
+    recover.replicas.iter().for_each(|node| writer.number(2, node.get()));
+    recover.latest.iter().for_each(|latest| writer.message(3, |w| super::topology::write(w, latest)));
+}
+
+fn read_recover(mut reader: Reader<'_>) -> Result<Recover, DecodeError> {
+    let (mut recovery, mut replicas, mut latest) = (None, Vec::new(), None);
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => recovery = Some(read_recovery(field.message()?)?),
+            2 => replicas.push(NodeId::new(field.number()?)),
+            3 => latest = Some(super::topology::read(field.message()?)?),
+            _ => reader.unknown("recover field", tag)?,
+        }
+    }
+    Ok(Recover { recovery: recovery.ok_or(DecodeError::Missing("recovery"))?, replicas, latest })
 }
 
 #[cfg(test)]

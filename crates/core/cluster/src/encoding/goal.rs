@@ -5,8 +5,7 @@ use rivermark_types::{NodeId, ShardId, UnixMillis};
 use super::migration::{read_slot, read_transfer, write_transfer};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::colocation::Colocation;
-use crate::configured_goal::ConfiguredGoal;
-use crate::goal::{Departure, Goal, GoalChange, Step};
+use crate::goal::{ConfiguredGoal, Departure, Goal, GoalChange, Step};
 
 pub(super) fn write_goal(writer: &mut Writer, goal: &Goal) {
     goal.nodes.into_iter().for_each(|count| writer.number(1, count));

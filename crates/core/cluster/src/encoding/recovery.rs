@@ -1,11 +1,9 @@
 //! Encodes recoveries.
 
-use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
+use rivermark_types::{ReplicaId, ShardId, UnixMillis};
 
-use super::topology;
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::command::Recover;
-use crate::recovery::Recovery;
+use crate::recovery::record::Recovery;
 
 pub(super) fn write_recovery(writer: &mut Writer, recovery: &Recovery) {
     writer.number(1, recovery.shard.get().into());
@@ -40,23 +38,4 @@ pub(super) fn read_recovery(mut reader: Reader<'_>) -> Result<Recovery, DecodeEr
         }
     }
     Ok(recovery)
-}
-
-pub(super) fn write_recover(writer: &mut Writer, recover: &Recover) {
-    writer.message(1, |w| write_recovery(w, &recover.recovery));
-    recover.replicas.iter().for_each(|node| writer.number(2, node.get()));
-    recover.latest.iter().for_each(|latest| writer.message(3, |w| topology::write(w, latest)));
-}
-
-pub(super) fn read_recover(mut reader: Reader<'_>) -> Result<Recover, DecodeError> {
-    let (mut recovery, mut replicas, mut latest) = (None, Vec::new(), None);
-    while let Some((tag, field)) = reader.next()? {
-        match tag {
-            1 => recovery = Some(read_recovery(field.message()?)?),
-            2 => replicas.push(NodeId::new(field.number()?)),
-            3 => latest = Some(topology::read(field.message()?)?),
-            _ => reader.unknown("recover field", tag)?,
-        }
-    }
-    Ok(Recover { recovery: recovery.ok_or(DecodeError::Missing("recovery"))?, replicas, latest })
 }

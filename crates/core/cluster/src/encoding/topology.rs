@@ -15,7 +15,7 @@ use super::migration::{read_migration, read_range, read_slot, write_migration, w
 use super::recovery::{read_recovery, write_recovery};
 use super::user;
 use crate::codec::{DecodeError, Field, Reader, UnknownFields, Writer};
-use crate::configured_goal::ConfiguredGoal;
+use crate::goal::ConfiguredGoal;
 use crate::invariants;
 use crate::settings::Setting;
 use crate::slots::SlotRanges;

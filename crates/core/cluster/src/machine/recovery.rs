@@ -5,7 +5,8 @@ use rivermark_types::{ShardId, versions};
 use super::Machine;
 use crate::command::Recover;
 use crate::outcome::Rejection;
-use crate::recovery::{Recovery, SHARD_IDS_SKIPPED};
+use crate::recovery::SHARD_IDS_SKIPPED;
+use crate::recovery::record::Recovery;
 use crate::topology::Topology;
 
 /// Nodes adopt the topology with the greatest epoch, and the old voters of the metadata shard may return with later ones.

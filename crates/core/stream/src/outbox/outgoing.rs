@@ -205,6 +205,15 @@ impl Outbox {
         })
     }
 
+    /// Like [`Self::oldest`], without the barriers that have to wait for earlier messages.
+    pub fn sendable(&self, count: usize) -> impl Iterator<Item = (MessageId, &OutboxMessage)> {
+        let mut previous = None;
+        self.oldest(count).filter(move |(id, message)| {
+            previous.replace(id.shard_pair) != Some(id.shard_pair)
+                || !matches!(message, OutboxMessage::Barrier { .. })
+        })
+    }
+
     /// The oldest messages of each shard pair, at most `count` of each.
     pub fn oldest(&self, count: usize) -> impl Iterator<Item = (MessageId, &OutboxMessage)> {
         self.queues.iter().flat_map(move |(&shard_pair, queue)| {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivermark_cluster::{NodeState, Topology};
+use rivermark_cluster::{Node, NodeState, Topology};
 use rivermark_types::versions::FIRST;
 use rivermark_types::{NodeId, UnixMillis};
 use rivermark_wire::peer::{self as wire, Router, StatusResponse};
@@ -11,7 +11,9 @@ use crate::health::Health;
 use crate::health::checks::{copies, unfinished_upgrade, zones};
 use crate::health::pressure::ResourcePressure;
 use crate::health::shard_status::shard_statuses;
-use crate::health::status::{ClusterStatus, LostFile, NodeStatus, OtherCluster, RouterStatus, StorageStatus};
+use crate::health::status::{
+    ClusterStatus, LostFile, NodeStatus, OtherCluster, RouterStatus, ShardStatus, StorageStatus,
+};
 use crate::health::usage::NodeUsage;
 
 pub(super) fn assemble(
@@ -19,50 +21,9 @@ pub(super) fn assemble(
     responses: &BTreeMap<NodeId, Option<StatusResponse>>,
 ) -> ClusterStatus {
     let shards = shard_statuses(topology, responses);
-    let nodes: Vec<NodeStatus> = topology
-        .nodes()
-        .values()
-        .map(|node| {
-            let answer = responses.get(&node.id).and_then(Option::as_ref);
-            let led = shards.iter().filter(|shard| shard.leader == Some(node.id.get()));
-            let lost_files = answer.iter().flat_map(|answer| &answer.lost_files);
-            NodeStatus {
-                id: node.id.get(),
-                resp_address: node.resp_address.clone(),
-                resp_tls_address: node.resp_tls_address.clone(),
-                rpc_address: node.rpc_address.clone(),
-                http_address: node.http_address.clone(),
-                reachable: answer.is_some(),
-                unreachable_ms: None,
-                is_dead: topology.is_dead(node.id),
-                version: answer.map(|answer| answer.version.clone()).unwrap_or_default(),
-                uptime_ms: answer.map_or(0, |answer| answer.uptime_ms),
-                clients: answer.map_or(0, |answer| answer.clients),
-                leads: led.map(|shard| shard.id).collect(),
-                is_draining: node.state == NodeState::Draining,
-                clock_ahead_ms: answer.map_or(0, |answer| answer.clock_ahead_ms),
-                detours: answer.map_or_else(Vec::new, |answer| answer.detours.clone()),
-                vitals: answer.and_then(|answer| answer.vitals).map(ResourcePressure::from),
-                disk_stall: answer.map(|answer| answer.disk_stall.clone()).filter(|what| !what.is_empty()),
-                storage: answer.and_then(|answer| answer.storage).map(StorageStatus::from),
-                usage: answer.and_then(|answer| answer.usage).map(NodeUsage::from),
-                zone: topology.zone(node.id).to_owned(),
-                move_bytes_per_second: answer
-                    .map(|answer| answer.move_bytes_per_second)
-                    .filter(|rate| *rate > 0),
-                open_to_all: answer.is_some_and(|answer| answer.open_to_all),
-                exceeds_maxmemory: answer.is_some_and(|answer| answer.exceeds_maxmemory),
-                disconnected_from: answer.map_or_else(Vec::new, |answer| answer.disconnected_from.clone()),
-                is_stopping: answer.is_some_and(|answer| answer.is_stopping),
-                other_clusters: (answer.iter().flat_map(|answer| answer.other_clusters.clone()))
-                    .map(|wire::OtherCluster { id, addresses }| OtherCluster { id, addresses })
-                    .collect(),
-                lost_files: lost_files
-                    .map(|file| LostFile { shard: file.shard, path: file.path.clone() })
-                    .collect(),
-            }
-        })
-        .collect();
+    let answer = |node: &Node| responses.get(&node.id).and_then(Option::as_ref);
+    let nodes: Vec<NodeStatus> =
+        topology.nodes().values().map(|node| node_status(topology, node, answer(node), &shards)).collect();
     let replication = topology.replication() as u32;
     ClusterStatus {
         cluster_id: topology.cluster_id().map_or_else(String::new, |id| format!("{id:032x}")),
@@ -86,6 +47,47 @@ pub(super) fn assemble(
         replication,
         rebuild_after_seconds: topology.rebuild_after_ms().map(|ms| ms / 1000),
         recoveries: topology.recoveries().map(Into::into).collect(),
+    }
+}
+
+fn node_status(
+    topology: &Topology,
+    node: &Node,
+    answer: Option<&StatusResponse>,
+    shards: &[ShardStatus],
+) -> NodeStatus {
+    let led = shards.iter().filter(|shard| shard.leader == Some(node.id.get()));
+    let lost_files = answer.iter().flat_map(|answer| &answer.lost_files);
+    NodeStatus {
+        id: node.id.get(),
+        resp_address: node.resp_address.clone(),
+        resp_tls_address: node.resp_tls_address.clone(),
+        rpc_address: node.rpc_address.clone(),
+        http_address: node.http_address.clone(),
+        reachable: answer.is_some(),
+        unreachable_ms: None,
+        is_dead: topology.is_dead(node.id),
+        version: answer.map(|answer| answer.version.clone()).unwrap_or_default(),
+        uptime_ms: answer.map_or(0, |answer| answer.uptime_ms),
+        clients: answer.map_or(0, |answer| answer.clients),
+        leads: led.map(|shard| shard.id).collect(),
+        is_draining: node.state == NodeState::Draining,
+        clock_ahead_ms: answer.map_or(0, |answer| answer.clock_ahead_ms),
+        detours: answer.map_or_else(Vec::new, |answer| answer.detours.clone()),
+        vitals: answer.and_then(|answer| answer.vitals).map(ResourcePressure::from),
+        disk_stall: answer.map(|answer| answer.disk_stall.clone()).filter(|what| !what.is_empty()),
+        storage: answer.and_then(|answer| answer.storage).map(StorageStatus::from),
+        usage: answer.and_then(|answer| answer.usage).map(NodeUsage::from),
+        zone: topology.zone(node.id).to_owned(),
+        move_bytes_per_second: answer.map(|answer| answer.move_bytes_per_second).filter(|rate| *rate > 0),
+        open_to_all: answer.is_some_and(|answer| answer.open_to_all),
+        exceeds_maxmemory: answer.is_some_and(|answer| answer.exceeds_maxmemory),
+        disconnected_from: answer.map_or_else(Vec::new, |answer| answer.disconnected_from.clone()),
+        is_stopping: answer.is_some_and(|answer| answer.is_stopping),
+        other_clusters: (answer.iter().flat_map(|answer| answer.other_clusters.clone()))
+            .map(|wire::OtherCluster { id, addresses }| OtherCluster { id, addresses })
+            .collect(),
+        lost_files: lost_files.map(|file| LostFile { shard: file.shard, path: file.path.clone() }).collect(),
     }
 }
 

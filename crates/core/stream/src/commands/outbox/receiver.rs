@@ -11,7 +11,7 @@ use rivermark_commands::command::{
 use rivermark_commands::{BlobResult, Outcome, Rejection};
 use rivermark_types::{StreamKey, versions};
 
-use super::recovery::post_barrier;
+use super::sender::post_barrier;
 use crate::commands::queue::letters;
 use crate::commands::rename::put;
 use crate::commands::{Change, integer, transaction};

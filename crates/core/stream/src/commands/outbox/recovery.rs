@@ -1,13 +1,13 @@
 //! Brings a recovered shard back into agreement with its clients and the other shards, which may have seen log entries that it has
 //! lost. `chaos/model/recovery` checks the rules for messages.
 
-use rivermark_commands::command::{DeliveryPath, InboxMessage, MessageId, MoveTarget, Resume, ShardPair};
-use rivermark_commands::{BlobResult, Effect, Outcome, Rejection};
+use rivermark_commands::command::{DeliveryPath, InboxMessage, MessageId, Resume, ShardPair};
+use rivermark_commands::{BlobResult, Outcome};
 use rivermark_types::EntryId;
 
-use super::{receiver, sender};
+use super::receiver;
+use super::sender::post_barrier;
 use crate::commands::{Change, migration};
-use crate::outbox::outgoing::OutboxMessage;
 
 /// More numbers than any lost log entries can have used.
 const SKIPPED: u64 = 1 << 40;
@@ -41,19 +41,4 @@ pub(super) fn resume(change: &mut Change<'_>, resume: &Resume) -> BlobResult<Out
         receiver::deliver(change, last, &barrier, DeliveryPath::OutboxRelay)?;
     }
     Ok(Outcome::Done)
-}
-
-/// A barrier is delivered after all earlier messages, and the reservation of an undecided move would wait for the barrier.
-pub(super) fn post_barrier(change: &mut Change<'_>, shard_pair: ShardPair, is_answer: bool) {
-    while let Some(number) = change.cross_shard.outbox.first_undecided(shard_pair) {
-        sender::decide(
-            change,
-            MessageId { shard_pair, number },
-            &MoveTarget::Refused(Rejection::MoveContended),
-        );
-    }
-    let number = change.cross_shard.outbox.post(shard_pair, OutboxMessage::Barrier { is_answer });
-    // Reads over several shards compare how far the moves have come at both ends.
-    change.cross_shard.record_move(MessageId { shard_pair, number });
-    change.effects.push(Effect::StreamPosted);
 }

@@ -174,3 +174,14 @@ fn displaced(key: &StreamKey) -> StreamKey {
         tags.find(|tag| Slot::of(tag.as_bytes()) == key.slot()).expect("some number hashes to each slot");
     StreamKey::new(key.database(), [tag.as_bytes(), b"displaced:", key.name()].concat().into())
 }
+
+/// A barrier is delivered after all earlier messages, and the reservation of an undecided move would wait for the barrier.
+pub(super) fn post_barrier(change: &mut Change<'_>, shard_pair: ShardPair, is_answer: bool) {
+    while let Some(number) = change.cross_shard.outbox.first_undecided(shard_pair) {
+        decide(change, MessageId { shard_pair, number }, &MoveTarget::Refused(Rejection::MoveContended));
+    }
+    let number = change.cross_shard.outbox.post(shard_pair, OutboxMessage::Barrier { is_answer });
+    // Reads over several shards compare how far the moves have come at both ends.
+    change.cross_shard.record_move(MessageId { shard_pair, number });
+    change.effects.push(Effect::StreamPosted);
+}
