@@ -1,5 +1,6 @@
 //! Growing and shrinking make nothing worse.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use rivermark_tests::keys::{exec, key_in};
 use rivermark_tests::load::Load;
 use serde_json::Value;
 
-use super::{finish_without_errors, has_copies, items, kinds, refusal};
+use super::{finish_without_errors, has_copies, holders, items, kinds, refusal};
 use crate::cluster::history::stream::ok;
 
 fn members(cluster: &Cluster) -> Vec<u64> {
@@ -65,18 +66,13 @@ fn one_node_with_a_disk_that_is_three_quarters_full_grows_to_three_and_six_and_r
         new.for_each(|id| {
             _ = cluster.start_node_with(id, |config| _ = config.insert("maxdisk".to_owned(), limit.into()))
         });
-        expect_success(&cluster.operate(&[
-            "scale",
-            "--nodes",
-            nodes,
-            "--replication",
-            "3",
-            "--wait-seconds",
-            "100",
-        ]));
+        // On disks this small, the log and the reserve leave a node with two shards no room for a split.
+        let goal = format!("scale --nodes {nodes} --shards 3 --replication 3 --wait-seconds 100");
+        expect_success(&cluster.operate(&goal.split(' ').collect::<Vec<_>>()));
         assert!(has_copies(&cluster, 3));
     }
-    assert_eq!(items(&cluster.status(0)["shards"]).filter(|shard| shard["state"] == "active").count(), 1 + 6);
+    let holding: BTreeSet<u64> = items(&cluster.status(0)["shards"]).skip(1).flat_map(holders).collect();
+    assert_eq!(holding.len(), 6);
     finish_without_errors(load, &cluster);
 }
 
