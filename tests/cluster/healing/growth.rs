@@ -58,7 +58,8 @@ fn one_node_with_a_disk_that_is_three_quarters_full_grows_to_three_and_six_and_r
         samples.push(used(it).map(|bytes| bytes >> 20));
         matches!(samples[..], [.., Some(earlier), _, _, Some(now)] if earlier == now && now > 110)
     });
-    let limit = used(&cluster).expect("it is known") * 4 / 3;
+    // A third of so small a disk is the reserve, and the node has used three quarters of the rest.
+    let limit = used(&cluster).expect("it is known") * 2;
     ok(&mut connection, &format!("CONFIG SET maxdisk {limit}"));
 
     let load = Load::start(3, &[cluster.port(0)]);
@@ -66,13 +67,12 @@ fn one_node_with_a_disk_that_is_three_quarters_full_grows_to_three_and_six_and_r
         new.for_each(|id| {
             _ = cluster.start_node_with(id, |config| _ = config.insert("maxdisk".to_owned(), limit.into()))
         });
-        // On disks this small, the log and the reserve leave a node with two shards no room for a split.
-        let goal = format!("scale --nodes {nodes} --shards 3 --replication 3 --wait-seconds 100");
+        let goal = format!("scale --nodes {nodes} --replication 3 --wait-seconds 100");
         expect_success(&cluster.operate(&goal.split(' ').collect::<Vec<_>>()));
         assert!(has_copies(&cluster, 3));
     }
     let holding: BTreeSet<u64> = items(&cluster.status(0)["shards"]).skip(1).flat_map(holders).collect();
-    assert_eq!(holding.len(), 6);
+    assert_eq!((holding.len(), items(&cluster.status(0)["shards"]).count()), (6, 1 + 6));
     finish_without_errors(load, &cluster);
 }
 
