@@ -7,11 +7,14 @@ use anyhow::{Context, bail};
 use clap::Args;
 use rivermark_resp::encode;
 
+use crate::workload::Workload;
+
 /// Measures one or more servers in turn and prints throughput, latency and ratios.
 ///
 /// Example: rivermark bench --target redis=127.0.0.1:7000 --target rivermark=127.0.0.1:6379
 ///
-/// `--workload delivery --rate 500` measures the time from XADD to a blocked consumer instead.
+/// `--workload` chooses what the clients do. It also sets the defaults of --shape, --streams, --fill, --maxlen and
+/// --payload-bytes, which are printed below the results. The streams have names that begin with `bench:`, and stay.
 ///
 /// With `?wait=1` after the address, each pipeline ends with WAIT 1 0, so that Redis replies only once a
 /// replica has the writes too. `nats://host:port` is a NATS JetStream server, and `?replicas=3` replicates
@@ -24,9 +27,9 @@ pub struct BenchArguments {
     /// The kind of load.
     #[arg(long, value_enum, default_value_t = Workload::Write)]
     pub workload: Workload,
-    /// Connections x commands in flight on each.
-    #[arg(long = "shape", default_values = ["1x1", "50x1", "50x32"])]
-    pub shapes: Vec<Shape>,
+    /// Connections x commands in flight on each. For `write`: 1x1, 50x1 and 50x32.
+    #[arg(long = "shape")]
+    shapes: Vec<Shape>,
     /// Duration of each measurement, in seconds.
     #[arg(long, default_value_t = 5)]
     pub seconds: u64,
@@ -37,21 +40,21 @@ pub struct BenchArguments {
     #[arg(long, default_value_t = 3)]
     pub rounds: usize,
     /// Bytes in an entry's value.
-    #[arg(long, default_value_t = 100)]
-    pub payload_bytes: usize,
+    #[arg(long)]
+    payload_bytes: Option<usize>,
     /// Streams over which the entries are spread.
-    #[arg(long, default_value_t = 16)]
-    pub streams: usize,
+    #[arg(long)]
+    streams: Option<usize>,
     /// Send each command to the leader of its stream, as cluster-aware clients do. Otherwise any node gets
     /// any command.
     #[arg(long)]
     pub cluster: bool,
     /// Trim each stream to about this length, so that a long run does not fill up the memory.
-    #[arg(long, default_value_t = 100_000)]
-    pub maxlen: u64,
+    #[arg(long)]
+    maxlen: Option<u64>,
     /// Entries in each stream before it is measured.
-    #[arg(long, default_value_t = 0)]
-    pub fill: u64,
+    #[arg(long)]
+    fill: Option<u64>,
     /// Groups of each stream that no consumer reads from.
     #[arg(long, default_value_t = 0)]
     pub groups: u64,
@@ -59,23 +62,48 @@ pub struct BenchArguments {
     #[arg(long, default_value_t = 0)]
     pub pending: u64,
     /// Commands per second in total, whether or not the server keeps up. Without it, each connection waits
-    /// for its replies. The workload `group` ignores it, and `delivery` uses 200 by default.
+    /// for its replies. Only for `write`, `large`, `range` and `delivery`, which uses 200 by default.
     #[arg(long)]
     pub rate: Option<u32>,
     /// Print JSON, one object per measurement.
     #[arg(long)]
     pub json: bool,
+    /// Print `start` and `end` around each measurement, for a program that reads the servers' counters.
+    #[arg(long, hide = true)]
+    pub announce: bool,
 }
 
 impl BenchArguments {
-    /// The duration of one measurement.
-    pub fn measured(&self) -> Duration {
-        Duration::from_secs(self.seconds.max(1))
+    pub fn shapes(&self) -> Vec<Shape> {
+        let usual = self.workload.defaults().shapes.iter();
+        let usual = usual.map(|&(connections, pipeline)| Shape { connections, pipeline });
+        if self.shapes.is_empty() { usual.collect() } else { self.shapes.clone() }
+    }
+
+    pub fn streams(&self) -> usize {
+        self.streams.unwrap_or(self.workload.defaults().streams).max(1)
+    }
+
+    pub fn fill(&self) -> u64 {
+        self.fill.unwrap_or(self.workload.defaults().fill)
+    }
+
+    pub fn maxlen(&self) -> u64 {
+        self.maxlen.unwrap_or(self.workload.defaults().maxlen)
+    }
+
+    pub fn payload_bytes(&self) -> usize {
+        self.payload_bytes.unwrap_or(self.workload.defaults().payload_bytes)
+    }
+
+    /// The value of every entry.
+    pub fn value(&self) -> String {
+        "x".repeat(self.payload_bytes())
     }
 
     /// The name of a stream. Numbers past the last stream wrap around.
     pub fn key(&self, number: usize) -> String {
-        format!("bench:{}", number % self.streams.max(1))
+        format!("{}{}", self.workload.defaults().prefix, number % self.streams())
     }
 
     /// The time between the starts of a connection's pipelines with `--rate`. None if each pipeline waits for
@@ -88,36 +116,6 @@ impl BenchArguments {
     /// How long the load runs before a measurement counts.
     pub fn warm_up(&self) -> Duration {
         Duration::from_secs(self.warm_up_seconds)
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Workload {
-    /// XADD.
-    Write,
-    /// XADD, while as many connections again send XREADGROUP COUNT 100 and XACK.
-    Group,
-    /// XREVRANGE COUNT 100.
-    Range,
-    /// XADD at a fixed rate, while as many connections again are blocked in XREADGROUP NOACK.
-    Delivery,
-}
-
-impl Workload {
-    /// Explains the reported numbers.
-    pub fn meaning(self) -> &'static str {
-        match self {
-            Self::Write => "XADD; latency from sending a pipeline to its last reply",
-            Self::Group => {
-                "entries read by a group and acked; latency from before an entry's XADD to its delivery"
-            }
-            Self::Range => {
-                "entries read by XREVRANGE COUNT 100; latency from sending a pipeline to its last reply"
-            }
-            Self::Delivery => {
-                "entries delivered to blocked consumers at a fixed rate; latency from an entry's scheduled XADD to its delivery"
-            }
-        }
     }
 }
 

@@ -16,11 +16,10 @@ use crate::arguments::{BenchArguments, Shape, Target};
 use crate::connection::Connection;
 use crate::measurement::{Measurement, Part, Window};
 use crate::placement::Placement;
-use crate::prepare::make_group;
-use crate::reply::strings;
+use crate::prepare::{Backlog, GROUP, make_group};
+use crate::reply::entries;
 use crate::timestamped::{Writer, timestamp_us};
 
-const GROUP: &str = "bench";
 const DEFAULT_RATE: u32 = 200;
 /// How long after the window the last entries may take.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +53,7 @@ impl Schedule {
 
 /// Measures entries delivered per second, and the time from an entry's scheduled XADD to its delivery.
 pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> Result<Measurement> {
-    make_group(target, arguments, GROUP).await?;
+    make_group(target, arguments, Backlog::Skipped).await?;
     let placement = Placement::of(target, arguments).await?;
     let mut pairs = Vec::new();
     for number in 0..shape.connections {
@@ -62,7 +61,7 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
         pairs.push((Connection::open(address).await?, Connection::open(address).await?));
     }
     let rate = f64::from(arguments.rate.unwrap_or(DEFAULT_RATE).max(1));
-    let window = Window::after(arguments.warm_up(), arguments.measured());
+    let window = Window::begin(arguments);
     let interval = Duration::from_secs_f64(shape.pipeline as f64 / rate);
     let schedule = Schedule { epoch: window.start - arguments.warm_up(), interval, window };
     let undelivered = Arc::new(AtomicU64::new((schedule.times().count() * shape.pipeline) as u64));
@@ -108,9 +107,8 @@ async fn consume(
     while undelivered.load(Ordering::Relaxed) > 0 {
         let reply = connection.call(&read).await?;
         let now = Instant::now();
-        // The key, then the id, the field and the value of each entry.
-        for entry in strings(&reply).get(1..).unwrap_or_default().chunks_exact(3) {
-            let scheduled = schedule.epoch + Duration::from_micros(timestamp_us(entry[2])?);
+        for [_, _, value] in entries(&reply) {
+            let scheduled = schedule.epoch + Duration::from_micros(timestamp_us(value)?);
             undelivered.fetch_sub(1, Ordering::Relaxed);
             if scheduled >= schedule.window.start {
                 part.operations += 1;

@@ -15,11 +15,10 @@ use crate::arguments::{BenchArguments, Shape, Target};
 use crate::connection::Connection;
 use crate::measurement::{Measurement, Part, Window};
 use crate::placement::Placement;
-use crate::prepare::make_group;
-use crate::reply::strings;
+use crate::prepare::{Backlog, GROUP, make_group};
+use crate::reply::entries;
 use crate::timestamped::{Writer, timestamp_us};
 
-const GROUP: &str = "bench";
 const COUNT: &str = "100";
 const BLOCK_MS: &str = "100";
 /// Writers pause while this many entries, in all streams together, are written and not acked.
@@ -37,9 +36,9 @@ struct Shared {
 
 /// Measures entries acked per second, and the time from just before an entry's XADD to its delivery.
 pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> Result<Measurement> {
-    make_group(target, arguments, GROUP).await?;
+    make_group(target, arguments, Backlog::Skipped).await?;
     let shared = Arc::new(Shared {
-        window: Window::after(arguments.warm_up(), arguments.measured()),
+        window: Window::begin(arguments),
         epoch: Instant::now(),
         written: AtomicU64::new(0),
         acked: AtomicU64::new(0),
@@ -82,22 +81,17 @@ async fn work(number: usize, key: &str, target: &Target, shared: &Shared) -> Res
     while !shared.window.is_over() {
         let reply = connection.call(&read).await?;
         let delivered_us = shared.epoch.elapsed().as_micros() as u64;
-        // The key, then the id, the field and the value of each entry.
-        let strings_read = strings(&reply);
-        let entries = strings_read.get(1..).unwrap_or_default();
+        let entries = entries(&reply);
         if entries.is_empty() {
             continue;
         }
         let mut ack = vec!["XACK", key, GROUP];
         let mut timestamps = Vec::new();
-        for entry in entries.chunks_exact(3) {
-            ack.push(std::str::from_utf8(entry[0])?);
-            timestamps.push(timestamp_us(entry[2])?);
+        for [id, _, value] in entries {
+            ack.push(std::str::from_utf8(id)?);
+            timestamps.push(timestamp_us(value)?);
         }
-        let mut request = encode(&ack);
-        request.extend(&wait);
-        connection.send(&request).await?;
-        let errors = connection.skip(1 + usize::from(!wait.is_empty())).await?;
+        let errors = connection.write(encode(&ack), 1, &wait).await?;
         shared.acked.fetch_add(timestamps.len() as u64, Ordering::Relaxed);
         let now = Instant::now();
         if shared.window.contains(now, now) {

@@ -18,16 +18,16 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// acknowledgement.
 pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> Result<Measurement> {
     let context = connect(target, 0).await?;
-    for stream in 0..arguments.streams {
+    for stream in 0..arguments.streams() {
         prepare(&context, &arguments.key(stream), target, arguments).await?;
     }
-    let window = Window::after(arguments.warm_up(), arguments.measured());
+    let window = Window::begin(arguments);
     let mut connections = JoinSet::new();
     for number in 0..shape.connections {
         let context = connect(target, number).await?;
         let subjects: Vec<String> =
             (0..shape.pipeline).map(|position| subject(&arguments.key(number + position))).collect();
-        let payload = Bytes::from("x".repeat(arguments.payload_bytes));
+        let payload = Bytes::from(arguments.value());
         connections.spawn(async move { publish(&context, &subjects, &payload, window).await });
     }
     Measurement::of_all(window, connections).await
@@ -54,7 +54,7 @@ async fn prepare(
         name: subject(key),
         subjects: vec![subject(key)],
         num_replicas: target.replicas,
-        max_messages: i64::try_from(arguments.maxlen)?,
+        max_messages: i64::try_from(arguments.maxlen())?,
         ..Default::default()
     };
     let creation = async {

@@ -8,21 +8,27 @@
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 mod arguments;
+mod chat;
 mod connection;
 mod delivery;
 mod group;
 #[cfg(feature = "jetstream")]
 mod jetstream;
+mod many_streams;
 mod measurement;
 mod placement;
 mod prepare;
 #[cfg(feature = "rabbitmq")]
 mod rabbitmq;
 mod range;
+mod replay;
 mod reply;
 mod report;
+mod request_reply;
 mod run;
 mod timestamped;
+mod workers;
+mod workload;
 mod write;
 
 pub use arguments::{BenchArguments, Shape, Target};

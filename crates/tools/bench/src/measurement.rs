@@ -4,7 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use hdrhistogram::Histogram;
+use rivermark_output::say;
 use tokio::task::JoinSet;
+
+use crate::arguments::BenchArguments;
 
 /// The time after the warm-up, in which operations count.
 #[derive(Clone, Copy, Debug)]
@@ -15,9 +18,19 @@ pub struct Window {
 }
 
 impl Window {
-    pub fn after(warm_up: Duration, measured: Duration) -> Self {
-        let start = Instant::now() + warm_up;
-        Self { start, end: start + measured }
+    /// Begins the warm-up.
+    pub fn begin(arguments: &BenchArguments) -> Self {
+        let start = Instant::now() + arguments.warm_up();
+        let end = start + Duration::from_secs(arguments.seconds.max(1));
+        if arguments.announce {
+            tokio::spawn(async move {
+                for (at, line) in [(start, "start"), (end, "end")] {
+                    tokio::time::sleep_until(at.into()).await;
+                    say!("{line}");
+                }
+            });
+        }
+        Self { start, end }
     }
 
     /// Whether the time between two instants lies wholly within the window.

@@ -20,7 +20,7 @@ impl Placement {
     /// # Errors
     /// If the target cannot be reached or is not a cluster.
     pub async fn of(target: &Target, arguments: &BenchArguments) -> Result<Self> {
-        let all: Vec<String> = (0..arguments.streams.max(1)).map(|number| arguments.key(number)).collect();
+        let all: Vec<String> = (0..arguments.streams()).map(|number| arguments.key(number)).collect();
         if !arguments.cluster || target.addresses.len() == 1 {
             return Ok(Self { streams: vec![all; target.addresses.len()], connections_per_stream: 1 });
         }

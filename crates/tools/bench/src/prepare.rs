@@ -1,62 +1,83 @@
 //! Fills streams before a measurement begins.
 
-use anyhow::{Context, Result};
+use std::mem::take;
+
+use anyhow::{Context, Result, ensure};
 use rivermark_resp::encode;
 
 use crate::arguments::{BenchArguments, Target};
 use crate::connection::Connection;
-use crate::reply::{number, strings};
+use crate::reply::{entries, number};
 
-/// Commands sent before waiting for their replies.
-const PIPELINE: u64 = 1_000;
+/// The group that is measured.
+pub const GROUP: &str = "bench";
+/// Commands sent before waiting for their replies, unless they are large.
+const PIPELINE: usize = 1_000;
+const PIPELINE_BYTES: usize = 1 << 20;
 /// Entries per XREADGROUP.
 const DELIVERY: u64 = 10_000;
 
 /// Fills every stream up to `entries`, and creates its idle groups.
 pub async fn fill(target: &Target, arguments: &BenchArguments, entries: u64) -> Result<()> {
     let mut connection = Connection::open(target.address(0)).await?;
-    let value = "x".repeat(arguments.payload_bytes);
-    for stream in 0..arguments.streams {
-        let key = arguments.key(stream);
-        let length =
-            number(&connection.call(&["XLEN", &key]).await?).context("XLEN did not return a number")?;
-        let entry = encode(&["XADD", &key, "*", "f", &value]);
-        let mut missing = entries.saturating_sub(length);
-        while missing > 0 {
-            let count = missing.min(PIPELINE);
-            connection.send(&entry.repeat(count as usize)).await?;
-            connection.skip(count as usize).await?;
-            missing -= count;
+    let (keys, value): (Vec<_>, _) =
+        ((0..arguments.streams()).map(|stream| arguments.key(stream)).collect(), arguments.value());
+    for keys in keys.chunks(PIPELINE).filter(|_| entries > 0) {
+        connection.send(&keys.iter().flat_map(|key| encode(&["XLEN", key])).collect::<Vec<_>>()).await?;
+        let mut missing = Vec::new();
+        for key in keys {
+            let length = number(&connection.reply().await?).context("XLEN did not return a number")?;
+            let add = encode(&["XADD", key, "*", "f", &value]);
+            missing.push(std::iter::repeat_n(add, entries.saturating_sub(length) as usize));
         }
-        for group in 0..arguments.groups {
-            // The group may exist from an earlier round.
-            let name = format!("idle-{group}");
-            connection.send(&encode(&["XGROUP", "CREATE", &key, &name, "$", "MKSTREAM"])).await?;
-            connection.skip(1).await?;
-        }
+        let errors = send_all(&mut connection, missing.into_iter().flatten()).await?;
+        ensure!(errors == 0, "the server refused {errors} XADDs while the streams were filled");
     }
-    Ok(())
+    let create = |key, group| encode(&["XGROUP", "CREATE", key, &format!("idle-{group}"), "$", "MKSTREAM"]);
+    let groups = keys.iter().flat_map(|key| (0..arguments.groups).map(move |group| create(key, group)));
+    // They may exist from an earlier round.
+    send_all(&mut connection, groups).await.map(drop)
 }
 
-/// Recreates a group on every stream, with pending entries that are never acked and nothing else to deliver.
-pub async fn make_group(target: &Target, arguments: &BenchArguments, group: &str) -> Result<()> {
+/// Returns how many of the replies were errors.
+async fn send_all(connection: &mut Connection, commands: impl Iterator<Item = Vec<u8>>) -> Result<u64> {
+    let (mut pipeline, mut count, mut errors) = (Vec::new(), 0, 0);
+    for command in commands {
+        pipeline.extend(command);
+        count += 1;
+        if count == PIPELINE || pipeline.len() >= PIPELINE_BYTES {
+            errors += connection.write(take(&mut pipeline), take(&mut count), &[]).await?;
+        }
+    }
+    Ok(errors + connection.write(pipeline, count, &[]).await?)
+}
+
+/// What a new group does with the entries that its stream has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Backlog {
+    Skipped,
+    Delivered,
+}
+
+/// Recreates [`GROUP`] on every stream, with pending entries that are never acked.
+pub async fn make_group(target: &Target, arguments: &BenchArguments, backlog: Backlog) -> Result<()> {
     let pending = arguments.pending;
-    fill(target, arguments, arguments.fill.max(pending)).await?;
+    fill(target, arguments, arguments.fill().max(pending)).await?;
     let mut connection = Connection::open(target.address(0)).await?;
-    for stream in 0..arguments.streams {
+    for stream in 0..arguments.streams() {
         let key = arguments.key(stream);
-        connection.send(&encode(&["XGROUP", "DESTROY", &key, group])).await?;
+        connection.send(&encode(&["XGROUP", "DESTROY", &key, GROUP])).await?;
         connection.skip(1).await?;
-        connection.call(&["XGROUP", "CREATE", &key, group, "0", "MKSTREAM"]).await?;
+        connection.call(&["XGROUP", "CREATE", &key, GROUP, "0", "MKSTREAM"]).await?;
         let mut taken = 0;
         while taken < pending {
             let count = DELIVERY.min(pending - taken).to_string();
-            let read = ["XREADGROUP", "GROUP", group, "absent", "COUNT", &count, "STREAMS", &key, ">"];
-            let reply = connection.call(&read).await?;
-            // The key, then three strings per entry.
-            taken += (strings(&reply).len() as u64).saturating_sub(1) / 3;
+            let read = ["XREADGROUP", "GROUP", GROUP, "absent", "COUNT", &count, "STREAMS", &key, ">"];
+            taken += entries(&connection.call(&read).await?).len() as u64;
         }
-        connection.call(&["XGROUP", "SETID", &key, group, "$"]).await?;
+        if backlog == Backlog::Skipped {
+            connection.call(&["XGROUP", "SETID", &key, GROUP, "$"]).await?;
+        }
     }
     Ok(())
 }

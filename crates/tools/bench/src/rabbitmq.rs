@@ -22,14 +22,14 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
         let address = target.address(number);
         publishers.push(Publisher::open(address).await.with_context(|| format!("connecting to {address}"))?);
     }
-    for stream in 0..arguments.streams {
-        publishers[0].declare(&arguments.key(stream), arguments.maxlen).await?;
+    for stream in 0..arguments.streams() {
+        publishers[0].declare(&arguments.key(stream), arguments.maxlen()).await?;
     }
-    let window = Window::after(arguments.warm_up(), arguments.measured());
+    let window = Window::begin(arguments);
     let mut connections = JoinSet::new();
     for (number, publisher) in publishers.into_iter().enumerate() {
         let queues = (0..shape.pipeline).map(|position| arguments.key(number + position)).collect();
-        connections.spawn(publisher.publish(queues, vec![b'x'; arguments.payload_bytes], window));
+        connections.spawn(publisher.publish(queues, vec![b'x'; arguments.payload_bytes()], window));
     }
     Measurement::of_all(window, connections).await
 }

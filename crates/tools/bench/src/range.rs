@@ -17,8 +17,8 @@ const LENGTH: u64 = 1_000;
 /// Measures entries read per second by XREVRANGE COUNT 100, and the time from sending a pipeline to its last
 /// reply.
 pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> Result<Measurement> {
-    fill(target, arguments, arguments.fill.max(LENGTH)).await?;
-    let window = Window::after(arguments.warm_up(), arguments.measured());
+    fill(target, arguments, arguments.fill().max(LENGTH)).await?;
+    let window = Window::begin(arguments);
     let every = arguments.pipeline_interval(shape);
     let placement = Placement::of(target, arguments).await?;
     let mut connections = JoinSet::new();

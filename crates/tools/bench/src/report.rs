@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use crate::arguments::{BenchArguments, Shape};
 use crate::measurement::Measurement;
+use crate::workload::Workload;
 
 /// All measurements of one target with one shape.
 pub struct Row {
@@ -68,10 +69,12 @@ pub fn print_table(rows: &[Row], arguments: &BenchArguments) {
     }
     say!("{table}");
     say!(
-        "{}; {} B values, {} streams, {} rounds of {} s",
+        "{}; {} B values, {} streams that begin with {} entries, MAXLEN ~ {}, {} rounds of {} s",
         arguments.workload.meaning(),
-        arguments.payload_bytes,
-        arguments.streams,
+        arguments.payload_bytes(),
+        arguments.streams(),
+        arguments.fill(),
+        arguments.maxlen(),
         arguments.rounds,
         arguments.seconds
     );
@@ -80,8 +83,10 @@ pub fn print_table(rows: &[Row], arguments: &BenchArguments) {
 #[derive(Serialize)]
 struct Line<'a> {
     target: &'a str,
+    workload: String,
     connections: usize,
     pipeline: usize,
+    operations: u64,
     ops_per_second: f64,
     errors: u64,
     p50_us: u64,
@@ -90,12 +95,14 @@ struct Line<'a> {
 }
 
 /// Prints a measurement as a line of JSON.
-pub fn print_json(target: &str, shape: Shape, measurement: &Measurement) -> Result<()> {
+pub fn print_json(target: &str, workload: Workload, shape: Shape, measurement: &Measurement) -> Result<()> {
     let latency = &measurement.latency_us;
     let line = Line {
         target,
+        workload: workload.name(),
         connections: shape.connections,
         pipeline: shape.pipeline,
+        operations: measurement.operations,
         ops_per_second: measurement.rate(),
         errors: measurement.errors,
         p50_us: latency.value_at_quantile(0.5),

@@ -2,14 +2,17 @@
 
 use anyhow::{Context, Result};
 
-use crate::arguments::{BenchArguments, Protocol, Shape, Target, Workload};
+use crate::arguments::{BenchArguments, Protocol, Shape, Target};
+use crate::many_streams::Operation;
 use crate::measurement::Measurement;
 use crate::report::{Row, print_json, print_table};
-use crate::{delivery, group, range, write};
+use crate::workers::Finish;
+use crate::workload::Workload;
+use crate::{chat, delivery, group, many_streams, range, replay, request_reply, workers, write};
 
 pub async fn run(arguments: &BenchArguments) -> Result<()> {
     let mut rows = Vec::new();
-    for shape in &arguments.shapes {
+    for shape in &arguments.shapes() {
         let mut of_shape: Vec<Row> =
             arguments.targets.iter().map(|target| Row::new(&target.name, *shape)).collect();
         for _ in 0..arguments.rounds.max(1) {
@@ -17,7 +20,7 @@ pub async fn run(arguments: &BenchArguments) -> Result<()> {
                 let measurement = measure(target, *shape, arguments).await;
                 let measurement = measurement.with_context(|| format!("measuring {}", target.name))?;
                 if arguments.json {
-                    print_json(&target.name, *shape, &measurement)?;
+                    print_json(&target.name, arguments.workload, *shape, &measurement)?;
                 }
                 row.add(measurement)?;
             }
@@ -32,10 +35,7 @@ pub async fn run(arguments: &BenchArguments) -> Result<()> {
 
 async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> Result<Measurement> {
     match (target.protocol, arguments.workload) {
-        (Protocol::Resp, Workload::Write) => write::measure(target, shape, arguments).await,
-        (Protocol::Resp, Workload::Group) => group::measure(target, shape, arguments).await,
-        (Protocol::Resp, Workload::Range) => range::measure(target, shape, arguments).await,
-        (Protocol::Resp, Workload::Delivery) => delivery::measure(target, shape, arguments).await,
+        (Protocol::Resp, _) => measure_resp(target, shape, arguments).await,
         #[cfg(feature = "jetstream")]
         (Protocol::JetStream, Workload::Write) => crate::jetstream::measure(target, shape, arguments).await,
         (Protocol::JetStream, _) => anyhow::bail!(
@@ -46,5 +46,23 @@ async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> R
         (Protocol::RabbitMq, _) => anyhow::bail!(
             "RabbitMQ can be measured with writes only, and only by `cargo xtask bench --against rabbitmq`"
         ),
+    }
+}
+
+async fn measure_resp(target: &Target, shape: Shape, arguments: &BenchArguments) -> Result<Measurement> {
+    let on_many_streams = |operation| many_streams::measure(target, shape, arguments, operation);
+    match arguments.workload {
+        Workload::Write | Workload::Large => write::measure(target, shape, arguments).await,
+        Workload::Group => group::measure(target, shape, arguments).await,
+        Workload::Range => range::measure(target, shape, arguments).await,
+        Workload::Delivery => delivery::measure(target, shape, arguments).await,
+        Workload::Activity => on_many_streams(Operation::activity(arguments)).await,
+        Workload::Feed => on_many_streams(Operation::feed()).await,
+        Workload::Expiring => on_many_streams(Operation::expiring(arguments)).await,
+        Workload::Workers => workers::measure(target, shape, arguments, Finish::Acknowledge).await,
+        Workload::Stages => workers::measure(target, shape, arguments, Finish::PassOn).await,
+        Workload::RequestReply => request_reply::measure(target, shape, arguments).await,
+        Workload::Chat => chat::measure(target, shape, arguments).await,
+        Workload::Replay => replay::measure(target, shape, arguments).await,
     }
 }

@@ -23,8 +23,8 @@ impl Writer {
     pub fn new(key: &str, target: &Target, shape: Shape, arguments: &BenchArguments) -> Self {
         Self {
             key: key.to_owned(),
-            filler: "x".repeat(arguments.payload_bytes.saturating_sub(TIMESTAMP_BYTES)),
-            maxlen: arguments.maxlen.to_string(),
+            filler: "x".repeat(arguments.payload_bytes().saturating_sub(TIMESTAMP_BYTES)),
+            maxlen: arguments.maxlen().to_string(),
             pipeline: shape.pipeline,
             wait: target.wait(),
         }
@@ -34,10 +34,7 @@ impl Writer {
     pub async fn write(&self, connection: &mut Connection, timestamp: Duration) -> Result<u64> {
         let value = format!("{:0TIMESTAMP_BYTES$}{}", timestamp.as_micros(), self.filler);
         let entry = encode(&["XADD", &self.key, "MAXLEN", "~", &self.maxlen, "*", "f", &value]);
-        let mut pipeline = entry.repeat(self.pipeline);
-        pipeline.extend(&self.wait);
-        connection.send(&pipeline).await?;
-        connection.skip(self.pipeline + usize::from(!self.wait.is_empty())).await
+        connection.write(entry.repeat(self.pipeline), self.pipeline, &self.wait).await
     }
 }
 

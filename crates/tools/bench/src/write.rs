@@ -18,8 +18,8 @@ use crate::prepare::fill;
 
 /// Measures commands per second, and the time from sending a pipeline to its last reply.
 pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> Result<Measurement> {
-    fill(target, arguments, arguments.fill).await?;
-    let window = Window::after(arguments.warm_up(), arguments.measured());
+    fill(target, arguments, arguments.fill()).await?;
+    let window = Window::begin(arguments);
     let every = arguments.pipeline_interval(shape);
     let placement = Placement::of(target, arguments).await?;
     let mut connections = JoinSet::new();
@@ -63,13 +63,13 @@ fn pipelines(
     arguments: &BenchArguments,
 ) -> Vec<Vec<u8>> {
     const PIPELINES_MAX: usize = 64;
-    let (value, maxlen) = ("x".repeat(arguments.payload_bytes), arguments.maxlen.to_string());
+    let (value, maxlen) = (arguments.value(), arguments.maxlen().to_string());
     let at_once = shape.connections * shape.pipeline;
     let pipeline = |number: usize| {
         let keys = (0..shape.pipeline).map(|position| placement.key(connection, number * at_once + position));
         keys.flat_map(|key| encode(&["XADD", key, "MAXLEN", "~", &maxlen, "*", "f", &value])).collect()
     };
-    (0..arguments.streams.div_ceil(at_once).clamp(1, PIPELINES_MAX)).map(pipeline).collect()
+    (0..arguments.streams().div_ceil(at_once).clamp(1, PIPELINES_MAX)).map(pipeline).collect()
 }
 
 /// Sends the load until the window ends.

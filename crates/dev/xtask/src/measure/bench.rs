@@ -8,6 +8,8 @@
 mod chart;
 mod report;
 mod targets;
+mod traffic;
+mod uses;
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -18,7 +20,9 @@ use clap::{Args, ValueEnum};
 
 use self::report::Window;
 use self::targets::{Target, Targets};
+use self::uses::USES;
 use crate::measure::launchers::{Disk, SYNC_DELAY};
+use crate::tools::{IPROUTE, require};
 use crate::workspace::{
     build_release, release_directory, remove_directory, root, static_cargo, target_directory,
 };
@@ -49,13 +53,16 @@ pub struct BenchArguments {
     /// Add 1 ms to every fsync and fdatasync of all servers, as on cloud disks.
     #[arg(long)]
     slow_disk: bool,
-    /// Generate the load with this program's `bench`, for a workload that `--binary` is too old for.
+    /// Generate the load with this program's `bench`, if `--binary` is too old for that.
     #[arg(long, value_name = "BINARY")]
     generator: Option<PathBuf>,
     /// Also draw the table into this SVG file.
     #[arg(long)]
     chart: Option<PathBuf>,
-    /// Passed on to `rivermark bench`.
+    /// Measure only these rows of the table, separated by commas.
+    #[arg(long, value_delimiter = ',', value_parser = USES.map(|it| it.name))]
+    only: Vec<String>,
+    /// Passed on to `rivermark bench`. With `--workload` or `--shape`, that load replaces the table of uses.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     rest: Vec<String>,
 }
@@ -85,7 +92,21 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
     println!("measuring {}, {build_kind}", binary.display());
     let targets = start_targets(arguments, &binary)?;
     let wants_json = arguments.rest.iter().any(|argument| argument == "--json");
-    let windows = measure(&generator, &targets, &arguments.rest, wants_json)?;
+    let is_given = |word: &String| word.starts_with("--workload") || word.starts_with("--shape");
+    let mut windows = Vec::new();
+    // The other peers can only be written to.
+    if arguments.rest.iter().any(is_given) || arguments.against.iter().any(|peer| *peer != Peer::Redis) {
+        windows = measure(&generator, &targets, &arguments.rest, wants_json)?;
+    } else {
+        for row in
+            USES.iter().filter(|it| arguments.only.is_empty() || arguments.only.contains(&it.name.into()))
+        {
+            eprintln!("measuring {}", row.name);
+            targets.iter().try_for_each(|target| target.reset(row.pipeline_order))?;
+            let measured = measure(&generator, &targets, &row.arguments(&arguments.rest), wants_json)?;
+            windows.extend(measured.into_iter().map(|window| Window { workload: row.name.into(), ..window }));
+        }
+    }
     let table = report::table(&windows);
     if !wants_json {
         print!("{table}");
@@ -95,6 +116,7 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
 
 /// The cluster under test comes last.
 fn start_targets(arguments: &BenchArguments, binary: &Path) -> Result<Vec<Target>> {
+    require(&[IPROUTE])?;
     let data = target_directory().join("bench-data");
     remove_directory(&data)?;
     if arguments.slow_disk {
@@ -122,35 +144,39 @@ fn start_targets(arguments: &BenchArguments, binary: &Path) -> Result<Vec<Target
     Ok(targets.started)
 }
 
-/// Runs the load generator, which measures the targets in turn and prints a line after each window. What a
-/// target used between two lines is charged to the window that has just ended.
+/// Runs the load generator, which measures the targets in turn. It prints a line at the start of each window, one at its end,
+/// and then the result.
 fn measure(generator: &Path, targets: &[Target], rest: &[String], prints_json: bool) -> Result<Vec<Window>> {
     let mut load = Command::new(generator);
-    load.arg("bench").args(targets.iter().flat_map(|target| ["--target", &target.argument]));
+    load.args(["bench", "--announce"]).args(targets.iter().flat_map(|target| ["--target", &target.argument]));
     load.args((!prints_json).then_some("--json")).args(rest).stdout(Stdio::piped());
-    let mut before = targets.first().map(Target::usage).transpose()?.flatten();
     let mut load = load.spawn().with_context(|| format!("starting {}", generator.display()))?;
     let lines = BufReader::new(load.stdout.take().context("stdout is piped")?).lines();
-    let mut windows = Vec::new();
-    for (number, line) in lines.enumerate() {
-        let line = line?;
-        let Ok(mut window) = serde_json::from_str::<Window>(&line) else {
+    let (mut windows, mut before, mut after) = (Vec::new(), None, None);
+    for line in lines {
+        let (line, target) = (line?, &targets[windows.len() % targets.len()]);
+        match (line.as_str(), serde_json::from_str::<Window>(&line)) {
+            ("start", _) => (before, after) = (Some(target.usage()?), None),
+            ("end", _) => after = Some(target.usage()?),
             // Such as the reply to `--help`.
-            println!("{line}");
-            continue;
-        };
-        let (target, next) = (&targets[number % targets.len()], &targets[(number + 1) % targets.len()]);
-        ensure!(window.target == target.name, "cannot measure {}: leave out --target", window.target);
-        let after = target.usage()?;
-        window.cpu_us_per_write =
-            before.zip(after).and_then(|(before, after)| after.cpu_us_per_write(before));
-        before = next.usage()?;
-        if prints_json {
-            println!("{}", serde_json::to_string(&window)?);
+            (_, Err(_)) => println!("{line}"),
+            (_, Ok(mut window)) => {
+                ensure!(window.target == target.name, "cannot measure {}: leave out --target", window.target);
+                // The last reply may come in the same instant as the end.
+                let after = after.take().map_or_else(|| target.usage(), Ok)?;
+                window.cost =
+                    after.cost_since(&before.take().context("a window has a start")?, window.operations);
+                if prints_json {
+                    println!("{}", serde_json::to_string(&window)?);
+                }
+                windows.push(window);
+            }
         }
-        windows.push(window);
     }
-    ensure!(load.wait()?.success(), "`rivermark bench` failed");
+    ensure!(
+        load.wait()?.success(),
+        "`rivermark bench` failed. If it is from an older build, use --generator"
+    );
     Ok(windows)
 }
 

@@ -130,6 +130,7 @@ Examples:
 pub const BENCH_EXAMPLES: &str = "\
 Examples:
   rivermark bench    # 1x1, 50x1 and 50x32 on 127.0.0.1:6379
+  rivermark bench --workload request-reply
   rivermark bench --shape 50x32 --target redis=127.0.0.1:7000 \\
     --target rivermark=127.0.0.1:6379,127.0.0.1:6380
 

@@ -1,5 +1,6 @@
 //! Tests of a single node that runs as a process and is reached over its sockets.
 
+mod bench;
 mod blocking;
 mod commands;
 mod connections;

@@ -1,4 +1,4 @@
-//! Draws the table of results: a group of bars for each shape, each group on a scale of its own.
+//! Draws the table of results: a group of bars for each load, each group on a scale of its own.
 
 use std::path::Path;
 
@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use plotters::prelude::*;
 
 const LINE: i32 = 20;
-const BARS_LEFT: i32 = 220;
+const TARGETS_LEFT: i32 = 180;
+const BARS_LEFT: i32 = 320;
 const BAR_MAX: f64 = 330.0;
 
 #[derive(Debug, PartialEq)]
@@ -26,7 +27,7 @@ pub fn draw(file: &Path, table: &str) -> Result<()> {
     ensure!(!bars.is_empty(), "there is no table to draw");
     let groups: Vec<_> = bars.chunk_by(|a, b| a.shape == b.shape).collect();
     let height = u32::try_from(bars.len() + groups.len() + 1)? * LINE.unsigned_abs();
-    let area = SVGBackend::new(file, (640, height)).into_drawing_area();
+    let area = SVGBackend::new(file, (740, height)).into_drawing_area();
     area.fill(&WHITE)?;
     let write = |text: &str, x, y| area.draw(&Text::new(text.to_owned(), (x, y + 3), ("sans-serif", 16)));
     let mut y = LINE;
@@ -37,7 +38,7 @@ pub fn draw(file: &Path, table: &str) -> Result<()> {
             let right = BARS_LEFT + (rate / rate_max * BAR_MAX) as i32;
             let colour =
                 if *target == "rivermark" { RGBColor(31, 111, 235) } else { RGBColor(170, 170, 170) };
-            write(target, 80, y)?;
+            write(target, TARGETS_LEFT, y)?;
             area.draw(&Rectangle::new([(BARS_LEFT, y), (right, y + LINE - 4)], colour.filled()))?;
             write(&format!("{rate}/s"), right + 6, y)?;
             y += LINE;

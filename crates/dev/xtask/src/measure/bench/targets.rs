@@ -4,12 +4,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
+use super::report::Cost;
+use super::traffic::{Traffic, messages_between, traffic};
 use crate::measure::launchers::Disk;
 use crate::measure::leaders::{sleep, wait_for_balance};
 use crate::measure::process::Process;
+use crate::measure::resp::Connection;
 use crate::measure::servers::{
     NATS_PORT, NatsSync, REDIS_PORT, REPLICATED_REDIS_PORT, RIVERMARK_PORT, Server, info, start_cluster_at,
-    start_nats, start_rabbitmq, start_redis_with, start_replicated_redis, xadds,
+    start_nats, start_rabbitmq, start_redis_with, start_replicated_redis,
 };
 use crate::tools::{NEWEST_REDIS, PYTHON_BENCH};
 
@@ -19,37 +22,72 @@ pub struct Target {
     /// For `--target` of `rivermark bench`.
     pub argument: String,
     servers: Vec<Server>,
-    /// The ports at which clients send XADD. Empty for other protocols.
-    ports: Vec<u16>,
+    kind: Kind,
+}
+
+/// With the port of the first node.
+#[derive(Clone, Copy)]
+enum Kind {
+    Rivermark(u16),
+    Redis(u16),
+    Other,
 }
 
 /// Totals since a target started.
-#[derive(Clone, Copy)]
 pub struct Usage {
     cpu_seconds: f64,
-    writes: u64,
+    log_entries: Option<u64>,
+    traffic: Traffic,
 }
 
 impl Usage {
-    /// `None` if nothing was written since `before`.
-    pub fn cpu_us_per_write(self, before: Self) -> Option<f64> {
-        let writes = self.writes.checked_sub(before.writes).filter(|writes| *writes > 0)?;
-        Some((self.cpu_seconds - before.cpu_seconds) * 1e6 / writes as f64)
+    /// What each of the operations since `before` has cost.
+    pub fn cost_since(&self, before: &Self, operations: u64) -> Cost {
+        let each = |total: f64| (operations > 0).then(|| total / operations as f64);
+        let log_entries =
+            self.log_entries.zip(before.log_entries).map(|(now, then)| now.saturating_sub(then));
+        Cost {
+            cpu_us: each((self.cpu_seconds - before.cpu_seconds) * 1e6),
+            log_entries: log_entries.and_then(|total| each(total as f64)),
+            messages: each(messages_between(&before.traffic, &self.traffic) as f64),
+        }
     }
 }
 
 impl Target {
-    /// `None` for a server that does not count XADDs.
-    pub fn usage(&self) -> Result<Option<Usage>> {
-        if self.ports.is_empty() {
-            return Ok(None);
-        }
+    pub fn usage(&self) -> Result<Usage> {
         let pids =
             self.servers.iter().flat_map(|server| server.node_pids.iter().copied().chain([server.pid()]));
-        let cpu_seconds = pids.map(|pid| Process(pid).cpu_seconds_with_children()).sum::<Result<_>>()?;
-        let writes = self.ports.iter().map(|port| xadds(*port)).sum::<Result<_>>()?;
-        Ok(Some(Usage { cpu_seconds, writes }))
+        let pids: Vec<u32> = pids.collect();
+        let cpu_seconds =
+            pids.iter().map(|pid| Process(*pid).cpu_seconds_with_children()).sum::<Result<_>>()?;
+        let log_entries = match self.kind {
+            Kind::Rivermark(port) => Some(applied_log_entries(port)?),
+            Kind::Redis(_) | Kind::Other => None,
+        };
+        Ok(Usage { cpu_seconds, log_entries, traffic: traffic(&pids)? })
     }
+
+    /// Deletes all streams, so that one use does not pay for those of another.
+    pub fn reset(&self, pipeline_order: &str) -> Result<()> {
+        let (Kind::Rivermark(port) | Kind::Redis(port)) = self.kind else { return Ok(()) };
+        let mut connection = Connection::open(port)?;
+        connection.call("FLUSHALL")?;
+        if let Kind::Rivermark(_) = self.kind
+            && let Err(error) = connection.call(&format!("CONFIG SET pipeline-order {pipeline_order}"))
+        {
+            // A baseline may lack the value.
+            println!("{} keeps its pipeline-order: {error:#}", self.name);
+        }
+        Ok(())
+    }
+}
+
+/// Of all shards that the node has a replica of.
+fn applied_log_entries(port: u16) -> Result<u64> {
+    let replication = info(port, "replication")?;
+    let offset = replication.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));
+    Ok(offset.context("INFO has no master_repl_offset")?.parse()?)
 }
 
 /// Starts targets on the same kind of disk.
@@ -65,12 +103,12 @@ impl Targets {
         Self { started: Vec::new(), data, disk, next_cluster_port: RIVERMARK_PORT }
     }
 
-    fn add(&mut self, name: &str, address: &str, servers: Vec<Server>, ports: Vec<u16>) {
+    fn add(&mut self, name: &str, address: &str, servers: Vec<Server>, kind: Kind) {
         self.started.push(Target {
             name: name.to_owned(),
             argument: format!("{name}={address}"),
             servers,
-            ports,
+            kind,
         });
     }
 
@@ -88,9 +126,8 @@ impl Targets {
         let cluster = start_cluster_at(first, dev, &self.data.join(name), nodes, shards)?;
         self.next_cluster_port += nodes;
         wait_for_balance(binary, first, nodes, sleep)?;
-        let ports: Vec<u16> = (first..first + nodes).collect();
-        let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        self.add(name, &addresses.join(","), vec![cluster], ports);
+        let addresses: Vec<String> = (first..first + nodes).map(|port| format!("127.0.0.1:{port}")).collect();
+        self.add(name, &addresses.join(","), vec![cluster], Kind::Rivermark(first));
         Ok(())
     }
 
@@ -103,8 +140,8 @@ impl Targets {
         let about = info(REDIS_PORT, "server")?;
         let version = about.lines().find_map(|line| line.strip_prefix("redis_version:"));
         println!("comparing with redis-server {}", version.context("INFO has no redis_version")?);
-        self.add("redis-1-disk", &format!("127.0.0.1:{REDIS_PORT}"), vec![single], vec![REDIS_PORT]);
-        self.add("redis-2-disks", &format!("127.0.0.1:{port}?wait=1"), replicated, vec![port]);
+        self.add("redis-1-disk", &format!("127.0.0.1:{REDIS_PORT}"), vec![single], Kind::Redis(REDIS_PORT));
+        self.add("redis-2-disks", &format!("127.0.0.1:{port}?wait=1"), replicated, Kind::Redis(port));
         Ok(())
     }
 
@@ -118,14 +155,14 @@ impl Targets {
         for (port, (name, nodes, sync)) in (NATS_PORT..).step_by(10).zip(kinds) {
             let command = || self.disk.command(&program);
             let (servers, addresses) = start_nats(command, &self.data.join(name), port, nodes, sync)?;
-            self.add(name, &format!("nats://{addresses}?replicas={nodes}"), servers, Vec::new());
+            self.add(name, &format!("nats://{addresses}?replicas={nodes}"), servers, Kind::Other);
         }
         Ok(())
     }
 
     pub fn start_rabbitmq(&mut self) -> Result<()> {
         let (servers, addresses) = start_rabbitmq(&self.disk, &self.data.join("rabbitmq"))?;
-        self.add("rabbitmq-2-disks", &format!("amqp://{addresses}"), servers, Vec::new());
+        self.add("rabbitmq-2-disks", &format!("amqp://{addresses}"), servers, Kind::Other);
         Ok(())
     }
 }

@@ -1,0 +1,81 @@
+//! Measures clients that each choose among many streams at random: an activity log, feeds, and streams that expire.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::Result;
+use rivermark_resp::encode;
+use tokio::task::JoinSet;
+
+use crate::arguments::{BenchArguments, Shape, Target};
+use crate::connection::Connection;
+use crate::measurement::{Measurement, Part, Window};
+use crate::placement::Placement;
+use crate::prepare::fill;
+
+/// Long enough for no stream to expire while it is measured.
+const EXPIRE_SECONDS: &str = "600";
+
+/// The commands of one operation, separated by blanks. A client sends those of a step together, and waits for their replies.
+pub struct Operation {
+    steps: Vec<Vec<String>>,
+    is_write: bool,
+}
+
+/// Stands for the stream's name in an [`Operation`].
+const KEY: &str = "KEY";
+
+impl Operation {
+    pub fn activity(arguments: &BenchArguments) -> Self {
+        let trim = format!("XTRIM {KEY} MAXLEN ~ {}", arguments.maxlen());
+        Self { steps: vec![vec![add(arguments)], vec![trim]], is_write: true }
+    }
+
+    pub fn feed() -> Self {
+        Self { steps: vec![vec![format!("XREVRANGE {KEY} + - COUNT 20")]], is_write: false }
+    }
+
+    pub fn expiring(arguments: &BenchArguments) -> Self {
+        Self { steps: vec![vec![add(arguments), format!("EXPIRE {KEY} {EXPIRE_SECONDS}")]], is_write: true }
+    }
+}
+
+fn add(arguments: &BenchArguments) -> String {
+    format!("XADD {KEY} * f {}", arguments.value())
+}
+
+fn encode_for(key: &str, command: &str) -> Vec<u8> {
+    encode(&command.split(' ').map(|word| if word == KEY { key } else { word }).collect::<Vec<_>>())
+}
+
+/// Measures operations per second. Each connection pipelines as many of them as the shape says.
+pub async fn measure(
+    target: &Target,
+    shape: Shape,
+    arguments: &BenchArguments,
+    operation: Operation,
+) -> Result<Measurement> {
+    fill(target, arguments, arguments.fill()).await?;
+    let wait = if operation.is_write { target.wait() } else { Vec::new() };
+    let shared = Arc::new((Placement::of(target, arguments).await?, operation, wait));
+    let (window, mut clients) = (Window::begin(arguments), JoinSet::new());
+    for number in 0..shape.connections {
+        let (mut connection, shared) = (Connection::open(target.address(number)).await?, Arc::clone(&shared));
+        clients.spawn(async move {
+            let ((placement, operation, wait), mut part) = (&*shared, Part::default());
+            while !window.is_over() {
+                let random = |_| placement.key(number, rand::random::<u32>() as usize);
+                let keys: Vec<&str> = (0..shape.pipeline).map(random).collect();
+                let (sent_at, mut errors) = (Instant::now(), 0);
+                for step in &operation.steps {
+                    let commands = keys.iter().flat_map(|key| step.iter().map(|it| encode_for(key, it)));
+                    let commands: Vec<_> = commands.collect();
+                    errors += connection.write(commands.concat(), commands.len(), wait).await?;
+                }
+                part.count(window, keys.len() as u64, errors, sent_at);
+            }
+            Ok(part)
+        });
+    }
+    Measurement::of_all(window, clients).await
+}
