@@ -140,9 +140,10 @@ impl<'a> ReplyWriter<'a> {
     }
 
     /// Writes a bulk string.
+    #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.header(b'$', bytes.len());
-        self.out.put_slice(bytes);
+        self.out.extend_from_slice(bytes);
         self.end();
     }
 
@@ -156,9 +157,9 @@ impl<'a> ReplyWriter<'a> {
         let (mut ms, mut seq) = (itoa::Buffer::new(), itoa::Buffer::new());
         let (ms, seq) = (ms.format(id.ms).as_bytes(), seq.format(id.seq).as_bytes());
         self.header(b'$', ms.len() + 1 + seq.len());
-        self.out.put_slice(ms);
-        self.out.put_u8(b'-');
-        self.out.put_slice(seq);
+        self.out.extend_from_slice(ms);
+        self.out.extend_from_slice(b"-");
+        self.out.extend_from_slice(seq);
         self.end();
     }
 
@@ -179,6 +180,7 @@ impl<'a> ReplyWriter<'a> {
     }
 
     /// Starts an array of `length` values.
+    #[inline]
     pub fn array(&mut self, length: usize) {
         self.header(b'*', length);
     }
@@ -272,18 +274,27 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
+    /// Copies of a constant length become single stores. Calls of `memcpy` for a few bytes each were most of a long reply's cost.
+    #[inline]
     fn header(&mut self, mark: u8, length: usize) {
-        self.line(mark, itoa::Buffer::new().format(length).as_bytes());
+        let digit = |place: usize| b'0' + (length / place % 10) as u8;
+        match length {
+            0..10 => self.out.extend_from_slice(&[mark, digit(1), b'\r', b'\n']),
+            10..100 => self.out.extend_from_slice(&[mark, digit(10), digit(1), b'\r', b'\n']),
+            100..1000 => self.out.extend_from_slice(&[mark, digit(100), digit(10), digit(1), b'\r', b'\n']),
+            _ => self.line(mark, itoa::Buffer::new().format(length).as_bytes()),
+        }
     }
 
     fn line(&mut self, mark: u8, text: &[u8]) {
         self.out.reserve(text.len() + 3);
-        self.out.put_u8(mark);
-        self.out.put_slice(text);
+        self.out.extend_from_slice(&[mark]);
+        self.out.extend_from_slice(text);
         self.end();
     }
 
+    #[inline]
     fn end(&mut self) {
-        self.out.put_slice(b"\r\n");
+        self.out.extend_from_slice(b"\r\n");
     }
 }

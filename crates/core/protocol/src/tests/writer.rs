@@ -60,6 +60,15 @@ fn scalars() {
 }
 
 #[test]
+fn lengths_of_any_number_of_digits() {
+    for length in (0..=1_001).chain([10_000]) {
+        let mut out = BytesMut::new();
+        ReplyWriter::new(&mut out, Protocol::Resp2).array(length);
+        assert_eq!(out, format!("*{length}\r\n"));
+    }
+}
+
+#[test]
 fn errors_cannot_forge_replies() {
     let error = ReplyError::UnknownCommand(Bytes::from_static(b"a\r\n+OK\r\n"), Bytes::from_static(b"\xff"));
     let out = written(&Frame::Error(error.clone()), Protocol::Resp2);
