@@ -11,7 +11,7 @@ mod reading;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, ShardId, Slot, StreamKey};
 
 use crate::codec::wire_enum;
-use crate::command::{FirstEntry, MemoryCheck, MessageId, QueueTable};
+use crate::command::{FirstEntry, MemoryCheck, MessageId, QueueTable, XTrim};
 
 pub use inspecting::{PendingRange, PendingSummary, XInfoConsumers, XInfoStreamFull};
 pub use keyspace::{DeadlineForm, KeyProperty, Keys, KeysInSlot, Property, Scan, TimeToLive};
@@ -44,6 +44,8 @@ pub enum Query {
     /// Whether every stream has the group. An XREADGROUP over several shards checks this before it reads
     /// anywhere. The outcome is `Done`, or the rejection that XREADGROUP would give.
     GroupsExist(GroupsExist),
+    /// The outcome of the XTRIM if it would change nothing. Otherwise `Nil`.
+    TryTrim(XTrim),
     /// EXISTS: how many of the keys exist, with repeats counted.
     Exists(Vec<StreamKey>),
     /// TYPE.
@@ -108,6 +110,7 @@ wire_enum! {
         12 => XRangeDelayed(arguments),
         13 => XInfoPolicy(key, group),
         14 => XInfoAccount(key, group),
+        15 => TryTrim(arguments),
         20 => XInfoExport(key, table, start),
         32 => Exists(keys),
         33 => KeyType(key),

@@ -85,6 +85,16 @@ pub enum Mutant {
     NeverRebuild,
     /// The default order of pipelines is the relaxed one.
     RelaxEveryPipeline,
+    /// A follower's vote confirms a read, also if it is for a later leader.
+    TrustStaleVote,
+    /// A trim that would remove nothing from the local replica is answered without the leader.
+    TrustLocalTrim,
+    /// A reader may wait without its first attempt, even if its consumer is missing or has been idle.
+    SkipEveryFirstAttempt,
+    /// A reader that was woken for an XADD gets an empty reply if that XADD is refused.
+    TrustEarlyWakeup,
+    /// An XREAD shares the query of another one that has been sent already.
+    JoinSentRead,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

@@ -70,6 +70,7 @@ impl Query {
             Self::XInfoAccount(key, _) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED;
             Self::XInfoExport(key, ..) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED;
             Self::GroupsExist(it) => List(it.keys.iter()), Named, QuerySpread::GroupsExist(it), FIRST, Planned, UNCOUNTED;
+            Self::TryTrim(it) => one(&it.key), Named, Owner, ACCOUNTS, Planned, UNCOUNTED;
             Self::Exists(keys) => List(keys.iter()), Named, QuerySpread::Exists(keys), FIRST, Planned, COUNTED;
             Self::KeyVersions(keys) => List(keys.iter()), Named, QuerySpread::KeyVersions(keys), FIRST, Planned, UNCOUNTED;
             Self::KeyType(key) => one(key), Named, Owner, FIRST, Planned, COUNTED;

@@ -1,6 +1,6 @@
 //! The read-only view of a shard, and the dispatch of queries.
 
-use rivermark_commands::command::Settings;
+use rivermark_commands::command::{Settings, XTrim};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::query::Query;
 use rivermark_commands::table;
@@ -18,6 +18,7 @@ use crate::queues::QueueState;
 use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::entries::Span;
+use crate::stream::trim::removes_nothing;
 
 /// The shard at one moment. Keys whose deadline has been reached are missing.
 pub(crate) struct View<'a> {
@@ -104,6 +105,7 @@ table! {
             dump::answer(view, key), size::of(view, key, |it| it.memory_bytes() + size::of_groups(it, size::of_account)),
             demands.on(key).reads_everything = true;
         Query::GroupsExist(it) => Ok(xread::groups_exist(view, it)), 0, ();
+        Query::TryTrim(it) => try_trim(view, it), 0, demands.on(&it.key).trim(&it.trim);
         Query::Exists(keys) => Ok(keys::exists(view, keys)), 0, ();
         Query::KeyType(key) => Ok(keys::key_type(view, key)), 0, ();
         Query::TimeToLive(it) => Ok(keys::time_to_live(view, it)), 0, ();
@@ -133,4 +135,9 @@ table! {
 fn drained(view: &View<'_>, epoch: u64) -> Outcome {
     let is_drained = view.migration.is_drained(epoch, view.bounds, view.cross_shard, view.now);
     if is_drained { Outcome::Done } else { Outcome::Waiting { progress: 0 } }
+}
+
+fn try_trim(view: &View<'_>, XTrim { key, trim }: &XTrim) -> BlobResult<Outcome> {
+    let of_stream = |stream| removes_nothing(stream, trim, view.settings, view.blobs);
+    Ok(if view.get(key).map_or(Ok(true), of_stream)? { integer(0) } else { Outcome::Nil })
 }

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use rivermark_commands::BlobResult;
 use rivermark_commands::command::{References, Settings, Trim, TrimKeep, TrimPrecision};
 use rivermark_commands::query::Direction;
+use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, GroupName, versions};
 
@@ -250,6 +250,20 @@ impl Trimmer<'_> {
         }
         Ok((removed, None))
     }
+}
+
+/// Whether a trim would leave the stream as it is. False for DELREF and ACKED, whose result depends on the groups.
+pub(crate) fn removes_nothing(
+    stream: &Stream,
+    trim: &Trim,
+    settings: &Settings,
+    blobs: &dyn Blobs,
+) -> BlobResult<bool> {
+    let context = &BlobContext { blobs, ..BlobContext::detached() };
+    let copy_limits = CopyLimits { group_bytes: 0, spare_bytes: 0 };
+    let trimmer = Trimmer { trim, settings, version: versions::PROTOCOL_VERSION, copy_limits, context };
+    Ok(trim.references == References::Keep
+        && (trimmer.is_satisfied(stream) || !trimmer.would_reach(stream, EntryId::MIN, None)?))
 }
 
 /// Counts the removed entries that every group has skipped as the stream's loss.

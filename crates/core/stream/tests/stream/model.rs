@@ -18,6 +18,7 @@ use crate::fresh::AllFresh;
 use bytes::Bytes;
 use naive::Naive;
 use proptest::prelude::*;
+use rivermark_commands::command::{References, XTrim};
 use rivermark_commands::outcome::{ConsumerInfo, Delivery, GroupInfo, PendingEntry, StreamHead};
 use rivermark_commands::query::{DeadlineForm, Direction, PendingRange, TimeToLive, XInfoConsumers, XRange};
 use rivermark_commands::{Batch, Command, NoBlobs, Outcome, PartBuilder, PartOutcome, Query};
@@ -144,6 +145,21 @@ fn same_groups(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
     }
 }
 
+/// A read may answer a trim if and only if applying it would change nothing.
+fn same_as_tried(machine: &Machine, trim: &XTrim, now: u64) {
+    let (mut trimmed, mut untrimmed) = (machine.clone(), machine.clone());
+    let applied = trimmed.apply(&batch_of(now, &[Command::XTrim(trim.clone())]));
+    untrimmed.apply(&batch_of(now, &[]));
+    let removes_nothing = applied.parts == [PartOutcome::Applied(vec![Outcome::Integer(0)])];
+    let tried = machine.try_query(UnixMillis::new(now), &Query::TryTrim(trim.clone()), &NoBlobs);
+    if tried == Ok(Outcome::Integer(0)) {
+        assert!(removes_nothing && trimmed.digest() == untrimmed.digest(), "{trim:?}");
+        TRIMS_READ.fetch_add(1, Ordering::Relaxed);
+    } else {
+        assert!(!removes_nothing || trim.trim.references != References::Keep, "{trim:?}: {tried:?}");
+    }
+}
+
 /// How often interesting things happened over all cases. A model test that never delivers an entry proves
 /// little.
 static DELIVERED: AtomicU64 = AtomicU64::new(0);
@@ -151,6 +167,7 @@ static CLAIMED: AtomicU64 = AtomicU64::new(0);
 static DELETED_CLAIMS: AtomicU64 = AtomicU64::new(0);
 static REDELIVERED: AtomicU64 = AtomicU64::new(0);
 static KEPT: AtomicU64 = AtomicU64::new(0);
+static TRIMS_READ: AtomicU64 = AtomicU64::new(0);
 
 fn count(outcome: &Outcome) {
     let add = |counter: &AtomicU64, count: usize| counter.fetch_add(count as u64, Ordering::Relaxed);
@@ -192,6 +209,11 @@ fn run(batches: &[(u64, Vec<Command>)], snapshot_every: usize, cut: usize) {
     let mut now = 100;
     for (at, (elapsed, commands)) in batches.iter().enumerate() {
         now += elapsed;
+        for command in commands {
+            if let Command::XTrim(trim) = command {
+                same_as_tried(&machine, trim, now);
+            }
+        }
         let batch = batch_of(now, commands);
         let applied = machine.apply(&batch);
         log.push(batch);
@@ -236,6 +258,7 @@ fn the_machine_matches_the_model() {
         ("found deleted", &DELETED_CLAIMS),
         ("claimed by a read", &REDELIVERED),
         ("kept for a group", &KEPT),
+        ("trimmed by a read", &TRIMS_READ),
     ] {
         let times = counter.load(Ordering::Relaxed);
         println!("{times} entries {what}");

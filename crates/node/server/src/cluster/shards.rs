@@ -4,6 +4,8 @@
 mod key_locks;
 mod leases;
 pub(crate) mod reads;
+mod shared_reads;
+pub(crate) mod trims;
 mod writes;
 
 use std::collections::BTreeSet;
@@ -24,6 +26,7 @@ use tokio::time::{Instant, timeout};
 
 use self::key_locks::KeyLocks;
 use self::reads::Reads;
+use self::shared_reads::SharedReads;
 use crate::cluster::reply::{reply_error, unroutable};
 
 /// Well before the outbox relay would consider a message overdue.
@@ -37,6 +40,7 @@ pub struct Shards {
     pub local_waiters: LocalWaiters,
     /// The keys to which clients of this node are moving streams.
     pub move_targets: KeyLocks,
+    shared_reads: SharedReads,
     /// Outbox messages that this node has delivered and not yet acknowledged.
     delivered: Arc<Mutex<Vec<MessageId>>>,
     /// The versions that shards are known to have.
@@ -55,6 +59,7 @@ impl Shards {
             host,
             local_waiters: LocalWaiters::default(),
             move_targets: KeyLocks::default(),
+            shared_reads: SharedReads::default(),
             delivered: Arc::default(),
             announced: Mutex::default(),
             topology,

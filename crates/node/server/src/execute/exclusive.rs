@@ -91,23 +91,24 @@ fn add_watches(watches: &mut Vec<(StreamKey, u64)>, new: Vec<(StreamKey, u64)>) 
     }
 }
 
-/// Runs a task to completion, with the services that it needs.
+/// Runs a task to completion, with the services that it needs. Most kinds are boxed, or each blocking read would allocate and copy
+/// the state of the largest.
 pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> TaskResult {
-    let reader =
-        |permit| Reader { client: &client, permit, access: &node.access, stopping: &node.lifetime.stopping };
-    match task {
-        Task::Read(read, permit) => blocking::read(&node.shards, reader(permit), read).await.into(),
-        Task::ReadGroup(read, permit) => {
-            blocking::read_group(&node.shards, reader(permit), read).await.into()
-        }
-        Task::KeyspaceScan(command) => scan::execute(&node.shards, command).await.into(),
-        Task::Node(command) => node_command::execute(&node, &client, command).await.into(),
-        Task::Watch(keys) => watch(&node, keys).await,
-        Task::Exec(prepared) => transaction::execute(&node, &client, *prepared).await.into(),
-        Task::Write(command) => write(&node, command).await.map_or_else(Answer::from, Answer::Outcome).into(),
-        Task::RestrictedCopy(task) => copy(&node, &client, *task).await.unwrap_or_else(Answer::from).into(),
-        Task::Move(command) => moves::execute(&node, command).await.into(),
-    }
+    let (node, client, shards) = (&*node, &*client, &node.shards);
+    let reader = |permit| Reader { client, permit, access: &node.access, stopping: &node.lifetime.stopping };
+    let answer = |result: Result<_, ReplyError>| result.map_or_else(Answer::from, Answer::Outcome);
+    TaskResult::Answer(match task {
+        Task::Read(read, permit) => blocking::read(shards, reader(permit), read).await,
+        Task::ReadGroup(read, permit) => Box::pin(blocking::read_group(shards, reader(permit), read)).await,
+        Task::KeyspaceScan(command) => Box::pin(scan::execute(shards, command)).await,
+        Task::Node(command) => Box::pin(node_command::execute(node, client, command)).await,
+        Task::Watch(keys) => return Box::pin(watch(node, keys)).await,
+        Task::Exec(prepared) => Box::pin(transaction::execute(node, client, *prepared)).await,
+        Task::Write(command) => answer(Box::pin(write(node, command)).await),
+        Task::Trim(trim) => answer(Box::pin(shards.trim(trim)).await),
+        Task::RestrictedCopy(task) => Box::pin(copy(node, client, *task)).await.unwrap_or_else(Answer::from),
+        Task::Move(command) => Box::pin(moves::execute(node, command)).await,
+    })
 }
 
 async fn copy(

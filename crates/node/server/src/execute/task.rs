@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rivermark_cluster::Topology;
-use rivermark_commands::command::Transaction;
+use rivermark_commands::command::{Transaction, XTrim};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::parsed::{
     BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, QueueRequest,
@@ -73,6 +73,8 @@ pub enum Task {
     RestrictedCopy(Box<(Command, Permit)>),
     /// A command that may take several log entries, at one shard or at several.
     Write(Command),
+    /// An XTRIM that probably needs no log entry.
+    Trim(XTrim),
 }
 
 impl DispatchedRequest {
@@ -87,6 +89,7 @@ impl DispatchedRequest {
                         | Task::Move(..)
                         | Task::RestrictedCopy(_)
                         | Task::Write(_)
+                        | Task::Trim(_)
                         | Task::Node(NodeCommand::Queue(QueueRequest::Redrive { .. }))
                 )
         )
