@@ -20,6 +20,7 @@ mod quickstart;
 mod recovery;
 mod reshard;
 mod secret;
+mod shortcuts;
 mod shutdown;
 mod slow_leader;
 mod tls;

@@ -42,6 +42,17 @@ pub enum Readiness {
 
 impl Machine {
     pub fn readiness(&self, now: UnixMillis, condition: &WaitCondition, blobs: &dyn Blobs) -> Readiness {
+        self.readiness_after(0, now, condition, blobs)
+    }
+
+    /// Like [`Self::readiness`], after so many XADDs to the stream. They do not count if its entries may be delayed.
+    pub fn readiness_after(
+        &self,
+        adds: u64,
+        now: UnixMillis,
+        condition: &WaitCondition,
+        blobs: &dyn Blobs,
+    ) -> Readiness {
         let (WaitCondition::Entries { key, .. }
         | WaitCondition::Group { key, .. }
         | WaitCondition::Claim { key, .. }) = condition;
@@ -51,7 +62,11 @@ impl Machine {
         let blobs = &CachedOnly(blobs);
         let view = self.view(now, blobs);
         let available = |key: &StreamKey, after: EntryId| {
-            view.get(key).map_or(0, |stream| stream.entries.count_after(after, AVAILABLE_COUNTED_MAX, blobs))
+            let Some(stream) = view.get(key) else { return 0 };
+            let is_added_at_once = stream.options().is_none_or(|options| options.delay_field.is_none());
+            // A cursor may be ahead of its stream.
+            let added = if is_added_at_once && after <= stream.last_id { adds } else { 0 };
+            stream.entries.count_after(after, AVAILABLE_COUNTED_MAX, blobs) + added
         };
         let (available, refused) = match condition {
             WaitCondition::Entries { key, after } => (available(key, *after), false),
@@ -73,6 +88,16 @@ impl Machine {
             }
         };
         if available > 0 || refused { Readiness::Ready { available } } else { Readiness::Wait }
+    }
+
+    /// When a consumer last tried to read or claim. `None` if it does not exist.
+    pub fn consumer_seen_at(
+        &self,
+        (key, group): (&StreamKey, &GroupName),
+        consumer: &ConsumerName,
+    ) -> Option<UnixMillis> {
+        let consumers = &self.keyspace.get(key)?.group(group)?.consumers;
+        Some(consumers.get(consumers.id(consumer)?).seen_time)
     }
 
     /// How many of a group's available entries its policy lets one reader take.

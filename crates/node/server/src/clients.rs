@@ -55,6 +55,8 @@ pub struct Client {
     /// Set when the client has closed its sending side. From then on, nothing may block on its behalf.
     gone: AtomicBool,
     blocked: AtomicBool,
+    /// Whether its last XREADGROUP had to wait for its entries.
+    pub was_woken: AtomicBool,
     unblock: Mutex<Option<UnblockReason>>,
     unblocked: Notify,
     /// How long the current command has been blocked, in microseconds.

@@ -42,7 +42,7 @@ use openraft::impls::EmptyNode;
 use parking_lot::Mutex;
 use rivermark_commands::{PartOutcome, StateMachine};
 use rivermark_raft_log::{RaftLog, ShardLog};
-use rivermark_types::{LogIndex, ReplicaId, ShardId, UnixMillis};
+use rivermark_types::{LogIndex, NodeId, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -67,7 +67,8 @@ use crate::replica::propose::plan::Plan;
 use crate::replica::propose::preflight::Preflight;
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::propose::run::Proposer;
-use crate::replica::read::{ReadQueue, Reader, Round};
+use crate::replica::read::Reads;
+use crate::replica::read::votes::FollowerVote;
 use crate::replica::snapshot::scheduler::SnapshotScheduler;
 use crate::replica::stamps::Stamps;
 use crate::replica::status::stall::Stalls;
@@ -99,7 +100,7 @@ pub struct Replica {
     pub(crate) history: Arc<ReplicaHistory>,
     pub(crate) stamps: Arc<Stamps>,
     leadership: watch::Receiver<Leadership>,
-    reads: Arc<ReadQueue>,
+    reads: Arc<Reads>,
     pub(crate) stopping: CancellationToken,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     pub(crate) election_clock: ElectionClock,
@@ -140,6 +141,7 @@ impl Replica {
         let network = context.network.for_replica(shard, id)?;
         let Engine { raft, cell, history, stopping } = Engine::start(&context, &network).await?;
         let stamps = Stamps::new(Arc::clone(&context.clocks), Arc::clone(&cell));
+        let reads = Reads::new(raft.clone(), Arc::clone(&cell), network.clone(), context.timing);
         let (leadership, leadership_receiver) = watch::channel(Leadership::default());
         let replica = Arc::new(Self {
             shard,
@@ -156,7 +158,7 @@ impl Replica {
             history,
             stamps: Arc::new(stamps),
             leadership: leadership_receiver,
-            reads: Arc::default(),
+            reads: Arc::new(reads),
             stopping,
             tasks: Mutex::default(),
             election_clock: ElectionClock::default(),
@@ -202,17 +204,6 @@ impl Replica {
             plan: Plan::new(context.timing.election_max() * 2),
             stopping: stopping(),
         };
-        let reader = Reader {
-            queue: Arc::clone(&self.reads),
-            round: Arc::new(Round {
-                raft: raft.clone(),
-                cell: Arc::clone(&self.cell),
-                network: self.network.clone(),
-                timing: context.timing,
-                lease: Mutex::default(),
-            }),
-            stopping: stopping(),
-        };
         let scheduler = SnapshotScheduler {
             shard,
             raft: raft.clone(),
@@ -230,7 +221,7 @@ impl Replica {
             spawn(leadership.run()),
             spawn(proposer.run()),
             spawn(propose::amendments(raft.clone(), Arc::clone(&self.history))),
-            spawn(reader.run()),
+            spawn(Arc::clone(&self.reads).run(stopping())),
             spawn(scheduler.run(context.ticker)),
         ]);
     }
@@ -247,10 +238,40 @@ impl Replica {
         self.proposals.submit(part, *self.leadership.borrow())
     }
 
+    /// The parts that were submitted and have no outcome yet, or none if they have more commands or bytes than this.
+    pub fn unanswered_parts(&self, commands_max: u32, bytes_max: usize) -> Vec<EncodedPart> {
+        self.proposals.unanswered(commands_max, bytes_max)
+    }
+
+    /// So many commands are about to be submitted, and should share a log entry with the parts that wait.
+    pub fn announce_commands(&self, commands: usize) {
+        self.proposals.announce(commands);
+    }
+
     /// Returns once the machine shows everything that was acknowledged before the call.
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
+        self.read_barrier_with(Vec::new()).await
+    }
+
+    /// Like [`Self::read_barrier`], for a read that began before these votes were taken. If they are enough, no message is sent.
+    pub async fn read_barrier_with(&self, votes: Vec<FollowerVote>) -> Result<(), ReadError> {
         let leadership = *self.leadership.borrow();
-        self.reads.barrier(leadership).await
+        self.reads.barrier(leadership, self.saved_vote(), votes).await
+    }
+
+    /// The nodes whose [`Self::saved_vote`] would complete these votes. Empty if no more are needed, or none would help.
+    pub fn missing_votes(&self, votes: &[FollowerVote]) -> Vec<NodeId> {
+        if self.leadership.borrow().is_local_leader { self.reads.missing_votes(votes) } else { Vec::new() }
+    }
+
+    /// `None` if the replica would not accept a heartbeat from that leader either.
+    pub fn saved_vote(&self) -> Option<FollowerVote> {
+        let voted = self.log.shard(self.shard).vote().ok()??.leader;
+        // Checked after the log was read, which may belong to a successor by now.
+        let is_valid = !self.stopping.is_cancelled()
+            && self.network.check_watermark(None).is_ok()
+            && self.check_leader(voted).is_ok();
+        is_valid.then_some(FollowerVote { replica: self.id, term: voted.term, leader: voted.replica })
     }
 
     /// Reads the machine as it is now. For a linearizable read, call [`Self::read_barrier`] first.

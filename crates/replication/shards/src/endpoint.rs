@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use rivermark_commands::batch::PartOutcome;
 use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::{Outcome, Query};
+use rivermark_raft::FollowerVote;
 use rivermark_types::{ConsumerName, EntryId, GroupName, NodeId, ShardId, StreamKey};
 use tokio::sync::mpsc;
 
@@ -21,14 +22,18 @@ pub trait LeaderEndpoint: Send + Sync + 'static {
     /// the answer, not the proposal.
     fn propose(&self, shard: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer>;
 
-    /// Answers all queries from one linearizable state of the shard. `arrived` is incremented for each chunk of a long
-    /// answer.
+    /// Answers all queries from one linearizable state of the shard. `vote` is that of the caller's replica, taken after the
+    /// queries began. `arrived` is incremented for each chunk of a long answer.
     fn query(
         &self,
         shard: ShardId,
         queries: Arc<[Query]>,
+        vote: Option<FollowerVote>,
         arrived: Arc<AtomicU64>,
     ) -> BoxFuture<'static, QueryAnswer>;
+
+    /// The vote of the node's replica, taken after the call. `None` if it has none, or cannot be asked.
+    fn vote(&self, shard: ShardId) -> BoxFuture<'static, Option<FollowerVote>>;
 
     /// Registers a blocked reader at the shard's leader. All of its events, including a refusal, are sent to `events`
     /// with `tag`.
@@ -107,6 +112,8 @@ pub struct GroupWait {
     /// A policy limits what one consumer may hold, and gives NOACK readers only new entries.
     pub consumer: ConsumerName,
     pub acknowledgement: Acknowledgement,
+    /// The reader has not run its command yet, because it expects to find nothing. The leader may [decline](WaitEvent::Declined).
+    pub skips_first_attempt: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,6 +121,8 @@ pub enum WaitEvent {
     /// The condition holds. The reader keeps its queue position until it is rearmed or dropped. A group's entries are
     /// reserved for it during that time, but only briefly.
     Woken,
+    /// The wait has not begun, because the attempt that the reader has skipped would have an effect.
+    Declined,
     /// The wait has ended, because the node no longer leads the shard.
     Moved {
         /// The new leader, if the node knows it.

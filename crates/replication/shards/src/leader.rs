@@ -2,6 +2,7 @@
 //!
 //! While this node leads a shard, blocked readers wait in its [`LeaderWaiters`].
 
+mod confirmation;
 pub(crate) mod queries;
 
 use std::collections::BTreeMap;
@@ -14,7 +15,9 @@ use parking_lot::RwLock;
 use rivermark_commands::codec::Reader;
 use rivermark_commands::command::MemoryCheck;
 use rivermark_commands::{Command, Effect, Outcome, Part, Query, Rejection, Tally};
-use rivermark_raft::{EffectSink, EncodedPart, LostEntries, ProposeError, RaftNode, ReadError, Replica};
+use rivermark_raft::{
+    EffectSink, EncodedPart, FollowerVote, LostEntries, ProposeError, RaftNode, ReadError, Replica,
+};
 use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::{Notify, mpsc};
@@ -24,11 +27,15 @@ use super::endpoint::{
     LeaderEndpoint, ProposeAnswer, QueryAnswer, Refusal, TaggedWaitEvent, WaitCondition, WaitEvent, WaitGuard,
 };
 use crate::blocking::leader_waiters::LeaderWaiters;
+use crate::leader::confirmation::read_barrier;
 use crate::leader::queries::answer;
+use crate::link::Links;
 
 pub struct ShardHost {
     /// Set when the node has started. The node needs the host before that, to send it the effects.
     node: OnceLock<Weak<RaftNode>>,
+    /// Set with the clients, which own them.
+    pub(crate) links: OnceLock<Weak<Links>>,
     waiters_by_shard: RwLock<BTreeMap<ShardId, Arc<LeaderWaiters>>>,
     counters: Arc<Counters>,
     /// Wakes the outbox relay.
@@ -44,6 +51,7 @@ impl ShardHost {
     pub fn new(counters: Arc<Counters>) -> Arc<Self> {
         Arc::new(Self {
             node: OnceLock::new(),
+            links: OnceLock::new(),
             waiters_by_shard: RwLock::default(),
             counters,
             stream_posted: Notify::new(),
@@ -139,7 +147,11 @@ impl LeaderEndpoint for ShardHost {
     fn propose(&self, shard: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer> {
         let answer = self.replica(shard).and_then(|replica| {
             record_damage(&replica, &part)?;
-            Ok(replica.submit(EncodedPart { bytes: part, count }))
+            let part = EncodedPart { bytes: part, count };
+            let answer = replica.submit(part.clone());
+            let waiters = self.waiters_by_shard.read().get(&shard).cloned();
+            waiters.inspect(|waiters| waiters.submitted(&replica, &part));
+            Ok(answer)
         });
         Box::pin(async move {
             match answer?.await {
@@ -155,18 +167,26 @@ impl LeaderEndpoint for ShardHost {
         &self,
         shard: ShardId,
         queries: Arc<[Query]>,
+        vote: Option<FollowerVote>,
         _: Arc<AtomicU64>,
     ) -> BoxFuture<'static, QueryAnswer> {
-        let (replica, counters) = (self.replica(shard), Arc::clone(&self.counters));
+        let (counters, links) = (Arc::clone(&self.counters), self.links.get().and_then(Weak::upgrade));
         let lacks_memory = self.lacks_memory_for(&queries);
+        let begun = self
+            .replica(shard)
+            .map(|replica| (read_barrier(Arc::clone(&replica), links.as_deref(), vote), replica));
         Box::pin(async move {
-            let replica = replica?;
-            replica.read_barrier().await?;
+            let (barrier, replica) = begun?;
+            barrier.await?;
             if lacks_memory {
                 return Ok(vec![Outcome::Rejected(Rejection::OutOfMemory)]);
             }
             answer(&replica, &queries, &counters).await
         })
+    }
+
+    fn vote(&self, shard: ShardId) -> BoxFuture<'static, Option<FollowerVote>> {
+        Box::pin(std::future::ready(self.replica(shard).ok().and_then(|replica| replica.saved_vote())))
     }
 
     fn park(

@@ -23,6 +23,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use parking_lot::RwLock;
 use rivermark_commands::Query;
 use rivermark_mux as mux;
+use rivermark_raft::FollowerVote;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer as wire;
@@ -120,14 +121,25 @@ impl LeaderEndpoint for PeerLink {
         &self,
         shard: ShardId,
         queries: Arc<[Query]>,
+        vote: Option<FollowerVote>,
         arrived: Arc<AtomicU64>,
     ) -> BoxFuture<'static, QueryAnswer> {
         let (reply, answer) = oneshot::channel();
         let count = u32::try_from(queries.len()).unwrap_or(u32::MAX);
         let queries = messages::encode_queries(&queries);
-        let verb = wire::request::Verb::Query(wire::QueryAll { queries, count });
+        let verb = wire::request::Verb::Query(wire::QueryAll {
+            queries,
+            count,
+            vote: vote.map(messages::vote_to_wire),
+        });
         self.exchange.send(shard, verb, ReplyTarget::Query { reply, pieces: Vec::new(), arrived });
         Box::pin(async move { answer.await.unwrap_or(Err(Refusal::LinkBroken)) })
+    }
+
+    fn vote(&self, shard: ShardId) -> BoxFuture<'static, Option<FollowerVote>> {
+        let (reply, answer) = oneshot::channel();
+        self.exchange.request_vote(shard, reply);
+        Box::pin(async move { answer.await.ok() })
     }
 
     fn park(

@@ -23,7 +23,8 @@ impl ShardClients {
         options: ClientOptions,
         counters: Arc<Counters>,
     ) -> Arc<Self> {
-        let links = Links::new(LinkOptions::of_node(raft), Arc::clone(&counters));
+        let links = Arc::new(Links::new(LinkOptions::of_node(raft), Arc::clone(&counters)));
+        host.links.get_or_init(|| Arc::downgrade(&links));
         Self::new(ShardDirectory::of_node(raft, host, links), raft.session_seed(), options, counters)
     }
 }
@@ -42,11 +43,11 @@ impl LinkOptions {
 }
 
 impl ShardDirectory {
-    fn of_node(raft: &Arc<RaftNode>, host: &Arc<ShardHost>, links: Links) -> Self {
+    fn of_node(raft: &Arc<RaftNode>, host: &Arc<ShardHost>, links: Arc<Links>) -> Self {
         let local = raft.node_id();
         let (topology, known, removals) = (raft.topology(), raft.topology(), raft.topology());
         let (hinting, diagnosing, leaders) = (Arc::clone(raft), Arc::clone(raft), raft.leaders());
-        let host = Arc::clone(host);
+        let (host, voting) = (Arc::clone(host), Arc::clone(raft));
         Self {
             replicas: Box::new(move |shard| topology.borrow().replicas(shard).to_vec()),
             is_removed: Box::new(move |shard| removals.borrow().is_shard_removed(shard)),
@@ -56,6 +57,7 @@ impl ShardDirectory {
                 Some(of_shard.boxed())
             }),
             no_leader_reason: Box::new(move |shard| diagnosing.why_leaderless(shard)),
+            vote: Box::new(move |shard| voting.replica(shard)?.saved_vote()),
             endpoint: Box::new(move |node| {
                 if node == local {
                     return Some(Arc::clone(&host) as Arc<dyn LeaderEndpoint>);

@@ -85,6 +85,7 @@ impl Clients {
             retired: AtomicBool::new(false),
             gone: AtomicBool::new(false),
             blocked: AtomicBool::new(false),
+            was_woken: AtomicBool::new(false),
             unblock: Mutex::new(None),
             unblocked: Notify::new(),
             waited_us: AtomicU64::new(0),

@@ -2,7 +2,8 @@
 //!
 //! When a blocked read is woken, the whole command runs again with the deadline of the first attempt. All checks are
 //! repeated, so a read of a deleted group returns NOGROUP. The first attempt resolves `$`. Every attempt of XREADGROUP
-//! is a proposal, even the first, because an attempt that finds nothing still creates the consumer.
+//! is a proposal, because one that finds nothing still creates the consumer. A client that had to wait for its last entries skips the
+//! first attempt, unless the leader finds that it would have an effect.
 //!
 //! While several readers on this node wait for a group, each takes one entry at a time, so that a burst is spread
 //! over all of them.
@@ -12,6 +13,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -22,9 +24,10 @@ use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Block, BlockingRead, BlockingReadGroup, UnblockReason};
+use rivermark_raft::mutants::{self, Mutant};
 use rivermark_router::{ApplyReport, GroupReadSequence, by_shard};
 use rivermark_shards::{GroupWait, LocalWaiter, Unavailable, Wait, WaitCondition, Wake};
-use rivermark_types::{EntryId, ShardId, StreamKey};
+use rivermark_types::{EntryId, ShardId, StreamKey, versions};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -42,10 +45,10 @@ pub struct Reader<'a> {
 }
 
 /// XREAD with BLOCK.
-pub async fn read(shards: &Shards, reader: Reader<'_>, request: BlockingRead) -> Answer {
+pub async fn read(shards: &Arc<Shards>, mut reader: Reader<'_>, request: BlockingRead) -> Answer {
     let BlockingRead { mut read, block } = request;
     let deadline = deadline_of(block);
-    let first = match attempt_read(shards, &read).await {
+    let first = match shards.shared_read(&read).await {
         Ok(Outcome::Streams(first)) if first.streams.is_empty() => first,
         Ok(outcome) => return Answer::Outcome(outcome),
         Err(error) => return error.into(),
@@ -55,35 +58,56 @@ pub async fn read(shards: &Shards, reader: Reader<'_>, request: BlockingRead) ->
         return empty_answer();
     }
     let conditions = |topology: &Topology| read_conditions(topology, &read, &first.resolved);
-    let waiting = BlockedRead { shards, reader, deadline, waiter: None };
-    waiting.until_answered(conditions, || attempt_read(shards, &read)).await.unwrap_or_else(Answer::from)
+    let waiting = BlockedRead { shards, reader: &mut reader, deadline, waiter: None, has_attempted: true };
+    waiting
+        .until_answered(conditions, || shards.shared_read(&read))
+        .await
+        .expect("only a skipped attempt is declined")
 }
 
 /// XREADGROUP with BLOCK, or over several shards, or while others wait for the same entries.
-pub async fn read_group(shards: &Shards, reader: Reader<'_>, request: BlockingReadGroup) -> Answer {
+pub async fn read_group(shards: &Shards, mut reader: Reader<'_>, request: BlockingReadGroup) -> Answer {
     let BlockingReadGroup { read, block } = request;
     let deadline = deadline_of(block);
     let history = read.streams.iter().any(|(_, from)| matches!(from, GroupReadFrom::Pending(_)));
-    shards.local_waiters.yield_to_oldest(&read).await;
-    // There may be much to claim although others wait for new entries.
-    let is_shared = read.claim_min_idle_ms.is_none() && shards.local_waiters.has_waiter_for(&read);
-    match attempt_read_group(shards, fair_share(&read, is_shared)).await {
-        Ok(outcome) if is_empty(&outcome) => {}
-        Ok(outcome) => return Answer::Outcome(outcome),
-        Err(error) => return error.into(),
+    let may_wait = |client: &Client| block.is_some() && !history && !client.is_gone();
+    let mut skips = reader.client.was_woken.swap(false, Ordering::Relaxed)
+        && may_wait(reader.client)
+        && read.streams.len() == 1
+        && shards.version() >= versions::ACCOUNTS;
+    loop {
+        if !skips {
+            shards.local_waiters.yield_to_oldest(&read).await;
+            // There may be much to claim although others wait for new entries.
+            let is_shared = read.claim_min_idle_ms.is_none() && shards.local_waiters.has_waiter_for(&read);
+            match attempt_read_group(shards, fair_share(&read, is_shared)).await {
+                Ok(outcome) if is_empty(&outcome) && may_wait(reader.client) => {}
+                Ok(outcome) => return Answer::Outcome(outcome),
+                Err(error) => return error.into(),
+            }
+        }
+        let waiter = shards.local_waiters.join(&read);
+        // The leader reserves this many entries for the reader when it wakes, so the reader must never take more.
+        let share = fair_share(&read, waiter.is_shared());
+        let attempt = || attempt_read_group(shards, fair_share(&share, waiter.is_shared()));
+        let waiting = BlockedRead {
+            shards,
+            reader: &mut reader,
+            deadline,
+            waiter: Some(&waiter),
+            has_attempted: !skips,
+        };
+        if let Some(answer) =
+            waiting.until_answered(|topology| group_conditions(topology, &share, skips), attempt).await
+        {
+            reader
+                .client
+                .was_woken
+                .store(answer.outcome().is_some_and(|it| !is_empty(it)), Ordering::Relaxed);
+            return answer;
+        }
+        skips = false;
     }
-    if block.is_none() || history || reader.client.is_gone() {
-        return empty_answer();
-    }
-    let waiter = shards.local_waiters.join(&read);
-    // The leader reserves this many entries for the reader when it wakes, so the reader must never take more.
-    let share = fair_share(&read, waiter.is_shared());
-    let attempt = || attempt_read_group(shards, fair_share(&share, waiter.is_shared()));
-    let waiting = BlockedRead { shards, reader, deadline, waiter: Some(&waiter) };
-    waiting
-        .until_answered(|topology| group_conditions(topology, &share), attempt)
-        .await
-        .unwrap_or_else(Answer::from)
 }
 
 /// The read to submit. If other readers wait for the same entries, it is limited to one entry per stream: in Redis,
@@ -102,10 +126,6 @@ fn deadline_of(block: Option<Block>) -> Option<Instant> {
 
 fn empty_answer() -> Answer {
     Answer::Outcome(Outcome::Streams(StreamsRead::default()))
-}
-
-async fn attempt_read(shards: &Shards, read: &XRead) -> Result<Outcome, ReplyError> {
-    shards.query(Query::XRead(read.clone())).await
 }
 
 async fn attempt_read_group(shards: &Shards, read: XReadGroup) -> Result<Outcome, ReplyError> {
@@ -189,10 +209,10 @@ fn read_conditions(topology: &Topology, read: &XRead, resolved: &[EntryId]) -> C
     Ok(shares.into_iter().map(|share| (share.shard, WaitCondition::Entries(share.items))).collect())
 }
 
-fn group_conditions(topology: &Topology, read: &XReadGroup) -> Conditions {
+fn group_conditions(topology: &Topology, read: &XReadGroup, skips_first_attempt: bool) -> Conditions {
     let keys = read.streams.iter().map(|(key, _)| key.clone());
     let shares = by_shard(keys, topology).map_err(unroutable)?;
-    let condition = |keys| WaitCondition::Group(group_wait(read, keys));
+    let condition = |keys| WaitCondition::Group(GroupWait { skips_first_attempt, ..group_wait(read, keys) });
     Ok(shares.into_iter().map(|share| (share.shard, condition(share.items))).collect())
 }
 
@@ -207,6 +227,7 @@ fn group_wait(read: &XReadGroup, keys: Vec<StreamKey>) -> GroupWait {
         claim_min_idle_ms,
         consumer: read.consumer.clone(),
         acknowledgement,
+        skips_first_attempt: false,
     }
 }
 
@@ -216,57 +237,70 @@ enum WaitResult {
     Woken,
     /// A new reader yields to this one: retry, and keep waiting if there is nothing or no leader.
     YieldedTo,
-    /// The deadline passed while a shard elected its leader, so it is not known whether there is anything to
-    /// read. One more attempt waits for the leader, and its result is the answer.
+    /// The deadline passed while a shard elected its leader, or before any attempt, at a leader that may be deposed. So it is not known
+    /// whether there is anything to read. One more attempt waits for the leader, and its result is the answer.
     FinalAttempt,
+    /// The reader must make the attempt that it has skipped, and then wait anew.
+    Declined,
     /// Slots have other owners, which may include those of the reader's keys.
     Resharded,
     Ended(Answer),
 }
 
 /// A blocked read.
-struct BlockedRead<'a> {
+struct BlockedRead<'a, 'r> {
     shards: &'a Shards,
-    reader: Reader<'a>,
+    reader: &'a mut Reader<'r>,
     deadline: Option<Instant>,
     /// The reader's position among this node's waiters, if it reads a group.
     waiter: Option<&'a LocalWaiter<'a>>,
+    has_attempted: bool,
 }
 
-impl BlockedRead<'_> {
-    /// Repeats the read whenever it may find something, until it does or the wait is over.
+impl BlockedRead<'_, '_> {
+    /// Repeats the read whenever it may find something, until it does or the wait is over. `None` if the leader declines.
     async fn until_answered<F>(
         mut self,
         conditions: impl Fn(&Topology) -> Conditions,
         attempt: impl Fn() -> F,
-    ) -> Result<Answer, ReplyError>
+    ) -> Option<Answer>
     where
         F: Future<Output = Result<Outcome, ReplyError>>,
     {
-        let mut planned = self.shards.topology();
-        let mut wait = self.shards.clients.wait(conditions(&planned)?, self.deadline);
+        let (shards, deadline) = (self.shards, self.deadline);
+        let register =
+            |topology: &Topology| conditions(topology).map(|all| shards.clients.wait(all, deadline));
+        let mut planned = shards.topology();
+        let mut wait = register(&planned);
         loop {
-            let waited = self.wait_once(&mut wait, &planned).await;
-            if let WaitResult::Ended(answer) = waited {
-                return Ok(answer);
+            let waited = match &mut wait {
+                Ok(wait) => self.wait_once(wait, &planned).await,
+                Err(error) => return Some(error.clone().into()),
+            };
+            match waited {
+                WaitResult::Ended(answer) => return Some(answer),
+                WaitResult::Declined => return None,
+                WaitResult::Resharded => {}
+                WaitResult::Woken | WaitResult::YieldedTo | WaitResult::FinalAttempt => {
+                    let result = self.submit(attempt()).await;
+                    self.has_attempted |= result.is_ok();
+                    if let Some(answer) = answer_after(&waited, result) {
+                        return Some(answer);
+                    }
+                }
             }
-            if !matches!(waited, WaitResult::Resharded)
-                && let Some(answer) = answer_after(&waited, self.submit(attempt()).await)
-            {
-                return Ok(answer);
-            }
-            let latest = self.shards.topology();
+            let latest = shards.topology();
             // A reader whose keys have stayed keeps its position in the queues.
             if latest.slot_map_epoch() != planned.slot_map_epoch()
                 && conditions(&latest) != conditions(&planned)
             {
-                wait = self.shards.clients.wait(conditions(&latest)?, self.deadline);
+                wait = register(&latest);
             }
             planned = latest;
             // The connection cancels a wait when its client disconnects, but not an attempt. If the client disconnected
             // during this attempt, nothing else would end the wait.
             if self.reader.client.is_gone() {
-                return Ok(empty_answer());
+                return Some(empty_answer());
             }
             self.waiter.inspect(|waiter| waiter.rearm());
         }
@@ -285,7 +319,9 @@ impl BlockedRead<'_> {
     }
 
     async fn wait_once(&mut self, wait: &mut Wait, planned: &Topology) -> WaitResult {
-        let Self { shards, reader: Reader { client, permit, access, stopping }, waiter, .. } = self;
+        let Self {
+            shards, reader: Reader { client, permit, access, stopping }, waiter, has_attempted, ..
+        } = self;
         let blocked = client.block();
         let ready = async {
             let wake = tokio::select! {
@@ -296,26 +332,25 @@ impl BlockedRead<'_> {
             wake
         };
         let next = tokio::select! {
-                    wake = ready => match wake {
-                        None => WaitResult::YieldedTo,
-                        Some(Wake::Woken) => WaitResult::Woken,
-                        Some(Wake::TimedOut) => return WaitResult::Ended(empty_answer()),
-                        Some(Wake::NoLeader) => WaitResult::FinalAttempt,
-                        Some(Wake::NotUnderstood(shard)) => {
-                            return WaitResult::Ended(Unavailable::NotUnderstood(shard).into());
-                        }
-                    },
-                    () = shards.next_slot_map(planned) => WaitResult::Resharded,
-        reason = blocked.unblocked() => return WaitResult::Ended(match reason {
-                        UnblockReason::Timeout => empty_answer(),
-                        UnblockReason::Error => ReplyError::Unblocked.into(),
-                    }),
-                    // The user was deleted, and the connection ends after this reply.
-                    () = client.killed() => return WaitResult::Ended(ReplyError::AuthenticationRequired.into()),
-                    () = stopping.cancelled() => {
-                        return WaitResult::Ended(ReplyError::UnblockedByFailover.into());
-                    }
-                };
+            wake = ready => match wake {
+                None => WaitResult::YieldedTo,
+                Some(Wake::Woken) => WaitResult::Woken,
+                Some(Wake::Declined) => WaitResult::Declined,
+                Some(Wake::TimedOut) if *has_attempted => return WaitResult::Ended(empty_answer()),
+                Some(Wake::TimedOut | Wake::NoLeader) => WaitResult::FinalAttempt,
+                Some(Wake::NotUnderstood(shard)) => {
+                    return WaitResult::Ended(Unavailable::NotUnderstood(shard).into());
+                }
+            },
+            () = shards.next_slot_map(planned) => WaitResult::Resharded,
+            reason = blocked.unblocked() => return WaitResult::Ended(match reason {
+                UnblockReason::Timeout => empty_answer(),
+                UnblockReason::Error => ReplyError::Unblocked.into(),
+            }),
+            // The user was deleted, and the connection ends after this reply.
+            () = client.killed() => return WaitResult::Ended(ReplyError::AuthenticationRequired.into()),
+            () = stopping.cancelled() => return WaitResult::Ended(ReplyError::UnblockedByFailover.into()),
+        };
         permit.renew(access, client).map_or_else(|error| WaitResult::Ended(error.into()), |()| next)
     }
 }
@@ -323,6 +358,9 @@ impl BlockedRead<'_> {
 /// The answer that an attempt produces, or `None` if the reader keeps waiting.
 fn answer_after(waited: &WaitResult, result: Result<Outcome, ReplyError>) -> Option<Answer> {
     match (waited, result) {
+        (WaitResult::Woken, Ok(outcome)) if mutants::is_on(Mutant::TrustEarlyWakeup) => {
+            Some(Answer::Outcome(outcome))
+        }
         (WaitResult::Woken | WaitResult::YieldedTo, Ok(outcome)) if is_empty(&outcome) => None,
         // Without the new reader, this one would have waited for the next leader.
         (WaitResult::YieldedTo, Err(ReplyError::ShardDown(..))) => None,

@@ -57,8 +57,10 @@ fn late_answers_do_not_confirm_a_read() {
     let digest = |replica: &Replica| replica.with_machine(|machine: &Machine| machine.digest());
 
     let read = old.spawn({
+        let votes =
+            others.iter().filter_map(|id| cluster.node(*id).node.replica(SHARD)?.saved_vote()).collect();
         let replica = old_replica.clone();
-        async move { replica.read_barrier().await }
+        async move { replica.read_barrier_with(votes).await }
     });
     for other in others {
         std::thread::sleep(Duration::from_millis(50));
@@ -67,6 +69,24 @@ fn late_answers_do_not_confirm_a_read() {
     let read = old.block_on(read).unwrap();
     let is_current = digest(&old_replica) == digest(&new.node.replica(SHARD).unwrap());
     assert!(read.is_err() || is_current, "a read was served without the last write");
+}
+
+#[test]
+fn a_followers_vote_confirms_a_read_without_any_message() {
+    let links = Links::new();
+    let (cluster, leader) =
+        led_cluster(&links, Timing { election_min_ms: 3_000, election_max_ms: 3_100, ..Timing::default() });
+    let (replica, follower) = (cluster.node(leader).node.replica(SHARD).unwrap(), leader % 3 + 1);
+    let read = |votes| cluster.node(leader).block_on(replica.read_barrier_with(votes));
+    wait("a read is served", || read(Vec::new()).ok());
+    assert_eq!(replica.missing_votes(&[]).len(), 2);
+    let vote = wait("the follower's vote is enough", || {
+        let vote = cluster.node(follower).node.replica(SHARD)?.saved_vote()?;
+        replica.missing_votes(&[vote]).is_empty().then_some(vote)
+    });
+    links.hold([follower, follower % 3 + 1].map(|to| Direction::Requests { by: leader, to }));
+    assert_eq!(read(vec![vote]), Ok(()));
+    assert!(read(Vec::new()).is_err(), "an earlier read's vote is not remembered");
 }
 
 /// A leader that is cut off from its followers answers reads until its lease ends, and no longer.

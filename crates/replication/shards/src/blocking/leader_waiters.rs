@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_commands::Effect;
-use rivermark_raft::{Leadership, Replica};
-use rivermark_stream::{Machine, Readiness};
+use rivermark_raft::{EncodedPart, Leadership, Replica};
+use rivermark_stream::Machine;
 use rivermark_types::limits::GRANT_MS_MAX;
-use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
-use super::waiters::{MachineView, WaiterId, Waiters};
+use super::view::{View, added_to};
+use super::waiters::{WaiterId, Waiters};
 use crate::counters::Counters;
-use crate::endpoint::{GroupWait, TaggedWaitEvent, WaitCondition, WaitControl, WaitEvent, WaitGuard};
+use crate::endpoint::{TaggedWaitEvent, WaitCondition, WaitControl, WaitEvent, WaitGuard};
 
 const GRANT_TIMEOUT: Duration = Duration::from_millis(GRANT_MS_MAX);
 
@@ -84,6 +84,13 @@ impl LeaderWaiters {
             let _ = events.send((tag, WaitEvent::Moved { leader: leadership.leader }));
             return WaitGuard::none();
         }
+        if let WaitCondition::Group(wait) = &condition
+            && wait.skips_first_attempt
+            && self.with_view(replica, |_, view| (view.needs_attempt(wait), Vec::new()))
+        {
+            let _ = events.send((tag, WaitEvent::Declined));
+            return WaitGuard::none();
+        }
         self.counters.waiters.increase();
         let waiter = self.with_view(replica, |state, view| {
             let (waiter, woken) = state.waiters.register(condition, view, grant_until());
@@ -99,6 +106,21 @@ impl LeaderWaiters {
         }
         let control: Arc<dyn WaitControl> = Arc::clone(self) as Arc<dyn WaitControl>;
         WaitGuard::new(control, waiter)
+    }
+
+    /// Wakes the readers for the XADDs of a part that has just been submitted.
+    pub fn submitted(&self, replica: &Replica, part: &EncodedPart) {
+        if self.state.lock().waiters.is_empty() {
+            return;
+        }
+        let mut keys = added_to(part);
+        keys.retain(|key| self.state.lock().waiters.has_group_readers(key));
+        if !keys.is_empty() {
+            self.with_view(replica, |state, view| {
+                ((), keys.iter().flat_map(|key| state.waiters.offer(key, view, grant_until())).collect())
+            });
+            self.wanted.notify_one();
+        }
     }
 
     /// Records the effects of a batch. The background task evaluates them.
@@ -179,7 +201,11 @@ impl LeaderWaiters {
         let now = replica.now();
         replica.with_machine(|machine: &Machine| {
             let mut state = self.state.lock();
-            let (result, woken) = change(&mut state, &View { machine, now, blobs: replica.blobs() });
+            let view = View::new(replica, machine, now);
+            let (result, woken) = change(&mut state, &view);
+            if !woken.is_empty() && view.has_upcoming() {
+                replica.announce_commands(woken.len());
+            }
             self.send_wakeups(&state, &woken);
             result
         })
@@ -235,49 +261,5 @@ async fn sleep_until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,
-    }
-}
-
-/// The machine of a shard at one moment.
-struct View<'a> {
-    machine: &'a Machine,
-    now: UnixMillis,
-    blobs: &'a dyn rivermark_commands::Blobs,
-}
-
-impl MachineView for View<'_> {
-    fn has_entries_after(&self, key: &StreamKey, after: EntryId) -> bool {
-        let condition = rivermark_stream::WaitCondition::Entries { key: key.clone(), after };
-        self.machine.readiness(self.now, &condition, self.blobs) != Readiness::Wait
-    }
-
-    fn deliverable(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: Option<u64>) -> Option<u64> {
-        match self.machine.readiness(self.now, &condition_of(key, group, claim_min_idle_ms), self.blobs) {
-            Readiness::Wait => Some(0),
-            // Ready without any entries means that the key or the group is gone.
-            Readiness::Ready { available: 0 } => None,
-            Readiness::Ready { available } => Some(available),
-        }
-    }
-
-    fn quota(&self, key: &StreamKey, reader: &GroupWait) -> u64 {
-        self.machine.reader_quota((key, &reader.group), &reader.consumer, reader.acknowledgement, self.blobs)
-    }
-
-    fn recheck_at(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: u64) -> Option<UnixMillis> {
-        self.machine.recheck_at(self.now, &condition_of(key, group, Some(claim_min_idle_ms)), self.blobs)
-    }
-}
-
-fn condition_of(
-    key: &StreamKey,
-    group: &GroupName,
-    claim_min_idle_ms: Option<u64>,
-) -> rivermark_stream::WaitCondition {
-    use rivermark_stream::WaitCondition::{Claim, Group};
-    let (key, group) = (key.clone(), group.clone());
-    match claim_min_idle_ms {
-        None => Group { key, group },
-        Some(min_idle_ms) => Claim { key, group, min_idle_ms },
     }
 }

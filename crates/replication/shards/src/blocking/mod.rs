@@ -3,6 +3,7 @@
 pub(crate) mod group_queue;
 pub(crate) mod leader_waiters;
 pub(crate) mod local_waiters;
-pub(crate) mod wait_queues;
+mod view;
+mod wait_queues;
 pub(crate) mod waiters;
 pub(crate) mod waits;

@@ -92,6 +92,10 @@ impl Queues {
         self.by_key.get(key)?.groups.get(group)
     }
 
+    pub fn has_groups(&self, key: &StreamKey) -> bool {
+        self.by_key.get(key).is_some_and(|queues| !queues.groups.is_empty())
+    }
+
     /// The groups of the key that have readers.
     pub fn groups_of(&self, key: &StreamKey) -> Vec<GroupName> {
         self.by_key.get(key).map(|queues| queues.groups.keys().cloned().collect()).unwrap_or_default()

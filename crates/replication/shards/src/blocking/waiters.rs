@@ -6,6 +6,7 @@
 //!   A reader that wakes holds a *grant* of as many entries as it may take, until it was served
 //!   ([`Waiters::cancel`]), found nothing ([`Waiters::rearm`]), or took too long ([`Waiters::expire`]). Other
 //!   readers do not wake for granted entries.
+//! - They wake as soon as an XADD is submitted ([`Waiters::offer`]), because their reads will follow it in the log.
 //! - Readers with CLAIM also wake when pending entries have been idle for long enough
 //!   ([`Waiters::recheck`]). Only the clock can tell.
 //! - When a group is deleted, all its readers wake and learn it by running their commands again.
@@ -32,9 +33,9 @@ pub trait MachineView {
     /// Whether the stream has a live entry with a greater id.
     fn has_entries_after(&self, key: &StreamKey, after: EntryId) -> bool;
 
-    /// How many live entries were never delivered to the group. With `claim_min_idle_ms`, pending entries that
-    /// have been idle for that long count too. `None` if the key or the group is missing. Counting may stop at
-    /// a bound.
+    /// How many live entries were never delivered to the group, including those that submitted XADDs may add. With
+    /// `claim_min_idle_ms`, pending entries that have been idle for that long count too. `None` if the key or the group is missing.
+    /// Counting may stop at a bound.
     fn deliverable(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: Option<u64>) -> Option<u64>;
 
     /// How many of the deliverable entries the group's policy lets this reader take.
@@ -149,9 +150,25 @@ impl Waiters {
                 self.wake(id, State::Woken);
                 woken.push(id);
             }
-            for group in self.queues.groups_of(&key) {
-                self.grant(&key, &group, machine, grant_until, &mut woken);
-            }
+            woken.extend(self.offer(&key, machine, grant_until));
+        }
+        woken
+    }
+
+    pub fn has_group_readers(&self, key: &StreamKey) -> bool {
+        self.queues.has_groups(key)
+    }
+
+    /// The groups of a stream may have more to deliver. Returns the readers to wake.
+    pub fn offer(
+        &mut self,
+        key: &StreamKey,
+        machine: &impl MachineView,
+        grant_until: Instant,
+    ) -> Vec<WaiterId> {
+        let mut woken = Vec::new();
+        for group in self.queues.groups_of(key) {
+            self.grant(key, &group, machine, grant_until, &mut woken);
         }
         woken
     }

@@ -19,6 +19,8 @@ pub enum Wake {
     /// A condition held a moment ago, so the whole command must run again. If it finds nothing, call [`Wait::woken`]
     /// again. If it is served, drop the [`Wait`] soon, because entries of a group are reserved for it.
     Woken,
+    /// The reader has skipped its first attempt, and must make it after all. The wait has ended.
+    Declined,
     TimedOut,
     /// The deadline passed while a shard had no leader.
     NoLeader,
@@ -107,7 +109,7 @@ impl ShardWait {
         }
     }
 
-    /// Returns [`Wake::Woken`] or [`Wake::NotUnderstood`]. Cancel-safe at every await, because all progress is stored
+    /// Knows no deadline. Cancel-safe at every await, because all progress is stored
     /// in `self`.
     async fn woken(&mut self) -> Wake {
         loop {
@@ -137,6 +139,10 @@ impl ShardWait {
                     self.woken = true;
                     self.search.succeeded(&self.tracker);
                     return Wake::Woken;
+                }
+                WaitEvent::Declined => {
+                    self.registration = None;
+                    return Wake::Declined;
                 }
                 WaitEvent::Moved { leader } => {
                     self.registration = None;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered};
+use rivermark_raft::FollowerVote;
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::watch;
 
@@ -33,6 +34,8 @@ pub struct ShardDirectory {
     pub leaders: Box<dyn Fn(ShardId) -> Option<BoxStream<'static, Option<NodeId>>> + Send + Sync>,
     /// A human-readable reason why a shard has no leader.
     pub no_leader_reason: Box<dyn Fn(ShardId) -> String + Send + Sync>,
+    /// The vote of this node's replica of a shard.
+    pub vote: Box<dyn Fn(ShardId) -> Option<FollowerVote> + Send + Sync>,
     /// The endpoint of a node. `None` if the topology does not contain the node.
     pub endpoint: Box<dyn Fn(NodeId) -> Option<Arc<dyn LeaderEndpoint>> + Send + Sync>,
 }
@@ -71,6 +74,10 @@ impl LeaderTracker {
 
     pub(crate) fn endpoint(&self, node: NodeId) -> Option<Arc<dyn LeaderEndpoint>> {
         (self.directory.endpoint)(node)
+    }
+
+    pub(crate) fn local_vote(&self) -> Option<FollowerVote> {
+        (self.directory.vote)(self.shard)
     }
 
     pub(crate) fn local_leaders(&self) -> Option<BoxStream<'static, Option<NodeId>>> {

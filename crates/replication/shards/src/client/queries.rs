@@ -67,7 +67,12 @@ async fn query_leader(
     loop {
         counters.queries.increase();
         let answer = match tracker.endpoint(search.target()) {
-            Some(endpoint) => endpoint.query(tracker.shard(), Arc::clone(queries), Arc::clone(arrived)),
+            Some(endpoint) => endpoint.query(
+                tracker.shard(),
+                Arc::clone(queries),
+                tracker.local_vote(),
+                Arc::clone(arrived),
+            ),
             None => Box::pin(std::future::ready(Err(Refusal::Unreachable))),
         };
         tokio::pin!(answer);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::Stream;
 use parking_lot::Mutex;
-use rivermark_raft::offload_detached;
+use rivermark_raft::{FollowerVote, offload_detached};
 use rivermark_types::limits::LINK_MESSAGE_BYTES_TARGET;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer as wire;
@@ -35,7 +35,9 @@ struct State {
     /// Requests that no connection has taken yet.
     outgoing: VecDeque<wire::Request>,
     pending: HashMap<u64, Pending>,
-    /// Incremented forevery connection. The stream of an earlier connection takes no more requests.
+    /// The tag of the last request for each shard's vote.
+    vote_requests: HashMap<ShardId, u64>,
+    /// Incremented for every connection. The stream of an earlier connection takes no more requests.
     connection: u64,
     /// Set while the stream of the current connection waits for requests.
     waker: Option<Waker>,
@@ -55,6 +57,7 @@ pub(super) enum ReplyTarget {
     Query { reply: oneshot::Sender<QueryAnswer>, pieces: Vec<Bytes>, arrived: Arc<AtomicU64> },
     Wait { tag: u64, events: mpsc::UnboundedSender<TaggedWaitEvent> },
     Leader { reply: oneshot::Sender<Option<NodeId>> },
+    Vote { replies: Vec<oneshot::Sender<FollowerVote>> },
 }
 
 impl Exchange {
@@ -71,6 +74,19 @@ impl Exchange {
         state.pending.insert(tag, Pending { target, taken: false });
         self.enqueue(&mut state, shard, tag, verb);
         tag
+    }
+
+    /// Callers share a request until it is sent. After that, the peer might take its vote before their reads began.
+    pub(super) fn request_vote(&self, shard: ShardId, reply: oneshot::Sender<FollowerVote>) {
+        let mut state = self.state.lock();
+        let last = state.vote_requests.get(&shard).copied().and_then(|tag| state.pending.get_mut(&tag));
+        if let Some(Pending { target: ReplyTarget::Vote { replies }, taken: false }) = last {
+            return replies.push(reply);
+        }
+        drop(state);
+        let (verb, replies) = (wire::request::Verb::GetVote(wire::GetVote {}), vec![reply]);
+        let tag = self.send(shard, verb, ReplyTarget::Vote { replies });
+        self.state.lock().vote_requests.insert(shard, tag);
     }
 
     fn enqueue(&self, state: &mut State, shard: ShardId, tag: u64, verb: wire::request::Verb) {
@@ -161,7 +177,9 @@ impl Exchange {
                 }
                 let pieces = match &mut pending.target {
                     ReplyTarget::Propose { pieces, .. } | ReplyTarget::Query { pieces, .. } => pieces,
-                    ReplyTarget::Wait { .. } | ReplyTarget::Leader { .. } => return,
+                    ReplyTarget::Wait { .. } | ReplyTarget::Leader { .. } | ReplyTarget::Vote { .. } => {
+                        return;
+                    }
                 };
                 if !piece.last {
                     return pieces.push(piece.bytes);
@@ -190,6 +208,8 @@ impl Exchange {
                 FinalAnswer::Refused(Refusal::NotLeader { leader: messages::leader_from_wire(moved.leader) })
             }
             Some(Answer::Leader(leader)) => FinalAnswer::Leader(messages::leader_from_wire(leader.leader)),
+            Some(Answer::Vote(vote)) => FinalAnswer::Vote(messages::vote_from_wire(vote)),
+            Some(Answer::Declined(_)) => FinalAnswer::Declined,
             None => return,
         };
         let pending = state.pending.remove(&answer.tag);
@@ -210,6 +230,8 @@ enum FinalAnswer {
     Payload(Bytes),
     Refused(Refusal),
     Leader(Option<NodeId>),
+    Vote(FollowerVote),
+    Declined,
 }
 
 impl ReplyTarget {
@@ -219,6 +241,7 @@ impl ReplyTarget {
             Self::Propose { reply, .. } => reply.is_closed(),
             Self::Query { reply, .. } => reply.is_closed(),
             Self::Leader { reply } => reply.is_closed(),
+            Self::Vote { replies } => replies.iter().all(oneshot::Sender::is_closed),
             Self::Wait { events, .. } => events.is_closed(),
         }
     }
@@ -236,11 +259,15 @@ impl ReplyTarget {
             (Self::Leader { reply }, FinalAnswer::Leader(leader)) => {
                 let _ = reply.send(leader);
             }
+            (Self::Vote { replies }, FinalAnswer::Vote(vote)) => {
+                replies.into_iter().for_each(|reply| _ = reply.send(vote))
+            }
+            (Self::Wait { tag, events }, FinalAnswer::Declined) => {
+                _ = events.send((tag, WaitEvent::Declined))
+            }
             (target, FinalAnswer::Refused(refusal)) => target.fail(refusal),
             // The answer does not fit the request, so the peer cannot be understood.
-            (target, FinalAnswer::Payload(_) | FinalAnswer::Leader(_)) => {
-                target.fail(Refusal::OutcomeUnknown)
-            }
+            (target, _) => target.fail(Refusal::OutcomeUnknown),
         }
     }
 
@@ -255,6 +282,7 @@ impl ReplyTarget {
             Self::Leader { reply } => {
                 let _ = reply.send(None);
             }
+            Self::Vote { .. } => {}
             Self::Wait { tag, events } => {
                 let event = match refusal {
                     Refusal::NotLeader { leader } => WaitEvent::Moved { leader },

@@ -5,7 +5,8 @@ use rivermark_commands::batch::PartOutcome;
 use rivermark_commands::codec::{self, DecodeError, Reader};
 use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::{Outcome, Query};
-use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, NodeId, StreamKey};
+use rivermark_raft::FollowerVote;
+use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, NodeId, StreamKey, Term};
 use rivermark_wire::peer as wire;
 
 use crate::endpoint::{GroupWait, Refusal, WaitCondition};
@@ -26,6 +27,16 @@ pub(crate) fn leader_to_wire(leader: Option<NodeId>) -> u64 {
 
 pub(crate) fn leader_from_wire(leader: u64) -> Option<NodeId> {
     (leader != 0).then(|| NodeId::new(leader))
+}
+
+pub(crate) fn vote_to_wire(FollowerVote { replica, term, leader }: FollowerVote) -> wire::FollowerVote {
+    wire::FollowerVote { replica: replica.get(), term: term.get(), leader: leader.get() }
+}
+
+pub(crate) fn vote_from_wire(
+    wire::FollowerVote { replica, term, leader }: wire::FollowerVote,
+) -> FollowerVote {
+    FollowerVote { replica: replica.into(), term: Term::new(term), leader: leader.into() }
 }
 
 pub(crate) fn refusal_to_wire(refusal: Refusal) -> wire::Refusal {
@@ -74,6 +85,7 @@ pub(crate) fn condition_to_wire(condition: &WaitCondition) -> wire::Wait {
             claim_min_idle_ms: wait.claim_min_idle_ms,
             consumer: wait.consumer.as_bytes().clone(),
             is_noack: wait.acknowledgement == Acknowledgement::Implicit,
+            skips_first_attempt: wait.skips_first_attempt,
         }),
     };
     wire::Wait { condition: Some(condition) }
@@ -100,6 +112,7 @@ pub(crate) fn condition_from_wire(wait: wire::Wait) -> Result<WaitCondition, Mal
             } else {
                 Acknowledgement::Explicit
             },
+            skips_first_attempt: wait.skips_first_attempt,
         })),
     }
 }
@@ -175,6 +188,7 @@ mod tests {
                 claim_min_idle_ms: bound.map(|bound| bound / 2),
                 consumer: ConsumerName::new("c".into()),
                 acknowledgement: bound.map_or(Acknowledgement::Explicit, |_| Acknowledgement::Implicit),
+                skips_first_attempt: bound == Some(0),
             })
         };
         let entries = WaitCondition::Entries(vec![(key(3, "s"), EntryId::MAX), (key(0, "t"), EntryId::MIN)]);

@@ -177,6 +177,10 @@ impl LinkHandler {
                     queue.push(tag, wire::answer::Answer::Leader(wire::Leader { leader }));
                 });
             }
+            Some(Verb::GetVote(_)) => match self.host.vote(shard).await {
+                Some(vote) => self.queue.push(tag, wire::answer::Answer::Vote(messages::vote_to_wire(vote))),
+                None => self.queue.refuse(tag, Refusal::NotLeader { leader: None }),
+            },
             None => self.queue.refuse(tag, Refusal::Malformed),
         }
     }
@@ -207,7 +211,8 @@ impl LinkHandler {
         let Ok(queries) = messages::decode_queries(&query.queries) else {
             return self.queue.refuse(tag, Refusal::Malformed);
         };
-        let answer = self.host.query(shard, queries.into(), Arc::default());
+        let answer =
+            self.host.query(shard, queries.into(), query.vote.map(messages::vote_from_wire), Arc::default());
         let queue = Arc::clone(&self.queue);
         tokio::spawn(async move {
             match answer.await {
@@ -221,6 +226,10 @@ impl LinkHandler {
         let answer = match event {
             WaitEvent::Woken if !self.guards.contains_key(&tag) => return,
             WaitEvent::Woken => wire::answer::Answer::Woken(wire::Woken {}),
+            WaitEvent::Declined => {
+                self.guards.remove(&tag);
+                wire::answer::Answer::Declined(wire::Declined {})
+            }
             WaitEvent::Moved { leader } => {
                 self.guards.remove(&tag);
                 let leader = messages::leader_to_wire(leader);

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use rivermark_cluster::{Node, NodeState};
 use rivermark_commands::command::{
-    Acknowledgement, GroupReadFrom, GroupRef, GroupStart, MissingKey, ReadBudget, XGroupCreate, XReadGroup,
+    Acknowledgement, GroupReadFrom, GroupRef, GroupStart, MissingKey, NewEntryId, ReadBudget, XAdd,
+    XGroupCreate, XReadGroup,
 };
 use rivermark_commands::outcome::StreamClaims;
 use rivermark_commands::query::{Direction, XRange};
@@ -252,21 +253,25 @@ fn create_group() -> Command {
     })
 }
 
+fn group_wait(consumer: u64) -> GroupWait {
+    GroupWait {
+        group: group(),
+        keys: vec![key("s")],
+        count: Some(1),
+        claim_min_idle_ms: None,
+        consumer: ConsumerName::new(Bytes::from(consumer.to_string())),
+        acknowledgement: Acknowledgement::Explicit,
+        skips_first_attempt: false,
+    }
+}
+
 /// Runs a blocking XREADGROUP with COUNT 1.
 async fn blocked_read(
     clients: Arc<ShardClients>,
     consumer: u64,
     claim_min_idle_ms: Option<u64>,
 ) -> Vec<StreamClaims> {
-    let (group, keys) = (group(), vec![key("s")]);
-    let condition = WaitCondition::Group(GroupWait {
-        group,
-        keys,
-        count: Some(1),
-        claim_min_idle_ms,
-        consumer: ConsumerName::new("c".into()),
-        acknowledgement: Acknowledgement::Explicit,
-    });
+    let condition = WaitCondition::Group(GroupWait { claim_min_idle_ms, ..group_wait(consumer) });
     let mut wait = clients.wait(vec![(SHARD, condition)], None);
     loop {
         assert_eq!(wait.woken().await, Wake::Woken);
@@ -346,4 +351,53 @@ fn a_claiming_reader_is_woken_by_time_alone_and_by_the_next_leader() {
     let served = served.expect("woken").expect("served");
     assert_eq!(served[0].read.entries.len(), 1);
     assert!(served[0].deliveries[0].idle_ms >= IDLE_MS, "{served:?}");
+}
+
+#[test]
+fn a_reader_is_woken_when_an_add_is_submitted() {
+    let cluster = Cluster::start();
+    let running = cluster.node(1);
+    let Command::XAdd(add) = add(1) else { unreachable!("it is one") };
+    let refused = Command::XAdd(XAdd { id: NewEntryId::Exact(EntryId::new(0, 1)), ..add.clone() });
+    running.runtime.block_on(async {
+        running.clients.submit(SHARD, vec![Command::XAdd(add), create_group()]).await.expect("a leader");
+        let mut wait = running.clients.wait(vec![(SHARD, WaitCondition::Group(group_wait(1)))], None);
+        // These have no effect that could wake the reader.
+        let adding = async {
+            loop {
+                let outcomes = running.clients.submit(SHARD, vec![refused.clone()]).await.expect("a leader");
+                assert!(matches!(outcomes[..], [Outcome::Rejected(_)]), "{outcomes:?}");
+            }
+        };
+        tokio::select! {
+            wake = tokio::time::timeout(TIMEOUT, wait.woken()) => assert_eq!(wake, Ok(Wake::Woken)),
+            () = adding => {}
+        }
+    });
+}
+
+#[test]
+fn only_a_consumer_that_was_just_seen_may_wait_without_an_attempt() {
+    let cluster = Cluster::start();
+    let running = cluster.node(cluster.wait("leader", || cluster.leader()) % NODES + 1);
+    let wait_after = |commands: Vec<Command>, pause_ms, consumer| {
+        running.runtime.block_on(async {
+            running.clients.submit(SHARD, commands).await.expect("a leader");
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            let condition =
+                WaitCondition::Group(GroupWait { skips_first_attempt: true, ..group_wait(consumer) });
+            let deadline = tokio::time::Instant::now() + Duration::from_millis(300);
+            running.clients.wait(vec![(SHARD, condition)], Some(deadline)).woken().await
+        })
+    };
+    let attempt = || read_group(1, None);
+    // On a busy machine, any step may take longer than the limit.
+    let eventually = |what, wake, commands: &[Command], pause_ms, consumer| {
+        cluster.wait(what, || (wait_after(commands.to_vec(), pause_ms, consumer) == wake).then_some(()));
+    };
+    eventually("decline without a group", Wake::Declined, &[add(0)], 0, 1);
+    eventually("wait", Wake::TimedOut, &[create_group(), attempt()], 0, 1);
+    eventually("decline for a new consumer", Wake::Declined, &[attempt()], 0, 2);
+    eventually("decline for an idle one", Wake::Declined, &[attempt()], 50, 1);
+    eventually("decline for entries", Wake::Declined, &[attempt(), add(1), add(2)], 0, 1);
 }

@@ -33,6 +33,7 @@ fn verbs() -> Vec<Verb> {
     let group = WaitCondition::Group(GroupWait {
         consumer: ConsumerName::new("c".into()),
         acknowledgement: Acknowledgement::Explicit,
+        skips_first_attempt: false,
         group: GroupName::new(Bytes::from_static(b"g")),
         keys: vec![key(), key()],
         count: Some(3),
@@ -44,6 +45,7 @@ fn verbs() -> Vec<Verb> {
         Verb::Query(wire::QueryAll {
             queries: encode_queries(&[Query::XLen(key()), Query::Dump(key())]),
             count: 2,
+            vote: Some(wire::FollowerVote { replica: 2, term: 3, leader: 1 }),
         }),
         Verb::Wait(condition_to_wire(&group)),
         Verb::Wait(condition_to_wire(&entries)),

@@ -14,6 +14,7 @@ use rivermark_commands::codec::Reader;
 use rivermark_commands::command::{MissingKey, NewEntryId, Settings, XAdd};
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Command, Fields, NoBlobs, Outcome, Query};
+use rivermark_raft::FollowerVote;
 use rivermark_stream::Machine;
 use rivermark_types::limits::{BLOCK_BYTES_DEFAULT, BLOCK_ENTRIES_DEFAULT};
 use rivermark_types::{DatabaseIndex, EntryId, NodeId, ShardId, StreamKey, UnixMillis};
@@ -79,6 +80,7 @@ impl Cluster {
     pub(super) fn directory(self: &Arc<Self>, has_replica: bool) -> ShardDirectory {
         let (cluster, watched, listed) = (Arc::clone(self), Arc::clone(self), Arc::clone(self));
         ShardDirectory {
+            vote: Box::new(|_| None),
             replicas: Box::new(|_| (1..=NODES).map(NodeId::new).collect()),
             is_removed: Box::new(move |_| listed.state.lock().is_removed),
             leader: Box::new(|_| None),
@@ -234,7 +236,13 @@ impl LeaderEndpoint for Endpoint {
         }
     }
 
-    fn query(&self, _: ShardId, queries: Arc<[Query]>, _: Arc<AtomicU64>) -> BoxFuture<'static, QueryAnswer> {
+    fn query(
+        &self,
+        _: ShardId,
+        queries: Arc<[Query]>,
+        _: Option<FollowerVote>,
+        _: Arc<AtomicU64>,
+    ) -> BoxFuture<'static, QueryAnswer> {
         let leader = *self.cluster.leader.borrow();
         let answer = if self.leads() {
             let state = self.cluster.state.lock();
@@ -247,6 +255,10 @@ impl LeaderEndpoint for Endpoint {
             Err(Refusal::NotLeader { leader })
         };
         std::future::ready(answer).boxed()
+    }
+
+    fn vote(&self, _: ShardId) -> BoxFuture<'static, Option<FollowerVote>> {
+        std::future::ready(None).boxed()
     }
 
     fn park(

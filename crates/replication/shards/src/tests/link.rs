@@ -11,7 +11,8 @@ use rivermark_commands::codec::Reader;
 use rivermark_commands::fields::EntriesBuilder;
 use rivermark_commands::{Outcome, PartBuilder, Query};
 use rivermark_mux::{self as mux, Connection, Silence};
-use rivermark_types::{EntryId, NodeId, SessionId, ShardId};
+use rivermark_raft::FollowerVote;
+use rivermark_types::{EntryId, NodeId, ReplicaId, SessionId, ShardId, Term};
 use rivermark_wire::peer as wire;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
@@ -31,6 +32,11 @@ use crate::link::{Connections, LinkOptions, Links};
 
 const SHARD: ShardId = ShardId::new(3);
 const CLUSTER: u128 = 77;
+
+fn vote() -> FollowerVote {
+    let replica = |node, number| ReplicaId::new(NodeId::new(node), number);
+    FollowerVote { replica: replica(2, 7), term: Term::new(5), leader: replica(1, 3) }
+}
 
 /// Answers each part with its sequence numbers, unless it is told to hold answers back. It records everything.
 #[derive(Default)]
@@ -81,7 +87,14 @@ impl LeaderEndpoint for ScriptedEndpoint {
         std::future::ready(answer).boxed()
     }
 
-    fn query(&self, _: ShardId, queries: Arc<[Query]>, _: Arc<AtomicU64>) -> BoxFuture<'static, QueryAnswer> {
+    fn query(
+        &self,
+        _: ShardId,
+        queries: Arc<[Query]>,
+        vote: Option<FollowerVote>,
+        _: Arc<AtomicU64>,
+    ) -> BoxFuture<'static, QueryAnswer> {
+        self.0.note(format!("query {vote:?}"));
         let mut large = EntriesBuilder::default();
         for seq in 1..=100 {
             large.begin(EntryId::new(1, seq), 1);
@@ -89,6 +102,10 @@ impl LeaderEndpoint for ScriptedEndpoint {
         }
         let large = Outcome::Entries(large.finish());
         std::future::ready(Ok(queries.iter().map(|_| large.clone()).collect())).boxed()
+    }
+
+    fn vote(&self, shard: ShardId) -> BoxFuture<'static, Option<FollowerVote>> {
+        std::future::ready((shard == SHARD).then(vote)).boxed()
     }
 
     fn park(
@@ -229,7 +246,7 @@ async fn answers_larger_than_a_message_come_in_pieces() {
     let peers = peers(2, CLUSTER).await;
     let link = peers.links.to(NodeId::new(2));
     let queries: Arc<[Query]> = vec![Query::XLen(key("s"))].into();
-    let outcomes = link.query(SHARD, queries, Arc::default()).await.expect("answered");
+    let outcomes = link.query(SHARD, queries, None, Arc::default()).await.expect("answered");
     let [Outcome::Entries(entries)] = &outcomes[..] else { panic!("{} outcomes", outcomes.len()) };
     assert_eq!(entries.len(), 100);
     assert!(entries.packed().len() > 100 << 20);
@@ -292,4 +309,14 @@ async fn links_to_the_wrong_node_or_cluster_carry_nothing() {
         assert_eq!(link.find_leader(SHARD).await, None);
         assert_eq!(peers.host.seen.lock().len(), 0);
     }
+}
+
+#[tokio::test]
+async fn votes_travel_with_queries_and_on_request() {
+    let peers = peers(2, CLUSTER).await;
+    let link = peers.links.to(NodeId::new(2));
+    assert_eq!((link.vote(SHARD).await, link.vote(ShardId::new(9)).await), (Some(vote()), None));
+    assert_eq!(link.query(SHARD, [].into(), Some(vote()), Arc::default()).await, Ok(Vec::new()));
+    peers.host.saw(&format!("query {:?}", Some(vote()))).await;
+    assert_eq!(peers.links.to(NodeId::new(3)).vote(SHARD).await, None);
 }

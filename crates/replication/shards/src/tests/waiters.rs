@@ -116,6 +116,7 @@ pub(super) fn claiming(streams: &[usize], count: Option<u64>, claim: Option<u64>
         claim_min_idle_ms: claim,
         consumer: ConsumerName::new("c".into()),
         acknowledgement: Acknowledgement::Explicit,
+        skips_first_attempt: false,
     })
 }
 

@@ -52,6 +52,22 @@ fn a_group_waits_for_entries_or_for_its_end() {
 }
 
 #[test]
+fn submitted_adds_count_for_a_group_that_will_get_them() {
+    let after_adds = |start| {
+        let mut machine = Machine::new(Settings::default());
+        apply(&mut machine, 1, &[xadd("s"), xgroup_create("s", start)]);
+        machine.readiness_after(
+            2,
+            at(1),
+            &WaitCondition::Group { key: key("s"), group: group("g") },
+            &NoBlobs,
+        )
+    };
+    let starts = [GroupStart::After(EntryId::MIN), GroupStart::Last, GroupStart::After(id(99))];
+    assert_eq!(starts.map(after_adds), [ready(3), ready(2), WAIT]);
+}
+
+#[test]
 fn moving_the_cursor_back_has_an_effect() {
     let mut machine = Machine::new(Settings::default());
     apply(&mut machine, 1, &[xadd("s"), xgroup_create("s", GroupStart::Last)]);

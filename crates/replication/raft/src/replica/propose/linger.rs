@@ -1,9 +1,10 @@
-//! Decides whether a batch lingers for more commands on a node that is short of CPU time.
+//! Decides whether a batch lingers for more commands.
 //!
 //! Clients that wait for each reply send their next commands one after another, which spreads them over several small
-//! batches. Each batch costs all replicas a wake-up, a sync and messages. So the next batch waits until it has as many
-//! commands as the leader held when the last one was answered. That trades latency for CPU time, which pays off only if
-//! the CPU is the bottleneck.
+//! batches. Each batch costs all replicas a wake-up, a sync and messages. So on a node that is short of CPU time, the next batch
+//! waits until it has as many commands as the leader held when the last one was answered. That trades latency for CPU time.
+//!
+//! On any node, a batch also waits for the commands that were [`Announced`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,6 +20,8 @@ const ENOUGH_BYTES: usize = 128 * 1024;
 /// Time for the batch in flight to be answered, and for its clients to come back.
 const LINGER_COMMIT_TIMES: u32 = 2;
 const LINGER_MAX: Duration = Duration::from_millis(10);
+/// A round trip between zones. Readers that are further away get a log entry of their own.
+const ANNOUNCED_WAIT_MAX: Duration = Duration::from_millis(2);
 
 /// The load on all shards that a node leads.
 #[derive(Default)]
@@ -77,6 +80,26 @@ impl ExpectedBatch {
     }
 }
 
+/// Blocked readers have been woken for the waiting XADDs. If their reads join the batch, one commit adds the entries and delivers
+/// them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Announced {
+    /// How many commands will be waiting once they have arrived.
+    commands: usize,
+    until: Instant,
+}
+
+impl Announced {
+    /// Waiting for longer than half a commit would cost the writers more than it saves the readers.
+    pub(crate) fn new(commands: usize, commit_time: Duration, since: Instant) -> Self {
+        Self { commands, until: since + (commit_time / 2).min(ANNOUNCED_WAIT_MAX) }
+    }
+
+    pub(crate) fn linger_until(self, waiting: usize, now: Instant) -> Option<Instant> {
+        (waiting < self.commands && now < self.until).then_some(self.until)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -98,6 +121,20 @@ mod tests {
                 ExpectedBatch { commands: expected, on_node: expected, commit_time: ms(commit_ms) };
             let until = expected.linger_until(PendingParts { commands, bytes, since }, since + ms(waited_ms));
             assert_eq!(until, until_ms.map(|until| since + ms(until)), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_batch_waits_for_announced_commands_for_half_a_commit() {
+        let (since, us) = (Instant::now(), Duration::from_micros);
+        for (case, commit_us, waiting, waited_us, until_us) in [
+            ("the read is missing", 800, 1, 0, Some(400)),
+            ("it has arrived", 800, 2, 100, None),
+            ("it does not come", 800, 1, 400, None),
+            ("the followers are far away", 300_000, 1, 0, Some(2000)),
+        ] {
+            let until = Announced::new(2, us(commit_us), since).linger_until(waiting, since + us(waited_us));
+            assert_eq!(until, until_us.map(|until| since + us(until)), "{case}");
         }
     }
 

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::error::ProposeError;
 use crate::replica::leadership::Leadership;
-use crate::replica::propose::linger::{Counted, ExpectedBatch, NodeLoad, PendingParts};
+use crate::replica::propose::linger::{Announced, Counted, ExpectedBatch, NodeLoad, PendingParts};
 use crate::replica::propose::plan::{BatchSize, Refusals, Situation};
 use crate::type_config::ClientWriteResult;
 
@@ -72,6 +72,7 @@ pub(crate) struct QueueState {
     /// Number of commands in all waiting parts.
     commands: usize,
     expected: ExpectedBatch,
+    announced: Option<Announced>,
     stopped: bool,
     /// The deadline of each [`super::pause::WritePause`].
     pub(super) pauses: Vec<Instant>,
@@ -131,6 +132,25 @@ impl ProposeQueue {
     pub(crate) fn load(&self) -> (usize, usize) {
         let state = self.state.lock();
         (state.bytes, state.in_flight.len())
+    }
+
+    /// The parts that wait or are in flight, or none if they have more commands or bytes than this.
+    pub(crate) fn unanswered(&self, commands_max: u32, bytes_max: usize) -> Vec<EncodedPart> {
+        let (state, mut commands, mut bytes) = (self.state.lock(), 0, 0);
+        let parts =
+            state.in_flight.values().flatten().chain(&state.waiting).map(|WaitingPart { part, .. }| {
+                (commands, bytes) = (commands + part.count.max(1), bytes + part.bytes.len());
+                (commands <= commands_max && bytes <= bytes_max).then(|| part.clone())
+            });
+        parts.collect::<Option<_>>().unwrap_or_default()
+    }
+
+    /// Lets the waiting parts linger for so many more commands. With a batch in flight, the next one fills up anyway.
+    pub(crate) fn announce(&self, commands: usize) {
+        let mut state = self.state.lock();
+        let since = state.waiting.front().filter(|_| state.in_flight.is_empty()).map(|first| first.since);
+        state.announced =
+            since.map(|since| Announced::new(state.commands + commands, state.expected.commit_time, since));
     }
 
     /// Whether anything is in flight, or waits although writes are not paused.
@@ -251,14 +271,14 @@ impl QueueState {
     }
 
     pub(crate) fn situation(&self, leads: bool, deadline_passed: bool, is_expiring: bool) -> Situation {
-        let last_refused = self.refused.last_key_value();
+        let (now, last_refused) = (Instant::now(), self.refused.last_key_value());
         Situation {
-            now: Instant::now(),
+            now,
             leads,
             deadline_passed,
             is_expiring,
             has_waiting: !self.waiting.is_empty(),
-            linger_until: None,
+            linger_until: self.announced.and_then(|announced| announced.linger_until(self.commands, now)),
             in_flight: self.in_flight.len(),
             refusals: last_refused.map(|(last, _)| Refusals {
                 last: *last,
@@ -295,6 +315,7 @@ impl QueueState {
             batch.push(next);
         }
         self.in_flight.insert(number, batch);
+        self.announced = None;
         parts
     }
 

@@ -150,7 +150,7 @@ impl Proposer {
                 return Work::Wait(Some(until));
             }
             if self.queue.node_load.is_cpu_starved.load(Ordering::Relaxed) {
-                situation.linger_until = state.linger_until(situation.now);
+                situation.linger_until = situation.linger_until.max(state.linger_until(situation.now));
             }
             match self.plan.next(&situation) {
                 Step::Expire => return Work::Expire,

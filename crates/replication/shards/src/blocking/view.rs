@@ -1,0 +1,107 @@
+//! What blocked readers see of a shard: its machine, and the XADDs that are on their way to it.
+
+use std::cell::OnceCell;
+
+use rivermark_commands::codec::Reader;
+use rivermark_commands::{Blobs, Command, Part};
+use rivermark_raft::mutants::{self, Mutant};
+use rivermark_raft::{EncodedPart, Replica};
+use rivermark_stream::{Machine, Readiness};
+use rivermark_types::limits::CONSUMER_IDLE_ERROR_MS_MAX;
+use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
+
+use super::waiters::MachineView;
+use crate::endpoint::GroupWait;
+
+/// With more than this on its way, a shard is busy: decoding it would cost more than readers gain.
+const UPCOMING_COMMANDS_MAX: u32 = 16;
+const UPCOMING_BYTES_MAX: usize = 128 * 1024;
+
+/// A shard at one moment.
+pub(super) struct View<'a> {
+    replica: &'a Replica,
+    machine: &'a Machine,
+    pub now: UnixMillis,
+    blobs: &'a dyn Blobs,
+    /// The key of each XADD that has been submitted and has no outcome yet.
+    upcoming: OnceCell<Vec<StreamKey>>,
+}
+
+/// The key of each XADD in a part, unless that is large.
+pub(super) fn added_to(part: &EncodedPart) -> Vec<StreamKey> {
+    let is_small = part.count <= UPCOMING_COMMANDS_MAX && part.bytes.len() <= UPCOMING_BYTES_MAX;
+    let Some(Ok(part)) = is_small.then(|| Part::decode(&mut Reader::new(&part.bytes))) else {
+        return Vec::new();
+    };
+    let key = |command| if let Ok(Command::XAdd(add)) = command { Some(add.key) } else { None };
+    part.iter().filter_map(key).collect()
+}
+
+impl<'a> View<'a> {
+    pub fn new(replica: &'a Replica, machine: &'a Machine, now: UnixMillis) -> Self {
+        Self { replica, machine, now, blobs: replica.blobs(), upcoming: OnceCell::new() }
+    }
+
+    /// Whether submitted XADDs were counted.
+    pub fn has_upcoming(&self) -> bool {
+        self.upcoming.get().is_some_and(|keys| !keys.is_empty())
+    }
+
+    /// Whether the reader's command would deliver entries, be refused, create its consumer, or change its idle time noticeably.
+    pub fn needs_attempt(
+        &self,
+        GroupWait { keys, group, consumer, claim_min_idle_ms, .. }: &GroupWait,
+    ) -> bool {
+        keys.iter().any(|key| {
+            let seen = self.machine.consumer_seen_at((key, group), consumer);
+            let is_recent = seen.is_some_and(|seen| self.now.since_ms(seen) <= CONSUMER_IDLE_ERROR_MS_MAX);
+            let condition = condition_of(key, group, *claim_min_idle_ms);
+            !(is_recent || mutants::is_on(Mutant::SkipEveryFirstAttempt))
+                || self.machine.readiness(self.now, &condition, self.blobs) != Readiness::Wait
+        })
+    }
+
+    fn upcoming(&self, key: &StreamKey) -> u64 {
+        let parts = || self.replica.unanswered_parts(UPCOMING_COMMANDS_MAX, UPCOMING_BYTES_MAX);
+        let keys = self.upcoming.get_or_init(|| parts().iter().flat_map(added_to).collect());
+        keys.iter().filter(|added| *added == key).count() as u64
+    }
+}
+
+impl MachineView for View<'_> {
+    fn has_entries_after(&self, key: &StreamKey, after: EntryId) -> bool {
+        let condition = rivermark_stream::WaitCondition::Entries { key: key.clone(), after };
+        self.machine.readiness(self.now, &condition, self.blobs) != Readiness::Wait
+    }
+
+    fn deliverable(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: Option<u64>) -> Option<u64> {
+        let condition = condition_of(key, group, claim_min_idle_ms);
+        match self.machine.readiness_after(self.upcoming(key), self.now, &condition, self.blobs) {
+            Readiness::Wait => Some(0),
+            // Ready without any entries means that the key or the group is gone.
+            Readiness::Ready { available: 0 } => None,
+            Readiness::Ready { available } => Some(available),
+        }
+    }
+
+    fn quota(&self, key: &StreamKey, reader: &GroupWait) -> u64 {
+        self.machine.reader_quota((key, &reader.group), &reader.consumer, reader.acknowledgement, self.blobs)
+    }
+
+    fn recheck_at(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: u64) -> Option<UnixMillis> {
+        self.machine.recheck_at(self.now, &condition_of(key, group, Some(claim_min_idle_ms)), self.blobs)
+    }
+}
+
+fn condition_of(
+    key: &StreamKey,
+    group: &GroupName,
+    claim_min_idle_ms: Option<u64>,
+) -> rivermark_stream::WaitCondition {
+    use rivermark_stream::WaitCondition::{Claim, Group};
+    let (key, group) = (key.clone(), group.clone());
+    match claim_min_idle_ms {
+        None => Group { key, group },
+        Some(min_idle_ms) => Claim { key, group, min_idle_ms },
+    }
+}

@@ -1,0 +1,75 @@
+//! Commands that take fewer log entries or queries than they would one by one, and behave the same.
+
+use std::time::{Duration, Instant};
+
+use rivermark_tests::keys::{is_error, pipeline, run, words};
+use rivermark_tests::resp::encode;
+use rivermark_tests::{Cluster, Connection, Reply};
+
+const NODES: u16 = 3;
+
+fn total(cluster: &Cluster, metric: &str) -> f64 {
+    (0..NODES).map(|node| cluster.metric(node, metric)).sum()
+}
+
+#[test]
+fn a_trim_that_removes_nothing_is_not_logged_on_any_node_or_router() {
+    const TRIMS: u32 = 200;
+    let mut cluster = Cluster::start(NODES, 1);
+    let ports: Vec<u16> =
+        [cluster.start_router()].into_iter().chain((0..NODES).map(|node| cluster.port(node))).collect();
+    pipeline(&mut cluster.connect(0), &vec!["XADD s * a 1".to_owned(); 150]);
+    for port in ports {
+        let (mut connection, before) = (
+            Connection::open(port).expect("it listens"),
+            total(&cluster, "rivermark_replica_last_log_index"),
+        );
+        for _ in 0..TRIMS {
+            assert_eq!(run(&mut connection, "XTRIM s MAXLEN ~ 100"), Reply::Integer(0));
+        }
+        let logged = (total(&cluster, "rivermark_replica_last_log_index") - before) / f64::from(NODES);
+        assert!(logged < f64::from(TRIMS / 2), "{logged} log entries");
+    }
+    // Followers hear of a commit late, so their replicas still show nothing to remove.
+    for (node, length) in (0..NODES).zip(150..) {
+        let mut connection = cluster.connect(node);
+        for _ in 0..2 {
+            run(&mut connection, "XADD s * a 1");
+        }
+        assert_eq!(run(&mut connection, &format!("XTRIM s MAXLEN {}", length + 1)), Reply::Integer(1));
+    }
+}
+
+#[test]
+fn such_a_trim_is_still_a_write() {
+    let cluster = Cluster::start_with(NODES, 1, "retry-ms-max = 2000");
+    let mut connection = cluster.connect(0);
+    run(&mut connection, "XADD s * a 1");
+    let began = Instant::now();
+    run(&mut cluster.connect(0), "CLIENT PAUSE 500 WRITE");
+    assert_eq!(run(&mut connection, "XTRIM s MAXLEN 5"), Reply::Integer(0));
+    assert!(began.elapsed() >= Duration::from_millis(500));
+    (1..NODES).for_each(|node| cluster.kill(node));
+    let reply = run(&mut connection, "XTRIM s MAXLEN 5");
+    assert!(is_error(&reply, "CLUSTERDOWN"), "{reply:?}");
+}
+
+#[test]
+fn readers_that_one_entry_wakes_share_their_queries() {
+    const READERS: u32 = 200;
+    let cluster = Cluster::start_with(NODES, 1, "io-threads = 1");
+    let mut readers: Vec<Connection> = (0..READERS).map(|_| cluster.connect(0)).collect();
+    for reader in &mut readers {
+        reader.send(&encode(&words("XREAD BLOCK 0 STREAMS s 0"))).expect("sent");
+    }
+    cluster.wait_until("the readers wait", |it| {
+        total(it, "rivermark_blocked_readers_parked") == f64::from(READERS)
+    });
+    let before = cluster.metric(0, "rivermark_queries_total");
+    let id = run(&mut cluster.connect(1), "XADD s * a 1");
+    for reader in &mut readers {
+        assert_eq!(reader.reply().expect("a reply").items()[0].items()[1].items()[0].items()[0], id);
+    }
+    let queries = cluster.metric(0, "rivermark_queries_total") - before;
+    assert!(queries < f64::from(READERS / 2), "{queries} queries");
+}
