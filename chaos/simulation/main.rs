@@ -28,6 +28,7 @@ mod redundancy;
 mod resharding;
 mod run;
 mod scenario;
+mod shortcuts;
 mod trials;
 mod upgrade;
 mod users;

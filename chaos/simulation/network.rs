@@ -1,5 +1,6 @@
 //! Adapts turmoil's sockets to the interfaces of the node.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
@@ -18,12 +19,22 @@ use rivermark_server::process::socket::{AnyListener, AnySocket, Listener, Socket
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::cluster::name;
 use crate::fingerprint;
 
 const READ_BYTES: usize = 16 * 1024;
 
 /// The writes to all sockets, each of which is one message or several that were due together, and their bytes.
 pub static TRAFFIC: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+
+thread_local! {
+    /// A node that rejects the connections of other nodes, as behind a firewall. Its own connections and its clients are not affected.
+    pub static REJECTING: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
+fn is_rejected(address: &str) -> bool {
+    REJECTING.get().is_some_and(|node| address.split(':').next() == Some(&name(node)))
+}
 
 fn note_write(bytes: &[u8]) {
     fingerprint::note(bytes);
@@ -37,6 +48,8 @@ pub struct SimulatedSocket {
     read_ahead: BytesMut,
     /// What followed that data: end of file, or an error.
     ended: Option<io::Result<()>>,
+    /// The address, if a node has dialed it.
+    dialed: Option<String>,
 }
 
 impl SimulatedSocket {
@@ -46,7 +59,7 @@ impl SimulatedSocket {
     }
 
     fn new(stream: TcpStream) -> Self {
-        Self { stream, read_ahead: BytesMut::new(), ended: None }
+        Self { stream, read_ahead: BytesMut::new(), ended: None, dialed: None }
     }
 
     fn poll_readable(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -144,6 +157,9 @@ impl AsyncWrite for SimulatedSocket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        if self.dialed.as_deref().is_some_and(is_rejected) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         if let Poll::Ready(Ok(written)) = written {
             note_write(&bytes[..written]);
@@ -185,7 +201,13 @@ pub struct SimulatedDialer;
 
 impl Dialer for SimulatedDialer {
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Connection>> {
-        Box::pin(async move { Ok(Box::new(SimulatedSocket::connect(&address).await?) as Connection) })
+        Box::pin(async move {
+            if is_rejected(&address) {
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
+            let socket = SimulatedSocket::connect(&address).await?;
+            Ok(Box::new(SimulatedSocket { dialed: Some(address), ..socket }) as Connection)
+        })
     }
 
     /// Data that is lost here is not sent again, and neither side notices.

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::{join3, join4};
 use rivermark_oracle::Observation;
 use rivermark_oracle::queues::Queue;
 use rivermark_workload::{Client, Nodes, Recorder, drain};
@@ -35,7 +35,7 @@ use crate::scenario::Scenario;
 use crate::trials::Trials;
 use crate::upgrade::{self, after_version_2};
 use crate::world::{CLIENTS, Requests, World, new_sim};
-use crate::{fingerprint, idempotence, users};
+use crate::{fingerprint, idempotence, shortcuts, users};
 
 /// How long a new cluster may take until it serves.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -248,7 +248,8 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     let is_over = || shared.are_faults_over();
     let copying = idempotence::copy_streams(shared.plan.spec, is_over);
     let copying = after_version_2(shared.machines.clone(), copying);
-    let (created, copies, ()) = join3(users::create(nodes, is_over), copying, archive.run(is_over)).await;
+    let (creating, looping) = (users::create(nodes, is_over), shortcuts::run(nodes, is_over));
+    let (created, copies, in_loops, ()) = join4(creating, copying, looping, archive.run(is_over)).await;
     while let Some(ended) = tasks.join_next().await {
         ended?;
     }
@@ -260,7 +261,7 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     shared.audits.settle().await?;
     let found =
         [users::check(nodes, &created).await?, idempotence::check(&copies).await?, archive.check().await?];
-    shared.findings.borrow_mut().extend(found.concat());
+    shared.findings.borrow_mut().extend([in_loops, found.concat()].concat());
     if shared.plan.is_calm() {
         shared.findings.borrow_mut().extend(take_failures());
     }

@@ -9,6 +9,7 @@ mod client;
 mod damage;
 mod deaths;
 mod disks;
+mod false_alarm;
 mod goal;
 mod history;
 mod lagging;
@@ -66,6 +67,7 @@ pub enum Scenario {
     SlowDisks,
     DeadNodes,
     Recovery,
+    FalseAlarm,
     /// From this version.
     Upgrade(u32),
 }
@@ -87,13 +89,14 @@ impl Scenario {
 
     /// Seeds 1, 6, 11 and so on have the general scenarios in turn, seeds 13, 38 and so on those for history, and seeds 9, 19 and so on that
     /// for goals. So any 50 seeds in a row have all of them. Seeds that reshard have four more. Seeds 620 to 635 of every thousand
-    /// hang each kind of disk operation instead, and seeds 940 to 999 kill nodes for good.
+    /// hang each kind of disk operation instead, seeds 830 to 839 depose live leaders, and seeds 940 to 999 kill nodes for good.
     pub fn of(seed: u64) -> Option<Self> {
         let in_turn = |all: &[Self], one_in: u64, first: u64| {
             (seed % one_in == first).then(|| all[(seed / one_in) as usize % all.len()])
         };
         let of_range = match seed % 1000 {
             620..636 => Some(Self::SlowDisks),
+            830..840 => Some(Self::FalseAlarm),
             940..960 => Some(Self::DeadNodes),
             960.. => Some(Self::Recovery),
             _ => None,
@@ -123,6 +126,8 @@ impl Scenario {
             Self::WithheldImage => ClusterSpec { nodes: 5, replication: 5, shards: 1, ..spec },
             Self::CutOffRouter => ClusterSpec { nodes: 4, replication: 3, shards: 2, ..spec },
             Self::DeadNodes => ClusterSpec { nodes: 5, replication: 3, shards: spec.shards.max(2), ..spec },
+            // With lease reads, followers wait for the lease to end.
+            Self::FalseAlarm => ClusterSpec { lease_reads: false, ..spec },
             // Version 2 has no such setting, and version 8 no such value.
             Self::Upgrade(version) if version == 2 || spec.pipeline_order == PipelineOrder::Relaxed => {
                 ClusterSpec { version, pipeline_order: PipelineOrder::Default, ..spec }
@@ -175,6 +180,7 @@ impl Scenario {
             Self::SlowDisks => stalls::slow_down_disks(world, seed),
             Self::DeadNodes => deaths::kill_nodes_for_good(world, spec),
             Self::Recovery => recovery::recover_shards(world, spec),
+            Self::FalseAlarm => false_alarm::depose_live_leaders(world),
             Self::Upgrade(old) => upgrade::replace_each_node(world, old),
         }?;
         world.heal();

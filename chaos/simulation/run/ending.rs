@@ -11,7 +11,7 @@ use crate::cluster::latest_topology;
 use crate::history::{check_files_are_freed, disk_limit, erasure, loss, sharing};
 use crate::trials::{Trials, hash_tags};
 use crate::world::TICK;
-use crate::{final_checks, memory_limit, redundancy};
+use crate::{final_checks, memory_limit, redundancy, shortcuts};
 
 /// A node votes this long after it started.
 const VOTE_DELAY: Duration = Duration::from_secs(1);
@@ -34,6 +34,8 @@ pub(super) async fn run_final_checks(
             backups.check(&shared.recorded_queues(), &shared.audits.recorded(), &shared.machines).await?;
         shared.findings.borrow_mut().extend(found);
     }
+    let found = shortcuts::check(shared.plan.spec.nodes).await?;
+    shared.findings.borrow_mut().extend(found);
     let tags = hash_tags(&latest_topology(&shared.machines));
     if shared.plan.limits_memory {
         let found = memory_limit::check(shared.plan.spec.nodes, &tags).await?;
