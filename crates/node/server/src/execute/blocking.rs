@@ -240,7 +240,7 @@ enum WaitResult {
     /// The deadline passed while a shard elected its leader, or before any attempt, at a leader that may be deposed. So it is not known
     /// whether there is anything to read. One more attempt waits for the leader, and its result is the answer.
     FinalAttempt,
-    /// The reader must make the attempt that it has skipped, and then wait anew.
+    /// The reader must make the attempt that it has skipped, and then wait again.
     Declined,
     /// Slots have other owners, which may include those of the reader's keys.
     Resharded,
