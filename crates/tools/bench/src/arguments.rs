@@ -4,10 +4,13 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use clap::Args;
+use clap::{Args, value_parser};
 use rivermark_resp::encode;
 
 use crate::workload::Workload;
+
+/// A year.
+const SECONDS_MAX: u64 = 365 * 86_400;
 
 /// Measures one or more servers in turn and prints throughput, latency and ratios.
 ///
@@ -31,10 +34,10 @@ pub struct BenchArguments {
     #[arg(long = "shape")]
     shapes: Vec<Shape>,
     /// Duration of each measurement, in seconds.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u64).range(..=SECONDS_MAX))]
     pub seconds: u64,
     /// Seconds of unmeasured load before each measurement.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(..=SECONDS_MAX))]
     pub warm_up_seconds: u64,
     /// Measurements of each target and shape; the median is compared.
     #[arg(long, default_value_t = 3)]

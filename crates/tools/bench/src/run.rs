@@ -1,6 +1,7 @@
 //! Measures in rounds: each round measures every target once, so that drift affects them all alike.
 
 use anyhow::{Context, Result};
+use rivermark_output::say_err;
 
 use crate::arguments::{BenchArguments, Protocol, Shape, Target};
 use crate::many_streams::Operation;
@@ -11,6 +12,13 @@ use crate::workload::Workload;
 use crate::{chat, delivery, group, many_streams, range, replay, request_reply, workers, write};
 
 pub async fn run(arguments: &BenchArguments) -> Result<()> {
+    let is_paced = matches!(
+        arguments.workload,
+        Workload::Write | Workload::Large | Workload::Range | Workload::Delivery
+    );
+    if arguments.rate.is_some() && !is_paced {
+        say_err!("warning: --rate is ignored: only write, large, range and delivery take it");
+    }
     let mut rows = Vec::new();
     for shape in &arguments.shapes() {
         let mut of_shape: Vec<Row> =
