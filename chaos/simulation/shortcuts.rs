@@ -72,7 +72,7 @@ async fn trim_after_each_add(writer: &mut Connection, key: &str) -> Finding {
     Ok(None)
 }
 
-/// The first XADD wakes the consumer, and is refused.
+/// The first XADDs may wake the consumer, and leave no entry.
 async fn wait_for_entry(
     reader: &mut Connection,
     writer: &mut Connection,
@@ -92,7 +92,10 @@ async fn wait_for_entry(
             is_missing =
                 !consumers.items().iter().any(|it| it.items()[1].text().as_deref() == Some(consumer));
         }
-        writer.command(&["XADD", key, "0-1", "field", "value"]).await?;
+        // The second comes right after the followers have responded.
+        for _ in 0..2 {
+            ask(writer, &["XADD", key, "MAXLEN", "0", "*", "field", "value"]).await?;
+        }
         anyhow::Ok((ask(writer, &["XADD", key, "*", "field", "value"]).await?, is_missing))
     };
     let ((read, waited), (id, is_missing)) = try_join(reading, writing).await?;

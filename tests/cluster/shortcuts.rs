@@ -1,10 +1,13 @@
 //! Commands that take fewer log entries or queries than they would one by one, and behave the same.
 
+use std::net::Shutdown;
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use rivermark_tests::keys::{is_error, pipeline, run, words};
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Reply};
+use rustix::process::Signal;
 
 const NODES: u16 = 3;
 
@@ -72,4 +75,64 @@ fn readers_that_one_entry_wakes_share_their_queries() {
     }
     let queries = cluster.metric(0, "rivermark_queries_total") - before;
     assert!(queries < f64::from(READERS / 2), "{queries} queries");
+}
+
+/// Returns once the consumer waits at the leader.
+fn block(cluster: &Cluster, consumer: &mut Connection, key: &str) {
+    let parked = |cluster: &Cluster| total(cluster, "rivermark_blocked_readers_parked");
+    cluster.wait_until("nobody waits", |it| parked(it) == 0.0);
+    consumer.send(&encode(&words(&format!("XREADGROUP GROUP g c BLOCK 0 STREAMS {key} >")))).expect("sent");
+    cluster.wait_until("the consumer waits", |it| parked(it) == 1.0);
+}
+
+#[test]
+fn an_add_that_cannot_commit_leaves_consumers_blocked() {
+    let cluster = Cluster::start_with(NODES, 1, "retry-ms-max = 2000");
+    let slots = run(&mut cluster.connect(0), "CLUSTER SLOTS");
+    let leads =
+        |node: &u16| slots.items()[0].items()[2].items()[1] == Reply::Integer(cluster.port(*node).into());
+    let (leader, followers): (Vec<u16>, Vec<u16>) = (0..NODES).partition(leads);
+    let (mut producer, mut consumer) = (cluster.connect(leader[0]), cluster.connect(leader[0]));
+    run(&mut producer, "XGROUP CREATE s g 0 MKSTREAM");
+    block(&cluster, &mut consumer, "s");
+    let signal_followers = |signal| followers.iter().for_each(|node| cluster.signal(*node, signal));
+    signal_followers(Signal::STOP);
+    sleep(Duration::from_millis(100));
+    assert!(is_error(&run(&mut producer, "XADD s * a 1"), ""));
+    sleep(Duration::from_millis(500));
+    signal_followers(Signal::CONT);
+    cluster.wait_until("the shard serves", |_| !is_error(&run(&mut producer, "XADD s * a 2"), ""));
+    let reply = consumer.reply().expect("a reply");
+    assert!(!is_error(&reply, "") && !reply.is_null(), "{reply:?}");
+}
+
+#[test]
+fn an_add_that_is_refused_or_a_duplicate_wakes_no_consumer() {
+    let cluster = Cluster::start(1, 1);
+    let (mut producer, mut consumer) = (cluster.connect(0), cluster.connect(0));
+    run(&mut producer, "XADD s IDMP p 1 * a 1");
+    run(&mut producer, "XGROUP CREATE s g $");
+    block(&cluster, &mut consumer, "s");
+    // A read would create it again.
+    run(&mut producer, "XGROUP DELCONSUMER s g c");
+    for add in ["XADD s 0-1 a 1", "XADD s IDMP p 1 * a 1"].repeat(10) {
+        run(&mut producer, add);
+    }
+    assert_eq!(run(&mut producer, "XINFO CONSUMERS s g").items(), []);
+}
+
+#[test]
+fn a_read_that_skips_its_first_attempt_is_answered_after_the_end_of_input() {
+    let cluster = Cluster::start(1, 1);
+    let (mut producer, mut consumer) = (cluster.connect(0), cluster.connect(0));
+    run(&mut producer, "XGROUP CREATE s g 0 MKSTREAM");
+    block(&cluster, &mut consumer, "s");
+    run(&mut producer, "XADD s * a 1");
+    consumer.reply().expect("a reply");
+    let id = run(&mut producer, "XADD s * a 2");
+    let commands = ["XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "XLEN s"];
+    consumer.send(&commands.map(|line| encode(&words(line))).concat()).expect("sent");
+    consumer.stream().shutdown(Shutdown::Write).expect("it is open");
+    assert_eq!(consumer.reply().expect("a reply").items()[0].items()[1].items()[0].items()[0], id);
+    assert_eq!(consumer.reply().expect("a reply"), Reply::Integer(2));
 }

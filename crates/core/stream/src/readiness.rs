@@ -45,7 +45,7 @@ impl Machine {
         self.readiness_after(0, now, condition, blobs)
     }
 
-    /// Like [`Self::readiness`], after so many XADDs to the stream. They do not count if its entries may be delayed.
+    /// Like [`Self::readiness`], after so many XADDs to the stream. They do not count if they may be delayed or refused.
     pub fn readiness_after(
         &self,
         adds: u64,
@@ -63,7 +63,8 @@ impl Machine {
         let view = self.view(now, blobs);
         let available = |key: &StreamKey, after: EntryId| {
             let Some(stream) = view.get(key) else { return 0 };
-            let is_added_at_once = stream.options().is_none_or(|options| options.delay_field.is_none());
+            let is_added_at_once =
+                stream.options().is_none_or(|options| options.delay_field.is_none() && !options.full_error);
             // A cursor may be ahead of its stream.
             let added = if is_added_at_once && after <= stream.last_id { adds } else { 0 };
             stream.entries.count_after(after, AVAILABLE_COUNTED_MAX, blobs) + added

@@ -91,7 +91,7 @@ pub enum Mutant {
     TrustLocalTrim,
     /// A reader may wait without its first attempt, even if its consumer is missing or has been idle.
     SkipEveryFirstAttempt,
-    /// A reader that was woken for an XADD gets an empty reply if that XADD is refused.
+    /// A reader that was woken for an XADD gets an empty reply if that XADD leaves no entry.
     TrustEarlyWakeup,
     /// An XREAD shares the query of another one that has been sent already.
     JoinSentRead,

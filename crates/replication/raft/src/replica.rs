@@ -42,13 +42,13 @@ use openraft::impls::EmptyNode;
 use parking_lot::Mutex;
 use rivermark_commands::{PartOutcome, StateMachine};
 use rivermark_raft_log::{RaftLog, ShardLog};
-use rivermark_types::{LogIndex, NodeId, ReplicaId, ShardId, UnixMillis};
+use rivermark_types::{LogIndex, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::{ProposeError, ReadError, ReplicaError};
+use crate::error::{ProposeError, ReplicaError};
 use crate::mutants::{self, Mutant};
 use crate::offload::offload;
 use crate::replica::apply::Raft;
@@ -68,7 +68,6 @@ use crate::replica::propose::preflight::Preflight;
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::propose::run::Proposer;
 use crate::replica::read::Reads;
-use crate::replica::read::votes::FollowerVote;
 use crate::replica::snapshot::scheduler::SnapshotScheduler;
 use crate::replica::stamps::Stamps;
 use crate::replica::status::stall::Stalls;
@@ -248,32 +247,6 @@ impl Replica {
         self.proposals.announce(commands);
     }
 
-    /// Returns once the machine shows everything that was acknowledged before the call.
-    pub async fn read_barrier(&self) -> Result<(), ReadError> {
-        self.read_barrier_with(Vec::new()).await
-    }
-
-    /// Like [`Self::read_barrier`], for a read that began before these votes were taken. If they are enough, no message is sent.
-    pub async fn read_barrier_with(&self, votes: Vec<FollowerVote>) -> Result<(), ReadError> {
-        let leadership = *self.leadership.borrow();
-        self.reads.barrier(leadership, self.saved_vote(), votes).await
-    }
-
-    /// The nodes whose [`Self::saved_vote`] would complete these votes. Empty if no more are needed, or none would help.
-    pub fn missing_votes(&self, votes: &[FollowerVote]) -> Vec<NodeId> {
-        if self.leadership.borrow().is_local_leader { self.reads.missing_votes(votes) } else { Vec::new() }
-    }
-
-    /// `None` if the replica would not accept a heartbeat from that leader either.
-    pub fn saved_vote(&self) -> Option<FollowerVote> {
-        let voted = self.log.shard(self.shard).vote().ok()??.leader;
-        // Checked after the log was read, which may belong to a successor by now.
-        let is_valid = !self.stopping.is_cancelled()
-            && self.network.check_watermark(None).is_ok()
-            && self.check_leader(voted).is_ok();
-        is_valid.then_some(FollowerVote { replica: self.id, term: voted.term, leader: voted.replica })
-    }
-
     /// Reads the machine as it is now. For a linearizable read, call [`Self::read_barrier`] first.
     ///
     /// # Panics
@@ -300,11 +273,15 @@ impl Replica {
 
     /// Whether a majority has responded to this leader recently.
     pub(crate) fn has_quorum_contact(&self) -> bool {
+        self.had_quorum_within(QUORUM_CONTACT_TIMEOUT)
+    }
+
+    pub fn had_quorum_within(&self, period: Duration) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_alone = metrics.membership_config.membership().voter_ids().all(|voter| voter == self.id);
         let answered = metrics.last_quorum_acked.map(|answered| answered.elapsed());
-        is_alone || answered.is_some_and(|ago| ago < QUORUM_CONTACT_TIMEOUT)
+        is_alone || answered.is_some_and(|ago| ago < period)
     }
 
     /// Subscribes to the shard's leadership.

@@ -86,6 +86,7 @@ impl Clients {
             gone: AtomicBool::new(false),
             blocked: AtomicBool::new(false),
             was_woken: AtomicBool::new(false),
+            skipped_attempt_at: Mutex::default(),
             unblock: Mutex::new(None),
             unblocked: Notify::new(),
             waited_us: AtomicU64::new(0),

@@ -11,6 +11,8 @@
 //! A wait follows its keys to other shards, and the leaders of those. Dropping the future cancels the wait at all of them, so nothing leaks when
 //! a client disconnects.
 
+mod conditions;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,11 +28,12 @@ use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Block, BlockingRead, BlockingReadGroup, UnblockReason};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_router::{ApplyReport, GroupReadSequence, by_shard};
-use rivermark_shards::{GroupWait, LocalWaiter, Unavailable, Wait, WaitCondition, Wake};
-use rivermark_types::{EntryId, ShardId, StreamKey, versions};
-use tokio::time::Instant;
+use rivermark_shards::{LocalWaiter, Unavailable, Wait, Wake};
+use rivermark_types::{EntryId, StreamKey, versions};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use self::conditions::{Conditions, group_conditions, read_conditions};
 use crate::clients::Client;
 use crate::clients::access::{Access, Permit};
 use crate::cluster::reply::{Answer, partly_applied, reply_error, unroutable};
@@ -76,6 +79,7 @@ pub async fn read_group(shards: &Shards, mut reader: Reader<'_>, request: Blocki
         && read.streams.len() == 1
         && shards.version() >= versions::ACCOUNTS;
     loop {
+        *reader.client.skipped_attempt_at.lock() = skips.then(Instant::now);
         if !skips {
             shards.local_waiters.yield_to_oldest(&read).await;
             // There may be much to claim although others wait for new entries.
@@ -201,36 +205,6 @@ fn pin_last_id(read: &mut XRead, resolved: &[EntryId]) {
     }
 }
 
-type Conditions = Result<Vec<(ShardId, WaitCondition)>, ReplyError>;
-
-fn read_conditions(topology: &Topology, read: &XRead, resolved: &[EntryId]) -> Conditions {
-    let after = read.streams.iter().zip(resolved).map(|((key, _), id)| (key.clone(), *id));
-    let shares = by_shard(after, topology).map_err(unroutable)?;
-    Ok(shares.into_iter().map(|share| (share.shard, WaitCondition::Entries(share.items))).collect())
-}
-
-fn group_conditions(topology: &Topology, read: &XReadGroup, skips_first_attempt: bool) -> Conditions {
-    let keys = read.streams.iter().map(|(key, _)| key.clone());
-    let shares = by_shard(keys, topology).map_err(unroutable)?;
-    let condition = |keys| WaitCondition::Group(GroupWait { skips_first_attempt, ..group_wait(read, keys) });
-    Ok(shares.into_iter().map(|share| (share.shard, condition(share.items))).collect())
-}
-
-fn group_wait(read: &XReadGroup, keys: Vec<StreamKey>) -> GroupWait {
-    // MAXCOUNT limits what the reader takes, as COUNT does. No more than that may be reserved for it.
-    let count = [read.count, read.budget.entries].into_iter().flatten().min();
-    let XReadGroup { claim_min_idle_ms, acknowledgement, .. } = *read;
-    GroupWait {
-        group: read.group.clone(),
-        keys,
-        count,
-        claim_min_idle_ms,
-        consumer: read.consumer.clone(),
-        acknowledgement,
-        skips_first_attempt: false,
-    }
-}
-
 /// The result of one wait.
 enum WaitResult {
     /// The reader was woken: retry, and keep waiting if there is still nothing.
@@ -242,6 +216,8 @@ enum WaitResult {
     FinalAttempt,
     /// The reader must make the attempt that it has skipped, and then wait again.
     Declined,
+    /// The same, but the reader was unblocked meanwhile. This is its answer if the attempt finds nothing.
+    DeclinedAndUnblocked(Answer),
     /// Slots have other owners, which may include those of the reader's keys.
     Resharded,
     Ended(Answer),
@@ -280,6 +256,12 @@ impl BlockedRead<'_, '_> {
             match waited {
                 WaitResult::Ended(answer) => return Some(answer),
                 WaitResult::Declined => return None,
+                WaitResult::DeclinedAndUnblocked(answer) => {
+                    return Some(match self.submit(attempt()).await {
+                        Ok(outcome) if is_empty(&outcome) => answer,
+                        result => result.map_or_else(Answer::from, Answer::Outcome),
+                    });
+                }
                 WaitResult::Resharded => {}
                 WaitResult::Woken | WaitResult::YieldedTo | WaitResult::FinalAttempt => {
                     let result = self.submit(attempt()).await;
@@ -343,10 +325,18 @@ impl BlockedRead<'_, '_> {
                 }
             },
             () = shards.next_slot_map(planned) => WaitResult::Resharded,
-            reason = blocked.unblocked() => return WaitResult::Ended(match reason {
-                UnblockReason::Timeout => empty_answer(),
-                UnblockReason::Error => ReplyError::Unblocked.into(),
-            }),
+            reason = blocked.unblocked() => {
+                let answer = match reason {
+                    UnblockReason::Timeout => empty_answer(),
+                    UnblockReason::Error => ReplyError::Unblocked.into(),
+                };
+                match client.decline_deadline().filter(|_| !*has_attempted) {
+                    Some(until) if timeout_at(until, wait.woken()).await == Ok(Wake::Declined) => {
+                        WaitResult::DeclinedAndUnblocked(answer)
+                    }
+                    _ => return WaitResult::Ended(answer),
+                }
+            }
             // The user was deleted, and the connection ends after this reply.
             () = client.killed() => return WaitResult::Ended(ReplyError::AuthenticationRequired.into()),
             () = stopping.cancelled() => return WaitResult::Ended(ReplyError::UnblockedByFailover.into()),
@@ -390,6 +380,7 @@ mod tests {
     use rivermark_commands::command::Acknowledgement;
     use rivermark_types::{ConsumerName, DatabaseIndex, GroupName};
 
+    use super::conditions::group_wait;
     use super::*;
 
     #[test]

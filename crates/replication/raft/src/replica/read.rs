@@ -5,6 +5,7 @@
 //! With lease reads, one confirmation serves all rounds for a while, because a quorum that has just heard from its leader does
 //! not elect another one. That relies on clocks, see [`Timing::read_lease`].
 
+mod barrier;
 mod blobs;
 pub(crate) mod votes;
 

@@ -1,8 +1,10 @@
 //! What blocked readers see of a shard: its machine, and the XADDs that are on their way to it.
 
 use std::cell::OnceCell;
+use std::time::Duration;
 
 use rivermark_commands::codec::Reader;
+use rivermark_commands::command::{NewEntryId, XAdd};
 use rivermark_commands::{Blobs, Command, Part};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{EncodedPart, Replica};
@@ -16,6 +18,9 @@ use crate::endpoint::GroupWait;
 /// With more than this on its way, a shard is busy: decoding it would cost more than readers gain.
 const UPCOMING_COMMANDS_MAX: u32 = 16;
 const UPCOMING_BYTES_MAX: usize = 128 * 1024;
+/// A read behind an XADD that cannot commit would time out, and leave the entry pending with a consumer that never got it. So XADDs
+/// count only while the followers respond.
+const QUORUM_AGE_MAX: Duration = Duration::from_millis(20);
 
 /// A shard at one moment.
 pub(super) struct View<'a> {
@@ -27,13 +32,16 @@ pub(super) struct View<'a> {
     upcoming: OnceCell<Vec<StreamKey>>,
 }
 
-/// The key of each XADD in a part, unless that is large.
+/// The key of each XADD in a part, unless that is large. One that may be refused for its id, or be a duplicate, must wake nobody.
 pub(super) fn added_to(part: &EncodedPart) -> Vec<StreamKey> {
     let is_small = part.count <= UPCOMING_COMMANDS_MAX && part.bytes.len() <= UPCOMING_BYTES_MAX;
     let Some(Ok(part)) = is_small.then(|| Part::decode(&mut Reader::new(&part.bytes))) else {
         return Vec::new();
     };
-    let key = |command| if let Ok(Command::XAdd(add)) = command { Some(add.key) } else { None };
+    let key = |command| match command {
+        Ok(Command::XAdd(XAdd { key, id: NewEntryId::Auto, .. })) => Some(key),
+        _ => None,
+    };
     part.iter().filter_map(key).collect()
 }
 
@@ -62,8 +70,13 @@ impl<'a> View<'a> {
     }
 
     fn upcoming(&self, key: &StreamKey) -> u64 {
-        let parts = || self.replica.unanswered_parts(UPCOMING_COMMANDS_MAX, UPCOMING_BYTES_MAX);
-        let keys = self.upcoming.get_or_init(|| parts().iter().flat_map(added_to).collect());
+        let keys = self.upcoming.get_or_init(|| {
+            let mut parts = self.replica.unanswered_parts(UPCOMING_COMMANDS_MAX, UPCOMING_BYTES_MAX);
+            if !parts.is_empty() && !self.replica.had_quorum_within(QUORUM_AGE_MAX) {
+                parts.clear();
+            }
+            parts.iter().flat_map(added_to).collect()
+        });
         keys.iter().filter(|added| *added == key).count() as u64
     }
 }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use rivermark_cluster::{Node, NodeState};
 use rivermark_commands::command::{
-    Acknowledgement, GroupReadFrom, GroupRef, GroupStart, MissingKey, NewEntryId, ReadBudget, XAdd,
-    XGroupCreate, XReadGroup,
+    Acknowledgement, GroupReadFrom, GroupRef, GroupStart, MissingKey, NewEntryId, ReadBudget, References,
+    Trim, TrimKeep, TrimPrecision, XAdd, XGroupCreate, XReadGroup,
 };
 use rivermark_commands::outcome::StreamClaims;
 use rivermark_commands::query::{Direction, XRange};
@@ -358,15 +358,16 @@ fn a_reader_is_woken_when_an_add_is_submitted() {
     let cluster = Cluster::start();
     let running = cluster.node(1);
     let Command::XAdd(add) = add(1) else { unreachable!("it is one") };
-    let refused = Command::XAdd(XAdd { id: NewEntryId::Exact(EntryId::new(0, 1)), ..add.clone() });
+    let (keep, precision) = (TrimKeep::MaxLength(0), TrimPrecision::Exact);
+    let trim = Some(Trim { keep, precision, references: References::Keep });
+    let trimmed = Command::XAdd(XAdd { id: NewEntryId::Auto, trim, ..add });
     running.runtime.block_on(async {
-        running.clients.submit(SHARD, vec![Command::XAdd(add), create_group()]).await.expect("a leader");
+        running.clients.submit(SHARD, vec![trimmed.clone(), create_group()]).await.expect("a leader");
         let mut wait = running.clients.wait(vec![(SHARD, WaitCondition::Group(group_wait(1)))], None);
-        // These have no effect that could wake the reader.
+        // These leave no entry that could wake the reader.
         let adding = async {
             loop {
-                let outcomes = running.clients.submit(SHARD, vec![refused.clone()]).await.expect("a leader");
-                assert!(matches!(outcomes[..], [Outcome::Rejected(_)]), "{outcomes:?}");
+                running.clients.submit(SHARD, vec![trimmed.clone()]).await.expect("a leader");
             }
         };
         tokio::select! {
