@@ -14,6 +14,7 @@ struct Banned {
 /// Code that writes or reads the words of Redis's protocol.
 const SPEAKS_REDIS: &[&str] = &[
     "crates/core/protocol/",
+    "crates/dev/xtask/src/measure/bench/targets.rs",
     "crates/node/",
     "crates/core/router/",
     "crates/tools/import/src/source/",

@@ -12,13 +12,7 @@ use crate::cluster::history::stream::ok;
 
 fn backup(cluster: &Cluster, arguments: &[&str]) -> Output {
     let mut command = Command::new(binary());
-    command.args([
-        "backup",
-        "--wait-seconds",
-        "1",
-        "--address",
-        &format!("127.0.0.1:{}", cluster.http_port(0)),
-    ]);
+    command.args(["backup", "--address", &format!("127.0.0.1:{}", cluster.http_port(0))]);
     command
         .arg("--into-directory")
         .arg(cluster.data().join("backups"))
@@ -70,7 +64,9 @@ fn shards_that_have_lost_two_disks_are_saved_around_and_then_recovered_with_all_
         it.status(0).to_string().contains("`rivermark cluster recover 4`")
     });
 
-    assert!(refusal(&backup(&cluster, &["--keep-days", "1"])).contains("add --partial"));
+    assert!(
+        refusal(&backup(&cluster, &["--keep-days", "1", "--wait-seconds", "1"])).contains("add --partial")
+    );
     let saved = backup(&cluster, &["--keep-days", "1", "--partial"]);
     assert!(saved.status.success() && old.exists(), "{saved:?}");
     assert_eq!(
@@ -79,8 +75,7 @@ fn shards_that_have_lost_two_disks_are_saved_around_and_then_recovered_with_all_
         "{saved:?}"
     );
     assert_eq!(cluster.status(0)["last_backup_ms"], last_backup);
-    let incremental =
-        back_up(&["--partial", "--wait-seconds", "1", "--since", full, &format!("{full}.next")]);
+    let incremental = back_up(&["--partial", "--since", full, &format!("{full}.next")]);
     assert!(refusal(&incremental).contains("leave out --since"), "{incremental:?}");
 
     let warning = refusal(&cluster.operate(&["recover", "3"]));
