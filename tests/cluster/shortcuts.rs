@@ -58,18 +58,20 @@ fn such_a_trim_is_still_a_write() {
 }
 
 #[test]
-fn readers_that_one_entry_wakes_share_their_queries() {
+fn equal_reads_that_arrive_together_share_their_queries() {
     const READERS: u32 = 200;
     let cluster = Cluster::start_with(NODES, 1, "io-threads = 1");
     let mut readers: Vec<Connection> = (0..READERS).map(|_| cluster.connect(0)).collect();
     for reader in &mut readers {
+        run(reader, "PING");
+    }
+    let id = run(&mut cluster.connect(0), "XADD s * a 1");
+    let before = cluster.metric(0, "rivermark_queries_total");
+    cluster.signal(0, Signal::STOP);
+    for reader in &mut readers {
         reader.send(&encode(&words("XREAD BLOCK 0 STREAMS s 0"))).expect("sent");
     }
-    cluster.wait_until("the readers wait", |it| {
-        total(it, "rivermark_blocked_readers_parked") == f64::from(READERS)
-    });
-    let before = cluster.metric(0, "rivermark_queries_total");
-    let id = run(&mut cluster.connect(1), "XADD s * a 1");
+    cluster.signal(0, Signal::CONT);
     for reader in &mut readers {
         assert_eq!(reader.reply().expect("a reply").items()[0].items()[1].items()[0].items()[0], id);
     }
@@ -108,7 +110,7 @@ fn an_add_that_cannot_commit_leaves_consumers_blocked() {
 
 #[test]
 fn an_add_that_is_refused_or_a_duplicate_wakes_no_consumer() {
-    let cluster = Cluster::start(1, 1);
+    let cluster = Cluster::start(NODES, 1);
     let (mut producer, mut consumer) = (cluster.connect(0), cluster.connect(0));
     run(&mut producer, "XADD s IDMP p 1 * a 1");
     run(&mut producer, "XGROUP CREATE s g $");
@@ -123,7 +125,7 @@ fn an_add_that_is_refused_or_a_duplicate_wakes_no_consumer() {
 
 #[test]
 fn a_read_that_skips_its_first_attempt_is_answered_after_the_end_of_input() {
-    let cluster = Cluster::start(1, 1);
+    let cluster = Cluster::start(NODES, 1);
     let (mut producer, mut consumer) = (cluster.connect(0), cluster.connect(0));
     run(&mut producer, "XGROUP CREATE s g 0 MKSTREAM");
     block(&cluster, &mut consumer, "s");

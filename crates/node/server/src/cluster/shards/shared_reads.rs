@@ -55,8 +55,8 @@ impl Shards {
         let (shards, query) = (Arc::clone(self), Query::XRead(read.clone()));
         let joinable = Joinable { shards: Arc::clone(self), read: read.clone() };
         let reading = async move {
-            // The other tasks that are ready run first.
-            tokio::task::yield_now().await;
+            // The other tasks that are ready run first. A plain yield would end when the next reader polls this.
+            let _ = tokio::spawn(tokio::task::yield_now()).await;
             let _late = mutants::is_on(Mutant::JoinSentRead).then_some(joinable);
             shards.query(query).await
         };
