@@ -28,7 +28,8 @@ const READ_BYTES: usize = 16 * 1024;
 pub static TRAFFIC: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 
 thread_local! {
-    /// A node that rejects the connections of other nodes, as behind a firewall. Its own connections and its clients are not affected.
+    /// A node that rejects the connections of other nodes, as behind a firewall, and whose own gRPC calls fail, which include
+    /// its heartbeats. Its multiplexed connections and its clients are not affected.
     pub static REJECTING: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
@@ -50,6 +51,7 @@ pub struct SimulatedSocket {
     ended: Option<io::Result<()>>,
     /// The address, if a node has dialed it.
     dialed: Option<String>,
+    is_grpc_client: bool,
 }
 
 impl SimulatedSocket {
@@ -59,7 +61,12 @@ impl SimulatedSocket {
     }
 
     fn new(stream: TcpStream) -> Self {
-        Self { stream, read_ahead: BytesMut::new(), ended: None, dialed: None }
+        Self { stream, read_ahead: BytesMut::new(), ended: None, dialed: None, is_grpc_client: false }
+    }
+
+    fn is_on_rejecting_node(&self) -> bool {
+        let is_on = |node| self.stream.local_addr().is_ok_and(|own| own.ip() == turmoil::lookup(name(node)));
+        REJECTING.get().is_some_and(is_on)
     }
 
     fn poll_readable(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -157,7 +164,10 @@ impl AsyncWrite for SimulatedSocket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.dialed.as_deref().is_some_and(is_rejected) {
+        self.is_grpc_client |= self.dialed.is_some() && bytes.starts_with(b"PRI * HTTP/2");
+        if self.dialed.as_deref().is_some_and(is_rejected)
+            || (self.is_grpc_client && self.is_on_rejecting_node())
+        {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);

@@ -1,5 +1,5 @@
 //! A scenario in which a live leader is deposed without noticing: it rejects connections, so its followers take it for dead and elect
-//! another one at once. Until its next heartbeat, only the confirmation of reads keeps it from serving stale ones.
+//! another one at once. Its heartbeats fail, so only the confirmation of reads keeps it from serving stale ones.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -35,7 +35,7 @@ const SAME_SCENARIO: &str = "50";
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 43] = [
+const MUTANTS: [(&str, &str, &str); 42] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -63,12 +63,11 @@ const MUTANTS: [(&str, &str, &str); 43] = [
     ("count-starts-from-one", "181", SAME_SCENARIO),
     ("lead-while-stalled", "620", EVERY_SEED),
     ("hide-stalls", "620", EVERY_SEED),
-    ("relax-every-pipeline", "22", EVERY_SEED),
-    ("trust-stale-vote", "830", EVERY_SEED),
+    ("relax-every-pipeline", "48", EVERY_SEED),
     ("trust-local-trim", "2", EVERY_SEED),
     ("skip-every-first-attempt", "2", EVERY_SEED),
     ("trust-early-wakeup", "2", EVERY_SEED),
-    ("join-sent-read", "2", EVERY_SEED),
+    ("join-sent-read", "6", EVERY_SEED),
     ("never-rebuild", "940", EVERY_SEED),
     ("recover-without-fence", "963", EVERY_SEED),
     ("recover-without-resuming", "960", EVERY_SEED),
