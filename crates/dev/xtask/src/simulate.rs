@@ -63,7 +63,7 @@ const MUTANTS: [(&str, &str, &str); 42] = [
     ("count-starts-from-one", "181", SAME_SCENARIO),
     ("lead-while-stalled", "620", EVERY_SEED),
     ("hide-stalls", "620", EVERY_SEED),
-    ("relax-every-pipeline", "48", EVERY_SEED),
+    ("relax-every-pipeline", "86", EVERY_SEED),
     ("trust-local-trim", "2", EVERY_SEED),
     ("skip-every-first-attempt", "2", EVERY_SEED),
     ("trust-early-wakeup", "2", EVERY_SEED),
@@ -72,12 +72,12 @@ const MUTANTS: [(&str, &str, &str); 42] = [
     ("recover-without-fence", "963", EVERY_SEED),
     ("recover-without-resuming", "960", EVERY_SEED),
     ("ignore-slot-epoch", "662", EVERY_SEED),
-    ("skip-drain", "692", EVERY_SEED),
+    ("skip-drain", "700", EVERY_SEED),
     ("found-shard-again", "651", EVERY_SEED),
     ("overtake-refused", "672", SAME_SCENARIO),
     ("remove-retired-at-once", "668", SAME_LAGGING_SCENARIO),
     ("end-before-purge", "658", SAME_LAGGING_SCENARIO),
-    ("wait-for-released-image", "658", SAME_LAGGING_SCENARIO),
+    ("wait-for-released-image", "678", SAME_LAGGING_SCENARIO),
 ];
 
 #[derive(Args)]
