@@ -28,8 +28,9 @@ const READ_BYTES: usize = 16 * 1024;
 pub static TRAFFIC: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 
 thread_local! {
-    /// A node that rejects the connections of other nodes, as behind a firewall, and whose own gRPC calls fail, which include
-    /// its heartbeats. Its multiplexed connections and its clients are not affected.
+    /// A node that rejects the connections of other nodes, as behind a firewall, and whose own gRPC connections drop all
+    /// bytes. Those carry its heartbeats, and the news of other leaders. If they failed, it would close its multiplexed
+    /// connections, which must stay open like those of its clients.
     pub static REJECTING: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
@@ -52,6 +53,7 @@ pub struct SimulatedSocket {
     /// The address, if a node has dialed it.
     dialed: Option<String>,
     is_grpc_client: bool,
+    has_dropped_bytes: bool,
 }
 
 impl SimulatedSocket {
@@ -61,12 +63,19 @@ impl SimulatedSocket {
     }
 
     fn new(stream: TcpStream) -> Self {
-        Self { stream, read_ahead: BytesMut::new(), ended: None, dialed: None, is_grpc_client: false }
+        Self {
+            stream,
+            read_ahead: BytesMut::new(),
+            ended: None,
+            dialed: None,
+            is_grpc_client: false,
+            has_dropped_bytes: false,
+        }
     }
 
-    fn is_on_rejecting_node(&self) -> bool {
+    fn drops_bytes(&self) -> bool {
         let is_on = |node| self.stream.local_addr().is_ok_and(|own| own.ip() == turmoil::lookup(name(node)));
-        REJECTING.get().is_some_and(is_on)
+        self.is_grpc_client && REJECTING.get().is_some_and(is_on)
     }
 
     fn poll_readable(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -151,6 +160,14 @@ impl AsyncRead for SimulatedSocket {
         if self.poll_readable(context).is_pending() {
             return Poll::Pending;
         }
+        if self.drops_bytes() && !self.read_ahead.is_empty() {
+            self.has_dropped_bytes = true;
+            self.read_ahead.clear();
+            return self.poll_read(context, buffer);
+        }
+        if self.has_dropped_bytes {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
         let room = buffer.remaining().min(self.read_ahead.len());
         let count = self.try_read(buffer.initialize_unfilled_to(room))?;
         buffer.advance(count);
@@ -165,9 +182,11 @@ impl AsyncWrite for SimulatedSocket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.is_grpc_client |= self.dialed.is_some() && bytes.starts_with(b"PRI * HTTP/2");
-        if self.dialed.as_deref().is_some_and(is_rejected)
-            || (self.is_grpc_client && self.is_on_rejecting_node())
-        {
+        if self.drops_bytes() {
+            self.has_dropped_bytes = true;
+            return Poll::Ready(Ok(bytes.len()));
+        }
+        if self.has_dropped_bytes || self.dialed.as_deref().is_some_and(is_rejected) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);

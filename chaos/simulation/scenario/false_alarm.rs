@@ -1,5 +1,5 @@
 //! A scenario in which a live leader is deposed without noticing: it rejects connections, so its followers take it for dead and elect
-//! another one at once. Its heartbeats fail, so only the confirmation of reads keeps it from serving stale ones.
+//! another one at once. Its heartbeats are lost, so only the confirmation of reads keeps it from serving stale ones.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -46,6 +46,10 @@ async fn read_at(leader: u64, nodes: u64, round: u32) -> Option<String> {
     let (key, acknowledged, end) = (format!("{{{KEY}}}{round}"), Cell::new(0), Instant::now() + ROUND);
     let write = async |node| -> Result<()> {
         let mut connection = connect(node).await?;
+        // The replication of an earlier write could tell the old leader about the new one.
+        while REJECTING.get().is_none() && Instant::now() < end {
+            sleep(WRITE_PAUSE).await;
+        }
         while Instant::now() < end {
             ask(&mut connection, &["XADD", &key, "*", "field", "value"]).await?;
             acknowledged.set(acknowledged.get() + 1);
@@ -55,6 +59,8 @@ async fn read_at(leader: u64, nodes: u64, round: u32) -> Option<String> {
     };
     let read = async {
         let mut connection = connect(leader).await.ok()?;
+        // A leader asks for votes only from its second read on.
+        ask(&mut connection, &["XLEN", &key]).await.ok()?;
         REJECTING.set(Some(leader));
         while Instant::now() < end {
             let before = acknowledged.get();
