@@ -399,3 +399,15 @@ tests:
             exp_annotations:
               summary: "The certificate of a expires within two weeks"
               description: "Renew it. The node reloads the files automatically."
+
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="rivermark", cluster="staging", instance="a"}', values: 0x5 }
+    alert_rule_test:
+      - alertname: RivermarkNodeDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: rivermark, cluster: staging, instance: a }
+            exp_annotations:
+              summary: "Node a is unreachable (cluster staging)"
+              description: "The other nodes keep serving their clients. Start the node. If its machine is lost, use `rivermark cluster replace-node`."

@@ -10,7 +10,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Node {{ $labels.instance }} is unreachable"
+          summary: "Node {{ $labels.instance }} is unreachable{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "The other nodes keep serving their clients. Start the node. If its machine is lost, use `rivermark cluster replace-node`."
 
       - alert: RivermarkShardWithoutLeader
@@ -18,7 +18,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "Shard {{ $labels.shard }} has no leader"
+          summary: "Shard {{ $labels.shard }} has no leader{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Its streams are unavailable. Bring back a majority of its nodes, which `rivermark cluster status` names."
 
       - alert: RivermarkShardStalled
@@ -26,7 +26,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "A shard takes no writes"
+          summary: "A shard takes no writes{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Its leader applies nothing, and no replica can take over. `rivermark cluster status` names the node and the cause."
 
       - alert: RivermarkDiskHangs
@@ -34,7 +34,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The disk of a node hangs"
+          summary: "The disk of a node hangs{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Check or replace it. `rivermark cluster status` names the node and the file."
 
       - alert: RivermarkOneFailureFromStop
@@ -42,7 +42,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The cluster is degraded"
+          summary: "The cluster is degraded{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "The next failure may stop a shard. `rivermark doctor` reports what is wrong and how to fix it."
 
       - alert: RivermarkWritesRefused
@@ -50,7 +50,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Writes are refused with OOM"
+          summary: "Writes are refused with OOM{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Trim streams, or add memory or disk space. `rivermark cluster status` names the nodes, the shards and the limit."
 
       - alert: RivermarkReplicaBehind
@@ -58,14 +58,14 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Shard {{ $labels.shard }} on {{ $labels.instance }} cannot keep up"
+          summary: "Shard {{ $labels.shard }} on {{ $labels.instance }} cannot keep up{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Check that node's CPU and disk."
 
       - alert: RivermarkBackupOld
         expr: time() - max by (cluster) (rivermark_backup_last_success_timestamp_seconds > 0) > 36 * 3600
         labels: { severity: warning }
         annotations:
-          summary: "No backup has finished for 36 hours"
+          summary: "No backup has finished for 36 hours{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Run `rivermark backup` by hand and read its error."
 
   - name: rivermark-consumers
@@ -75,21 +75,21 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "Entries wait in shard {{ $labels.shard }}, and nobody reads them"
+          summary: "Entries wait in shard {{ $labels.shard }}, and nobody reads them{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups` names the group. Restart its consumers."
 
       - alert: RivermarkEntriesLost
         expr: sum by (cluster, shard) (rivermark_groups{state="losing"}) > 0
         labels: { severity: critical }
         annotations:
-          summary: "Entries in shard {{ $labels.shard }} were removed before a group finished them"
+          summary: "Entries in shard {{ $labels.shard }} were removed before a group finished them{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups` names the group. Keep more entries, add consumers, or set FULL-ERROR."
 
       - alert: RivermarkDeadLettersGrow
         expr: sum by (cluster, shard) (rivermark_dead_lettering_groups) > 0
         labels: { severity: warning }
         annotations:
-          summary: "Jobs in shard {{ $labels.shard }} become dead letters"
+          summary: "Jobs in shard {{ $labels.shard }} become dead letters{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups` names the group, and `rivermark dead-letters list` the reasons. Fix the cause, then redrive."
 
       - alert: RivermarkConsumersStuck
@@ -97,7 +97,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "A consumer in shard {{ $labels.shard }} holds entries, and neither reads nor acks"
+          summary: "A consumer in shard {{ $labels.shard }} holds entries, and neither reads nor acks{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups` names the group. Claim the entries in the console, or give the group a policy."
 
       - alert: RivermarkBacklogGrows
@@ -105,7 +105,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "The backlog of a group in shard {{ $labels.shard }} keeps growing"
+          summary: "The backlog of a group in shard {{ $labels.shard }} keeps growing{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups` names the group. Add consumers."
 
       - alert: RivermarkGroupsAbandoned
@@ -113,7 +113,7 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "A group in shard {{ $labels.shard }} has not been read for a day"
+          summary: "A group in shard {{ $labels.shard }} has not been read for a day{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups` names the group. Restart its consumers, or remove it with XGROUP DESTROY."
 
       - alert: RivermarkConsumersBehind
@@ -121,7 +121,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "An entry in shard {{ $labels.shard }} has waited for more than 15 minutes"
+          summary: "An entry in shard {{ $labels.shard }} has waited for more than 15 minutes{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups --sort wait` names the group. Add consumers."
 
       - alert: RivermarkEntriesStuck
@@ -129,7 +129,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "An entry in shard {{ $labels.shard }} has been pending for more than an hour"
+          summary: "An entry in shard {{ $labels.shard }} has been pending for more than an hour{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "It was delivered and not acked. Claim it with XAUTOCLAIM, or fix the consumer that misses the XACK."
 
       - alert: RivermarkEntriesFail
@@ -137,7 +137,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Entries in shard {{ $labels.shard }} fail repeatedly"
+          summary: "Entries in shard {{ $labels.shard }} fail repeatedly{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Open the Failed view in the console, or run `rivermark groups --sort failed`."
 
   - name: rivermark-nodes
@@ -147,7 +147,7 @@ groups:
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} will be full within a day"
+          summary: "The disk of {{ $labels.instance }} will be full within a day{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Trim the largest streams (`rivermark streams --sort bytes`), or enlarge the disk."
 
       - alert: RivermarkDiskShort
@@ -155,7 +155,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has reached the reserve of its disk"
+          summary: "{{ $labels.instance }} has reached the reserve of its disk{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Its shards refuse writes with OOM, and still serve consumers. Trim the largest streams (`rivermark streams --sort bytes`), enlarge the disk, or raise `maxdisk`."
 
       - alert: RivermarkDiskFull
@@ -163,7 +163,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} has less than 1 GB left"
+          summary: "The disk of {{ $labels.instance }} has less than 1 GB left{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "The node stops when it cannot allocate its next log segment, and resumes once 128 MiB are free. Free some disk space."
 
       - alert: RivermarkMemoryShort
@@ -171,7 +171,7 @@ groups:
         for: 10m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} uses more than 85% of its memory"
+          summary: "{{ $labels.instance }} uses more than 85% of its memory{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Writes will be refused with OOM. Near `maxmemory`, trim the largest streams (`rivermark streams --sort bytes`). Otherwise lower `history-memory`, or add memory."
 
       - alert: RivermarkDiskSlow
@@ -179,14 +179,14 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Syncs on {{ $labels.instance }} take more than half a second"
+          summary: "Syncs on {{ $labels.instance }} take more than half a second{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Writes wait for this disk. Check `LATENCY LATEST`, and what else uses the disk."
 
       - alert: RivermarkDiskDecays
         expr: increase(rivermark_damage_found_total[1h]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} found damage on its disk"
+          summary: "{{ $labels.instance }} found damage on its disk{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "The node repairs it from its peers. Replace the disk if it happens again."
 
       - alert: RivermarkHistoryDamaged
@@ -194,7 +194,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Entries of shard {{ $labels.shard }} are damaged on {{ $labels.instance }}"
+          summary: "Entries of shard {{ $labels.shard }} are damaged on {{ $labels.instance }}{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "The node cannot get an intact copy from its peers. `rivermark cluster status` names the stream and the ids. Start any node that is down; otherwise restore or trim those entries, or delete them with XDELDAMAGED."
 
       - alert: RivermarkCertificateEnds
@@ -202,5 +202,5 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires within two weeks"
+          summary: "The certificate of {{ $labels.instance }} expires within two weeks{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Renew it. The node reloads the files automatically."

@@ -111,7 +111,9 @@ fn the_console_opens_alerts_fire_and_every_panel_has_data() {
         serde_json::from_str(&deployed("grafana/dashboards/rivermark.json")).expect("JSON");
     let panels = dashboard["panels"].as_array().expect("panels");
     for target in panels.iter().filter_map(|panel| panel["targets"].as_array()).flatten() {
-        prometheus.wait_for_result(&target["expr"].as_str().expect("a query").replace("$stream", ".*"));
+        prometheus.wait_for_result(
+            &target["expr"].as_str().expect("a query").replace("$stream", ".*").replace("$cluster", ""),
+        );
     }
 
     prometheus.wait_for_result(r#"ALERTS{alertname="RivermarkDeadLettersGrow"}"#);
