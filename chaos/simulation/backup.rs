@@ -1,4 +1,4 @@
-//! Live backups while faults are injected, and a restore of the last one.
+//! Live backups while faults are injected, and a restore and a merge of the last one.
 //!
 //! Every backup that succeeds must be a state that the cluster could have had, as far as the long-lived streams show it.
 
@@ -19,7 +19,7 @@ use rivermark_oracle::queues::Queue;
 use rivermark_oracle::{EventKind, History, Operation};
 use rivermark_stream::{Machine, invariants};
 use rivermark_tests::Reply as Wire;
-use rivermark_workload::Recorder;
+use rivermark_workload::{Connection, Recorder};
 use tokio::time::{sleep, timeout};
 
 use crate::clients::{STREAMS, connect, note_failure};
@@ -141,6 +141,8 @@ impl Backups {
                 _ => findings.push(format!("{copy} differs from {name} in the backup")),
             }
             check_invariants(machines, "after a restore");
+            findings.extend(self.undo_mistake(backup, name, &mut connection).await?);
+            check_invariants(machines, "after a merge");
             ask(&mut connection, &["DEL", &copy]).await?;
         }
         for saved in &audited {
@@ -155,6 +157,33 @@ impl Backups {
             ask(&mut connection, &["DEL", &copy]).await?;
         }
         Ok(findings)
+    }
+
+    /// Trims or deletes a restored copy, adds an entry, and merges the backup into it twice.
+    async fn undo_mistake(
+        &self,
+        backup: &InMemoryBackup,
+        name: &str,
+        connection: &mut Connection,
+    ) -> Result<Option<String>> {
+        let copy = format!("{RESTORED_PREFIX}{name}");
+        let mut expected = ask(connection, &["XRANGE", &copy, "-", "+"]).await?.items().to_vec();
+        let half = (expected.len() / 2).to_string();
+        let mistake: &[&str] =
+            if self.seed.is_multiple_of(2) { &["DEL", &copy] } else { &["XTRIM", &copy, "MAXLEN", &half] };
+        ask(connection, mistake).await?;
+        // The clocks of nodes differ, so `*` could be below the ids in the backup.
+        ask(connection, &["XADD", &copy, "9000000000000-0", "after", "the mistake"]).await?;
+        expected
+            .extend_from_slice(ask(connection, &["XREVRANGE", &copy, "+", "-", "COUNT", "1"]).await?.items());
+        for _ in 0..2 {
+            let operator = operator(self.cluster_id, self.nodes);
+            let results = backup.merge(operator, &[key(name)], RESTORED_PREFIX.as_bytes()).await?;
+            if ask(connection, &["XRANGE", &copy, "-", "+"]).await?.items() != expected {
+                return Ok(Some(format!("a merge has not undone {mistake:?}: {results:?}")));
+            }
+        }
+        Ok(None)
     }
 }
 

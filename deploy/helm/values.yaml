@@ -151,6 +151,9 @@ jobs:
   # Such as the credentials of a bucket.
   extraEnv: []
   extraEnvFrom: []
+  # Such as the file that AWS_CA_BUNDLE names.
+  extraVolumes: []
+  extraVolumeMounts: []
 
 metrics:
   # These two need the Prometheus Operator. `labels` are those by which your Prometheus selects them.

@@ -7,6 +7,7 @@ mod consistency;
 mod contents;
 mod existing;
 mod faults;
+mod merge;
 mod migration;
 mod operator;
 mod queues;

@@ -124,9 +124,15 @@ spec:
         {{- if .backups }}
         - {name: backups, mountPath: /backups}
         {{- end }}
+        {{- with $jobs.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumes:
     - {name: tmp, emptyDir: {}}
     {{- include "rivermark.credentialsVolumes" $credentials | nindent 4 }}
+    {{- with $jobs.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     {{- if .backups }}
     - name: backups
       persistentVolumeClaim:

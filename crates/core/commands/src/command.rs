@@ -14,6 +14,7 @@ mod history;
 mod idempotence;
 mod keyspace;
 mod load;
+mod merge;
 mod migration;
 mod moves;
 mod outbox;
@@ -37,6 +38,7 @@ pub use history::{Amend, AmendedRange, Erase, XDelDamaged};
 pub use idempotence::{IdempotentId, XCfgSet, XIdmpRecord};
 pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, IfExists, Rename, Restore};
 pub use load::{Load, StreamCounters, StreamTotals};
+pub use merge::{Cursors, Merge, MergeRefusal, MergeResult, Merged};
 pub use migration::{MigrationCommand, Route, SlotMap};
 pub use moves::{MemoryCheck, Move, MoveKind, MoveTarget, MoveWatermarks, Reservation, Scope};
 pub use outbox::{DeliveryPath, InboxMessage, MessageId, OutboxCommand, Resume, ShardPair};
@@ -84,6 +86,8 @@ pub enum Command {
     Restore(Restore),
     /// A piece of a stream from a backup.
     Load(Load),
+    /// The last step of `rivermark restore --merge` for one stream.
+    Merge(Box<Merge>),
     /// FLUSHDB, for this shard.
     FlushDatabase(DatabaseIndex),
     /// FLUSHALL, for this shard.
@@ -156,6 +160,7 @@ wire_enum! {
         49 => Migration(command),
         50 => Amend(amendment),
         51 => Erase(found),
+        52 => Merge(arguments),
         19 => XDelDamaged(arguments),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),

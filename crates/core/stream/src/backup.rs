@@ -13,7 +13,9 @@ mod salvage;
 
 pub use completion::CompletedShard;
 pub use ledger::Ledger;
-pub use loading::{PolicySummary, StreamValidator, prefix_dead_letters, remove_retention, skip_records};
+pub use loading::{
+    PolicySummary, StreamValidator, drop_blocks_after, prefix_dead_letters, remove_retention, skip_records,
+};
 pub(crate) use loading::{empty_stream, extend, record_count};
 pub use outline::Outline;
 pub(crate) use outline::{counters, totals};

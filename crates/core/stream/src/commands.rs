@@ -5,6 +5,7 @@ mod erase;
 mod expire;
 mod keys;
 mod load;
+mod merge;
 mod migration;
 mod outbox;
 pub(crate) mod queue;
@@ -210,6 +211,7 @@ table! {
         Command::Copy(it) => Ok(rename::copy(change, it)), 1, demands.replaced.push(&it.to);
         Command::Restore(it) => Ok(rename::restore(change, it)), 1, ();
         Command::Load(it) => load::apply(change, it), 1, demands.on(&it.key).load(it);
+        Command::Merge(it) => merge::apply(change, it), SLICE_ENTRIES, demands.is_unknown = true;
         Command::Delete(keys) => Ok(keys::delete(change, keys)), keys.len() as u64, ();
         Command::Expire(it) => Ok(expire::expire(change, it)), 1, ();
         Command::Persist(key) => Ok(expire::persist(change, key)), 1, ();

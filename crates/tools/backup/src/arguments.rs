@@ -22,7 +22,8 @@ Examples:
   rivermark restore s3://backups/sunday.backup
   rivermark restore --match 'orders:*' --into restored: sunday.backup
   rivermark restore --no-retention --into old: january.backup
-  rivermark restore --skip-existing sunday.backup";
+  rivermark restore --skip-existing sunday.backup
+  rivermark restore --merge --match orders sunday.backup";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = BACKUP_EXAMPLES)]
@@ -80,6 +81,10 @@ pub struct RestoreArguments {
     /// Restore only the streams that the cluster does not have, and no users or settings. Streams that exist stay unchanged
     #[arg(long)]
     pub(crate) skip_existing: bool,
+    /// Also put the backup's entries and groups in front of those of streams that exist, while clients go on. Restores no users or
+    /// settings
+    #[arg(long, conflicts_with_all = ["skip_existing", "abandon"])]
+    pub(crate) merge: bool,
     /// Switch RETAIN-AGE, RETAIN-BYTES and RETAIN-ACKED 0 off in the restored streams, so that they keep all their entries
     #[arg(long)]
     pub(crate) no_retention: bool,

@@ -68,8 +68,8 @@ async fn back_up_cluster(
     }
     let name = destination.name.clone();
     let writer = Arc::new(Mutex::new(begin(destination, base.as_ref())?));
-    let mut source =
-        read_cluster(&remote, known, &writer, &name, arguments.mib_per_second, arguments.partial).await?;
+    let (rate, partial) = (arguments.mib_per_second, arguments.partial);
+    let mut source = read_cluster(&remote, known, &writer, &name, rate, partial, Destination::expect).await?;
     // The shards were read later than the topology, so a restore may have begun in between.
     if let Ok(latest) = remote.operator.topology().await
         && latest.epoch() > source.topology.epoch()
@@ -104,11 +104,20 @@ async fn back_up_cluster(
 
 fn back_up_directories(path: &Path, arguments: &BackupArguments) -> anyhow::Result<()> {
     let started = Instant::now();
-    let destination = Destination::open(path, arguments.replace)?;
+    let mut destination = Destination::open(path, arguments.replace)?;
     let directories = Directories::open(&arguments.directories, arguments.partial)?;
+    destination.expect(arguments.directories.iter().map(|directory| bytes_in(directory)).sum());
     let mut writer = begin(destination, None)?;
     let source = directories.read(&mut writer)?;
     finish(&mut writer, &source, started)
+}
+
+/// Links are followed, because a part of a data directory may be on another disk.
+fn bytes_in(path: &Path) -> u64 {
+    match path.read_dir() {
+        Ok(entries) => entries.flatten().map(|entry| bytes_in(&entry.path())).sum(),
+        Err(_) => path.metadata().map_or(0, |file| file.len()),
+    }
 }
 
 /// Opens the backup that the one at `path` is to build on.

@@ -91,6 +91,13 @@ impl Destination {
         !matches!(self.output, Output::Local(LocalFile { pending_name: None, .. }))
     }
 
+    /// Says about how large the backup will be at most.
+    pub fn expect(&mut self, bytes: u64) {
+        if let Output::Bucket(upload) = &mut self.output {
+            upload.expect(bytes);
+        }
+    }
+
     pub fn publish(&mut self) -> io::Result<()> {
         match &mut self.output {
             Output::Local(file) => file.publish(),

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rivermark_commands::command::Settings;
+use rivermark_commands::command::{MergeResult, Settings};
 use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder};
 use rivermark_raft::AdminClient;
 use rivermark_stream::Machine;
@@ -19,6 +19,7 @@ use crate::reader::BackupFile;
 use crate::remote::RemoteCluster;
 use crate::restore::existing::Mode;
 use crate::restore::loader::Loader;
+use crate::restore::merge::merge;
 use crate::writer::Writer;
 
 const NAME: &str = "the backup in memory";
@@ -33,7 +34,7 @@ impl InMemoryBackup {
     pub async fn take(operator: AdminClient) -> anyhow::Result<Self> {
         let remote = connect(operator).await?;
         let writer = Arc::new(Mutex::new(Writer::new(Vec::new(), rand::random(), Vec::new())?));
-        let source = read_cluster(&remote, Catalog::default(), &writer, NAME, 0, false).await?;
+        let source = read_cluster(&remote, Catalog::default(), &writer, NAME, 0, false, |_, _| ()).await?;
         let mut writer = writer.lock();
         writer.finish(&source)?;
         Ok(Self(std::mem::take(&mut writer.out)))
@@ -71,9 +72,21 @@ impl InMemoryBackup {
         prefix: &[u8],
     ) -> anyhow::Result<()> {
         let ((chain, catalog), remote) = (self.open()?, connect(operator).await?);
-        let chosen = catalog.streams().filter(|listed| keys.contains(&listed.key));
-        let targets: Vec<_> = chosen.map(|listed| Target::new(listed, prefix)).collect();
-        Loader::new(&remote, &chain, Mode::Exclusive).load(&targets).await
+        Loader::new(&remote, &chain, Mode::Exclusive).load(&targets(&catalog, keys, prefix)).await
+    }
+
+    /// Merges some streams into those that have their names after a prefix.
+    ///
+    /// # Errors
+    /// Those of [`Self::restore`].
+    pub async fn merge(
+        &self,
+        operator: AdminClient,
+        keys: &[StreamKey],
+        prefix: &[u8],
+    ) -> anyhow::Result<Vec<MergeResult>> {
+        let ((chain, catalog), remote) = (self.open()?, connect(operator).await?);
+        merge(&remote, &chain, &targets(&catalog, keys, prefix)).await
     }
 
     fn open(&self) -> anyhow::Result<(Chain, Catalog)> {
@@ -85,6 +98,14 @@ impl InMemoryBackup {
         chain.check(catalog.streams())?;
         Ok((chain, catalog))
     }
+}
+
+fn targets<'a>(catalog: &'a Catalog, keys: &[StreamKey], prefix: &[u8]) -> Vec<Target<'a>> {
+    catalog
+        .streams()
+        .filter(|listed| keys.contains(&listed.key))
+        .map(|listed| Target::new(listed, prefix))
+        .collect()
 }
 
 async fn connect(operator: AdminClient) -> anyhow::Result<RemoteCluster> {

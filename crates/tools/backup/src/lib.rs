@@ -6,7 +6,7 @@
 //! * Without sockets or files: `packing.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
 //! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`. `bucket/` keeps it in S3.
 //! * On a node: `service.rs` and `export.rs`. `remote.rs` and `capture.rs` call them, and `coverage.rs` checks the images.
-//! * The commands: `backup.rs` (from `live.rs` or `directories.rs`), `verify.rs`, `restore.rs` (with `existing.rs` and `loader.rs`).
+//! * The commands: `backup.rs` (from `live.rs` or `directories.rs`), `verify.rs`, `restore.rs` (with the files in `restore/`).
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 

@@ -29,12 +29,13 @@ use crate::progress::Progress;
 use crate::remote::{RemoteCluster, is_permanent};
 use crate::writer::{BackupSource, Writer};
 
-/// How often reading may be interrupted before the backup fails.
+/// How often in a row reading may be interrupted without progress before the backup fails.
 const INTERRUPTIONS_MAX: u32 = 20;
 /// How many shards are read at a time. Each takes a thread on its leader.
 const SHARDS_AT_ONCE: usize = 3;
 
-/// Adds all streams to `writer`, whose file has this `name`. `known` has the spans that earlier files hold.
+/// Adds all streams to `writer`, whose file has this `name`. `known` has the spans that earlier files hold. `expect` is told about how
+/// many bytes are to be read.
 pub(crate) async fn read_cluster<W: Write + Send + 'static>(
     remote: &RemoteCluster,
     mut known: Catalog,
@@ -42,8 +43,9 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
     name: &str,
     mib_per_second: u32,
     may_be_partial: bool,
+    expect: fn(&mut W, u64),
 ) -> anyhow::Result<BackupSource> {
-    let (mut interruptions, mut topology) = (0, remote.topology.clone());
+    let (mut interruptions, mut listed_max, mut topology) = (0, 0, remote.topology.clone());
     let is_incremental = known.streams().next().is_some();
     loop {
         let (images, coverage) = take_images(remote, &mut topology, may_be_partial).await?;
@@ -57,7 +59,14 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
             UnixMillis::new(images.iter().map(|image| image.info.moment_ms).min().unwrap_or_default());
         let legacy: BTreeSet<_> =
             images.iter().filter(|image| image.is_legacy).map(|image| image.node).collect();
-        match read_images(images, &coverage, &known, writer, name, mib_per_second).await? {
+        expect(&mut writer.lock().out, images.iter().map(|image| image.info.bytes).sum());
+        let read = read_images(images, &coverage, &known, writer, name, mib_per_second).await?;
+        // Only what the next attempt can build on is progress.
+        let listed: u64 = writer.lock().catalog.streams().map(ListedStream::bytes).sum();
+        if listed > listed_max {
+            (interruptions, listed_max) = (0, listed);
+        }
+        match read {
             Ok(()) => {
                 for node in legacy {
                     say_err!(

@@ -7,17 +7,18 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::{Command, Topology, versions};
-use rivermark_commands::command::Load;
+use rivermark_commands::codec::WireValue;
+use rivermark_commands::command::{Load, Merge, MergeResult};
 use rivermark_raft::AdminClient;
-use rivermark_types::NodeId;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
+use rivermark_types::{EntryId, NodeId};
 use rivermark_wire::backup as wire;
 use rivermark_wire::backup::backup_client::BackupClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use crate::arguments::{BackupArguments, ClusterArguments};
-use crate::catalog::encoded;
+use crate::catalog::{decoded, encoded};
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -143,6 +144,31 @@ impl RemoteCluster {
         );
         Ok(held.into_iter().map(|held| u64::try_from(held).ok()).collect())
     }
+
+    /// Deletes the temporary keys, and returns the first ids of the live streams.
+    pub async fn prepare_merges(&self, merges: &[Merge]) -> anyhow::Result<Vec<Option<EntryId>>> {
+        let request = self.merge_request(merges);
+        let response = self.call_any(async |mut node| node.prepare_merge(request.clone()).await).await?;
+        one_for_each(merges, &response.first_ids)
+    }
+
+    pub async fn merge(&self, merges: &[Merge]) -> anyhow::Result<Vec<MergeResult>> {
+        let request = self.merge_request(merges);
+        one_for_each(
+            merges,
+            &self.call_any(async |mut node| node.merge(request.clone()).await).await?.results,
+        )
+    }
+
+    fn merge_request(&self, merges: &[Merge]) -> wire::MergeRequest {
+        wire::MergeRequest { cluster: self.cluster(), merges: merges.iter().map(encoded).collect() }
+    }
+}
+
+fn one_for_each<T: WireValue>(merges: &[Merge], results: &[Bytes]) -> anyhow::Result<Vec<T>> {
+    let (sent, received) = (merges.len(), results.len());
+    anyhow::ensure!(sent == received, "a node returned results for {received} of {sent} streams");
+    Ok(results.iter().map(decoded).collect::<Result<_, _>>()?)
 }
 
 pub(crate) fn node_error(node: NodeId, status: &Status) -> Status {

@@ -1,11 +1,12 @@
 //! `rivermark restore`.
 //!
 //! The files are checked before the cluster is touched. The cluster records which restores are unfinished, and each
-//! stream shows its own progress, so the same command resumes from any machine. `existing.rs` handles streams that
-//! already exist.
+//! stream shows its own progress, so the same command resumes from any machine. `existing.rs` skips streams that
+//! already exist, and `merge.rs` merges into them.
 
 pub(crate) mod existing;
 pub(crate) mod loader;
+pub(crate) mod merge;
 mod policies;
 
 use std::collections::BTreeSet;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::{Command, Setting, Topology};
+use rivermark_commands::command::MergeResult;
 use rivermark_output::{human, say, say_err};
 use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
@@ -25,6 +27,7 @@ use crate::arguments::RestoreArguments;
 use crate::catalog::{Catalog, ListedStream, encoded};
 use crate::chain::{Chain, Policies};
 use crate::loads::Target;
+use crate::reader::BackupFile;
 use crate::remote::{ConnectFuture, RemoteCluster};
 use crate::report::{
     counted, delayed, stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
@@ -37,6 +40,7 @@ const UNFINISHED: &str = "the restore is unfinished (to resume it, run the same 
 const SKIPPED_NAMES_MAX: usize = 20;
 /// Marks the id of a restore with `--no-retention`. If a run could resume one of the other kind, only some streams would keep their entries.
 const NO_RETENTION_ID: u64 = 1 << 40;
+const MERGE_ID: u64 = 1 << 41;
 
 /// # Errors
 /// A file is not intact, the cluster holds conflicting data, the restore was interrupted, or it skipped streams without
@@ -67,6 +71,9 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     }
     let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
     let selection_id = selection.id(latest.id());
+    if arguments.merge {
+        return run_merge(&remote, &chain, targets, &policies, selection_id ^ MERGE_ID, started).await;
+    }
     let interrupted = find_interrupted(&remote.topology, &selection, selection_id)?;
     let mode = match interrupted {
         Some(mode) => {
@@ -93,20 +100,48 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     targets.retain(|target| !loader.skipped.contains(&target.key));
     report(&targets, &policies, &metadata);
     report_skipped(&loader.skipped, interrupted.is_some());
-    say!(
-        "the data is as of {} UTC; the restore took {:.1} s",
-        human::utc(latest.summary.moment.get()),
-        started.elapsed().as_secs_f64()
-    );
-    policies::report(&targets, &policies);
-    warn_of_missing(&latest.summary.missing_shards);
-    warn_of_unfinished_restore(&latest.topology);
+    report_end(latest, &targets, &policies, started);
     ensure!(
         selection.skip_existing || loader.skipped.is_empty(),
         "only the missing streams were restored, because the others exist and may differ from the backup. Add \
          --skip-existing if that is intended; otherwise delete or rename them, and run the command again"
     );
     Ok(())
+}
+
+/// Repeating a merge changes nothing, so an interrupted one simply starts again.
+async fn run_merge(
+    remote: &RemoteCluster,
+    chain: &Chain,
+    targets: Vec<Target<'_>>,
+    policies: &Policies,
+    id: u64,
+    started: Instant,
+) -> anyhow::Result<()> {
+    // Those that have expired in the backup are included, because a live stream may have a later expiry.
+    // A cluster that cannot merge must not be left with an unfinished restore.
+    remote.prepare_merges(&[]).await?;
+    remote.propose(&Command::BeginRestore(id)).await?;
+    let results = merge::merge(remote, chain, &targets).await.context(UNFINISHED)?;
+    remote.propose(&Command::EndRestore(id)).await.context(UNFINISHED)?;
+    let (created, existing): (Vec<_>, Vec<_>) =
+        targets.into_iter().zip(results).partition(|(_, result)| *result == MergeResult::Created);
+    let restored: Vec<_> = created.into_iter().map(|(target, _)| target).collect();
+    report(&restored, policies, "no users or settings");
+    let merged = merge::report(&existing, policies);
+    report_end(chain.latest(), &restored, policies, started);
+    merged
+}
+
+fn report_end(latest: &BackupFile, restored: &[Target<'_>], policies: &Policies, started: Instant) {
+    say!(
+        "the data is as of {} UTC; the restore took {:.1} s",
+        human::utc(latest.summary.moment.get()),
+        started.elapsed().as_secs_f64()
+    );
+    policies::report(restored, policies);
+    warn_of_missing(&latest.summary.missing_shards);
+    warn_of_unfinished_restore(&latest.topology);
 }
 
 /// The mode of the restore that this one resumes.
@@ -235,8 +270,8 @@ async fn find_conflict(
         let count = remote.count(Vec::new()).await?;
         return Ok((count > 0).then(|| {
             format!(
-                "the cluster holds {}, so nothing was restored. Use a fresh cluster, add --skip-existing to restore only \
-                 the missing streams, or add --into PREFIX to restore under other names",
+                "the cluster holds {}, so nothing was restored. Use a fresh cluster, add --merge to put the backup in \
+                 front of the live streams, add --skip-existing to restore only the missing streams, or add --into PREFIX to restore under other names",
                 counted(count, "stream", "streams")
             )
         }));
@@ -304,11 +339,12 @@ fn report_skipped(skipped: &BTreeSet<StreamKey>, was_interrupted: bool) {
     }
 }
 
-fn report(targets: &[Target<'_>], policies: &Policies, metadata: &str) {
+fn has_expired(listed: &&ListedStream) -> bool {
     let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-    let has_expired = |listed: &&ListedStream| {
-        listed.outline.deadline.is_some_and(|deadline| u128::from(deadline.get()) <= now_ms)
-    };
+    listed.outline.deadline.is_some_and(|deadline| u128::from(deadline.get()) <= now_ms)
+}
+
+fn report(targets: &[Target<'_>], policies: &Policies, metadata: &str) {
     let (expired, restored): (Vec<_>, Vec<_>) =
         targets.iter().map(|target| target.listed).partition(has_expired);
     say!(

@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use rivermark_cluster::{Topology, versions};
-use rivermark_commands::command::Load;
+use rivermark_commands::command::{Load, Merge, MergeRefusal, MergeResult};
+use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_raft::{Need, RaftNode};
 use rivermark_stream::records_version;
-use rivermark_types::ShardId;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
+use rivermark_types::{EntryId, ShardId};
 use rivermark_wire::backup as wire;
 use rivermark_wire::backup::backup_server::{Backup, BackupServer};
 use tokio::sync::mpsc;
@@ -18,13 +20,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::access::ShardAccess;
-use crate::catalog::decoded;
+use crate::catalog::{decoded, encoded};
 use crate::coverage::STILL_MIGRATING;
 use crate::export::{Export, ExportResult};
 
 /// An entry of the maximum size, plus space for the stream metadata in a load.
 const LOAD_BYTES_MAX: usize = COMMAND_BYTES_MAX + BATCH_BYTES_TARGET / 2;
 const PIECES_AHEAD: usize = 2;
+const QUERIES_IN_FLIGHT: usize = 64;
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -48,6 +51,17 @@ impl Service {
 
     async fn require(&self, version: u32) -> Result<(), Status> {
         self.shards.complete_upgrade(Need::Required(version)).await.map_err(Status::failed_precondition)
+    }
+
+    async fn propose(&self, commands: impl Iterator<Item = Command>) -> Result<Vec<Outcome>, Status> {
+        let commands: Vec<_> = commands.collect();
+        propose_in_order(&*self.shards, || Arc::clone(&self.raft.topology().borrow()), &commands).await
+    }
+
+    async fn accept_merges(&self, request: Request<wire::MergeRequest>) -> Result<Vec<Merge>, Status> {
+        self.check_cluster(&request.get_ref().cluster)?;
+        self.require(versions::ACCOUNTS).await?;
+        request.get_ref().merges.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)
     }
 }
 
@@ -116,9 +130,45 @@ impl Backup for Service {
         }
         let loads: Vec<Load> = loads.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
         self.require(loads.iter().map(|load| records_version(&load.records)).fold(0, u32::max)).await?;
-        let outcomes =
-            propose_loads(&*self.shards, || Arc::clone(&self.raft.topology().borrow()), &loads).await?;
+        let outcomes = self.propose(loads.into_iter().map(Command::Load)).await?;
         Ok(Response::new(wire::LoadResponse { held: outcomes.iter().map(held).collect::<Result<_, _>>()? }))
+    }
+
+    async fn prepare_merge(&self, request: Request<wire::MergeRequest>) -> Reply<wire::PrepareMergeResponse> {
+        let merges = self.accept_merges(request).await?;
+        self.propose(merges.iter().map(|merge| Command::Delete(vec![merge.from.clone()]))).await?;
+        let first_id = async |merge: Merge| {
+            let (start, end, direction) = (EntryId::MIN, EntryId::MAX, Direction::Forward);
+            let first = XRange { key: merge.to, start, end, count: Some(1), direction };
+            Ok::<_, Status>(encoded(&match self
+                .shards
+                .query(Query::XRange(first))
+                .await
+                .map_err(Status::unavailable)?
+            {
+                Outcome::Entries(entries) => entries.iter().next().map(|entry| entry.id),
+                // The merge refuses a stream whose first entries are damaged.
+                Outcome::Rejected(Rejection::EntriesDamaged(first, _)) => Some(first),
+                other => return Err(unexpected(&other)),
+            }))
+        };
+        let first_ids = stream::iter(merges).map(first_id).buffered(QUERIES_IN_FLIGHT).try_collect().await?;
+        Ok(Response::new(wire::PrepareMergeResponse { first_ids }))
+    }
+
+    async fn merge(&self, request: Request<wire::MergeRequest>) -> Reply<wire::MergeResponse> {
+        let merges = self.accept_merges(request).await?;
+        let outcomes = self.propose(merges.into_iter().map(|merge| Command::Merge(merge.into()))).await?;
+        let result = |outcome| match outcome {
+            Outcome::Bytes(result) => Ok(result),
+            Outcome::Rejected(Rejection::EntriesDamaged(..)) => {
+                Ok(encoded(&MergeResult::Refused(MergeRefusal::Suspended)))
+            }
+            other if other.is_deferred() => Err(Status::unavailable("a stream is moving between shards")),
+            other => Err(unexpected(&other)),
+        };
+        let results = outcomes.into_iter().map(result).collect::<Result<_, _>>()?;
+        Ok(Response::new(wire::MergeResponse { results }))
     }
 }
 
@@ -137,29 +187,34 @@ async fn end_at_stall(raft: &RaftNode, out: mpsc::Sender<ExportResult>) {
     }
 }
 
-/// Plans the loads again that a migration has refused. A shard that refuses one also refuses all later ones with the same slot
+/// Plans the commands again that a migration has refused. A shard that refuses one also refuses all later ones with the same slot
 /// epoch, so each stream's loads keep their order.
-pub(crate) async fn propose_loads(
+pub(crate) async fn propose_in_order(
     shards: &dyn ShardAccess,
     topology: impl Fn() -> Arc<Topology>,
-    loads: &[Load],
+    commands: &[Command],
 ) -> Result<Vec<Outcome>, Status> {
     const REFUSED: Outcome = Outcome::Rejected(Rejection::Resharded);
-    let mut outcomes = vec![REFUSED; loads.len()];
+    let mut outcomes = vec![REFUSED; commands.len()];
     loop {
         let topology = topology();
-        let shard_of =
-            |load: &Load| topology.shard_of(load.key.slot()).expect("every slot of a cluster has an owner");
-        let pending: Vec<_> =
-            loads.iter().zip(&mut outcomes).filter(|(_, outcome)| **outcome == REFUSED).collect();
-        for (load, _) in pending.iter().filter(|(load, _)| records_version(&load.records) > versions::FIRST) {
-            shards.announce_version(shard_of(load)).await;
-        }
-        let submit = |load: &Load| {
-            let shard = shard_of(load);
-            shards.submit(shard, topology.slot_epoch(shard), Command::Load(load.clone()))
+        let shard_of = |command: &Command| {
+            command
+                .keys()
+                .find_map(|key| topology.shard_of(key.slot()))
+                .expect("every slot of a cluster has an owner")
         };
-        let submitted: Vec<_> = pending.iter().map(|(load, _)| submit(load)).collect();
+        let pending: Vec<_> =
+            commands.iter().zip(&mut outcomes).filter(|(_, outcome)| **outcome == REFUSED).collect();
+        let needs_version = |command: &Command| !matches!(command, Command::Load(load) if records_version(&load.records) == versions::FIRST);
+        for (command, _) in pending.iter().filter(|(command, _)| needs_version(command)) {
+            shards.announce_version(shard_of(command)).await;
+        }
+        let submit = |command: &Command| {
+            let shard = shard_of(command);
+            shards.submit(shard, topology.slot_epoch(shard), command.clone())
+        };
+        let submitted: Vec<_> = pending.iter().map(|(command, _)| submit(command)).collect();
         let responses = try_join_all(submitted).await.map_err(Status::unavailable)?;
         pending.into_iter().zip(responses).for_each(|((_, outcome), response)| *outcome = response);
         if !outcomes.contains(&REFUSED) {

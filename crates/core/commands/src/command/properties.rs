@@ -110,6 +110,7 @@ impl Command {
             Self::Copy(it) => two(&it.from, &it.to), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
             Self::Restore(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
             Self::Load(it) => one(&it.key), Named, Owner, BACKUPS, DENY_OOM, Planned, Whole;
+            Self::Merge(it) => two(&it.from, &it.to), Named, Owner, ACCOUNTS, ALLOW_OOM, Planned, Whole;
             Self::FlushDatabase(database) =>
                 Keyless, Database(Some(*database)), Everywhere, FIRST, ALLOW_OOM, Planned,
                 Removal(Slice::Flush { database: *database, from: KeyPosition::START });

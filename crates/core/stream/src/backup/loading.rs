@@ -89,6 +89,23 @@ pub fn skip_records(records: &Bytes, count: u64) -> Result<Bytes, DecodeError> {
     Ok(records.slice(records.len() - reader.remaining()..))
 }
 
+/// Leaves out the blocks that begin after an id. Also returns how many records are left.
+///
+/// # Errors
+/// A record is malformed.
+pub fn drop_blocks_after(records: &Bytes, last: EntryId) -> Result<(Bytes, u64), DecodeError> {
+    let (mut out, mut count) = (Vec::new(), 0);
+    for record in split_records(records).collect::<Result<Vec<_>, _>>()? {
+        let mut reader = Reader::new(&record);
+        if reader.byte()? != tag::BLOCK || EntryId::decode(&mut reader)? <= last {
+            put_varint(&mut out, record.len() as u64);
+            out.extend_from_slice(&record);
+            count += 1;
+        }
+    }
+    Ok((out.into(), count))
+}
+
 /// Puts a prefix before the dead-letter stream of each group, so that a prefixed copy does not write to that of its original.
 ///
 /// # Errors

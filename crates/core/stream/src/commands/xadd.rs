@@ -50,7 +50,12 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
             return Ok(Outcome::Rejected(Rejection::QueueFull));
         }
         match delayed {
-            Some(id) => _ = stream.change_policy(|state| state.delay(id, &command.fields)),
+            Some(id) => stream.change_policy(|state| {
+                if state.head.extension.delays_since_ms == 0 && version >= versions::ACCOUNTS {
+                    state.head.extension.delays_since_ms = stamp.get();
+                }
+                state.delay(id, &command.fields);
+            }),
             None => stream.add(id, &command.fields, settings, context)?,
         }
         if has_origin(&command.fields) && version >= versions::ACCOUNTS && !stream.is_importing() {

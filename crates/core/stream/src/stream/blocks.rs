@@ -3,6 +3,8 @@
 //! Invariants: there are sections only if there is a tail; a section's key is above every id of the previous section, and
 //! not above any of its own. After a [`MissingBlob`](rivermark_commands::MissingBlob), they may not hold.
 
+mod cursor;
+
 use std::io;
 use std::sync::Arc;
 
@@ -10,10 +12,11 @@ use rivermark_commands::query::Direction;
 use rivermark_commands::{BlobResult, Blobs, FreshBlob};
 use rivermark_types::{BlobId, EntryId};
 
+pub(crate) use self::cursor::Cursor;
 use crate::chunk_map::ChunkMap;
 use crate::stream::blob::BlobContext;
 use crate::stream::row::{Row, Totals};
-use crate::stream::section::{RowChange, Section, Summary};
+use crate::stream::section::{RowChange, Summary};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Blocks {
@@ -74,21 +77,6 @@ impl Blocks {
             .or(self.tail.as_ref().map(|tail| tail.first_live))
     }
 
-    /// The rows of the blocks that may hold ids from `from` to `to`. A section is fetched only when its first row is taken.
-    pub fn rows<'a>(
-        &'a self,
-        from: EntryId,
-        to: EntryId,
-        direction: Direction,
-        blobs: &'a dyn Blobs,
-    ) -> Rows<'a> {
-        Rows { cursor: self.cursor(blobs), range: Some((from, to)), direction }
-    }
-
-    pub fn cursor<'a>(&'a self, blobs: &'a dyn Blobs) -> Cursor<'a> {
-        Cursor { blocks: self, blobs, section: None }
-    }
-
     /// Appends a block, whose ids must be above all others.
     pub fn push(&mut self, row: Row, context: &BlobContext<'_>) -> BlobResult<()> {
         let Some(full) = self.tail.replace(row) else { return Ok(()) };
@@ -104,6 +92,21 @@ impl Blocks {
                 Ok(())
             }
         }
+    }
+
+    /// Puts blocks in front, whose ids must be below all others.
+    pub fn prepend(&mut self, mut front: Self, context: &BlobContext<'_>) -> BlobResult<()> {
+        let Some(first) = self.cursor(context.blobs).first_in(EntryId::MIN, EntryId::MAX)? else {
+            *self = front;
+            return Ok(());
+        };
+        if let Some(row) = front.tail.take() {
+            front.add_section(row.first, Summary::new(row, context));
+        }
+        // The key of the first section may be that of a block that was trimmed.
+        self.summaries().for_each(|(key, summary)| front.add_section(first.first.max(*key), summary.clone()));
+        self.sections = front.sections;
+        Ok(())
     }
 
     /// Changes the row of the block that begins with `first`. If no live entry is left, the block is removed.
@@ -291,94 +294,5 @@ impl Blocks {
             self.remove_section(key);
         }
         Ok(())
-    }
-}
-
-/// Finds rows. It keeps the section that it has used last, because the next row is usually there too.
-pub(crate) struct Cursor<'a> {
-    blocks: &'a Blocks,
-    blobs: &'a dyn Blobs,
-    /// With its first live id.
-    section: Option<(EntryId, Arc<Section>)>,
-}
-
-impl Cursor<'_> {
-    /// The first block that has an entry, live or deleted, at or after `from`, unless its live entries begin after `to`.
-    pub fn first_in(&mut self, from: EntryId, to: EntryId) -> BlobResult<Option<Row>> {
-        let Some(tail) = self.blocks.tail().filter(|tail| from <= tail.last) else { return Ok(None) };
-        let summaries = self.blocks.sections.as_ref().filter(|_| from < tail.first).map(|all| &all.summaries);
-        let found = summaries.and_then(|summaries| {
-            summaries
-                .floor(&from)
-                .filter(|(_, summary)| from <= summary.last)
-                .or_else(|| summaries.above(&from))
-        });
-        let row = match found {
-            Some((_, summary)) if summary.first_live > to => return Ok(None),
-            Some((_, summary)) => {
-                let rows = &self.section(summary)?.rows;
-                &rows[rows.partition_point(|row| row.last < from)]
-            }
-            None => tail,
-        };
-        Ok((row.first_live <= to).then(|| row.clone()))
-    }
-
-    /// The last block that has a live entry at or before `to`, unless its live entries end before `from`.
-    fn last_in(&mut self, from: EntryId, to: EntryId) -> BlobResult<Option<Row>> {
-        let row = match (self.blocks.tail(), &self.blocks.sections) {
-            (Some(tail), _) if tail.first_live <= to => tail,
-            (_, Some(sections)) => {
-                let mut earlier = sections.summaries.range(&EntryId::MIN, &to).rev();
-                let found = earlier.find(|(_, summary)| summary.first_live <= to);
-                let Some((_, summary)) = found.filter(|(_, summary)| from <= summary.last_live) else {
-                    return Ok(None);
-                };
-                let rows = &self.section(summary)?.rows;
-                &rows[rows.partition_point(|row| row.first_live <= to) - 1]
-            }
-            _ => return Ok(None),
-        };
-        Ok((from <= row.last_live).then(|| row.clone()))
-    }
-
-    /// The block that may have a live entry with this id.
-    pub fn find(&mut self, id: EntryId) -> BlobResult<Option<Row>> {
-        Ok(self.first_in(id, id)?.filter(|row| id <= row.last_live))
-    }
-
-    fn section(&mut self, summary: &Summary) -> BlobResult<&Section> {
-        let id = summary.first_live;
-        let kept = match self.section.take() {
-            Some(kept) if kept.0 == id => kept,
-            _ => (id, summary.section.get(self.blobs)?),
-        };
-        Ok(&self.section.insert(kept).1)
-    }
-}
-
-/// Ends after an error.
-pub(crate) struct Rows<'a> {
-    cursor: Cursor<'a>,
-    range: Option<(EntryId, EntryId)>,
-    direction: Direction,
-}
-
-impl Iterator for Rows<'_> {
-    type Item = BlobResult<Row>;
-
-    fn next(&mut self) -> Option<BlobResult<Row>> {
-        let (from, to) = self.range.take().filter(|(from, to)| from <= to)?;
-        let found = match self.direction {
-            Direction::Forward => self.cursor.first_in(from, to),
-            Direction::Backward => self.cursor.last_in(from, to),
-        };
-        if let Ok(Some(row)) = &found {
-            self.range = match self.direction {
-                Direction::Forward => row.last.successor().map(|from| (from, to)),
-                Direction::Backward => row.first.predecessor().map(|to| (from, to)),
-            };
-        }
-        found.transpose()
     }
 }

@@ -153,6 +153,37 @@ impl EntryLog {
         Ok(())
     }
 
+    /// Removes all entries from an id on, and leaves no tombstones of them.
+    pub fn truncate(&mut self, from: EntryId, context: &BlobContext<'_>) -> BlobResult<()> {
+        self.indexes = FieldIndexes::default();
+        self.blocks.remove_between(from, EntryId::MAX, context)?;
+        if let Some(tail) = self.blocks.tail().filter(|tail| tail.last_live >= from).cloned() {
+            let action = |entry: &BlockEntry<'_>| if entry.id < from { Action::Keep } else { Action::Delete };
+            self.delete_from_block(tail, context, action)?;
+        }
+        self.last_live().map_or(Ok(()), |last| self.drop_tombstones_after(last, context))
+    }
+
+    /// Puts entries before the first live one. Only the two blocks that meet are read.
+    pub fn prepend(
+        &mut self,
+        mut front: Self,
+        settings: &Settings,
+        context: &BlobContext<'_>,
+    ) -> BlobResult<()> {
+        (self.indexes, front.indexes) = Default::default();
+        // The first block may begin with tombstones of the entries that return.
+        let first = self.all_rows(context.blobs).next().transpose()?;
+        if let Some(row) = first {
+            for entry in row.block.get(context.blobs)?.iter() {
+                let fields = Fields::from_pairs(entry.fields().collect::<Vec<_>>());
+                front.append(entry.id, &fields, settings, context)?;
+            }
+            self.blocks.remove_block(row.first, context)?;
+        }
+        self.blocks.prepend(front.blocks, context)
+    }
+
     /// Adds a block from a snapshot, a dump or a backup; false if it does not follow the last one.
     pub fn restore_block(&mut self, mut block: Block, context: &BlobContext<'_>) -> BlobResult<bool> {
         if self.blocks.tail().is_some_and(|tail| tail.last >= block.first()) {

@@ -46,6 +46,8 @@ pub(crate) struct HeadExtension {
     pub is_importing: bool,
     /// For RETAIN-AGE, if the first id is no time: a lower bound of the first one that is, or `u64::MAX` if there is none.
     pub first_time_ms: u64,
+    /// When the first entry was delayed, or 0. By this a merge tells the stream in a backup from one that was created again.
+    pub delays_since_ms: u64,
 }
 
 /// A search for entries that every group has acknowledged, for what RETAIN-ACKED 0 cannot remove at an XACK.
@@ -59,7 +61,7 @@ pub(crate) struct Sweep {
 
 wire_struct! {
     PolicyHead { options, lost, trimmed_id, extension: extended, sweep, cancelled_below }
-    HeadExtension { is_importing, first_time_ms }
+    HeadExtension { delays_since_ms: extended, is_importing, first_time_ms }
     Sweep { due, from, repeats }
 }
 

@@ -8,6 +8,7 @@ mod fairness;
 mod guards;
 mod leases;
 mod letters;
+mod merging;
 mod ownership;
 mod random;
 mod retention;

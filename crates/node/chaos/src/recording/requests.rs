@@ -132,7 +132,7 @@ impl Translation<'_> {
                 self.effect(&expire.key, Effect::Expiry(ms));
             }
             // Clients cannot send these.
-            Command::Load(_) | Command::Configure(_) | Command::Bound(_) | Command::Version(_) => {}
+            Command::Load(_) | Command::Merge(_) | Command::Configure(_) | Command::Bound(_) | Command::Version(_) => {}
             Command::Refused(..) | Command::Slice(_) | Command::Transaction(_) | Command::Outbox(_) => {}
             Command::ClusterInfo(_) | Command::Migration(_) | Command::Amend(_) | Command::Erase(_) => {}
             Command::XSetId(_)

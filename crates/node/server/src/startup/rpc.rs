@@ -40,6 +40,10 @@ const AUTHENTICATIONS_MAX: usize = 256;
 /// How many connections may wait to be served after their handshake.
 const CONNECTIONS_WAITING: usize = 16;
 
+/// On a slow link, a ping waits behind the megabytes of a backup. Callers notice a dead connection much sooner, by their own means.
+const PING_TIMEOUT: Duration = Duration::from_secs(120);
+const PING_TIMEOUT_WITHOUT_STALL_DETECTION: Duration = Duration::from_secs(2);
+
 /// The services behind the RPC port.
 pub struct PeerPort {
     pub cluster: Arc<ClusterHandle>,
@@ -51,6 +55,8 @@ pub struct PeerPort {
     pub certificates: Option<Arc<Certificates>>,
     /// With a secret, only nodes that know it are accepted.
     pub secret: Option<Arc<ClusterSecret>>,
+    /// See [`rivermark_raft::Dialer::detects_stalls`].
+    pub detects_stalls: bool,
 }
 
 /// Serves until `closing`.
@@ -106,7 +112,11 @@ fn router(port: &PeerPort, peer: &Arc<PeerService>) -> Router {
         NodeAccess { health_monitor: Arc::clone(&port.health_monitor), shards: Arc::clone(&port.shards) };
     tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(1)))
-        .http2_keepalive_timeout(Some(Duration::from_secs(2)))
+        .http2_keepalive_timeout(Some(if port.detects_stalls {
+            PING_TIMEOUT
+        } else {
+            PING_TIMEOUT_WITHOUT_STALL_DETECTION
+        }))
         // A node that is short of CPU time reads calls after their callers have given up. The peers are trusted, and
         // closing their connections would keep the node from ever catching up.
         .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX))

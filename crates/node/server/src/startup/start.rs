@@ -99,6 +99,7 @@ pub fn start_on(
         let Listeners { resp, resp_tls, rpc: rpc_listener, http } = listeners;
         let counters = Arc::new(Counters::default());
         let (secret, default_memory) = (platform.secret.clone(), platform.history.memory_bytes);
+        let detects_stalls = platform.dialer.detects_stalls();
         let host = ShardHost::new(Arc::clone(&counters));
         let raft = RaftNode::start(raft_options(&config, &host, platform))
             .await
@@ -126,6 +127,7 @@ pub fn start_on(
             telemetry: Arc::clone(&node.telemetry),
             certificates: certificates.clone(),
             secret,
+            detects_stalls,
         };
         services.spawn(rpc::serve(port, rpc_listener, rpc_closing.clone()));
         services.spawn(http::serve(Arc::clone(&node), http, console));

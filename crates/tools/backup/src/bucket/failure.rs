@@ -9,6 +9,10 @@ use std::iter::successors;
 use hyper::StatusCode;
 use rivermark_output::printable;
 
+/// The completion of an upload can fail with any of these in a response that has the status 200.
+const TRANSIENT_CODES: [&str; 5] =
+    ["RequestTimeout", "ConditionalRequestConflict", "InternalError", "ServiceUnavailable", "SlowDown"];
+
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error("{server} answered {}{}: {}", status.as_u16(), code_suffix(code), cure(*status, code, region.as_deref()))]
@@ -16,8 +20,8 @@ pub(super) enum Failure {
     #[error("no answer from {server}: {cause}. Check that it is running, the network, and AWS_ENDPOINT_URL")]
     Unreachable { server: String, cause: String },
     #[error(
-        "no TLS connection to {server}: {cause}. Set AWS_CA_BUNDLE to the certificate of its authority, or write \
-         http:// if it has no TLS"
+        "no TLS connection to {server}: {cause}. Its certificate must name this host, and AWS_CA_BUNDLE must have that \
+         certificate or its authority's. Or write http:// if it has no TLS"
     )]
     Tls { server: String, cause: String },
     #[error("unexpected answer: {0}. Check that AWS_ENDPOINT_URL names an S3 API")]
@@ -43,8 +47,7 @@ impl Failure {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Refused { status, code, .. } => {
-                matches!(status.as_u16(), 408 | 429 | 500 | 502..)
-                    || ["RequestTimeout", "ConditionalRequestConflict"].contains(&code.as_str())
+                matches!(status.as_u16(), 408 | 429 | 500 | 502..) || TRANSIENT_CODES.contains(&code.as_str())
             }
             Self::Unreachable { .. } => true,
             Self::Tls { .. } | Self::Unexpected(_) => false,
@@ -116,7 +119,9 @@ fn cure(status: StatusCode, code: &str, region: Option<&str>) -> String {
         }
         (_, "RequestTimeTooSkewed") => "the clock of this machine is wrong. Set it",
         (_, "InvalidObjectState") => "the object is archived. Retrieve it from its storage class first",
-        (_, "InvalidPart") => "it rejects the parts of the upload, perhaps because they differ in size",
+        (_, "InvalidPart") => {
+            "it rejects the parts of the upload, which may have been damaged on the way. Back up again"
+        }
         (301 | 307, _) | (_, "AuthorizationHeaderMalformed") => match region {
             Some(region) => return format!("the bucket is in another region. Set AWS_REGION={region}"),
             None => "the bucket is elsewhere. Check AWS_REGION and AWS_ENDPOINT_URL",
@@ -125,7 +130,7 @@ fn cure(status: StatusCode, code: &str, region: Option<&str>) -> String {
             "access is denied. Check the credentials, and the permissions that they have for this object"
         }
         (412, _) => "the object was replaced while it was read. Run the command again",
-        (408 | 429 | 500 | 502.., _) => {
+        (408 | 429 | 500 | 502.., _) | (_, "InternalError" | "ServiceUnavailable" | "SlowDown") => {
             "it is overloaded or failing. Try again later, or raise AWS_MAX_ATTEMPTS"
         }
         _ => "check the URL, and that AWS_ENDPOINT_URL names an S3 API",

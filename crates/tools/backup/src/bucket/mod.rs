@@ -11,6 +11,7 @@ mod settings;
 mod transport;
 mod upload;
 mod url;
+mod verifier;
 
 pub(crate) use object::Object;
 pub(crate) use ranges::RangedReader;

@@ -15,6 +15,17 @@ const DEFAULT_ATTEMPTS: usize = 10;
 pub(super) const NO_CREDENTIALS: &str =
     "found no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE";
 
+/// With one of these, a profile stands for another identity than its keys or the machine's role.
+const OTHER_IDENTITIES: [&str; 6] = [
+    "role_arn",
+    "credential_process",
+    "sso_session",
+    "sso_start_url",
+    "web_identity_token_file",
+    "login_session",
+];
+const EXPORT: &str = "run `eval \"$(aws configure export-credentials --format env)\"` first";
+
 /// Looks up an environment variable.
 type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
@@ -58,7 +69,12 @@ impl Settings {
         );
         let attempts = setting(&["AWS_MAX_ATTEMPTS"], "max_attempts")
             .map_or(Some(DEFAULT_ATTEMPTS), |text| text.parse().ok().filter(|attempts| *attempts > 0));
-        let endpoint = setting(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"], "endpoint_url");
+        let ignores_endpoint =
+            setting(&["AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"], "ignore_configured_endpoint_urls");
+        let endpoint = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"].into_iter().find_map(variable);
+        let endpoint = endpoint.map_or_else(|| profile.endpoint(), |url| Ok(Some(url)))?;
+        let endpoint =
+            endpoint.filter(|_| !ignores_endpoint.is_some_and(|value| value.eq_ignore_ascii_case("true")));
         Ok(Self {
             endpoint: endpoint.as_deref().map(parse_endpoint).transpose()?,
             region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
@@ -86,15 +102,17 @@ fn credentials(variable: Variables<'_>, profile: &Profile) -> anyhow::Result<Cre
     if let Some(keys) = keys(variable)? {
         return Ok(keys);
     }
+    if let Some(key) = OTHER_IDENTITIES.into_iter().find(|key| profile.get(key).is_some()) {
+        bail!("the profile {} has `{key}`, which is not supported: {EXPORT}", profile.name);
+    }
     let in_profile = keys(&|name| profile.get(&name.to_ascii_lowercase()));
     if let Some(keys) = in_profile.with_context(|| format!("in the profile {}", profile.name))? {
         return Ok(keys);
     }
     // The role of the machine would be another identity than the one that was asked for.
     ensure!(
-        variable("AWS_PROFILE").is_none(),
-        "the profile {} does not exist or has no keys: correct AWS_PROFILE, or run `eval \"$(aws configure \
-         export-credentials --format env)\"`",
+        !profile.is_chosen,
+        "the profile {} does not exist or has no keys: correct AWS_PROFILE, or {EXPORT}",
         profile.name
     );
     let all = |options: &[(Key, &str)]| -> Option<Vec<_>> {
@@ -145,13 +163,17 @@ fn keys(lookup: Variables<'_>) -> anyhow::Result<Option<Credentials>> {
 /// A section of `~/.aws/credentials` and of `~/.aws/config`.
 struct Profile {
     name: String,
+    is_chosen: bool,
     values: Vec<(String, String)>,
+    /// The text of the files.
+    files: Vec<String>,
 }
 
 impl Profile {
     fn read(variable: Variables<'_>) -> anyhow::Result<Self> {
-        let name = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-        let mut values = Vec::new();
+        let chosen = variable("AWS_PROFILE").or_else(|| variable("AWS_DEFAULT_PROFILE"));
+        let (is_chosen, name) = (chosen.is_some(), chosen.unwrap_or_else(|| "default".to_owned()));
+        let mut files = Vec::new();
         for (path_variable, file) in
             [("AWS_SHARED_CREDENTIALS_FILE", "credentials"), ("AWS_CONFIG_FILE", "config")]
         {
@@ -159,14 +181,27 @@ impl Profile {
             let usual = variable("HOME").map(|home| Path::new(&home).join(".aws").join(file));
             let Some(path) = given.as_ref().or(usual.as_ref()) else { continue };
             match text_file::read(path) {
-                Ok(text) => values.extend(section(&text, &name)),
+                Ok(text) => files.push(text),
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
                 // After `sudo -u`, or in a sandboxed service, the home directory may be closed.
                 Err(error) if error.kind() == ErrorKind::PermissionDenied && given.is_none() => {}
                 Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
             }
         }
-        Ok(Self { name, values })
+        let values = files.iter().flat_map(|text| section(text, "profile", &name)).collect();
+        Ok(Self { name, is_chosen, values, files })
+    }
+
+    fn endpoint(&self) -> anyhow::Result<Option<String>> {
+        let Some(name) = self.get("services") else { return Ok(self.get("endpoint_url")) };
+        let services: Vec<_> = self.files.iter().flat_map(|text| section(text, "services", &name)).collect();
+        ensure!(
+            !services.is_empty(),
+            "the profile {} names `[services {name}]`, which is missing or empty",
+            self.name
+        );
+        let own = services.into_iter().find(|(key, _)| key == "s3.endpoint_url");
+        Ok(own.map(|(_, url)| url).or_else(|| self.get("endpoint_url")))
     }
 
     fn get(&self, key: &str) -> Option<String> {
@@ -177,14 +212,24 @@ impl Profile {
     }
 }
 
-/// The keys and values under `[name]` or `[profile name]`.
-fn section(text: &str, name: &str) -> Vec<(String, String)> {
-    let (mut values, mut is_inside) = (Vec::new(), false);
-    for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
-        if let Some((header, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            is_inside = header.strip_prefix("profile ").unwrap_or(header).trim() == name;
+/// The keys and values under `[kind name]`, or for a profile `[name]`. Keys that are indented below `s3 =` begin with `s3.`.
+fn section(text: &str, kind: &str, name: &str) -> Vec<(String, String)> {
+    let (mut values, mut is_inside, mut parent) = (Vec::new(), false, None::<(usize, String)>);
+    for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {
+        let indent = line.len() - line.trim_start().len();
+        if let Some((header, _)) = line.trim_start().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            let (own_kind, own) = header.trim().split_once(' ').unwrap_or(("profile", header));
+            (is_inside, parent) =
+                (header == name || (own_kind == kind && own.trim().trim_matches('"') == name), None);
+            is_inside &= kind == "profile" || own_kind == kind;
         } else if is_inside && let Some((key, value)) = line.split_once('=') {
-            values.push((key.trim().to_ascii_lowercase(), value.trim().to_owned()));
+            let (key, value) = (key.trim().to_ascii_lowercase(), value.trim().to_owned());
+            if let Some((_, parent)) = parent.as_ref().filter(|(outer, _)| indent > *outer) {
+                values.push((format!("{parent}.{key}"), value));
+            } else {
+                parent = value.is_empty().then(|| (indent, key.clone()));
+                values.push((key, value));
+            }
         }
     }
     values
@@ -244,6 +289,34 @@ mod tests {
             let error = describe(variables);
             assert!(error.contains(expected) && !error.contains("hunter2"), "{variables}: {error}");
         }
+    }
+
+    #[test]
+    fn a_profile_is_honoured_or_refused() -> anyhow::Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        let general =
+            "[default]\naws_access_key_id = id\naws_secret_access_key = s\nendpoint_url = http://general\n";
+        let services = "services = own\n[services own]\nsts =\n  endpoint_url = http://sts\n";
+        for (more, variables, expected) in [
+            (&*format!("{services}s3 =\n  endpoint_url = http://own\n"), "", "http://own "),
+            (
+                &format!("{services}s3 =\n  endpoint_url = http://own\n"),
+                "AWS_ENDPOINT_URL=http://set",
+                "http://set ",
+            ),
+            (services, "", "http://general "),
+            ("services = typo", "", "`[services typo]`, which is missing"),
+            ("s3 =\n  region = nested\nregion = own", "", "http://general own keys"),
+            ("role_arn = arn", "", "has `role_arn`"),
+            ("credential_process = cat", "", "has `credential_process`"),
+            ("sso_session = company", "", "has `sso_session`"),
+            ("role_arn = arn", KEYS, "keys(id hunter2)"),
+        ] {
+            std::fs::write(&file, format!("{general}{more}"))?;
+            let found = describe(&format!("AWS_CONFIG_FILE={} {variables}", file.path().display()));
+            assert!(found.contains(expected), "{more}: {found}");
+        }
+        Ok(())
     }
 
     #[test]

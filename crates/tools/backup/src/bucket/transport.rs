@@ -1,5 +1,5 @@
 //! The HTTP client under `object_store`. Its own has one timeout for requests of all sizes, quotes whole responses in
-//! errors, and cannot complete an upload only if the key is free.
+//! errors, cannot complete an upload only if the key is free, and misses most errors of a completion.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,19 +7,24 @@ use std::time::Duration;
 
 use anyhow::Context;
 use async_trait::async_trait;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use http_body_util::{BodyExt, Limited};
 use hyper::header::{HeaderValue, IF_NONE_MATCH, RANGE};
 use hyper::{Method, Response, StatusCode};
+use md5::{Digest, Md5};
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
-    HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
+    HttpResponseBody, HttpService,
 };
 use reqwest::{Body, Client, ClientBuilder};
 use rivermark_input::pem;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
 
 use crate::bucket::failure::{Failure, causes, root_cause};
+use crate::bucket::verifier::Verifier;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Outside a cloud nothing answers at a metadata address, and users should soon hear that they lack credentials.
@@ -39,26 +44,25 @@ pub(super) struct Transport {
 
 impl Transport {
     pub fn new(ca_bundle: Option<&Path>, may_replace: bool) -> anyhow::Result<Self> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match ca_bundle {
+        let trusted = match ca_bundle {
             Some(path) => std::fs::read(path)
                 .and_then(|contents| pem::certificates(&contents))
                 .with_context(|| format!("cannot use {} (AWS_CA_BUNDLE)", path.display()))?,
             None => rustls_native_certs::load_native_certs().certs,
-        });
-        Ok(Self { client: builder(roots)?.connect_timeout(CONNECT_TIMEOUT).build()?, may_replace })
+        };
+        Ok(Self { client: builder(trusted)?.connect_timeout(CONNECT_TIMEOUT).build()?, may_replace })
     }
 
     /// A proxy would answer with the role of its own machine.
     pub fn for_metadata() -> anyhow::Result<Self> {
-        let builder = builder(RootCertStore::empty())?.no_proxy();
+        let builder = builder(Vec::new())?.no_proxy();
         let client = builder.connect_timeout(METADATA_TIMEOUT).read_timeout(METADATA_TIMEOUT).build()?;
         Ok(Self { client, may_replace: true })
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
         let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        let timeout = timeout(&request);
+        let (timeout, is_completion) = (timeout(&request), is_completion(&request));
         let request =
             request.map(|body| body.as_bytes().cloned().map_or_else(|| Body::wrap(body), Body::from));
         let mut request =
@@ -66,11 +70,20 @@ impl Transport {
         *request.timeout_mut() = Some(timeout);
         let response = self.client.execute(request).await.map_err(|error| broken(&server, &error))?;
         let (head, body) = Response::<Body>::from(response).into_parts();
-        if head.status.is_success() {
+        if head.status.is_success() && !is_completion {
             let body = body.map_err(move |error| http_error(broken(&server, &error)));
             return Ok(Response::from_parts(head, HttpResponseBody::new(body)));
         }
-        let body = Limited::new(body, ERROR_BYTES_MAX).collect().await.unwrap_or_default().to_bytes();
+        let body = Limited::new(body, ERROR_BYTES_MAX).collect().await.map(|body| body.to_bytes());
+        let body = match body {
+            Ok(body) if head.status.is_success() && !String::from_utf8_lossy(&body).contains("<Error") => {
+                return Ok(Response::from_parts(head, body.into()));
+            }
+            Err(error) if head.status.is_success() => {
+                return Err(Failure::Unreachable { server, cause: root_cause(&*error) });
+            }
+            body => body.unwrap_or_default(),
+        };
         let region = head.headers.get("x-amz-bucket-region").and_then(|region| region.to_str().ok());
         Err(Failure::refused(server, head.status, region, &String::from_utf8_lossy(&body)))
     }
@@ -78,7 +91,11 @@ impl Transport {
 
 #[async_trait]
 impl HttpService for Transport {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if request.method() == Method::PUT && request.body().content_length() > 0 {
+            let checksum = content_md5(request.body().clone()).await?;
+            request.headers_mut().insert("content-md5", checksum);
+        }
         if is_completion(&request) && !self.may_replace {
             let mut conditional = request.clone();
             conditional.headers_mut().insert(IF_NONE_MATCH, HeaderValue::from_static("*"));
@@ -98,18 +115,29 @@ impl HttpConnector for Transport {
     }
 }
 
-fn builder(roots: RootCertStore) -> anyhow::Result<ClientBuilder> {
+fn builder(trusted: Vec<CertificateDer<'static>>) -> anyhow::Result<ClientBuilder> {
     #[expect(deprecated, reason = "nodes use the same provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = Verifier::new(trusted, provider.signature_verification_algorithms);
     let tls = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     Ok(Client::builder()
         .tls_backend_preconfigured(tls)
         // A redirect would take the session token to another host, for which the signature is not valid anyway.
         .redirect(reqwest::redirect::Policy::none())
         .user_agent(concat!("rivermark/", env!("CARGO_PKG_VERSION"))))
+}
+
+/// A bucket with Object Lock demands a checksum of each part. All stores know this one, unlike `x-amz-checksum-…`.
+async fn content_md5(mut body: HttpRequestBody) -> Result<HeaderValue, HttpError> {
+    let mut digest = Md5::new();
+    while let Some(frame) = body.frame().await {
+        frame?.data_ref().into_iter().for_each(|data| digest.update(data));
+    }
+    Ok(BASE64_STANDARD.encode(digest.finalize()).try_into().expect("base64 is ASCII"))
 }
 
 fn is_completion(request: &HttpRequest) -> bool {

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +20,10 @@ use crate::bucket::failure::Failure;
 use crate::bucket::object::Object;
 use crate::frame::PREAMBLE_BYTES;
 
-/// The size of each thousand of S3's 10,000 parts. Parts are held in memory and the total is not known in advance, so only
-/// large backups get large parts.
-const PART_MIB: [usize; 10] = [8, 16, 32, 64, 128, 256, 256, 256, 512, 1024];
+/// S3's limit.
+const PARTS_MAX: usize = 10_000;
+/// Parts are held in memory, so only large backups get large ones.
+const PART_MIB: RangeInclusive<u64> = 8..=1024;
 /// A part that is larger than this is sent alone.
 const SENDING_BYTES_MAX: usize = 32 << 20;
 const BLOCK_BYTES: usize = 1 << 20;
@@ -29,8 +31,10 @@ const BLOCK_BYTES: usize = 1 << 20;
 const ABORT_TIMEOUT: Duration = Duration::from_secs(8);
 const EXISTS: &str = "the object exists: choose another name, or add --replace";
 
-fn part_bytes(index: usize) -> Option<usize> {
-    PART_MIB.get(index / 1000).map(|mib| mib << 20)
+/// Some stores require parts of equal size. They hold twice the expected bytes, because that is an estimate.
+fn part_bytes(expected_bytes: u64) -> usize {
+    (expected_bytes.div_ceil((PARTS_MAX as u64 / 2) << 20).clamp(*PART_MIB.start(), *PART_MIB.end()) << 20)
+        as usize
 }
 
 pub(crate) struct Upload {
@@ -38,6 +42,7 @@ pub(crate) struct Upload {
     id: MultipartId,
     /// Has the backup's random id.
     preamble: Vec<u8>,
+    part_bytes: usize,
     filling: PutPayloadMut,
     /// With their sizes.
     sending: VecDeque<(usize, Task<io::Result<PartId>>)>,
@@ -76,7 +81,22 @@ impl Upload {
         prepare(Arc::clone(&shared))?;
         let id = Task::spawn(Arc::clone(&shared).create()).wait().map_err(io::Error::other)?;
         let filling = PutPayloadMut::new().with_block_size(BLOCK_BYTES);
-        Ok(Self { shared, id, preamble: Vec::new(), filling, sending: VecDeque::new(), sent: Vec::new() })
+        Ok(Self {
+            shared,
+            id,
+            preamble: Vec::new(),
+            part_bytes: part_bytes(0),
+            filling,
+            sending: VecDeque::new(),
+            sent: Vec::new(),
+        })
+    }
+
+    /// Has no effect once a part has been sent.
+    pub fn expect(&mut self, bytes: u64) {
+        if self.next_index() == 0 {
+            self.part_bytes = self.part_bytes.max(part_bytes(bytes));
+        }
     }
 
     pub fn complete(&mut self) -> io::Result<()> {
@@ -125,12 +145,13 @@ impl Upload {
 
 impl Write for Upload {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Some(part_bytes) = part_bytes(self.next_index()) else {
-            let limit = human::bytes(PART_MIB.iter().map(|mib| (*mib as u64 * 1000) << 20).sum());
+        let part_bytes = self.part_bytes;
+        if self.next_index() == PARTS_MAX {
+            let limit = human::bytes((part_bytes * PARTS_MAX) as u64);
             return Err(io::Error::other(format!(
-                "a backup in a bucket has at most {limit}: write it to a file"
+                "the backup has outgrown its upload of {limit}: write it to a file"
             )));
-        };
+        }
         let taken = &bytes[..bytes.len().min(part_bytes - self.filling.content_length())];
         self.preamble.extend(taken.iter().take(PREAMBLE_BYTES - self.preamble.len()));
         self.filling.extend_from_slice(taken);
@@ -264,11 +285,14 @@ mod tests {
     }
 
     #[test]
-    fn a_terabyte_fits_into_parts_of_bounded_size() {
-        let sizes: Vec<usize> = (0..).map_while(part_bytes).collect();
-        assert_eq!((sizes.len(), sizes[0]), (10_000, 8 << 20));
-        assert!(sizes.iter().filter(|size| **size <= 256 << 20).sum::<usize>() > 1_000_000_000_000);
-        assert!(sizes.iter().sum::<usize>() > 2 << 40);
+    fn the_size_of_all_parts_follows_from_the_first_estimate() {
+        assert_eq!([0, 39 << 30, 1 << 40, u64::MAX].map(|bytes| part_bytes(bytes) >> 20), [8, 8, 210, 1024]);
+        let mut upload = begin(&Object::in_memory()).unwrap();
+        upload.expect(50_000 << 20);
+        upload.write_all(&vec![0; 11 << 20]).unwrap();
+        upload.expect(1 << 40);
+        upload.write_all(&vec![0; 10 << 20]).unwrap();
+        assert_eq!(Vec::from_iter(upload.sending.iter().map(|(bytes, _)| bytes >> 20)), [10, 10]);
     }
 
     #[test]

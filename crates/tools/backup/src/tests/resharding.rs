@@ -16,7 +16,7 @@ use rivermark_wire::backup as wire;
 use super::*;
 use crate::access::ShardAccess;
 use crate::coverage::{Coverage, describe, shards_to_capture};
-use crate::service::propose_loads;
+use crate::service::propose_in_order;
 
 const SOURCE: ShardId = ShardId::new(1);
 const TARGET: ShardId = ShardId::new(2);
@@ -199,11 +199,12 @@ impl ShardAccess for Migrating {
 fn loads_follow_their_stream_wherever_a_migration_interrupts_them() {
     let original = machine_after(adding("b", 0..9).chain(adding("a", 9..18)));
     let loads = loads(&checked(&[back_up(&original, 1, None)]).expect("intact"), 1, |_| 0);
+    let loads: Vec<_> = loads.into_iter().map(rivermark_commands::Command::Load).collect();
     assert!(loads.len() >= 4, "each stream takes several loads");
     for before in 0..loads.len() {
         let shards = Migrating { state: Mutex::new((Merge::new(), 0)), before };
         let topology = || -> Arc<Topology> { shards.state.lock().0.metadata.topology() };
-        let outcomes = propose_loads(&shards, topology, &loads).now_or_never().expect("nothing waits");
+        let outcomes = propose_in_order(&shards, topology, &loads).now_or_never().expect("nothing waits");
         assert!(outcomes.expect("accepted").iter().all(|outcome| matches!(outcome, Outcome::Integer(_))));
         let (merge, submitted) = &*shards.state.lock();
         assert_eq!(*submitted, 2 * loads.len() - before, "only the refused ones are repeated");

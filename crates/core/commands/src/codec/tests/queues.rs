@@ -73,7 +73,7 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
     })
 }
 
-fn history_commands(source: &GroupRef, flag: bool) -> [Command; 3] {
+fn history_commands(source: &GroupRef, flag: bool) -> [Command; 4] {
     let (key, start) = (&source.key, EntryId::MIN);
     let message_id =
         MessageId { shard_pair: ShardPair { from: ShardId::new(1), to: ShardId::new(2) }, number: 3 };
@@ -91,7 +91,17 @@ fn history_commands(source: &GroupRef, flag: bool) -> [Command; 3] {
         sessions: vec![(SessionId::NONE, 6)],
         receipts: vec![message_id],
     };
+    let counters = StreamCounters { last_id: EntryId::MAX, max_deleted_id: start, entries_added: 8 };
+    let merge = Merge {
+        from: key.clone(),
+        counters,
+        records: 2,
+        to: key.clone(),
+        first_id: flag.then_some(start),
+        deadline: None,
+    };
     [
+        Command::Merge(Box::new(merge)),
         Command::XDelDamaged(XDelDamaged { key: key.clone(), start, end: EntryId::MAX }),
         Command::Amend(Box::new(Amend { index: 7, blob, ranges: vec![amended] })),
         Command::Erase(Box::new(erase)),

@@ -144,6 +144,26 @@ impl Stream {
         Ok(())
     }
 
+    /// Counts the entries after a group's cursor, whose own stream was as `before`. Trimmed entries that are back are no longer lost.
+    pub fn recount_after_merge(
+        &mut self,
+        name: &GroupName,
+        before: &Progress,
+        blobs: &dyn Blobs,
+    ) -> BlobResult<()> {
+        let (cursor, added) = (self.groups[name].last_id, self.entries_added);
+        let undelivered = self.entries.count_after_exactly(cursor, blobs)?;
+        let newer = self.entries.count_after_exactly(cursor.max(before.last_id), blobs)?;
+        let position = (cursor <= self.last_id).then(|| added.saturating_sub(undelivered));
+        let mut group = self.group_mut(name).expect("the group was found above");
+        group.entries_read = position;
+        let Some(counts) = &mut group.counts else { return Ok(()) };
+        let lost = counts.behind(before).unwrap_or(0).saturating_sub(undelivered - newer);
+        (counts.position, counts.missed) = (position, counts.missed.saturating_add(lost));
+        group.end_undelivered(End::Lost, lost);
+        Ok(())
+    }
+
     /// Records that these entries were deleted by their ids.
     pub fn count_deleted(&mut self, ids: &mut [EntryId]) {
         ids.sort_unstable();

@@ -272,6 +272,25 @@ impl Workload {
                 totals: None,
             }));
         }
+        if self.one_in(2) && from == key_of(0) {
+            let name = KEYS[0].1;
+            let mistake = if self.one_in(3) {
+                format!("DEL {name}")
+            } else {
+                format!("XTRIM {name} MAXLEN {}", self.below(40))
+            };
+            self.later.push_back(crate::text::command(&mistake));
+            self.later.push_back(crate::text::command(&format!("XADD {name} * after mistake")));
+            let merge = Merge {
+                from: key.clone(),
+                counters,
+                records: all.len() as u64,
+                to: from,
+                first_id: None,
+                deadline: None,
+            };
+            self.later.push_back(Command::Merge(Box::new(merge)));
+        }
         Some(Command::Delete(vec![key]))
     }
 

@@ -1,0 +1,74 @@
+//! Puts a stream that was loaded from a backup in front of a live one.
+
+use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
+
+use super::StreamCounters;
+use crate::codec::{wire_enum, wire_struct};
+
+/// The outcome is an encoded [`MergeResult`]. Whatever that is, `from` is gone afterwards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Merge {
+    /// A temporary key in the slot of `to`, with these counters and this many records.
+    pub from: StreamKey,
+    pub counters: StreamCounters,
+    pub records: u64,
+    pub to: StreamKey,
+    /// The first id that the live stream had before the loads, which left out the later blocks.
+    pub first_id: Option<EntryId>,
+    /// Applies only if there is no live stream.
+    pub deadline: Option<UnixMillis>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MergeResult {
+    /// There was no live stream, so the loaded one has got its name, unless its deadline has passed.
+    Created,
+    Merged(Merged),
+    Refused(MergeRefusal),
+}
+
+/// What the live stream has got.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Merged {
+    pub entries: u64,
+    pub delayed: u64,
+    pub groups: u64,
+    /// How many entries it already had up to the backup's last id.
+    pub present: u64,
+    /// Live groups whose cursor differs from that in the backup.
+    pub cursors: Vec<Cursors>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cursors {
+    pub group: GroupName,
+    pub live: EntryId,
+    pub saved: EntryId,
+    /// The oldest entry that was pending in the backup.
+    pub first_pending: Option<EntryId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MergeRefusal {
+    /// The temporary key does not hold what was loaded.
+    Incomplete,
+    /// The live stream no longer begins at `first_id`.
+    Changed,
+    /// The live stream does not continue the loaded one.
+    Diverged,
+    /// The live stream's retention would remove the entries.
+    Retention,
+    /// One of the streams is being imported, or has damaged entries.
+    Suspended,
+}
+
+wire_struct! {
+    Merge { from, counters, records, to, first_id, deadline }
+    Merged { entries, delayed, groups, present, cursors }
+    Cursors { group, live, saved, first_pending }
+}
+
+wire_enum! {
+    MergeResult { 0 => Created, 1 => Merged(merged), 2 => Refused(refusal) }
+    MergeRefusal { 0 => Incomplete, 1 => Changed, 2 => Diverged, 3 => Retention, 4 => Suspended }
+}

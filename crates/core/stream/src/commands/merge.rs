@@ -1,0 +1,207 @@
+//! Puts a stream that was loaded from a backup in front of a live one. Live entries, groups and policies stay as they are.
+
+use rivermark_commands::codec::WireValue;
+use rivermark_commands::command::{Cursors, Merge, MergeRefusal, MergeResult, Merged};
+use rivermark_commands::{BlobResult, Blobs, Fields, Outcome};
+use rivermark_types::limits::PLAUSIBLE_TIMES_MS;
+use rivermark_types::{EntryId, UnixMillis};
+
+use super::Change;
+use super::keys::remove;
+use super::rename::put;
+use crate::backup::{counters, record_count};
+use crate::stream::Stream;
+use crate::stream::entries::Finder;
+use crate::stream::group::Group;
+use crate::stream::progress::Progress;
+
+/// Bounds the outcome, which sessions keep.
+const CURSORS_MAX: usize = 1000;
+
+pub(super) fn apply(change: &mut Change<'_>, merge: &Merge) -> BlobResult<Outcome> {
+    // Copies share their contents, and let a refusal change nothing. The next read builds the indexes of fields again.
+    let copy = |key| change.keyspace.get(key).inspect(|it| drop(it.entries.take_indexes())).cloned();
+    let is_loaded = |it: &Stream| counters(it) == merge.counters && record_count(it) == merge.records;
+    let (saved, live) = (copy(&merge.from).filter(is_loaded), copy(&merge.to));
+    let first_id = live.as_ref().and_then(|live| live.entries.blocks.first_live());
+    let merged = match (saved.map(|saved| with_own_origins(saved, merge)), live) {
+        (None, _) => Err(MergeRefusal::Incomplete),
+        _ if merge.first_id.is_some() && merge.first_id != first_id => Err(MergeRefusal::Changed),
+        (Some(saved), None) => Ok((Stream { deadline: merge.deadline, ..saved }, MergeResult::Created)),
+        (Some(saved), Some(mut live)) => {
+            join(change, saved, &mut live)?.map(|merged| (live, MergeResult::Merged(merged)))
+        }
+    };
+    remove(change, &merge.from);
+    let result = merged.map_or_else(MergeResult::Refused, |(stream, result)| {
+        let is_unchanged =
+            matches!(result, MergeResult::Merged(Merged { entries: 0, delayed: 0, groups: 0, .. }));
+        if !is_unchanged && stream.deadline.is_none_or(|deadline| deadline > change.stamp) {
+            put(change, &merge.to, stream);
+        }
+        result
+    });
+    let mut encoded = Vec::new();
+    result.encode(&mut encoded);
+    Ok(Outcome::Bytes(encoded.into()))
+}
+
+/// Groups from a backup without accounts have recorded their dead letters under the temporary name.
+fn with_own_origins(mut saved: Stream, merge: &Merge) -> Stream {
+    let has_any = |group: &Group| group.origins().iter().any(|it| it.stream == merge.from.name());
+    saved.groups.change_where(has_any, |group| {
+        let origins = group.account.iter_mut().flat_map(|account| &mut account.origins);
+        for origin in origins.filter(|it| it.stream == merge.from.name()) {
+            origin.stream = merge.to.detached().name().clone();
+        }
+    });
+    saved
+}
+
+fn join(
+    change: &Change<'_>,
+    mut saved: Stream,
+    live: &mut Stream,
+) -> BlobResult<Result<Merged, MergeRefusal>> {
+    let (context, blobs) = (change.context, change.context.blobs);
+    if saved.is_importing() || live.is_importing() || !live.damaged().is_empty() {
+        return Ok(Err(MergeRefusal::Suspended));
+    }
+    if !continues(live, &saved, blobs)? {
+        return Ok(Err(MergeRefusal::Diverged));
+    }
+    let (saved_before, live_before) = (Progress::of(&saved), Progress::of(live));
+    if let Some(first_id) = live.entries.blocks.first_live() {
+        saved.entries.truncate(first_id, context)?;
+    }
+    if saved.length() > 0 && would_remove(live, &saved, change.stamp) {
+        return Ok(Err(MergeRefusal::Retention));
+    }
+    let present = live.length() - live.entries.count_after_exactly(saved.last_id, blobs)?;
+    let mut merged = Merged { entries: saved.length(), present, ..Merged::default() };
+    if merged.entries > 0 {
+        take_counters(live, &saved);
+        live.entries.prepend(std::mem::take(&mut saved.entries), change.settings, context)?;
+        for name in live.groups.keys().cloned().collect::<Vec<_>>() {
+            live.recount_after_merge(&name, &live_before, blobs)?;
+        }
+    }
+    for (name, group) in saved.groups.iter() {
+        match live.group(name).map(|own| own.last_id) {
+            None => {
+                live.last_id = live.last_id.max(saved.last_id);
+                live.groups.insert(name.clone(), Group::clone(group));
+                live.recount_after_merge(name, &saved_before, blobs)?;
+                merged.groups += 1;
+            }
+            Some(own) if own == group.last_id || merged.cursors.len() == CURSORS_MAX => {}
+            Some(own) => {
+                let first_pending = group.pending.iter().next().map(|(id, _)| *id);
+                merged.cursors.push(Cursors {
+                    group: name.clone(),
+                    live: own,
+                    saved: group.last_id,
+                    first_pending,
+                });
+            }
+        }
+    }
+    merged.delayed = reschedule(live, &saved, present > 0, blobs)?;
+    live.schedule_sweep(change.stamp);
+    Ok(Ok(merged))
+}
+
+/// Whether the live stream begins after the saved one, or with one of its entries, or before it, and ends no earlier.
+fn continues(live: &Stream, saved: &Stream, blobs: &dyn Blobs) -> BlobResult<bool> {
+    let Some(first_id) = live.entries.blocks.first_live().filter(|id| *id <= saved.last_id) else {
+        return Ok(true);
+    };
+    let is_earlier = saved.entries.blocks.first_live().is_none_or(|own| first_id < own);
+    Ok(live.last_id >= saved.last_id
+        && (is_earlier || fields_of(live, first_id, blobs)? == fields_of(saved, first_id, blobs)?))
+}
+
+/// Whether the live stream's retention would remove entries of `saved` at once.
+fn would_remove(live: &Stream, saved: &Stream, now: UnixMillis) -> bool {
+    let Some(options) = live.options() else { return false };
+    // In a steady state, the oldest entries of every backup have aged out. They would be gone without the mistake too.
+    let newest_ms = saved.entries.last_live().map(|id| id.ms).filter(|ms| PLAUSIBLE_TIMES_MS.contains(ms));
+    let is_too_old = |ms: u64| ms.saturating_add(options.retain_age_s.saturating_mul(1000)) <= now.get();
+    let bytes = (live.entries.memory_bytes() + saved.entries.memory_bytes()) as u64;
+    let is_passed = !live.groups.is_empty()
+        && live.groups.values().all(|group| group.last_id >= saved.first_id())
+        && saved.groups.keys().all(|name| live.groups.contains_key(name));
+    (options.retain_age_s > 0 && newest_ms.is_some_and(is_too_old))
+        || (1..bytes).contains(&options.retain_bytes)
+        || (options.removes_acked && is_passed)
+}
+
+/// Must precede the move of the entries.
+fn take_counters(live: &mut Stream, saved: &Stream) {
+    // A stream that was trimmed has counted these entries. One that was created again has not.
+    if live.entries_added.saturating_sub(live.length()) < saved.length() {
+        live.entries_added = live.entries_added.saturating_add(saved.entries_added.max(saved.length()));
+    }
+    live.last_id = live.last_id.max(saved.last_id);
+    live.max_deleted_id = live.max_deleted_id.max(saved.max_deleted_id);
+    let before_first = saved.first_id().predecessor().unwrap_or(EntryId::MIN);
+    let forged = saved.policy.iter().flat_map(|state| state.forged.iter());
+    live.change_policy(|state| {
+        state.head.extension.first_time_ms = 0;
+        // Otherwise, entries between the two streams are still missing.
+        if state.head.trimmed_id <= saved.last_id {
+            state.head.trimmed_id = state.head.trimmed_id.min(before_first);
+        }
+        forged.for_each(|(id, ())| _ = state.forged.insert(*id, ()));
+    });
+}
+
+/// Returns how many delayed entries it has scheduled again.
+///
+/// Only the deletion of their stream loses such entries. If the live stream is the saved one, or has been merged with it, those
+/// that it lacks have become due or were cancelled, and would run twice.
+fn reschedule(
+    live: &mut Stream,
+    saved: &Stream,
+    has_saved_entries: bool,
+    blobs: &dyn Blobs,
+) -> BlobResult<u64> {
+    let since =
+        |stream: &Stream| stream.policy.as_ref().map_or(0, |state| state.head.extension.delays_since_ms);
+    // Backups of earlier releases have no such time.
+    let saved_since = since(saved).max(1);
+    let is_same = (1..=saved_since).contains(&since(live)) || (since(saved) == 0 && has_saved_entries);
+    let Some(state) = saved.policy.as_ref().filter(|state| !is_same && state.next_due().is_some()) else {
+        return Ok(0);
+    };
+    live.change_policy(|state| state.head.extension.delays_since_ms = saved_since);
+    // Jobs for a round time have the same ids in both streams. Those get new ids, after the others have taken theirs.
+    let (mut free, mut taken) = (Vec::new(), Vec::new());
+    for (id, fields) in state.delayed().iter() {
+        let waiting = live.policy.as_ref().and_then(|own| own.delayed().get(id)).cloned();
+        match waiting.or(fields_of(live, *id, blobs)?) {
+            None => free.push((*id, fields, true)),
+            Some(own) if own != *fields => taken.push((*id, fields, false)),
+            Some(_) => {}
+        }
+    }
+    let mut count = 0;
+    for (saved_id, fields, is_free) in free.into_iter().chain(taken) {
+        let id = if is_free {
+            Some(saved_id)
+        } else {
+            (saved_id.ms..=u64::MAX).find_map(|ms| live.next_delayed_id(ms))
+        };
+        let Some(id) = id.filter(|id| live.change_policy(|state| state.delay(*id, fields))) else { continue };
+        if saved.is_forged(saved_id) {
+            live.note_forged(id);
+        }
+        count += 1;
+    }
+    Ok(count)
+}
+
+fn fields_of(stream: &Stream, id: EntryId, blobs: &dyn Blobs) -> BlobResult<Option<Fields>> {
+    let mut finder = Finder::new(&stream.entries, blobs);
+    Ok(finder.get(id)?.map(|entry| Fields::from_pairs(entry.fields().collect::<Vec<_>>())))
+}

@@ -1,0 +1,158 @@
+//! A stream from a backup is put in front of a live one.
+
+use rivermark_commands::codec::{Reader, WireValue};
+use rivermark_commands::command::{Load, Merge, MergeRefusal, MergeResult, Merged};
+use rivermark_commands::{Command, NoBlobs, Outcome};
+use rivermark_types::EntryId;
+
+use crate::queues::shards::{START, Shards};
+use crate::text::key;
+
+/// 300 entries in several blocks. The group has acknowledged one, and holds two.
+fn queue() -> Shards {
+    let mut shards = Shards::with_account("ACKWAIT 100000 DEADLETTER dead", 300);
+    shards.read("a", 3);
+    shards.run("XACK j g 1");
+    shards
+}
+
+fn back_up(shards: &Shards) -> (Load, Merge) {
+    let snapshot = shards.both[0].fresh.snapshot();
+    let image = snapshot.stream_images().find(|image| image.key == key("j")).expect("the stream");
+    let (mut records, counters, from) = (Vec::new(), image.outline().counters, key("{j}merging"));
+    let all: Vec<_> = image.records(&NoBlobs).collect::<Result<_, _>>().expect("nothing is cold");
+    all.iter().for_each(|record| record.write(&mut records, &mut Vec::new()).expect("nothing is cold"));
+    let load = Load {
+        key: from.clone(),
+        counters,
+        position: 0,
+        records: records.into(),
+        deadline: None,
+        totals: None,
+    };
+    (load, Merge { from, counters, records: all.len() as u64, to: key("j"), first_id: None, deadline: None })
+}
+
+fn merge(shards: &mut Shards, (load, merge): &(Load, Merge)) -> MergeResult {
+    shards.apply(&Command::Load(load.clone()));
+    let Outcome::Bytes(result) = shards.apply(&Command::Merge(Box::new(merge.clone()))) else {
+        panic!("no result")
+    };
+    assert_eq!(shards.integer("EXISTS {j}merging"), 0);
+    MergeResult::decode(&mut Reader::new(&result)).expect("a result")
+}
+
+fn merged(shards: &mut Shards, backup: &(Load, Merge)) -> Merged {
+    match merge(shards, backup) {
+        MergeResult::Merged(merged) => merged,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_recreated_stream_gets_its_entries_and_its_group_once() {
+    let mut shards = queue();
+    let backup = back_up(&shards);
+    shards.run("DEL j");
+    shards.run("XADD j 1000 f v");
+    assert_eq!(merged(&mut shards, &backup), Merged { entries: 300, groups: 1, ..Merged::default() });
+    assert_eq!(merged(&mut shards, &backup), Merged { present: 300, ..Merged::default() });
+    assert_eq!(shards.ms("XRANGE j - +"), (1..=300).chain([1000]).collect::<Vec<_>>());
+    assert_eq!(shards.account("j g"), (301, [1, 300, 0, 0, 0]));
+    assert_eq!(shards.read("b", 1000), (4..=300).chain([1000]).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_trim_at_any_entry_is_undone_and_the_live_group_stays() {
+    for kept in [0, 1, 99, 100, 101, 250, 299] {
+        let mut shards = queue();
+        let backup = back_up(&shards);
+        shards.read("a", 2);
+        shards.run(&format!("XTRIM j MAXLEN {kept}"));
+        let got = merged(&mut shards, &backup);
+        assert_eq!((got.entries, got.cursors[0].live.ms, got.cursors[0].saved.ms), (300 - kept, 5, 3));
+        assert_eq!(got.cursors[0].first_pending, Some(EntryId::new(2, 0)));
+        assert_eq!(shards.ms("XRANGE j - +"), (1..=300).collect::<Vec<_>>());
+        assert_eq!(shards.read("b", 1000), (6..=300).collect::<Vec<_>>(), "{kept}");
+        assert_eq!(shards.account("j g").1[1], 299, "{kept}");
+    }
+}
+
+#[test]
+fn delayed_entries_return_once() {
+    let mut shards = queue();
+    shards.ok("XCFGSET j DELAY-FIELD at");
+    shards.run(&format!("XADD j * at {}", START + 70));
+    let backup = back_up(&shards);
+    shards.run("DEL j");
+    shards.wait(100);
+    shards.run("XADD j * f v");
+    assert_eq!(merged(&mut shards, &backup).delayed, 1);
+    shards.wait(100);
+    assert_eq!((merged(&mut shards, &backup).delayed, shards.integer("XLEN j")), (0, 302));
+}
+
+#[test]
+fn delayed_entries_that_have_run_or_were_cancelled_do_not_return() {
+    let mut shards = queue();
+    shards.ok("XCFGSET j DELAY-FIELD at");
+    [70, 9000].iter().for_each(|ms| drop(shards.run(&format!("XADD j * at {}", START + ms))));
+    let backup = back_up(&shards);
+    shards.wait(100);
+    shards.run(&format!("XDEL j {}", START + 9000));
+    shards.run("XTRIM j MAXLEN 0");
+    assert_eq!(merged(&mut shards, &backup), Merged { entries: 300, ..Merged::default() });
+}
+
+#[test]
+fn delayed_entries_whose_ids_are_taken_get_others() {
+    let mut shards = queue();
+    let schedule = |shards: &mut Shards, names: &[&str]| {
+        shards.ok("XCFGSET j DELAY-FIELD at");
+        names.iter().for_each(|name| drop(shards.run(&format!("XADD j * to {name} at {}", START + 500))));
+    };
+    schedule(&mut shards, &["ann", "bob", "cy"]);
+    let backup = back_up(&shards);
+    shards.run("DEL j");
+    shards.wait(10);
+    shards.run("XADD j 1000 f v");
+    schedule(&mut shards, &["dan", "bob"]);
+    assert_eq!([(); 2].map(|()| merged(&mut shards, &backup).delayed), [2, 0]);
+    shards.wait(1000);
+    let Outcome::Entries(due) = shards.run(&format!("XRANGE j {START} +")) else { panic!("no entries") };
+    let names: Vec<_> = due.iter().filter_map(|entry| Some(entry.fields?.next()?.1)).collect();
+    assert_eq!(names, ["dan", "bob", "cy", "ann"].map(str::as_bytes));
+}
+
+#[test]
+fn retention_by_age_refuses_a_merge_only_if_nothing_would_stay() {
+    for (age_s, is_merged) in [(1, false), (7, true)] {
+        let mut shards = queue();
+        for _ in 0..2 {
+            shards.run("XADD j * f v");
+            shards.wait(5000);
+        }
+        let backup = back_up(&shards);
+        ["DEL j", "XADD j * f v", &format!("XCFGSET j RETAIN-AGE {age_s}")]
+            .iter()
+            .for_each(|line| drop(shards.run(line)));
+        assert_eq!(merge(&mut shards, &backup) != MergeResult::Refused(MergeRefusal::Retention), is_merged);
+    }
+}
+
+#[test]
+fn a_refusal_changes_nothing() {
+    for (mistake, first_id, refusal) in [
+        ("DEL j; XADD j 5 other contents; XADD j 400 f v", None, MergeRefusal::Diverged),
+        ("XTRIM j MAXLEN 10", Some(EntryId::new(200, 0)), MergeRefusal::Changed),
+        ("DEL j; XADD j 1000 f v; XCFGSET j RETAIN-BYTES 2000", None, MergeRefusal::Retention),
+        ("XTRIM j MAXLEN 10; XADD {j}merging 1 f v", None, MergeRefusal::Incomplete),
+    ] {
+        let mut shards = queue();
+        let (load, command) = back_up(&shards);
+        mistake.split("; ").for_each(|line| drop(shards.run(line)));
+        let before = shards.run("DUMP j");
+        assert_eq!(merge(&mut shards, &(load, Merge { first_id, ..command })), MergeResult::Refused(refusal));
+        assert_eq!(shards.run("DUMP j"), before, "{mistake}");
+    }
+}

@@ -1,0 +1,136 @@
+"""Backups into stores that are stricter than SeaweedFS, and over a slow link."""
+
+import base64
+import hashlib
+import http.server
+import os
+import socket
+import ssl
+import subprocess
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from urllib.parse import parse_qs, urlsplit
+
+import pytest
+import redis
+from conftest import BINARY, PATIENT, free_base_port, program_path
+
+MIB = 1 << 20
+
+
+class StrictStore(http.server.BaseHTTPRequestHandler):
+    """One upload. Like a bucket with Object Lock it requires checksums, and like R2 parts of equal size."""
+
+    protocol_version = "HTTP/1.1"
+    parts: dict[int, bytes]
+
+    def respond(self, status: int, body: str = "") -> None:
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.send_header("ETag", '"tag"')
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    def do_HEAD(self) -> None:
+        self.respond(404)
+
+    do_GET = do_DELETE = do_HEAD  # noqa: N815
+
+    def do_PUT(self) -> None:
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        if self.headers["Content-MD5"] != base64.b64encode(hashlib.md5(body).digest()).decode():
+            return self.respond(400, "<Error><Code>InvalidRequest</Code></Error>")
+        self.parts[int(parse_qs(urlsplit(self.path).query)["partNumber"][0])] = body
+        return self.respond(200)
+
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["Content-Length"] or 0))
+        sizes = {len(part) for _, part in sorted(self.parts.items())[:-1]}
+        if "uploadId" not in self.path:
+            self.respond(200, "<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>")
+        elif "refused" in self.path or len(sizes) > 1:
+            self.respond(200, "<Error><Code>InvalidPart</Code><Message>unequal parts</Message></Error>")
+        else:
+            self.respond(200, '<CompleteMultipartUploadResult><ETag>"tag"</ETag></CompleteMultipartUploadResult>')
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+@contextmanager
+def node_with(mib: int, directory: Path, port: int, *flags: str) -> Iterator[list[str]]:
+    """Yields the command that backs it up."""
+    addresses = [f"--rpc-address=127.0.0.1:{port + 10000}", f"--http-address=127.0.0.1:{port + 2000}"]
+    command = [BINARY, "server", f"--data-dir={directory}/data", f"--port={port}", "--log-level=error"]
+    at = f"--address=127.0.0.1:{port + 2000}"
+    with subprocess.Popen([*command, *addresses, *flags]) as node:
+        try:
+            subprocess.run([BINARY, "health", "--wait-seconds=60", at], check=True)
+            with redis.Redis(port=port, **PATIENT) as client:
+                for number in range(mib * 4):
+                    client.xadd(f"orders:{number % 4}", {"noise": os.urandom(MIB // 4)})
+            yield [BINARY, "backup", at]
+        finally:
+            node.kill()
+
+
+def test_a_strict_store_with_a_self_signed_certificate(tmp_path: Path) -> None:
+    certificate, key = tmp_path / "store.crt", tmp_path / "store.key"
+    request = "req -x509 -newkey rsa:2048 -nodes -days 1 -subj /CN=store -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run([program_path("openssl"), *request.split(), "-out", certificate, "-keyout", key], check=True)
+    tls, StrictStore.parts = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), {}
+    tls.load_cert_chain(certificate, key)
+    with (
+        http.server.ThreadingHTTPServer(("127.0.0.1", 0), StrictStore) as store,
+        node_with(20, tmp_path, free_base_port()) as backup,
+    ):
+        store.socket = tls.wrap_socket(store.socket, server_side=True)
+        threading.Thread(target=store.serve_forever, daemon=True).start()
+        environment = {
+            "AWS_ENDPOINT_URL": f"https://127.0.0.1:{store.server_port}",
+            "AWS_ACCESS_KEY_ID": "id",
+            "AWS_SECRET_ACCESS_KEY": "secret",
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "AWS_MAX_ATTEMPTS": "1",
+        }
+        trusting = environment | {"AWS_CA_BUNDLE": str(certificate)}
+        for name, variables, status, message in [
+            ("untrusted", environment, 1, "AWS_CA_BUNDLE"),
+            ("refused", trusting, 1, "InvalidPart"),
+            ("complete", trusting, 0, ""),
+        ]:
+            result = subprocess.run([*backup, f"s3://backups/{name}"], env=variables, capture_output=True, text=True)
+            assert result.returncode == status and message in result.stderr, result.stderr
+        store.shutdown()
+    assert len(StrictStore.parts) == 3
+    (tmp_path / "object").write_bytes(b"".join(part for _, part in sorted(StrictStore.parts.items())))
+    subprocess.run([BINARY, "backup", "--verify", tmp_path / "object"], check=True)
+
+
+def forward_slowly(source: socket.socket, sink: socket.socket) -> None:
+    with suppress(OSError):
+        while data := source.recv(16384):
+            sink.sendall(data)
+            time.sleep(len(data) / MIB)
+    with suppress(OSError):
+        sink.shutdown(socket.SHUT_RDWR)
+
+
+@pytest.mark.timeout(180)
+def test_a_slow_link_does_not_interrupt_a_backup(tmp_path: Path) -> None:
+    def serve() -> None:
+        with suppress(OSError):
+            while near := listener.accept()[0]:
+                far = socket.create_connection(("127.0.0.1", port + 10000))
+                for ends in (near, far), (far, near):
+                    threading.Thread(target=forward_slowly, args=ends, daemon=True).start()
+
+    port = free_base_port()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=serve, daemon=True).start()
+        with node_with(12, tmp_path, port, f"--advertise-rpc-address=127.0.0.1:{listener.getsockname()[1]}") as backup:
+            result = subprocess.run([*backup, tmp_path / "slow.backup"], capture_output=True, text=True)
+    assert result.returncode == 0 and "not responding" not in result.stderr, result.stderr
