@@ -59,7 +59,6 @@ def follow(terminal: Terminal, block: str, ids: dict[str, str], eventually: tupl
                 time.sleep(0.3)
 
 
-@needs_redis_cli
 @pytest.mark.parametrize("after_the_readme", [False, True], ids=["alone", "after-the-readme"])
 def test_the_tutorial(terminal: Terminal, after_the_readme: bool) -> None:
     if after_the_readme:
@@ -69,9 +68,10 @@ def test_the_tutorial(terminal: Terminal, after_the_readme: bool) -> None:
         dev.send_signal(signal.SIGINT)
         assert dev.wait() == 0
     ids: dict[str, str] = {}
-    eventually = ("rivermark cluster status", "rivermark groups", "rivermark doctor", "redis-cli XAUTOCLAIM")
+    eventually = ("rivermark cluster status", "rivermark groups", "rivermark doctor", "rivermark consume")
     for language, block in blocks("docs/tutorial.md"):
         assert language == "console", f"this test cannot run {block}"
+        assert "redis-cli" not in block
         follow(terminal, block, ids, eventually)
     assert len(ids) == 3
 

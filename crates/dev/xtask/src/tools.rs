@@ -61,7 +61,8 @@ pub const PROMTOOL: Tool = debian("promtool", "promtool --version");
 pub const CHROMIUM: Tool = debian("chromium-driver", "chromium --version && chromedriver --version");
 const VENV: Tool = debian("python3-venv", "python3 -c 'import ensurepip'");
 /// For the tests of clients, and of the programs in docs/examples and docs/deployment.md.
-pub const CLIENTS: [Tool; 8] = [
+pub const CLIENTS: [Tool; 9] = [
+    debian("procps", "pkill --version"),
     debian("prometheus-redis-exporter", "prometheus-redis-exporter --version"),
     // Debian's Node modules find each other only through this path.
     debian("node-redis", "NODE_PATH=/usr/share/nodejs node -e \"require('redis')\""),

@@ -12,9 +12,12 @@ use clap_complete::Shell;
 use rivermark_bench::BenchArguments;
 use rivermark_input::{CONFIG_VARIABLE, ConnectionArguments, duration, path};
 
+use crate::change::Change;
+use crate::context::{self, ContextCommand};
 use crate::inspect::Inspect;
 pub use crate::inspect::ReportFormat;
 use crate::policy::{DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, PolicyCommand};
+use crate::users::{self, UsersCommand};
 
 use rivermark_config::logs;
 
@@ -36,15 +39,40 @@ pub struct Arguments {
 }
 
 impl Arguments {
+    /// The whole definition of the command line.
+    pub fn program() -> clap::Command {
+        with_json_flag(Self::command())
+    }
+
     /// Parses the command line of this process, or exits with a message.
     pub fn from_env() -> Self {
-        let mut program = help::keep_examples_whole(path::expand_arguments(Self::command()));
+        let mut program = help::keep_examples_whole(path::expand_arguments(Self::program()));
         let matches = program.try_get_matches_from_mut(std::env::args_os()).unwrap_or_else(|error| {
             let first = std::env::args_os().nth(1).unwrap_or_default();
             help::suggest_nested(error, &program, &first.to_string_lossy()).exit()
         });
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
+}
+
+/// Adds `--json` wherever `--format json` exists.
+fn with_json_flag(command: clap::Command) -> clap::Command {
+    let command = command.mut_subcommands(with_json_flag);
+    let has = |id: &str| command.get_arguments().find(|argument| argument.get_id() == id);
+    let Some(format) =
+        has("format").filter(|it| it.get_possible_values().iter().any(|value| value.get_name() == "json"))
+    else {
+        return command;
+    };
+    let json =
+        clap::Arg::new("json").long("json").action(clap::ArgAction::SetTrue).help("Short for --format json");
+    let json = json.help_heading(None).display_order(format.get_display_order());
+    let json = json.conflicts_with_all(["format", "raw"].into_iter().filter(|id| has(id).is_some()));
+    // Unlike `mut_arg`, this keeps the order of the arguments.
+    let implied = |it: clap::Arg| {
+        if it.get_id() == "format" { it.default_value_if("json", "true", "json") } else { it }
+    };
+    command.mut_args(implied).arg(json)
 }
 
 /// The subcommands.
@@ -61,12 +89,21 @@ pub enum Action {
     /// The commands that show streams and groups.
     #[command(flatten)]
     Inspect(Box<Inspect>),
+    /// The commands that change streams and groups.
+    #[command(flatten)]
+    Change(Box<Change>),
     /// Show or change the retries, limits, retention and delays of groups and streams
     #[command(subcommand, after_help = POLICY_EXAMPLES)]
     Policy(Box<PolicyCommand>),
     /// List the entries that a group has given up, or send them back
     #[command(subcommand, after_help = DEAD_LETTERS_EXAMPLES)]
     DeadLetters(Box<DeadLettersCommand>),
+    /// List, create, change or delete users
+    #[command(subcommand, after_help = users::EXAMPLES)]
+    Users(Box<UsersCommand>),
+    /// Save the addresses and credentials of clusters under names
+    #[command(subcommand, after_help = context::EXAMPLES)]
+    Context(ContextCommand),
     /// Measure XADD on one or more servers that speak RESP
     #[command(after_help = BENCH_EXAMPLES)]
     Bench(BenchArguments),
@@ -233,7 +270,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Arguments::command().debug_assert();
+        Arguments::program().debug_assert();
     }
 
     /// Returns the settings that these flags give, or the error.

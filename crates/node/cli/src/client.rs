@@ -1,17 +1,18 @@
-//! An HTTP client for a node, with optional login and TLS.
+//! An HTTP client for a node, with optional login and TLS. Of several nodes, it uses one until that fails.
 
 use std::io::{IsTerminal, stdin, stdout};
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use hyper::{Method, StatusCode};
-use rivermark_dial::Destination;
+use hyper::StatusCode;
 use rivermark_dial::http::send;
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles, pem, text_file};
 use rivermark_inspect::{ErrorBody, GroupColumn, ListRequest};
@@ -22,9 +23,13 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use crate::context;
+
 const NO_NODE: &str = "no node responds at that address; use a node's HTTP address, by default port 8379";
 const NO_ROUTE: &str = "the node does not have this feature: check the address, or upgrade the node";
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long one of several nodes has to show that it serves.
+const SERVING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where a node listens, according to its configuration file.
 #[derive(Default)]
@@ -54,7 +59,9 @@ pub(crate) enum Failure {
 }
 
 pub struct Client {
-    address: HttpAddress,
+    addresses: Vec<HttpAddress>,
+    /// The position of the address in use.
+    current: AtomicUsize,
     tls: Option<TlsConnector>,
     authorization: Option<String>,
     /// A hint about a suspicious password. It is shown if the login fails.
@@ -65,10 +72,11 @@ impl Client {
     /// For the routes that show streams. Uses TLS if the configuration has it, to protect the password. Prompts for the
     /// password if one is needed and a person is there to type it.
     pub(crate) async fn log_in(arguments: &ConnectionArguments, read: ReadEndpoint) -> anyhow::Result<Self> {
+        let arguments = &context::resolve(arguments)?;
         let file = arguments.config_file().map_err(anyhow::Error::msg)?;
         let endpoint = file.as_deref().map(read).transpose()?.unwrap_or_default();
         let prefers_tls = endpoint.tls.is_some();
-        Self::new(arguments, endpoint, prefers_tls)?.with_login(arguments).await
+        Self::new(arguments, endpoint, prefers_tls).await?.with_login(arguments).await
     }
 
     /// For the routes that need no login. Uses TLS or a login only if the arguments ask for it, as a proxy may require:
@@ -77,12 +85,14 @@ impl Client {
     /// # Errors
     /// An argument is invalid, or a file cannot be used.
     pub async fn open(arguments: &ConnectionArguments, read: ReadEndpoint) -> anyhow::Result<Self> {
-        let has_login = arguments.user.is_some() || arguments.password_file.is_some();
+        let arguments = &context::resolve(arguments)?;
+        let has_login =
+            arguments.user.is_some() || arguments.password_file.is_some() || arguments.password.is_some();
         if has_login {
             return Self::log_in(arguments, read).await;
         }
-        let given = arguments.given_address().map_err(anyhow::Error::msg)?;
-        let needs_file = given.is_none_or(|address| address.is_tls == Some(true));
+        let given = arguments.given_addresses().map_err(anyhow::Error::msg)?;
+        let needs_file = given.first().is_none_or(|address| address.is_tls == Some(true));
         let file = arguments.config_file().map_err(anyhow::Error::msg)?.filter(|_| needs_file);
         let endpoint = match file.as_deref().map(read).transpose() {
             // In a container, the variable names a file that the node's own flags may complete. Health checks must work there.
@@ -92,22 +102,41 @@ impl Client {
             }
             endpoint => endpoint?,
         };
-        Self::new(arguments, endpoint.unwrap_or_default(), false)
+        Self::new(arguments, endpoint.unwrap_or_default(), false).await
     }
 
-    fn new(arguments: &ConnectionArguments, endpoint: Endpoint, prefers_tls: bool) -> anyhow::Result<Self> {
-        let given = arguments.given_address().map_err(anyhow::Error::msg)?;
-        let scheme_is_tls = given.as_ref().and_then(|address| address.is_tls);
+    async fn new(
+        arguments: &ConnectionArguments,
+        endpoint: Endpoint,
+        prefers_tls: bool,
+    ) -> anyhow::Result<Self> {
+        let given = arguments.given_addresses().map_err(anyhow::Error::msg)?;
+        let scheme_is_tls = given.iter().filter_map(|address| address.is_tls).max();
         let uses_tls = arguments.tls.is_some() || scheme_is_tls.unwrap_or(prefers_tls);
         let (certified, files) = endpoint.tls.filter(|_| uses_tls).unzip();
         let files = arguments.tls.clone().or(files).unwrap_or_default();
         let tls = uses_tls.then(|| connector(&files)).transpose()?;
-        Ok(Self {
-            address: given.or(certified).unwrap_or(endpoint.address),
-            tls,
-            authorization: None,
-            password_hint: "",
-        })
+        let addresses = if given.is_empty() { vec![certified.unwrap_or(endpoint.address)] } else { given };
+        let client =
+            Self { addresses, current: AtomicUsize::new(0), tls, authorization: None, password_hint: "" };
+        client.choose_node().await;
+        Ok(client)
+    }
+
+    /// Prefers a node that serves to one that merely responds, beginning with the current one. Returns whether any responds.
+    async fn choose_node(&self) -> bool {
+        let (count, first, mut responding) = (self.addresses.len(), self.current.load(Relaxed), None);
+        for position in (first..first + count).map(|position| position % count).filter(|_| count > 1) {
+            match self.send_to(&self.addresses[position], None, None, "/servingz", SERVING_TIMEOUT).await {
+                Ok((StatusCode::OK, _)) => {
+                    responding = Some(position);
+                    break;
+                }
+                Ok(_) => responding = responding.or(Some(position)),
+                Err(_) => {}
+            }
+        }
+        responding.inspect(|position| self.current.store(*position, Relaxed)).is_some()
     }
 
     async fn with_login(mut self, arguments: &ConnectionArguments) -> anyhow::Result<Self> {
@@ -131,7 +160,7 @@ impl Client {
     }
 
     pub fn address(&self) -> &HttpAddress {
-        &self.address
+        &self.addresses[self.current.load(Relaxed)]
     }
 
     async fn needs_login(&self) -> Result<bool, Failure> {
@@ -152,17 +181,22 @@ impl Client {
 
     /// Sends a POST. It always names its user, so a missing password must be found out before, or it would count as a wrong one.
     pub(crate) async fn change<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        self.post(path, Bytes::new()).await
+    }
+
+    /// Like [`Self::change`], with a body.
+    pub(crate) async fn post<T: DeserializeOwned>(&self, path: &str, body: Bytes) -> anyhow::Result<T> {
         let login = match &self.authorization {
             Some(login) => login.clone(),
             None => self.probe().await.map(|_| basic("default", b""))?,
         };
-        let response = self.send(Method::POST, Some(&login), path, RESPONSE_TIMEOUT).await;
+        let response = self.send(Some(body), Some(&login), path, RESPONSE_TIMEOUT).await;
         self.decode(&self.body(response.context("the change was not confirmed"))?)
     }
 
     fn decode<T: DeserializeOwned>(&self, body: &[u8]) -> anyhow::Result<T> {
         serde_json::from_slice(body)
-            .with_context(|| format!("{} does not respond like a Rivermark node", self.address))
+            .with_context(|| format!("{} does not respond like a Rivermark node", self.address()))
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Bytes, Failure> {
@@ -185,42 +219,55 @@ impl Client {
     /// # Errors
     /// No response arrived. The message names the address and the cause.
     pub async fn request(&self, path: &str, limit: Duration) -> anyhow::Result<(StatusCode, Bytes)> {
-        self.send(Method::GET, self.authorization.as_deref(), path, limit).await
+        self.send(None, self.authorization.as_deref(), path, limit).await
     }
 
+    /// After a failure, another node takes over. It repeats a GET, but not a POST, which may have taken effect.
     async fn send(
         &self,
-        method: Method,
+        body: Option<Bytes>,
         login: Option<&str>,
         path: &str,
         limit: Duration,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let destination = rivermark_dial::resolve(&self.address.to_string()).await?;
-        let timed_out = |_| Err(anyhow!("no response within {} s", limit.as_secs()));
-        let response =
-            timeout(limit, self.exchange(&destination, method, login, path)).await.unwrap_or_else(timed_out);
-        response.with_context(|| self.address.to_string())
+        let (used, is_get) = (self.current.load(Relaxed), body.is_none());
+        let response = self.send_to(self.address(), body, login, path, limit).await;
+        if response.as_ref().is_ok_and(|(status, _)| !status.is_server_error()) || self.addresses.len() == 1 {
+            return response;
+        }
+        match self.choose_node().await {
+            true if is_get && self.current.load(Relaxed) != used => {
+                self.send_to(self.address(), None, login, path, limit).await
+            }
+            true => response,
+            false => response.with_context(|| format!("none of the {} nodes responds", self.addresses.len())),
+        }
     }
 
-    async fn exchange(
+    async fn send_to(
         &self,
-        destination: &Destination,
-        method: Method,
+        address: &HttpAddress,
+        body: Option<Bytes>,
         login: Option<&str>,
         path: &str,
+        limit: Duration,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let address = self.address.to_string();
-        let path = format!("{}{path}", self.address.prefix);
-        let stream = destination.connect().await.context(NO_NODE)?;
-        let Some(tls) = &self.tls else {
-            return send(method, login, stream, &address, &path).await.context(NO_NODE);
+        let (host_port, path) = (address.to_string(), format!("{}{path}", address.prefix));
+        let destination = rivermark_dial::resolve(&host_port).await?;
+        let exchange = async {
+            let stream = destination.connect().await.context(NO_NODE)?;
+            let Some(tls) = &self.tls else {
+                return send(body, login, stream, &host_port, &path).await.context(NO_NODE);
+            };
+            let name = ServerName::try_from(address.host.clone())?;
+            let advice = "TLS failed; the node needs a certificate for this host, signed by the CA in --cacert (use http:// if it has none)";
+            let stream = tls.connect(name, stream).await.context(advice)?;
+            send(body, login, stream, &host_port, &path)
+                .await
+                .context("the node closed the connection; it may require --cert and --key")
         };
-        let name = ServerName::try_from(self.address.host.clone())?;
-        let advice = "TLS failed; the node needs a certificate for this host, signed by the CA in --cacert (use http:// if it has none)";
-        let stream = tls.connect(name, stream).await.context(advice)?;
-        send(method, login, stream, &address, &path)
-            .await
-            .context("the node closed the connection; it may require --cert and --key")
+        let timed_out = |_| Err(anyhow!("no response within {} s", limit.as_secs()));
+        timeout(limit, exchange).await.unwrap_or_else(timed_out).with_context(|| address.to_string())
     }
 }
 
@@ -249,9 +296,12 @@ fn failure(status: StatusCode, body: &[u8]) -> Failure {
 
 fn given_password(arguments: &ConnectionArguments) -> anyhow::Result<Option<Vec<u8>>> {
     let Some(file) = &arguments.password_file else {
-        return Ok(std::env::var_os("RIVERMARK_PASSWORD")
-            .filter(|given| !given.is_empty())
-            .map(OsStringExt::into_vec));
+        let variable = std::env::var_os("RIVERMARK_PASSWORD").filter(|given| !given.is_empty());
+        return Ok(arguments
+            .password
+            .clone()
+            .map(String::into_bytes)
+            .or(variable.map(OsStringExt::into_vec)));
     };
     let password = text_file::read_first_line(file);
     Ok(Some(password.with_context(|| format!("cannot read --password-file {}", file.display()))?.into()))

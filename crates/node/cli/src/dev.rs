@@ -97,12 +97,7 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<ExitCode> {
         std::fs::write(&node.config, toml_edit::ser::to_string_pretty(&config)?)
             .with_context(|| format!("cannot write {}", node.config.display()))?;
     }
-    if Access::of(arguments.bind) == Access::Open {
-        let bind = arguments.bind;
-        say_err!(
-            "listening on {bind} without a password: set RIVERMARK_REQUIREPASS if others can reach the ports"
-        );
-    }
+    Access::warn(arguments.bind);
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let exits = Exits::new();

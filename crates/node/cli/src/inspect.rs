@@ -16,8 +16,8 @@ use rivermark_output::say_err;
 use crate::client::{Client, Failure, ReadEndpoint};
 pub(crate) use crate::inspect::arguments::text;
 pub use crate::inspect::arguments::{Inspect, ReportFormat};
-pub(crate) use crate::inspect::peek::{FIELDS_SHOWN, VALUE_BYTES_SHOWN, fields};
-pub(crate) use crate::inspect::repeat::Verdict;
+pub(crate) use crate::inspect::peek::{FIELDS_SHOWN, VALUE_BYTES_SHOWN, fields, line};
+pub(crate) use crate::inspect::repeat::{Verdict, repeat_until};
 
 /// Runs a command. `read_endpoint` reads where a node listens from its configuration file.
 pub fn run(command: &Inspect, read_endpoint: ReadEndpoint) -> ExitCode {

@@ -10,7 +10,10 @@
 mod admin;
 mod args;
 mod backup;
+mod change;
 mod client;
+mod consent;
+mod context;
 mod dev;
 mod erase;
 mod fork;
@@ -19,10 +22,12 @@ mod lost_writes;
 mod manual;
 mod operate;
 mod policy;
+mod position;
 mod process;
 mod secret;
 mod server;
 mod table;
+mod users;
 
 use std::process::ExitCode;
 
@@ -74,6 +79,9 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
         Action::Server(arguments) => server::run(&arguments),
         Action::Chaos(arguments) => Ok(rivermark_chaos::run(&arguments)),
         Action::Inspect(look) => Ok(inspect::run(&look, admin::endpoint)),
+        Action::Change(command) => Ok(change::run(&command, admin::endpoint)),
+        Action::Users(command) => Ok(users::run(&command, admin::endpoint)),
+        Action::Context(command) => context::run(&command).map(|()| ExitCode::SUCCESS),
         Action::Policy(command) => Ok(policy::run(&command, admin::endpoint)),
         Action::DeadLetters(command) => Ok(policy::run_dead_letters(&command, admin::endpoint)),
         Action::Bench(arguments) => {
@@ -132,7 +140,8 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
 }
 
 fn import(mut arguments: ImportArguments) -> anyhow::Result<ExitCode> {
-    if let Some(node) = arguments.target_node() {
+    let has_context = arguments.to.is_none() && arguments.target_node().is_none() && context::applies()?;
+    if let Some(node) = arguments.target_node().or_else(|| has_context.then(Default::default)) {
         match on_one_thread(admin::client_url(&node))? {
             Ok(url) => arguments.to = Some(url),
             // The usual code for errors would mean that both sides differ.

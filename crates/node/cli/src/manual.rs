@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::Context;
-use clap::{Command, CommandFactory};
+use clap::Command;
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
@@ -15,7 +15,7 @@ use crate::args::Arguments;
 
 pub fn print_completions(shell: Shell) {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Arguments::command(), "rivermark", &mut script);
+    clap_complete::generate(shell, &mut Arguments::program(), "rivermark", &mut script);
     rivermark_output::write(&script);
 }
 
@@ -35,7 +35,7 @@ pub fn write_pages(directory: &Path) -> anyhow::Result<()> {
 /// Returns the file name and the text of every page.
 fn pages() -> io::Result<Vec<(String, Vec<u8>)>> {
     // The pages of `help COMMAND` would repeat all others.
-    let mut program = Arguments::command().disable_help_subcommand(true);
+    let mut program = Arguments::program().disable_help_subcommand(true);
     program.build();
     let mut left = vec![program];
     let mut pages = Vec::new();

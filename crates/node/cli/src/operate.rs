@@ -115,7 +115,8 @@ impl Operation {
 
     async fn add_node(&self, address: &str, connection: &ConnectionArguments) -> anyhow::Result<()> {
         address.parse::<HttpAddress>().map_err(anyhow::Error::msg)?;
-        let connection = ConnectionArguments { address: Some(address.to_owned()), ..connection.clone() };
+        let connection =
+            ConnectionArguments { address: Some(address.to_owned()), ..crate::context::resolve(connection)? };
         let client = Client::open(&connection, endpoint).await?;
         let (info, _): (LocalNodeInfo, _) = ask(&client, "/v1/node", RESPONSE_TIMEOUT).await.context(
  "cannot query the new node; give the HTTP address at which this machine reaches it, such as a published port")?;

@@ -17,6 +17,7 @@ pub mod local;
 pub mod logs;
 mod node_setting;
 mod output_limits;
+mod password;
 mod redis_version;
 pub mod rewrite;
 pub mod secret;
@@ -118,6 +119,7 @@ impl Config {
         }
         self.check_tls()?;
         self.check_secret()?;
+        self.check_password()?;
         self.check_addresses()?;
         self.check_external()?;
         self.check_initial_nodes()

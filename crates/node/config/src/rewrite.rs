@@ -26,6 +26,9 @@ fn rewritten(text: &str, config: &Config) -> anyhow::Result<String> {
     let unreadable = |error: TomlError| anyhow!("the file is no TOML any more: {}", error.message());
     let mut document: DocumentMut = text.parse().map_err(unreadable)?;
     let (mut values, defaults) = (config.values(), Config::default().values());
+    if !config.requirepass_file.as_os_str().is_empty() {
+        values.remove("requirepass");
+    }
     for setting in SETTINGS.iter().filter(|setting| setting.is_live) {
         let Some(mut new) = values.remove(setting.name) else { continue };
         match document.get_mut(setting.name) {

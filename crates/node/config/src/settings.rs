@@ -184,6 +184,8 @@ settings! {
     "protected-mode" protected_mode: Live<bool> = Live::new(true), flag("BOOL");
     /// The password of the user "default", as long as ACL SETUSER has not defined that user; empty: none.
     "requirepass" requirepass: Live<Secret> = Live::new(Secret::default());
+    /// A file whose first line is that password, instead of `requirepass`.
+    "requirepass-file" requirepass_file: PathBuf = PathBuf::new(), flag("FILE");
     /// How many bytes of its replies a client may leave unread before it is disconnected.
     /// Each class of clients has three numbers, as in Redis: a client is disconnected at once if it exceeds the first, or if
     /// it exceeds the second for as many seconds as the third says. 0: no limit. All connections have the class "normal".

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use rivermark_input::{ADDRESS_VARIABLE, CONFIG_VARIABLE, text_file};
+use rivermark_input::{ADDRESS_VARIABLE, CONFIG_VARIABLE, CONTEXT_VARIABLE, text_file};
 use toml_edit::{Document, Item, Value};
 
 use super::node_setting::NodeSetting;
@@ -13,8 +13,9 @@ use super::{Config, ConfigError, SETTINGS};
 
 const VARIABLE_PREFIX: &str = "RIVERMARK_";
 /// Variables that the program uses although they are not settings.
-const OTHER_VARIABLES: [&str; 6] = [
+const OTHER_VARIABLES: [&str; 7] = [
     CONFIG_VARIABLE,
+    CONTEXT_VARIABLE,
     ADDRESS_VARIABLE,
     "RIVERMARK_PASSWORD",
     "RIVERMARK_SOURCE_PASSWORD",

@@ -1,10 +1,10 @@
-//! A single HTTP request to a node, without a body.
+//! A single HTTP request to a node.
 
 use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{AUTHORIZATION, HOST, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -35,11 +35,12 @@ pub async fn get_over(
     address: &str,
     path: &str,
 ) -> anyhow::Result<(StatusCode, Bytes)> {
-    send(Method::GET, None, stream, address, path).await
+    send(None, None, stream, address, path).await
 }
 
+/// With a body it sends a POST, and otherwise a GET.
 pub async fn send(
-    method: Method,
+    body: Option<Bytes>,
     authorization: Option<&str>,
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     address: &str,
@@ -47,11 +48,11 @@ pub async fn send(
 ) -> anyhow::Result<(StatusCode, Bytes)> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let mut request = Request::builder()
-        .method(method)
+        .method(if body.is_some() { Method::POST } else { Method::GET })
         .uri(path)
         .header(HOST, address)
         .header(USER_AGENT, concat!("rivermark/", env!("CARGO_PKG_VERSION")))
-        .body(Empty::<Bytes>::new())?;
+        .body(Full::new(body.unwrap_or_default()))?;
     if let Some(authorization) = authorization {
         request.headers_mut().insert(AUTHORIZATION, authorization.parse()?);
     }

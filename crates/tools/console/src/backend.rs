@@ -13,8 +13,8 @@ use rivermark_inspect::policy::{
 };
 use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
-    Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series, SeriesRequest,
-    StreamColumn, StreamRow, Text,
+    CommandReply, Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series,
+    SeriesRequest, StreamColumn, StreamRow, Text, UserRow,
 };
 use serde::{Deserialize, Serialize};
 
@@ -92,8 +92,11 @@ pub trait User: Send + Sync {
     /// Checks the permissions and the grammar of a command, without running it.
     fn check(&self, db: u8, words: &[Text]) -> Result<(), Failure>;
 
-    /// Runs a command that changes a stream or a default policy.
-    async fn run(&self, db: u8, words: &[Text]) -> Result<Reply, Failure>;
+    /// Runs a command that changes a stream, a default policy or a user.
+    async fn run(&self, db: u8, words: &[Text]) -> Result<CommandReply, Failure>;
+
+    /// Runs commands on one stream as a transaction.
+    async fn run_all(&self, db: u8, commands: &[Vec<Text>]) -> Result<Vec<CommandReply>, Failure>;
 
     /// The shards that an operation would change, each with its new nodes, the preferred leader first.
     async fn plan(&self, operation: Operation) -> Result<Vec<(u32, Vec<u64>)>, Failure>;
@@ -125,13 +128,6 @@ pub struct Peer {
 pub struct Remote {
     pub address: SocketAddr,
     pub is_tls: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reply {
-    Added(Id),
-    /// How many entries the command affected.
-    Count(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -253,13 +249,4 @@ pub struct AclDenial {
     pub reason: String,
     pub object: Text,
     pub count: u64,
-}
-
-#[derive(Clone, Debug)]
-pub struct UserRow {
-    pub name: Text,
-    pub is_enabled: bool,
-    pub needs_password: bool,
-    /// Without the hashes of passwords.
-    pub rules: Text,
 }

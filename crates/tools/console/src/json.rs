@@ -9,14 +9,21 @@ use rivermark_inspect::policy::{DeadLettersRequest, PolicyChange, PolicyTarget};
 use rivermark_inspect::search::SearchRequest;
 use rivermark_inspect::{EntriesRequest, ErrorBody, Failure, ListRequest, Parameters, SeriesRequest};
 
-use crate::backend::User;
-use crate::policies;
+use crate::backend::{Backend, User};
+use crate::changes::dialog::Dialog;
+use crate::visit::Visit;
+use crate::{commands, policies};
 
 /// How many groups the report of a stream's policy has.
 const POLICY_GROUPS_MAX: usize = 1000;
 const FORM_BYTES_MAX: usize = 64_000;
 
-pub async fn answer(route: &str, user: Result<Box<dyn User>, Failure>, query: &Parameters) -> Response {
+pub async fn answer(
+    route: &str,
+    backend: &dyn Backend,
+    user: Result<Box<dyn User>, Failure>,
+    query: &Parameters,
+) -> Response {
     let result = async {
         Ok(match route {
             "streams" => Json(user?.streams(ListRequest::parse(query)?).await?).into_response(),
@@ -30,12 +37,18 @@ pub async fn answer(route: &str, user: Result<Box<dyn User>, Failure>, query: &P
                 Json(policies::removal(&*user?, &PolicyChange::parse("policy/set", query)?).await?)
                     .into_response()
             }
+            "preview" => {
+                let (user, now) = (&*user?, backend.now());
+                let visit = Visit { backend, user, query, now, is_read_only: false, is_unlocked: false };
+                Json(Dialog::prepare(&visit, &Parameters::default()).await?.into_preview()?).into_response()
+            }
             "default-policies" => Json(user?.default_policies()?).into_response(),
             "dead-letters" => {
                 let (user, request) = (user?, DeadLettersRequest::parse(query)?);
                 let report = user.policy(request.source.clone(), 0).await?;
                 Json(policies::letters(&*user, &report, request).await?).into_response()
             }
+            "users" => Json(user?.users()?).into_response(),
             "search" => Json(user?.search(SearchRequest::parse(query)?).await?).into_response(),
             "clients" => Json(user?.clients(ClientsRequest::parse(query)?).await?).into_response(),
             _ => return Err(Failure::Missing(format!("there is no route /v1/{route}"))),
@@ -53,12 +66,16 @@ pub async fn change(
 ) -> Response {
     let result = async {
         let user = user?;
+        if route == "commands" {
+            return Ok(Json(commands::run(&*user, body).await?).into_response());
+        }
         let form = to_bytes(body, FORM_BYTES_MAX).await;
         let form =
             form.map_err(|_| format!("the form is incomplete, or larger than {FORM_BYTES_MAX} bytes"))?;
-        policies::apply(&*user, &PolicyChange::parse(route, &query.and(Parameters::parse(&form)))?).await
+        let change = PolicyChange::parse(route, &query.and(Parameters::parse(&form)))?;
+        Ok(Json(policies::apply(&*user, &change).await?).into_response())
     };
-    result.await.map_or_else(|failure| refuse(&failure), |result| Json(result).into_response())
+    result.await.unwrap_or_else(|failure| refuse(&failure))
 }
 
 pub fn refuse(failure: &Failure) -> Response {

@@ -6,6 +6,7 @@
 pub mod backend;
 
 mod changes;
+mod commands;
 mod gate;
 mod html;
 mod json;

@@ -8,7 +8,7 @@ use rivermark_inspect::policy::{
 };
 use rivermark_inspect::{Failure, Id, Text};
 
-use crate::backend::{Reply, User};
+use crate::backend::User;
 
 /// The letters of the group that `report` is about.
 pub async fn letters(
@@ -103,9 +103,7 @@ pub async fn commands(user: &dyn User, change: &PolicyChange) -> Result<Vec<Vec<
 pub async fn apply(user: &dyn User, change: &PolicyChange) -> Result<PolicyChangeResult, Failure> {
     let (commands, mut count) = (commands(user, change).await?, 0);
     for command in &commands {
-        if let Reply::Count(more) = user.run(db(change), command).await? {
-            count += more;
-        }
+        count += user.run(db(change), command).await?.count();
     }
     let (redriven, discarded) = match change {
         PolicyChange::RemoveDefault { pattern } if count == 0 => return Err(no_default(pattern)),

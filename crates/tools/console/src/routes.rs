@@ -82,7 +82,8 @@ impl Console {
             return ([(CONTENT_TYPE, kind)], text).into_response();
         }
         if let Some(route) = path.strip_prefix("v1/") {
-            return json::answer(route, gate.authenticate_api(origin, &head.headers), &query).await;
+            return json::answer(route, &*gate.backend, gate.authenticate_api(origin, &head.headers), &query)
+                .await;
         }
         if !path.bytes().all(|byte| byte.is_ascii_lowercase()) {
             return json::refuse(&no_page(path));

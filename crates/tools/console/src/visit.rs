@@ -46,6 +46,9 @@ pub enum Action {
     RemoveConsumer,
     Move,
     Trim,
+    DeleteStream,
+    DeleteGroup,
+    DeleteEntries,
     Lead,
     Drain,
     Policy(PolicyAction),
@@ -58,7 +61,8 @@ impl Action {
 
     pub fn find(word: &str) -> Option<Self> {
         let others = [Self::Add, Self::Move, Self::Trim, Self::Lead, Self::Drain, Self::CloseClient];
-        let others = others.into_iter().chain(PolicyAction::ALL.map(Self::Policy));
+        let deletions = [Self::DeleteStream, Self::DeleteGroup, Self::DeleteEntries];
+        let others = others.into_iter().chain(deletions).chain(PolicyAction::ALL.map(Self::Policy));
         Self::ON_PENDING
             .into_iter()
             .chain(Self::ON_CONSUMER)
@@ -85,6 +89,13 @@ impl Action {
             ),
             Self::Move => ("move", "Move the group", &["xgroup|setid", "xinfo|stream", "xinfo|groups"]),
             Self::Trim => ("trim", "Trim", &["xtrim", "xinfo|stream", "xinfo|groups"]),
+            Self::DeleteStream => {
+                ("delete-stream", "Delete the stream", &["del", "xinfo|stream", "xinfo|groups"])
+            }
+            Self::DeleteGroup => ("delete-group", "Delete the group", &["xgroup|destroy", "xinfo|groups"]),
+            Self::DeleteEntries => {
+                ("delete-entries", "Delete", &["xdel", "xrange", "xinfo|groups", "xpending"])
+            }
             Self::Lead => ("lead", "Make leader", &[]),
             Self::Drain => ("drain", "Drain", &[]),
             Self::Policy(action) => action.row(),
@@ -181,7 +192,7 @@ impl Target {
     }
 
     pub fn detail(&self, cut: Option<Id>) -> DetailRequest {
-        DetailRequest { stream: self.stream.clone(), db: self.db, cut }
+        DetailRequest { stream: self.stream.clone(), db: self.db, cut, keep: None }
     }
 
     pub fn groups(&self) -> ListRequest<GroupColumn> {

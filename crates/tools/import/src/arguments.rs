@@ -137,7 +137,8 @@ impl ImportArguments {
         let is_named = address.is_some();
         let node =
             ConnectionArguments { address, config: self.config.clone(), ..ConnectionArguments::default() };
-        let is_implied = self.to.is_none() && (node.config.is_some() || node.given_address() != Ok(None));
+        let is_implied =
+            self.to.is_none() && (node.config.is_some() || node.given_addresses() != Ok(Vec::new()));
         (is_named || is_implied).then_some(node)
     }
 

@@ -6,15 +6,19 @@ use clap::Args;
 
 pub const ADDRESS_VARIABLE: &str = "RIVERMARK_ADDRESS";
 pub const CONFIG_VARIABLE: &str = "RIVERMARK_CONFIG";
+pub const CONTEXT_VARIABLE: &str = "RIVERMARK_CONTEXT";
 
 /// clap does not read the variables: `--config` must win over `RIVERMARK_ADDRESS`. Nor does it parse the address, because its
 /// error would show a password in a URL.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Connection", about = None, long_about = None)]
 pub struct ConnectionArguments {
-    /// HTTP address or URL of a node; https:// enables TLS [env: RIVERMARK_ADDRESS] [default: 127.0.0.1:8379]
+    /// HTTP address or URL of a node, or of several with commas between them; https:// enables TLS [env: RIVERMARK_ADDRESS] [default: 127.0.0.1:8379]
     #[arg(long, value_name = "HOST:PORT")]
     pub address: Option<String>,
+    /// Saved addresses and credentials: see `rivermark context` [env: RIVERMARK_CONTEXT]
+    #[arg(long, value_name = "NAME")]
+    pub context: Option<String>,
     /// Configuration file of a node, for its address, certificates and secret [env: RIVERMARK_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -24,6 +28,9 @@ pub struct ConnectionArguments {
     /// File whose first line is the password
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
+    /// From a context.
+    #[arg(skip)]
+    pub password: Option<String>,
     #[command(flatten)]
     pub tls: Option<TlsFiles>,
 }
@@ -42,11 +49,11 @@ pub struct TlsFiles {
 }
 
 impl ConnectionArguments {
-    /// The address from the flag or the environment. `None` if it is left to the configuration file or the default.
+    /// The addresses from the flag or the environment. Empty if that is left to the configuration file or the default.
     ///
     /// # Errors
-    /// The address is invalid. The message names its source.
-    pub fn given_address(&self) -> Result<Option<crate::HttpAddress>, String> {
+    /// An address is invalid. The message names its source.
+    pub fn given_addresses(&self) -> Result<Vec<crate::HttpAddress>, String> {
         let given = match (&self.address, &self.config) {
             (Some(address), _) => Some(("--address", address.clone())),
             (None, Some(_)) => None,
@@ -54,7 +61,10 @@ impl ConnectionArguments {
                 variable(ADDRESS_VARIABLE).map(|text| (ADDRESS_VARIABLE, text.display().to_string()))
             }
         };
-        given.map(|(source, text)| text.parse().map_err(|error| format!("{source}: {error}"))).transpose()
+        let Some((source, text)) = given else { return Ok(Vec::new()) };
+        // A password may contain commas, and a part of it must not appear in an error.
+        let addresses = text.trim_end_matches([',', ' ']).split(|c| c == ',' && !text.contains('@'));
+        addresses.map(|address| address.parse().map_err(|error| format!("{source}: {error}"))).collect()
     }
 
     /// The configuration file from the flag or the environment.

@@ -7,12 +7,13 @@
 mod address;
 mod connection;
 
+pub mod fields;
 pub mod list;
 pub mod path;
 pub mod pem;
 pub mod text_file;
 
 pub use address::HttpAddress;
-pub use connection::{ADDRESS_VARIABLE, CONFIG_VARIABLE, ConnectionArguments, TlsFiles};
+pub use connection::{ADDRESS_VARIABLE, CONFIG_VARIABLE, CONTEXT_VARIABLE, ConnectionArguments, TlsFiles};
 
 pub use rivermark_types::duration;

@@ -13,6 +13,8 @@ pub mod select;
 
 mod account;
 mod checkpoint;
+mod command;
+mod decode;
 mod entry;
 mod growth;
 mod letter_index;
@@ -30,7 +32,8 @@ mod trend;
 
 pub use account::{Account, DeadLetterCount, DeadLetterOrigins, DeadLetterStats};
 pub use checkpoint::{Checkpoint, Checkpoints};
-pub use entry::{Delivery, Entries, Entry};
+pub use command::{COMMANDS_MAX, CommandReply, CommandsRequest, Preview, UserRow};
+pub use entry::{DecodedValue, Delivery, Entries, Entry};
 pub use letter_index::{CountRequest, LetterIndex};
 pub use parameters::{Parameters, link};
 pub use permissions::{Failure, Permissions, Visibility};

@@ -30,6 +30,9 @@ pub struct DetailRequest {
     pub db: u8,
     /// Requests the number of entries above this id.
     pub cut: Option<Id>,
+    /// Requests the cut that has this many entries above it.
+    #[serde(default)]
+    pub keep: Option<u64>,
 }
 
 /// One stream and its groups, all read at the same moment.
@@ -42,6 +45,9 @@ pub struct Detail {
     #[serde(default)]
     pub first_invalid_time: Option<(Id, Text)>,
     pub entries_above_cut: Option<u64>,
+    /// The answer to `keep`.
+    #[serde(default)]
+    pub cut: Option<Id>,
     /// How many groups have pending entries that are not above the cut.
     pub groups_pending_below_cut: u64,
     /// The most urgent first. Empty if the user may not see groups.
@@ -132,6 +138,7 @@ impl Peek<'_> {
                     .and_then(|all| all.first)
                     .map(|(id, field)| (Id(id), Text(field))),
                 entries_above_cut: request.cut.map(|cut| view.count_after(cut.0)),
+                cut: request.keep.map(|keep| cut_keeping(view, keep)),
                 groups_pending_below_cut: view.groups().filter(holds_below_cut).count() as u64,
                 groups,
                 ..Detail::default()
@@ -195,7 +202,8 @@ impl Peek<'_> {
 }
 
 pub(crate) fn response_bytes(entry: &Entry) -> usize {
-    entry.fields.iter().map(|pair| size_of_val(pair) + pair.0.0.len() + pair.1.0.len()).sum()
+    let stored = entry.fields.iter().map(|pair| size_of_val(pair) + pair.0.0.len() + pair.1.0.len());
+    stored.chain(entry.decoded.iter().map(|decoded| decoded.value.0.len())).sum()
 }
 
 fn consumer_rows(group: GroupView<'_>) -> Vec<ConsumerRow> {
@@ -220,22 +228,20 @@ pub(crate) fn delivery(pending: &PendingView<'_>) -> Delivery {
 }
 
 pub(crate) fn clipped(id: EntryId, view: Option<EntryView>, request: &EntriesRequest) -> Entry {
-    let mut entry = Entry { id: Id(id), added_at: Id(id).time(), ..Entry::default() };
-    let bytes_max = request.bytes_max.unwrap_or(usize::MAX);
-    let mut fields = view.iter().flat_map(EntryView::fields);
-    for (name, value) in fields.by_ref().take(request.fields_max.unwrap_or(usize::MAX)) {
-        entry.fields.push((clip(name, bytes_max), clip(value, bytes_max)));
-        entry.value_bytes.push(value.len() as u64);
-    }
-    entry.fields_left_out = fields.count() as u64;
-    entry
+    Entry::of(Id(id), view.iter().flat_map(EntryView::fields), request.bytes_max, request.fields_max)
 }
 
-/// Cuts before a character rather than through it, so that text stays text.
-pub(crate) fn clip(bytes: &[u8], bytes_max: usize) -> Text {
-    if bytes.len() <= bytes_max {
-        return Text::of(bytes);
+/// The lowest id above which at most `keep` entries are.
+fn cut_keeping(view: StreamView<'_>, keep: u64) -> Id {
+    let id = |number: u128| EntryId::new((number >> 64) as u64, number as u64);
+    let number = |id: EntryId| u128::from(id.ms) << 64 | u128::from(id.seq);
+    if view.length <= keep {
+        return Id(EntryId::MIN);
     }
-    let unfinished = str::from_utf8(&bytes[..bytes_max]).err().filter(|error| error.error_len().is_none());
-    Text::of(&bytes[..unfinished.map_or(bytes_max, |error| error.valid_up_to())])
+    let (mut low, mut high) = (number(view.first_id), number(view.last_id));
+    while low < high {
+        let middle = low.midpoint(high);
+        if view.count_after(id(middle)) <= keep { high = middle } else { low = middle + 1 }
+    }
+    Id(id(low))
 }

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod clients;
+mod decoding;
 mod lists;
 mod peeking;
 mod policies;

@@ -3,6 +3,7 @@
 pub const EXAMPLES: &str = "\
 Examples:
   rivermark dev                          # three nodes on this machine
+  rivermark add orders item=1            # add an entry
   redis-cli XADD orders '*' item 1       # any Redis client works
   rivermark chaos -- python app.py       # test a program against failures
   rivermark server                       # one node, data in ./rivermark-data
@@ -47,7 +48,7 @@ cluster keeps serving. To do so, each replica reads all of its data in memory.";
 
 pub const ERASE_DELETED_EXAMPLES: &str = "\
 Examples:
-  redis-cli XDEL people 1700000000000-0
+  rivermark delete entry people 1700000000000-0
   rivermark erase-deleted    # exits with 0 once no node's files have that entry's values
 
 All nodes must be up. It reads all entries once, while the cluster serves. Earlier backups are not changed.";

@@ -29,6 +29,8 @@ pub fn suggest_nested(mut error: Error, program: &Command, first_argument: &str)
         && error.get(ContextKind::InvalidSubcommand)
             == Some(&ContextValue::String(first_argument.to_owned()));
     let parents = program.get_subcommands().filter(|parent| parent.find_subcommand(first_argument).is_some());
+    // Whoever types `rivermark stream` does not want to delete one.
+    let parents = parents.filter(|parent| parent.get_name() != "delete");
     let nested: Vec<String> =
         parents.map(|parent| format!("{} {first_argument}", parent.get_name())).collect();
     if is_unknown && first_argument != "help" && !nested.is_empty() {

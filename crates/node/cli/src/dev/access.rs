@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use rivermark_config::{Config, List, Live};
+use rivermark_output::say_err;
 
 pub(super) const PASSWORD_VARIABLE: &str = "RIVERMARK_REQUIREPASS";
 
@@ -18,11 +19,21 @@ pub(super) enum Access {
 
 impl Access {
     pub(super) fn of(bind: IpAddr) -> Self {
-        let has_password = std::env::var_os(PASSWORD_VARIABLE).is_some_and(|given| !given.is_empty());
-        match (bind.is_loopback(), has_password) {
+        match (bind.is_loopback(), has_password()) {
             (true, _) => Self::Local,
             (false, true) => Self::Password,
             (false, false) => Self::Open,
+        }
+    }
+
+    pub(super) fn warn(bind: IpAddr) {
+        if Self::of(bind) == Self::Open {
+            say_err!(
+                "listening on {bind} without a password: set RIVERMARK_REQUIREPASS if others can reach the ports"
+            );
+        }
+        if let Some(warning) = Config::default().ignored_password().filter(|_| !has_password()) {
+            say_err!("WARNING: no password is required. {warning}");
         }
     }
 
@@ -38,6 +49,11 @@ impl Access {
             ..Config::default()
         }
     }
+}
+
+fn has_password() -> bool {
+    let is_set = |name| std::env::var_os(name).is_some_and(|given| !given.is_empty());
+    [PASSWORD_VARIABLE, "RIVERMARK_REQUIREPASS_FILE"].into_iter().any(is_set)
 }
 
 /// The host that nodes advertise to clients. For a wildcard it is loopback, where a container's ports are published.

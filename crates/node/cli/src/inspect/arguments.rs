@@ -6,9 +6,10 @@ use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser}
 use clap::{Args, Subcommand, ValueEnum};
 use rivermark_input::{ConnectionArguments, duration};
 use rivermark_inspect::search::{Filter, FilterError};
-use rivermark_inspect::{Column, GroupColumn, Id, ListRequest, StreamColumn, Text};
+use rivermark_inspect::{Column, GroupColumn, ListRequest, StreamColumn, Text};
 
 use crate::inspect::condition::Condition;
+use crate::position::Position;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -37,6 +38,7 @@ const PEEK_EXAMPLES: &str = "\
 Examples:
   rivermark peek orders --follow
   rivermark peek orders --from 2026-02-09T10:00 -n 100
+  rivermark peek orders --since 1h --until 30m
   rivermark peek orders --group billing    # pending entries and their consumers
   rivermark peek orders --contains timeout
   rivermark peek orders --where 'status = paid and payload.order.id = 42'
@@ -55,7 +57,7 @@ pub enum Inspect {
     Groups(GroupsArguments),
     /// Show entries of a stream without consuming them
     #[command(after_help = PEEK_EXAMPLES)]
-    Peek(PeekArguments),
+    Peek(Box<PeekArguments>),
 }
 
 impl Inspect {
@@ -63,8 +65,8 @@ impl Inspect {
         match self {
             Self::Top(TopArguments { source, .. })
             | Self::Streams(StreamsArguments { source, .. })
-            | Self::Groups(GroupsArguments { source, .. })
-            | Self::Peek(PeekArguments { source, .. }) => source,
+            | Self::Groups(GroupsArguments { source, .. }) => source,
+            Self::Peek(arguments) => &arguments.source,
         }
     }
 }
@@ -115,6 +117,9 @@ pub struct StreamsArguments {
     /// Exit with 1 if a group of these streams meets a condition, as for `rivermark groups`
     #[arg(long, value_name = "CONDITION")]
     pub fail_if: Vec<Condition>,
+    /// Exit with 1 if nothing is listed, or --fail-if has nothing to check
+    #[arg(long)]
+    pub fail_if_empty: bool,
     #[command(flatten)]
     pub selection: Selection,
     #[command(flatten)]
@@ -133,6 +138,9 @@ pub struct GroupsArguments {
     /// 'state=stopped,losing'. May be repeated
     #[arg(long, value_name = "CONDITION")]
     pub fail_if: Vec<Condition>,
+    /// Exit with 1 if nothing is listed, or --fail-if has nothing to check
+    #[arg(long)]
+    pub fail_if_empty: bool,
     #[command(flatten)]
     pub selection: Selection,
     #[command(flatten)]
@@ -169,16 +177,22 @@ pub struct PeekArguments {
     /// Database of the stream
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub db: u8,
-    /// Number of entries
-    #[arg(long, short = 'n', value_name = "N", default_value_t = 10)]
-    pub limit: usize,
+    /// Number of entries [default: 10, or all with --since]
+    #[arg(long, short = 'n', value_name = "N")]
+    limit: Option<usize>,
     /// Begin at this id or time (UTC, unless it has an offset) instead of showing the newest entries
-    #[arg(long, value_name = "TIME", value_parser = |text: &str| Id::span(text).map(|(first, _)| (first, text.to_owned())))]
-    pub from: Option<(Id, String)>,
+    #[arg(long, value_name = "TIME", value_parser = Position::parse)]
+    from: Option<Position>,
+    /// Show all entries since this id or time, or of the last 15m, 1h or 2d
+    #[arg(long, value_name = "TIME", value_parser = Position::parse, conflicts_with = "from")]
+    since: Option<Position>,
+    /// End with this id or time, or this long ago
+    #[arg(long, alias = "to", value_name = "TIME", value_parser = Position::parse, conflicts_with_all = ["follow", "watch"])]
+    pub until: Option<Position>,
     /// Only the entries that are pending in this group, from the oldest
     #[arg(long, value_parser = text())]
     pub group: Option<Text>,
-    /// Only entries with a value that contains this text, ignoring the case of ASCII letters
+    /// Only entries with a value that contains this text, in any case; gzip, zstd and MessagePack are decoded
     #[arg(long, value_name = "TEXT", value_parser = text(), allow_negative_numbers = true)]
     pub contains: Option<Text>,
     /// Only entries whose fields meet conditions such as 'status = paid' or 'payload.items[*].price > 100', joined
@@ -211,6 +225,15 @@ pub struct PeekArguments {
 }
 
 impl PeekArguments {
+    pub(crate) fn start(&self) -> Option<&Position> {
+        self.from.as_ref().or(self.since.as_ref())
+    }
+
+    pub(crate) fn limit(&self) -> usize {
+        let is_range = self.since.is_some() || (self.from.is_some() && self.until.is_some());
+        self.limit.unwrap_or(if is_range { usize::MAX } else { 10 })
+    }
+
     /// What the node searches for.
     pub(crate) fn filter(&self) -> Filter {
         Filter {

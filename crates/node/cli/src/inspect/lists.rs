@@ -19,7 +19,7 @@ use crate::inspect::table;
 const ROWS_CHECKED_AT_ONCE: usize = 100;
 
 pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> anyhow::Result<Verdict> {
-    let StreamsArguments { sort, fail_if, selection, .. } = arguments;
+    let StreamsArguments { sort, fail_if, fail_if_empty, selection, .. } = arguments;
     let check =
         Check { groups: selection.request(GroupColumn::default()), streams: selection.pattern.clone() };
     repeat(selection.watch, async || {
@@ -29,6 +29,18 @@ pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> an
             report_invalid_times(&listing);
         }
         // A stream's own loss outlives its groups.
+        let checks_streams =
+            fail_if.is_empty() || fail_if.iter().any(|condition| condition.holds_for_loss(u64::MAX));
+        if listing.gaps.is_empty() && listing.matched == 0 {
+            return Ok(of_nothing("stream", fail_if, *fail_if_empty));
+        }
+        if listing.gaps.is_empty() && !checks_streams {
+            let request = ListRequest { limit: 1, reverse: false, ..selection.request(StreamColumn::Groups) };
+            let most: Listing<StreamRow> = client.ask(&request.path()).await?;
+            if most.gaps.is_empty() && most.rows.iter().all(|row| row.groups == 0) {
+                return Ok(of_nothing("group", fail_if, *fail_if_empty));
+            }
+        }
         for condition in
             fail_if.iter().filter(|condition| condition.holds_for_loss(listing.totals.streams_lost))
         {
@@ -45,17 +57,35 @@ pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> an
 }
 
 pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyhow::Result<Verdict> {
-    let GroupsArguments { stream, sort, fail_if, selection, .. } = arguments;
+    let GroupsArguments { stream, sort, fail_if, fail_if_empty, selection, .. } = arguments;
     let request = ListRequest { stream: stream.clone(), ..selection.request(*sort) };
     let check = Check { groups: request.clone(), streams: None };
     repeat(selection.watch, async || {
-        let printed = print(&client.ask(&request.path()).await?, selection, "groups", |listing| {
+        let listing = client.ask(&request.path()).await?;
+        let printed = print(&listing, selection, "groups", |listing| {
             let (groups, consumers) = (table::groups(listing).for_stdout(), table::consumers(listing));
             if consumers.is_empty() { groups } else { format!("{groups}\n\n{}", consumers.for_stdout()) }
         })?;
+        if listing.gaps.is_empty() && listing.matched == 0 {
+            return Ok(of_nothing("group", fail_if, *fail_if_empty));
+        }
         if fail_if.is_empty() { Ok(printed) } else { check.evaluate(client, fail_if).await }
     })
     .await
+}
+
+/// A typo or a deleted group must not look like a passed check.
+fn of_nothing(noun: &str, conditions: &[Condition], is_failure: bool) -> Verdict {
+    if is_failure {
+        say_err!("rivermark: found no {noun}");
+        return Verdict::Failed;
+    }
+    if !conditions.is_empty() {
+        say_err!(
+            "rivermark: warning: --fail-if checked nothing, because no {noun} was found; --fail-if-empty makes that a failure"
+        );
+    }
+    Verdict::Done
 }
 
 fn report_invalid_times(listing: &Listing<StreamRow>) {

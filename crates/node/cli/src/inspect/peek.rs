@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, stderr, stdout};
 use std::time::{Duration, Instant};
 
-use rivermark_inspect::search::{Order, SearchRequest, SearchResults};
+use rivermark_inspect::search::{Order, SearchRequest, SearchResults, Skipped};
 use rivermark_inspect::{Delivery, Entries, EntriesRequest, Entry, Gap, Id};
 use rivermark_output::human::{bytes, count, utc};
 use rivermark_output::{is_closed, say, say_err, write};
@@ -25,11 +25,18 @@ pub(crate) const FIELDS_SHOWN: usize = 64;
 
 pub(crate) async fn run(client: &Client, arguments: &PeekArguments) -> anyhow::Result<Verdict> {
     let interval = arguments.watch.or(arguments.follow.then_some(FOLLOW_INTERVAL));
-    let next = Some(arguments.from.as_ref().map(|(id, _)| *id).unwrap_or_default());
+    let next = Some(arguments.start().map(|start| start.first).unwrap_or_default());
+    let end = arguments.until.as_ref().map_or(Id(EntryId::MAX), |until| until.last);
+    anyhow::ensure!(
+        next <= Some(end),
+        "the range ends before it begins: --until must be the later time, as in --since 1h --until 30m"
+    );
     let mut peek = Peek {
         client,
         arguments,
         next,
+        end,
+        skipped: Skipped::default(),
         now: 0,
         is_stale: false,
         follows: interval.is_some(),
@@ -37,20 +44,24 @@ pub(crate) async fn run(client: &Client, arguments: &PeekArguments) -> anyhow::R
         has_printed: false,
         reported: Instant::now(),
     };
-    if let Some((_, typed)) = &arguments.from {
-        peek.check_start(typed).await?;
+    for (flag, position) in [("--from", arguments.start()), ("--until", arguments.until.as_ref())] {
+        if let Some(position) = position {
+            peek.check_position(flag, &position.text).await?;
+        }
     }
     // Of pending entries, the oldest are those that need attention.
-    let mut begins_at_end = arguments.from.is_none() && arguments.group.is_none();
+    let mut begins_at_end = arguments.start().is_none() && arguments.group.is_none();
     repeat(interval, async || {
         if std::mem::take(&mut begins_at_end) {
             peek.print_newest().await?;
         } else {
-            peek.print_next(if peek.follows { usize::MAX } else { arguments.limit }).await?;
+            peek.print_next(if peek.follows { usize::MAX } else { arguments.limit() }).await?;
         }
-        if peek.is_search() && !peek.has_printed && !peek.follows && arguments.limit > 0 {
+        if peek.is_search() && !peek.has_printed && !peek.follows && arguments.limit() > 0 {
             peek.explain_no_match();
         }
+        let skipped = std::mem::take(&mut peek.skipped);
+        skipped.warnings(peek.examined).iter().for_each(|warning| say_err!("rivermark: {warning}"));
         Ok(Verdict::Done)
     })
     .await
@@ -61,6 +72,9 @@ struct Peek<'a> {
     arguments: &'a PeekArguments,
     /// The id after the newest entry that was read. `None` after the greatest possible id.
     next: Option<Id>,
+    end: Id,
+    /// Since the last warning.
+    skipped: Skipped,
     /// The timestamp of the latest response.
     now: u64,
     is_stale: bool,
@@ -82,27 +96,27 @@ struct Step {
 }
 
 impl Peek<'_> {
-    async fn check_start(&mut self, typed: &str) -> anyhow::Result<()> {
+    async fn check_position(&mut self, flag: &str, typed: &str) -> anyhow::Result<()> {
         if TimeId::check_plausible(typed).is_ok() {
             return Ok(());
         }
         let newest = self.list(self.request(None, Id(EntryId::MAX), 1)).await?.entries;
         self.examined = 0;
         let checked = newest.first().map_or(Ok(()), |entry| entry.id.check_position(typed));
-        checked.map_err(|question| anyhow::anyhow!("--from: {question}"))
+        checked.map_err(|question| anyhow::anyhow!("{flag}: {question}"))
     }
 
     async fn print_newest(&mut self) -> anyhow::Result<()> {
-        let (mut found, mut to) = (Vec::new(), Some(EntryId::MAX));
+        let (mut found, mut to) = (Vec::new(), Some(self.end.0));
         while let Some(last) = to {
-            let wanted = self.arguments.limit - found.len();
+            let wanted = self.arguments.limit() - found.len();
             let Step { entries, examined, more } = self.read(None, Id(last), wanted).await?;
             if let Some((newest, _)) = examined.filter(|_| last == EntryId::MAX) {
                 self.next = newest.0.successor().map(Id);
             }
             to = examined.and_then(|(_, oldest)| oldest.0.predecessor());
             found.extend(entries.into_iter().filter_map(|entry| select(entry, self.arguments)).take(wanted));
-            if !more || found.len() == self.arguments.limit {
+            if !more || found.len() == self.arguments.limit() {
                 break;
             }
         }
@@ -114,8 +128,8 @@ impl Peek<'_> {
 
     async fn print_next(&mut self, mut wanted: usize) -> anyhow::Result<()> {
         let mut held_back = Vec::new();
-        while self.next.is_some() && !is_closed() {
-            let Step { entries, examined, more } = self.read(self.next, Id(EntryId::MAX), wanted).await?;
+        while self.next.is_some_and(|next| next <= self.end) && !is_closed() {
+            let Step { entries, examined, more } = self.read(self.next, self.end, wanted).await?;
             let Some((_, newest)) = examined else { break };
             self.next = newest.0.successor().map(Id);
             for entry in entries.into_iter().filter_map(|entry| select(entry, self.arguments)).take(wanted) {
@@ -143,6 +157,7 @@ impl Peek<'_> {
         let found: SearchResults =
             self.client.ask(&SearchRequest { scope, filter, order, cursor: None }.path()).await?;
         self.record(found.now, &found.gaps, found.searched);
+        self.skipped = self.skipped.plus(found.skipped);
         self.show_progress(&found);
         Ok(Step {
             entries: found.entries.into_iter().map(|found| found.entry).collect(),
@@ -216,7 +231,7 @@ impl Peek<'_> {
         if entry.fields.is_empty() {
             say_err!("rivermark: entry {} does not have this field", entry.id);
         }
-        let is_alone = self.arguments.limit == 1 && !self.follows && entry.fields.len() == 1;
+        let is_alone = self.arguments.limit() == 1 && !self.follows && entry.fields.len() == 1;
         for (_, value) in &entry.fields {
             if stdout().is_terminal() {
                 say!("{value}");
@@ -235,11 +250,22 @@ fn select(mut entry: Entry, arguments: &PeekArguments) -> Option<Entry> {
         let all = entry.fields.into_iter().zip(entry.value_bytes);
         (entry.fields, entry.value_bytes) = all.filter(|((name, _), _)| name == field).unzip();
     }
-    let Some(pattern) = &arguments.pattern else { return Some(entry) };
-    entry.fields.iter().any(|(_, value)| glob_matches(&pattern.0, &value.0)).then_some(entry)
+    let is_shown = arguments.format == ReportFormat::Table && !arguments.raw;
+    let is_decoded_by_node = arguments.field.is_none() && arguments.filter().is_empty();
+    if arguments.pattern.is_some() || (is_shown && !is_decoded_by_node) {
+        entry.decode_whole();
+    }
+    let mut values =
+        entry.fields.iter().map(|(_, value)| value).chain(entry.decoded.iter().map(|decoded| &decoded.value));
+    let matches = arguments
+        .pattern
+        .as_ref()
+        .is_none_or(|pattern| values.any(|value| glob_matches(&pattern.0, &value.0)));
+    entry.decoded.retain(|_| is_shown);
+    matches.then_some(entry)
 }
 
-fn line(entry: &Entry, now: u64) -> String {
+pub(crate) fn line(entry: &Entry, now: u64) -> String {
     let mut cells = vec![or_unknown(entry.added_at.map(|time| utc(time) + " UTC")), entry.id.to_string()];
     cells.extend(entry.delivery.as_ref().map(|pending| delivery(pending, now)));
     cells.extend(fields(entry));
@@ -247,15 +273,16 @@ fn line(entry: &Entry, now: u64) -> String {
 }
 
 pub(crate) fn fields(entry: &Entry) -> Vec<String> {
-    let mut cells =
-        Vec::from_iter(entry.fields.iter().zip(&entry.value_bytes).map(|((name, value), whole)| {
-            let rest = if *whole > value.0.len() as u64 {
-                format!("… ({})", bytes(*whole))
-            } else {
-                String::new()
-            };
-            format!("{name}={value}{rest}")
-        }));
+    let mut cells = Vec::new();
+    for (place, ((name, value), whole)) in entry.fields.iter().zip(&entry.value_bytes).enumerate() {
+        cells.push(match entry.decoded(place) {
+            Some(it) => {
+                format!("{name}=({}) {}{}", it.encoding, it.value, if it.is_clipped { "…" } else { "" })
+            }
+            None if *whole > value.0.len() as u64 => format!("{name}={value}… ({})", bytes(*whole)),
+            None => format!("{name}={value}"),
+        });
+    }
     if entry.fields_left_out > 0 {
         cells.push(format!("… ({} more)", entry.fields_left_out));
     }

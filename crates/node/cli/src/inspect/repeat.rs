@@ -23,15 +23,23 @@ pub(crate) async fn repeat(
     interval: Option<Duration>,
     mut round: impl AsyncFnMut() -> anyhow::Result<Verdict>,
 ) -> anyhow::Result<Verdict> {
-    let mut verdict = round().await?;
+    repeat_until(interval, async || Ok((round().await?, false))).await
+}
+
+/// Like [`repeat`], but a round also says whether it was the last.
+pub(crate) async fn repeat_until(
+    interval: Option<Duration>,
+    mut round: impl AsyncFnMut() -> anyhow::Result<(Verdict, bool)>,
+) -> anyhow::Result<Verdict> {
+    let (mut verdict, mut is_last) = round().await?;
     let Some(interval) = interval else { return Ok(verdict) };
     let mut is_unreachable = false;
-    while verdict != Verdict::Failed {
+    while verdict != Verdict::Failed && !is_last {
         if is_closed() || tokio::time::timeout(interval, reader_gone()).await.is_ok() {
             return Ok(Verdict::Done);
         }
         match round().await {
-            Ok(latest) => (verdict, is_unreachable) = (latest, false),
+            Ok(latest) => ((verdict, is_last), is_unreachable) = (latest, false),
             Err(error) if matches!(error.downcast_ref(), Some(Failure::Unavailable(_))) => {
                 if !std::mem::replace(&mut is_unreachable, true) {
                     say_err!("rivermark: {error:#}; retrying");

@@ -80,6 +80,7 @@ fn dialer(credentials: Option<Config>) -> anyhow::Result<Arc<dyn Dialer>> {
 /// Finds the secret or the certificates that nodes authenticate with: in the given configuration, in that of a node on
 /// this machine, or in the environment alone.
 async fn credentials(client: &Client, connection: &ConnectionArguments) -> anyhow::Result<Option<Config>> {
+    let connection = &crate::context::resolve(connection)?;
     if let Some(file) = connection.config_file().map_err(anyhow::Error::msg)? {
         let config = Config::load(Some(&file), &[])?;
         // The image sets RIVERMARK_CONFIG, but the nodes of `rivermark dev` in it have files of their own.

@@ -11,6 +11,7 @@ use rivermark_inspect::{Id, Text};
 use rivermark_types::EntryId;
 
 use crate::inspect::{ReportFormat, text};
+use crate::position::Position;
 
 pub const POLICY_EXAMPLES: &str = "\
 Examples:
@@ -214,8 +215,14 @@ pub struct ListArguments {
     #[arg(long, short = 'n', value_name = "N", default_value_t = 50)]
     pub limit: usize,
     /// Begin at this id of a letter, or at this time (UTC, unless it has an offset)
-    #[arg(long, value_name = "TIME", value_parser = Id::span)]
-    pub from: Option<(Id, Id)>,
+    #[arg(long, value_name = "TIME", value_parser = Position::parse)]
+    pub from: Option<Position>,
+    /// Only dead letters since this time, or of the last 15m, 1h or 2d
+    #[arg(long, value_name = "TIME", value_parser = Position::parse)]
+    pub since: Option<Position>,
+    /// Only dead letters up to this time, or up to this long ago
+    #[arg(long, value_name = "TIME", value_parser = Position::parse)]
+    pub until: Option<Position>,
     /// Print the newest letter first
     #[arg(long)]
     pub reverse: bool,

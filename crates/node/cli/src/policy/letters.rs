@@ -1,6 +1,7 @@
 //! `rivermark dead-letters list | redrive | discard`.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use anyhow::Context;
 use rivermark_inspect::Id;
@@ -10,10 +11,11 @@ use rivermark_inspect::policy::{
 };
 use rivermark_output::human::{count, utc};
 use rivermark_output::{is_closed, say, say_err};
+use rivermark_types::EntryId;
 
 use super::arguments::{Choice, DiscardArguments, GroupArguments, ListArguments, RedriveArguments};
-use super::consent;
 use crate::client::{Client, Failure};
+use crate::consent;
 use crate::inspect::{FIELDS_SHOWN, ReportFormat, VALUE_BYTES_SHOWN, fields, table};
 use crate::table::or_unknown;
 
@@ -24,6 +26,7 @@ const IDS_PER_REQUEST: usize = 300;
 async fn search(
     client: &Client,
     mut request: DeadLettersRequest,
+    range: RangeInclusive<Id>,
     mut found: impl FnMut(DeadLetter) -> anyhow::Result<()>,
 ) -> anyhow::Result<Option<Id>> {
     let (mut wanted, mut is_stale, first) = (request.limit, false, request.from);
@@ -37,19 +40,23 @@ async fn search(
             say_err!("rivermark: more dead letters may be in `{stream}`, which this user may not read");
         }
         wanted = wanted.saturating_sub(page.letters.len());
-        page.letters.into_iter().try_for_each(&mut found)?;
-        request.from = page.next;
-        if wanted == 0 || page.next.is_none() || is_closed() {
-            return Ok(page.next);
+        page.letters.into_iter().filter(|letter| range.contains(&letter.id)).try_for_each(&mut found)?;
+        request.from = page.next.filter(|next| range.contains(next));
+        if wanted == 0 || request.from.is_none() || is_closed() {
+            return Ok(request.from);
         }
     }
 }
 
 pub async fn list(client: &Client, arguments: &ListArguments) -> anyhow::Result<()> {
-    let ListArguments { limit, from, reverse, ref group } = *arguments;
+    let ListArguments { limit, ref from, ref since, ref until, reverse, ref group } = *arguments;
+    let range = since.as_ref().map_or(Id(EntryId::MIN), |it| it.first)
+        ..=until.as_ref().map_or(Id(EntryId::MAX), |it| it.last);
+    anyhow::ensure!(!range.is_empty(), "the range ends before it begins: --until must be the later time");
+    let start = from.as_ref().or(if reverse { until } else { since }.as_ref());
     let is_table = group.access.format == ReportFormat::Table;
     let request = DeadLettersRequest {
-        from: from.map(|(first, last)| if reverse { last } else { first }),
+        from: start.map(|it| if reverse { it.last.min(*range.end()) } else { it.first.max(*range.start()) }),
         reverse,
         limit,
         bytes_max: is_table.then_some(VALUE_BYTES_SHOWN),
@@ -62,7 +69,7 @@ pub async fn list(client: &Client, arguments: &ListArguments) -> anyhow::Result<
         say!("{}", if is_table { line(&letter) } else { table::json(&letter)? });
         Ok(())
     };
-    match search(client, request, print).await? {
+    match search(client, request, range, print).await? {
         Some(next) if !is_closed() => {
             say_err!("rivermark: more letters may follow: go on with --from {next}")
         }
@@ -106,7 +113,7 @@ async fn find(client: &Client, group: &GroupArguments, choice: &Choice) -> anyho
         }
         Ok(())
     };
-    search(client, request, take).await?;
+    search(client, request, Id(EntryId::MIN)..=Id(EntryId::MAX), take).await?;
     if let Some(id) = ids.iter().find(|id| others.contains(id)) {
         anyhow::bail!(
             "nothing was changed, because two dead-letter streams of the group have an entry {id}: choose both jobs, \

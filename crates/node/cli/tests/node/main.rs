@@ -2,6 +2,7 @@
 
 mod bench;
 mod blocking;
+mod changes;
 mod commands;
 mod connections;
 mod dev;

@@ -44,7 +44,13 @@ fn a_script_finds_the_group_that_waits() {
     run(&format!("{cron} --watch")).ends(1, "billing");
     run(&format!("{cron} --match mail")).printed();
     run(&format!("rivermark streams {at} --fail-if state=stopped")).ends(1, "of orders");
-    run(&format!("rivermark streams {at} --fail-if state=stopped --match billing")).printed();
+    for nothing in [
+        format!("{cron} --match biling"),
+        format!("rivermark streams {at} --fail-if state=stopped --match clicks"),
+    ] {
+        run(&nothing).ends(0, "--fail-if checked nothing");
+        run(&format!("{nothing} --fail-if-empty")).ends(1, "found no group");
+    }
 
     server.perform("XGROUP SETID orders billing $");
     run(&cron).printed();

@@ -104,7 +104,9 @@ fn ensure_bootstrapped(topology: &Topology) -> Result<(), ReplyError> {
     if topology.cluster_id().is_some() { Ok(()) } else { Err(ReplyError::Loading) }
 }
 
-async fn delete_users(cluster: &ClusterHandle, names: &[Bytes]) -> Result<i64, ReplyError> {
+/// # Errors
+/// One of them is `default`, or the cluster has no leader.
+pub async fn delete_users(cluster: &ClusterHandle, names: &[Bytes]) -> Result<i64, ReplyError> {
     let topology = cluster.topology();
     ensure_bootstrapped(&topology)?;
     if names.iter().any(|name| name == DEFAULT_USER) {

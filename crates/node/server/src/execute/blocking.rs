@@ -132,7 +132,7 @@ fn empty_answer() -> Answer {
     Answer::Outcome(Outcome::Streams(StreamsRead::default()))
 }
 
-async fn attempt_read_group(shards: &Shards, read: XReadGroup) -> Result<Outcome, ReplyError> {
+pub async fn attempt_read_group(shards: &Shards, read: XReadGroup) -> Result<Outcome, ReplyError> {
     let read = &read;
     let attempt =
         move |topology: Arc<Topology>| async move { read_group_once(shards, &topology, read.clone()).await };

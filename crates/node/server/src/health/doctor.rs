@@ -50,6 +50,10 @@ pub async fn diagnose(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -
     let (mut status, responses) = health_monitor.cluster_status_with_workloads().await;
     status.hints.extend(advice::hints(&status, &workloads(responses.iter())));
     let open: Vec<_> = status.nodes.iter().filter(|node| node.open_to_all).map(|node| node.id).collect();
+    let reported = responses.iter().map(|node| (node.node, node.ignored_password.clone()));
+    let own = health_monitor.ignored_password().map(|warning| (cluster.id().get(), warning));
+    let unprotected = own.into_iter().chain(reported).find(|(_, warning)| !warning.is_empty());
+    let warnings = unprotected.map(ignored_password_hint).into_iter();
     let mut findings = status.findings;
     findings.extend(compared.iter().flat_map(check_comparison));
     if topology.cluster_id().is_none() {
@@ -60,9 +64,16 @@ pub async fn diagnose(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -
         is_sound: findings.is_empty(),
         replicas_differ: compared.iter().any(Comparison::differs),
         findings,
-        hints: (!open.is_empty()).then(|| open_ports_hint(&open)).into_iter().chain(status.hints).collect(),
+        hints: warnings
+            .chain((!open.is_empty()).then(|| open_ports_hint(&open)))
+            .chain(status.hints)
+            .collect(),
         shards: compared.iter().map(shard_comparison).collect(),
     }
+}
+
+fn ignored_password_hint((node, warning): (u64, String)) -> Finding {
+    Finding::new("ignored-password", format!("WARNING: node {node} requires no password"), warning)
 }
 
 fn open_ports_hint(nodes: &[u64]) -> Finding {

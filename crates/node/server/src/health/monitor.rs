@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rivermark_cluster::planner::{self, Absences, Plan};
+use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
 use rivermark_cluster::{Adoption, Topology};
 use rivermark_config::{Config, GoalFile, Role};
 use rivermark_raft::{ReplicaStatus, offload};
@@ -114,6 +115,15 @@ impl HealthMonitor {
         }
     }
 
+    /// ACL SETUSER may have set a password since the node started.
+    pub(super) fn ignored_password(&self) -> Option<String> {
+        let topology = self.cluster.topology();
+        let default = topology.users().get(DEFAULT_USER).map(|record| &record.user);
+        let is_open =
+            default.is_none_or(|user| user.login == Login::Enabled && user.passwords == Passwords::NoPass);
+        is_open.then(|| self.config.ignored_password()).flatten()
+    }
+
     fn sample_load(&self, elapsed: Duration) {
         let (topology, writes) = (self.cluster.topology(), self.telemetry.slot_load.take());
         *self.sampled.lock() = wire::Workload {
@@ -191,6 +201,7 @@ impl HealthMonitor {
             vitals: Some(pressure.into()),
             disk_stall: raft.disk_stall().unwrap_or_default(),
             open_to_all: self.config.is_open_to_all(),
+            ignored_password: self.ignored_password().unwrap_or_default(),
             replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
             exceeds_maxmemory: (1..stored).contains(&self.config.maxmemory.get()),
             lost_files: lost_files.collect(),

@@ -40,10 +40,19 @@ use crate::startup::trends;
 ///
 /// # Errors
 /// An address is in use, or the data directory cannot be used.
-pub async fn start(config: Config) -> anyhow::Result<Running> {
+pub async fn start(mut config: Config) -> anyhow::Result<Running> {
+    config.read_password_file()?;
     tracing::info!(version = crate::process::version::VERSION, config = %config.redacted(), "starting");
     for variable in Config::unknown_variables() {
         tracing::warn!(variable, "ignoring an environment variable that matches no setting");
+    }
+    if let Some(warning) = config.ignored_password() {
+        tracing::warn!("NO PASSWORD IS REQUIRED, unless ACL SETUSER has set one. {warning}");
+    }
+    if config.has_padded_password() {
+        tracing::warn!(
+            "requirepass begins or ends with white space or a line break, which clients must send too"
+        );
     }
     for port in config.unreachable_ports() {
         tracing::warn!("{port}");

@@ -3,9 +3,8 @@
 use rivermark_inspect::{ConsumerRow, Failure, GroupRow, Id, Parameters, Text};
 use rivermark_output::human;
 
-use super::plan::{Claim, Confirmation, Offer, Plan, Work, words};
+use super::plan::{Claim, Confirmation, Offer, Plan, Work, require_leader, words};
 use super::shell;
-use crate::backend::Reply;
 use crate::html::{Banner, Block, Input, Line, Span, Tone, counted, name, sentence, spans};
 use crate::visit::{Action, Target, Visit};
 
@@ -27,11 +26,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
         });
         return Ok(Plan { target: Some(target), preview: vec![Block::Text(spans![text])], offer: None });
     };
-    if !listing.gaps.is_empty() {
-        return Err(Failure::Unavailable(
-            "the stream's shard has no leader, so a preview could be wrong".to_owned(),
-        ));
-    }
+    require_leader(&listing.gaps)?;
     let facts = spans![
         Span::Code(name(&consumer.consumer)),
         format!(" holds {}, and was last seen ", counted(consumer.pending, "entry", "entries")),
@@ -116,9 +111,7 @@ impl Claim {
                     [&list, &claim].map(|words| shell::line(&visit.backend.redis_cli(), target.db, words)),
                 );
             }
-            if let Reply::Count(count) = visit.user.run(target.db, &claim).await? {
-                claimed += count;
-            }
+            claimed += visit.user.run(target.db, &claim).await?.count();
         }
         let headline = spans![format!("Claimed {} for {}.", counted(claimed, "entry", "entries"), name(to))];
         let parameters = target.parameters().with("from", from);

@@ -3,13 +3,13 @@
 
 use std::cmp::Reverse;
 
-use rivermark_inspect::peek::Detail;
+use rivermark_inspect::peek::{Detail, DetailRequest};
 use rivermark_inspect::policy::RemovalRequest;
 use rivermark_inspect::{Failure, GroupRow, Id};
 use rivermark_output::human;
 use rivermark_types::EntryId;
 
-use super::plan::{Confirmation, Offer, Plan, Work};
+use super::plan::{Confirmation, Offer, Plan, Work, require_leader};
 use crate::html::{Block, Form, Grid, Heading, Input, Row, Span, Tone, counted, name, sentence, spans};
 use crate::visit::{Action, Target, Visit};
 
@@ -21,7 +21,10 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
         _ => (visit.group()?.0, "Deliver entries from this id or time (UTC)"),
     };
     visit.check(action, &target)?;
-    let typed = visit.query.word("from");
+    let typed = match visit.query.number("keep", 0..=usize::MAX)? {
+        Some(keep) => Some(first_kept(visit, &target, keep as u64).await?),
+        None => visit.query.word("from"),
+    };
     let from = typed.as_deref().map(|typed| Id::span(if typed == "$" { "+" } else { typed })).transpose();
     let below =
         from.clone().ok().flatten().map(|(first, _)| Id(first.0.predecessor().unwrap_or(EntryId::MIN)));
@@ -41,11 +44,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
     let Some((below, above)) = below.zip(detail.entries_above_cut) else {
         return Ok(Plan { target: Some(target), preview, offer: None });
     };
-    if !detail.gaps.is_empty() {
-        return Err(Failure::Unavailable(
-            "the stream's shard has no leader, so a preview could be wrong".to_owned(),
-        ));
-    }
+    require_leader(&detail.gaps)?;
     let below = below.min(detail.row.last_id);
     let from = below.0.successor().unwrap_or(EntryId::MAX).to_string();
     let (confirmation, button, work) = if let Some(group) = &target.group {
@@ -73,8 +72,16 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
     Ok(Plan { target: Some(target), preview, offer: Some(offer) })
 }
 
+async fn first_kept(visit: &Visit<'_>, target: &Target, keep: u64) -> Result<String, Failure> {
+    let cut = visit.user.detail(DetailRequest { keep: Some(keep), ..target.detail(None) }).await?.cut;
+    let cut = cut.ok_or_else(|| {
+        "the stream's leader cannot preview a trim by length: upgrade it, or give an id".to_owned()
+    })?;
+    Ok(cut.0.successor().unwrap_or(EntryId::MAX).to_string())
+}
+
 /// A node of an earlier release cannot count them.
-async fn unfinished(visit: &Visit<'_>, target: &Target, last: Id) -> Option<Block> {
+pub async fn unfinished(visit: &Visit<'_>, target: &Target, last: Id) -> Option<Block> {
     let request = RemovalRequest { target: target.policy(), trim: Some(last), ..RemovalRequest::default() };
     let jobs = visit.user.removal(request).await.ok()?.unfinished;
     let warning = counted(jobs, "unfinished job is removed", "unfinished jobs are removed");
@@ -87,7 +94,13 @@ fn moving(row: &GroupRow, above: u64) -> Block {
         Some(again) => (counted(again, "entry is redelivered", "entries are redelivered"), Tone::Warn),
         None => (counted(row.undelivered - above, "entry is skipped", "entries are skipped"), Tone::Bad),
     };
-    Block::Text(spans![Span::Badge(effect, tone), " Pending entries stay pending."])
+    let is_leased = row.ack_wait_ms.is_some() && row.pending > 0 && above > row.undelivered;
+    let leased = if is_leased {
+        " Those among these are not redelivered now, but when the group's policy retries them."
+    } else {
+        ""
+    };
+    Block::Text(spans![Span::Badge(effect, tone), " Pending entries stay pending.", leased])
 }
 
 fn trimming(detail: &Detail, kept: u64) -> Vec<Block> {

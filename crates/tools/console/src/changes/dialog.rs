@@ -1,11 +1,11 @@
 //! Shows a plan, checks its confirmation, and carries it out.
 
 use rivermark_inspect::policy::PolicyChange;
-use rivermark_inspect::{Failure, Id, Parameters, Text};
+use rivermark_inspect::{CommandReply, Failure, Id, Parameters, Preview, Text};
 
 use super::plan::{Confirmation, Offer, Plan, Work, words};
-use super::{add, client, cluster, consumer, cut, pending, policy, shell};
-use crate::backend::{Operation, Reply};
+use super::{add, client, cluster, consumer, cut, delete, pending, policy, shell};
+use crate::backend::Operation;
 use crate::html::{Banner, Block, Form, Input, Line, Page, Section, Span, Tone, counted, spans};
 use crate::policies;
 use crate::visit::{Action, Target, Visit};
@@ -26,6 +26,9 @@ impl<'a> Dialog<'a> {
             Action::Policy(action) => policy::plan(action, visit, form).await,
             Action::Move | Action::Trim => cut::plan(action, visit).await,
             Action::ClaimAll | Action::RemoveConsumer => consumer::plan(action, visit, form).await,
+            Action::DeleteStream | Action::DeleteGroup | Action::DeleteEntries => {
+                delete::plan(action, visit).await
+            }
             Action::Lead | Action::Drain => cluster::plan(action, visit).await,
             Action::CloseClient => client::plan(visit).await,
             Action::SendAgain | Action::Release | Action::Reassign | Action::Acknowledge => {
@@ -33,6 +36,23 @@ impl<'a> Dialog<'a> {
             }
         }?;
         Ok(Self { action, plan, form })
+    }
+
+    /// The preview as text, for a change that is one command.
+    pub fn into_preview(self) -> Result<Preview, Failure> {
+        // What comes before a form explains that form.
+        let blocks =
+            self.plan.preview.rsplit(|block| matches!(block, Block::Form(_))).next().unwrap_or_default();
+        let lines: Vec<String> = blocks.iter().flat_map(Block::plain_lines).collect();
+        match self.plan.offer.map(|offer| offer.work).transpose()? {
+            Some(Work::Command(_, command)) => Ok(Preview { lines, command }),
+            None if self.action == Action::RemoveConsumer => Err(Failure::Missing(lines.join(" "))),
+            None if !lines.is_empty() => Err(Failure::Invalid(lines.join(" "))),
+            _ => Err(Failure::Invalid(format!(
+                "there is no preview of `{}` with these parameters",
+                self.action.word()
+            ))),
+        }
     }
 
     pub fn page(self, token: &str) -> Page {
@@ -69,6 +89,13 @@ impl<'a> Dialog<'a> {
             Work::CloseClient(connection) => client::close(visit, connection, &mut run.lines).await?,
         };
         let mut page = Page { banners: vec![result], ..self.empty_page("Back") };
+        match (self.action, &self.plan.target) {
+            (Action::DeleteStream, _) => page.actions = spans![Span::link("Back", "streams")],
+            (Action::DeleteGroup, Some(target)) => {
+                page.actions = spans![Span::link("Back", target.whole().href())]
+            }
+            _ => {}
+        }
         if !run.lines.is_empty() {
             page.sections.push(Section::new("Equivalent commands", [Block::Code(run.lines.join("\n"))]));
         }
@@ -91,12 +118,12 @@ impl<'a> Dialog<'a> {
         Page { subtitle, actions: spans![Span::link(exit_label, back)], ..Page::dialog(self.action.label()) }
     }
 
-    fn result(&self, target: &Target, reply: Reply) -> Line {
+    fn result(&self, target: &Target, reply: CommandReply) -> Line {
         let entries = match reply {
-            Reply::Added(id) => {
+            CommandReply::Added(id) => {
                 return spans!["Added the entry ", Span::Link(id.to_string(), target.entry_href(id)), "."];
             }
-            Reply::Count(count) => counted(count, "entry", "entries"),
+            other => counted(other.count(), "entry", "entries"),
         };
         spans![match self.action {
             Action::Release => format!("Released {entries}."),
@@ -104,6 +131,9 @@ impl<'a> Dialog<'a> {
             Action::Acknowledge => format!("Acknowledged {entries}."),
             Action::RemoveConsumer => format!("Removed the consumer, which held {entries}."),
             Action::Trim => format!("Trimmed {entries}."),
+            Action::DeleteEntries => format!("Deleted {entries}."),
+            Action::DeleteStream => "Deleted the stream.".to_owned(),
+            Action::DeleteGroup => "Deleted the group.".to_owned(),
             _ => "Moved the group.".to_owned(),
         }]
     }
@@ -130,7 +160,7 @@ struct CommandRunner<'a> {
 }
 
 impl CommandRunner<'_> {
-    async fn command(&mut self, target: &Target, command: &[Text]) -> Result<Reply, Failure> {
+    async fn command(&mut self, target: &Target, command: &[Text]) -> Result<CommandReply, Failure> {
         self.lines.push(shell::line(&self.visit.backend.redis_cli(), target.db, command));
         self.visit.user.run(target.db, command).await
     }

@@ -8,6 +8,7 @@ mod client;
 mod cluster;
 mod consumer;
 mod cut;
+mod delete;
 mod pending;
 mod plan;
 mod policy;

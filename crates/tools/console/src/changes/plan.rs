@@ -2,7 +2,7 @@
 
 use rivermark_inspect::clients::ClientRef;
 use rivermark_inspect::policy::PolicyChange;
-use rivermark_inspect::{Id, Parameters, Text};
+use rivermark_inspect::{Failure, Gap, Id, Parameters, Text};
 
 use crate::backend::Operation;
 use crate::html::{Block, Input};
@@ -54,6 +54,11 @@ impl Work {
     pub fn command(name: &str, target: &Target, rest: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         Self::Command(target.clone(), words(name, target, rest))
     }
+}
+
+pub fn require_leader(gaps: &[Gap]) -> Result<(), Failure> {
+    let message = "the stream's shard has no leader, so a preview could be wrong";
+    if gaps.is_empty() { Ok(()) } else { Err(Failure::Unavailable(message.to_owned())) }
 }
 
 pub fn words(name: &str, target: &Target, rest: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<Text> {

@@ -17,7 +17,7 @@ impl HtmlSafe for Grid {}
 
 #[derive(Default)]
 pub struct Heading {
-    label: String,
+    pub(super) label: String,
     class: &'static str,
     /// The link that sorts by this column.
     pub href: Option<String>,

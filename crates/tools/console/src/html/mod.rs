@@ -4,6 +4,7 @@ mod chart;
 mod form;
 mod grid;
 mod page;
+mod plain;
 mod span;
 
 pub use chart::{Chart, Metric, Sparkline};

@@ -6,7 +6,7 @@ use rivermark_output::human;
 
 use super::{tables, value, verdict};
 use crate::html::{Banner, Block, Page, Section, Span, Tone, counted, name, spans};
-use crate::visit::{Target, Visit};
+use crate::visit::{Action, Target, Visit};
 
 const SHOWN_BYTES_MAX: usize = 64 * 1024;
 const SHOWN_FIELDS_MAX: usize = 200;
@@ -43,6 +43,13 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         page.subtitle
             .0
             .extend(id.time().iter().flat_map(|at| [", added at ".into(), Span::time(*at, visit.now)]));
+        let deletion = visit
+            .offered(&[Action::DeleteEntries], &target, &found.gaps)
+            .pop()
+            .filter(|_| holder.group.is_none());
+        page.actions
+            .0
+            .extend(deletion.map(|action| action.button(target.parameters().with("id", id.to_string()))));
         page.sections = fields(&holder, entry, visit.query.number("switch", 0..=SHOWN_FIELDS_MAX)?);
     } else {
         let gone = Banner::new(Tone::Warn, spans!["This entry is not in the stream."]);
@@ -62,14 +69,24 @@ fn fields(target: &Target, entry: &Entry, switched: Option<usize>) -> Vec<Sectio
     for (place, ((field, value), bytes)) in entry.fields.iter().zip(&entry.value_bytes).enumerate() {
         let is_switched = switched == Some(place);
         let is_text = value.readable().is_some() != is_switched;
-        let (shown, other) =
-            if is_text { (value::text(value), "Hex") } else { (value::hex(&value.0), "Text") };
+        let decoded = entry.decoded(place);
+        let (shown, other) = match decoded {
+            Some(decoded) if !is_switched => (value::text(&decoded.value), "Hex"),
+            Some(_) => (value::hex(&value.0), "Decoded"),
+            None if is_text => (value::text(value), "Hex"),
+            None => (value::hex(&value.0), "Text"),
+        };
+        let size = human::bytes(*bytes)
+            + &decoded.map(|decoded| format!(" of {}", decoded.encoding)).unwrap_or_default();
         let mut blocks = vec![Block::Code(shown)];
-        if *bytes > value.0.len() as u64 {
+        if decoded
+            .filter(|_| !is_switched)
+            .map_or(*bytes > value.0.len() as u64, |decoded| decoded.is_clipped)
+        {
             blocks.push(Block::Text(spans!["The value is truncated here. Download it to see all of it."]));
         }
         sections.push(Section::new(&name(field), blocks).aside(spans![
-            Span::Muted(human::bytes(*bytes)),
+            Span::Muted(size),
             Span::link(
                 other,
                 link("stream", &here.clone().with_all("switch", (!is_switched).then(|| place.to_string())))

@@ -30,7 +30,7 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     ];
     page.actions.0.extend(
         visit
-            .offered(&[Action::Move], &target, &listing.gaps)
+            .offered(&[Action::Move, Action::DeleteGroup], &target, &listing.gaps)
             .iter()
             .map(|action| action.button(target.parameters())),
     );

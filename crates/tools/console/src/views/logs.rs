@@ -2,9 +2,9 @@
 
 use std::cmp::Reverse;
 
-use rivermark_inspect::Failure;
+use rivermark_inspect::{Failure, UserRow};
 
-use crate::backend::{AclDenial, NodeLogs, SlowCommand, Timing, UserRow};
+use crate::backend::{AclDenial, NodeLogs, SlowCommand, Timing};
 use crate::html::{Block, Grid, Heading, Page, Row, Section, Span, Tone, listed, name, sentence, spans};
 use crate::visit::Visit;
 

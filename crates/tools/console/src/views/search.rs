@@ -3,7 +3,7 @@
 //! A page is one step of the search. Its links carry the cursor and the totals so far, so the node keeps no state. The
 //! script follows the continuation until the page is full.
 
-use rivermark_inspect::search::{Excerpt, Match, SearchRequest, SearchResults};
+use rivermark_inspect::search::{Excerpt, Match, SearchRequest, SearchResults, Skipped};
 use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, Text, link};
 use rivermark_output::human;
 
@@ -16,13 +16,14 @@ use crate::visit::{Target, Visit};
 
 const ROWS: usize = 50;
 const INPUTS: [&str; 4] = ["contains", "where", "from", "to"];
-const EXAMPLES: [(&str, &str); 7] = [
+const EXAMPLES: [(&str, &str); 8] = [
     ("status = paid", "a field with exactly this value. Put quotes around a value with spaces"),
     ("error ~ timeout", "a field that contains the text"),
     ("error", "entries that have the field"),
     ("payload.order.id = 9007199254741000", "a path into the JSON in a field. Numbers compare exactly"),
     ("$.order.id = 42", "the same in any field"),
     ("payload.items[*].price > 100", "any element of an array. Also !=, <, <= and >="),
+    ("created >= 2026-02-09T10:00", "times in ISO 8601, or since 1970 in any unit"),
     ("status = paid and total >= 20", "entries that meet both conditions"),
 ];
 
@@ -32,6 +33,7 @@ struct Progress {
     matched: usize,
     /// The rows that the browser already shows, to which the script adds those of this step.
     shown: usize,
+    skipped: Skipped,
 }
 
 /// The form on the page of a stream.
@@ -67,6 +69,11 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         searched: number("searched", max)?,
         matched: number("matched", max)?,
         shown: number("shown", ROWS - 1)?,
+        skipped: Skipped {
+            undecoded: number("undecoded", max)? as u64,
+            incomparable: number("incomparable", max)? as u64,
+            without_field: number("without-field", max)? as u64,
+        },
     };
     match search(visit, &target, ROWS - before.shown).await {
         Ok(results) => show(&mut page, visit, &target, &before, &results),
@@ -102,9 +109,14 @@ fn show(page: &mut Page, visit: &Visit<'_>, target: &Target, before: &Progress, 
         searched: before.searched + results.searched as usize,
         matched: before.matched + found,
         shown: before.shown + found,
+        skipped: before.skipped.plus(results.skipped),
     };
+    let Skipped { undecoded, incomparable, without_field } = total.skipped;
+    let counts = [("undecoded", undecoded), ("incomparable", incomparable), ("without-field", without_field)];
     let next = results.cursor.map(|cursor| {
-        (visit.query.without(&["cursor", "searched", "matched", "shown"]))
+        let query = visit.query.without(&["cursor", "searched", "matched", "shown"]);
+        (counts.iter().filter(|(_, count)| *count > 0))
+            .fold(query, |query, (name, count)| query.without(&[name]).with(name, count.to_string()))
             .with("cursor", cursor.to_string())
             .with("searched", total.searched.to_string())
             .with("matched", total.matched.to_string())
@@ -125,6 +137,8 @@ fn show(page: &mut Page, visit: &Visit<'_>, target: &Target, before: &Progress, 
         (_, 0, None) => Block::Empty(spans!["No entry matches."]),
         (_, _, None) => Block::Empty(spans!["No older entry matches."]),
     }];
+    let warnings = total.skipped.warnings(total.searched as u64);
+    blocks.extend(warnings.iter().map(|warning| Block::Footer(sentence(warning))));
     blocks.extend(
         next.map(|next| Block::Footer(spans![Span::link("Search older entries", link("search", &next))])),
     );
@@ -170,8 +184,9 @@ fn marked(excerpt: &Excerpt) -> Span {
     let end = offset + (before.0.len() + matched.0.len() + after.0.len()) as u64;
     let rest =
         if end < *value_bytes { format!("… ({})", human::bytes(*value_bytes)) } else { String::new() };
-    let start = if *offset > 0 { "…" } else { "" };
-    Span::Excerpt(name(&excerpt.name), start.to_owned() + &text(before), text(matched), text(after) + &rest)
+    let encoding = excerpt.encoding.as_ref().map(|encoding| format!("({encoding}) ")).unwrap_or_default();
+    let start = encoding + if *offset > 0 { "…" } else { "" };
+    Span::Excerpt(name(&excerpt.name), start + &text(before), text(matched), text(after) + &rest)
 }
 
 fn examples() -> Section {

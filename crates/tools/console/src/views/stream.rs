@@ -22,7 +22,7 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     page.subtitle.0.extend(
         detail.expires_at.iter().flat_map(|at| [" · expires at ".into(), Span::time(*at, visit.now)]),
     );
-    let actions = visit.offered(&[Action::Add, Action::Trim], &target, &detail.gaps);
+    let actions = visit.offered(&[Action::Add, Action::Trim, Action::DeleteStream], &target, &detail.gaps);
     page.actions.0.extend(actions.iter().map(|action| action.button(target.parameters())));
     page.banners.extend(verdict::of_gaps(&detail.gaps, visit.now));
     let example = detail.first_invalid_time.as_ref().map(|(id, field)| {

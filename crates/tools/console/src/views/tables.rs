@@ -160,9 +160,11 @@ pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
 }
 
 pub fn fields(entry: &Entry) -> Line {
-    let fields = entry.fields.iter().zip(&entry.value_bytes);
-    let mut spans: Vec<Span> =
-        fields.map(|((field, value), bytes)| Span::Field(name(field), value::brief(value, *bytes))).collect();
+    let mut spans = Vec::new();
+    for (place, ((field, value), bytes)) in entry.fields.iter().zip(&entry.value_bytes).enumerate() {
+        let shown = entry.decoded(place).map_or_else(|| value::brief(value, *bytes), value::brief_decoded);
+        spans.push(Span::Field(name(field), shown));
+    }
     if entry.fields_left_out > 0 {
         spans.push(Span::Muted(counted(entry.fields_left_out, "more field", "more fields")));
     }

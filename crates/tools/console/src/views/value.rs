@@ -1,6 +1,6 @@
 //! The values of fields as text, hex or indented JSON.
 
-use rivermark_inspect::Text;
+use rivermark_inspect::{DecodedValue, Text};
 use rivermark_output::human;
 use serde::de::IgnoredAny;
 
@@ -13,14 +13,19 @@ pub fn brief(value: &Text, whole_bytes: u64) -> String {
     let start = &value.0[..value.0.len().min(BRIEF_HEX_BYTES)];
     let (text, shown) = match value.readable() {
         Some(text) => (text.to_owned(), text.len()),
-        None => (format!("hex {}", hex(start)), start.len()),
+        None => (format!("hex {}", hex(start).replace('\n', " ")), start.len()),
     };
     if shown as u64 == whole_bytes { text } else { format!("{text}… ({})", human::bytes(whole_bytes)) }
 }
 
+pub fn brief_decoded(decoded: &DecodedValue) -> String {
+    let DecodedValue { encoding, value, is_clipped, .. } = decoded;
+    format!("({encoding}) {}{}", brief(value, value.0.len() as u64), if *is_clipped { "…" } else { "" })
+}
+
 pub fn hex(bytes: &[u8]) -> String {
     let line = |line: &[u8]| line.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ");
-    bytes.chunks(32).map(line).collect::<Vec<_>>().join("\n")
+    bytes.chunks(16).map(line).collect::<Vec<_>>().join("\n")
 }
 
 pub fn text(value: &Text) -> String {

@@ -7,9 +7,9 @@ use rivermark_commands::{Outcome, Query, dead_letter};
 use rivermark_stream::inspect::{EntryView, StreamView};
 use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 
-use super::{Peek, RESPONSE_BYTES_TARGET, clip};
+use super::{Peek, RESPONSE_BYTES_TARGET};
 use crate::account::{Account, DeadLetterOrigins};
-use crate::entry::Entry;
+use crate::entry::{Entry, clip};
 use crate::permissions::{Failure, Visibility};
 use crate::policy::{
     DeadLetter, DeadLetters, DeadLettersRequest, GroupPolicyRow, Options, PolicyReport, PolicyTarget,
@@ -155,13 +155,7 @@ fn letter(id: Id, original: Id, fields: &[(&[u8], &[u8])], request: &DeadLetters
     let bytes_max = request.bytes_max.unwrap_or(usize::MAX);
     let (own, added) = fields.split_at(dead_letter::own_count(fields.iter().copied()).unwrap_or(0));
     let added = |field| dead_letter::value(added.iter().copied(), field).filter(|value| !value.is_empty());
-    let mut entry = Entry { id: original, added_at: original.time(), ..Entry::default() };
-    let mut own = own.iter();
-    for (name, value) in own.by_ref().take(request.fields_max.unwrap_or(usize::MAX)) {
-        entry.fields.push((clip(name, bytes_max), clip(value, bytes_max)));
-        entry.value_bytes.push(value.len() as u64);
-    }
-    entry.fields_left_out = own.count() as u64;
+    let entry = Entry::of(original, own.iter().copied(), request.bytes_max, request.fields_max);
     DeadLetter {
         id,
         added_at: id.time(),

@@ -1,15 +1,18 @@
 //! The grammar of conditions, such as `status = paid and payload.items[*].price > 100`.
 //!
 //! ```text
-//! conditions = condition { "and" condition }
+//! conditions = condition { ( "and" | "&&" ) condition }
 //! condition  = path [ operator value ]
 //! path       = ( name | "$" | "*" ) { "." ( name | "*" ) | "[" ( index | "*" | quoted ) "]" }
 //! ```
 
 use std::cmp::Ordering;
 
+use rivermark_types::IsoTime;
+
 use super::decimal::Decimal;
 use super::json::Step;
+use super::matcher::unix_ms;
 
 const CONDITIONS_MAX: usize = 8;
 /// Each step parses the value that it enters once more.
@@ -41,7 +44,9 @@ pub(super) enum Predicate {
 }
 
 pub(super) enum Operand {
-    Number(Decimal),
+    /// With the Unix time that it may stand for.
+    Number(Decimal, Option<i64>),
+    Time(IsoTime),
     Text(String),
 }
 
@@ -56,6 +61,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Condition>, SyntaxError> {
     let mut conditions = vec![parser.condition()?];
     while !parser.skip_space().is_empty() {
         let word = parser.rest.split(char::is_whitespace).next().unwrap_or_default();
+        let word = if word.starts_with("&&") { "&&" } else { word };
         if !word.eq_ignore_ascii_case("and") && word != "&&" {
             return Err(parser.error(match conditions[conditions.len() - 1].predicate {
                 Predicate::Exists => "an operator (=, !=, <, <=, >, >= or ~) or `and`",
@@ -83,8 +89,7 @@ impl<'a> Parser<'a> {
         let predicate = if self.take("~") {
             Predicate::Contains(self.value()?.0)
         } else if let Some((_, orderings)) = OPERATORS.into_iter().find(|(spelling, _)| self.take(spelling)) {
-            let (text, number) = self.value()?;
-            Predicate::Compares(orderings, number.map_or(Operand::Text(text), Operand::Number))
+            Predicate::Compares(orderings, self.operand(orderings)?)
         } else {
             Predicate::Exists
         };
@@ -107,7 +112,10 @@ impl<'a> Parser<'a> {
         if self.take("*") {
             return Ok(Step::Any);
         }
-        let name = self.quoted()?.or_else(|| self.take_while(is_name_character).map(str::to_owned));
+        let name = match self.quoted()? {
+            None => self.word(is_name_character)?,
+            quoted => quoted,
+        };
         name.map(Step::Name).ok_or_else(|| self.error(expected))
     }
 
@@ -125,6 +133,48 @@ impl<'a> Parser<'a> {
         if self.take("]") { Ok(step) } else { Err(self.error("`]`")) }
     }
 
+    fn operand(&mut self, orderings: &[Ordering]) -> Result<Operand, SyntaxError> {
+        self.skip_space();
+        let is_quoted = self.rest.starts_with(['"', '\'']);
+        let ambiguous =
+            self.error("a number such as 1000.5, a time such as 2026-02-09T10:00, or text in quotes");
+        let (text, number) = self.value()?;
+        let is_ordered = *orderings != [Ordering::Equal] && *orderings != [Ordering::Less, Ordering::Greater];
+        // As text, `1,000`, `-1h` or `01/02/2026` would be ordered character by character.
+        let digits = text.strip_prefix(['+', '-', '.', '$']).unwrap_or(&text);
+        let looks_numeric = digits.starts_with(|c: char| c.is_ascii_digit())
+            && !text.bytes().all(|byte| byte.is_ascii_digit());
+        Ok(match (number, IsoTime::parse(text.as_bytes())) {
+            (Some(number), _) => Operand::Number(number, unix_ms(text.as_bytes())),
+            (None, Some(time)) => Operand::Time(time),
+            _ if is_ordered && !is_quoted && (looks_numeric || text.starts_with("now")) => {
+                return Err(ambiguous);
+            }
+            _ => Operand::Text(text),
+        })
+    }
+
+    /// A name or a value without quotes. It is refused if it seems to group or to join conditions in another syntax.
+    fn word(&mut self, accepts: fn(char) -> bool) -> Result<Option<String>, SyntaxError> {
+        let end = self.rest.find(|c| !accepts(c)).unwrap_or(self.rest.len());
+        let word = self.rest[..end].split("&&").next().unwrap_or_default();
+        let joins =
+            word.split_once([',', ';', '&', '|']).is_some_and(|(_, rest)| rest.contains(OPERATOR_CHARACTERS));
+        let is_unbalanced = word.matches('(').count() != word.matches(')').count();
+        if joins
+            || is_unbalanced
+            || word.contains("||")
+            || word.ends_with([',', ';'])
+            || word.starts_with(['(', '‘', '“', '„', '`'])
+        {
+            return Err(
+                self.error("`and` between conditions, or straight quotes around text with punctuation,")
+            );
+        }
+        self.take(word);
+        Ok((!word.is_empty()).then(|| word.to_owned()))
+    }
+
     /// The text, and its number unless it has quotes.
     fn value(&mut self) -> Result<(String, Option<Decimal>), SyntaxError> {
         self.skip_space();
@@ -133,9 +183,10 @@ impl<'a> Parser<'a> {
         }
         // A misspelt operator, such as `=>`, must not become part of the value.
         let is_operator = self.rest.starts_with(OPERATOR_CHARACTERS);
-        let word = if is_operator { None } else { self.take_while(|c| !c.is_whitespace()) };
+        let word = if is_operator { None } else { self.word(|c| !c.is_whitespace())? };
         let word = word.ok_or_else(|| self.error("a value"))?;
-        Ok((word.to_owned(), Decimal::parse(word.as_bytes())))
+        let number = Decimal::parse(word.as_bytes());
+        Ok((word, number))
     }
 
     /// A JSON string, or text between single quotes, which has no escapes.

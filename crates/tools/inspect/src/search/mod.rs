@@ -5,10 +5,12 @@ mod condition;
 mod decimal;
 mod filter;
 mod json;
+mod matcher;
 mod request;
 mod scan;
+mod text;
 
-pub(crate) use filter::find_text;
 pub use filter::{Filter, FilterError};
 pub use request::{Order, SearchRequest};
-pub use scan::{Excerpt, Match, SearchResults};
+pub use scan::{Excerpt, Match, SearchResults, Skipped};
+pub(crate) use text::find_text;

@@ -1,14 +1,17 @@
 //! One step of a search: examines entries until the response is full or the time is up.
 
+use std::ops::Range;
+
 use rivermark_commands::query::Direction;
+use rivermark_output::human;
 use rivermark_stream::inspect::{EntryView, PendingView, StreamView};
 use rivermark_types::{EntryId, GroupName};
 use serde::{Deserialize, Serialize};
 
-use super::filter::{Location, Matcher};
+use super::matcher::{Matcher, Miss};
 use super::request::{Order, SearchRequest};
-use crate::entry::Entry;
-use crate::peek::{Peek, RESPONSE_BYTES_TARGET, clip, clipped, delivery, response_bytes};
+use crate::entry::{Entry, clip};
+use crate::peek::{Peek, RESPONSE_BYTES_TARGET, clipped, delivery, response_bytes};
 use crate::permissions::{Failure, Visibility};
 use crate::request::EntriesRequest;
 use crate::row::Gap;
@@ -32,6 +35,17 @@ pub struct SearchResults {
     pub remaining: Option<u64>,
     /// Continues the search. `None` once it is complete.
     pub cursor: Option<Id>,
+    #[serde(default)]
+    pub skipped: Skipped,
+}
+
+/// The examined entries to which the filter could not be applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Skipped {
+    /// A value is binary in an unknown encoding, is damaged or invalid JSON, or is too large to decode.
+    pub undecoded: u64,
+    pub incomparable: u64,
+    pub without_field: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +68,9 @@ pub struct Excerpt {
     pub before: Text,
     pub matched: Text,
     pub after: Text,
+    /// Present if all this refers to the decoded value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<String>,
 }
 
 /// An id, its entry unless that was deleted, and its record if a group is searched.
@@ -114,9 +131,9 @@ fn scan<'a>(
         results.searched_from.get_or_insert(Id(id));
         results.searched_to = Some(Id(id));
         if let Some(view) = view
-            && let Some(locations) = matcher.locate(|| view.fields())
+            && let Ok(excerpts) =
+                matcher.locate(view.fields()).inspect_err(|miss| results.skipped.count(*miss))
         {
-            let excerpts: Vec<_> = locations.into_iter().filter_map(|at| excerpt(&view, at)).collect();
             let entry = Entry { delivery: pending.as_ref().map(delivery), ..clipped(id, Some(view), scope) };
             bytes += response_bytes(&entry) + excerpts.len() * 3 * EXCERPT_BYTES_MAX;
             results.entries.push(Match { entry, excerpts });
@@ -135,23 +152,74 @@ fn count(view: StreamView<'_>, (from, to): (EntryId, EntryId)) -> u64 {
         .saturating_sub(view.count_after(to))
 }
 
-fn excerpt(view: &EntryView, (field, range): Location) -> Option<Excerpt> {
-    let (name, value) = view.fields().nth(field)?;
-    // Begins at a character rather than within one, so that text stays text.
-    let earliest = range.start.saturating_sub(EXCERPT_BYTES_MAX / 2);
-    let is_boundary = |at: &usize| *at == 0 || value[*at] & 0b1100_0000 != 0b1000_0000;
-    let offset = (earliest..range.start).find(is_boundary).unwrap_or(range.start);
-    let matched = clip(&value[range.clone()], EXCERPT_BYTES_MAX);
-    Some(Excerpt {
-        field,
-        name: clip(name, EXCERPT_BYTES_MAX),
-        offset: offset as u64,
-        value_bytes: value.len() as u64,
-        before: Text::of(&value[offset..range.start]),
-        after: clip(
-            if matched.0.len() == range.len() { &value[range.end..] } else { &[] },
-            EXCERPT_BYTES_MAX / 2,
-        ),
-        matched,
-    })
+impl Excerpt {
+    pub(super) fn of(
+        field: usize,
+        name: &[u8],
+        value: &[u8],
+        range: Range<usize>,
+        encoding: Option<&str>,
+    ) -> Self {
+        // Begins at a character rather than within one, so that text stays text.
+        let earliest = range.start.saturating_sub(EXCERPT_BYTES_MAX / 2);
+        let is_boundary = |at: &usize| *at == 0 || value[*at] & 0b1100_0000 != 0b1000_0000;
+        let offset = (earliest..range.start).find(is_boundary).unwrap_or(range.start);
+        let matched = clip(&value[range.clone()], EXCERPT_BYTES_MAX);
+        Self {
+            field,
+            name: clip(name, EXCERPT_BYTES_MAX),
+            offset: offset as u64,
+            value_bytes: value.len() as u64,
+            before: Text::of(&value[offset..range.start]),
+            after: clip(
+                if matched.0.len() == range.len() { &value[range.end..] } else { &[] },
+                EXCERPT_BYTES_MAX / 2,
+            ),
+            matched,
+            encoding: encoding.map(str::to_owned),
+        }
+    }
+}
+
+impl Skipped {
+    pub(crate) fn count(&mut self, miss: Miss) {
+        match miss {
+            Miss::Differs => {}
+            Miss::NoField => self.without_field += 1,
+            Miss::Incomparable => self.incomparable += 1,
+            Miss::Undecoded => self.undecoded += 1,
+        }
+    }
+
+    pub fn plus(self, more: Self) -> Self {
+        Self {
+            undecoded: self.undecoded + more.undecoded,
+            incomparable: self.incomparable + more.incomparable,
+            without_field: self.without_field + more.without_field,
+        }
+    }
+
+    /// What a person should know about a search of this many entries.
+    pub fn warnings(self, searched: u64) -> Vec<String> {
+        let entries = |number| {
+            format!("{} {}", human::count(number), if number == 1 { "entry has" } else { "entries have" })
+        };
+        let undecoded = format!(
+            "{} a binary value or invalid JSON that may match. Only gzip and zstd up to 16 MiB and MessagePack up to 2 MiB are decoded",
+            entries(self.undecoded)
+        );
+        let incomparable = format!(
+            "{} a value that is no number or time, and could not be compared",
+            entries(self.incomparable)
+        );
+        let warnings = [
+            (self.undecoded > 0, undecoded),
+            (self.incomparable > 0, incomparable),
+            (
+                self.without_field == searched && searched > 0,
+                "no searched entry has that field or JSON path".to_owned(),
+            ),
+        ];
+        warnings.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
+    }
 }

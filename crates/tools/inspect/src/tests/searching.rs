@@ -90,6 +90,7 @@ fn conditions_on_fields() {
         "$x = ''",
         "status != 7",
         "who < B && zip AND tag",
+        "status=unpaid&&zip&&who='Ann Lee'&&tag=b",
     ] {
         assert!(holds(&fields, matching), "{matching}");
     }
@@ -173,6 +174,14 @@ fn an_invalid_condition_says_what_is_missing_and_where() {
         ("a[99999999999999999999]", "an index from 0"),
         ("a[1", "`]` at the end"),
         ("a = \"b", "a closing quote"),
+        ("a=1||b=2", "`and` between conditions"),
+        ("a=1,b=2", "`and` between conditions"),
+        ("a=1; b=2", "`and` between conditions"),
+        ("(a = 1 and b = 2)", "`and` between conditions"),
+        ("a = “b”", "straight quotes"),
+        ("a > 1,000", "a number such as"),
+        ("a > 2026-02-30", "a time such as"),
+        ("a > 01/02/2026", "a time such as"),
         (&long_path, "at most 16 steps"),
         (&many, "at most 8 conditions"),
         (&"a".repeat(1025), "at most 1024 bytes"),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rivermark_acl::{Denial, describe};
 use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
 use rivermark_commands::Outcome;
-use rivermark_console::backend::{NodeLogs, Operation, Reply, User, UserRow};
+use rivermark_console::backend::{NodeLogs, Operation, User};
 use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest, NodeGap};
 use rivermark_inspect::peek::{Detail, DetailRequest};
 use rivermark_inspect::policy::{
@@ -15,17 +15,16 @@ use rivermark_inspect::policy::{
 };
 use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
-    Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series, SeriesRequest,
-    StreamColumn, StreamRow, Text,
+    CommandReply, Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series,
+    SeriesRequest, StreamColumn, StreamRow, Text, UserRow,
 };
-use rivermark_protocol::commands::parsed::NodeCommand;
 use rivermark_protocol::commands::{CommandFlags, CommandSpec, resolve};
-use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
+use rivermark_protocol::{Parsed, ReplyError, Request};
 use rivermark_types::DatabaseIndex;
 
+use super::commands::{self, invalid};
 use super::operations;
 use crate::clients::access::{Account, log_subject};
-use crate::execute::{exclusive, queue};
 use crate::inspect::ClusterQuery;
 use crate::node::Node;
 
@@ -68,14 +67,6 @@ impl ConsoleUser {
         }
         Ok(())
     }
-}
-
-fn invalid(error: ReplyError) -> Failure {
-    Failure::Invalid(error.to_string())
-}
-
-fn unavailable(error: ReplyError) -> Failure {
-    Failure::Unavailable(error.to_string())
 }
 
 #[tonic::async_trait]
@@ -122,7 +113,6 @@ impl User for ConsoleUser {
     }
 
     async fn pending_ids(&self, db: u8, words: &[Text]) -> Result<Vec<Id>, Failure> {
-        let invalid = |error: ReplyError| Failure::Invalid(error.to_string());
         let request = Request::from_arguments([Text::of("XPENDING")].iter().chain(words));
         let spec = resolve(&request).map_err(invalid)?;
         let database = DatabaseIndex::new(db).ok_or_else(|| format!("there is no database {db}"))?;
@@ -215,33 +205,21 @@ impl User for ConsoleUser {
         self.parse(db, words).map(drop)
     }
 
-    async fn run(&self, db: u8, words: &[Text]) -> Result<Reply, Failure> {
+    async fn run(&self, db: u8, words: &[Text]) -> Result<CommandReply, Failure> {
         let (spec, parsed) = self.parse(db, words)?;
-        let key = &words[spec.name_words()];
-        tracing::info!(user = %self.name(), address = %self.address, command = spec.name, db, %key, "change from the console");
-        let command = match parsed {
-            Parsed::Command(command) => command,
-            Parsed::Node(NodeCommand::Queue(request)) => {
-                return match queue::execute(&self.node, request).await {
-                    Ok(Frame::Integer(count)) => Ok(Reply::Count(count.unsigned_abs())),
-                    Ok(_) => Ok(Reply::Count(0)),
-                    Err(
-                        error @ (ReplyError::TooManyDefaultPolicies(_)
-                        | ReplyError::NoDeadLetter
-                        | ReplyError::RedriveRefused(_)),
-                    ) => Err(invalid(error)),
-                    Err(error) => Err(unavailable(error)),
-                };
-            }
-            _ => return Err(Failure::Invalid(format!("the console cannot run {}", spec.name))),
-        };
-        match exclusive::write(&self.node, command).await.map_err(unavailable)? {
-            Outcome::Rejected(rejection) => Err(invalid(ReplyError::from(&rejection))),
-            Outcome::EntryId(id) => Ok(Reply::Added(Id(id))),
-            Outcome::Integer(count) => Ok(Reply::Count(count.unsigned_abs())),
-            Outcome::EntryIds(ids) => Ok(Reply::Count(ids.len() as u64)),
-            _ => Ok(Reply::Count(0)),
+        // A consumer that polls would flood the log.
+        if !matches!(parsed, Parsed::ReadGroup(_)) {
+            let key = &words[spec.name_words()];
+            tracing::info!(user = %self.name(), address = %self.address, command = spec.name, db, %key, "change from the console");
         }
+        commands::run(&self.node, spec, parsed).await
+    }
+
+    async fn run_all(&self, db: u8, all: &[Vec<Text>]) -> Result<Vec<CommandReply>, Failure> {
+        let parsed = all.iter().map(|words| Ok(self.parse(db, words)?.1)).collect::<Result<_, Failure>>()?;
+        let (command, key) = (&all[0][0], &all[0][1]);
+        tracing::info!(user = %self.name(), address = %self.address, %command, count = all.len(), db, %key, "change from the console");
+        commands::run_all(&self.node, parsed).await
     }
 
     async fn plan(&self, operation: Operation) -> Result<Vec<(u32, Vec<u64>)>, Failure> {

@@ -1,0 +1,147 @@
+//! `rivermark consume` and `rivermark ack`.
+
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use rivermark_inspect::{CommandReply, Entry, Id, Text};
+use rivermark_output::human::count;
+use rivermark_output::{failure, is_closed, say, say_err};
+
+use super::arguments::{AckArguments, ConsumeArguments, StreamArguments};
+use super::send;
+use crate::client::{Client, Failure};
+use crate::inspect::{ReportFormat, Verdict, line, repeat_until, table};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// For the time that a request takes to arrive.
+const CLAIM_MARGIN: Duration = Duration::from_secs(2);
+const ENTRIES_AT_ONCE: usize = 100;
+
+pub async fn run(client: &Client, arguments: &ConsumeArguments) -> anyhow::Result<Verdict> {
+    let ConsumeArguments { stream, group, limit, follow, .. } = arguments;
+    if arguments.create {
+        let create = [b"XGROUP", &b"CREATE"[..], &stream.name.0, &group.0, b"0", b"MKSTREAM"].map(Text::of);
+        match send(client, stream.db, create.into()).await {
+            Err(error) if !error.to_string().starts_with("BUSYGROUP") => return Err(error),
+            _ => {}
+        }
+    }
+    let wanted = limit.unwrap_or(if *follow { usize::MAX } else { 10 });
+    let mut consumer = Consumer { client, arguments, wanted, reads_own: arguments.ack, first_read: None };
+    let mut is_first = true;
+    repeat_until(follow.then_some(POLL_INTERVAL), async || {
+        // The response to a read or to an acknowledgement may have been lost.
+        let drained = consumer.drain().await.inspect_err(|_| consumer.reads_own = arguments.ack);
+        // An error in the first round would end the command, although a node has responded. The next round repeats it.
+        if !(std::mem::take(&mut is_first) && *follow && consumer.wanted < wanted) {
+            drained?;
+        }
+        Ok((Verdict::Done, consumer.wanted == 0))
+    })
+    .await?;
+    if consumer.wanted == wanted && wanted > 0 && !follow {
+        say_err!("rivermark: the group has no new entries; --follow waits for some");
+    }
+    Ok(Verdict::Done)
+}
+
+struct Consumer<'a> {
+    client: &'a Client,
+    arguments: &'a ConsumeArguments,
+    wanted: usize,
+    /// Whether the consumer may still hold entries from before.
+    reads_own: bool,
+    /// When it began to hold entries, if it does not acknowledge them.
+    first_read: Option<Instant>,
+}
+
+impl Consumer<'_> {
+    async fn drain(&mut self) -> anyhow::Result<()> {
+        let ConsumeArguments { stream, group, ack, .. } = self.arguments;
+        while self.wanted > 0 && !is_closed() {
+            let (began, entries) = (Instant::now(), self.read().await?);
+            self.first_read = self.first_read.or((!ack && !entries.is_empty()).then_some(began));
+            if entries.is_empty() && !std::mem::take(&mut self.reads_own) {
+                break;
+            }
+            for entry in &entries {
+                self.print(entry.clone())?;
+            }
+            if *ack && !entries.is_empty() && !is_closed() && failure().is_none() {
+                xack(self.client, stream, group, entries.iter().map(|entry| entry.id)).await?;
+            }
+            anyhow::ensure!(failure().is_none(), "cannot write the output, so the entries stay pending");
+        }
+        Ok(())
+    }
+
+    async fn read(&self) -> anyhow::Result<Vec<Entry>> {
+        let ConsumeArguments { stream, group, consumer, claim, .. } = self.arguments;
+        let mut command = vec![Text::of("XREADGROUP"), Text::of("GROUP"), group.clone(), consumer.clone()];
+        command.extend(["COUNT", &self.wanted.min(ENTRIES_AT_ONCE).to_string()].map(Text::of));
+        if let Some(idle) = claim.filter(|_| !self.reads_own) {
+            // It must not claim what it has just printed.
+            let idle = idle.max(self.first_read.map_or(Duration::ZERO, |at| at.elapsed() + CLAIM_MARGIN));
+            command.extend(["CLAIM", &idle.as_millis().to_string()].map(Text::of));
+        }
+        command.extend([
+            Text::of("STREAMS"),
+            stream.name.clone(),
+            Text::of(if self.reads_own { "0" } else { ">" }),
+        ]);
+        match send(self.client, stream.db, command).await {
+            Ok(CommandReply::Entries(entries)) => Ok(entries),
+            Ok(_) => Ok(Vec::new()),
+            Err(error) if matches!(error.downcast_ref(), Some(Failure::Missing(_))) => {
+                bail!(Failure::Missing(format!(
+                    "there is no group `{group}` of `{}`: add --create to create it",
+                    stream.name
+                )))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn print(&mut self, mut entry: Entry) -> anyhow::Result<()> {
+        if entry.fields.is_empty() {
+            say_err!("rivermark: entry {} was deleted while it was pending", entry.id);
+            return Ok(());
+        }
+        self.wanted = self.wanted.saturating_sub(1);
+        if self.arguments.stream.format == ReportFormat::Json {
+            say!("{}", table::json(&entry)?);
+        } else {
+            entry.decode_whole();
+            say!("{}", line(&entry, 0));
+        }
+        Ok(())
+    }
+}
+
+async fn xack(
+    client: &Client,
+    stream: &StreamArguments,
+    group: &Text,
+    ids: impl Iterator<Item = Id>,
+) -> anyhow::Result<u64> {
+    let head = [Text::of("XACK"), stream.name.clone(), group.clone()];
+    Ok(send(client, stream.db, head.into_iter().chain(ids.map(|id| Text::of(id.to_string()))).collect())
+        .await?
+        .count())
+}
+
+pub async fn acknowledge(client: &Client, arguments: &AckArguments) -> anyhow::Result<Verdict> {
+    let AckArguments { stream, group, ids } = arguments;
+    let ids = std::collections::BTreeSet::from_iter(ids.iter().copied());
+    let acknowledged = xack(client, stream, group, ids.iter().copied()).await?;
+    match stream.format {
+        ReportFormat::Json => say!("{}", serde_json::json!({ "acknowledged": acknowledged })),
+        ReportFormat::Table => say!("acknowledged {}", count(acknowledged)),
+    }
+    let missed = ids.len() as u64 - acknowledged;
+    if missed == 0 {
+        return Ok(Verdict::Done);
+    }
+    say_err!("rivermark: {} not pending in the group `{group}` of `{}`", count(missed), stream.name);
+    Ok(Verdict::Failed)
+}

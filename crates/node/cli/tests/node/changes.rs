@@ -1,0 +1,171 @@
+//! `rivermark add | consume | ack | trim | seek | delete | users | context`.
+
+use serde_json::{Value, json};
+
+use crate::process::Server;
+use crate::shell::{CommandOutput, Running, run};
+
+/// A home directory whose current context names a dead address and then a node.
+struct Shell {
+    server: Server,
+    home: tempfile::TempDir,
+}
+
+impl Shell {
+    fn new(flags: &[&str]) -> Self {
+        let shell =
+            Self { server: Server::start_with(flags), home: tempfile::tempdir().expect("a directory") };
+        let [dead] = rivermark_tests::ports::free_ports();
+        let addresses = format!("127.0.0.1:{dead},127.0.0.1:{}", shell.server.http);
+        shell
+            .run(&format!("rivermark context set test --address {addresses} && rivermark context use test"))
+            .printed();
+        shell
+    }
+
+    fn line(&self, line: &str) -> String {
+        format!("export HOME={}; cd; {line}", self.home.path().display())
+    }
+
+    fn run(&self, line: &str) -> CommandOutput {
+        run(&self.line(line))
+    }
+
+    /// The last word of each line.
+    #[track_caller]
+    fn last_words(&self, line: &str) -> String {
+        let printed = self.run(line).printed();
+        printed.lines().filter_map(|line| line.split(' ').next_back()).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[test]
+fn entries_are_added_from_arguments_files_and_pipes() {
+    let shell = Shell::new(&[]);
+    assert_eq!(shell.last_words("rivermark add s --id 5-1 'a=b=c d'"), "5-1");
+    let once = shell.last_words("rivermark add s --idempotent-id 7 n=0");
+    assert_eq!(
+        shell.last_words("rivermark add s --idempotent-id 7 n=0 --json"),
+        json!({"id": once}).to_string()
+    );
+    shell.run(r#"seq 250 | sed 's/.*/{"n": &}\r/' > all; rivermark add s --file all"#).printed();
+    let numbers: Vec<String> = (0..=250).map(|n| format!("n={n}")).collect();
+    assert_eq!(shell.last_words("rivermark peek s --since 1h"), numbers.join(" "));
+    assert_eq!(shell.last_words("rivermark peek s --until 1h"), "d");
+    shell.run("rivermark peek s --since 1m --until 1h").ends(2, "the later time");
+
+    shell.run("(cat all; echo '{oops}') > bad; rivermark add t --file bad").ends(2, "line 251");
+    shell.run("rivermark peek t").ends(1, "");
+    shell.run("rivermark add t < bad").ends(2, "stopped after adding 250");
+    shell.run("rivermark policy set d --create --delay-field at").printed();
+    shell
+        .run(r#"echo '[{"a":1},{"at":"bad"},{"a":3}]' | rivermark add d"#)
+        .ends(2, "rivermark: stopped after adding");
+    shell.run("rivermark add t item 1").ends(2, "NAME=VALUE");
+    shell.run("rivermark add s --id 1 n=1").ends(2, "equal or smaller");
+
+    shell
+        .run(r"rivermark add raw $'v=\x81\xa2id\x2a'; rivermark peek raw --json | rivermark add copy")
+        .printed();
+    assert_eq!(shell.last_words("rivermark peek copy --where 'v.id = 42'"), r#"{"id":42}"#);
+    assert_eq!(
+        shell.last_words("rivermark peek copy -n 1 --field v --raw | od -An -tx1 | tr -d ' '"),
+        "81a269642a"
+    );
+    shell
+        .run(r"rivermark add raw $'v=\x08\x2a' && rivermark peek raw --contains x")
+        .ends(0, "1 entry has a binary value");
+}
+
+#[test]
+fn a_group_is_consumed_acknowledged_and_moved() {
+    let mut shell = Shell::new(&[]);
+    shell.server.perform(&(1..=5).map(|n| format!("XADD s {n} n {n}\n")).collect::<String>());
+    shell.run("rivermark consume s g").ends(1, "--create");
+    assert_eq!(shell.last_words("rivermark consume s g --create -n 2"), "n=1 n=2");
+    shell.run("rivermark ack s g 1-0 4-0").ends(1, "1 not pending");
+    assert_eq!(shell.last_words("rivermark consume s g --create --ack -n 2"), "n=2 n=3");
+    shell.run("rivermark consume s g --ack -n 1 > /dev/full").ends(2, "stay pending");
+    assert_eq!(shell.last_words("rivermark consume s g --consumer bob --claim 0s -n 9"), "n=4 n=5");
+    shell.run("rivermark delete consumer s g bob").ends(0, "never be delivered again");
+    shell.run("rivermark seek s g 3").ends(0, "3 entries are redelivered");
+    let mut following = Running::start(&shell.line("exec rivermark consume s g --ack --follow"));
+    following.until("n=5");
+    shell.server.kill();
+    shell.server.restart();
+    shell.run("rivermark add s n=6").printed();
+    following.until("n=6");
+}
+
+#[test]
+fn destructive_commands_show_their_preview_first() {
+    let shell = Shell::new(&[]);
+    shell.server.perform(&(1..=300).map(|n| format!("XADD s {n} n {n}\n")).collect::<String>());
+    shell.server.perform("XGROUP CREATE s g 100\nXREADGROUP GROUP g ann COUNT 1 STREAMS s >");
+    let preview: Value =
+        serde_json::from_str(&shell.run("rivermark trim s --keep 150 --dry-run --json").printed())
+            .expect("JSON");
+    assert_eq!(
+        (&preview["command"], &preview["count"]),
+        (&json!(["XTRIM", "s", "MINID", "150-1"]), &Value::Null)
+    );
+    let mut asking = Running::on_terminal(&shell.line("rivermark trim s --keep 0"));
+    assert!(asking.until("Continue?").contains("deletes 300 entries and keeps 0"));
+    asking.press("n\n");
+    asking.until("nothing was changed");
+    shell.run("rivermark trim s --before 11").ends(0, "deletes 10 entries and keeps 290");
+    shell.run("rivermark delete entry s 101 999").ends(1, "no entry 999-0");
+    shell
+        .run("rivermark delete entry s 101 102")
+        .ends(0, "group: g, unread entries lost: 1, pending entries lost: 1");
+    shell.run("rivermark delete stream s --dry-run | grep '288 entries and 1 group'").printed();
+    shell.run("rivermark delete group s h").ends(1, "no group");
+    shell.run("rivermark delete group s g").ends(0, "198 not read yet");
+    shell.run("rivermark delete stream s").ends(0, "288 entries and 0 groups");
+    shell.run("rivermark delete stream s").ends(1, "");
+}
+
+#[test]
+fn users_and_contexts_hold_to_their_permissions() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let secret = directory.path().join("secret");
+    std::fs::write(&secret, "p w\r\n").expect("written");
+    let shell = Shell::new(&[&format!("--requirepass-file={}", secret.display())]);
+    shell.run("rivermark add s n=1").ends(2, "--password-file");
+    shell
+        .run("RIVERMARK_PASSWORD='p w' rivermark context set test --save-password | grep -vc 'p w'")
+        .printed();
+    assert_eq!(shell.last_words("stat -c %a .config/rivermark/contexts.toml"), "600");
+    shell.run(&format!("rivermark add s n=1 {}", shell.server.address_flag())).ends(2, "--password-file");
+    shell
+        .run("echo ann-pw > pw; rivermark users set ann 'on ~s +@stream -xtrim' --new-password-file pw")
+        .printed();
+    shell.run("rivermark users set ann +nonsense").ends(2, "nonsense");
+    shell.run("rivermark context set ann --context test --user ann --password-file pw").printed();
+    shell.run("cd /; RIVERMARK_CONTEXT=ann rivermark add s n=1").printed();
+    for forbidden in ["add t n=1", "trim s --keep 0", "delete stream s", "users list", "users set ann +@all"]
+    {
+        shell.run(&format!("rivermark {forbidden} --context ann")).ends(2, "may not");
+    }
+    shell.run("rivermark users delete ann").ends(0, "~s");
+    shell.run("rivermark users delete default").ends(2, "cannot be removed");
+    assert_eq!(shell.last_words("rivermark users list | cut -d' ' -f1"), "USER default");
+    shell.run("rivermark groups --context prod").ends(2, "no context `prod`");
+}
+
+#[test]
+fn doctor_names_a_password_variable_that_protects_nothing() {
+    let (data, [port, rpc, http]) =
+        (tempfile::tempdir().expect("a directory"), rivermark_tests::ports::free_ports());
+    let flags = format!(
+        "--data-dir {} --port {port} --rpc-address 127.0.0.1:{rpc} --http-address 127.0.0.1:{http}",
+        data.path().display()
+    );
+    let mut node = Running::start(&format!("REDIS_PASSWORD=secret exec rivermark server {flags} 2>&1"));
+    node.until("REDIS_PASSWORD is set, but protects nothing: set RIVERMARK_REQUIREPASS");
+    let at = format!("--address 127.0.0.1:{http}");
+    let doctor = || run(&format!("rivermark health --wait-seconds 60 {at} && rivermark doctor {at}")).out;
+    assert!(doctor().contains("REDIS_PASSWORD is set"));
+    run(&format!("rivermark users set default '>secret' {at}")).ends(0, "");
+    assert!(!doctor().contains("REDIS_PASSWORD"));
+}

@@ -1,0 +1,125 @@
+//! The password of the user `default`, and the variables that look as if they set it.
+
+use anyhow::{Context, ensure};
+use rivermark_input::text_file;
+
+use super::{Config, Conflict, NodeSetting};
+
+const VARIABLE: &str = "RIVERMARK_REQUIREPASS";
+const FILE_VARIABLE: &str = "RIVERMARK_REQUIREPASS_FILE";
+/// Images of Redis and Valkey read these, or clients do. Each may also end with `_FILE`.
+const LOOKALIKES: [&str; 8] = [
+    "REDIS_PASSWORD",
+    "REDIS_PASS",
+    "REDIS_AUTH",
+    "REDIS_REQUIREPASS",
+    "REDISCLI_AUTH",
+    "REQUIREPASS",
+    "VALKEY_PASSWORD",
+    "RIVERMARK_PASSWORD",
+];
+/// They hold flags for the server.
+const FLAG_VARIABLES: [&str; 3] = ["REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"];
+
+impl Config {
+    /// Sets `requirepass` from `requirepass-file`. Only a node does that, because tools that read its configuration may lack the
+    /// permission.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has no password.
+    pub fn read_password_file(&mut self) -> anyhow::Result<()> {
+        let file = self.requirepass_file.clone();
+        if file.as_os_str().is_empty() {
+            return Ok(());
+        }
+        let password = text_file::read_first_line(&file)
+            .with_context(|| format!("cannot read requirepass-file {}", file.display()))?;
+        ensure!(
+            !password.trim().is_empty(),
+            "the first line of requirepass-file {} is blank: write the password there",
+            file.display()
+        );
+        let setting = NodeSetting::find("requirepass").expect("it is a setting");
+        setting
+            .read(self, &password)
+            .map_err(|refusal| anyhow::anyhow!("requirepass-file: {}", refusal.reason))
+    }
+
+    /// A warning if the environment suggests a password, although there is none. It has no value of a variable.
+    pub fn ignored_password(&self) -> Option<String> {
+        let variable = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
+        self.requirepass.get().reveal().is_none().then(|| ignored_among(&variable)).flatten()
+    }
+
+    /// Passwords are taken verbatim, but a secret that was made with `echo` ends with a line break by mistake.
+    pub fn has_padded_password(&self) -> bool {
+        self.requirepass.get().reveal().is_some_and(|password| password.trim() != password)
+    }
+
+    pub(super) fn check_password(&self) -> Result<(), Conflict> {
+        if self.requirepass.get().reveal().is_some() && !self.requirepass_file.as_os_str().is_empty() {
+            return Err(("requirepass-file", "must be empty if requirepass is set".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+fn ignored_among(variable: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+    let is_set = |name: &str| variable(name).is_some_and(|value| !value.trim().is_empty());
+    let names = LOOKALIKES
+        .into_iter()
+        .flat_map(|name| [(name.to_owned(), VARIABLE), (format!("{name}_FILE"), FILE_VARIABLE)]);
+    let flags = FLAG_VARIABLES
+        .into_iter()
+        .filter(|name| variable(name).is_some_and(|flags| flags.contains("requirepass")));
+    let mut ignored =
+        names.filter(|(name, _)| is_set(name)).chain(flags.map(|name| (name.to_owned(), VARIABLE)));
+    if let Some((name, right)) = ignored.next() {
+        return Some(format!("{name} is set, but protects nothing: set {right} instead"));
+    }
+    let blank =
+        [VARIABLE, FILE_VARIABLE].into_iter().find(|name| variable(name).is_some() && !is_set(name))?;
+    Some(format!("{blank} is empty, so it protects nothing: give it a value, or unset it"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_that_protects_nothing_is_named_with_the_right_one() {
+        for (name, value, expected) in [
+            (
+                "REDIS_PASSWORD",
+                "hunter2",
+                Some("REDIS_PASSWORD is set, but protects nothing: set RIVERMARK_REQUIREPASS instead"),
+            ),
+            ("RIVERMARK_PASSWORD", "hunter2", Some("set RIVERMARK_REQUIREPASS instead")),
+            ("VALKEY_PASSWORD_FILE", "/run/secrets/a", Some("set RIVERMARK_REQUIREPASS_FILE instead")),
+            ("REDIS_ARGS", "--requirepass hunter2", Some("REDIS_ARGS is set")),
+            ("RIVERMARK_REQUIREPASS", "", Some("is empty")),
+            ("REDIS_ARGS", "--appendonly yes", None),
+            ("REDIS_PASSWORD", " \n", None),
+        ] {
+            let warning = ignored_among(&|asked| (asked == name).then(|| value.to_owned()));
+            assert_eq!(warning.is_some(), expected.is_some(), "{name}");
+            assert!(
+                warning.zip(expected).is_none_or(|(it, text)| it.contains(text) && !it.contains("hunter2")),
+                "{name}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_password_file_has_a_first_line_that_is_not_blank() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        for (text, expected) in
+            [("p w\n", Some("p w")), ("\u{feff}\"p\"\r\n", Some("\"p\"")), ("", None), (" \np", None)]
+        {
+            std::fs::write(&file, text).expect("written");
+            let mut config = Config { requirepass_file: file.path().to_owned(), ..Config::default() };
+            assert_eq!(config.read_password_file().is_ok(), expected.is_some(), "{text:?}");
+            assert_eq!(config.requirepass.get().reveal(), expected);
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The requests and responses of `/v1/commands`, `/v1/preview` and `/v1/users`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::entry::Entry;
+use crate::text::{Id, Text};
+
+/// A stream remembers this many idempotent ids of a producer, so a request whose response was lost can be repeated.
+pub const COMMANDS_MAX: usize = rivermark_types::limits::IDEMPOTENT_PAIRS_DEFAULT as usize;
+
+/// One command, or several XADDs to one stream.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CommandsRequest {
+    #[serde(default)]
+    pub db: u8,
+    pub commands: Vec<Vec<Text>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CommandReply {
+    Added(Id),
+    /// How many entries, keys, groups or users the command affected.
+    Count(u64),
+    /// An entry that was deleted while it was pending has no fields.
+    Entries(Vec<Entry>),
+    /// One of several commands was rejected.
+    Error(String),
+}
+
+impl CommandReply {
+    pub fn count(&self) -> u64 {
+        match self {
+            Self::Added(_) => 1,
+            Self::Count(count) => *count,
+            Self::Entries(entries) => entries.len() as u64,
+            Self::Error(_) => 0,
+        }
+    }
+}
+
+/// What the console shows before a change.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Preview {
+    pub lines: Vec<String>,
+    /// Makes exactly this change, even if entries have arrived since.
+    pub command: Vec<Text>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct UserRow {
+    pub name: Text,
+    pub is_enabled: bool,
+    pub needs_password: bool,
+    /// Without the hashes of passwords.
+    pub rules: Text,
+}
