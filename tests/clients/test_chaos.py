@@ -12,18 +12,21 @@ import subprocess
 import sys
 import tempfile
 import time
+import xml.etree.ElementTree as ET
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 import pytest
 import redis
 import tomllib
-from conftest import BINARY, PATIENT, free_base_port, wait_until
+from conftest import BINARY, PATIENT, ROOT, free_base_port, wait_until
 from manual import blocks
 
 CARELESS = pathlib.Path(__file__).with_name("careless_program.py")
 # tests/compose runs the rest of the page.
-FIRST_COMMAND, SUITE = (block for _, block in blocks("docs/testing.md", before="Docker Compose"))
+FIRST_COMMAND, SUITE, FIXTURE, FIXTURE_TEST, WORKFLOW = (
+    block for _, block in blocks("docs/testing.md", before="Docker Compose")
+)
 TIMEOUT = 300
 NOBODY = 65534
 
@@ -88,6 +91,61 @@ def test_the_usual_mistakes_are_found_and_each_has_its_cure(port: int, tmp_path:
     for text in ("written twice to orders", "XADD orders IDMP", "XAUTOCLAIM orders billing", "one in group audit"):
         assert text in result.stdout and text in page
     assert page.index("findings in the program") < page.index("<svg")
+
+
+@pytest.mark.parametrize(
+    ("mistake", "flags", "kind", "fix"),
+    [
+        ("crashes", "--faults lost-reply", "crashed", "Its own output says why"),
+        ("quits", "--faults lost-reply -- sleep 600", "never_delivered", "one that has died or hangs"),
+        ("acknowledges-first", "--faults kill-program", "no_result", "Write the result first"),
+        ("drops-claimed", "--faults kill-program", "no_result", "also for claimed jobs"),
+        ("never-claims", "--faults kill-program", "never_acknowledged", "XAUTOCLAIM orders billing"),
+        ("skips-odd", "--faults lost-reply", "never_acknowledged", "MAXDELIVER"),
+        ("fails-all", "--faults lost-reply", "dead_lettered", "until MAXDELIVER was reached"),
+        ("repeats-results", "--faults kill-program", "written_twice", "XADD invoices IDMP"),
+        ("starts-at-the-end", "--faults kill-program", "never_received", "do not send XGROUP SETID"),
+        ("has-no-timeout", "--faults pause --max-stall 2800ms", "stalled", "a timeout of a second or two"),
+        ("none", "--faults lost-reply,kill-all,kill-program --max-stall 5s --settle 60s", None, None),
+    ],
+)
+def test_each_mistake_of_a_worker_is_found_with_its_fix(
+    port: int, tmp_path: pathlib.Path, mistake: str, flags: str, kind: str | None, fix: str | None
+) -> None:
+    worker = shlex.join([sys.executable, str(CARELESS.with_name("mistaken_worker.py")), mistake])
+    common = ["--duration", "1s", "--feed", "orders", "--unique", "order_id", "--results", "invoices:order_id"]
+    common += ["--payload", '{"order_id": {n}, "item": "green tea"}', "--junit", tmp_path / "junit.xml"]
+    settle = [] if "--settle" in flags else ["--settle", "4s"]
+    # `timeout` moves the worker into another process group.
+    result = chaos(port, *common, *settle, "--program", f"worker=timeout 200 {worker} || exit 1", *flags.split())
+    assert result.returncode == (1 if kind else 0), result.stdout + result.stderr
+    failed = ET.parse(tmp_path / "junit.xml").iterfind(".//testcase[failure]")
+    fixes = {case.get("name"): case.findtext("failure", "") for case in failed}
+    assert (fix in fixes.get(kind, "") and "promises" not in fixes) if fix else not fixes, result.stdout
+
+
+def test_workers_recover_after_a_finite_producer_has_exited(port: int) -> None:
+    examples = ROOT / "docs/examples/python"
+    worker = shlex.join([sys.executable, str(examples / "worker.py")])
+    flags = ["--faults", "lost-reply", "--duration", "60s", "--unique", "order_id", "--program", f"worker={worker}"]
+    result = chaos(port, *flags, "--", sys.executable, examples / "producer.py", 80)
+    assert result.returncode == 0 and "wrote 80 entries" in result.stdout, result.stdout + result.stderr
+
+
+def test_the_fixture_and_the_workflow_of_the_manual(port: int, tmp_path: pathlib.Path) -> None:
+    (tmp_path / "conftest.py").write_text(FIXTURE)
+    (tmp_path / "test_failover.py").write_text(FIXTURE_TEST)
+    for example in ("worker.py", "connection.py"):
+        shutil.copy(ROOT / "docs/examples/python" / example, tmp_path)
+    (tmp_path / "rivermark").symlink_to(pathlib.Path(BINARY).resolve())
+    path = f"{tmp_path}:{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}"
+    suite, worker = (shlex.split(line) for line in re.findall(r"run: rivermark chaos (.*)", WORKFLOW))
+    for arguments, expected in (suite, "1 passed"), (["--duration", "1s", *worker], "Not checked: whether the jobs"):
+        result = chaos(port, *arguments, cwd=tmp_path, env={"PATH": path})
+        assert result.returncode == 0 and expected in result.stdout, result.stdout + result.stderr
+    assert [ET.parse(file).find("testsuite[@failures='0']") is not None for file in tmp_path.glob("*/*.xml")] == [
+        True
+    ] * 2
 
 
 def worker_with_lost_replies(port: int, *options: str, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -260,6 +318,8 @@ def test_mistakes_in_the_command_are_reported_before_a_cluster_starts(port: int,
             ([], f"cannot listen on 127.0.0.1:{port + 1}; try another --port"),
             (["--faults", "kil"], "`kil` is not a fault"),
             (["--report", tmp_path], "cannot write the report"),
+            (["--faults", "kill-program", "--", "true"], "needs a program with a name"),
+            (["--feed", "s", "--payload", "{oops"], "invalid value"),
             (["--json", "-"], "a report needs a file"),
         ]:
             result = chaos(port, *arguments)

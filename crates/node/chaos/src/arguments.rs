@@ -10,6 +10,7 @@ use rivermark_input::{duration, list};
 use serde::{Deserialize, Serialize};
 
 use crate::fault::FaultKind;
+use crate::load::Payload;
 
 /// Tells the `rivermark chaos inject` of a program which run it belongs to.
 pub const PORT_VARIABLE: &str = "RIVERMARK_CHAOS_PORT";
@@ -18,7 +19,8 @@ const EXAMPLES: &str = "\
 Examples:
   rivermark chaos
   rivermark chaos --unique order_id --report report.html -- python app.py
-  rivermark chaos --faults kill,partition --feed orders -- python worker.py
+  rivermark chaos --program worker='python worker.py' --results invoices:order_id -- python producer.py
+  rivermark chaos --feed orders --unique order_id --payload item=tea --program worker='python worker.py'
   rivermark chaos --faults none -- pytest
   rivermark chaos inject kill --node 2
   rivermark chaos heal
@@ -30,11 +32,12 @@ Exit status: 0 without findings, 1 with findings, 2 if the test could not run.";
 pub struct ChaosArguments {
     #[command(subcommand)]
     pub(crate) control: Option<ControlRequest>,
-    /// How long to inject faults, from the program's first command [default: 1m; no limit with --faults none]
+    /// How long to inject faults, from the program's first command. Each fault in --faults is injected even if that takes longer
+    /// [default: 1m, and until each fault was injected; no limit with --faults none]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     duration: Option<Duration>,
     /// Faults, separated by commas; `all`; or `none`, to inject them by command. `inject --help` lists them
-    /// [default: lost-reply, kill, kill-all, pause, partition, slow-network, lost-disk, rolling-restart]
+    /// [default: lost-reply, kill, kill-all, pause, partition, slow-network, lost-disk, rolling-restart, kill-program]
     #[arg(long, value_name = "LIST", value_parser = parse_faults)]
     faults: Option<FaultList>,
     /// Repeat the faults of an earlier run [default: random]
@@ -56,6 +59,19 @@ pub struct ChaosArguments {
     /// Add 20 entries a second to this stream, for a program that only consumes; may be repeated
     #[arg(long, value_name = "STREAM")]
     pub(crate) feed: Vec<String>,
+    /// Fields of the entries of --feed, as NAME=VALUE words or a JSON object. An n in braces stands for 1, 2, 3…
+    #[arg(long, value_name = "FIELDS", requires = "feed", value_parser = Payload::parse)]
+    pub(crate) payload: Option<Payload>,
+    /// A shell command to supervise, and to kill and restart in `kill-program`; may be repeated
+    #[arg(long = "program", value_name = "NAME=COMMAND", value_parser = parse_program)]
+    pub(crate) named_programs: Vec<(String, String)>,
+    /// Check that every acknowledged job has an entry in this stream whose field has the job's id, or its value of that field or
+    /// of --unique
+    #[arg(long, value_name = "STREAM:FIELD", value_parser = parse_results)]
+    pub(crate) results: Option<(String, String)>,
+    /// Report more dead letters in a group as a finding
+    #[arg(long, value_name = "N")]
+    pub(crate) max_dead: Option<u64>,
     /// Without a program, wait for clients that are started elsewhere instead of generating load
     #[arg(long)]
     no_load: bool,
@@ -71,12 +87,16 @@ pub struct ChaosArguments {
     /// Write the report to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
+    /// Write the report to this file, as JUnit XML
+    #[arg(long, value_name = "FILE")]
+    pub(crate) junit: Option<PathBuf>,
     /// Keep the nodes' data and logs, and the history, in a new subdirectory of this directory
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     #[arg(long, hide = true, value_parser = value_parser!(i32).range(2..))]
     pub(crate) watchdog: Option<i32>,
-    /// The program to test. It gets REDIS_URL (node 1) and RIVERMARK_URLS (all nodes, separated by commas)
+    /// The program to test. It gets REDIS_URL (node 1), RIVERMARK_URLS (all nodes, separated by commas) and
+    /// RIVERMARK_ADDRESS
     #[arg(last = true, value_name = "PROGRAM")]
     pub(crate) program: Vec<OsString>,
 }
@@ -91,6 +111,9 @@ pub enum ControlRequest {
         /// The node to hit [default: 1; all nodes for lost-reply]
         #[arg(long, value_name = "ID")]
         node: Option<u16>,
+        /// The program for kill-program [default: all named programs]
+        #[arg(long, value_name = "NAME", conflicts_with = "node")]
+        program: Option<String>,
     },
     /// Heal all faults; returns once every node serves, so it also waits for a run to start
     Heal,
@@ -100,6 +123,22 @@ pub enum ControlRequest {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct FaultList(Vec<FaultKind>);
+
+fn parse_program(text: &str) -> Result<(String, String), &'static str> {
+    let is_name =
+        |name: &str| !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
+    let parts = text.split_once('=').filter(|(name, command)| is_name(name) && !command.trim().is_empty());
+    let (name, command) =
+        parts.ok_or("give a name and a command in quotes, as in worker='python worker.py'")?;
+    Ok((name.to_owned(), command.to_owned()))
+}
+
+/// Names of streams have colons more often than those of fields.
+fn parse_results(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.rsplit_once(':').filter(|(stream, field)| !stream.is_empty() && !field.is_empty());
+    let (stream, field) = parts.ok_or("give a stream and a field, as in invoices:order_id")?;
+    Ok((stream.to_owned(), field.to_owned()))
+}
 
 fn parse_faults(text: &str) -> Result<FaultList, String> {
     let all = FaultKind::value_variants();
@@ -130,8 +169,35 @@ fn parse_faults(text: &str) -> Result<FaultList, String> {
 }
 
 impl ChaosArguments {
-    pub(crate) fn faults(&self) -> &[FaultKind] {
-        self.faults.as_ref().map_or(&FaultKind::DEFAULT, |list| &list.0)
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        let is_all = |list: &FaultList| list.0.len() == FaultKind::value_variants().len();
+        let kills = self
+            .faults
+            .as_ref()
+            .is_some_and(|list| !is_all(list) && list.0.contains(&FaultKind::KillProgram));
+        anyhow::ensure!(
+            !kills || !self.named_programs.is_empty(),
+            "kill-program needs a program with a name: --program NAME=COMMAND"
+        );
+        for (position, (name, _)) in self.named_programs.iter().enumerate() {
+            anyhow::ensure!(
+                self.named_programs[..position].iter().all(|(other, _)| other != name),
+                "two programs are named `{name}`"
+            );
+        }
+        Ok(())
+    }
+
+    pub(crate) fn faults(&self) -> Vec<FaultKind> {
+        let default = || FaultKind::DEFAULT.into_iter().chain([FaultKind::KillProgram]).collect();
+        let mut kinds = self.faults.as_ref().map_or_else(default, |list| list.0.clone());
+        kinds.retain(|kind| *kind != FaultKind::KillProgram || !self.named_programs.is_empty());
+        kinds
+    }
+
+    /// Only a duration without a list of faults may leave some out.
+    pub(crate) fn promises_each_fault(&self) -> bool {
+        self.duration.is_none() || self.faults.is_some()
     }
 
     pub(crate) fn duration(&self) -> Option<Duration> {
@@ -139,7 +205,7 @@ impl ChaosArguments {
     }
 
     pub(crate) fn has_own_load(&self) -> bool {
-        self.program.is_empty() && !self.no_load
+        self.program.is_empty() && self.named_programs.is_empty() && !self.no_load
     }
 }
 

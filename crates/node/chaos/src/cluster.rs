@@ -108,6 +108,10 @@ impl Cluster {
         self.nodes.iter().map(|node| Rc::clone(&node.client_proxy)).collect()
     }
 
+    pub fn network(&self) -> Rc<Network> {
+        Rc::clone(&self.wiring.network)
+    }
+
     pub fn active_faults(&self) -> &[Fault] {
         &self.active
     }
@@ -136,7 +140,8 @@ impl Cluster {
             FaultKind::LostReply
             | FaultKind::Partition
             | FaultKind::OneWayPartition
-            | FaultKind::SlowNetwork => {}
+            | FaultKind::SlowNetwork
+            | FaultKind::KillProgram => {}
             FaultKind::Kill => node.kill().await,
             FaultKind::Pause => node.signal(Signal::STOP),
             FaultKind::SlowDisk => node.set_disk_delay(SLOW_DISK_MS).await?,

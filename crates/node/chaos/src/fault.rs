@@ -1,6 +1,7 @@
 //! The faults, and which of them can be combined.
 
 use std::fmt;
+use std::ops::Range;
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,8 @@ pub enum FaultKind {
     Reshard,
     /// Each operation on the disk of a node takes two seconds
     SlowDisk,
+    /// The named programs are killed with SIGKILL, and started again
+    KillProgram,
 }
 
 use FaultKind::*;
@@ -53,12 +56,20 @@ impl FaultKind {
 
     /// Whether it affects the cluster, unless a node is named.
     pub fn is_cluster_wide(self) -> bool {
-        matches!(self, LostReply | KillAll | RollingRestart | AddNode | Reshard)
+        matches!(self, LostReply | KillAll | RollingRestart | AddNode | Reshard | KillProgram)
     }
 
     /// Whether its node serves no client until it is healed, while the other nodes do.
     pub fn disables_one_node(self) -> bool {
         matches!(self, Kill | Pause | Partition | OneWayPartition | LostDisk | Restart | Corruption)
+    }
+
+    /// Whether it concerns a node's data or its leadership more than its connections.
+    pub fn is_for_leader(self) -> bool {
+        matches!(
+            self,
+            LostDisk | TransferLeader | Corruption | InterruptedRebuild | RestoredDirectory | SlowDisk
+        )
     }
 
     fn is_in_network(self) -> bool {
@@ -67,7 +78,7 @@ impl FaultKind {
 
     /// Either it needs a quorum to finish, or it could destroy a second copy of the data.
     fn needs_healthy_cluster(self) -> bool {
-        !self.is_in_network() && !matches!(self, Kill | KillAll | Pause | Restart | SlowDisk)
+        !self.is_in_network() && !matches!(self, Kill | KillAll | Pause | Restart | SlowDisk | KillProgram)
     }
 
     pub fn description(self) -> String {
@@ -116,8 +127,8 @@ impl Fault {
         let stops_same_node = !self.kind.is_in_network()
             && !active.kind.is_in_network()
             && self.node.is_some_and(|node| active.hits(node) || active.kind == InterruptedRebuild)
-            && active.kind != Reshard;
-        self == active || self.kind.needs_healthy_cluster() || stops_same_node
+            && !matches!(active.kind, Reshard | KillProgram);
+        (self == active && self.kind != KillProgram) || self.kind.needs_healthy_cluster() || stops_same_node
     }
 }
 
@@ -129,7 +140,7 @@ impl fmt::Display for Fault {
 }
 
 /// A fault that was injected, for the report.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FaultSpan {
     pub name: String,
     pub description: String,
@@ -139,6 +150,23 @@ pub struct FaultSpan {
     pub node_down_until_ns: Option<u64>,
     /// When all nodes served again.
     pub healed_ns: u64,
+}
+
+/// The times in which no program could have made progress, because it was dead or two nodes were down. They do not overlap.
+pub fn outages(faults: &[FaultSpan]) -> Vec<Range<u64>> {
+    let kind = |fault: &FaultSpan| FaultKind::from_str(&fault.name, false).ok();
+    let is_down = |fault: &FaultSpan| kind(fault).is_some_and(FaultKind::disables_one_node);
+    let mut outages: Vec<Range<u64>> = Vec::new();
+    for (position, fault) in faults.iter().enumerate() {
+        let mut active =
+            faults[..position].iter().rev().take_while(|earlier| earlier.healed_ns > fault.injected_ns);
+        let is_second =
+            is_down(fault) && active.any(|earlier| is_down(earlier) && earlier.node != fault.node);
+        if is_second || matches!(kind(fault), Some(KillAll | KillProgram | InterruptedRebuild)) {
+            outages.push(fault.injected_ns.max(outages.last().map_or(0, |last| last.end))..fault.healed_ns);
+        }
+    }
+    outages
 }
 
 #[cfg(test)]

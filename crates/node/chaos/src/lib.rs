@@ -18,6 +18,7 @@ mod control;
 mod fault;
 mod load;
 mod program;
+mod programs;
 mod proxy;
 mod recording;
 mod report;

@@ -1,4 +1,4 @@
-//! The program under test. It runs in a process group of its own, so that the processes it starts end with it.
+//! A program under test. It runs in a process group of its own, so that the processes it starts end with it.
 
 use std::ffi::OsString;
 use std::process::{ExitStatus, Stdio};
@@ -9,7 +9,6 @@ use rivermark_output::printable;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
 use tokio::process::{Child, Command};
 
-use crate::arguments::PORT_VARIABLE;
 use crate::cluster::subcommand;
 
 /// How long the program may take to exit after SIGTERM.
@@ -19,17 +18,17 @@ pub struct Program {
     child: Child,
     /// With its [`watchdog`]. `None` once the group is empty, after which the kernel may reuse its id.
     group: Option<(Pid, Child)>,
+    /// The groups that its descendants had when it was signalled, as `timeout` and `setsid` make them.
+    other_groups: Vec<Pid>,
 }
 
 impl Program {
-    pub fn start(words: &[OsString], urls: &[String], port: u16) -> Result<Self> {
+    pub fn start(words: &[OsString], variables: &[(&str, String)]) -> Result<Self> {
         // Orphans then become our children. In a container nobody else may reap them, and the group would never be empty.
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
         let child = Command::new(&words[0])
             .args(&words[1..])
-            .env("REDIS_URL", &urls[0])
-            .env("RIVERMARK_URLS", urls.join(","))
-            .env(PORT_VARIABLE, port.to_string())
+            .envs(variables.iter().cloned())
             // A background process group that reads the terminal is stopped.
             .stdin(Stdio::null())
             .process_group(0)
@@ -43,31 +42,67 @@ impl Program {
         let arguments = ["chaos", "--watchdog", &group.as_raw_nonzero().to_string()];
         let watchdog =
             subcommand()?.args(arguments).stdin(Stdio::piped()).spawn().context("cannot start a watchdog")?;
-        Ok(Self { child, group: Some((group, watchdog)) })
+        Ok(Self { child, group: Some((group, watchdog)), other_groups: Vec::new() })
     }
 
     /// The exit status, once the program has failed, or it and all its background processes have exited.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         let status = self.child.try_wait().ok()??;
-        self.group.take_if(|(group, _)| {
-            while let Ok(Some(_)) = waitpgid(*group, WaitOptions::NOHANG) {}
-            test_kill_process_group(*group).is_err()
-        });
+        self.group.take_if(|(group, _)| is_empty(*group));
+        self.other_groups.retain(|group| !is_empty(*group));
         (self.group.is_none() || !status.success()).then_some(status)
     }
 
-    pub async fn stop(mut self) {
-        self.signal(Signal::TERM);
+    /// Its own process group, and those of its descendants.
+    pub fn groups(&mut self) -> Vec<Pid> {
+        let own = self.group.as_ref().map(|(group, _)| *group);
+        self.other_groups.extend(own.map(groups_below).unwrap_or_default());
+        self.other_groups.retain(|group| !is_empty(*group));
+        own.into_iter().chain(self.other_groups.iter().copied()).collect()
+    }
+
+    pub async fn stop(mut self, signal: Signal) {
+        self.signal(signal);
         let deadline = Instant::now() + GRACE_PERIOD;
-        while (self.exit_status().is_none() || self.group.is_some()) && Instant::now() < deadline {
+        while (self.exit_status().is_none() || self.group.is_some() || !self.other_groups.is_empty())
+            && Instant::now() < deadline
+        {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    fn signal(&self, signal: Signal) {
-        // The group may have become empty since the last look.
-        let _ = self.group.as_ref().map(|(group, _)| kill_process_group(*group, signal));
+    fn signal(&mut self, signal: Signal) {
+        // A group may have become empty since the last look.
+        self.groups().into_iter().for_each(|group| _ = kill_process_group(group, signal));
     }
+}
+
+/// Reaps the group's processes that have exited.
+fn is_empty(group: Pid) -> bool {
+    while let Ok(Some(_)) = waitpgid(group, WaitOptions::NOHANG) {}
+    test_kill_process_group(group).is_err()
+}
+
+/// The other groups in which processes descend from those of `group`.
+fn groups_below(group: Pid) -> Vec<Pid> {
+    let process = |entry: std::io::Result<std::fs::DirEntry>| {
+        let stat = std::fs::read_to_string(entry.ok()?.path().join("stat")).ok()?;
+        // The name, in parentheses, may contain anything. State, parent and group follow it.
+        let mut rest = stat.rsplit_once(')')?.1.split_whitespace().skip(1);
+        let [id, parent, group] =
+            [stat.split(' ').next(), rest.next(), rest.next()].map(|it| Pid::from_raw(it?.parse().ok()?));
+        Some((id?, parent?, group?))
+    };
+    let all: Vec<_> = std::fs::read_dir("/proc").into_iter().flatten().filter_map(process).collect();
+    let mut groups = vec![group];
+    let is_member =
+        |groups: &[Pid], id: Pid| all.iter().any(|(own, _, group)| *own == id && groups.contains(group));
+    while let Some((.., new)) =
+        all.iter().find(|(id, parent, own)| id == own && !groups.contains(own) && is_member(&groups, *parent))
+    {
+        groups.push(*new);
+    }
+    groups.split_off(1)
 }
 
 impl Drop for Program {

@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, spawn_local};
 
 pub use clients::ClientProxy;
-pub use network::Network;
+pub use network::{KillPoint, Network};
 pub use peers::PeerProxy;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(10);

@@ -145,6 +145,10 @@ pub struct Recording {
     pub unique_field: Option<String>,
     /// The value of that field, by digest.
     pub unique_values: HashMap<String, String>,
+    /// The field that `--results` names.
+    pub result_field: Option<String>,
+    /// By digest, also for feeds: an entry's values of that field, and of `--unique` or `id`.
+    pub job_keys: HashMap<String, [Option<String>; 2]>,
     /// Some of the fields that the program wrote, for the error about a misspelt `--unique`.
     pub field_names: BTreeSet<String>,
     /// When the program's first command on a stream ended.
@@ -158,8 +162,8 @@ pub struct Recording {
 }
 
 impl Recording {
-    pub fn new(unique_field: Option<String>) -> Self {
-        Self { unique_field, ..Self::default() }
+    pub fn new(unique_field: Option<String>, result_field: Option<String>) -> Self {
+        Self { unique_field, result_field, ..Self::default() }
     }
 
     pub fn is_full(&self) -> bool {
@@ -168,6 +172,14 @@ impl Recording {
 
     pub fn of_program(&self) -> impl DoubleEndedIterator<Item = &Record> {
         self.records.iter().filter(|record| record.exchange.origin == Origin::Program)
+    }
+
+    /// The nodes that the program has used in the time before its latest command.
+    pub fn nodes_in_use(&self, window_ns: u64) -> BTreeSet<u16> {
+        let latest_ns = self.of_program().next_back().map_or(0, |record| record.exchange.ended_ns);
+        let recent =
+            self.of_program().rev().take_while(|record| record.exchange.ended_ns + window_ns >= latest_ns);
+        recent.filter(|record| record.exchange.was_received).map(|record| record.exchange.node).collect()
     }
 
     /// The notes on a stream, including those on its database.

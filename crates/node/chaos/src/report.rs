@@ -1,5 +1,6 @@
 //! The result of a run, as text, as JSON and as a page.
 
+mod junit;
 mod text;
 mod timeline;
 
@@ -11,6 +12,7 @@ use rivermark_output::human::count;
 use rivermark_output::printable;
 use serde::Serialize;
 
+pub use self::junit::junit_of_error;
 use self::timeline::Timeline;
 use crate::clock::{human_time, seconds};
 use crate::cluster::status::Leaders;
@@ -58,7 +60,7 @@ pub struct Report {
     faults: Vec<FaultRow>,
     /// How often commands failed in each way.
     errors: BTreeMap<String, u64>,
-    notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
     #[serde(skip)]
     timeline: Timeline,
     /// One for each fault. The program's verdict is based on them too.
@@ -69,6 +71,7 @@ pub struct Report {
 #[derive(Default, Serialize)]
 struct ProgramVerdict {
     findings: Vec<Finding>,
+    not_checked: Vec<String>,
 }
 
 #[derive(Default, Serialize)]
@@ -145,12 +148,15 @@ impl Report {
         }
     }
 
-    pub(crate) fn with_findings(mut self, findings: Vec<Finding>) -> Self {
-        if !findings.is_empty() {
-            self.timeline.mark(&findings[..findings.len().min(LISTED_MAX)]);
-            (self.passed, self.program) = (false, Some(ProgramVerdict { findings }));
-        }
+    pub(crate) fn with_verdict(mut self, findings: Vec<Finding>, not_checked: Vec<String>) -> Self {
+        self.timeline.mark(&findings[..findings.len().min(LISTED_MAX)]);
+        self.passed &= findings.is_empty();
+        self.program = Some(ProgramVerdict { findings, not_checked });
         self
+    }
+
+    fn program_not_checked(&self) -> &[String] {
+        self.program.as_ref().map_or(&[], |program| &program.not_checked)
     }
 
     pub fn has_passed(&self) -> bool {
@@ -329,11 +335,16 @@ mod tests {
             notes,
         };
         let report = Report::new(run, &records, check_broker(&recording, &state, 0, None).expect("valid").0)
-            .with_findings(check_program(&recording, &state, &ProgramRun::default()));
+            .with_verdict(check_program(&recording, &state, &ProgramRun::default()), vec!["<u>".to_owned()]);
         let html = report.html().expect("it renders");
         assert!(html.contains("written twice to &#60;script&#62;"), "{html}");
+        let junit = report.junit().expect("it renders");
+        assert!(
+            junit.contains(r#"failures="1""#) && junit.contains("written twice to &#60;script&#62;"),
+            "{junit}"
+        );
         for markup in ["<script", "<img", "<i>", "<u>", "\x1b"] {
-            assert!(!html.contains(markup), "{markup}");
+            assert!(!html.contains(markup) && !junit.contains(markup), "{markup}");
         }
         assert!(!report.has_passed() && !report.to_string().contains('\x1b'));
     }

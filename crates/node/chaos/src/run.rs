@@ -7,7 +7,6 @@ mod injection;
 mod settling;
 
 use std::cell::RefCell;
-use std::process::ExitStatus;
 use std::rc::Rc;
 
 use anyhow::{Result, bail};
@@ -26,7 +25,7 @@ use crate::cluster::status::poll_leaders;
 use crate::control::{self, Caller, Requests};
 use crate::fault::FaultSpan;
 use crate::load::Load;
-use crate::program::Program;
+use crate::programs::{Exit, Programs};
 use crate::recording::Recording;
 
 struct Run<'a> {
@@ -37,9 +36,10 @@ struct Run<'a> {
     recording: Rc<RefCell<Recording>>,
     /// Part of the built-in load.
     queues: Option<Rc<Queues>>,
-    program: Option<Program>,
-    /// When and how the program ended by itself.
-    exit: Option<(u64, ExitStatus)>,
+    programs: Programs,
+    /// The exit that has ended the run.
+    exit: Option<Exit>,
+    is_settling: bool,
     /// Cancelled by the first signal, which ends the run early but with a verdict.
     interrupted: CancellationToken,
     requests: Requests,
@@ -74,9 +74,13 @@ async fn run_to_verdict(arguments: &ChaosArguments, interrupted: CancellationTok
     let maximum = getrlimit(Resource::Nofile).maximum;
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let (seed, clock) = (arguments.seed.unwrap_or_else(|| rand::random::<u32>().into()), Clock::start());
+    arguments.check()?;
     let requests = control::listen(arguments.port)?;
     let mut files = Files::prepare(arguments, seed)?;
-    let recording = Rc::new(RefCell::new(Recording::new(arguments.unique.clone())));
+    let recording = Rc::new(RefCell::new(Recording::new(
+        arguments.unique.clone(),
+        arguments.results.clone().map(|(_, field)| field),
+    )));
     let cluster = Cluster::start(arguments, seed, files.directory(), Rc::clone(&recording), clock).await?;
     let addresses = cluster.http_addresses();
     say!("chaos: seed {seed}; nodes at {}; console at http://{}/", cluster.urls().join(","), addresses[0]);
@@ -88,8 +92,9 @@ async fn run_to_verdict(arguments: &ChaosArguments, interrupted: CancellationTok
         cluster,
         recording,
         queues: None,
-        program: None,
+        programs: Programs::default(),
         exit: None,
+        is_settling: false,
         interrupted,
         requests,
         stopper: None,
@@ -107,6 +112,7 @@ async fn run_to_verdict(arguments: &ChaosArguments, interrupted: CancellationTok
         Err(error) => Err(error),
     };
     run.cluster.kill_all().await;
+    verdict.as_ref().err().into_iter().for_each(|error| files.write_error(error));
     // The port is free for the next run by the time that `stop` returns.
     run.requests.close().await;
     if let Some(stopper) = run.stopper {
@@ -121,23 +127,33 @@ impl Run<'_> {
     /// Runs the clients through the faults and the recovery, and ends them.
     async fn drive_clients(&mut self) -> Result<Settled> {
         let arguments = self.arguments;
-        let field = arguments.unique.clone().unwrap_or_else(|| "id".to_owned());
-        let feed = |key: &String| Load::feed(self.cluster.client_proxies(), key.clone(), field.clone());
-        let mut loads: Vec<Load> = arguments.feed.iter().map(feed).collect();
+        let payload = arguments.payload.clone().unwrap_or_default();
+        // Events of different feeds must differ.
+        let feed = |(key, position): (&String, u64)| {
+            Load::feed(
+                self.cluster.client_proxies(),
+                key.clone(),
+                position * 1_000_000 + 1,
+                payload.clone(),
+                arguments.unique.clone(),
+            )
+        };
+        let mut loads: Vec<Load> = arguments.feed.iter().zip(0..).map(feed).collect();
         if arguments.has_own_load() {
             loads.push(Load::workload(self.cluster.client_proxies(), self.seed));
             let (load, queues) = Load::queues(self.cluster.client_proxies(), self.seed, self.clock);
             loads.push(load);
             self.queues = Some(queues);
-        } else if !arguments.program.is_empty() {
-            self.program = Some(Program::start(&arguments.program, &self.cluster.urls(), arguments.port)?);
         }
+        self.programs = Programs::start(arguments, &self.cluster)?;
         self.inject_faults().await?;
         self.heal().await;
+        let ending_exit = self.exit.take();
+        self.is_settling = true;
         let settled = self.settle().await;
-        if let Some(program) = self.program.take() {
-            program.stop().await;
-        }
+        self.exit =
+            self.exit.take().filter(|exit| !exit.status.success() || ending_exit.is_none()).or(ending_exit);
+        self.programs.stop().await;
         if self.queues.is_some() {
             self.announce("draining the queues; a new leader holds their leases for 15 s");
         }

@@ -1,16 +1,17 @@
 //! Chooses faults from a seed.
 //!
-//! Faults come in rounds that hold each kind once, so a short run covers as many kinds as it can. The first round hits
-//! node 1, which `REDIS_URL` names, and begins with `lost-reply`, which finds the most bugs in clients. The seed determines the
-//! faults and their lengths, but not what the program is doing at that moment.
+//! Faults come in rounds that hold each kind once, so a short run covers as many kinds as it can. The first round begins
+//! with `lost-reply`, which finds the most bugs in clients. The seed determines the faults and their lengths, but not what the
+//! program is doing at that moment, nor which nodes it uses.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::fault::{Fault, FaultKind};
+use crate::fault::{Fault, FaultKind, FaultSpan};
 
 const QUIET_MS: std::ops::RangeInclusive<u64> = 1500..=3000;
 /// Longer than an election, so that a client which waits for its node can be told from one which fails over.
@@ -61,11 +62,49 @@ impl Iterator for Schedule {
     }
 }
 
+/// The nodes on which a program depends.
+#[derive(Debug, Default)]
+pub struct Usage {
+    pub connected: BTreeSet<u16>,
+    /// Those that lead the shards of its streams.
+    pub leaders: BTreeSet<u16>,
+}
+
+impl Usage {
+    /// Moves a fault to the node in use that has had the fewest. The first fault of a kind goes where that kind matters most.
+    pub fn aim(&self, fault: Fault, earlier: &[FaultSpan]) -> Fault {
+        let name = fault.kind.to_string();
+        let candidates = match earlier.iter().all(|span| span.name != name) {
+            true if fault.kind.is_for_leader() => self.leaders.clone(),
+            true => self.connected.clone(),
+            false => &self.connected | &self.leaders,
+        };
+        let hits = |node: &u16| {
+            let own = || earlier.iter().filter(|span| span.node == Some(*node));
+            (own().filter(|span| span.name == name).count(), own().count())
+        };
+        Fault {
+            node: fault.node.map(|planned| candidates.into_iter().min_by_key(hits).unwrap_or(planned)),
+            ..fault
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
+
+    #[test]
+    fn faults_go_to_the_nodes_in_use_in_turn() {
+        let (usage, mut spans) = (Usage { connected: [2, 3].into(), leaders: [4].into() }, Vec::new());
+        use FaultKind::*;
+        for (kind, expected) in [(Pause, 2), (Partition, 3), (LostDisk, 4), (Pause, 3), (Pause, 4)] {
+            let node = usage.aim(Fault { kind, node: Some(1) }, &spans).node;
+            assert_eq!(node, Some(expected), "{kind}");
+            spans.push(FaultSpan { name: kind.to_string(), node, ..FaultSpan::default() });
+        }
+        assert_eq!(Usage::default().aim(Fault { kind: Kill, node: Some(1) }, &[]).node, Some(1));
+    }
 
     fn faults(seed: u64) -> Vec<PlannedFault> {
         Schedule::new(seed, &FaultKind::DEFAULT, 3).take(90).collect()

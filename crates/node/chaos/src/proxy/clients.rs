@@ -135,6 +135,9 @@ impl Connection<'_> {
         }
         let Some((request, sent_ns)) = self.pending.pop_front() else { return false };
         let (proxy, now_ns) = (self.proxy, self.proxy.clock.now_ns());
+        if self.origin == Origin::Program {
+            proxy.network.reach_kill_point(|| self.session.applied_write(&request, reply));
+        }
         let behind = self.pending.iter().filter_map(|(request, _)| WriteKind::of(request));
         let is_lost = proxy.network.drops_replies(proxy.node)
             && self

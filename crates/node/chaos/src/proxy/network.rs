@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::sync::watch;
 
 use crate::fault::{Fault, FaultKind};
@@ -37,8 +38,17 @@ fn treatment(faults: &[Fault], from: Endpoint, to: Endpoint) -> Treatment {
     faults.iter().map(of_fault).max().unwrap_or(Treatment::Forward)
 }
 
+/// Kills programs when a write of theirs has been applied, before they can act on its reply.
+pub struct KillPoint {
+    pub groups: Vec<Pid>,
+    /// The writes at which they were killed before. The first time, only an acknowledgement counts.
+    pub used: Vec<WriteKind>,
+}
+
 #[derive(Default)]
 pub struct Network {
+    /// Its `groups` are empty once it has been reached.
+    pub kill_point: RefCell<Option<KillPoint>>,
     faults: watch::Sender<Vec<Fault>>,
     /// When a reply to each kind of write was last lost.
     losses: RefCell<BTreeMap<WriteKind, u64>>,
@@ -60,6 +70,17 @@ impl Network {
                 // The sender is in `self`, so it is not dropped.
                 let _ = changes.wait_for(|faults| treatment(faults, from, to) != Treatment::Hold).await;
             }
+        }
+    }
+
+    pub fn reach_kill_point(&self, write: impl FnOnce() -> Option<WriteKind>) {
+        if let Some(KillPoint { groups, used }) = &mut *self.kill_point.borrow_mut()
+            && let Some(kind) = write().filter(|_| !groups.is_empty())
+            && (kind.is_acknowledgement() || !used.is_empty())
+            && used.iter().all(|earlier| !earlier.is_like(&kind))
+        {
+            groups.drain(..).for_each(|group| _ = kill_process_group(group, Signal::KILL));
+            used.push(kind);
         }
     }
 

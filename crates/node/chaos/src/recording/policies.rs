@@ -4,6 +4,7 @@
 //! to a stream that was deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use rivermark_commands::command::{GroupRef, QueueCommand};
 use rivermark_commands::policy::{DefaultPolicy, StreamPolicy};
@@ -52,13 +53,27 @@ fn includes(groups: &BTreeSet<Option<String>>, group: &str) -> bool {
 pub struct Policies {
     streams: BTreeMap<StreamKey, Automation>,
     defaults: Vec<DefaultPolicy>,
+    /// The longest ACKWAIT and first BACKOFF that any policy has had.
+    longest_ms: (u64, u64),
 }
 
 impl Policies {
+    /// How long a job may wait for its second delivery.
+    pub fn redelivery_time(&self) -> Duration {
+        Duration::from_millis(self.longest_ms.0.saturating_add(self.longest_ms.1))
+    }
+
+    fn record_waits(&mut self, ack_wait_ms: Option<u64>, backoff_ms: Option<&Vec<u64>>) {
+        let first = backoff_ms.and_then(|waits| waits.first().copied());
+        self.longest_ms =
+            (self.longest_ms.0.max(ack_wait_ms.unwrap_or(0)), self.longest_ms.1.max(first.unwrap_or(0)));
+    }
+
     pub fn record_command(&mut self, command: &QueueCommand) {
         match command {
             QueueCommand::SetGroupPolicy { target: GroupRef { key, group }, change } => {
                 let group = Some(name(group.as_bytes()));
+                self.record_waits(change.ack_wait_ms, change.backoff_ms.as_ref());
                 if change.ack_wait_ms.is_some_and(|ms| ms > 0) {
                     self.of(key).redelivering.insert(group.clone());
                 }
@@ -85,6 +100,10 @@ impl Policies {
         if let QueueRequest::SetDefault(default) = request
             && !self.defaults.contains(default)
         {
+            default
+                .group
+                .iter()
+                .for_each(|policy| self.record_waits(Some(policy.ack_wait_ms), Some(&policy.backoff_ms)));
             self.defaults.push(default.detached());
         }
     }

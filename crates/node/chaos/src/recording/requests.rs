@@ -132,7 +132,11 @@ impl Translation<'_> {
                 self.effect(&expire.key, Effect::Expiry(ms));
             }
             // Clients cannot send these.
-            Command::Load(_) | Command::Merge(_) | Command::Configure(_) | Command::Bound(_) | Command::Version(_) => {}
+            Command::Load(_)
+            | Command::Merge(_)
+            | Command::Configure(_)
+            | Command::Bound(_)
+            | Command::Version(_) => {}
             Command::Refused(..) | Command::Slice(_) | Command::Transaction(_) | Command::Outbox(_) => {}
             Command::ClusterInfo(_) | Command::Migration(_) | Command::Amend(_) | Command::Erase(_) => {}
             Command::XSetId(_)
@@ -150,6 +154,12 @@ impl Translation<'_> {
         let payload = digest(add.fields.iter().flat_map(|(field, value)| [field, value]));
         if self.origin == Origin::Program {
             self.remember_fields(&payload, &add.fields);
+        }
+        if let Some(field) = &self.recording.result_field {
+            let unique = self.recording.unique_field.as_deref().unwrap_or("id");
+            self.recording
+                .job_keys
+                .insert(payload.clone(), [field, unique].map(|field| unique_value(&add.fields, field)));
         }
         let idempotence = match &add.id {
             NewEntryId::Idempotent(pair) => {

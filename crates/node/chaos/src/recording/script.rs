@@ -14,7 +14,11 @@ use crate::clock::SECOND_NS;
 use crate::verdict::final_state::{FinalState, IdempotenceWindow};
 
 pub fn record(unique_field: Option<&str>, script: &str) -> Recording {
-    let (mut recording, mut session) = (Recording::new(unique_field.map(str::to_owned)), Session::default());
+    record_into(Recording::new(unique_field.map(str::to_owned), None), script)
+}
+
+pub fn record_into(mut recording: Recording, script: &str) -> Recording {
+    let mut session = Session::default();
     for (second, line) in (0..).zip(script.split(';')) {
         let (command, wire) = line.trim().split_once(" => ").expect("a request and a reply");
         let (sent_ns, was_received) = (second * SECOND_NS, !wire.starts_with(['?', '!']));
@@ -38,8 +42,9 @@ pub fn final_state(entries: &str, pending: &str) -> FinalState {
     let pending: Vec<_> = pairs(pending)
         .map(|(id, consumer)| FinalPending { id, consumer: consumer.to_owned(), delivery_count: 1 })
         .collect();
-    let group =
-        (!pending.is_empty()).then(|| ("g".to_owned(), FinalGroup { pending, ..FinalGroup::default() }));
+    let group = (!pending.is_empty()).then(|| {
+        ("g".to_owned(), FinalGroup { pending, last_delivered: EntryId::MAX, ..FinalGroup::default() })
+    });
     let stream =
         FinalStream { entries: pairs(entries).map(entry).collect(), groups: group.into_iter().collect() };
     let window = IdempotenceWindow { seconds: 100, ids: 2 };

@@ -21,6 +21,15 @@ impl WriteKind {
         let key = spec.keys_of(request).ok()?.next().and_then(|index| request.get(index));
         Some(Self(spec.name, key.map(|key| key.to_vec()).unwrap_or_default(), request.len()))
     }
+
+    pub fn is_acknowledgement(&self) -> bool {
+        self.0.starts_with("xack")
+    }
+
+    /// Whether the command and the key are the same.
+    pub fn is_like(&self, other: &Self) -> bool {
+        (self.0, &self.1) == (other.0, &other.1)
+    }
 }
 
 #[derive(Default)]

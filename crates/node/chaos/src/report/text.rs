@@ -42,6 +42,9 @@ impl fmt::Display for Report {
                 &format!("{}. {}", word(self.findings().is_empty()), self.program_verdict()),
             )?;
         }
+        self.program_not_checked()
+            .iter()
+            .try_for_each(|limit| paragraph(f, "  Not checked: ", &format!("{limit}.")))?;
         for (number, finding) in (1..).zip(self.findings()) {
             writeln!(f, "\n{number}. {}.", finding.summary)?;
             finding.examples.iter().take(3).try_for_each(|example| writeln!(f, "   - {example}"))?;

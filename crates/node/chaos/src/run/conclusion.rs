@@ -14,13 +14,16 @@ use super::settling::Settled;
 use crate::COULD_NOT_RUN;
 use crate::clock::nanoseconds;
 use crate::cluster::status::Leaders;
+use crate::fault::FaultKind;
 use crate::load::REPLY_TIMEOUT;
 use crate::program::command_line;
 use crate::recording::{Record, Recording};
 use crate::report::{Report, RunSummary};
 use crate::verdict::final_state::{FinalState, Reader};
 use crate::verdict::recovery::idle_producers;
-use crate::verdict::{BrokerVerdict, ProgramRun, account_notes, check_broker, check_program, moment};
+use crate::verdict::{
+    BrokerVerdict, ProgramRun, account_notes, check_broker, check_program, moment, not_checked,
+};
 
 /// Commands may still take effect this long after their client has gone.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(1);
@@ -79,22 +82,51 @@ impl Run<'_> {
             notes: std::mem::take(&mut self.notes),
         };
         let report = Report::new(summary, &records, broker);
-        let crash = self
-            .exit
-            .filter(|(_, status)| !status.success())
-            .map(|(at_ns, status)| (at_ns, status.to_string()));
+        Ok(publish(&self.judge_program(report, &recording, &state, settled, observed_ns), files))
+    }
+
+    fn judge_program(
+        &self,
+        mut report: Report,
+        recording: &Recording,
+        state: &FinalState,
+        settled: Settled,
+        observed_ns: u64,
+    ) -> Report {
         let run = ProgramRun {
             faults: &self.faults,
             impacts: &report.impacts,
             healed_ns: settled.healed_ns,
             cursors: settled.cursors,
+            ends: settled.ends,
             observed_ns,
             has_settled: settled.is_complete,
-            crash,
+            has_kill_points: !self.arguments.faults().is_empty()
+                && self.faults.iter().any(|it| it.name == FaultKind::KillProgram.to_string()),
+            exits: &self.programs.exits,
+            results: self.arguments.results.as_ref().map(|(stream, _)| stream.as_str()),
+            dead_letters_max: self.arguments.max_dead,
             stall_ns_max: self.arguments.max_stall.map(nanoseconds),
         };
-        let findings = check_program(&recording, &state, &run);
-        Ok(publish(&report.with_findings(findings), files))
+        if recording.program_began_ns.is_none() {
+            return report;
+        }
+        let (mut findings, mut not_checked) =
+            (check_program(recording, state, &run), not_checked(recording, state, &run));
+        let is_shell_list =
+            |word: &std::ffi::OsString| word.to_string_lossy().replace("&&", "").contains("& ");
+        if self.arguments.program.iter().any(is_shell_list) {
+            not_checked.push("whether the processes that the shell started with & kept running; give each its own --program".to_owned());
+        }
+        // A suite that has passed has its own expectations.
+        let is_suite = self.exit.as_ref().is_some_and(|exit| exit.name.is_none() && exit.status.success());
+        if is_suite && self.arguments.faults().is_empty() && self.arguments.max_dead.is_none() {
+            let left = findings.extract_if(.., |finding| finding.is_about_unfinished_jobs());
+            report.notes.extend(
+                left.map(|finding| format!("{}. In a test suite, that is no finding.", finding.summary)),
+            );
+        }
+        report.with_verdict(findings, not_checked)
     }
 
     /// Other clients may have changed the built-in queues, so they are checked only if there were none.
@@ -106,6 +138,14 @@ impl Run<'_> {
     fn add_notes(&mut self, recording: &Recording, kept: Option<&Path>) {
         self.notes.extend(self.cluster.stopped_from_outside().map(|node| {
             format!("Node {node} was stopped or killed from outside, and was started again. `rivermark chaos inject` keeps a node down.")
+        }));
+        let finished = self.programs.exits.iter().filter(|exit| exit.name.is_some() && exit.status.success());
+        self.notes.extend(finished.map(|exit| {
+            format!(
+                "The {} exited with status 0 {}, and was not started again.",
+                exit.program(),
+                moment(exit.at_ns, &self.faults)
+            )
         }));
         let idle = idle_producers(recording, self.faults.last().map_or(0, |fault| fault.healed_ns));
         if let Some((stream, at_ns)) = idle.first() {
@@ -144,7 +184,7 @@ impl Run<'_> {
 
     /// A run that has tested nothing must not pass.
     fn reason_without_verdict(&self, recording: &Recording) -> Option<String> {
-        let has_crashed = self.exit.is_some_and(|(_, status)| !status.success());
+        let has_crashed = self.exit.as_ref().is_some_and(|exit| !exit.status.success());
         let is_without_faults = self.faults.is_empty() && !self.arguments.faults().is_empty();
         let is_used = |record: &Record| record.is_acknowledged_write() || record.entries_delivered() > 0;
         match (&recording.unique_field, recording.program_began_ns) {
@@ -152,13 +192,13 @@ impl Run<'_> {
             (_, None) if self.arguments.has_own_load() => None,
             (_, None) => Some(format!(
                 "{} no command on a stream. Clients must connect to REDIS_URL, which was {}",
-                self.exit.map_or("clients sent".to_owned(), |(_, status)| format!("the program ended with {status}, and sent")),
+                self.exit.as_ref().map_or("clients sent".to_owned(), |exit| format!("the {} ended with {}, and sent", exit.program(), exit.status)),
                 self.cluster.urls()[0]
             )),
             _ if has_crashed => None,
             _ if !recording.of_program().any(is_used) => Some(
                 "the program neither wrote nor received an entry, so nothing was tested. For a program that only consumes, add \
-                 --feed STREAM, or start its producer too: -- sh -c 'PRODUCER & WORKER'"
+                 --feed STREAM, or start its producer too: --program worker='WORKER' -- PRODUCER"
                     .to_owned(),
             ),
             (Some(field), _) if recording.unique_values.is_empty() && !recording.field_names.is_empty() => {

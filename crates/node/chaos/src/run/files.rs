@@ -10,7 +10,7 @@ use rivermark_oracle::queues::Queue;
 use tempfile::TempDir;
 
 use crate::arguments::ChaosArguments;
-use crate::report::Report;
+use crate::report::{Report, junit_of_error};
 
 pub struct Files {
     /// Removed at the end, unless it is kept.
@@ -18,12 +18,13 @@ pub struct Files {
     is_kept: bool,
     html: Option<PathBuf>,
     json: Option<PathBuf>,
+    junit: Option<PathBuf>,
 }
 
 impl Files {
     /// Fails before the run, and not after it, if a report cannot be written.
     pub fn prepare(arguments: &ChaosArguments, seed: u64) -> Result<Self> {
-        for path in arguments.report.iter().chain(&arguments.json) {
+        for path in arguments.report.iter().chain(&arguments.json).chain(&arguments.junit) {
             anyhow::ensure!(
                 path != Path::new("-"),
                 "a report needs a file, because the program shares the standard output"
@@ -44,7 +45,13 @@ impl Files {
         let directory = create().with_context(|| {
             format!("cannot create a directory in {}; choose another --data-dir", parent.display())
         })?;
-        Ok(Self { directory, is_kept, html: arguments.report.clone(), json: arguments.json.clone() })
+        Ok(Self {
+            directory,
+            is_kept,
+            html: arguments.report.clone(),
+            json: arguments.json.clone(),
+            junit: arguments.junit.clone(),
+        })
     }
 
     pub fn directory(&self) -> &Path {
@@ -72,6 +79,14 @@ impl Files {
         Ok(Some(self.directory().to_owned()))
     }
 
+    /// Otherwise CI would show the report of an earlier run, or none.
+    pub fn write_error(&self, error: &anyhow::Error) {
+        if let (Some(path), Ok(xml)) = (&self.junit, junit_of_error(&format!("{error:#}"))) {
+            // The error itself is about to be printed.
+            let _ = fs::write(path, xml);
+        }
+    }
+
     /// Returns the line that says where the page is.
     pub fn write(&self, report: &Report) -> Result<String> {
         let write = |path: &PathBuf, text: String| {
@@ -79,6 +94,9 @@ impl Files {
         };
         if let Some(path) = &self.json {
             write(path, serde_json::to_string_pretty(report)? + "\n")?;
+        }
+        if let Some(path) = &self.junit {
+            write(path, report.junit()?)?;
         }
         let Some(path) = &self.html else { return Ok(String::new()) };
         write(path, report.html()?)?;

@@ -23,6 +23,8 @@ pub struct Settled {
     pub healed_ns: u64,
     /// The last id that each of the program's groups had delivered when the faults ended, by stream and group.
     pub cursors: BTreeMap<GroupName, EntryId>,
+    /// The newest entry of each of those groups' streams at that time. The jobs up to it must get finished.
+    pub ends: BTreeMap<GroupName, EntryId>,
     /// Whether the program ran until it had recovered, or until its time was up.
     pub is_complete: bool,
 }
@@ -33,12 +35,14 @@ impl Run<'_> {
             (self.clock.now_ns(), self.faults.last().map_or(0, |fault| fault.healed_ns));
         let groups = self.groups().await.unwrap_or_default();
         let cursors: BTreeMap<_, _> =
-            groups.into_iter().map(|(name, group)| (name, group.last_delivered)).collect();
+            groups.iter().map(|(name, group)| (name.clone(), group.last_delivered)).collect();
+        let ends =
+            groups.into_iter().map(|(name, group)| (name, group.newest.max(group.last_delivered))).collect();
         let (mut is_announced, mut stuck, mut progress) = (false, None, Duration::ZERO);
         while self.can_continue() {
             let waited = Duration::from_nanos(self.clock.now_ns() - began_ns);
             if waited >= RECOVERY_TIME
-                && let Ok(oldest) = self.oldest_pending(&cursors).await
+                && let Ok(oldest) = self.oldest_open(&ends).await
                 && stuck.replace(oldest).is_some_and(|before| stuck != Some(before))
             {
                 progress = waited;
@@ -49,7 +53,7 @@ impl Run<'_> {
             if waited >= timeout
                 || (stuck.as_ref().is_some_and(Vec::is_empty) && self.are_all_back(healed_ns))
             {
-                return Settled { healed_ns, cursors, is_complete: true };
+                return Settled { healed_ns, cursors, ends, is_complete: true };
             }
             if waited >= RECOVERY_TIME && !std::mem::replace(&mut is_announced, true) {
                 let timeout = human_time(nanoseconds(timeout));
@@ -60,21 +64,23 @@ impl Run<'_> {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         // A program that has finished is answerable for what it left pending. One that was cut short is not.
-        if self.exit.is_some_and(|(_, status)| status.success()) {
-            return Settled { healed_ns: self.clock.now_ns(), cursors, is_complete: false };
+        if self.exit.as_ref().is_some_and(|exit| exit.status.success()) {
+            return Settled { healed_ns: self.clock.now_ns(), cursors, ends, is_complete: false };
         }
         if !cursors.is_empty() {
             self.notes
                 .push("The run was cut short, so it does not show whether consumers recover.".to_owned());
         }
-        Settled { healed_ns, cursors: BTreeMap::new(), is_complete: false }
+        Settled { healed_ns, cursors: BTreeMap::new(), ends: BTreeMap::new(), is_complete: false }
     }
 
-    /// The oldest entries of each group that have been pending since the faults.
-    async fn oldest_pending(&self, cursors: &BTreeMap<GroupName, EntryId>) -> Result<Vec<EntryId>> {
+    /// Of the jobs from the time of the faults: each group's oldest pending ones, and its cursor while some are undelivered.
+    async fn oldest_open(&self, ends: &BTreeMap<GroupName, EntryId>) -> Result<Vec<EntryId>> {
         let oldest = |(name, group): (GroupName, GroupState)| {
-            let cursor = cursors.get(&name).copied();
-            group.oldest_pending.into_iter().filter(move |id| Some(*id) <= cursor)
+            let end = ends.get(&name).copied();
+            let cursor =
+                Some(group.last_delivered).filter(|cursor| Some(*cursor) < end.min(Some(group.newest)));
+            group.oldest_pending.into_iter().filter(move |id| Some(*id) <= end).chain(cursor)
         };
         Ok(self.groups().await?.into_iter().flat_map(oldest).collect())
     }

@@ -65,6 +65,40 @@ pub fn answer_deliveries() -> Cure {
     cure("A worker loop", text, None)
 }
 
+pub fn finish_jobs(stream: &str, group: &str) -> Cure {
+    let text = "The worker has had these jobs, but did not finish them, and they never leave the group. Send XACK for every job that \
+                is done, and let those that keep failing become dead letters. If they merely wait for a retry, raise --settle.";
+    cure(
+        "A worker loop",
+        text,
+        format!("XGROUP SETPOLICY {stream} {group} MAXDELIVER 5 DEADLETTER {stream}:dead"),
+    )
+}
+
+pub fn keep_reading() -> Cure {
+    let text = "No worker asked for these jobs. Look in the output for one that has died or hangs; --program NAME=COMMAND reports \
+                an exit. If the worker is merely slower than its producer, or than the 20 jobs a second of --feed, raise --settle.";
+    cure("A worker loop", text, None)
+}
+
+pub fn avoid_dead_letters() -> Cure {
+    let text = "The worker failed these jobs, or held them for longer than ACKWAIT, until MAXDELIVER was reached. Send XACK after \
+                processing, do not count a broken connection as a failed job, and allow deliveries that faults use up.";
+    cure("A worker loop", text, None)
+}
+
+pub fn acknowledge_last() -> Cure {
+    let text = "A job that is acknowledged is never delivered again. Write the result first, with IDMP, and send XACK only once that \
+                has succeeded, also for claimed jobs. Or send both in one MULTI.";
+    cure("A worker loop", text, None)
+}
+
+pub fn name_results() -> Cure {
+    let text = "No job has a result. Check --results: its field must hold the job's entry id, or the job's value of the same field, \
+                or else of --unique.";
+    cure("A worker loop", text, None)
+}
+
 pub fn acknowledge() -> Cure {
     let text = "With NOACK, an entry whose reply is lost cannot be delivered again. Read without NOACK, send XACK after \
                 processing, and add a claim loop.";

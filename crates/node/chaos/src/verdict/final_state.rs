@@ -8,7 +8,7 @@ use rivermark_commands::outcome::Account;
 use rivermark_oracle::observation::{Drained, FinalGroup, FinalPending, FinalStream};
 use rivermark_oracle::operation::Entry;
 use rivermark_resp::Reply as Wire;
-use rivermark_types::{EntryId, StreamKey};
+use rivermark_types::{EntryId, Slot, StreamKey};
 use rivermark_workload::Connection;
 use rivermark_workload::commands::{field, id};
 
@@ -41,6 +41,8 @@ pub struct FinalState {
 pub struct GroupState {
     pub name: String,
     pub last_delivered: EntryId,
+    /// The stream's newest entry, or 0-0.
+    pub newest: EntryId,
     /// One page of them.
     pub oldest_pending: Vec<EntryId>,
 }
@@ -86,12 +88,25 @@ impl Reader {
 
     pub async fn groups(&mut self, key: &StreamKey) -> Result<Vec<GroupState>> {
         let mut groups = Vec::new();
-        for (group, last_delivered) in self.cursors(key).await? {
+        let cursors = self.cursors(key).await?;
+        let last = self.ask(&[b"XREVRANGE", key.name(), b"+", b"-", b"COUNT", b"1"]).await?;
+        let newest = deliveries(&last).and_then(|entries| Some(entries.first()?.id)).unwrap_or_default();
+        for (group, last_delivered) in cursors {
             let oldest_pending =
                 self.pending(key, &group, 1).await?.iter().map(|pending| pending.id).collect();
-            groups.push(GroupState { name: name(&group), last_delivered, oldest_pending });
+            groups.push(GroupState { name: name(&group), last_delivered, newest, oldest_pending });
         }
         Ok(groups)
+    }
+
+    /// The client ports of the nodes that lead these slots.
+    pub async fn leader_ports(&mut self, slots: &[Slot]) -> Result<Vec<u16>> {
+        let port = |range: &Wire| {
+            let [Wire::Integer(first), Wire::Integer(last), leader, ..] = range.items() else { return None };
+            let [_, Wire::Integer(port), ..] = leader.items() else { return None };
+            slots.iter().any(|slot| (*first..=*last).contains(&slot.get().into())).then_some(*port as u16)
+        };
+        Ok(self.ask(&[b"CLUSTER", b"SLOTS"]).await?.items().iter().filter_map(port).collect())
     }
 
     /// `None` if the group is gone.

@@ -13,5 +13,5 @@ mod stalls;
 
 pub use broker::{BrokerVerdict, check_broker};
 pub use cures::fail_over;
-pub use program::{Finding, ProgramRun, account_notes, check_program, moment};
+pub use program::{Finding, ProgramRun, account_notes, check_program, moment, not_checked};
 pub use stalls::{Impact, impacts};

@@ -2,8 +2,10 @@
 
 mod accounts;
 mod consumers;
+mod limits;
 mod producers;
 mod readers;
+mod results;
 
 use std::collections::BTreeMap;
 
@@ -12,6 +14,7 @@ use rivermark_types::EntryId;
 use serde::Serialize;
 
 pub use self::accounts::account_notes;
+pub use self::limits::not_checked;
 use super::Impact;
 use super::coverage::generations;
 use super::cures::{self, Cure};
@@ -19,6 +22,7 @@ use super::final_state::FinalState;
 use super::payloads::Attribution;
 use crate::clock::{human_time, seconds};
 use crate::fault::FaultSpan;
+use crate::programs::Exit;
 use crate::recording::{Origin, Recording};
 
 const EXAMPLES_MAX: usize = 5;
@@ -31,6 +35,9 @@ pub enum FindingKind {
     NeverWritten,
     IdempotentIdReused,
     NeverAcknowledged,
+    NeverDelivered,
+    DeadLettered,
+    NoResult,
     NeverReceived,
     Lost,
     ProducerNeverCameBack,
@@ -54,6 +61,14 @@ pub struct Finding {
 type Case = (u64, String);
 
 impl Finding {
+    /// Whether a test suite may cause it on purpose.
+    pub fn is_about_unfinished_jobs(&self) -> bool {
+        matches!(
+            self.kind,
+            FindingKind::NeverAcknowledged | FindingKind::NeverDelivered | FindingKind::DeadLettered
+        )
+    }
+
     /// `summary` is given the count with `one` or `many` after it. There is no finding without a case.
     fn new(
         kind: FindingKind,
@@ -85,23 +100,33 @@ pub struct ProgramRun<'a> {
     pub healed_ns: u64,
     /// The last id that each group had delivered by then, by stream and group.
     pub cursors: BTreeMap<(String, String), EntryId>,
+    /// The newest entry of each group's stream at that time.
+    pub ends: BTreeMap<(String, String), EntryId>,
     pub observed_ns: u64,
     /// Whether the program ran to the end, and was given time to recover.
     pub has_settled: bool,
-    /// When and how it failed.
-    pub crash: Option<(u64, String)>,
+    /// Whether `kill-program` has killed at writes, and not just by command.
+    pub has_kill_points: bool,
+    pub exits: &'a [Exit],
+    /// The stream that `--results` names.
+    pub results: Option<&'a str>,
+    pub dead_letters_max: Option<u64>,
     pub stall_ns_max: Option<u64>,
 }
 
 pub fn check_program(recording: &Recording, state: &FinalState, run: &ProgramRun<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for generation in generations(recording, state, run.observed_ns) {
+    let generations = generations(recording, state, run.observed_ns);
+    findings.extend(results::missing(recording, &generations, run));
+    findings.extend(accounts::dead_letters(state, run.dead_letters_max));
+    for generation in generations {
         if generation.records.iter().any(|record| record.exchange.origin == Origin::Program) {
             let attribution = Attribution::of(&generation);
             findings.extend(producers::written_twice(recording, &generation, &attribution));
             findings.extend(producers::never_written(recording, &generation, &attribution, run));
             findings.extend(producers::reused_ids(recording, &generation, &attribution));
             findings.extend(consumers::never_acknowledged(recording, &generation, run));
+            findings.extend(consumers::never_delivered(&generation, run));
             let missed = readers::never_received(&generation, &attribution, run);
             findings.extend(accounts::lost(
                 recording,
@@ -115,9 +140,9 @@ pub fn check_program(recording: &Recording, state: &FinalState, run: &ProgramRun
     findings.extend(producers::missing(recording, run));
     findings.extend(consumers::missing(recording, run));
     findings.extend(stalls(run));
-    if let Some((at_ns, status)) = &run.crash {
-        let cases = vec![(*at_ns, moment(*at_ns, run.faults))];
-        let summary = |_| format!("The program failed with {status}");
+    for exit in run.exits.iter().filter(|exit| !exit.status.success()) {
+        let cases = vec![(exit.at_ns, moment(exit.at_ns, run.faults))];
+        let summary = |_| format!("The {} failed with {}", exit.program(), exit.status);
         findings.extend(Finding::new(
             FindingKind::Crashed,
             cases,
@@ -141,7 +166,7 @@ pub fn moment(at_ns: u64, faults: &[FaultSpan]) -> String {
 fn stalls(run: &ProgramRun<'_>) -> Option<Finding> {
     let limit_ns = run.stall_ns_max?;
     let cases = run.faults.iter().zip(run.impacts).filter_map(|(fault, impact)| {
-        let stall = impact.stall.as_ref().filter(|stall| stall.ns > limit_ns)?;
+        let stall = impact.avoidable.as_ref().filter(|stall| stall.ns > limit_ns)?;
         let (length, when) = (human_time(stall.ns), moment(fault.injected_ns, run.faults));
         Some((fault.injected_ns, format!("{length} on {} {when}", stall.stream)))
     });

@@ -20,7 +20,12 @@ pub type Subscription<'a> = (&'a str, Option<&'a str>);
 /// How long to wait for progress without `--settle`. A worker may claim only once in each idle time.
 pub fn default_settle_time(recording: &Recording) -> Duration {
     let idle = Duration::from_millis(recording.claim_idle_ms.values().copied().max().unwrap_or_default());
-    idle.saturating_mul(2).saturating_add(CLAIM_MARGIN).max(SETTLE_DEFAULT)
+    idle.saturating_mul(2).saturating_add(CLAIM_MARGIN).max(redelivery_time(recording)).max(SETTLE_DEFAULT)
+}
+
+/// By then a policy has delivered a job again. A new leader extends the leases.
+pub fn redelivery_time(recording: &Recording) -> Duration {
+    recording.policies.redelivery_time().saturating_add(CLAIM_MARGIN)
 }
 
 /// The streams whose last write failed during the faults, each with the time of that failure.

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivermark_oracle::Operation;
 
 use crate::clock::SECOND_NS;
-use crate::fault::FaultSpan;
+use crate::fault::{FaultSpan, outages};
 use crate::recording::{Origin, Outcome, Record};
 
 const STEADY_EVENTS_MIN: usize = 10;
@@ -31,6 +31,8 @@ pub struct Stall {
 pub struct Impact {
     /// The longest one. `None` if no client made progress across the fault.
     pub stall: Option<Stall>,
+    /// The longest one without the time in which no program could have made progress.
+    pub avoidable: Option<Stall>,
     /// Whether that stall lasted for as long as one node was down, although the others served.
     pub waited_for_node: bool,
     /// Commands that failed or got no reply.
@@ -81,10 +83,17 @@ pub fn impacts(records: &[&Record], faults: &[FaultSpan]) -> Vec<Impact> {
         .filter(|record| record.exchange.origin == Origin::Program && record.latency_ns().is_some());
     let waits =
         waits.map(|record| (record.operation.key(), record.exchange.sent_ns, record.exchange.ended_ns));
+    let outages = outages(faults);
     for (stream, from_ns, to_ns) in gaps(records, faults).into_iter().chain(waits) {
         for impact in &mut impacts[overlapping(from_ns, to_ns, 0)] {
-            if impact.stall_ns() < Some(to_ns - from_ns) {
-                impact.stall = Some(Stall { ns: to_ns - from_ns, stream: stream.to_owned() });
+            let down_ns: u64 =
+                outages.iter().map(|down| down.end.min(to_ns).saturating_sub(down.start.max(from_ns))).sum();
+            for (longest, ns) in
+                [(&mut impact.stall, to_ns - from_ns), (&mut impact.avoidable, to_ns - from_ns - down_ns)]
+            {
+                if longest.as_ref().is_none_or(|stall| stall.ns < ns) {
+                    *longest = Some(Stall { ns, stream: stream.to_owned() });
+                }
             }
         }
     }
@@ -207,6 +216,30 @@ mod tests {
             (waited.stall_ns(), waited.failed, waited.waited_for_node),
             (Some(5 * SECOND_NS), 2, true)
         );
+    }
+
+    #[test]
+    fn time_in_which_no_node_served_is_not_avoidable() {
+        let recording =
+            record(None, &format!("{}; {}; {}", writes(11), ["PING => ?"; 5].join("; "), writes(5)));
+        let fault = |name: &str, node| FaultSpan {
+            name: name.to_owned(),
+            node,
+            injected_ns: 11 * SECOND_NS,
+            healed_ns: 15 * SECOND_NS,
+            ..FaultSpan::default()
+        };
+        for (faults, seconds) in [
+            (vec![fault("kill", Some(1))], 6),
+            (vec![fault("kill-all", None)], 2),
+            (vec![fault("kill", Some(1)), fault("pause", Some(2)), fault("kill-all", None)], 2),
+        ] {
+            let impact = impacts(&recording.records.iter().collect::<Vec<_>>(), &faults).remove(0);
+            assert_eq!(
+                (impact.stall_ns(), impact.avoidable.map(|it| it.ns)),
+                (Some(6 * SECOND_NS), Some(seconds * SECOND_NS))
+            );
+        }
     }
 
     #[test]

@@ -41,6 +41,27 @@ pub fn lost(
     })
 }
 
+pub fn dead_letters(state: &FinalState, max: Option<u64>) -> impl Iterator<Item = Finding> {
+    state.accounts.iter().filter_map(move |account @ ((stream, group), it)| {
+        let reason = match max.filter(|max| it.dead_lettered > *max) {
+            Some(max) => format!("more than --max-dead {max}"),
+            None if it.dead_lettered > 0 && it.acknowledged == 0 => "and acknowledged none".to_owned(),
+            None => return None,
+        };
+        Some(Finding {
+            kind: FindingKind::DeadLettered,
+            count: it.dead_lettered as usize,
+            summary: format!(
+                "Group {group} of {stream} gave up {} of its jobs, {reason}",
+                count(it.dead_lettered)
+            ),
+            examples: vec![describe(account)],
+            cure: cures::avoid_dead_letters(),
+            times_ns: Vec::new(),
+        })
+    })
+}
+
 /// The accounts in which a job has ended without an acknowledgement.
 pub fn account_notes(state: &FinalState) -> impl Iterator<Item = String> {
     let notable = state.accounts.iter().filter(|(_, it)| [it.dead_lettered, it.discarded, it.lost] != [0; 3]);

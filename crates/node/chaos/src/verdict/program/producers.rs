@@ -62,7 +62,7 @@ pub fn never_written(
     let field = recording
         .unique_field
         .as_deref()
-        .filter(|_| generation.unchecked.is_none() && run.crash.is_none())?;
+        .filter(|_| generation.unchecked.is_none() && run.exits.iter().all(|exit| exit.status.success()))?;
     let event = |digest: &str| recording.unique_values.get(digest);
     let mut handled: BTreeSet<&String> =
         attribution.entries.values().filter_map(|digest| event(digest)).collect();

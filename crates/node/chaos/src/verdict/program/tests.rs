@@ -3,7 +3,7 @@
 use super::FindingKind::*;
 use super::*;
 use crate::clock::SECOND_NS;
-use crate::recording::script::{final_state, record};
+use crate::recording::script::{final_state, record, record_into};
 
 fn findings(unique: Option<&str>, script: &str, entries: &str, pending: &str) -> Vec<Finding> {
     let (name, description, healed_ns) = ("kill".to_owned(), String::new(), 5 * SECOND_NS / 2);
@@ -15,9 +15,19 @@ fn findings(unique: Option<&str>, script: &str, entries: &str, pending: &str) ->
         node_down_until_ns: None,
         healed_ns,
     };
-    let cursors = [(("s".to_owned(), "g".to_owned()), EntryId::new(2, 0))].into();
-    let run = ProgramRun { faults: &[fault], healed_ns, cursors, has_settled: true, ..ProgramRun::default() };
+    let run = ProgramRun {
+        faults: &[fault],
+        healed_ns,
+        cursors: up_to(2),
+        ends: up_to(2),
+        has_settled: true,
+        ..ProgramRun::default()
+    };
     check_program(&record(unique, script), &final_state(entries, pending), &run)
+}
+
+fn up_to(ms: u64) -> BTreeMap<(String, String), EntryId> {
+    [(("s".to_owned(), "g".to_owned()), EntryId::new(ms, 0))].into()
 }
 
 #[track_caller]
@@ -244,6 +254,7 @@ fn a_worker_under_a_policy_need_not_claim() {
         (&default.replace("s*", "t*"), &got, ack, "1-0 a", Some((NeverAcknowledged, "XAUTOCLAIM"))),
         (&leases.replace(" g ", " other "), &got, ack, "1-0 a", Some((NeverAcknowledged, "XAUTOCLAIM"))),
         (&leases, &got, &idle, "1-0 a", Some((NeverAcknowledged, "never sent XACK"))),
+        (&format!("{leases}; {got}"), &got, ack, "1-0 a", Some((NeverAcknowledged, "MAXDELIVER"))),
         (&letters, &lost, &idle, "3-0 a", None),
         (&leases, &lost, &idle, "3-0 a", Some((NeverReceived, "whose reply was lost"))),
     ] {
@@ -268,5 +279,83 @@ fn a_loss_that_only_an_account_shows_is_a_finding() {
         state.accounts.entry(("s".to_owned(), "g".to_owned())).or_default().lost = of_group;
         state.lost.insert("s".to_owned(), of_stream);
         assert_finds(&check_program(&record(None, script), &state, &ProgramRun::default()), expected, script);
+    }
+}
+
+#[test]
+fn jobs_that_nobody_reads_or_that_all_fail_are_findings() {
+    let script = "XGROUP CREATE s g 0 => +OK";
+    for (cursor, acknowledged, dead_lettered, dead_letters_max, expected) in [
+        (2, 2, 0, Some(0), None),
+        (0, 0, 0, None, Some((NeverDelivered, "2 jobs were"))),
+        (2, 0, 2, Some(5), Some((DeadLettered, "acknowledged none"))),
+        (2, 1, 1, None, None),
+        (2, 1, 1, Some(1), None),
+        (2, 1, 1, Some(0), Some((DeadLettered, "--max-dead 0"))),
+    ] {
+        let mut state = final_state("1-0 a, 2-0 b, 3-0 c", "9-0 a");
+        let groups = state.streams.values_mut().flat_map(|stream| stream.groups.values_mut());
+        groups.for_each(|group| group.last_delivered = EntryId::new(cursor, 0));
+        let account = state.accounts.entry(("s".to_owned(), "g".to_owned())).or_default();
+        (account.acknowledged, account.dead_lettered) = (acknowledged, dead_lettered);
+        let run = ProgramRun { ends: up_to(2), dead_letters_max, ..ProgramRun::default() };
+        assert_finds(&check_program(&record(None, script), &state, &run), expected, script);
+    }
+}
+
+#[test]
+fn every_acknowledged_job_needs_its_result() {
+    let jobs = "XADD s * f a => 1-0; XADD s * f b => 2-0; XADD s * f c => 3-0; XREADGROUP GROUP g a STREAMS s > => {s [[1-0 [f a]] [2-0 [f b]] [3-0 [f c]]]}; XACK s g 1-0 3-0 => :2";
+    for (work, pending, expected) in [
+        ("XADD out * f a => 1-0; XADD out * f b => 2-0; XACK s g 2-0 => :1", "9-0 a", None),
+        ("XADD out * f 1-0 => 1-0; XADD out * f 2-0 => 2-0; XACK s g 2-0 => :1", "9-0 a", None),
+        ("XADD out * f a => 1-0; XACK s g 2-0 => !:1", "9-0 a", Some((NoResult, "2-0 (b), last seen"))),
+        (
+            "XADD out * f a => 1-0; XADD out * f b => ?; XACK s g 2-0 => :1",
+            "9-0 a",
+            Some((NoResult, "Write the result first")),
+        ),
+        ("XADD out * f a => 1-0; XACK s g 2-0 => ?", "2-0 a", None),
+        ("XADD out * f a => 1-0; XDEL s 2-0 => :1", "9-0 a", Some((NoResult, "2-0 (b)"))),
+        ("XADD other * f a => 1-0", "9-0 a", Some((NoResult, "Check --results"))),
+    ] {
+        let recording = record_into(Recording::new(None, Some("f".to_owned())), &format!("{jobs}; {work}"));
+        let run = ProgramRun { ends: up_to(2), results: Some("out"), ..ProgramRun::default() };
+        assert_finds(
+            &check_program(&recording, &final_state("1-0 a, 2-0 b, 3-0 c", pending), &run),
+            expected,
+            work,
+        );
+    }
+}
+
+#[test]
+fn a_result_is_not_due_while_a_later_stage_has_the_job() {
+    let first = "XADD s * f a => 1-0; XADD s * f b => 2-0; XREADGROUP GROUP g a STREAMS s > => {s [[1-0 [f a]] [2-0 [f b]]]}";
+    let second = "XADD t * f a => 3-0; XADD t * f b => 4-0; XADD out * f a => 5-0";
+    for (taken, expected) in
+        [("[3-0 [f a]]", None), ("[3-0 [f a]] [4-0 [f b]]", Some((NoResult, "finished in t without")))]
+    {
+        let script = format!("{first}; {second}; XREADGROUP GROUP g a STREAMS t > => {{t [{taken}]}}");
+        let mut ends = up_to(2);
+        ends.insert(("t".to_owned(), "g".to_owned()), EntryId::new(4, 0));
+        let run = ProgramRun { ends, results: Some("out"), ..ProgramRun::default() };
+        let recording = record_into(Recording::new(None, Some("f".to_owned())), &script);
+        assert_finds(
+            &check_program(&recording, &final_state("1-0 a, 2-0 b", "9-0 a"), &run),
+            expected,
+            taken,
+        );
+    }
+}
+
+#[test]
+fn entries_that_no_consumer_saw_are_named_as_not_checked() {
+    for (script, expected) in [
+        ("XADD s * f a => 1-0; XGROUP CREATE typo g 0 => +OK", "entries of s, which no consumer has read"),
+        ("XADD s * f a => 1-0; XGROUP CREATE s g $ => +OK", "created at $"),
+    ] {
+        let limits = not_checked(&record(None, script), &final_state("1-0 a", ""), &ProgramRun::default());
+        assert!(limits.iter().any(|limit| limit.contains(expected)), "{limits:?}");
     }
 }
