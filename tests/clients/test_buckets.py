@@ -37,7 +37,11 @@ class StrictStore(http.server.BaseHTTPRequestHandler):
     def do_HEAD(self) -> None:
         self.respond(404)
 
-    do_GET = do_DELETE = do_HEAD  # noqa: N815
+    def do_GET(self) -> None:
+        self.respond(404, "<Error><Code>NoSuchKey</Code></Error>")
+
+    def do_DELETE(self) -> None:
+        self.respond(204)
 
     def do_PUT(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))

@@ -86,7 +86,7 @@ def test_the_usual_mistakes_are_found_and_each_has_its_cure(port: int, tmp_path:
     report = json.loads((tmp_path / "r.json").read_text())
     assert report["rivermark"]["oracle"]["verdict"] == "sound" and not report["rivermark"]["problems"]
     kinds = {finding["kind"] for finding in report["program"]["findings"]}
-    assert kinds == {"written_twice", "never_acknowledged", "consumer_never_came_back", "stalled"}
+    assert kinds == {"written_twice", "never_acknowledged", "never_delivered", "consumer_never_came_back", "stalled"}
     page = (tmp_path / "report.html").read_text()
     for text in ("written twice to orders", "XADD orders IDMP", "XAUTOCLAIM orders billing", "one in group audit"):
         assert text in result.stdout and text in page
@@ -117,7 +117,7 @@ def test_each_mistake_of_a_worker_is_found_with_its_fix(
     common += ["--payload", '{"order_id": {n}, "item": "green tea"}', "--junit", tmp_path / "junit.xml"]
     settle = [] if "--settle" in flags else ["--settle", "4s"]
     # `timeout` moves the worker into another process group.
-    result = chaos(port, *common, *settle, "--program", f"worker=timeout 200 {worker} || exit 1", *flags.split())
+    result = chaos(port, *common, *settle, "--program", f"worker=timeout 90 {worker} || exit 1", *flags.split())
     assert result.returncode == (1 if kind else 0), result.stdout + result.stderr
     failed = ET.parse(tmp_path / "junit.xml").iterfind(".//testcase[failure]")
     fixes = {case.get("name"): case.findtext("failure", "") for case in failed}

@@ -53,12 +53,8 @@ impl Program {
         (self.group.is_none() || !status.success()).then_some(status)
     }
 
-    /// Its own process group, and those of its descendants.
-    pub fn groups(&mut self) -> Vec<Pid> {
-        let own = self.group.as_ref().map(|(group, _)| *group);
-        self.other_groups.extend(own.map(groups_below).unwrap_or_default());
-        self.other_groups.retain(|group| !is_empty(*group));
-        own.into_iter().chain(self.other_groups.iter().copied()).collect()
+    pub fn group(&self) -> Option<Pid> {
+        self.group.as_ref().map(|(group, _)| *group)
     }
 
     pub async fn stop(mut self, signal: Signal) {
@@ -73,8 +69,20 @@ impl Program {
 
     fn signal(&mut self, signal: Signal) {
         // A group may have become empty since the last look.
-        self.groups().into_iter().for_each(|group| _ = kill_process_group(group, signal));
+        self.other_groups.iter().for_each(|group| _ = kill_process_group(*group, signal));
+        self.other_groups.extend(self.group().into_iter().flat_map(|group| signal_tree(group, signal)));
     }
+}
+
+/// Signals a group, and the groups that its processes have started. Returns those.
+pub fn signal_tree(group: Pid, signal: Signal) -> Vec<Pid> {
+    if signal == Signal::KILL {
+        // Otherwise a process could leave the group during the search.
+        let _ = kill_process_group(group, Signal::STOP);
+    }
+    let others = groups_below(group);
+    others.iter().chain([&group]).for_each(|group| _ = kill_process_group(*group, signal));
+    others
 }
 
 /// Reaps the group's processes that have exited.

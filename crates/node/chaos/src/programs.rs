@@ -99,9 +99,9 @@ impl Programs {
     }
 
     /// The process groups of the named programs that are running.
-    pub fn killable(&mut self) -> Vec<Pid> {
-        let running = self.all.iter_mut().filter(|one| one.name.is_some() && !one.has_exited);
-        running.filter_map(|one| one.process.as_mut()).flat_map(Program::groups).collect()
+    pub fn killable(&self) -> Vec<Pid> {
+        let running = self.all.iter().filter(|one| one.name.is_some() && !one.has_exited);
+        running.filter_map(|one| one.process.as_ref()?.group()).collect()
     }
 
     pub fn ensure_named(&self, name: Option<&str>) -> Result<()> {

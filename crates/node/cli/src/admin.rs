@@ -15,9 +15,9 @@ use rivermark_server::health::doctor::DoctorReport;
 use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo};
 use serde::de::DeserializeOwned;
 
-use crate::args::{HealthArguments, ReportFormat, StatusArguments};
+use crate::args::{HealthArguments, StatusArguments};
 use crate::client::{Client, Endpoint};
-use crate::table::Table;
+use crate::table::{ReportFormat, Table};
 
 /// The timeout for every request except `doctor`.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

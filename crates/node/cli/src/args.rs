@@ -15,8 +15,8 @@ use rivermark_input::{CONFIG_VARIABLE, ConnectionArguments, duration, path};
 use crate::change::Change;
 use crate::context::{self, ContextCommand};
 use crate::inspect::Inspect;
-pub use crate::inspect::ReportFormat;
 use crate::policy::{DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, PolicyCommand};
+use crate::table::ReportFormat;
 use crate::users::{self, UsersCommand};
 
 use rivermark_config::logs;

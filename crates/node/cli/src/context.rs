@@ -13,8 +13,7 @@ use rivermark_input::{
 use rivermark_output::{printable, say};
 use serde::{Deserialize, Serialize};
 
-use crate::args::ReportFormat;
-use crate::table::Table;
+use crate::table::{ReportFormat, Table};
 
 pub const EXAMPLES: &str = "\
 Examples:

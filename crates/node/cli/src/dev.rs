@@ -27,8 +27,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::access::{Access, PASSWORD_VARIABLE, advertised_host};
 use self::certificates::{Certificates, Pair};
 use self::report::{NodeReport, Report, TlsReport};
-use crate::args::{DevArguments, ReportFormat};
+use crate::args::DevArguments;
 use crate::secret;
+use crate::table::ReportFormat;
 
 const TLS_PORT_OFFSET: u16 = 1_000;
 const KILL_AFTER: Duration = Duration::from_secs(5);

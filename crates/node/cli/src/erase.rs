@@ -7,9 +7,10 @@ use rivermark_output::{human, say, say_err};
 use rivermark_server::erasure::{Erased, KeptCopies, erase_deleted};
 
 use crate::admin::endpoint;
-use crate::args::{OperateTarget, ReportFormat};
+use crate::args::OperateTarget;
 use crate::client::Client;
 use crate::operate::rpc::operator;
+use crate::table::ReportFormat;
 
 /// # Errors
 /// Some files may still have removed entries.

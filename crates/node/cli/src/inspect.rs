@@ -14,8 +14,8 @@ use rivermark_input::ConnectionArguments;
 use rivermark_output::say_err;
 
 use crate::client::{Client, Failure, ReadEndpoint};
+pub use crate::inspect::arguments::Inspect;
 pub(crate) use crate::inspect::arguments::text;
-pub use crate::inspect::arguments::{Inspect, ReportFormat};
 pub(crate) use crate::inspect::peek::{FIELDS_SHOWN, VALUE_BYTES_SHOWN, fields, line};
 pub(crate) use crate::inspect::repeat::{Verdict, repeat_until};
 

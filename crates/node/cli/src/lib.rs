@@ -124,10 +124,7 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
         Action::Import(arguments) => import(*arguments),
         Action::Fork { name, directories } => fork::run(&name, &directories).map(|()| ExitCode::SUCCESS),
         Action::Secret { show: true, .. } => secret::show().map(|()| ExitCode::SUCCESS),
-        Action::Secret { file, .. } => {
-            secret::run(file.as_deref())?;
-            Ok(ExitCode::SUCCESS)
-        }
+        Action::Secret { file, .. } => secret::run(file.as_deref()).map(|()| ExitCode::SUCCESS),
         Action::Completions { shell } => {
             manual::print_completions(shell);
             Ok(ExitCode::SUCCESS)

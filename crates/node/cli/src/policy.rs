@@ -15,7 +15,8 @@ use rivermark_output::{say, say_err};
 pub use self::arguments::{DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, PolicyCommand};
 use self::arguments::{DefaultCommand, SetArguments};
 use crate::client::{Client, Failure, ReadEndpoint};
-use crate::inspect::{ReportFormat, Verdict, table, with_client};
+use crate::inspect::{Verdict, table, with_client};
+use crate::table::ReportFormat;
 
 /// Runs a command. After a change it prints the policy as it is then.
 pub fn run(command: &PolicyCommand, read_endpoint: ReadEndpoint) -> ExitCode {

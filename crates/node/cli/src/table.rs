@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::io::{IsTerminal, stdout};
 
+use clap::ValueEnum;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 const GAP: &str = "  ";
@@ -13,6 +14,15 @@ const GAP: &str = "  ";
 const NAME_WIDTH_MIN: usize = 15;
 /// In a complete table, a longer name shifts the rest of its own row instead of widening every row.
 const PADDED_WIDTH_MAX: usize = 200;
+
+/// How a report is printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ReportFormat {
+    /// Human-readable.
+    Table,
+    /// Machine-readable.
+    Json,
+}
 
 pub struct Table {
     header: Vec<&'static str>,

@@ -11,8 +11,8 @@ use rivermark_output::{say, say_err};
 
 use crate::change::{Consent, send};
 use crate::client::{Client, Failure, ReadEndpoint};
-use crate::inspect::{ReportFormat, Verdict, table, text, with_client};
-use crate::table::Table;
+use crate::inspect::{Verdict, table, text, with_client};
+use crate::table::{ReportFormat, Table};
 
 pub const EXAMPLES: &str = "\
 Examples:

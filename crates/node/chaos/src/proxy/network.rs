@@ -4,10 +4,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal};
 use tokio::sync::watch;
 
 use crate::fault::{Fault, FaultKind};
+use crate::program::signal_tree;
 use crate::recording::WriteKind;
 
 /// Bytes that arrive while earlier ones are being delayed wait up to twice as long.
@@ -79,7 +80,7 @@ impl Network {
             && (kind.is_acknowledgement() || !used.is_empty())
             && used.iter().all(|earlier| !earlier.is_like(&kind))
         {
-            groups.drain(..).for_each(|group| _ = kill_process_group(group, Signal::KILL));
+            groups.drain(..).for_each(|group| drop(signal_tree(group, Signal::KILL)));
             used.push(kind);
         }
     }

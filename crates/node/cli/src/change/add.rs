@@ -15,7 +15,8 @@ use tokio::sync::mpsc;
 use super::arguments::AddArguments;
 use super::send_all;
 use crate::client::{Client, Failure};
-use crate::inspect::{ReportFormat, Verdict};
+use crate::inspect::Verdict;
+use crate::table::ReportFormat;
 
 /// A batch is sent once it has this size.
 const BATCH_BYTES: usize = 1 << 20;

@@ -8,8 +8,9 @@ use rivermark_input::{ConnectionArguments, duration};
 use rivermark_inspect::{Id, Text};
 use rivermark_types::EntryId;
 
-use crate::inspect::{ReportFormat, text};
+use crate::inspect::text;
 use crate::position::Position;
+use crate::table::ReportFormat;
 
 const ADD_EXAMPLES: &str = "\
 Examples:

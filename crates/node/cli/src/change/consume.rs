@@ -10,7 +10,8 @@ use rivermark_output::{failure, is_closed, say, say_err};
 use super::arguments::{AckArguments, ConsumeArguments, StreamArguments};
 use super::send;
 use crate::client::{Client, Failure};
-use crate::inspect::{ReportFormat, Verdict, line, repeat_until, table};
+use crate::inspect::{Verdict, line, repeat_until, table};
+use crate::table::ReportFormat;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// For the time that a request takes to arrive.

@@ -10,7 +10,8 @@ use super::arguments::{Consent, Delete, SeekArguments, StreamArguments, TrimArgu
 use super::send;
 use crate::client::Client;
 use crate::consent;
-use crate::inspect::{ReportFormat, Verdict};
+use crate::inspect::Verdict;
+use crate::table::ReportFormat;
 
 pub async fn trim(client: &Client, arguments: &TrimArguments) -> anyhow::Result<Verdict> {
     let TrimArguments { keep, before, consent, stream } = arguments;

@@ -10,6 +10,7 @@ use rivermark_inspect::{Column, GroupColumn, ListRequest, StreamColumn, Text};
 
 use crate::inspect::condition::Condition;
 use crate::position::Position;
+use crate::table::ReportFormat;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -69,15 +70,6 @@ impl Inspect {
             Self::Peek(arguments) => &arguments.source,
         }
     }
-}
-
-/// How a report is printed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum ReportFormat {
-    /// Human-readable.
-    Table,
-    /// Machine-readable.
-    Json,
 }
 
 #[derive(Debug, Args)]

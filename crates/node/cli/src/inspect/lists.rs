@@ -11,10 +11,11 @@ use rivermark_types::glob::glob_matches;
 use serde::Serialize;
 
 use crate::client::Client;
-use crate::inspect::arguments::{GroupsArguments, ReportFormat, Selection, StreamsArguments};
+use crate::inspect::arguments::{GroupsArguments, Selection, StreamsArguments};
 use crate::inspect::condition::Condition;
 use crate::inspect::repeat::{Verdict, repeat};
 use crate::inspect::table;
+use crate::table::ReportFormat;
 
 const ROWS_CHECKED_AT_ONCE: usize = 100;
 

@@ -11,10 +11,10 @@ use rivermark_types::glob::glob_matches;
 use rivermark_types::{EntryId, TimeId};
 
 use crate::client::Client;
-use crate::inspect::arguments::{PeekArguments, ReportFormat};
+use crate::inspect::arguments::PeekArguments;
 use crate::inspect::repeat::{Verdict, repeat};
 use crate::inspect::table;
-use crate::table::or_unknown;
+use crate::table::{ReportFormat, or_unknown};
 
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

@@ -24,10 +24,11 @@ use unicode_width::UnicodeWidthStr;
 
 use self::screen::{Screen, ScreenFetcher};
 use crate::client::Client;
-use crate::inspect::arguments::{ReportFormat, TopArguments};
+use crate::inspect::arguments::TopArguments;
 use crate::inspect::repeat::{Verdict, repeat};
 use crate::inspect::table;
 use crate::inspect::top::view_state::{Query, ViewState};
+use crate::table::ReportFormat;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// For terminals that do not know their size.

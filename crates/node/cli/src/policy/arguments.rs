@@ -10,8 +10,9 @@ use rivermark_inspect::policy::{
 use rivermark_inspect::{Id, Text};
 use rivermark_types::EntryId;
 
-use crate::inspect::{ReportFormat, text};
+use crate::inspect::text;
 use crate::position::Position;
+use crate::table::ReportFormat;
 
 pub const POLICY_EXAMPLES: &str = "\
 Examples:

@@ -16,8 +16,8 @@ use rivermark_types::EntryId;
 use super::arguments::{Choice, DiscardArguments, GroupArguments, ListArguments, RedriveArguments};
 use crate::client::{Client, Failure};
 use crate::consent;
-use crate::inspect::{FIELDS_SHOWN, ReportFormat, VALUE_BYTES_SHOWN, fields, table};
-use crate::table::or_unknown;
+use crate::inspect::{FIELDS_SHOWN, VALUE_BYTES_SHOWN, fields, table};
+use crate::table::{ReportFormat, or_unknown};
 
 /// Keeps a URL within what proxies accept.
 const IDS_PER_REQUEST: usize = 300;

@@ -145,7 +145,7 @@ fn users_and_contexts_hold_to_their_permissions() {
     shell.run("cd /; RIVERMARK_CONTEXT=ann rivermark add s n=1").printed();
     for forbidden in ["add t n=1", "trim s --keep 0", "delete stream s", "users list", "users set ann +@all"]
     {
-        shell.run(&format!("rivermark {forbidden} --context ann")).ends(2, "may not");
+        shell.run(&format!("rivermark {forbidden} --context ann")).ends(2, "requires permission");
     }
     shell.run("rivermark users delete ann").ends(0, "~s");
     shell.run("rivermark users delete default").ends(2, "cannot be removed");

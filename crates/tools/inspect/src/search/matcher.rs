@@ -123,7 +123,12 @@ impl Predicate {
     fn find(&self, path: &[Step], value: &[u8], attempt: &Attempt) -> Option<Range<usize>> {
         let accepts = |value: &[u8]| {
             let verdict = self.accepts(value);
-            attempt.note(if verdict.is_some() { Miss::Differs } else { Miss::Incomparable });
+            attempt.note(match verdict {
+                // It counts only if the rest of the JSON turns out to be invalid.
+                Some(true) => Miss::Undecoded,
+                Some(false) => Miss::Differs,
+                None => Miss::Incomparable,
+            });
             verdict == Some(true)
         };
         if path.is_empty() {

@@ -6,7 +6,7 @@ use rivermark_oracle::observation::{FinalGroup, FinalPending};
 use rivermark_oracle::{Operation, Reply};
 use rivermark_types::EntryId;
 
-use super::{Finding, FindingKind, ProgramRun, moment};
+use super::{Case, Finding, FindingKind, ProgramRun, moment};
 use crate::clock::{SECOND_NS, nanoseconds};
 use crate::recording::{Effect, Origin, Recording};
 use crate::verdict::coverage::Generation;
@@ -58,21 +58,7 @@ pub fn never_acknowledged(
                 && !first_deliveries.get(&job).is_some_and(is_in_progress)
                 && (!may_come_back || received_again.contains(&job) || is_given_up(pending))
         });
-        let cases = stuck.map(|pending| {
-            let (at_ns, how) = match first_deliveries.get(&(group, pending.id)) {
-                Some((at_ns, true)) => (*at_ns, format!("received it {}", moment(*at_ns, run.faults))),
-                Some((at_ns, false)) => {
-                    (*at_ns, format!("did not get the reply {}", moment(*at_ns, run.faults)))
-                }
-                None => (0, "did not get the reply".to_owned()),
-            };
-            let state = match &*pending.consumer {
-                "" if is_given_up(pending) => "was given up with XNACK FATAL by a consumer",
-                "" => "was given back by a consumer",
-                consumer => &format!("is pending for {consumer}"),
-            };
-            (at_ns, format!("{} {state}, which {how}", pending.id))
-        });
+        let cases = stuck.map(|pending| describe(pending, first_deliveries.get(&(group, pending.id)), run));
         let claims = recording.claim_idle_ms.contains_key(&(stream.to_owned(), group.clone()));
         let cure = if has_policy && has_answered {
             cures::finish_jobs(&recording.key_name(stream), group)
@@ -94,6 +80,21 @@ pub fn never_acknowledged(
         )
     };
     groups.into_iter().filter_map(of_group).collect()
+}
+
+/// Takes the time of the first delivery, and whether its reply arrived.
+fn describe(pending: &FinalPending, first_delivery: Option<&(u64, bool)>, run: &ProgramRun<'_>) -> Case {
+    let (at_ns, how) = match first_delivery {
+        Some((at_ns, true)) => (*at_ns, format!("received it {}", moment(*at_ns, run.faults))),
+        Some((at_ns, false)) => (*at_ns, format!("did not get the reply {}", moment(*at_ns, run.faults))),
+        None => (0, "did not get the reply".to_owned()),
+    };
+    let state = match &*pending.consumer {
+        "" if is_given_up(pending) => "was given up with XNACK FATAL by a consumer",
+        "" => "was given back by a consumer",
+        consumer => &format!("is pending for {consumer}"),
+    };
+    (at_ns, format!("{} {state}, which {how}", pending.id))
 }
 
 pub fn has_waited_for_policies(recording: &Recording, run: &ProgramRun<'_>) -> bool {

@@ -315,7 +315,7 @@ fn every_acknowledged_job_needs_its_result() {
             "9-0 a",
             Some((NoResult, "Write the result first")),
         ),
-        ("XADD out * f a => 1-0; XACK s g 2-0 => ?", "2-0 a", None),
+        ("XADD out * f a => 1-0; XACK s g 2-0 => ?", "2-0 a", Some((NeverAcknowledged, "2-0"))),
         ("XADD out * f a => 1-0; XDEL s 2-0 => :1", "9-0 a", Some((NoResult, "2-0 (b)"))),
         ("XADD other * f a => 1-0", "9-0 a", Some((NoResult, "Check --results"))),
     ] {
