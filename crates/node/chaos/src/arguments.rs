@@ -10,7 +10,7 @@ use rivermark_input::{duration, list};
 use serde::{Deserialize, Serialize};
 
 use crate::fault::FaultKind;
-use crate::load::Payload;
+use crate::payload::Payload;
 
 /// Tells the `rivermark chaos inject` of a program which run it belongs to.
 pub const PORT_VARIABLE: &str = "RIVERMARK_CHAOS_PORT";

@@ -17,6 +17,8 @@ mod cluster;
 mod control;
 mod fault;
 mod load;
+mod payload;
+mod process_groups;
 mod program;
 mod programs;
 mod proxy;

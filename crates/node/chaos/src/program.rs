@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use rivermark_output::printable;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 
 use crate::cluster::subcommand;
+use crate::process_groups::{is_empty, signal_tree};
 
 /// How long the program may take to exit after SIGTERM.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -72,45 +73,6 @@ impl Program {
         self.other_groups.iter().for_each(|group| _ = kill_process_group(*group, signal));
         self.other_groups.extend(self.group().into_iter().flat_map(|group| signal_tree(group, signal)));
     }
-}
-
-/// Signals a group, and the groups that its processes have started. Returns those.
-pub fn signal_tree(group: Pid, signal: Signal) -> Vec<Pid> {
-    if signal == Signal::KILL {
-        // Otherwise a process could leave the group during the search.
-        let _ = kill_process_group(group, Signal::STOP);
-    }
-    let others = groups_below(group);
-    others.iter().chain([&group]).for_each(|group| _ = kill_process_group(*group, signal));
-    others
-}
-
-/// Reaps the group's processes that have exited.
-fn is_empty(group: Pid) -> bool {
-    while let Ok(Some(_)) = waitpgid(group, WaitOptions::NOHANG) {}
-    test_kill_process_group(group).is_err()
-}
-
-/// The other groups in which processes descend from those of `group`.
-fn groups_below(group: Pid) -> Vec<Pid> {
-    let process = |entry: std::io::Result<std::fs::DirEntry>| {
-        let stat = std::fs::read_to_string(entry.ok()?.path().join("stat")).ok()?;
-        // The name, in parentheses, may contain anything. State, parent and group follow it.
-        let mut rest = stat.rsplit_once(')')?.1.split_whitespace().skip(1);
-        let [id, parent, group] =
-            [stat.split(' ').next(), rest.next(), rest.next()].map(|it| Pid::from_raw(it?.parse().ok()?));
-        Some((id?, parent?, group?))
-    };
-    let all: Vec<_> = std::fs::read_dir("/proc").into_iter().flatten().filter_map(process).collect();
-    let mut groups = vec![group];
-    let is_member =
-        |groups: &[Pid], id: Pid| all.iter().any(|(own, _, group)| *own == id && groups.contains(group));
-    while let Some((.., new)) =
-        all.iter().find(|(id, parent, own)| id == own && !groups.contains(own) && is_member(&groups, *parent))
-    {
-        groups.push(*new);
-    }
-    groups.split_off(1)
 }
 
 impl Drop for Program {

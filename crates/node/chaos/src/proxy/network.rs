@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal};
 use tokio::sync::watch;
 
 use crate::fault::{Fault, FaultKind};
-use crate::program::signal_tree;
+use crate::process_groups::signal_tree;
 use crate::recording::WriteKind;
 
 /// Bytes that arrive while earlier ones are being delayed wait up to twice as long.

@@ -12,7 +12,6 @@ use rivermark_types::IsoTime;
 
 use super::decimal::Decimal;
 use super::json::Step;
-use super::matcher::unix_ms;
 
 const CONDITIONS_MAX: usize = 8;
 /// Each step parses the value that it enters once more.
@@ -228,4 +227,18 @@ fn is_name_character(c: char) -> bool {
     !c.is_whitespace()
         && !OPERATOR_CHARACTERS.contains(&c)
         && !matches!(c, '.' | '[' | ']' | '"' | '\'' | '*')
+}
+
+/// A Unix time after 1973 in seconds, milliseconds, microseconds or nanoseconds. Its size tells the unit.
+pub(super) fn unix_ms(value: &[u8]) -> Option<i64> {
+    let text = str::from_utf8(value).ok()?;
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    let (whole, fraction): (i64, f64) = (whole.parse().ok()?, format!("0.{fraction}").parse().ok()?);
+    match whole.checked_ilog10()? {
+        8..11 if fraction < 1.0 => Some(whole * 1000 + (fraction * 1000.0).round() as i64),
+        11..14 => Some(whole),
+        14..17 => Some(whole / 1000),
+        17.. => Some(whole / 1_000_000),
+        _ => None,
+    }
 }

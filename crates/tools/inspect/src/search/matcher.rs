@@ -7,10 +7,10 @@ use std::ops::Range;
 use rivermark_types::IsoTime;
 use serde::de::IgnoredAny;
 
-use super::condition::{Condition, Operand, Predicate};
+use super::condition::{Condition, Operand, Predicate, unix_ms};
 use super::decimal::Decimal;
+use super::excerpt::Excerpt;
 use super::json::{self, Step};
-use super::scan::Excerpt;
 use super::text::find_text;
 use crate::decode::{Decoded, SEARCHED_BYTES_MAX, decode};
 use crate::text::Text;
@@ -187,19 +187,5 @@ impl Predicate {
             None if is_not_equal || *orderings == [Ordering::Equal] => Some(is_not_equal),
             None => None,
         }
-    }
-}
-
-/// A Unix time after 1973 in seconds, milliseconds, microseconds or nanoseconds. Its size tells the unit.
-pub(super) fn unix_ms(value: &[u8]) -> Option<i64> {
-    let text = str::from_utf8(value).ok()?;
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
-    let (whole, fraction): (i64, f64) = (whole.parse().ok()?, format!("0.{fraction}").parse().ok()?);
-    match whole.checked_ilog10()? {
-        8..11 if fraction < 1.0 => Some(whole * 1000 + (fraction * 1000.0).round() as i64),
-        11..14 => Some(whole),
-        14..17 => Some(whole / 1000),
-        17.. => Some(whole / 1_000_000),
-        _ => None,
     }
 }

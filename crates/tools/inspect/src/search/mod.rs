@@ -3,6 +3,7 @@
 
 mod condition;
 mod decimal;
+mod excerpt;
 mod filter;
 mod json;
 mod matcher;
@@ -10,7 +11,8 @@ mod request;
 mod scan;
 mod text;
 
+pub use excerpt::Excerpt;
 pub use filter::{Filter, FilterError};
 pub use request::{Order, SearchRequest};
-pub use scan::{Excerpt, Match, SearchResults, Skipped};
+pub use scan::{Match, SearchResults, Skipped};
 pub(crate) use text::find_text;

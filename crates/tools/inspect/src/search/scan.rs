@@ -1,24 +1,20 @@
 //! One step of a search: examines entries until the response is full or the time is up.
 
-use std::ops::Range;
-
 use rivermark_commands::query::Direction;
 use rivermark_output::human;
 use rivermark_stream::inspect::{EntryView, PendingView, StreamView};
 use rivermark_types::{EntryId, GroupName};
 use serde::{Deserialize, Serialize};
 
+use super::excerpt::{EXCERPT_BYTES_MAX, Excerpt};
 use super::matcher::{Matcher, Miss};
 use super::request::{Order, SearchRequest};
-use crate::entry::{Entry, clip};
+use crate::entry::Entry;
 use crate::peek::{Peek, RESPONSE_BYTES_TARGET, clipped, delivery, response_bytes};
 use crate::permissions::{Failure, Visibility};
 use crate::request::EntriesRequest;
 use crate::row::Gap;
-use crate::text::{Id, Text};
-
-/// An excerpt has this many bytes of the match, and half as many before and after it.
-const EXCERPT_BYTES_MAX: usize = 256;
+use crate::text::Id;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SearchResults {
@@ -54,23 +50,6 @@ pub struct Match {
     pub entry: Entry,
     /// One for the text and for each condition. They show the match even if `entry` is clipped.
     pub excerpts: Vec<Excerpt>,
-}
-
-/// The part of a value that matches, with its surroundings.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Excerpt {
-    /// The position of the field in the entry, from 0.
-    pub field: usize,
-    pub name: Text,
-    /// Where `before` begins in the value, and the size of the whole value.
-    pub offset: u64,
-    pub value_bytes: u64,
-    pub before: Text,
-    pub matched: Text,
-    pub after: Text,
-    /// Present if all this refers to the decoded value.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub encoding: Option<String>,
 }
 
 /// An id, its entry unless that was deleted, and its record if a group is searched.
@@ -150,35 +129,6 @@ fn count(view: StreamView<'_>, (from, to): (EntryId, EntryId)) -> u64 {
     from.predecessor()
         .map_or(view.length, |before| view.count_after(before))
         .saturating_sub(view.count_after(to))
-}
-
-impl Excerpt {
-    pub(super) fn of(
-        field: usize,
-        name: &[u8],
-        value: &[u8],
-        range: Range<usize>,
-        encoding: Option<&str>,
-    ) -> Self {
-        // Begins at a character rather than within one, so that text stays text.
-        let earliest = range.start.saturating_sub(EXCERPT_BYTES_MAX / 2);
-        let is_boundary = |at: &usize| *at == 0 || value[*at] & 0b1100_0000 != 0b1000_0000;
-        let offset = (earliest..range.start).find(is_boundary).unwrap_or(range.start);
-        let matched = clip(&value[range.clone()], EXCERPT_BYTES_MAX);
-        Self {
-            field,
-            name: clip(name, EXCERPT_BYTES_MAX),
-            offset: offset as u64,
-            value_bytes: value.len() as u64,
-            before: Text::of(&value[offset..range.start]),
-            after: clip(
-                if matched.0.len() == range.len() { &value[range.end..] } else { &[] },
-                EXCERPT_BYTES_MAX / 2,
-            ),
-            matched,
-            encoding: encoding.map(str::to_owned),
-        }
-    }
 }
 
 impl Skipped {
