@@ -4,7 +4,7 @@ mod junit;
 mod text;
 mod timeline;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use rivermark_oracle::Operation;
@@ -269,8 +269,14 @@ impl FaultRow {
 impl Traffic {
     fn of(records: &[&Record]) -> Self {
         let mut traffic = Self { commands: records.len() as u64, ..Self::default() };
+        let mut entries = BTreeSet::new();
         for record in records {
-            traffic.written += u64::from(record.is_acknowledged_write());
+            // A retry under IDMP gets the id of the entry that is already there.
+            if let (Operation::Xadd { key, idempotence, .. }, Some(rivermark_oracle::Reply::Added { id })) =
+                (&record.operation, record.received())
+            {
+                traffic.written += u64::from(idempotence.is_none() || entries.insert((key, *id)));
+            }
             traffic.delivered += record.entries_delivered() as u64;
             traffic.failed += u64::from(record.has_failed());
             if let (Operation::Xack { .. }, Some(rivermark_oracle::Reply::Count { count })) =
@@ -317,6 +323,13 @@ mod tests {
     use super::*;
     use crate::recording::script::{final_state, record};
     use crate::verdict::{ProgramRun, check_broker, check_program};
+
+    #[test]
+    fn a_discarded_retry_is_no_written_entry() {
+        let recording =
+            record(None, "XADD s IDMP p 1 * f a => 1-0; XADD s IDMP p 1 * f a => 1-0; XADD s * f b => 2-0");
+        assert_eq!(Traffic::of(&recording.records.iter().collect::<Vec<_>>()).written, 2);
+    }
 
     #[test]
     fn names_and_values_stay_text() {
