@@ -126,6 +126,29 @@ def test_the_trim_preview_warns_of_unread_entries(page: Browser, nodes: Nodes, d
     page.sees("3 groups are losing entries", "4,040 entries")
 
 
+def test_an_entry_a_group_and_a_stream_are_deleted(page: Browser, nodes: Nodes, db: Redis) -> None:
+    fill(db, "orders", 3, "billing")
+    packed = db.xadd("orders", {"order": b"\x81\xa2id\x2a"})
+    unlock(page, nodes, f"stream?name=orders&at={packed}")
+    page.sees('"id": 42', "of msgpack")
+    page.click("Delete")
+    page.sees("permanently deletes 1 entry", "billing")
+    page.find("[type=checkbox]").click()
+    page.leave_by(page.find("main form button").click)
+    page.sees("Deleted 1 entry.")
+    page.open(nodes.url("group?name=orders&group=billing"))
+    page.click("Delete the group")
+    page.sees("3 not read yet")
+    page.submit("To confirm", "billing")
+    page.click("Back")
+    page.click("Delete the stream")
+    page.sees("3 entries and 0 groups")
+    page.inspect("delete")
+    page.submit("To confirm", "orders")
+    page.sees("Deleted the stream.", "DEL orders")
+    assert not db.exists("orders")
+
+
 def test_a_group_is_changed_without_the_script(page: Browser, nodes: Nodes, db: Redis) -> None:
     ids = fill(db, "jobs", 10, "workers")
     db.xreadgroup("workers", "ann", {"jobs": ">"}, count=3)

@@ -80,7 +80,7 @@ impl ClientColumn {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientsRequest {
-    /// Text that the address, name, user, library or last command contains, ignoring the case of ASCII letters.
+    /// Text that the address, name, user, library or last command contains, in any case.
     pub contains: Option<Text>,
     pub node: Option<u64>,
     pub id: Option<u64>,
