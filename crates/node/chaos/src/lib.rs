@@ -20,12 +20,12 @@ mod load;
 mod payload;
 mod process_groups;
 mod program;
-mod programs;
 mod proxy;
 mod recording;
 mod report;
 mod run;
 mod schedule;
+mod supervisor;
 mod verdict;
 
 use std::process::ExitCode;

@@ -25,8 +25,8 @@ use crate::cluster::status::poll_leaders;
 use crate::control::{self, Caller, Requests};
 use crate::fault::FaultSpan;
 use crate::load::Load;
-use crate::programs::{Exit, Programs};
 use crate::recording::Recording;
+use crate::supervisor::{Exit, Programs};
 
 struct Run<'a> {
     arguments: &'a ChaosArguments,
@@ -112,7 +112,9 @@ async fn run_to_verdict(arguments: &ChaosArguments, interrupted: CancellationTok
         Err(error) => Err(error),
     };
     run.cluster.kill_all().await;
-    verdict.as_ref().err().into_iter().for_each(|error| files.write_error(error));
+    if let Err(error) = &verdict {
+        files.write_error(error);
+    }
     // The port is free for the next run by the time that `stop` returns.
     run.requests.close().await;
     if let Some(stopper) = run.stopper {

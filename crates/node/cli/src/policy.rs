@@ -12,7 +12,9 @@ use rivermark_inspect::policy::{
 };
 use rivermark_output::{say, say_err};
 
-pub use self::arguments::{DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, PolicyCommand};
+pub use self::arguments::{
+    Access, DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, PolicyCommand,
+};
 use self::arguments::{DefaultCommand, SetArguments};
 use crate::client::{Client, Failure, ReadEndpoint};
 use crate::inspect::{Verdict, table, with_client};

@@ -5,13 +5,14 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
-use rivermark_input::{ConnectionArguments, text_file};
+use rivermark_input::text_file;
 use rivermark_inspect::{Preview, Text, UserRow};
 use rivermark_output::{say, say_err};
 
 use crate::change::{Consent, send};
 use crate::client::{Client, Failure, ReadEndpoint};
 use crate::inspect::{Verdict, table, text, with_client};
+use crate::policy::Access;
 use crate::table::{ReportFormat, Table};
 
 pub const EXAMPLES: &str = "\
@@ -37,15 +38,6 @@ pub enum UsersCommand {
         #[command(flatten)]
         access: Access,
     },
-}
-
-#[derive(Debug, Args)]
-pub struct Access {
-    /// How to print the result
-    #[arg(long, value_enum, default_value = "table")]
-    format: ReportFormat,
-    #[command(flatten)]
-    connection: ConnectionArguments,
 }
 
 #[derive(Debug, Args)]

@@ -128,7 +128,7 @@ impl Run<'_> {
         last_read.is_none_or(|record| record.exchange.sent_ns > since_ns)
     }
 
-    /// Returns whether the programs were killed. If so, [`Programs::kill`](crate::programs::Programs::kill) must follow at once.
+    /// Returns whether the programs were killed. If so, [`Programs::kill`](crate::supervisor::Programs::kill) must follow at once.
     /// Unless it is known how long they take to start, the timeout begins with their first read.
     async fn wait_for_kill_point(&mut self, used: &mut Vec<WriteKind>, mut start_ns: Option<u64>) -> bool {
         let network = self.cluster.network();

@@ -22,8 +22,8 @@ use super::final_state::FinalState;
 use super::payloads::Attribution;
 use crate::clock::{human_time, seconds};
 use crate::fault::FaultSpan;
-use crate::programs::Exit;
 use crate::recording::{Origin, Recording};
+use crate::supervisor::Exit;
 
 const EXAMPLES_MAX: usize = 5;
 

@@ -65,11 +65,10 @@ impl Consumer<'_> {
             if entries.is_empty() && !std::mem::take(&mut self.reads_own) {
                 break;
             }
-            for entry in &entries {
-                self.print(entry.clone())?;
-            }
-            if *ack && !entries.is_empty() && !is_closed() && failure().is_none() {
-                xack(self.client, stream, group, entries.iter().map(|entry| entry.id)).await?;
+            let ids: Vec<Id> = entries.iter().map(|entry| entry.id).collect();
+            entries.into_iter().try_for_each(|entry| self.print(entry))?;
+            if *ack && !ids.is_empty() && !is_closed() && failure().is_none() {
+                xack(self.client, stream, group, ids.into_iter()).await?;
             }
             anyhow::ensure!(failure().is_none(), "cannot write the output, so the entries stay pending");
         }
