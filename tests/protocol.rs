@@ -114,8 +114,8 @@ fn invalid_commands_get_an_error_and_keep_the_connection() {
         (&["XADD", "s", "0-0", "a", "1"], "ERR The ID specified in XADD must be greater than 0-0"),
         (&["XRANGE", "s", "x", "+"], "ERR Invalid stream ID specified as stream command argument"),
         (
-            &["GET", "s"],
-            "ERR unknown command 'GET', with args beginning with: 's' (Rivermark stores only streams and does not have this command)",
+            &["LPOP", "s"],
+            "ERR unknown command 'LPOP', with args beginning with: 's' (Rivermark is a stream broker and does not have this command)",
         ),
         (&["XGROUP", "NOSUCH"], "ERR unknown subcommand 'NOSUCH'. Try XGROUP HELP."),
         (

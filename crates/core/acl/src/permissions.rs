@@ -1,16 +1,19 @@
 //! A user's permissions: the user's definition, compiled against the command table.
 //!
 //! Selectors are independent: a command may run if a single one of them allows the command, its databases and all its
-//! keys. Rules for commands that exist only in Redis or in a later release have no effect here.
+//! keys or channels. Rules for commands that exist only in Redis or in a later release have no effect here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use rivermark_cluster::User;
 use rivermark_cluster::users::{CommandRules, Databases, Grant, KeyAccess, KeyPattern, Patterns, Selector};
 use rivermark_commands::Command;
-use rivermark_protocol::commands::parsed::ConnectionCommand;
-use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandSpec, table};
+use rivermark_protocol::commands::channels::{includes_events, is_for_events_only};
+use rivermark_protocol::commands::parsed::{ConnectionCommand, Topic};
+use rivermark_protocol::commands::scripts::commands_of_script;
+use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandGroup, CommandSpec, table};
 use rivermark_protocol::{Parsed, Request};
 use rivermark_types::DatabaseIndex;
 use rivermark_types::glob::glob_matches;
@@ -29,6 +32,8 @@ pub enum Denial {
     Command,
     /// Selectors allow the command, but none of them allows the key at this index of the request.
     Key(usize),
+    /// Likewise for a channel or a pattern.
+    Channel(usize),
 }
 
 #[derive(Debug)]
@@ -43,6 +48,7 @@ struct CompiledSelector {
     /// First arguments, in lower case, with which a command may run that is not allowed in general.
     first_arguments: BTreeMap<&'static str, Vec<Bytes>>,
     keys: Patterns<KeyPattern>,
+    channels: Patterns<Bytes>,
     databases: Databases,
 }
 
@@ -140,17 +146,38 @@ impl Permissions {
         request: &Request,
         database: DatabaseIndex,
     ) -> Result<(), Denial> {
-        if self.unrestricted {
+        if self.unrestricted && spec.group != CommandGroup::PubSub {
             return Ok(());
         }
         let mut reported = Denial::Database;
         for selector in &self.selectors {
             match selector.check(spec, request, database) {
-                Ok(()) => return Ok(()),
+                Ok(()) => return self.check_script(spec, request, database),
                 Err(denial) => reported = reported.max(denial),
             }
         }
         Err(reported)
+    }
+
+    /// Whether the user may get the messages that clients publish for a subscription. Sentinel's events need no permission.
+    pub fn may_receive(&self, topic: Topic, name: &[u8]) -> bool {
+        self.selectors.iter().any(|selector| selector.allows_channel(topic, name))
+    }
+
+    fn check_script(
+        &self,
+        spec: &CommandSpec,
+        request: &Request,
+        database: DatabaseIndex,
+    ) -> Result<(), Denial> {
+        for (name, key) in commands_of_script(spec, request, database) {
+            let sent = table::find(name.as_bytes()).expect("scripts send commands of the table");
+            let allowed =
+                self.check(sent, &Request::from_arguments([name.as_bytes(), key.name()]), key.database());
+            // The index of a key would not be one of the caller's request.
+            allowed.map_err(|denial| denial.min(Denial::Command))?;
+        }
+        Ok(())
     }
 }
 
@@ -160,7 +187,31 @@ impl CompiledSelector {
         let all = allowed.len() == every_command().count();
         let commands =
             if all { AllowedCommands::All } else { AllowedCommands::Only(allowed.into_iter().collect()) };
-        Self { commands, first_arguments, keys: selector.keys.clone(), databases: selector.databases.clone() }
+        let Selector { keys, channels, databases, .. } = selector.clone();
+        Self { commands, first_arguments, keys, channels, databases }
+    }
+
+    /// As in Redis, a pattern must be the very same as one of the user's.
+    fn allows_channel(&self, topic: Topic, name: &[u8]) -> bool {
+        let Patterns::Some(patterns) = &self.channels else { return true };
+        patterns.iter().any(|it| if topic == Topic::Pattern { it == name } else { glob_matches(it, name) })
+    }
+
+    /// A user without channels may still subscribe to a pattern such as `*`, as clients of Sentinel do, and then gets only its events.
+    fn check_channels(
+        &self,
+        topic: Topic,
+        mut indexes: Range<usize>,
+        request: &Request,
+    ) -> Result<(), Denial> {
+        let has_no_channels = self.channels == Patterns::default();
+        let is_allowed = |name: &[u8]| {
+            self.allows_channel(topic, name)
+                || is_for_events_only(topic, name)
+                || has_no_channels && includes_events(topic, name)
+        };
+        let denied = indexes.find(|index| !is_allowed(request.get(*index).unwrap_or_default()));
+        denied.map_or(Ok(()), |index| Err(Denial::Channel(index)))
     }
 
     fn allows_everything(&self) -> bool {
@@ -179,6 +230,9 @@ impl CompiledSelector {
         // Every user may run the commands that open or close a connection.
         if !spec.flags.contains(CommandFlags::NO_AUTH) && !self.allows(spec, request) {
             return Err(Denial::Command);
+        }
+        if let Some((topic, indexes)) = spec.channels_of(request) {
+            return self.check_channels(topic, indexes, request);
         }
         let Patterns::Some(patterns) = &self.keys else { return Ok(()) };
         match spec.name {
@@ -258,7 +312,7 @@ fn databases_used(spec: &CommandSpec, request: &Request, current: DatabaseIndex)
 
 fn uses_current_database(spec: &CommandSpec) -> bool {
     let categories = [AclCategories::KEYSPACE, AclCategories::READ, AclCategories::WRITE];
-    !spec.access_of_key(0).is_empty()
+    !spec.access_of_key(0).is_empty() && spec.group != CommandGroup::PubSub
         || categories.into_iter().any(|category| spec.categories.contains(category))
 }
 

@@ -14,6 +14,7 @@ mod history;
 mod idempotence;
 mod keyspace;
 mod load;
+mod lock;
 mod merge;
 mod migration;
 mod moves;
@@ -24,6 +25,7 @@ mod reading;
 mod settings;
 mod slice;
 mod transaction;
+mod value;
 
 use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 
@@ -38,6 +40,7 @@ pub use history::{Amend, AmendedRange, Erase, XDelDamaged};
 pub use idempotence::{IdempotentId, XCfgSet, XIdmpRecord};
 pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, IfExists, Rename, Restore};
 pub use load::{Load, StreamCounters, StreamTotals};
+pub use lock::{Extension, Lock, LockAction};
 pub use merge::{Cursors, Merge, MergeRefusal, MergeResult, Merged};
 pub use migration::{MigrationCommand, Route, SlotMap};
 pub use moves::{MemoryCheck, Move, MoveKind, MoveTarget, MoveWatermarks, Reservation, Scope};
@@ -48,6 +51,10 @@ pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadG
 pub use settings::Settings;
 pub use slice::{ReadProgress, Slice};
 pub use transaction::{Step, Transaction};
+pub use value::{
+    Comparison, HashWrite, ListWrite, SetCondition, SetExpiry, SetReply, SetString, SetWrite, SortedSetWrite,
+    StringWrite, ValueCommand, ValueWrite, ZAddOptions,
+};
 
 /// One replicated change. Each variant is one Redis command or subcommand, unless its comment says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +82,10 @@ pub enum Command {
     XCfgSet(XCfgSet),
     XIdmpRecord(XIdmpRecord),
     XDelDamaged(XDelDamaged),
+    /// SET, HSET and all others that change a value.
+    Value(Box<ValueCommand>),
+    /// EVAL or EVALSHA of a known lock script.
+    Lock(Box<Lock>),
     /// DEL and UNLINK. The outcome is how many of the keys existed.
     Delete(Vec<StreamKey>),
     /// EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT.
@@ -84,9 +95,9 @@ pub enum Command {
     Rename(Rename),
     Copy(CopyKey),
     Restore(Restore),
-    /// A piece of a stream from a backup.
+    /// A piece of a stream or a value from a backup.
     Load(Load),
-    /// The last step of `rivermark restore --merge` for one stream.
+    /// The last step of `rivermark restore --merge` for one key.
     Merge(Box<Merge>),
     /// FLUSHDB, for this shard.
     FlushDatabase(DatabaseIndex),
@@ -161,6 +172,8 @@ wire_enum! {
         50 => Amend(amendment),
         51 => Erase(found),
         52 => Merge(arguments),
+        53 => Value(command),
+        54 => Lock(arguments),
         19 => XDelDamaged(arguments),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),

@@ -13,6 +13,7 @@ pub mod fields;
 pub mod outcome;
 pub mod policy;
 pub mod query;
+pub mod value;
 pub mod varint;
 
 mod blobs;

@@ -9,6 +9,7 @@ use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, StreamKey};
 
 use crate::command::{MoveWatermarks, Slice};
 use crate::fields::Entries;
+use crate::value::{ValueOutcome, ValueType};
 
 pub use policy::{Account, AccountInfo, GroupPolicyInfo, StreamPolicyInfo};
 pub use rejection::Rejection;
@@ -45,7 +46,7 @@ pub enum Outcome {
     KeyVersions(Vec<u64>),
     /// Reply of XDELEX and XACKDEL: -1, 1 or 2 for each id.
     Integers(Vec<i64>),
-    /// Reply of DUMP.
+    /// A bulk string, as from DUMP or GET.
     Bytes(Bytes),
     /// Reply of EXEC: one outcome per step.
     Transaction(Vec<Outcome>),
@@ -73,6 +74,13 @@ pub enum Outcome {
     StreamPolicy(Box<StreamPolicyInfo>),
     /// Reply of XDELDAMAGED.
     Loss(Box<Loss>),
+    Value(ValueOutcome),
+}
+
+impl From<ValueOutcome> for Outcome {
+    fn from(outcome: ValueOutcome) -> Self {
+        Self::Value(outcome)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,7 +92,7 @@ pub struct Loss {
 }
 
 impl Outcome {
-    /// Whether it may hold the values of entries.
+    /// Whether it may hold the contents of entries or values.
     pub fn has_values(&self) -> bool {
         match self {
             Self::Entries(entries) => !entries.is_empty(),
@@ -94,6 +102,7 @@ impl Outcome {
             | Self::AutoClaimed(_)
             | Self::StreamInfo(_)
             | Self::StreamFull(_)
+            | Self::Value(_)
             | Self::Bytes(_) => true,
             Self::Transaction(outcomes) | Self::Posted { own: outcomes, .. } => {
                 outcomes.iter().any(Self::has_values)
@@ -333,6 +342,18 @@ pub struct ConsumerInfo {
 pub enum KeyType {
     None,
     Stream,
+    Value(ValueType),
+}
+
+impl KeyType {
+    /// As TYPE returns it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Stream => "stream",
+            Self::Value(kind) => kind.name(),
+        }
+    }
 }
 
 /// Reply of SCAN for one shard.

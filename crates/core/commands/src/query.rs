@@ -7,6 +7,7 @@ mod inspecting;
 mod keyspace;
 mod properties;
 mod reading;
+mod value;
 
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, ShardId, Slot, StreamKey};
 
@@ -17,6 +18,7 @@ pub use inspecting::{PendingRange, PendingSummary, XInfoConsumers, XInfoStreamFu
 pub use keyspace::{DeadlineForm, KeyProperty, Keys, KeysInSlot, Property, Scan, TimeToLive};
 pub use properties::{QuerySpread, Total};
 pub use reading::{Direction, GroupsExist, ReadFrom, XRange, XRangeByScore, XRead};
+pub use value::{HashRead, ListRead, MemberScan, Selection, SetRead, SortedSetRead, ValueQuery, ValueRead};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
@@ -46,6 +48,10 @@ pub enum Query {
     GroupsExist(GroupsExist),
     /// The outcome of the XTRIM if it would change nothing. Otherwise `Nil`.
     TryTrim(XTrim),
+    /// GET, HGET and all others that read one value.
+    Value(Box<ValueQuery>),
+    /// MGET.
+    Strings(Vec<StreamKey>),
     /// EXISTS: how many of the keys exist, with repeats counted.
     Exists(Vec<StreamKey>),
     /// TYPE.
@@ -62,7 +68,7 @@ pub enum Query {
     KeyspaceCounts,
     CountKeysInSlot(Slot),
     KeysInSlot(KeysInSlot),
-    /// DUMP: the stream as bytes, or null if the key is missing.
+    /// DUMP: the stream or the value as bytes, or null if the key is missing.
     Dump(StreamKey),
     /// OBJECT REFCOUNT, IDLETIME, FREQ and MEMORY USAGE: a number, or null if the key is missing.
     KeyProperty(KeyProperty),
@@ -112,6 +118,8 @@ wire_enum! {
         14 => XInfoAccount(key, group),
         15 => TryTrim(arguments),
         20 => XInfoExport(key, table, start),
+        21 => Value(query),
+        22 => Strings(keys),
         32 => Exists(keys),
         33 => KeyType(key),
         34 => TimeToLive(arguments),

@@ -4,13 +4,13 @@
 
 mod info;
 pub mod policy;
+mod value;
 
 use std::vec::IntoIter;
 
 use rivermark_commands::fields::FieldsIter;
 use rivermark_commands::outcome::{
-    AutoClaimed, Claimed, Delivery, KeyType, PendingEntry, PendingSummary, ScanPage, StreamClaims,
-    StreamsRead,
+    AutoClaimed, Claimed, Delivery, PendingEntry, PendingSummary, ScanPage, StreamClaims, StreamsRead,
 };
 use rivermark_commands::{Entries, Outcome};
 use rivermark_types::{EntryId, KeyPosition, StreamKey};
@@ -42,8 +42,8 @@ pub fn write_outcome(outcome: Outcome, version: RedisVersion, writer: &mut Reply
         Outcome::GroupPolicy(info) => writer.frame(&policy::group(&info)),
         Outcome::StreamPolicy(info) => writer.frame(&policy::stream(&info)),
         Outcome::Loss(loss) => writer.frame(&policy::loss(&loss)),
-        Outcome::KeyType(KeyType::None) => writer.simple("none"),
-        Outcome::KeyType(KeyType::Stream) => writer.simple("stream"),
+        Outcome::KeyType(kind) => writer.simple(kind.name()),
+        Outcome::Value(outcome) => value::write(outcome, writer),
         Outcome::Keys(keys) => write_keys(keys, writer),
         Outcome::ScanPage(page) => scan_page(page, writer),
         Outcome::KeyspaceCounts(counts) => {

@@ -154,6 +154,32 @@ reply_errors! {
     NackRetryCount => "ERR Invalid RETRYCOUNT value, must be >= 0",
     UnknownNackOption(option) => "ERR Unrecognized XNACK option '{}'",
 
+    // Values.
+    WrongType => "WRONGTYPE Operation against a key holding the wrong kind of value",
+    ReplyTooLarge => "ERR The reply would hold more than the 256 MiB that the server returns at once: ask for fewer keys or a smaller range, or use HSCAN or SSCAN",
+    IncrementOverflow => "ERR increment or decrement would overflow",
+    DecrementOverflow => "ERR decrement would overflow",
+    InvalidCondition => "ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE",
+    ComparedNoString => "ERR Key should be of string type if conditions are specified",
+    DigestUnsupported => "ERR Rivermark does not have IFDEQ and IFDNE: use IFEQ or IFNE",
+    FieldNotAnInteger => "ERR hash value is not an integer",
+    NoValuesOutsideHash => "ERR NOVALUES option can only be used in HSCAN",
+    NxWithXx => "ERR XX and NX options at the same time are not compatible",
+    NxWithGtOrLt => "ERR GT, LT, and/or NX options at the same time are not compatible",
+    IncrementOfSeveral => "ERR INCR option supports a single increment-element pair",
+    ScoreNotANumber => "ERR resulting score is not a number (NaN)",
+    LimitWithRanks => "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
+    ByLexUnsupported => "ERR Rivermark does not have BYLEX: select by rank or with BYSCORE",
+    IndexOutOfRange => "ERR index out of range",
+
+    // Scripts.
+    NoScript => "NOSCRIPT No matching script. Please use EVAL.",
+    UnknownScript(hash) => "ERR Rivermark runs only the lock scripts of known libraries, and {} is not one of them: use SET with NX or IFEQ, DELEX or MULTI instead",
+    KeyCountNegative => "ERR Number of keys can't be negative",
+    KeyCountTooLarge => "ERR Number of keys can't be greater than number of args",
+    LockArgumentsMissing => "ERR The lock script needs a key, a token and, unless it releases, a time in milliseconds",
+    ScriptFlushMode => "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
+
     // Keys.
     InvalidExpireTime(command) => "ERR invalid expire time in '{}' command",
     UnsupportedOption(option) => "ERR Unsupported option {}",
@@ -163,7 +189,7 @@ reply_errors! {
     KeyExists => "BUSYKEY Target key name already exists.",
     PayloadInvalid => "ERR DUMP payload version or checksum are wrong",
     PayloadMalformed => "ERR Bad data format",
-    PayloadOfOtherType(what) => "ERR The payload holds {}, and Rivermark stores streams only",
+    PayloadOfOtherType(what) => "ERR The payload holds {} in the format of Redis, which RESTORE takes only for streams: use 'rivermark import --values'",
     DumpTooLarge => "ERR The stream is larger than what RESTORE accepts",
     RestoreTimeToLive => "ERR Invalid TTL value, must be >= 0",
     RestoreIdleTime => "ERR Invalid IDLETIME value, must be >= 0",
@@ -179,6 +205,7 @@ reply_errors! {
     NoPasswordSet => "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
     CommandForbidden(user, command) => "NOPERM User {} has no permissions to run the '{}' command",
     KeyForbidden => "NOPERM No permissions to access a key",
+    ChannelForbidden => "NOPERM No permissions to access a channel",
     DatabaseForbidden => "NOPERM No permissions to access database",
     AclModifier(rule, reason) => "ERR Error in ACL SETUSER modifier '{}': {}",
     AclUnmatched(start) => "ERR Unmatched parenthesis in acl selector starting at '{}'.",
@@ -227,7 +254,11 @@ reply_errors! {
     NoQuorum(usable) => "NOQUORUM {} usable Sentinels. Not enough available Sentinels to reach the majority and authorize a failover",
     MasterUnknown => "CLUSTERDOWN This node cannot reach the majority of its cluster, ask another one for the master",
     NotAllowedWhileSubscribed(command) => "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
-    TooManySubscriptions => "ERR A connection may have at most 128 subscriptions",
+    TooManySubscriptions => "ERR A connection may have at most 65536 subscriptions",
+    ChannelTooLong => "ERR A channel or pattern may have at most 4096 bytes",
+    ChannelReserved(channel) => "ERR '{}' is the name of an event of Sentinel: publish to another channel",
+    PublishRefused => "CLUSTERDOWN This node cannot reach the majority of its cluster, the message was not published",
+    PublishUnconfirmed => "CLUSTERDOWN The majority of the cluster has not confirmed the message, some subscribers may have got it",
 
     // Transactions and blocking.
     MultiNested => "ERR MULTI calls can not be nested",

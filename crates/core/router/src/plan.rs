@@ -130,6 +130,11 @@ pub fn plan_query(query: Query, topology: &Topology) -> Result<Plan<Query>, Unro
             let versions = |positions| Rule::Versions { positions };
             Ok(join(by_shard(keys.iter().cloned(), topology)?, Query::KeyVersions, versions))
         }
+        QuerySpread::Strings(keys) => {
+            Ok(join(by_shard(keys.iter().cloned(), topology)?, Query::Strings, |positions| Rule::Strings {
+                positions,
+            }))
+        }
         QuerySpread::Everywhere(total) => to_each(
             &query,
             owners(topology).collect(),

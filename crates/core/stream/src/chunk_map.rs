@@ -9,7 +9,7 @@
 //! of a map's value, since it depends on the order of changes.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 /// The most items a run may hold.
@@ -18,6 +18,8 @@ const RUN_MAX: usize = 64;
 const RUN_SHORT: usize = 16;
 /// The most items a joined run may have. This leaves room to grow before it splits again.
 const RUN_JOINED_MAX: usize = 48;
+/// For how many more items a run gets room when one is inserted into it.
+const RUN_GROWTH: usize = 4;
 
 type Run<K, V> = Arc<Vec<(K, V)>>;
 
@@ -119,7 +121,12 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
         match find(run, &key) {
             Ok(at) => Some(std::mem::replace(&mut Arc::make_mut(run)[at].1, value)),
             Err(at) => {
-                Arc::make_mut(run).insert(at, (key, value));
+                let items = Arc::make_mut(run);
+                // With doubling, most of the memory of a large keyspace would be spare capacity.
+                if items.len() == items.capacity() {
+                    items.reserve_exact(RUN_GROWTH);
+                }
+                items.insert(at, (key, value));
                 self.len += 1;
                 if run.len() > RUN_MAX {
                     let outer = outer.clone();
@@ -179,6 +186,28 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
             let start = run.partition_point(|(key, _)| key < from);
             run[start..].iter()
         })
+    }
+
+    /// Items with `from <= key < below`, in order.
+    pub fn between(&self, from: K, below: Option<K>) -> impl DoubleEndedIterator<Item = &(K, V)> {
+        let lower = self.runs.range(..=&from).next_back().map_or(&from, |(outer, _)| outer);
+        let upper = below.as_ref().map_or(Bound::Unbounded, |below| Bound::Included(below.max(lower)));
+        self.runs.range((Bound::Included(lower), upper)).flat_map(move |(_, run)| {
+            let start = run.partition_point(|(key, _)| *key < from);
+            let end = run.partition_point(|(key, _)| below.as_ref().is_none_or(|below| key < below));
+            run[start..end.max(start)].iter()
+        })
+    }
+
+    /// The items at these positions, which must exist. Whole runs are skipped, from the nearer end.
+    pub fn at(&self, positions: Range<usize>) -> Vec<&(K, V)> {
+        let behind = self.len - positions.end;
+        if positions.start <= behind {
+            return self.iter().skip(positions.start).take(positions.len()).collect();
+        }
+        let mut items: Vec<_> = self.iter().rev().skip(behind).take(positions.len()).collect();
+        items.reverse();
+        items
     }
 
     /// Like [`Self::range_from`], for a key that does not outlive the call.
@@ -261,6 +290,7 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     fn split(&mut self, outer: &K) {
         let run = Arc::make_mut(self.runs.get_mut(outer).expect("the caller found the run"));
         let upper = run.split_off(run.len() / 2);
+        run.shrink_to(run.len() + RUN_GROWTH);
         self.runs.insert(upper[0].0.clone(), Arc::new(upper));
     }
 

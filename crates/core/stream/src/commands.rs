@@ -5,12 +5,15 @@ mod erase;
 mod expire;
 mod keys;
 mod load;
+mod lock;
 mod merge;
 mod migration;
 mod outbox;
 pub(crate) mod queue;
 pub(crate) mod rename;
+mod string;
 pub(crate) mod transaction;
+mod value;
 mod version;
 mod xack;
 mod xadd;
@@ -39,6 +42,7 @@ use crate::effect::Effects;
 use crate::keyspace::{Keyspace, StreamMut, Watchers};
 use crate::migration::MigrationState;
 use crate::needs::demand::Demands;
+use crate::object::wrong_type;
 use crate::outbox::CrossShardState;
 use crate::outbox::sharing::Sharing;
 use crate::queries::View;
@@ -143,13 +147,9 @@ impl Change<'_> {
 
     /// Removes a key if its deadline has been reached.
     pub fn expire(&mut self, key: &StreamKey) {
-        if self
-            .keyspace
-            .get(key)
-            .and_then(|stream| stream.deadline)
-            .is_some_and(|deadline| deadline <= self.stamp)
-        {
+        if self.keyspace.object(key).is_some_and(|object| !object.is_alive_at(self.stamp)) {
             keys::remove(self, key);
+            queue::letters::deliver_freed(self);
             self.tally.expired += 1;
         }
     }
@@ -157,7 +157,7 @@ impl Change<'_> {
     /// Whether a key is there and has not expired.
     pub fn exists(&mut self, key: &StreamKey) -> bool {
         self.expire(key);
-        self.keyspace.get(key).is_some()
+        self.keyspace.contains(key)
     }
 }
 
@@ -166,7 +166,15 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> BlobResult<Ou
     if change.keyspace.first_expired(change.stamp).is_some() {
         command.keys().for_each(|key| change.expire(key));
     }
-    execute(change, command)
+    if change.keyspace.has_values() && command.needs_streams() {
+        let group = if let Command::XReadGroup(read) = command { Some(&read.group) } else { None };
+        if let Some(rejection) = wrong_type(command.keys(), group, |key| change.keyspace.object(key)) {
+            return Ok(Outcome::Rejected(rejection));
+        }
+    }
+    let outcome = execute(change, command);
+    queue::letters::deliver_freed(change);
+    outcome
 }
 
 table! {
@@ -207,6 +215,8 @@ table! {
         Command::XCfgSet(it) => Ok(xcfgset::configure(change, it)), 1, ();
         Command::XIdmpRecord(it) => xcfgset::record(change, it), 1, demands.on(&it.key).ids.push(from_ref(&it.entry));
         Command::XDelDamaged(it) => damaged::delete(change, it), cost::of_all_pending(view, &it.key), demands.is_unknown = true;
+        Command::Value(it) => Ok(value::apply(change, it)), value::steps(view, it), ();
+        Command::Lock(it) => Ok(lock::apply(change, it).unwrap_or_else(Outcome::Rejected)), it.keys.len() as u64, ();
         Command::Rename(it) => Ok(rename::rename(change, it)), 1, demands.replaced.push(&it.to);
         Command::Copy(it) => Ok(rename::copy(change, it)), 1, demands.replaced.push(&it.to);
         Command::Restore(it) => Ok(rename::restore(change, it)), 1, ();

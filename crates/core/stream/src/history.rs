@@ -52,10 +52,10 @@ impl Machine {
     }
 
     pub(crate) fn collect_roots(&self) -> Roots {
-        let leaving = self.cross_shard.outbox.streams().map(|leaving| &leaving.stream);
+        let leaving = self.cross_shard.outbox.streams().filter_map(|leaving| leaving.object.stream());
         let arriving =
             self.cross_shard.inbox.arriving.iter().filter(|(id, _)| !self.sharing.staged.contains_key(id));
-        let arriving = arriving.filter_map(|(_, arriving)| Some(&arriving.stream.as_ref()?.1));
+        let arriving = arriving.filter_map(|(_, arriving)| arriving.object.as_ref()?.1.stream());
         let streams = self.own_and_detached().map(|(_, stream)| stream).chain(leaving).chain(arriving);
         Roots {
             last_id: self.last_shared_blob(),
@@ -82,7 +82,9 @@ impl Machine {
 
     pub(crate) fn roots_of_staged(&self, attempt: u64) -> Option<Roots> {
         let (id, _) = self.sharing.staged.iter().find(|(_, staged)| **staged == attempt)?;
-        Some(roots_of(self.cross_shard.inbox.arriving.get(id)?.stream.iter().map(|(_, stream)| stream)))
+        Some(roots_of(
+            self.cross_shard.inbox.arriving.get(id)?.object.iter().filter_map(|(_, it)| it.stream()),
+        ))
     }
 
     /// Without history, the ids mean nothing to the host.
@@ -112,7 +114,8 @@ impl Machine {
 
     fn streams_with_history(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
         // A leaving stream returns to its old key if it cannot be read.
-        let leaving = self.cross_shard.outbox.streams().map(|leaving| (&leaving.moved.from, &leaving.stream));
+        let leaving =
+            self.cross_shard.outbox.streams().filter_map(|it| Some((&it.moved.from, it.object.stream()?)));
         let streams = self.own_and_detached().chain(leaving).chain(self.cross_shard.inbox.streams());
         streams.take_while(|_| self.version.has_history())
     }

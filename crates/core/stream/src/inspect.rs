@@ -10,8 +10,10 @@ use rivermark_commands::dead_letter::Origin;
 use rivermark_commands::outcome::Account;
 use rivermark_commands::policy::{GroupPolicy, StreamPolicy};
 use rivermark_commands::query::Direction;
+use rivermark_commands::value::ValueType;
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey, UnixMillis};
 
+use crate::keyspace::ValueTotals;
 use crate::machine::Machine;
 use crate::stream::Stream;
 use crate::stream::block::Block;
@@ -92,6 +94,19 @@ impl Machine {
         blobs: &'a dyn Blobs,
     ) -> impl Iterator<Item = StreamView<'a>> {
         self.keyspace.streams().range_from(from).map(move |(key, stream)| StreamView::of(key, stream, blobs))
+    }
+
+    pub fn has_values(&self) -> bool {
+        self.keyspace.values().memory_bytes() > 0
+    }
+
+    pub fn value_totals(&self) -> impl Iterator<Item = (ValueType, ValueTotals)> {
+        self.keyspace.values().totals()
+    }
+
+    /// The keys that hold a value although dead letters were sent to them, each with the number of those.
+    pub fn waiting_dead_letters(&self) -> impl Iterator<Item = (&StreamKey, u64)> {
+        self.keyspace.values().with_letters().map(|(key, value)| (key, value.letter_count() as u64))
     }
 
     pub fn view_of<'a>(

@@ -8,6 +8,7 @@ use crate::keyspace::Keyspace;
 use crate::machine::Machine;
 use crate::stream::Stream;
 use crate::stream::group::Group;
+use crate::value::Value;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{claim} (key {key:?})")]
@@ -32,14 +33,14 @@ pub fn check(machine: &Machine, blobs: &dyn Blobs) -> Result<(), Violation> {
         shard(session.last_seen <= machine.last_stamp, "no session was seen after the last stamp")?;
     }
     shard(
-        slot_epoch == 0 || keyspace.iter().all(|(key, _)| machine.owns(key)),
+        slot_epoch == 0 || keyspace.objects().all(|(key, _)| machine.owns(key)),
         "the shard owns the slot of every key",
     )?;
     shard(machine.migration.last_attach <= slot_epoch, "an Attach raises the slot epoch")?;
     if let Some(image) = &machine.migration.image {
         check_keyspace(&image.keyspace, blobs)?;
         shard(image.head.id <= slot_epoch, "a Detach raises the slot epoch")?;
-        let are_inside = image.keyspace.iter().all(|(key, _)| contains(&image.head.slots, key.slot()));
+        let are_inside = image.keyspace.objects().all(|(key, _)| contains(&image.head.slots, key.slot()));
         shard(are_inside, "a slot image has only keys of its slots")?;
     }
     Ok(())
@@ -53,21 +54,24 @@ fn check_keyspace(keyspace: &Keyspace, blobs: &dyn Blobs) -> Result<(), Violatio
     shard(keyspace.streams().is_valid(), "the keyspace is ordered")?;
     let indexed = keyspace
         .deadlines()
-        .all(|(deadline, key)| keyspace.get(key).is_some_and(|stream| stream.deadline == Some(*deadline)));
+        .all(|(deadline, key)| keyspace.object(key).is_some_and(|it| it.deadline() == Some(*deadline)));
     shard(indexed, "the deadline index holds deadlines of keys")?;
-    let expiring = keyspace.iter().filter(|(_, stream)| stream.deadline.is_some()).count();
+    let expiring = keyspace.objects().filter(|(_, object)| object.deadline().is_some()).count();
     shard(expiring == keyspace.deadlines().count(), "the deadline index holds every deadline")?;
     shard(keyspace.counts_are_valid(), "key counts are correct")?;
     let alarms = keyspace.iter().map(|(key, stream)| (key, stream.alarms()));
     shard(keyspace.alarms().matches(alarms), "the alarm index holds the alarms of the streams")?;
-    for (key, stream) in keyspace.iter() {
+    shard(keyspace.freed_letters.is_empty(), "dead letters are delivered once their key is free")?;
+    for (key, object) in keyspace.objects() {
         let holds = |holds: bool, claim| {
             holds.then_some(()).ok_or_else(|| Violation { claim, key: Some(key.clone()) })
         };
-        holds(
-            stream.version != 0 && stream.version <= keyspace.version(),
-            "a key's version has been issued",
-        )?;
+        holds((1..=keyspace.version()).contains(&object.version()), "a key's version has been issued")?;
+        let Some(stream) = object.stream() else {
+            holds(keyspace.get(key).is_none(), "a key holds a stream or a value")?;
+            holds(object.value().is_some_and(Value::is_valid), "a value has members, and is counted")?;
+            continue;
+        };
         check_stream(stream, blobs, &holds)?;
         for group in stream.groups.values() {
             check_group(group, &holds)?;

@@ -1,28 +1,31 @@
-//! All keys of the shard: their streams, deadlines, versions and counts.
+//! All keys of the shard: their streams and values, deadlines, versions and counts.
 //!
-//! Invariants: `deadlines` holds exactly the keys whose stream has a deadline; `counts` and `totals` agree with `streams`;
-//! `fresh` has the key of every stream with fresh blobs; no stream's version is above `version`. To keep them, deadlines and counts change only in this module.
+//! Invariants: no key is in both `streams` and `values`; `deadlines` holds exactly the keys that have a deadline; `counts` and
+//! `totals` agree with the keys; `fresh` has the key of every stream with fresh blobs; no key's version is above `version`. To
+//! keep them, deadlines and counts change only in this module.
 
+mod flushing;
+mod objects;
 mod splitting;
 mod stream_mut;
+mod values;
 
 use std::sync::Arc;
 
 use rivermark_commands::DeferredDrop;
 use rivermark_commands::command::MissingKey;
-use rivermark_types::limits::{DATABASES, SLICE_ENTRIES};
-use rivermark_types::{BlobId, DatabaseIndex, KeyPosition, StreamKey, UnixMillis};
+use rivermark_types::limits::DATABASES;
+use rivermark_types::{BlobId, DatabaseIndex, StreamKey, UnixMillis};
 
 pub(crate) use self::stream_mut::{StreamMut, Watchers};
-use crate::alarms::{AlarmIndex, Alarms};
+pub use self::values::ValueTotals;
+use self::values::Values;
+use crate::alarms::AlarmIndex;
 use crate::chunk_map::ChunkMap;
+use crate::object::ObjectRef;
 use crate::stream::Stream;
 use crate::usage::Usage;
-
-/// Anything smaller is freed at once.
-const DISCARDED_BYTES_MIN: usize = 256 * 1024;
-/// How many keys a slice of FLUSHDB looks at. Skipping a key costs much less than removing it.
-const FLUSH_SEEN_MAX: u64 = 16 * SLICE_ENTRIES;
+use crate::value::Letters;
 
 /// How many streams one step of a release looks at.
 const RELEASED_STREAMS_MAX: usize = 1024;
@@ -34,15 +37,25 @@ pub(crate) struct Counts {
     pub expiring: u64,
 }
 
+impl Counts {
+    fn add(&mut self, object: ObjectRef<'_>) {
+        self.keys += 1;
+        self.expiring += u64::from(object.deadline().is_some());
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keyspace {
     streams: ChunkMap<StreamKey, Arc<Stream>>,
+    values: Values,
+    /// The dead letters of values that were just removed. It is empty between commands.
+    pub freed_letters: Vec<(StreamKey, Arc<Letters>)>,
     deadlines: ChunkMap<(UnixMillis, StreamKey), ()>,
     counts: [Counts; DATABASES as usize],
     totals: Totals,
     /// How many keys this replica has removed. Not part of the replicated state.
     removed: u64,
-    /// Values that the last batch removed and that are expensive to drop.
+    /// What the last batch removed and is expensive to drop.
     pub discarded: Vec<DeferredDrop>,
     /// Set in a copy whose changes are thrown away.
     pub is_scratch: bool,
@@ -108,92 +121,13 @@ impl Keyspace {
         (missing_key == MissingKey::Create).then(|| act(self.get_or_create(key)))
     }
 
-    /// The stream of a key. If the key was missing, it gets an empty stream and a new version.
+    /// The stream of a key, which must not hold a value. If the key was missing, it gets an empty stream and a new version.
     pub fn get_or_create(&mut self, key: &StreamKey) -> StreamMut<'_> {
         if !self.streams.contains_key(key) {
-            self.totals.version += 1;
-            let stream = Stream { version: self.totals.version, ..Stream::default() };
-            self.restore(key.detached(), stream);
+            let stream = Stream { version: self.totals.version + 1, ..Stream::default() };
+            self.restore(key.detached(), stream.into());
         }
         self.get_mut(key).expect("the key was just made")
-    }
-
-    /// Adds a key with its stream exactly as given, deadline and version included; false if the key already
-    /// exists.
-    pub fn restore(&mut self, key: StreamKey, stream: Stream) -> bool {
-        if self.streams.contains_key(&key) {
-            return false;
-        }
-        let counts = self.counts_mut(&key);
-        counts.keys += 1;
-        if let Some(deadline) = stream.deadline {
-            counts.expiring += 1;
-            self.deadlines.insert((deadline, key.clone()), ());
-        }
-        self.totals.version = self.totals.version.max(stream.version);
-        let usage = Usage::with_key(&key, &stream);
-        self.totals.usage += usage;
-        if usage.fresh_bytes > 0 {
-            self.totals.fresh.insert(key.clone(), ());
-        }
-        self.totals.alarms.update(&key, &Alarms::NONE, &stream.alarms());
-        self.streams.insert(key, Arc::new(stream));
-        true
-    }
-
-    pub fn remove(&mut self, key: &StreamKey) -> bool {
-        self.detach(key).map(|stream| self.discard(stream.memory_bytes(), stream)).is_some()
-    }
-
-    /// Drops a removed value of this size, or leaves that to the host if it is large.
-    pub fn discard(&mut self, bytes: usize, removed: DeferredDrop) {
-        if bytes >= DISCARDED_BYTES_MIN {
-            self.discarded.push(removed);
-        }
-    }
-
-    pub fn take(&mut self, key: &StreamKey) -> Option<Stream> {
-        self.detach(key).map(Arc::unwrap_or_clone)
-    }
-
-    /// Stores a stream under a key and gives it a new version. Any other stream there is replaced.
-    pub fn put(&mut self, key: &StreamKey, mut stream: Stream) {
-        self.remove(key);
-        self.totals.version += 1;
-        stream.version = self.totals.version;
-        self.restore(key.detached(), stream);
-    }
-
-    fn detach(&mut self, key: &StreamKey) -> Option<Arc<Stream>> {
-        let stream = self.streams.remove(key)?;
-        self.totals.usage -= Usage::with_key(key, &stream);
-        self.totals.alarms.update(key, &stream.alarms(), &Alarms::NONE);
-        self.totals.fresh.remove(key);
-        self.count_garbage(&stream);
-        self.removed += 1;
-        let counts = self.counts_mut(key);
-        counts.keys -= 1;
-        if let Some(deadline) = stream.deadline {
-            counts.expiring -= 1;
-            self.deadlines.remove(&(deadline, key.clone()));
-        }
-        Some(stream)
-    }
-
-    /// Sets or clears a key's deadline. Does nothing if the key is missing.
-    pub fn set_deadline(&mut self, key: &StreamKey, deadline: Option<UnixMillis>) {
-        let Some(mut stream) = self.get_mut(key) else { return };
-        let before = std::mem::replace(&mut stream.deadline, deadline);
-        stream.touch();
-        drop(stream);
-        if let Some(before) = before {
-            self.deadlines.remove(&(before, key.clone()));
-            self.counts_mut(key).expiring -= 1;
-        }
-        if let Some(deadline) = deadline {
-            self.deadlines.insert((deadline, key.detached()), ());
-            self.counts_mut(key).expiring += 1;
-        }
     }
 
     /// The key with the earliest deadline, if that is at or before `now`.
@@ -214,64 +148,17 @@ impl Keyspace {
         std::mem::take(&mut self.totals.changed_queues)
     }
 
-    /// Whether no other database has keys.
-    pub fn has_only(&self, database: DatabaseIndex) -> bool {
-        self.counts[usize::from(database.get())].keys == self.len() as u64
-    }
-
-    pub fn flush(&mut self, database: DatabaseIndex) {
-        if self.has_only(database) {
-            return self.flush_all();
-        }
-        let of_database = |(key, _): &&(StreamKey, Arc<Stream>)| key.database() == database;
-        let keys: Vec<StreamKey> =
-            self.streams.iter().filter(of_database).map(|(key, _)| key.clone()).collect();
-        for key in keys {
-            self.remove(&key);
-        }
-    }
-
-    /// Removes about [`SLICE_ENTRIES`] keys of a database from a position on. Returns where to continue if there may be
-    /// more.
-    pub fn flush_slice(&mut self, database: DatabaseIndex, from: KeyPosition) -> Option<KeyPosition> {
-        if self.has_only(database) {
-            self.flush_all();
-            return None;
-        }
-        let total = self.counts[usize::from(database.get())].keys;
-        let (mut to_remove, mut seen, mut next) = (Vec::new(), 0, None);
-        self.visit_from(from, |key, _| {
-            let is_full = to_remove.len() as u64 >= SLICE_ENTRIES || seen >= FLUSH_SEEN_MAX;
-            // Keys may share a position, and the next slice must begin at a later one.
-            next = Some(key.position()).filter(|position| is_full && *position != from);
-            seen += 1;
-            if next.is_none() && key.database() == database {
-                to_remove.push(key.clone());
-            }
-            next.is_none() && (to_remove.len() as u64) < total
-        });
-        for key in to_remove {
-            self.remove(&key);
-        }
-        next
-    }
-
-    /// Removes all keys. Versions continue from where they were, so that WATCH notices a key that is created
-    /// again.
-    pub fn flush_all(&mut self) {
-        let Totals { version, usage, garbage, .. } = self.totals;
-        let empty = Self {
-            totals: Totals { version, garbage: garbage + usage.cold_bytes, ..Totals::default() },
-            removed: self.removed + self.len() as u64,
-            discarded: std::mem::take(&mut self.discarded),
-            ..Self::default()
-        };
-        let flushed = std::mem::replace(self, empty);
-        self.discard(usage.bytes, Arc::new(flushed));
-    }
-
     pub fn len(&self) -> usize {
-        self.streams.len()
+        self.streams.len() + self.values.by_key().len()
+    }
+
+    pub fn values(&self) -> &Values {
+        &self.values
+    }
+
+    #[inline]
+    pub fn has_values(&self) -> bool {
+        !self.values.by_key().is_empty()
     }
 
     /// The counts of a database at `now`, without the keys that have expired by then.
@@ -286,19 +173,9 @@ impl Keyspace {
         Counts { keys: keys - expired, expiring: expiring - expired }
     }
 
-    /// In key order.
+    /// The streams, in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
         self.streams.iter().map(|(key, stream)| (key, &**stream))
-    }
-
-    /// Calls `visit` for each key in order, starting at a position, until it returns false.
-    pub fn visit_from(&self, from: KeyPosition, mut visit: impl FnMut(&StreamKey, &Stream) -> bool) {
-        let start = StreamKey::lower_bound(from);
-        for (key, stream) in self.streams.range_from(&start) {
-            if !visit(key, stream) {
-                break;
-            }
-        }
     }
 
     pub fn version(&self) -> u64 {
@@ -323,15 +200,14 @@ impl Keyspace {
         &self.streams
     }
 
-    /// Whether `counts` agree with the streams; for [`crate::invariants`].
+    /// Whether the counts agree with the keys; for [`crate::invariants`].
     pub fn counts_are_valid(&self) -> bool {
         let mut counts = [Counts::default(); DATABASES as usize];
-        for (key, stream) in self.iter() {
-            let one = &mut counts[usize::from(key.database().get())];
-            one.keys += 1;
-            one.expiring += u64::from(stream.deadline.is_some());
+        for (key, object) in self.objects() {
+            counts[usize::from(key.database().get())].add(object);
         }
         counts == self.counts
+            && self.values.are_valid()
             && self.fresh_streams().map(|stream| Usage::of(stream).fresh_bytes).sum::<u64>()
                 == self.totals.usage.fresh_bytes
             && self.iter().map(|(key, stream)| Usage::with_key(key, stream)).sum::<Usage>()
@@ -339,9 +215,10 @@ impl Keyspace {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.totals.usage.bytes
+        self.totals.usage.bytes + self.values.memory_bytes()
     }
 
+    /// That of the streams.
     pub fn usage(&self) -> Usage {
         self.totals.usage
     }
@@ -351,8 +228,8 @@ impl Keyspace {
     }
 
     /// Counts the cold blobs of a stream that is dropped.
-    pub fn count_garbage(&mut self, stream: &Stream) {
-        self.totals.garbage += Usage::of(stream).cold_bytes;
+    pub fn count_garbage(&mut self, object: ObjectRef<'_>) {
+        self.totals.garbage += object.stream().map_or(0, |stream| Usage::of(stream).cold_bytes);
     }
 
     /// Changes the streams that match the predicate, but not their entries or alarms.

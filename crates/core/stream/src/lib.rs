@@ -1,4 +1,4 @@
-//! The replicated state machine of one shard: its streams, groups, sessions and outbox.
+//! The replicated state machine of one shard: its streams, groups, values, sessions and outbox.
 //!
 //! **Pure.** There is no clock, no randomness, no I/O, no async and no map with a random order here, so two
 //! replicas that apply the same batches hold the same state, byte for byte. Time arrives in the batch,
@@ -24,6 +24,7 @@ mod history;
 mod keyspace;
 mod migration;
 mod needs;
+mod object;
 mod queries;
 mod queues;
 mod readiness;
@@ -33,9 +34,11 @@ mod sizes;
 mod snapshot;
 mod stream;
 mod usage;
+mod value;
 mod version;
 
 pub use bounds::Bounds;
+pub use keyspace::ValueTotals;
 pub use machine::{Applied, ErasureScan, Machine, Remains};
 
 pub use outbox::outgoing::{LeavingStream, OutboxMessage, PendingMove};

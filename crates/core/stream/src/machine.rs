@@ -343,7 +343,7 @@ impl Machine {
         self.keyspace.len()
     }
 
-    /// The size of user data: keys, entries, groups, pending entries and idempotent ids, and data in transit between
+    /// The size of user data: keys, values, entries, groups, pending entries and idempotent ids, and data in transit between
     /// shards. It is the same on all replicas. A slot image counts at its target.
     pub fn memory_bytes(&self) -> usize {
         self.keyspace.memory_bytes().saturating_add(self.cross_shard.memory_bytes())

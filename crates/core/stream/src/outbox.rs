@@ -65,16 +65,21 @@ impl CrossShardState {
 
     /// The streams that are leaving or arriving, each with its new key.
     pub fn streams(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
-        let leaving = self.outbox.streams().map(|leaving| (&leaving.moved.to, &leaving.stream));
+        let leaving = self.outbox.streams().filter_map(|it| Some((&it.moved.to, it.object.stream()?)));
         leaving.chain(self.inbox.streams())
     }
 
     /// Changes the blobs of those [`Self::streams`] that match the predicate, but not their entries.
     pub fn change_blobs(&mut self, predicate: impl Fn(&Stream) -> bool, change: impl FnMut(&mut Stream)) {
-        let leaving = self.outbox.streams_mut().filter(|leaving| predicate(&leaving.stream));
-        let arriving = self.inbox.arriving.values_mut().filter_map(|arriving| arriving.stream.as_mut());
-        let arriving = arriving.map(|(_, stream)| stream).filter(|stream| predicate(stream));
-        leaving.map(|leaving| &mut Arc::make_mut(leaving).stream).chain(arriving).for_each(change);
+        let leaving =
+            self.outbox.streams_mut().filter(|leaving| leaving.object.stream().is_some_and(&predicate));
+        let arriving = self.inbox.arriving.values_mut().filter_map(|arriving| arriving.object.as_mut());
+        let arriving =
+            arriving.filter_map(|(_, object)| object.stream_mut()).filter(|stream| predicate(stream));
+        leaving
+            .filter_map(|leaving| Arc::make_mut(leaving).object.stream_mut())
+            .chain(arriving)
+            .for_each(change);
     }
 
     /// Keeps an outcome for the router that will collect it.

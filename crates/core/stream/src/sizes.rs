@@ -21,6 +21,12 @@ pub const POLICY: usize = 192;
 pub const DELAYED: usize = 80;
 /// What a group knows about a pending entry besides its record.
 pub const JOB: usize = 144;
+/// A value without its contents.
+pub const VALUE: usize = 56;
+/// A collection that is too large to be packed.
+pub const COLLECTION: usize = 640;
+/// A member of such a collection.
+pub const MEMBER: usize = 48;
 
 /// How many steps of a batch's alarms an entry of this size counts as.
 pub fn steps_to_copy(bytes: usize) -> u64 {

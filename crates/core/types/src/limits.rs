@@ -98,7 +98,7 @@ pub const IDEMPOTENT_PAIRS_MAX: u32 = 10_000;
 /// How many bytes of entries one XREAD or XREADGROUP may return. It ends there as if MAXSIZE had been
 /// reached. The outcome of an XREADGROUP stays in memory until its router has received it.
 pub const READ_BYTES_MAX: usize = 64 * MIB;
-/// How many bytes of entries one XRANGE or XREVRANGE may return. A larger range is refused, because a part of
+/// How many bytes one XRANGE, XREVRANGE or command on a value may return. A larger reply is refused, because a part of
 /// it would be mistaken for the whole.
 pub const RANGE_BYTES_MAX: usize = 256 * MIB;
 /// A blocked XREADGROUP with CLAIM checks idle times no more often than this.
@@ -221,8 +221,12 @@ pub const SLOW_LOG_ENTRIES_MAX: u64 = 100_000;
 /// How many samples the latency monitor keeps per event, as in Redis.
 pub const LATENCY_SAMPLES_MAX: usize = 160;
 /// How many channels and patterns a connection may subscribe to.
-pub const SUBSCRIPTIONS_MAX: usize = 128;
-/// The longest name for SENTINEL, and the longest channel or pattern.
+pub const SUBSCRIPTIONS_MAX: usize = 65_536;
+/// How many bytes of messages may wait for a subscriber, unless `client-output-buffer-limit` says otherwise.
+pub const SUBSCRIBER_BYTES_DEFAULT: u64 = 32 * MIB as u64;
+/// The longest channel or pattern.
+pub const CHANNEL_BYTES_MAX: usize = 4 * KIB;
+/// The longest name for SENTINEL, and the longest channel or pattern that stands for its events.
 pub const SENTINEL_NAME_BYTES_MAX: usize = 128;
 /// How many names a node remembers for Sentinel's events, besides those of `sentinel-names`.
 pub const SENTINEL_NAMES_MAX: usize = 64;

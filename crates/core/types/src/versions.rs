@@ -54,3 +54,5 @@ pub const GOALS: u32 = 7;
 pub const RESHARDING: u32 = 8;
 /// All commands and records that release 0.4.0 adds.
 pub const ACCOUNTS: u32 = 9;
+/// Values, locks and pub/sub.
+pub const VALUES: u32 = 9;

@@ -10,6 +10,7 @@ mod requests;
 #[cfg(test)]
 pub mod script;
 mod session;
+mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -21,6 +22,7 @@ pub use names::name;
 pub use policies::{Automation, Policies};
 pub use replies::deliveries;
 pub use session::{Session, WriteKind, ends_pairing};
+pub use subscriptions::Subscriptions;
 
 /// A run ends early once it has recorded this many commands and returned entries, because all of them stay in memory.
 pub const ITEMS_MAX: usize = 2_000_000;
@@ -156,6 +158,10 @@ pub struct Recording {
     /// By stream and group: the longest idle time from which the program claims entries, or looks for some to claim.
     pub claim_idle_ms: BTreeMap<(String, String), u64>,
     pub policies: Policies,
+    /// Whether a client has used a value or a lock. The oracle knows neither.
+    pub has_values: bool,
+    /// Likewise for pub/sub, apart from Sentinel's events.
+    pub has_messages: bool,
     notes: BTreeMap<Target, Vec<Note>>,
     transactions: u64,
     items: usize,

@@ -40,6 +40,7 @@ pub use self::goal_file::GoalFile;
 pub use self::kinds::{ConsoleMode, DebugAccess, List, LogFormat, Role, Secret};
 pub use self::live::Live;
 pub use self::node_setting::{NodeSetting, plain};
+pub use self::output_limits::OutputLimit;
 pub use self::settings::{Config, SETTINGS};
 pub use self::sources::Location;
 pub use self::tls::AuthClients;
@@ -288,7 +289,7 @@ mod tests {
             ("requirepass", " pass\"word ", &[" pass\"word "]),
             (
                 "client-output-buffer-limit",
-                "normal 1048576 0 0 slave 0 0 0 pubsub 0 0 0",
+                "normal 1048576 0 0 slave 0 0 0 pubsub 33554432 0 0",
                 &["normal 1mb 0 0 "],
             ),
         ];

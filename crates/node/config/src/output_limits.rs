@@ -1,11 +1,11 @@
 //! `client-output-buffer-limit`: how many bytes of replies a client may leave unread, and for how long. The notation is
-//! that of Redis. All connections here belong to the class `normal`; the other classes are only stored and shown.
+//! that of Redis. The class `normal` is for replies, and `pubsub` for messages. `replica` is only stored and shown.
 
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
 use std::time::Duration;
 
-use rivermark_types::limits::{OUTPUT_SOFT_BYTES_DEFAULT, OUTPUT_SOFT_S_DEFAULT};
+use rivermark_types::limits::{OUTPUT_SOFT_BYTES_DEFAULT, OUTPUT_SOFT_S_DEFAULT, SUBSCRIBER_BYTES_DEFAULT};
 use rivermark_types::size::{self, Units};
 
 const CLASSES: [&[&str]; 3] = [&["normal"], &["slave", "replica"], &["pubsub"]];
@@ -42,14 +42,20 @@ impl Default for OutputLimits {
             soft_bytes: OUTPUT_SOFT_BYTES_DEFAULT,
             soft_s: OUTPUT_SOFT_S_DEFAULT,
         };
-        Self([normal, OutputLimit::default(), OutputLimit::default()])
+        let pubsub = OutputLimit { hard_bytes: SUBSCRIBER_BYTES_DEFAULT, ..OutputLimit::default() };
+        Self([normal, OutputLimit::default(), pubsub])
     }
 }
 
 impl OutputLimits {
-    /// The limit of all connections.
+    /// The limit of every connection's replies.
     pub fn normal(&self) -> OutputLimit {
         self.0[0]
+    }
+
+    /// The limit of the messages that wait for a subscriber.
+    pub fn pubsub(&self) -> OutputLimit {
+        self.0[2]
     }
 
     /// Returns these limits with the changes that the text names.
@@ -103,7 +109,7 @@ mod tests {
     #[test]
     fn limits_are_parsed_and_shown_as_in_redis() {
         let limits: OutputLimits = "normal 1mb 512kb 5".parse().expect("valid");
-        assert_eq!(limits.to_string(), "normal 1048576 524288 5 slave 0 0 0 pubsub 0 0 0");
+        assert_eq!(limits.to_string(), "normal 1048576 524288 5 slave 0 0 0 pubsub 33554432 0 0");
         let limits = limits.with("replica 2k 1 1 pubsub 3 2 1").expect("valid");
         assert_eq!(limits.to_string(), "normal 1048576 524288 5 slave 2000 1 1 pubsub 3 2 1");
         assert_eq!(limits.to_string().parse(), Ok(limits));

@@ -10,14 +10,15 @@ mod io_stats;
 mod line;
 pub(crate) mod monitors;
 pub(crate) mod pauses;
+pub(crate) mod pubsub;
 mod registry;
 pub(crate) mod reply_budget;
 pub(crate) mod sentinel;
-mod subscriptions;
 
 pub use io_stats::{BufferUsage, IoStats};
 pub use registry::{ClientRegistration, Clients};
 
+use rivermark_protocol::commands::parsed::Topic;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -33,7 +34,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::subscriptions::Subscriptions;
 use crate::clients::access::Account;
 
 #[derive(Debug)]
@@ -96,10 +96,15 @@ pub struct ClientInfo {
     pub no_touch: bool,
     /// CLIENT TRACKING.
     pub tracking: Option<OptInTracking>,
-    pub subscriptions: Subscriptions,
+    /// How many it has of each [`Topic`].
+    pub subscriptions: [usize; Topic::ALL.len()],
 }
 
 impl ClientInfo {
+    pub fn is_subscriber(&self) -> bool {
+        self.subscriptions.iter().any(|count| *count > 0)
+    }
+
     /// The client that would get invalidation messages, as Redis numbers it: 0 for the connection itself, and -1 for none.
     pub fn tracking_redirect(&self) -> i64 {
         if self.tracking.is_some() { 0 } else { -1 }
@@ -125,7 +130,7 @@ impl Client {
     }
 
     pub fn kind(&self) -> ClientKind {
-        if self.info.lock().subscriptions.is_empty() { ClientKind::Normal } else { ClientKind::PubSub }
+        if self.info.lock().is_subscriber() { ClientKind::PubSub } else { ClientKind::Normal }
     }
 
     pub fn age(&self) -> Duration {

@@ -36,9 +36,9 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::clients::ClientRegistration;
 use crate::clients::connection_state::ConnectionState;
+use crate::clients::connection_state::Subscriber;
 use crate::clients::monitors::MonitorHandle;
 use crate::clients::reply_budget::Share;
-use crate::clients::sentinel::Subscriber;
 use crate::connection::close_signals::CloseSignals;
 use crate::connection::offload::poll_offloaded;
 use crate::connection::pipeline::{Action, CloseMode, Event, Pipeline};
@@ -89,6 +89,8 @@ pub struct Connection {
     /// Resolves when the shards have capacity, or when a CLIENT PAUSE ends.
     gate: Option<BoxFuture<'static, ()>>,
     in_flight: FuturesOrdered<BoxFuture<'static, Completion>>,
+    /// Whether the last task was a read that may block.
+    is_blocking: bool,
     last_active: Instant,
     /// Since when the client's unread replies have exceeded the soft output buffer limit.
     above_soft_since: Option<Instant>,
@@ -124,6 +126,7 @@ impl Connection {
             held: None,
             gate: None,
             in_flight: FuturesOrdered::new(),
+            is_blocking: false,
             last_active: Instant::now(),
             above_soft_since: None,
         }
@@ -218,7 +221,10 @@ impl Connection {
             ready = stream.ready(wanted.unwrap_or(Interest::READABLE)), if wanted.is_some() => {
                 self.transfer(ready);
             }
-            () = master_changed(&mut state.subscriber), if takes_events => self.write_events(),
+            () = has_messages(&mut state.subscriber), if takes_events => {
+                self.write_events();
+                self.write_messages();
+            }
             () = monitored(state.monitor.as_ref()), if takes_lines => {
                 let lines = self.state.monitor.as_ref().map(MonitorHandle::take).unwrap_or_default();
                 self.output.push_encoded(&lines);
@@ -234,15 +240,26 @@ impl Connection {
     fn write_events(&mut self) {
         let Some(subscriber) = &mut self.state.subscriber else { return };
         let view = self.node.config.address_view_at(self.client.local().port());
-        for message in self.node.sentinel.take_messages(subscriber, &self.client, view) {
+        let Subscriber { subscriptions, events } = &mut **subscriber;
+        for message in self.node.sentinel.take_messages(events, subscriptions, &self.client, view) {
             self.output.writer(self.state.protocol).frame(&message);
         }
     }
 
-    /// MONITOR lines and Sentinel events are written between replies, and only when every request is answered.
+    /// The rest stays in the mailbox, where subscribers share it and where it counts against their limit.
+    fn write_messages(&mut self) {
+        let Some(subscriber) = &self.state.subscriber else { return };
+        for message in subscriber.subscriptions.take_messages(CONNECTION_OUTPUT_BYTES_MAX) {
+            self.output.writer(self.state.protocol).frame(&message);
+            self.work += 1;
+        }
+        self.count_output();
+    }
+
+    /// MONITOR lines and messages are written between replies, and only when every request is answered or blocked.
     fn takes_messages(&self) -> bool {
         self.pipeline.close_mode() == CloseMode::No
-            && self.pipeline.is_idle()
+            && (self.pipeline.is_idle() || self.is_blocking && self.pipeline.runs_only_task())
             && self.output.len() < CONNECTION_OUTPUT_BYTES_MAX
     }
 
@@ -286,9 +303,14 @@ async fn monitored(monitor: Option<&MonitorHandle>) {
     }
 }
 
-async fn master_changed(subscriber: &mut Option<Box<Subscriber>>) {
-    match subscriber {
-        Some(subscriber) => subscriber.changed().await,
-        None => std::future::pending().await,
+/// Resolves when there are published messages or events of Sentinel.
+async fn has_messages(subscriber: &mut Option<Box<Subscriber>>) {
+    let Some(Subscriber { subscriptions, events }) = subscriber.as_deref_mut() else {
+        return std::future::pending().await;
+    };
+    tokio::select! {
+        biased;
+        () = events.changed() => {}
+        () = subscriptions.ready() => {}
     }
 }

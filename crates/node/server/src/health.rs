@@ -21,6 +21,7 @@ mod shard_status;
 pub mod status;
 mod storage;
 pub mod usage;
+pub mod values;
 pub mod workload;
 
 use serde::{Deserialize, Serialize};

@@ -24,6 +24,7 @@ use self::disk_limit::DiskLimit;
 use self::memory_limit::MemoryLimit;
 use crate::clients::Clients;
 use crate::clients::access::Access;
+use crate::clients::pubsub::PubSub;
 use crate::clients::sentinel::Sentinel;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
@@ -49,6 +50,7 @@ pub struct Node {
     pub disk: Arc<DiskLimit>,
     pub saves: Arc<Saves>,
     pub sentinel: Arc<Sentinel>,
+    pub pubsub: Arc<PubSub>,
     pub scanner: Arc<StatsScanner>,
     pub responder: Arc<Responder>,
     pub certificates: Option<Arc<Certificates>>,
@@ -88,7 +90,10 @@ impl Node {
             telemetry: Arc::clone(&telemetry),
             scanner: Arc::clone(&scanner),
         });
+        let counted = Arc::clone(&telemetry);
+        let count_slow = Box::new(move |count| counted.stats.slow_client_disconnects.add(count));
         Arc::new(Self {
+            pubsub: Arc::new(PubSub::new(Arc::clone(&config), Arc::clone(&cluster), count_slow)),
             shards: Arc::new(Shards::new(shard_clients, host, cluster.watch_topology())),
             memory: Arc::new(MemoryLimit::new(Arc::clone(&config), default_history_memory)),
             disk: Arc::new(DiskLimit::new(Arc::clone(&config))),

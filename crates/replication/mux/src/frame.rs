@@ -15,6 +15,10 @@ pub enum Method {
     Append = 1,
     /// `Peer.Link` of `proto/peer`.
     Link = 2,
+    /// One `PubSubRequest` of `proto/peer`, and its response.
+    PubSub = 3,
+    /// A router listens to a node: it sends `ListenerMessage`s of `proto/peer`, and gets `PubSubRequest`s.
+    Listen = 4,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -95,6 +95,8 @@ pub enum Mutant {
     TrustEarlyWakeup,
     /// An XREAD shares the query of another one that has been sent already.
     JoinSentRead,
+    /// Subscribers stay connected although they may have missed a message.
+    HideMissedMessages,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

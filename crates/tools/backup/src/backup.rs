@@ -67,7 +67,7 @@ async fn back_up_cluster(
         bail!("{} is a backup of another cluster: take a full backup first, without --since", base.name);
     }
     let name = destination.name.clone();
-    let writer = Arc::new(Mutex::new(begin(destination, base.as_ref())?));
+    let writer = Arc::new(Mutex::new(begin(destination, base.as_ref())));
     let (rate, partial) = (arguments.mib_per_second, arguments.partial);
     let mut source = read_cluster(&remote, known, &writer, &name, rate, partial, Destination::expect).await?;
     // The shards were read later than the topology, so a restore may have begun in between.
@@ -107,7 +107,7 @@ fn back_up_directories(path: &Path, arguments: &BackupArguments) -> anyhow::Resu
     let mut destination = Destination::open(path, arguments.replace)?;
     let directories = Directories::open(&arguments.directories, arguments.partial)?;
     destination.expect(arguments.directories.iter().map(|directory| bytes_in(directory)).sum());
-    let mut writer = begin(destination, None)?;
+    let mut writer = begin(destination, None);
     let source = directories.read(&mut writer)?;
     finish(&mut writer, &source, started)
 }
@@ -137,10 +137,8 @@ pub(crate) fn open_base(since: &Path, path: &Path) -> anyhow::Result<BackupFile>
     Ok(base)
 }
 
-fn begin(destination: Destination, base: Option<&BackupFile>) -> anyhow::Result<Writer<Destination>> {
-    let failed = format!("cannot write {}", destination.name);
+fn begin(destination: Destination, base: Option<&BackupFile>) -> Writer<Destination> {
     Writer::new(destination, rand::random(), base.map(BackupFile::lineage).unwrap_or_default())
-        .context(failed)
 }
 
 fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Instant) -> anyhow::Result<()> {

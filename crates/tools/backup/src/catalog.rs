@@ -27,6 +27,7 @@ pub(crate) struct Summary {
     pub missing_shards: Vec<u32>,
 }
 
+/// A value is stored like a stream, with its members as the records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ListedStream {
     pub key: StreamKey,
@@ -67,6 +68,10 @@ wire_struct! {
 }
 
 impl ListedStream {
+    pub fn is_value(&self) -> bool {
+        self.outline.value_type.is_some()
+    }
+
     pub fn bytes(&self) -> u64 {
         self.spans.iter().map(|span| u64::from(span.bytes)).sum()
     }

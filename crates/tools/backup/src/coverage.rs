@@ -62,6 +62,7 @@ pub(crate) fn describe(machine: &Machine, moment: UnixMillis) -> wire::Image {
         move_balance: machine.move_balance(),
         bytes: machine.memory_bytes() as u64,
         slot_epoch: machine.slot_epoch(),
+        has_values: machine.has_values(),
         slots: machine.bounds().slots.iter().map(to_wire).collect(),
     }
 }

@@ -74,6 +74,7 @@ impl Directories {
                 machine.try_apply(batch, blobs).map(drop)
             })?;
         }
+        writer.has_values = sources.has_values;
         let torn = sources.ledger.pairs_with_gaps();
         Saver { replicas, sources, writer, torn, displaced: Vec::new(), strays: Vec::new() }.run()
     }

@@ -7,7 +7,8 @@ use crc32c::{crc32c, crc32c_append};
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 
 const MAGIC: [u8; 8] = *b"RVMKBACK";
-const VERSION: u32 = 1;
+/// The latest format. It adds values, and a backup without any has format 1, which earlier releases read.
+const VERSION: u32 = 2;
 pub(crate) const PREAMBLE_BYTES: usize = 24;
 pub(crate) const HEADER_BYTES: usize = 13;
 /// The last frame, whose contents are the offset of the summary.
@@ -50,8 +51,9 @@ impl FileError {
     }
 }
 
-pub(crate) fn preamble(id: u64) -> Vec<u8> {
-    let mut bytes = [&MAGIC[..], &VERSION.to_le_bytes(), &id.to_le_bytes()].concat();
+pub(crate) fn preamble(id: u64, has_values: bool) -> Vec<u8> {
+    let version = if has_values { VERSION } else { 1 };
+    let mut bytes = [&MAGIC[..], &version.to_le_bytes(), &id.to_le_bytes()].concat();
     bytes.extend(crc32c(&bytes).to_le_bytes());
     bytes
 }

@@ -33,7 +33,7 @@ impl InMemoryBackup {
     /// The cluster could not be read in time.
     pub async fn take(operator: AdminClient) -> anyhow::Result<Self> {
         let remote = connect(operator).await?;
-        let writer = Arc::new(Mutex::new(Writer::new(Vec::new(), rand::random(), Vec::new())?));
+        let writer = Arc::new(Mutex::new(Writer::new(Vec::new(), rand::random(), Vec::new())));
         let source = read_cluster(&remote, Catalog::default(), &writer, NAME, 0, false, |_, _| ()).await?;
         let mut writer = writer.lock();
         writer.finish(&source)?;

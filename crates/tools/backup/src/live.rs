@@ -60,6 +60,7 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
         let legacy: BTreeSet<_> =
             images.iter().filter(|image| image.is_legacy).map(|image| image.node).collect();
         expect(&mut writer.lock().out, images.iter().map(|image| image.info.bytes).sum());
+        writer.lock().has_values = images.iter().any(|image| image.info.has_values);
         let read = read_images(images, &coverage, &known, writer, name, mib_per_second).await?;
         // Only what the next attempt can build on is progress.
         let listed: u64 = writer.lock().catalog.streams().map(ListedStream::bytes).sum();

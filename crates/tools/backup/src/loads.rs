@@ -35,14 +35,15 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// A load without records. Its outcome is the number of records that the cluster has. It creates the stream if that
-    /// is missing.
+    /// A load without records. Its outcome is the number of records that the cluster has. It creates a stream that is
+    /// missing, but no value.
     pub fn probe(&self) -> Load {
         Load {
             key: self.key.clone(),
             counters: self.listed.outline.counters,
             position: 0,
             records: Bytes::new(),
+            value_type: self.listed.outline.value_type,
             deadline: None,
             totals: None,
         }

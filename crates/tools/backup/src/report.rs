@@ -12,13 +12,18 @@ pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{} {}", human::count(count), if count == 1 { one } else { many })
 }
 
-/// `2 streams with 1,200 entries, 1 group, 3 consumers and 40 pending entries`.
-pub(crate) fn totals<'a>(streams: impl Iterator<Item = &'a ListedStream> + Clone) -> String {
+/// `2 streams with 1,200 entries, 1 group, 3 consumers and 40 pending entries`, with `7 values and ` before it if there are any.
+pub(crate) fn totals<'a>(keys: impl Iterator<Item = &'a ListedStream> + Clone) -> String {
+    let values = match keys.clone().filter(|listed| listed.is_value()).count() {
+        0 => String::new(),
+        count => format!("{} and ", counted(count as u64, "value", "values")),
+    };
+    let streams = keys.filter(|listed| !listed.is_value());
     let sum = |part: fn(&StreamTotals) -> u64| {
         streams.clone().map(|listed| part(&listed.outline.totals)).fold(0, u64::saturating_add)
     };
     format!(
-        "{} with {}, {}, {} and {}",
+        "{values}{} with {}, {}, {} and {}",
         counted(sum(|_| 1), "stream", "streams"),
         counted(sum(|stream| stream.entries), "entry", "entries"),
         counted(sum(|stream| stream.groups), "group", "groups"),

@@ -352,10 +352,13 @@ fn report(targets: &[Target<'_>], policies: &Policies, metadata: &str) {
         totals(restored.iter().copied()),
         delayed(restored.iter().copied(), policies)
     );
-    if !expired.is_empty() {
-        say!(
-            "{} expired since the backup",
-            counted(expired.len() as u64, "more stream has", "more streams have")
-        );
+    let values = expired.iter().filter(|listed| listed.is_value()).count();
+    for (count, one, many) in [
+        (expired.len() - values, "more stream has", "more streams have"),
+        (values, "more value has", "more values have"),
+    ] {
+        if count > 0 {
+            say!("{} expired since the backup", counted(count as u64, one, many));
+        }
     }
 }

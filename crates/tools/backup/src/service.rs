@@ -125,11 +125,11 @@ impl Backup for Service {
         self.require(versions::BACKUPS).await.map_err(|status| Status::unavailable(status.message()))?;
         if loads.iter().any(|load| load.len() > LOAD_BYTES_MAX) {
             return Err(invalid(format!(
-                "an entry and the name of its stream take more than {LOAD_BYTES_MAX} bytes"
+                "an entry or a member and the name of its key take more than {LOAD_BYTES_MAX} bytes"
             )));
         }
         let loads: Vec<Load> = loads.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
-        self.require(loads.iter().map(|load| records_version(&load.records)).fold(0, u32::max)).await?;
+        self.require(loads.iter().map(version_of).fold(0, u32::max)).await?;
         let outcomes = self.propose(loads.into_iter().map(Command::Load)).await?;
         Ok(Response::new(wire::LoadResponse { held: outcomes.iter().map(held).collect::<Result<_, _>>()? }))
     }
@@ -149,6 +149,7 @@ impl Backup for Service {
                 Outcome::Entries(entries) => entries.iter().next().map(|entry| entry.id),
                 // The merge refuses a stream whose first entries are damaged.
                 Outcome::Rejected(Rejection::EntriesDamaged(first, _)) => Some(first),
+                Outcome::Rejected(Rejection::WrongType(_)) => None,
                 other => return Err(unexpected(&other)),
             }))
         };
@@ -206,7 +207,7 @@ pub(crate) async fn propose_in_order(
         };
         let pending: Vec<_> =
             commands.iter().zip(&mut outcomes).filter(|(_, outcome)| **outcome == REFUSED).collect();
-        let needs_version = |command: &Command| !matches!(command, Command::Load(load) if records_version(&load.records) == versions::FIRST);
+        let needs_version = |command: &Command| !matches!(command, Command::Load(load) if version_of(load) == versions::FIRST);
         for (command, _) in pending.iter().filter(|(command, _)| needs_version(command)) {
             shards.announce_version(shard_of(command)).await;
         }
@@ -224,6 +225,11 @@ pub(crate) async fn propose_in_order(
             return Err(Status::unavailable(STILL_MIGRATING));
         }
     }
+}
+
+/// A probe has no records to tell that it is for a value.
+fn version_of(load: &Load) -> u32 {
+    if load.value_type.is_some() { versions::VALUES } else { records_version(&load.records) }
 }
 
 fn held(outcome: &Outcome) -> Result<i64, Status> {

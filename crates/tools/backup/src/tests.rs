@@ -84,8 +84,7 @@ fn back_up_with(
 ) -> std::io::Result<Vec<u8>> {
     let base = since.map(|bytes| open(bytes).expect("a backup"));
     let known = base.as_ref().map(|base| base.catalog().expect("a catalog")).unwrap_or_default();
-    let mut writer =
-        Writer::new(Vec::new(), id, base.map(|base| base.lineage()).unwrap_or_default()).expect("in memory");
+    let mut writer = Writer::new(Vec::new(), id, base.map(|base| base.lineage()).unwrap_or_default());
     cut(machine.snapshot().stream_images(), known.streams().cloned(), blobs, &mut |piece| {
         writer.add(&piece).map(drop)
     })?;

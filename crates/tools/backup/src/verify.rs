@@ -1,5 +1,6 @@
 //! `rivermark backup --verify`.
 
+use rivermark_commands::value::ValueType;
 use std::path::PathBuf;
 
 use rivermark_output::{human, printable, say};
@@ -8,7 +9,7 @@ use rivermark_stream::backup::Outline;
 use crate::catalog::ListedStream;
 use crate::chain::{Chain, Policies};
 use crate::report::{
-    delayed, stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
+    counted, delayed, stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
 };
 
 pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
@@ -16,7 +17,9 @@ pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     let (latest, missing) = (chain.latest(), chain.missing());
     let catalog = latest.catalog()?;
     let policies = chain.check(catalog.streams().filter(|_| missing.is_none()))?;
-    list(catalog.streams().collect(), &policies);
+    let (values, streams) = catalog.streams().partition(|listed| listed.is_value());
+    list(streams, &policies);
+    list_values(&values);
     for (name, _) in latest.topology.users().iter() {
         say!("user {}", printable(name));
     }
@@ -37,6 +40,17 @@ pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
         Some(missing) => say!("all checksums match. A restore also needs {missing}, which was not checked"),
     }
     Ok(())
+}
+
+/// There may be millions, so they are counted by type.
+fn list_values(values: &[&ListedStream]) {
+    for kind in ValueType::ALL {
+        let of_type = values.iter().filter(|listed| listed.outline.value_type == Some(kind));
+        if let keys @ 1.. = of_type.clone().count() as u64 {
+            let size = human::bytes(of_type.map(|listed| listed.bytes()).sum());
+            say!("{} of type {}, {size}", counted(keys, "value", "values"), kind.name());
+        }
+    }
 }
 
 fn list(mut streams: Vec<&ListedStream>, policies: &Policies) {

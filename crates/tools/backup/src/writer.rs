@@ -13,6 +13,8 @@ pub(crate) struct Writer<W> {
     pub out: W,
     /// The streams of the pieces so far.
     pub catalog: Catalog,
+    /// Decides the format, so it must be set before the first piece.
+    pub has_values: bool,
     id: u64,
     earlier: Vec<(u64, UnixMillis)>,
     offset: u64,
@@ -27,9 +29,15 @@ pub(crate) struct BackupSource {
 
 impl<W: Write> Writer<W> {
     /// For `earlier`, see [`Summary::earlier`].
-    pub fn new(mut out: W, id: u64, earlier: Vec<(u64, UnixMillis)>) -> io::Result<Self> {
-        out.write_all(&preamble(id))?;
-        Ok(Self { out, catalog: Catalog::default(), id, earlier, offset: PREAMBLE_BYTES as u64 })
+    pub fn new(out: W, id: u64, earlier: Vec<(u64, UnixMillis)>) -> Self {
+        Self {
+            out,
+            catalog: Catalog::default(),
+            has_values: false,
+            id,
+            earlier,
+            offset: PREAMBLE_BYTES as u64,
+        }
     }
 
     /// Returns how many bytes of records the piece lists.
@@ -70,6 +78,9 @@ impl<W: Write> Writer<W> {
     }
 
     fn write(&mut self, kind: Kind, contents: &[u8]) -> io::Result<()> {
+        if self.offset == PREAMBLE_BYTES as u64 {
+            self.out.write_all(&preamble(self.id, self.has_values))?;
+        }
         for bytes in [&Header::encode(self.id, self.offset, kind, contents), contents] {
             self.out.write_all(bytes)?;
             self.offset += bytes.len() as u64;

@@ -3,6 +3,7 @@
 //! All access to streams goes through a [`User`], which applies that user's permissions. So a view that forgets a check
 //! may show a useless button, but cannot show or change anything forbidden.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use async_trait::async_trait;
@@ -151,6 +152,14 @@ pub struct Cluster {
     pub shards: Vec<Shard>,
     /// Newest first.
     pub events: Vec<Event>,
+    /// By type, as TYPE names it.
+    pub values: BTreeMap<String, ValueTotals>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ValueTotals {
+    pub keys: u64,
+    pub bytes: u64,
 }
 
 impl Cluster {

@@ -45,6 +45,7 @@ wire_enum! {
         27 => StreamPolicy(info),
         28 => Account(info),
         29 => Loss(loss),
+        30 => Value(outcome),
         ; formerly 12 => super::legacy::stream_info, 13 => super::legacy::stream_full,
     }
     Rejection {
@@ -93,9 +94,17 @@ wire_enum! {
         50 => NotImporting,
         51 => InvalidRow,
         52 => NoDiskSpace { node, bytes },
+        53 => WrongType(key),
+        54 => ComparedNoString,
+        55 => NotAnInteger,
+        56 => FieldNotAnInteger,
+        57 => IncrementOverflow,
+        58 => ScoreNotANumber,
+        59 => IndexOutOfRange,
+        60 => ReplyTooLarge,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
-    KeyType { 0 => None, 1 => Stream }
+    KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }
     PartOutcome { 1 => Applied(outcomes), 2 => Gap { expected }, 3 => SessionUnknown }
 }
 

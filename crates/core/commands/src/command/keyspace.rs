@@ -1,7 +1,7 @@
 //! Commands that concern whole keys: the EXPIRE family, RENAME, COPY, RESTORE.
 
 use bytes::Bytes;
-use rivermark_types::StreamKey;
+use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::codec::{wire_enum, wire_struct};
 
@@ -11,6 +11,21 @@ pub enum Deadline {
     InMs(i64),
     /// At this Unix millisecond; may be in the past.
     AtUnixMs(i64),
+}
+
+impl Deadline {
+    /// In Unix milliseconds.
+    pub fn resolve(self, stamp: UnixMillis) -> i64 {
+        match self {
+            Self::InMs(ms) => i64::try_from(stamp.get()).unwrap_or(i64::MAX).saturating_add(ms),
+            Self::AtUnixMs(ms) => ms,
+        }
+    }
+
+    /// A time before 1970 becomes 0, which has passed as well.
+    pub fn time(self, stamp: UnixMillis) -> UnixMillis {
+        UnixMillis::new(u64::try_from(self.resolve(stamp)).unwrap_or(0))
+    }
 }
 
 /// The NX, XX, GT and LT options of the EXPIRE family.

@@ -1,9 +1,10 @@
-//! Loads a stream from a backup, piece by piece.
+//! Loads a stream or a value from a backup, piece by piece.
 
 use bytes::Bytes;
 use rivermark_types::{EntryId, StreamKey, UnixMillis};
 
 use crate::codec::wire_struct;
+use crate::value::ValueType;
 
 /// Adds records to a stream that is being restored, unless the stream has them already. The outcome is the number of
 /// records that it then has. It never replaces anything: if the key holds something else, the rejection is `KeyExists`.
@@ -15,6 +16,8 @@ pub struct Load {
     pub position: u64,
     /// Whole records as a snapshot has them, each with its length. The stream's own record is not among them.
     pub records: Bytes,
+    /// `None` for a stream. A value has no counters, and its members count as entries.
+    pub value_type: Option<ValueType>,
     /// Comes with the last records, so that the stream does not expire between two pieces.
     pub deadline: Option<UnixMillis>,
     /// Comes with the last records. A stream that does not end up with these has been changed by a client.
@@ -22,14 +25,14 @@ pub struct Load {
 }
 
 /// The counters of a stream, which also cover entries that it no longer has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamCounters {
     pub last_id: EntryId,
     pub max_deleted_id: EntryId,
     pub entries_added: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamTotals {
     pub entries: u64,
     pub groups: u64,
@@ -38,7 +41,7 @@ pub struct StreamTotals {
 }
 
 wire_struct! {
-    Load { key, counters, position, records, deadline, totals }
+    Load { key, counters, position, records, value_type: extended, deadline, totals }
     StreamTotals { entries, groups, consumers, pending }
     StreamCounters { last_id, max_deleted_id, entries_added }
 }

@@ -24,6 +24,10 @@ pub enum MergeResult {
     /// There was no live stream, so the loaded one has got its name, unless its deadline has passed.
     Created,
     Merged(Merged),
+    /// The key has a live value of the same type, which stays as it is.
+    Kept {
+        is_equal: bool,
+    },
     Refused(MergeRefusal),
 }
 
@@ -60,6 +64,8 @@ pub enum MergeRefusal {
     Retention,
     /// One of the streams is being imported, or has damaged entries.
     Suspended,
+    /// The live key has another type.
+    WrongType,
 }
 
 wire_struct! {
@@ -69,6 +75,6 @@ wire_struct! {
 }
 
 wire_enum! {
-    MergeResult { 0 => Created, 1 => Merged(merged), 2 => Refused(refusal) }
-    MergeRefusal { 0 => Incomplete, 1 => Changed, 2 => Diverged, 3 => Retention, 4 => Suspended }
+    MergeResult { 0 => Created, 1 => Merged(merged), 2 => Refused(refusal), 3 => Kept { is_equal } }
+    MergeRefusal { 0 => Incomplete, 1 => Changed, 2 => Diverged, 3 => Retention, 4 => Suspended, 5 => WrongType }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::versions::{
     ACCOUNTS, BACKUPS, BOUNDS, FIRST, HISTORY, MACHINE_VERSION, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING,
-    SLICES,
+    SLICES, VALUES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey};
 
@@ -14,8 +14,8 @@ use self::CommandSpread::{Everywhere, Owner, Shard};
 use self::Fence::{Exempt, Planned};
 use self::Slicing::{Removal, Whole};
 use super::{
-    Command, InboxMessage, MoveKind, NewEntryId, OutboxCommand, QueueCommand, References, Slice, Step,
-    Transaction, XAdd, XAutoClaim, XReadGroup, XTrim,
+    Command, InboxMessage, LockAction, MoveKind, NewEntryId, OutboxCommand, QueueCommand, References, Slice,
+    Step, Transaction, XAdd, XAutoClaim, XReadGroup, XTrim,
 };
 use crate::request_keys::Reach::{Database, Named, Steps};
 use crate::request_keys::RequestKeys::Keyless;
@@ -102,6 +102,9 @@ impl Command {
             Self::XCfgSet(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
             Self::XIdmpRecord(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
             Self::XDelDamaged(it) => one(&it.key), Named, Owner, ACCOUNTS, ALLOW_OOM, Planned, Whole;
+            Self::Value(it) => one(&it.key), Named, Owner, VALUES, it.write.needs_memory(), Planned, Whole;
+            Self::Lock(it) =>
+                RequestKeys::List(it.keys.iter()), Named, Owner, VALUES, matches!(it.action, LockAction::Acquire(_)), Planned, Whole;
             Self::Delete(keys) =>
                 RequestKeys::List(keys.iter()), Named, CommandSpread::Delete(keys), FIRST, ALLOW_OOM, Planned, Whole;
             Self::Expire(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
@@ -129,6 +132,26 @@ impl Command {
                 it.keys(), Steps(it), CommandSpread::Transaction(it), it.version(), it.needs_memory(), Planned, Whole;
             Self::Outbox(it) =>
                 it.keys(), it.reach(), Shard(it.shard()), it.version(), it.needs_memory(), it.fence(), Whole;
+        }
+    }
+
+    /// Whether it is refused if one of its keys holds a value. A dead letter is never refused.
+    pub fn needs_streams(&self) -> bool {
+        match self {
+            Self::Value(_)
+            | Self::Lock(_)
+            | Self::Delete(_)
+            | Self::Expire(_)
+            | Self::Persist(_)
+            | Self::Rename(_)
+            | Self::Copy(_)
+            | Self::Restore(_)
+            | Self::Load(_)
+            | Self::Merge(_)
+            | Self::Transaction(_)
+            | Self::Outbox(_) => false,
+            Self::Queue(command) => !command.carries_letter(),
+            _ => true,
         }
     }
 

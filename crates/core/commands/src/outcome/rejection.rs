@@ -90,4 +90,19 @@ pub enum Rejection {
     Resharded,
     /// The request would begin cross-shard work with a shard whose slots are changing. Its router retries.
     Fenced,
+    /// The key holds another type than the command is for.
+    WrongType(StreamKey),
+    /// DELEX with a condition: the key holds no string.
+    ComparedNoString,
+    /// INCR and the like: the string is no integer.
+    NotAnInteger,
+    /// HINCRBY: the field's value is no integer.
+    FieldNotAnInteger,
+    IncrementOverflow,
+    /// ZADD with INCR would add two infinities of opposite signs.
+    ScoreNotANumber,
+    /// LSET.
+    IndexOutOfRange,
+    /// The members or strings are larger than a reply may be.
+    ReplyTooLarge,
 }

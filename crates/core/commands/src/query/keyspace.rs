@@ -4,6 +4,7 @@ use bytes::Bytes;
 use rivermark_types::{DatabaseIndex, KeyPosition, Slot, StreamKey};
 
 use crate::codec::{wire_enum, wire_struct};
+use crate::outcome::KeyType;
 
 /// How a key's deadline is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +40,8 @@ pub struct Scan {
     pub from: KeyPosition,
     /// About how many keys to look at; at least 1.
     pub count: u64,
+    /// TYPE. It needs [`VALUES`](rivermark_types::versions::VALUES).
+    pub key_type: Option<KeyType>,
     pub pattern: Option<Bytes>,
 }
 
@@ -77,6 +80,6 @@ wire_struct! {
     KeyProperty { key, property }
     TimeToLive { key, form }
     Keys { database, pattern }
-    Scan { database, from, count, pattern }
+    Scan { database, from, count, key_type: extended, pattern }
     KeysInSlot { slot, count }
 }

@@ -1,6 +1,8 @@
 //! What routers, leaders and machines must know about each query, besides its answer.
 
-use rivermark_types::versions::{ACCOUNTS, BOUNDS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING};
+use rivermark_types::versions::{
+    ACCOUNTS, BOUNDS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, VALUES,
+};
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey};
 
 use self::QuerySpread::{Everywhere, OfSlot, Owner, Shard};
@@ -29,6 +31,8 @@ pub enum QuerySpread<'a> {
     Exists(&'a [StreamKey]),
     /// Each shard, for the keys that it owns.
     KeyVersions(&'a [StreamKey]),
+    /// Each shard, for the keys that it owns.
+    Strings(&'a [StreamKey]),
     Everywhere(Total),
 }
 
@@ -71,6 +75,8 @@ impl Query {
             Self::XInfoExport(key, ..) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED;
             Self::GroupsExist(it) => List(it.keys.iter()), Named, QuerySpread::GroupsExist(it), FIRST, Planned, UNCOUNTED;
             Self::TryTrim(it) => one(&it.key), Named, Owner, ACCOUNTS, Planned, UNCOUNTED;
+            Self::Value(it) => one(&it.key), Named, Owner, VALUES, Planned, COUNTED;
+            Self::Strings(keys) => List(keys.iter()), Named, QuerySpread::Strings(keys), VALUES, Planned, COUNTED;
             Self::Exists(keys) => List(keys.iter()), Named, QuerySpread::Exists(keys), FIRST, Planned, COUNTED;
             Self::KeyVersions(keys) => List(keys.iter()), Named, QuerySpread::KeyVersions(keys), FIRST, Planned, UNCOUNTED;
             Self::KeyType(key) => one(key), Named, Owner, FIRST, Planned, COUNTED;
@@ -97,5 +103,21 @@ impl Query {
             Self::Drained { .. } => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Exempt, UNCOUNTED;
             Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED;
         }
+    }
+
+    /// Whether it is refused if one of its keys holds a value.
+    pub fn needs_streams(&self) -> bool {
+        !matches!(
+            self,
+            Self::Value(_)
+                | Self::Strings(_)
+                | Self::Exists(_)
+                | Self::KeyVersions(_)
+                | Self::KeyType(_)
+                | Self::TimeToLive(_)
+                | Self::Dump(_)
+                | Self::KeyProperty(_)
+                | Self::Admission { .. }
+        )
     }
 }

@@ -1,10 +1,11 @@
 //! A cursor over the arguments that follow a command's name.
 
 use bytes::Bytes;
+use rivermark_types::parse_integer;
 use rivermark_types::{ConsumerName, DatabaseIndex, GroupName, StreamKey};
 
 use crate::reply_error::ReplyError;
-use crate::resp::{Request, parse_integer};
+use crate::resp::Request;
 
 /// The arguments of a request that are still to be parsed. Taking one when none is left is the command's
 /// wrong-arity error.
@@ -82,6 +83,11 @@ impl<'a> Arguments<'a> {
     /// Takes all remaining arguments as keys.
     pub fn keys(&mut self) -> Result<Vec<StreamKey>, ReplyError> {
         (0..self.left()).map(|_| self.key()).collect()
+    }
+
+    /// Takes all remaining arguments.
+    pub fn rest(&mut self) -> Result<Vec<Bytes>, ReplyError> {
+        (0..self.left()).map(|_| self.bytes()).collect()
     }
 
     pub fn group(&mut self) -> Result<GroupName, ReplyError> {

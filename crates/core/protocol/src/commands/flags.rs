@@ -83,6 +83,10 @@ bits! {
         NO_AUTH = "no_auth",
         /// The command works while a script blocks the server.
         ALLOW_BUSY = "allow_busy",
+        /// MONITOR in Redis shows the commands of a script instead.
+        SKIP_MONITOR = "skip_monitor",
+        /// The command may have no keys.
+        NO_MANDATORY_KEYS = "no_mandatory_keys",
         /// The keys have no fixed positions; use COMMAND GETKEYS.
         MOVABLE_KEYS = "movablekeys",
     }

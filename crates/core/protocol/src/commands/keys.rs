@@ -98,7 +98,7 @@ fn property(mut arguments: Arguments<'_>, property: Property) -> Result<Parsed, 
 }
 
 /// Both modes have the same effect: the keys are gone when the reply is sent.
-fn flush_mode(mut arguments: Arguments<'_>) -> Result<(), ReplyError> {
+pub(super) fn flush_mode(mut arguments: Arguments<'_>) -> Result<(), ReplyError> {
     if !arguments.option("ASYNC", 0) {
         arguments.option("SYNC", 0);
     }

@@ -3,16 +3,19 @@
 pub(crate) mod admin;
 mod args;
 mod block;
+pub mod channels;
 mod connection;
 mod flags;
 mod help;
 mod keys;
 pub mod parsed;
 mod resolve;
+pub mod scripts;
 mod secrets;
 mod spec;
 mod streams;
 pub mod table;
+mod values;
 
 pub use flags::{AclCategories, CommandFlags};
 pub use parsed::Parsed;

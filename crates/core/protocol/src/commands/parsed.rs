@@ -6,6 +6,7 @@ mod node;
 
 use bytes::Bytes;
 use rivermark_commands::command::XReadGroup;
+use rivermark_commands::outcome::KeyType;
 use rivermark_commands::query::XRead;
 use rivermark_commands::{Command, Query};
 use rivermark_types::{ConnectionId, DatabaseIndex, KeyPosition, StreamKey};
@@ -15,7 +16,7 @@ use crate::resp::{Frame, Protocol};
 pub use acl::{AclCommand, UserChange};
 pub use node::{
     ClusterCommand, DebugCommand, DiskDelay, LatencyCommand, MemoryCommand, NodeCommand, PubSubCommand,
-    QueueRequest, Save, SentinelCommand, Shutdown, ShutdownSave, WaitReplicas,
+    Publish, QueueRequest, Save, SentinelCommand, Shutdown, ShutdownSave, WaitReplicas,
 };
 
 /// A request with its grammar applied.
@@ -30,7 +31,7 @@ pub enum Parsed {
     Query(Query),
     Read(BlockingRead),
     ReadGroup(BlockingReadGroup),
-    /// OBJECT ENCODING: the bulk string `stream`, or null. [`Query::KeyType`] tells which.
+    /// OBJECT ENCODING, which follows from [`Query::KeyType`].
     Encoding(StreamKey),
     /// Visits one shard after another.
     KeyspaceScan(KeyspaceScan),
@@ -86,17 +87,8 @@ pub struct ScanRequest {
     pub count: u64,
     /// MATCH.
     pub pattern: Option<Bytes>,
-    /// TYPE.
-    pub types: ScanTypes,
-}
-
-/// Which keys SCAN returns, depending on TYPE.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScanTypes {
-    /// TYPE is `stream` or not given: returns all keys, because every key is a stream.
-    Streams,
-    /// TYPE is anything else: returns no keys, because there are none of that type.
-    Nothing,
+    /// TYPE. A type that no key can have is [`KeyType::None`].
+    pub key_type: Option<KeyType>,
 }
 
 /// A command for this connection or other connections of this node.
@@ -121,17 +113,23 @@ pub enum ConnectionCommand {
     Asking,
     /// From now on, the commands that this node runs are pushed to the connection.
     Monitor,
-    /// SUBSCRIBE and PSUBSCRIBE.
+    /// SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE.
     Subscribe(Topic, Vec<Bytes>),
-    /// UNSUBSCRIBE and PUNSUBSCRIBE; from all if the list is empty.
+    /// UNSUBSCRIBE, PUNSUBSCRIBE and SUNSUBSCRIBE; from all if the list is empty.
     Unsubscribe(Topic, Vec<Bytes>),
 }
 
-/// Whether a subscription is to a channel or to a pattern.
+/// What a subscription is to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
     Channel,
     Pattern,
+    /// Their names are apart from those of other channels, and no pattern matches them.
+    ShardChannel,
+}
+
+impl Topic {
+    pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::ShardChannel];
 }
 
 /// HELLO's arguments.

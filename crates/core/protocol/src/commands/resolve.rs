@@ -53,7 +53,7 @@ pub(super) fn container(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
 
 fn unknown_command(request: &Request) -> ReplyError {
     let is_absent = table::is_absent(request.get(0).unwrap_or_default());
-    unsupported(request, is_absent.then_some("Rivermark stores only streams and does not have this command"))
+    unsupported(request, is_absent.then_some("Rivermark is a stream broker and does not have this command"))
 }
 
 /// Redis's unknown-command error, which clients recognise, followed by an optional human-readable note.

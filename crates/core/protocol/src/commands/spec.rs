@@ -1,5 +1,7 @@
 //! A row of the command table: everything known about a command before its arguments are parsed.
 
+use rivermark_commands::value::ValueType;
+use rivermark_types::parse_integer;
 use std::fmt;
 
 use rivermark_types::DatabaseIndex;
@@ -18,6 +20,9 @@ pub(super) type Parse = fn(Arguments<'_>) -> Result<Parsed, ReplyError>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandGroup {
     Stream,
+    /// Values of one type.
+    Value(ValueType),
+    Scripting,
     /// Keys of any type.
     Generic,
     Connection,
@@ -36,6 +41,9 @@ impl CommandGroup {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Stream => "stream",
+            Self::Value(ValueType::SortedSet) => "sorted-set",
+            Self::Value(kind) => kind.name(),
+            Self::Scripting => "scripting",
             Self::Generic => "generic",
             Self::Connection => "connection",
             Self::Transactions => "transactions",
@@ -54,6 +62,10 @@ pub enum KeySpec {
     None,
     /// Every argument from `first` to `last`. A negative `last` counts from the end, where -1 is the last argument.
     Range { first: usize, last: isize },
+    /// As many arguments as the one at `count` says, directly behind it.
+    Counted { count: usize },
+    /// Shard channels, from the first argument to `last`. Cluster clients route by them as by keys, but any node serves them.
+    Channels { last: isize },
     /// The first half of the arguments after the word STREAMS.
     Streams {
         /// The index from which clients should search for the word. The server itself reads the options
@@ -148,6 +160,12 @@ impl CommandSpec {
         self
     }
 
+    pub(super) const fn key_spec(mut self, keys: KeySpec, access: &'static [&'static str]) -> Self {
+        self.keys = keys;
+        self.key_access = access;
+        self
+    }
+
     pub(super) const fn stream_keys(mut self, from: usize, access: &'static [&'static str]) -> Self {
         self.keys = KeySpec::Streams { from };
         self.key_access = access;
@@ -227,7 +245,16 @@ impl CommandSpec {
     /// The keys cannot be found, as in XREAD without STREAMS or with fewer ids than keys.
     pub fn keys_of(&self, request: &Request) -> Result<std::ops::Range<usize>, ReplyError> {
         let keys = match self.keys {
-            KeySpec::None => 0..0,
+            KeySpec::None | KeySpec::Channels { .. } => 0..0,
+            KeySpec::Counted { count } => {
+                let keys = request.get(count).and_then(parse_integer).and_then(|it| usize::try_from(it).ok());
+                count + 1
+                    ..count
+                        + 1
+                        + keys
+                            .filter(|keys| *keys < request.len() - count)
+                            .ok_or(ReplyError::GetKeysInvalid)?
+            }
             KeySpec::Range { first, last } => {
                 let last =
                     if last < 0 { request.len().saturating_add_signed(last) } else { last.unsigned_abs() };

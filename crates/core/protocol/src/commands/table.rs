@@ -9,23 +9,27 @@ mod connection;
 mod differences;
 mod keys;
 mod node;
+mod pubsub;
 mod sentinel;
 mod users;
+mod values;
 
 use super::spec::CommandSpec;
 use super::streams;
 
-const FAMILIES: [&[CommandSpec]; 6] = [
+const FAMILIES: [&[CommandSpec]; 8] = [
     streams::COMMANDS,
+    values::COMMANDS,
     keys::COMMANDS,
     connection::COMMANDS,
     node::COMMANDS,
     users::COMMANDS,
+    pubsub::COMMANDS,
     sentinel::COMMANDS,
 ];
 
 /// The size of the index: a power of two, several times the number of commands.
-const BUCKETS: usize = 512;
+const BUCKETS: usize = 1024;
 const EMPTY: (u8, u8) = (u8::MAX, u8::MAX);
 /// For each bucket, the command's family and its row within the family.
 static INDEX: [(u8, u8); BUCKETS] = build_index();

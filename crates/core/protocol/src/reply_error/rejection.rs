@@ -59,6 +59,14 @@ impl From<&Rejection> for ReplyError {
             Rejection::QueueFull => Self::QueueFull,
             Rejection::NackNeedsPolicy => Self::NackNeedsPolicy,
             Rejection::DelayWithPastId => Self::DelayWithPastId,
+            Rejection::WrongType(_) => Self::WrongType,
+            Rejection::ComparedNoString => Self::ComparedNoString,
+            Rejection::NotAnInteger => Self::NotAnInteger,
+            Rejection::FieldNotAnInteger => Self::FieldNotAnInteger,
+            Rejection::IncrementOverflow => Self::IncrementOverflow,
+            Rejection::ScoreNotANumber => Self::ScoreNotANumber,
+            Rejection::IndexOutOfRange => Self::IndexOutOfRange,
+            Rejection::ReplyTooLarge => Self::ReplyTooLarge,
             Rejection::Trimmed(after, first) => {
                 Self::Trimmed(after.to_string().into(), first.to_string().into())
             }

@@ -14,9 +14,9 @@ use rivermark_types::limits::{
     REQUEST_ARGUMENTS_MAX, REQUEST_BULK_BYTES_MAX, REQUEST_BYTES_MAX, REQUEST_INLINE_BYTES_MAX,
     UNAUTHENTICATED_ARGUMENTS_MAX, UNAUTHENTICATED_BULK_BYTES_MAX,
 };
+use rivermark_types::parse_integer;
 
 use super::inline;
-use super::number::parse_integer;
 use super::request::{Request, Span};
 use crate::reply_error::ReplyError;
 

@@ -96,7 +96,8 @@ impl<'a> ReplyWriter<'a> {
         self.items(items.into_iter(), write);
     }
 
-    fn items<T: Send + Sync + 'static>(
+    /// Writes the items of an aggregate that has been started.
+    pub(crate) fn items<T: Send + Sync + 'static>(
         &mut self,
         mut items: std::vec::IntoIter<T>,
         write: fn(T, &mut ReplyWriter<'_>),
@@ -205,7 +206,10 @@ impl<'a> ReplyWriter<'a> {
 
     /// Writes a floating-point number.
     pub fn double(&mut self, value: f64) {
-        let text = if value.is_nan() { "nan".to_owned() } else { value.to_string() };
+        self.double_text(&if value.is_nan() { "nan".to_owned() } else { value.to_string() });
+    }
+
+    pub(crate) fn double_text(&mut self, text: &str) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text.as_bytes()),
             Protocol::Resp3 => self.line(b',', text.as_bytes()),

@@ -4,7 +4,6 @@ mod decoder;
 mod encoder;
 mod frame;
 mod inline;
-mod number;
 mod output;
 mod request;
 
@@ -12,6 +11,5 @@ pub use decoder::{Authentication, DecodeError, RequestDecoder};
 pub use encoder::{Protocol, ReplyWriter};
 pub use frame::Frame;
 pub use inline::split_words;
-pub use number::parse_integer;
 pub use output::Output;
 pub use request::{Request, encode_request};

@@ -4,14 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
+use rivermark_commands::value::ValueType;
+
 use crate::commands::{CommandGroup, table};
 
 use crate::tests::syntax::{self, Syntax, commands, typed_name};
 
 const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p rivermark-protocol";
 
-const CHAPTERS: [(CommandGroup, &str); 8] = [
+const CHAPTERS: [(CommandGroup, &str); 14] = [
     (CommandGroup::Stream, "Streams"),
+    (CommandGroup::Value(ValueType::String), "Strings"),
+    (CommandGroup::Value(ValueType::Hash), "Hashes"),
+    (CommandGroup::Value(ValueType::Set), "Sets"),
+    (CommandGroup::Value(ValueType::SortedSet), "Sorted sets"),
+    (CommandGroup::Value(ValueType::List), "Lists"),
+    (CommandGroup::Scripting, "Scripts"),
     (CommandGroup::Generic, "Keys"),
     (CommandGroup::Transactions, "Transactions"),
     (CommandGroup::Connection, "Connections"),

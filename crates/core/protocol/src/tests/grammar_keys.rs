@@ -2,12 +2,14 @@
 
 use crate::Parsed;
 use crate::commands::parse;
-use crate::commands::parsed::{KeyspaceScan, ScanRequest, ScanTypes};
+use crate::commands::parsed::{KeyspaceScan, ScanRequest};
 use bytes::Bytes;
 use rivermark_commands::command::{
     CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, IfExists, Rename, Restore,
 };
+use rivermark_commands::outcome::KeyType;
 use rivermark_commands::query::{DeadlineForm, KeyProperty, Keys, Property, TimeToLive};
+use rivermark_commands::value::ValueType;
 use rivermark_commands::{Command, Query};
 use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey};
 
@@ -173,7 +175,7 @@ fn scan() {
         cursor: KeyPosition::START,
         count: 10,
         pattern: None,
-        types: ScanTypes::Streams,
+        key_type: None,
     };
     let check = |tail: &str, expected: ScanRequest| {
         accept(&format!("SCAN {tail}"), Parsed::KeyspaceScan(KeyspaceScan::Scan(expected)));
@@ -183,7 +185,10 @@ fn scan() {
     check("0 COUNT 5", ScanRequest { count: 5, ..scan.clone() });
     check("0 match a* count 1", ScanRequest { count: 1, pattern: Some("a*".into()), ..scan.clone() });
     check("0 TYPE Stream", scan.clone());
-    check("0 TYPE zset", ScanRequest { types: ScanTypes::Nothing, ..scan.clone() });
+    check(
+        "0 TYPE zset",
+        ScanRequest { key_type: Some(KeyType::Value(ValueType::SortedSet)), ..scan.clone() },
+    );
     refuse("SCAN", "ERR wrong number of arguments for 'scan' command");
     for cursor in ["x", "1x", "18446744073709551616", "\"\"", "\" 1\""] {
         refuse(&format!("SCAN {cursor}"), "ERR invalid cursor");

@@ -77,7 +77,8 @@ fn samples(word: &str) -> Vec<&str> {
         "destination" => vec!["other"],
         "command" => vec!["xlen", "randomkey"],
         "category" => vec!["read"],
-        "channel" => vec!["+switch-master"],
+        "channel" => vec!["news"],
+        "sha1" => vec!["c3f8721cbb97f72bc19e972846bd7aaf91901658"],
         "channel-pattern" => vec!["*"],
         "reply-type" => vec!["null"],
         "type" => vec!["stream"],
@@ -112,7 +113,8 @@ fn expand<'a>(tokens: &mut impl Iterator<Item = (usize, &'a str)>) -> Vec<Expans
 }
 
 fn is_accepted(spec: &CommandSpec, words: &[(usize, &str)]) -> bool {
-    if spec.summary.starts_with("Refused") {
+    // The table has only the hashes of scripts.
+    if spec.summary.starts_with("Refused") || matches!(spec.name, "eval" | "script|load") {
         return spec.accepts_arity(words.len());
     }
     parse(&Request::from_arguments(words.iter().map(|(_, word)| word)), DatabaseIndex::default()).is_ok()

@@ -2,6 +2,7 @@
 
 use rivermark_commands::command::ReadBudget;
 use rivermark_commands::outcome::DatabaseCount;
+use rivermark_commands::value::ValueOutcome;
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::StreamKey;
 
@@ -24,6 +25,10 @@ pub(super) enum Rule {
     Counts,
     /// `positions` has, for each part, the positions of its keys in the request.
     Versions {
+        positions: Vec<Vec<u32>>,
+    },
+    /// Likewise.
+    Strings {
         positions: Vec<Vec<u32>>,
     },
     /// `positions` has, for each part, the positions of its streams in the request. `keys` and `budget` are the
@@ -80,6 +85,14 @@ impl Join {
                 }
                 Ok(Outcome::KeyVersions(versions))
             }
+            Rule::Strings { positions } => {
+                let mut strings = vec![None; positions.iter().map(Vec::len).sum()];
+                for (outcome, positions) in outcomes.into_iter().zip(positions) {
+                    let Outcome::Value(ValueOutcome::Array(share)) = outcome else { return Err(outcome) };
+                    scatter(&mut strings, share, &positions);
+                }
+                Ok(ValueOutcome::Array(strings).into())
+            }
             Rule::Streams { positions, budget, .. } => join_streams(outcomes, &positions, &budget),
         }
     }
@@ -90,7 +103,7 @@ impl Join {
             _ => &[],
         };
         let position = |outcome: &Outcome| match outcome {
-            Outcome::Rejected(Rejection::NoKeyOrGroupToRead(key, _)) => {
+            Outcome::Rejected(Rejection::NoKeyOrGroupToRead(key, _) | Rejection::WrongType(key)) => {
                 Some(keys.iter().position(|one| one == key).unwrap_or(keys.len()))
             }
             Outcome::Rejected(_) => Some(keys.len()),

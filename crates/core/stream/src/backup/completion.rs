@@ -1,4 +1,4 @@
-//! Finishes the in-flight transactions and moves in a copy of a shard, because a backup holds only streams.
+//! Finishes the in-flight transactions and moves in a copy of a shard, because a backup holds only keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use rivermark_commands::command::{InboxMessage, MessageId, Transaction};
 use rivermark_commands::{BlobResult, Blobs, Command, Outcome};
 use rivermark_types::UnixMillis;
 
+use crate::commands::queue::letters::deliver_freed;
 use crate::commands::rename::put;
 use crate::commands::{self, Change};
 use crate::machine::Machine;
@@ -59,7 +60,7 @@ fn receive(
     // These come first, because the parts for a reserved key wait for its stream, whatever their shard pair.
     for (id, (key, _)) in std::mem::take(&mut change.cross_shard.reservations).iter() {
         if let Some(OutboxMessage::Stream(leaving)) = incoming.get(&id) {
-            put(change, key, leaving.stream.clone());
+            put(change, key, leaving.object.clone());
         }
     }
     let mut displaced = Vec::new();
@@ -81,9 +82,10 @@ fn receive(
                 }
             }
             OutboxMessage::Stream(leaving) if change.exists(&leaving.moved.to) => displaced.push(leaving),
-            OutboxMessage::Stream(leaving) => put(change, &leaving.moved.to, leaving.stream.clone()),
+            OutboxMessage::Stream(leaving) => put(change, &leaving.moved.to, leaving.object.clone()),
             OutboxMessage::Move(_) | OutboxMessage::Cancel | OutboxMessage::Barrier { .. } => {}
         }
     }
+    deliver_freed(change);
     Ok(displaced)
 }

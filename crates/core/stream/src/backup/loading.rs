@@ -10,17 +10,20 @@ use rivermark_types::{EntryId, KeyPosition, StreamKey};
 use super::outline::{Outline, totals};
 use crate::snapshot::record::{GroupRecord, tag};
 use crate::snapshot::stream_restore::StreamRestore;
+use crate::snapshot::value_records::ValueRestore;
 use crate::snapshot::{RestoreError, split_records};
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
 use crate::stream::policy::PolicyHead;
+use crate::value::Value;
 
-/// Validates a stream's records as a shard would, without keeping its entries.
+/// Validates the records of a stream or a value as a shard would, without keeping the entries of a stream.
 #[derive(Debug)]
 pub struct StreamValidator {
     expected: Outline,
     stream: Stream,
     dropped_entries: u64,
+    value: Option<Value>,
 }
 
 /// What only a stream's records show, and not its outline.
@@ -33,7 +36,12 @@ pub struct PolicySummary {
 
 impl StreamValidator {
     pub fn new(expected: Outline) -> Self {
-        Self { expected, stream: empty_stream(expected.counters), dropped_entries: 0 }
+        Self {
+            expected,
+            stream: empty_stream(expected.counters),
+            dropped_entries: 0,
+            value: expected.value_type.map(Value::empty),
+        }
     }
 
     /// Takes the next `count` records.
@@ -44,6 +52,9 @@ impl StreamValidator {
         let records = split_records(records).collect::<Result<Vec<_>, _>>()?;
         if records.len() != count as usize {
             return Err(RestoreError::Contradiction("wrong number of records"));
+        }
+        if let Some(value) = self.value {
+            return Ok(Self { value: Some(ValueRestore::extend(value, &records)?), ..self });
         }
         let context = BlobContext::detached();
         self.stream = extend(&StreamKey::lower_bound(KeyPosition::START), self.stream, &records, &context)?;
@@ -67,7 +78,8 @@ impl StreamValidator {
     /// # Errors
     /// The records do not add up to the outline.
     pub fn finish(self) -> Result<(), RestoreError> {
-        let entries = self.stream.length() + self.dropped_entries;
+        let entries =
+            self.value.map_or(self.stream.length() + self.dropped_entries, |value| value.length() as u64);
         let found = StreamTotals { entries, ..totals(&self.stream) };
         if found == self.expected.totals {
             Ok(())

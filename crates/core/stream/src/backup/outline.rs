@@ -1,25 +1,36 @@
-//! A stream's metadata in a backup, stored apart from its records.
+//! A stream's or a value's metadata in a backup, stored apart from its records.
 
 use rivermark_commands::codec::wire_struct;
 use rivermark_commands::command::{StreamCounters, StreamTotals};
+use rivermark_commands::value::ValueType;
 use rivermark_types::UnixMillis;
 
+use crate::object::ObjectRef;
 use crate::stream::Stream;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outline {
     pub counters: StreamCounters,
+    /// `None` for a stream. A value has no counters, and its members count as entries.
+    pub value_type: Option<ValueType>,
     pub deadline: Option<UnixMillis>,
     pub totals: StreamTotals,
 }
 
 wire_struct! {
-    Outline { counters, deadline, totals }
+    Outline { counters, value_type: extended, deadline, totals }
 }
 
 impl Outline {
-    pub(super) fn of(stream: &Stream) -> Self {
-        Self { counters: counters(stream), deadline: stream.deadline, totals: totals(stream) }
+    pub(super) fn of(object: ObjectRef<'_>) -> Self {
+        let (counters, value_type, totals) = match object {
+            ObjectRef::Stream(stream) => (counters(stream), None, totals(stream)),
+            ObjectRef::Value(value) => {
+                let totals = StreamTotals { entries: value.length() as u64, ..StreamTotals::default() };
+                (StreamCounters::default(), Some(value.value_type()), totals)
+            }
+        };
+        Self { counters, value_type, deadline: object.deadline(), totals }
     }
 }
 

@@ -185,11 +185,11 @@ fn has_no_new_rejection(original: &[Outcome], copy: &[Outcome]) -> bool {
 /// Other shards have received what the original sent, so an orphan must not have left with a stream or a slot.
 fn sends_the_same(original: &Machine, copy: &Machine, has_detached: bool) -> bool {
     fn leaving(machine: &Machine) -> impl Iterator<Item = Outline> {
-        machine.cross_shard.outbox.streams().map(|leaving| Outline::of(&leaving.stream))
+        machine.cross_shard.outbox.streams().map(|leaving| Outline::of(leaving.object.view()))
     }
     fn detached(machine: &Machine) -> impl Iterator<Item = Outline> {
-        let keys = machine.migration.detached_keys().into_iter().flat_map(Keyspace::iter);
-        keys.map(|(_, stream)| Outline::of(stream))
+        let keys = machine.migration.detached_keys().into_iter().flat_map(Keyspace::objects);
+        keys.map(|(_, object)| Outline::of(object))
     }
     original.cross_shard.outbox.next_ids() == copy.cross_shard.outbox.next_ids()
         && leaving(original).eq(leaving(copy))

@@ -10,10 +10,12 @@ use rivermark_types::{BlobRef, StreamKey};
 use super::outline::Outline;
 use crate::digest::Digest;
 use crate::history::locate_in;
+use crate::object::ObjectRef;
 use crate::outbox::outgoing::LeavingStream;
 use crate::snapshot::image::Snapshot;
 use crate::snapshot::record::Record;
 use crate::snapshot::stream_records::{group_records, head_records};
+use crate::snapshot::value_records::contents_from;
 use crate::stream::Stream;
 use crate::stream::blob::Blob;
 use crate::stream::block::Block;
@@ -21,11 +23,11 @@ use crate::stream::block::Block;
 /// A record must fit into a command, and `stream-node-max-bytes` allows blocks that do not. Larger ones than this are split.
 const BLOCK_BYTES_MAX: usize = BATCH_BYTES_TARGET;
 
-/// One stream of a snapshot.
+/// One stream or value of a snapshot.
 #[derive(Clone, Debug)]
 pub struct StreamImage<'a> {
     pub key: StreamKey,
-    stream: &'a Stream,
+    object: ObjectRef<'a>,
 }
 
 pub struct StreamRecord<'a> {
@@ -47,33 +49,42 @@ enum Content<'a> {
 impl Snapshot {
     /// In the order of keys.
     pub fn stream_images(&self) -> impl Iterator<Item = StreamImage<'_>> {
-        self.streams.iter().map(|(key, stream)| StreamImage { key: key.clone(), stream })
+        self.objects().map(|(key, object)| StreamImage { key: key.clone(), object })
     }
 }
 
 impl LeavingStream {
     /// The stream under the key that it gets at its receiver.
     pub fn image(&self) -> StreamImage<'_> {
-        StreamImage { key: self.moved.to.clone(), stream: &self.stream }
+        StreamImage { key: self.moved.to.clone(), object: self.object.view() }
     }
 }
 
 impl StreamImage<'_> {
     pub fn outline(&self) -> Outline {
-        Outline::of(self.stream)
+        Outline::of(self.object)
     }
 
     /// `None` if the stream does not need the blob.
     pub fn locate(&self, blob: BlobRef, blobs: &dyn Blobs) -> Option<BlobLocation> {
-        locate_in(&self.key, self.stream, &[blob].into(), blobs).into_iter().next()
+        locate_in(&self.key, self.object.stream()?, &[blob].into(), blobs).into_iter().next()
     }
 
     /// Only sections are fetched until a record is written. The caller must stop at the first error.
     pub fn records<'a>(&'a self, blobs: &'a dyn Blobs) -> impl Iterator<Item = BlobResult<StreamRecord<'a>>> {
-        let hashed = |mut scratch: Vec<u8>| move |record| Ok(StreamRecord::new(record, &mut scratch));
+        let of_value =
+            self.object.value().into_iter().flat_map(|value| contents_from(value, 0).map(hashed()));
+        of_value.chain(self.object.stream().into_iter().flat_map(|stream| self.stream_records(stream, blobs)))
+    }
+
+    fn stream_records<'a>(
+        &'a self,
+        stream: &'a Stream,
+        blobs: &'a dyn Blobs,
+    ) -> impl Iterator<Item = BlobResult<StreamRecord<'a>>> {
         // Trimming changes the first block, and adding the last one.
-        let edges = [1, self.stream.entries.block_count()];
-        let blocks = (1..).zip(self.stream.entries.all_rows(blobs)).flat_map(move |(number, row)| {
+        let edges = [1, stream.entries.block_count()];
+        let blocks = (1..).zip(stream.entries.all_rows(blobs)).flat_map(move |(number, row)| {
             let (whole, parts) = match row {
                 Ok(row) if row.bytes as usize <= BLOCK_BYTES_MAX => {
                     let (fingerprint, bytes) = (row.block.reference().fingerprint, row.bytes as usize);
@@ -87,8 +98,8 @@ impl StreamImage<'_> {
             };
             whole.into_iter().chain(parts.into_iter().map(Ok))
         });
-        let head = head_records(&self.key, self.stream).skip(1).map(hashed(Vec::new()));
-        head.chain(blocks).chain(group_records(self.stream).map(hashed(Vec::new())))
+        let head = head_records(&self.key, stream).skip(1).map(hashed());
+        head.chain(blocks).chain(group_records(stream).map(hashed()))
     }
 }
 
@@ -123,6 +134,11 @@ impl<'a> StreamRecord<'a> {
         out.extend_from_slice(scratch);
         Ok(())
     }
+}
+
+fn hashed<'a>() -> impl FnMut(Record<'a>) -> BlobResult<StreamRecord<'a>> {
+    let mut scratch = Vec::new();
+    move |record| Ok(StreamRecord::new(record, &mut scratch))
 }
 
 /// A hash of the contents of consecutive records.

@@ -147,8 +147,11 @@ impl Machine {
                 .inbox
                 .arriving
                 .values_mut()
-                .filter_map(|arriving| arriving.stream.as_mut());
-            arriving.filter(|(key, _)| *key == range.key).try_for_each(|(_, stream)| lose(stream))
+                .filter_map(|arriving| arriving.object.as_mut());
+            arriving
+                .filter(|(key, _)| *key == range.key)
+                .filter_map(|(_, it)| it.stream_mut())
+                .try_for_each(lose)
         };
         self.change(self.last_stamp, blobs, |change, _| {
             amendment.ranges.iter().try_for_each(|range| remove(change, range))

@@ -1,6 +1,6 @@
 //! EXPIRE and its variants, and PERSIST.
 
-use rivermark_commands::command::{Deadline, ExistingOnly, Expire, ExpireCondition};
+use rivermark_commands::command::{ExistingOnly, Expire, ExpireCondition};
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::{StreamKey, UnixMillis};
 
@@ -10,13 +10,9 @@ use super::keys::remove;
 /// Sets a key's deadline. The outcome is 1, or 0 if the key is missing or the condition does not hold. A
 /// deadline in the past removes the key at once.
 pub(super) fn expire(change: &mut Change<'_>, command: &Expire) -> Outcome {
-    let Some(stream) = change.keyspace.get(&command.key) else { return Outcome::Integer(0) };
-    let stamp = i64::try_from(change.stamp.get()).unwrap_or(i64::MAX);
-    let at = match command.deadline {
-        Deadline::InMs(ms) => stamp.saturating_add(ms),
-        Deadline::AtUnixMs(ms) => ms,
-    };
-    if !holds(command, stream.deadline, at) {
+    let Some(object) = change.keyspace.object(&command.key) else { return Outcome::Integer(0) };
+    let at = command.deadline.resolve(change.stamp);
+    if !holds(command, object.deadline(), at) {
         return Outcome::Integer(0);
     }
     match u64::try_from(at).map(UnixMillis::new) {
@@ -30,7 +26,7 @@ pub(super) fn expire(change: &mut Change<'_>, command: &Expire) -> Outcome {
 
 /// Clears a key's deadline. The outcome is 1, or 0 if there was none.
 pub(super) fn persist(change: &mut Change<'_>, key: &StreamKey) -> Outcome {
-    let expires = change.keyspace.get(key).is_some_and(|stream| stream.deadline.is_some());
+    let expires = change.keyspace.object(key).is_some_and(|object| object.deadline().is_some());
     if expires {
         change.keyspace.set_deadline(key, None);
     }

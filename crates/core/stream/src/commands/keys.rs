@@ -36,9 +36,8 @@ pub(super) fn flush_all(change: &mut Change<'_>) -> Outcome {
 
 /// Removes a key, with an effect for readers that wait for its groups; false if it was missing.
 pub(super) fn remove(change: &mut Change<'_>, key: &StreamKey) -> bool {
-    let removed = change.keyspace.remove(key);
-    if removed {
+    if change.keyspace.get(key).is_some() {
         change.effects.push(Effect::KeyRemoved(key.clone()));
     }
-    removed
+    change.keyspace.remove(key)
 }

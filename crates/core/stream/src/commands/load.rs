@@ -1,20 +1,33 @@
-//! Loads a stream from a backup, piece by piece.
+//! Loads a stream or a value from a backup, piece by piece.
 //!
 //! The machine keeps no state about a restore. Its progress follows from the stream itself.
 
+use bytes::Bytes;
 use rivermark_commands::command::Load;
+use rivermark_commands::outcome::KeyType;
+use rivermark_commands::value::ValueType;
 use rivermark_commands::{BlobResult, Outcome, Rejection};
 
 use super::rename::put;
 use super::{Change, integer};
 use crate::backup::{counters, empty_stream, extend, record_count, totals};
+use crate::object::ObjectRef;
+use crate::snapshot::value_records::{ValueRestore, contents_from, record_count_of};
 use crate::snapshot::{records_version, split_records};
 use crate::stream::Stream;
+use crate::value::Value;
 
 pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> BlobResult<Outcome> {
     let Ok(records) = split_records(&load.records).collect::<Result<Vec<_>, _>>() else {
         return Ok(Outcome::Rejected(Rejection::PayloadInvalid));
     };
+    match (change.keyspace.object(&load.key).map(ObjectRef::key_type), load.value_type) {
+        (None | Some(KeyType::Stream), None) => {}
+        (existing, Some(kind)) if existing.is_none_or(|existing| existing == KeyType::Value(kind)) => {
+            return Ok(load_value(change, load, kind, &records).unwrap_or_else(Outcome::Rejected));
+        }
+        _ => return Ok(Outcome::Rejected(Rejection::KeyExists)),
+    }
     let end = load.position.saturating_add(records.len() as u64);
     let existing = change.keyspace.get(&load.key);
     let held = existing.map_or(0, record_count);
@@ -56,4 +69,33 @@ pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> BlobResult<Outcome>
     }
     put(change, &load.key, stream);
     Ok(integer(end))
+}
+
+fn load_value(
+    change: &mut Change<'_>,
+    load: &Load,
+    kind: ValueType,
+    records: &[Bytes],
+) -> Result<Outcome, Rejection> {
+    let value = change.keyspace.value(&load.key).cloned().unwrap_or_else(|| Value::empty(kind));
+    let adds_up = |value: &Value| load.totals.is_none_or(|totals| totals.entries == value.length() as u64);
+    let held = record_count_of(&value);
+    if held != load.position {
+        // A value has no counters, so only its contents tell a repeated load from a client's write.
+        let own =
+            contents_from(&value, load.position as usize).take(records.len()).map(|record| record.encoded());
+        let is_repeat = held > load.position && own.eq(records.iter().map(|it| &it[..])) && adds_up(&value);
+        return if is_repeat { Ok(integer(held)) } else { Err(Rejection::KeyExists) };
+    }
+    let mut value = ValueRestore::extend(value, records).map_err(|_| Rejection::PayloadInvalid)?;
+    if !adds_up(&value) {
+        return Err(Rejection::KeyExists);
+    }
+    value.set_deadline(value.deadline().or(load.deadline));
+    let held = record_count_of(&value);
+    if value.length() > 0 {
+        change.keyspace.remove_with_letters(&load.key);
+        put(change, &load.key, value);
+    }
+    Ok(integer(held))
 }

@@ -7,18 +7,52 @@ use rivermark_types::limits::PLAUSIBLE_TIMES_MS;
 use rivermark_types::{EntryId, UnixMillis};
 
 use super::Change;
-use super::keys::remove;
 use super::rename::put;
 use crate::backup::{counters, record_count};
+use crate::object::ObjectRef;
+use crate::snapshot::value_records::record_count_of;
 use crate::stream::Stream;
 use crate::stream::entries::Finder;
 use crate::stream::group::Group;
 use crate::stream::progress::Progress;
+use crate::value::Value;
 
 /// Bounds the outcome, which sessions keep.
 const CURSORS_MAX: usize = 1000;
 
 pub(super) fn apply(change: &mut Change<'_>, merge: &Merge) -> BlobResult<Outcome> {
+    let result = match (change.keyspace.value(&merge.from).cloned(), change.keyspace.value(&merge.to)) {
+        (Some(saved), _) => merge_value(change, merge, saved),
+        (None, Some(_)) if change.keyspace.contains(&merge.from) => {
+            MergeResult::Refused(MergeRefusal::WrongType)
+        }
+        (None, _) => merge_stream(change, merge)?,
+    };
+    change.keyspace.remove_with_letters(&merge.from);
+    let mut encoded = Vec::new();
+    result.encode(&mut encoded);
+    Ok(Outcome::Bytes(encoded.into()))
+}
+
+/// A live value is newer than the backup, and the two cannot be joined.
+fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> MergeResult {
+    if record_count_of(&saved) != merge.records {
+        return MergeResult::Refused(MergeRefusal::Incomplete);
+    }
+    match change.keyspace.object(&merge.to) {
+        Some(ObjectRef::Value(live)) if live.value_type() == saved.value_type() => {
+            MergeResult::Kept { is_equal: live.members_from(0).eq(saved.members_from(0)) }
+        }
+        Some(_) => MergeResult::Refused(MergeRefusal::WrongType),
+        None => {
+            saved.set_deadline(merge.deadline);
+            put(change, &merge.to, saved);
+            MergeResult::Created
+        }
+    }
+}
+
+fn merge_stream(change: &mut Change<'_>, merge: &Merge) -> BlobResult<MergeResult> {
     // Copies share their contents, and let a refusal change nothing. The next read builds the indexes of fields again.
     let copy = |key| change.keyspace.get(key).inspect(|it| drop(it.entries.take_indexes())).cloned();
     let is_loaded = |it: &Stream| counters(it) == merge.counters && record_count(it) == merge.records;
@@ -32,18 +66,14 @@ pub(super) fn apply(change: &mut Change<'_>, merge: &Merge) -> BlobResult<Outcom
             join(change, saved, &mut live)?.map(|merged| (live, MergeResult::Merged(merged)))
         }
     };
-    remove(change, &merge.from);
-    let result = merged.map_or_else(MergeResult::Refused, |(stream, result)| {
+    Ok(merged.map_or_else(MergeResult::Refused, |(stream, result)| {
         let is_unchanged =
             matches!(result, MergeResult::Merged(Merged { entries: 0, delayed: 0, groups: 0, .. }));
         if !is_unchanged && stream.deadline.is_none_or(|deadline| deadline > change.stamp) {
             put(change, &merge.to, stream);
         }
         result
-    });
-    let mut encoded = Vec::new();
-    result.encode(&mut encoded);
-    Ok(Outcome::Bytes(encoded.into()))
+    }))
 }
 
 /// Groups from a backup without accounts have recorded their dead letters under the temporary name.

@@ -3,7 +3,7 @@
 pub(crate) mod alarms;
 pub(super) mod delay;
 pub(super) mod import;
-pub(super) mod letters;
+pub(crate) mod letters;
 mod redrive;
 pub(super) mod retention;
 
@@ -93,7 +93,7 @@ pub(super) fn set_cluster_info(change: &mut Change<'_>, info: &ClusterInfo) -> O
 /// Creates a stream with its default policy, if it is missing and has one. Returns whether it did.
 #[inline]
 pub(super) fn create_with_default(change: &mut Change<'_>, key: &StreamKey) -> bool {
-    if change.queues.cluster.defaults.is_empty() || change.keyspace.get(key).is_some() {
+    if change.queues.cluster.defaults.is_empty() || change.keyspace.contains(key) {
         return false;
     }
     let default = change

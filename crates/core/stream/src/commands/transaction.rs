@@ -7,13 +7,14 @@ use rivermark_commands::outcome::Outcome;
 use super::Change;
 use crate::cost;
 use crate::needs::demand::Demands;
+use crate::object::ObjectRef;
 use crate::queries::{self, QuerySource, View};
 
 /// Runs the steps in order, unless a watched key has changed. As in Redis, a step that is refused does not
 /// stop the ones after it.
 pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobResult<Outcome> {
     let unchanged =
-        |(key, version): &(_, u64)| change.keyspace.get(key).map_or(0, |stream| stream.version) == *version;
+        |(key, version): &(_, u64)| change.keyspace.object(key).map_or(0, ObjectRef::version) == *version;
     if !transaction.watches.iter().all(unchanged) {
         return Ok(Outcome::WatchFailed);
     }

@@ -1,4 +1,4 @@
-//! Splits a keyspace and merges two. The streams are shared, and keep their versions, deadlines and alarms.
+//! Splits a keyspace and merges two. The streams and values are shared, and keep their versions, deadlines and alarms.
 
 use rivermark_types::StreamKey;
 
@@ -11,6 +11,7 @@ impl Keyspace {
         let alarms = self.totals.alarms.extract(&predicate);
         let mut extracted = Self {
             streams: self.streams.extract(&predicate),
+            values: self.values.extract(&predicate),
             deadlines: self.deadlines.extract(|(_, key)| predicate(key)),
             totals: Totals {
                 version: self.totals.version,
@@ -20,12 +21,10 @@ impl Keyspace {
             },
             ..Self::default()
         };
-        for (key, stream) in extracted.streams.iter() {
-            let counts = &mut extracted.counts[usize::from(key.database().get())];
-            counts.keys += 1;
-            counts.expiring += u64::from(stream.deadline.is_some());
-            extracted.totals.usage += Usage::with_key(key, stream);
-        }
+        let mut counts = extracted.counts;
+        extracted.objects().for_each(|(key, object)| counts[usize::from(key.database().get())].add(object));
+        extracted.counts = counts;
+        extracted.totals.usage = extracted.iter().map(|(key, stream)| Usage::with_key(key, stream)).sum();
         for (own, gone) in self.counts.iter_mut().zip(extracted.counts) {
             own.keys -= gone.keys;
             own.expiring -= gone.expiring;
@@ -37,9 +36,8 @@ impl Keyspace {
     /// Adds the keys of another keyspace, which replace any of the same name. Later versions are above those of both, so that
     /// WATCH notices every change.
     pub fn merge(&mut self, other: &Self) {
-        for (key, _) in other.streams.iter() {
-            self.remove(key);
-        }
+        other.objects().for_each(|(key, _)| self.remove_with_letters(key));
+        self.values.merge(&other.values);
         self.streams.merge(&other.streams);
         self.deadlines.merge(&other.deadlines);
         self.totals.fresh.merge(&other.totals.fresh);

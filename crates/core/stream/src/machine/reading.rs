@@ -44,7 +44,7 @@ impl Machine {
         }
     }
 
-    /// A clone that gives the same answer to a query. If the query names its keys, it has only their streams.
+    /// A clone that gives the same answer to a query. If the query names its keys, it has only those.
     pub fn clone_for(&self, query: &Query) -> Self {
         // XINFO POLICY also counts the dead letters in the outbox.
         let is_confined = query.keys().next().is_some() && !matches!(query, Query::XInfoPolicy(..));
@@ -54,8 +54,8 @@ impl Machine {
     /// A clone for reading, with only these keys. Its cost does not depend on how many others there are.
     pub fn excerpt<'a>(&self, keys: impl Iterator<Item = &'a StreamKey>) -> Self {
         let mut keyspace = Keyspace::default();
-        for (key, stream) in keys.filter_map(|key| Some((key, self.keyspace.get(key)?))) {
-            keyspace.restore(key.clone(), stream.clone());
+        for (key, object) in keys.filter_map(|key| Some((key, self.keyspace.object(key)?))) {
+            keyspace.restore(key.clone(), object.to_object());
         }
         let reservations = self.cross_shard.reservations.clone();
         Self {

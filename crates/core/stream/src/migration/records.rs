@@ -11,11 +11,11 @@ use rivermark_types::{BlobId, StreamKey, UnixMillis, versions};
 use super::{DetachedSlots, ImageHead, MigrationState};
 use crate::bounds::{Bounds, contains};
 use crate::keyspace::Keyspace;
+use crate::object::Object;
 use crate::outbox::held::{HeldLetter, HeldLetters};
 use crate::snapshot::RestoreError;
 use crate::snapshot::record::{Record, tag};
 use crate::snapshot::stream_records::snapshot_records;
-use crate::stream::Stream;
 use crate::version::Version;
 
 #[derive(Default, PartialEq)]
@@ -46,7 +46,7 @@ pub(crate) fn migration_records(
         let head = Record::of(tag::SLOT_IMAGE, &(image.head.clone(), image.keyspace.version()));
         let letters = image.letters.iter().map(|letter| Record::of(tag::IMAGE_LETTER, &letter.part));
         let streams =
-            image.keyspace.iter().flat_map(move |(key, stream)| snapshot_records(key, stream, version));
+            image.keyspace.objects().flat_map(move |(key, object)| snapshot_records(key, object, version));
         once(head).chain(letters).chain(streams)
     }))
 }
@@ -97,15 +97,13 @@ impl MigrationRestore {
         self.image.is_some()
     }
 
-    pub fn take_stream(&mut self, key: StreamKey, stream: Stream) -> Result<(), RestoreError> {
-        let blocks = &stream.entries.blocks;
-        let sections = blocks.summaries().map(|(_, summary)| summary.section.id());
-        let last_blob = sections.chain(blocks.tail().map(|tail| tail.block.id())).max().unwrap_or_default();
+    pub fn take_stream(&mut self, key: StreamKey, object: Object) -> Result<(), RestoreError> {
+        let last_blob = object.stream().map(|stream| stream.entries.blocks.highest_id()).unwrap_or_default();
         let is_valid = self.image.as_mut().is_some_and(|DetachedSlots { head, keyspace, .. }| {
             contains(&head.slots, key.slot())
-                && stream.version <= keyspace.version()
+                && object.view().version() <= keyspace.version()
                 && last_blob.get() <= head.last_blob
-                && keyspace.restore(key, stream)
+                && keyspace.restore(key, object)
         });
         is_valid.then_some(()).ok_or(RestoreError::Contradiction("a stream that does not fit its slot image"))
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use rivermark_commands::command::{InboxMessage, MessageId, Reservation, ShardPair};
 use rivermark_types::StreamKey;
 
+use crate::object::Object;
 use crate::sizes;
 use crate::stream::Stream;
 
@@ -26,14 +27,14 @@ pub(crate) struct Inbox {
     barriers: BTreeSet<MessageId>,
 }
 
-/// A stream of which only some pieces are here. Clients do not see it.
+/// A stream or a value of which only some pieces are here. Clients do not see it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ArrivingStream {
     pub pieces: u64,
     /// The beginning of a record whose end is in a later piece.
     pub waiting: Vec<u8>,
-    /// The stream as restored from the complete records.
-    pub stream: Option<(StreamKey, Stream)>,
+    /// As restored from the complete records.
+    pub object: Option<(StreamKey, Object)>,
 }
 
 impl Inbox {
@@ -98,8 +99,8 @@ impl Inbox {
     pub fn streams(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
         self.arriving
             .values()
-            .filter_map(|arriving| arriving.stream.as_ref())
-            .map(|(key, stream)| (key, stream))
+            .filter_map(|arriving| arriving.object.as_ref())
+            .filter_map(|(key, object)| Some((key, object.stream()?)))
     }
 
     pub fn queued_pairs(&self) -> BTreeSet<ShardPair> {

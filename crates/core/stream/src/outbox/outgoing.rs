@@ -11,8 +11,8 @@ use rivermark_commands::command::{
 use rivermark_types::limits::SHARD_PAIR_BYTES_MAX;
 use rivermark_types::{GroupName, StreamKey};
 
+use crate::object::Object;
 use crate::sizes;
-use crate::stream::Stream;
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
@@ -35,11 +35,11 @@ pub struct PendingMove {
     pub reservation: Reservation,
 }
 
-/// A stream on its way to another shard.
+/// A stream or a value on its way to another shard.
 #[derive(Clone, Debug)]
 pub struct LeavingStream {
     pub(crate) moved: Move,
-    pub(crate) stream: Stream,
+    pub(crate) object: Object,
 }
 
 impl PendingMove {
@@ -81,7 +81,7 @@ impl OutboxMessage {
         sizes::OUTBOX_MESSAGE
             + match self {
                 Self::Stream(leaving) if leaving.moved.kind == MoveKind::Rename => {
-                    leaving.stream.memory_bytes()
+                    leaving.object.view().memory_bytes()
                 }
                 other => other.part_bytes(),
             }

@@ -1,4 +1,4 @@
-//! A stream is sent as its snapshot records, split into pieces. So its size is not limited by that of a log entry, and
+//! A stream or a value is sent as its snapshot records, split into pieces. So its size is not limited by that of a log entry, and
 //! neither shard stalls for long.
 
 use std::sync::Arc;
@@ -10,14 +10,17 @@ use rivermark_types::{EntryId, StreamKey};
 
 use super::inbox::ArrivingStream;
 use super::outgoing::LeavingStream;
+use crate::object::Object;
 use crate::snapshot::RestoreError;
 use crate::snapshot::chunks::Chunker;
+use crate::snapshot::object_restore::ObjectRestore;
 use crate::snapshot::record::{Record, tag};
 use crate::snapshot::restore::frame;
 use crate::snapshot::stream_records::{group_records, head_records};
-use crate::snapshot::stream_restore::StreamRestore;
+use crate::snapshot::value_records::contents_from;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
+use crate::value::Value;
 
 /// The pieces of a leaving stream. Every replica produces the same, so a new leader can resume where the old one stopped.
 pub struct StreamPieces {
@@ -31,6 +34,7 @@ enum Stage {
     Head,
     BlocksFrom(EntryId),
     Groups,
+    MembersFrom(usize),
     Ended,
 }
 
@@ -42,12 +46,37 @@ impl StreamPieces {
     /// # Errors
     /// A blob is missing. The call may be repeated.
     pub fn next(&mut self, blobs: &dyn Blobs) -> BlobResult<Option<Bytes>> {
-        let LeavingStream { moved, stream } = &*self.leaving;
+        let leaving = Arc::clone(&self.leaving);
+        match &leaving.object {
+            Object::Stream(stream) => self.fill_from_stream(&leaving.moved.to, stream, blobs)?,
+            Object::Value(value) => self.fill_from_value(&leaving.moved.to, value),
+        }
+        Ok(self.chunker.take())
+    }
+
+    fn fill_from_value(&mut self, key: &StreamKey, value: &Value) {
+        if matches!(self.stage, Stage::Head) {
+            self.chunker.push(&Record::Value(key, value));
+            self.stage = Stage::MembersFrom(0);
+        }
+        let Stage::MembersFrom(position) = &mut self.stage else { return };
+        let mut records = contents_from(value, *position);
+        while !self.chunker.is_full() {
+            let Some(record) = records.next() else {
+                self.stage = Stage::Ended;
+                return self.chunker.end();
+            };
+            self.chunker.push(&record);
+            *position += 1;
+        }
+    }
+
+    fn fill_from_stream(&mut self, key: &StreamKey, stream: &Stream, blobs: &dyn Blobs) -> BlobResult<()> {
         let mut cursor = stream.entries.blocks.cursor(blobs);
         while !self.chunker.is_full() {
             self.stage = match self.stage {
                 Stage::Head => {
-                    head_records(&moved.to, stream).for_each(|record| self.chunker.push(&record));
+                    head_records(key, stream).for_each(|record| self.chunker.push(&record));
                     Stage::BlocksFrom(EntryId::MIN)
                 }
                 Stage::BlocksFrom(from) => match cursor.first_in(from, EntryId::MAX)? {
@@ -62,26 +91,26 @@ impl StreamPieces {
                     self.chunker.end();
                     Stage::Ended
                 }
-                Stage::Ended => break,
+                Stage::Ended | Stage::MembersFrom(_) => break,
             };
         }
-        Ok(self.chunker.take())
+        Ok(())
     }
 }
 
 impl ArrivingStream {
-    /// Takes the next piece. After the last one, returns the stream and its new key.
+    /// Takes the next piece. After the last one, returns the object and its new key.
     pub fn push(
         &mut self,
         piece: &[u8],
         context: &BlobContext<'_>,
-    ) -> Result<Option<(StreamKey, Stream)>, RestoreError> {
+    ) -> Result<Option<(StreamKey, Object)>, RestoreError> {
         self.pieces = self.pieces.saturating_add(1);
         self.waiting.extend_from_slice(piece);
         if frame(&self.waiting).is_none() {
             return Ok(None);
         }
-        let resumed = self.stream.take().map(|(key, stream)| StreamRestore::resume(key, stream));
+        let resumed = self.object.take().map(|(key, object)| ObjectRestore::resume(key, object));
         let mut restore = resumed.unwrap_or_default();
         let mut rest = Bytes::from(std::mem::take(&mut self.waiting));
         while let Some((start, end)) = frame(&rest) {
@@ -93,7 +122,7 @@ impl ArrivingStream {
             }
             reader.finish()?;
         }
-        (self.stream, self.waiting) = (restore.pause()?, rest.to_vec());
+        (self.object, self.waiting) = (restore.pause()?, rest.to_vec());
         Ok(None)
     }
 }

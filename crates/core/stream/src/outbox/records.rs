@@ -10,6 +10,7 @@ use rivermark_commands::codec::{Reader, WireValue, wire_struct};
 use rivermark_commands::command::{InboxMessage, MessageId, Move, Scope, ShardPair};
 use rivermark_types::{StreamKey, UnixMillis};
 
+use crate::object::Object;
 use crate::outbox::held::HeldLetter;
 use crate::outbox::inbox::ArrivingStream;
 use crate::outbox::leases::Lease;
@@ -18,7 +19,6 @@ use crate::outbox::{CrossShardState, Receipt};
 use crate::snapshot::RestoreError;
 use crate::snapshot::record::{Record, tag};
 use crate::snapshot::stream_records::snapshot_records;
-use crate::stream::Stream;
 use crate::version::Version;
 
 #[derive(Default, PartialEq)]
@@ -73,7 +73,7 @@ pub(crate) fn cross_shard_records(
             }
             OutboxMessage::Stream(leaving) => (
                 Record::of(tag::LEAVING, &(id, leaving.moved.clone())),
-                Some(snapshot_records(&leaving.moved.to, &leaving.stream, version)),
+                Some(snapshot_records(&leaving.moved.to, leaving.object.view(), version)),
             ),
         };
         once(head).chain(stream.into_iter().flatten())
@@ -81,8 +81,10 @@ pub(crate) fn cross_shard_records(
     let arriving = inbox.arriving.iter().flat_map(move |(&message_id, arriving)| {
         let head =
             ArrivingHead { message_id, pieces: arriving.pieces, waiting: arriving.waiting.clone().into() };
-        let stream =
-            arriving.stream.iter().flat_map(move |(key, stream)| snapshot_records(key, stream, version));
+        let stream = arriving
+            .object
+            .iter()
+            .flat_map(move |(key, object)| snapshot_records(key, object.view(), version));
         once(Record::of(tag::ARRIVING, &head)).chain(stream)
     });
     let receipts = receipts.iter().map(|(id, receipt)| Record::of(tag::RECEIPT, &(*id, receipt.clone())));
@@ -151,7 +153,7 @@ impl CrossShardRestore {
             }
             tag::ARRIVING => {
                 let ArrivingHead { message_id, pieces, waiting } = ArrivingHead::decode(&mut reader)?;
-                let arriving = ArrivingStream { pieces, waiting: waiting.into(), stream: None };
+                let arriving = ArrivingStream { pieces, waiting: waiting.into(), object: None };
                 self.cross_shard.inbox.arriving.insert(message_id, arriving);
                 self.expected = Some(ExpectedStream::Arriving(message_id));
             }
@@ -208,17 +210,17 @@ impl CrossShardRestore {
         self.expected.is_some()
     }
 
-    pub fn take_stream(&mut self, key: StreamKey, stream: Stream) -> Result<(), RestoreError> {
+    pub fn take_stream(&mut self, key: StreamKey, object: Object) -> Result<(), RestoreError> {
         match self
             .expected
             .take()
             .ok_or(RestoreError::Contradiction("a stream without its outbox message"))?
         {
             ExpectedStream::Leaving(id, moved) => {
-                self.restore_message(id, OutboxMessage::Stream(Arc::new(LeavingStream { moved, stream })))
+                self.restore_message(id, OutboxMessage::Stream(Arc::new(LeavingStream { moved, object })))
             }
             ExpectedStream::Arriving(id) => {
-                self.cross_shard.inbox.arriving.entry(id).or_default().stream = Some((key, stream));
+                self.cross_shard.inbox.arriving.entry(id).or_default().object = Some((key, object));
                 Ok(())
             }
         }

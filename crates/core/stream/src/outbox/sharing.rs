@@ -45,12 +45,12 @@ impl WireValue for Sharing {
 impl LeavingStream {
     /// The accounted size of its entries.
     pub fn entry_bytes(&self) -> u64 {
-        self.stream.entries.memory_bytes() as u64
+        self.object.stream().map_or(0, |stream| stream.entries.memory_bytes() as u64)
     }
 
-    /// The records for `StageStream`; `None` if they do not fit into a command.
+    /// The records for `StageStream`; `None` for a value, or if they do not fit into a command.
     pub fn shared_records(&self) -> Option<Bytes> {
-        let (stream, mut out, mut encoded) = (&self.stream, Vec::new(), Vec::new());
+        let (stream, mut out, mut encoded) = (self.object.stream()?, Vec::new(), Vec::new());
         for record in
             head_records(&self.moved.to, stream).chain(reference_records(stream)).chain(group_records(stream))
         {

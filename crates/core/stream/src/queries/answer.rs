@@ -7,18 +7,20 @@ use rivermark_commands::table;
 use rivermark_commands::{BlobResult, Blobs, Tally};
 use rivermark_types::{KeyPosition, StreamKey, UnixMillis};
 
-use super::{dump, keys, policy, size, xinfo, xpending, xrange, xrangebyscore, xread};
+use super::{dump, keys, policy, size, value, xinfo, xpending, xrange, xrangebyscore, xread};
 use crate::bounds::Bounds;
 use crate::commands::integer;
 use crate::keyspace::Keyspace;
 use crate::migration::MigrationState;
 use crate::needs::demand::Demands;
+use crate::object::{ObjectRef, wrong_type};
 use crate::outbox::CrossShardState;
 use crate::queues::QueueState;
 use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::entries::Span;
 use crate::stream::trim::removes_nothing;
+use crate::value::Value;
 
 /// The shard at one moment. Keys whose deadline has been reached are missing.
 pub(crate) struct View<'a> {
@@ -45,24 +47,38 @@ pub(crate) enum QuerySource {
 
 impl<'a> View<'a> {
     pub fn get(&self, key: &StreamKey) -> Option<&'a Stream> {
-        self.keyspace.get(key).filter(|stream| self.is_alive(stream))
+        self.keyspace.get(key).filter(|stream| ObjectRef::Stream(stream).is_alive_at(self.now))
+    }
+
+    pub fn object(&self, key: &StreamKey) -> Option<ObjectRef<'a>> {
+        self.keyspace.object(key).filter(|object| object.is_alive_at(self.now))
+    }
+
+    pub fn value(&self, key: &StreamKey) -> Option<&'a Value> {
+        self.keyspace.value(key).filter(|value| ObjectRef::Value(value).is_alive_at(self.now))
     }
 
     pub fn count_lookups(&self, query: &Query, tally: &mut Tally) {
         query
             .keys()
             .filter(|_| query.counts_lookups())
-            .for_each(|key| tally.count_lookup(self.get(key).is_some()));
+            .for_each(|key| tally.count_lookup(self.object(key).is_some()));
     }
+}
 
-    pub fn is_alive(&self, stream: &Stream) -> bool {
-        stream.deadline.is_none_or(|deadline| deadline > self.now)
+pub(crate) fn answer(view: &View<'_>, query: &Query) -> BlobResult<Outcome> {
+    if view.keyspace.has_values() && query.needs_streams() {
+        let group = if let Query::GroupsExist(it) = query { Some(&it.group) } else { None };
+        if let Some(rejection) = wrong_type(query.keys(), group, |key| view.object(key)) {
+            return Ok(Outcome::Rejected(rejection));
+        }
     }
+    execute(view, query)
 }
 
 table! {
     columns {
-        pub(crate) fn answer(view: &View<'_>, query: &Query) -> BlobResult<Outcome>;
+        fn execute(view: &View<'_>, query: &Query) -> BlobResult<Outcome>;
         /// In bytes; 0 if the outcome has a small, fixed size.
         pub(crate) fn estimate(view: &View<'_>, query: &Query) -> usize;
         /// Adds the entries that it may read as a step of a transaction.
@@ -102,10 +118,13 @@ table! {
             size::of(view, key, |it| it.export_bytes(table)), ();
         // A stream's accounted size lacks the names and the accounts of its groups.
         Query::Dump(key) =>
-            dump::answer(view, key), size::of(view, key, |it| it.memory_bytes() + size::of_groups(it, size::of_account)),
+            dump::answer(view, key),
+            view.object(key).map_or(0, ObjectRef::memory_bytes) + size::of(view, key, |it| size::of_groups(it, size::of_account)),
             demands.on(key).reads_everything = true;
         Query::GroupsExist(it) => Ok(xread::groups_exist(view, it)), 0, ();
         Query::TryTrim(it) => try_trim(view, it), 0, demands.on(&it.key).trim(&it.trim);
+        Query::Value(it) => Ok(value::answer(view, it).unwrap_or_else(Outcome::Rejected)), value::estimate(view, it), ();
+        Query::Strings(keys) => Ok(value::strings(view, keys)), value::estimate_strings(view, keys), ();
         Query::Exists(keys) => Ok(keys::exists(view, keys)), 0, ();
         Query::KeyType(key) => Ok(keys::key_type(view, key)), 0, ();
         Query::TimeToLive(it) => Ok(keys::time_to_live(view, it)), 0, ();

@@ -9,13 +9,13 @@ use rivermark_types::{StreamKey, versions};
 use super::{QuerySource, View};
 use crate::snapshot::dump;
 
-/// The stream as bytes for RESTORE. It is rejected if RESTORE would not accept that many.
+/// The stream or the value as bytes for RESTORE. It is rejected if RESTORE would not accept that many.
 pub(super) fn answer(view: &View<'_>, key: &StreamKey) -> BlobResult<Outcome> {
-    let Some(stream) = view.get(key) else { return Ok(Outcome::Nil) };
+    let Some(object) = view.object(key) else { return Ok(Outcome::Nil) };
     // Sessions store the outcome of a transaction, so it must be the same on replicas of earlier releases.
     let is_legacy =
         matches!(view.source, QuerySource::Transaction { version } if version < versions::ACCOUNTS);
-    Ok(match dump(stream, RESTORE_PAYLOAD_BYTES_MAX, !is_legacy, view.blobs)? {
+    Ok(match dump(object, RESTORE_PAYLOAD_BYTES_MAX, !is_legacy, view.blobs)? {
         Some(payload) => Outcome::Bytes(Bytes::from(payload)),
         None => Outcome::Rejected(Rejection::DumpTooLarge),
     })

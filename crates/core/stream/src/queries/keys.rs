@@ -1,4 +1,4 @@
-//! Queries about keys, regardless of what their streams hold.
+//! Queries about keys, regardless of what they hold.
 
 use rivermark_commands::outcome::{DatabaseCount, KeyType, Outcome, Rejection, ScanPage};
 use rivermark_commands::query::{DeadlineForm, KeyProperty, Keys, KeysInSlot, Property, Scan, TimeToLive};
@@ -8,21 +8,22 @@ use rivermark_types::{DatabaseIndex, KeyPosition, Slot, StreamKey};
 
 use super::{QuerySource, View};
 use crate::commands::integer;
+use crate::object::ObjectRef;
 use crate::sizes;
 
 pub(super) fn exists(view: &View<'_>, keys: &[StreamKey]) -> Outcome {
-    integer(keys.iter().filter(|key| view.get(key).is_some()).count() as u64)
+    integer(keys.iter().filter(|key| view.object(key).is_some()).count() as u64)
 }
 
 pub(super) fn key_type(view: &View<'_>, key: &StreamKey) -> Outcome {
-    Outcome::KeyType(view.get(key).map_or(KeyType::None, |_| KeyType::Stream))
+    Outcome::KeyType(view.object(key).map_or(KeyType::None, ObjectRef::key_type))
 }
 
 /// TTL and its variants: -2 if the key is missing, -1 if it has no deadline. Seconds are rounded to the
 /// nearest.
 pub(super) fn time_to_live(view: &View<'_>, query: &TimeToLive) -> Outcome {
-    let Some(stream) = view.get(&query.key) else { return Outcome::Integer(-2) };
-    let Some(deadline) = stream.deadline else { return Outcome::Integer(-1) };
+    let Some(object) = view.object(&query.key) else { return Outcome::Integer(-2) };
+    let Some(deadline) = object.deadline() else { return Outcome::Integer(-1) };
     let left_ms = deadline.since_ms(view.now);
     let rounded = |ms: u64| ms.saturating_add(500) / 1000;
     integer(match query.form {
@@ -34,8 +35,10 @@ pub(super) fn time_to_live(view: &View<'_>, query: &TimeToLive) -> Outcome {
 }
 
 pub(super) fn keys(view: &View<'_>, query: &Keys) -> Outcome {
-    let found = view.keyspace.iter().filter(|(key, stream)| {
-        key.database() == query.database && view.is_alive(stream) && glob_matches(&query.pattern, key.name())
+    let found = view.keyspace.objects().filter(|(key, object)| {
+        key.database() == query.database
+            && object.is_alive_at(view.now)
+            && glob_matches(&query.pattern, key.name())
     });
     Outcome::Keys(found.map(|(key, _)| key.clone()).collect())
 }
@@ -46,15 +49,16 @@ pub(super) fn scan(view: &View<'_>, query: &Scan) -> Outcome {
     let mut page = ScanPage { next: None, keys: Vec::new() };
     let mut looked_at = 0u64;
     let mut last: Option<KeyPosition> = None;
-    view.keyspace.visit_from(query.from, |key, stream| {
+    view.keyspace.visit_from(query.from, |key, object| {
         if looked_at >= query.count.max(1) && last != Some(key.position()) {
             page.next = Some(key.position());
             return false;
         }
         looked_at += 1;
         last = Some(key.position());
-        let wanted = query.pattern.as_ref().is_none_or(|pattern| glob_matches(pattern, key.name()));
-        if wanted && key.database() == query.database && view.is_alive(stream) {
+        let wanted = query.pattern.as_ref().is_none_or(|pattern| glob_matches(pattern, key.name()))
+            && query.key_type.is_none_or(|wanted| wanted == object.key_type());
+        if wanted && key.database() == query.database && object.is_alive_at(view.now) {
             page.keys.push(key.clone());
         }
         true
@@ -106,7 +110,7 @@ pub(super) fn keys_in_slot(view: &View<'_>, query: &KeysInSlot) -> Outcome {
 
 /// OBJECT and MEMORY USAGE.
 pub(super) fn property(view: &View<'_>, query: &KeyProperty) -> Outcome {
-    let Some(stream) = view.get(&query.key) else { return Outcome::Nil };
+    let Some(object) = view.object(&query.key) else { return Outcome::Nil };
     match query.property {
         Property::ReferenceCount => Outcome::Integer(1),
         Property::IdleTime => Outcome::Rejected(Rejection::IdleTimeNotTracked),
@@ -114,22 +118,22 @@ pub(super) fn property(view: &View<'_>, query: &KeyProperty) -> Outcome {
         Property::MemoryBytes => {
             let key_bytes = query.key.name().len() + sizes::KEY;
             let index_bytes = match view.source {
-                QuerySource::Client => stream.entries.index_bytes(),
+                QuerySource::Client => object.stream().map_or(0, |stream| stream.entries.index_bytes()),
                 QuerySource::Transaction { .. } => 0,
             };
-            integer((key_bytes + stream.memory_bytes() + index_bytes) as u64)
+            integer((key_bytes + object.memory_bytes() + index_bytes) as u64)
         }
     }
 }
 
 /// WATCH.
 pub(super) fn versions(view: &View<'_>, keys: &[StreamKey]) -> Outcome {
-    Outcome::KeyVersions(keys.iter().map(|key| view.get(key).map_or(0, |stream| stream.version)).collect())
+    Outcome::KeyVersions(keys.iter().map(|key| view.object(key).map_or(0, ObjectRef::version)).collect())
 }
 
 fn visit_slot(view: &View<'_>, slot: Slot, mut visit: impl FnMut(&StreamKey) -> bool) {
-    view.keyspace.visit_from(KeyPosition::of_slot(slot), |key, stream| {
-        key.slot() == slot && (!view.is_alive(stream) || visit(key))
+    view.keyspace.visit_from(KeyPosition::of_slot(slot), |key, object| {
+        key.slot() == slot && (!object.is_alive_at(view.now) || visit(key))
     });
 }
 

@@ -5,6 +5,7 @@ mod dump;
 mod keys;
 mod policy;
 mod size;
+mod value;
 mod xinfo;
 mod xpending;
 mod xrange;

@@ -23,6 +23,7 @@ use super::{SnapshotRestore, convert_dump};
 use crate::Machine;
 use crate::digest::Digest;
 use crate::invariants::check;
+use crate::object::{Object, ObjectRef};
 use crate::outbox::held::HeldLetter;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
@@ -116,11 +117,14 @@ fn with_history(machine: Machine) -> Machine {
 }
 
 fn dump(stream: &Stream) -> Option<Vec<u8>> {
-    super::dump(stream, usize::MAX, false, &NoBlobs).expect("nothing is cold")
+    super::dump(ObjectRef::Stream(stream), usize::MAX, false, &NoBlobs).expect("nothing is cold")
 }
 
 fn undump(payload: &Bytes) -> Result<Stream, RestoreError> {
-    super::undump(payload, &BlobContext::detached())
+    match super::undump(payload, &BlobContext::detached())? {
+        Object::Stream(stream) => Ok(stream),
+        Object::Value(_) => Err(RestoreError::Contradiction("a value")),
+    }
 }
 
 fn with_hash(content: &[u8]) -> Bytes {
@@ -255,7 +259,15 @@ fn restore_and_load_refuse_records_that_refer_to_blobs() {
         assert!(matches!(undump(&payload), Err(RestoreError::Record(_))));
         let restore = Restore { key: key(2), deadline: None, payload, if_exists: IfExists::Keep };
         let (counters, records) = (crate::backup::counters(&stream), records.into());
-        let load = Load { key: key(2), counters, position: 0, records, deadline: None, totals: None };
+        let load = Load {
+            key: key(2),
+            counters,
+            position: 0,
+            records,
+            value_type: None,
+            deadline: None,
+            totals: None,
+        };
         for command in [Command::Restore(restore), Command::Load(load)] {
             let refused = PartOutcome::Applied(vec![Outcome::Rejected(Rejection::PayloadInvalid)]);
             assert_eq!(run(&mut machine, &command), [refused]);

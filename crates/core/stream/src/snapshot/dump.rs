@@ -1,7 +1,7 @@
-//! Converts one stream to bytes and back, for DUMP and RESTORE.
+//! Converts one stream or value to bytes and back, for DUMP and RESTORE.
 //!
-//! The bytes are a header, the stream's records as in a snapshot, and a hash of everything before it. They do
-//! not include the stream's name, version or deadline, which belong to the key that it is restored to.
+//! The bytes are a header, its records as in a snapshot, and a hash of everything before it. They do
+//! not include its name, version or deadline, which belong to the key that it is restored to.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +12,13 @@ use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{DatabaseIndex, StreamKey, versions};
 
 use super::error::RestoreError;
+use super::object_restore::ObjectRestore;
 use super::record::{GroupRecord, Record, tag};
 use super::restore::frame;
 use super::stream_records::whole_records;
-use super::stream_restore::StreamRestore;
+use super::value_records::value_records;
 use crate::digest::Digest;
+use crate::object::{Object, ObjectRef};
 use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
@@ -25,21 +27,29 @@ use crate::stream::blob::BlobContext;
 pub(super) const HEAD: [u8; 5] = *b"RMST\x01";
 const HASH_BYTES: usize = size_of::<u64>();
 
-/// The stream as bytes; `None` if they would exceed `bytes_max`. With `zeroes_deleted`, they lack the values of deleted entries.
+/// The object as bytes; `None` if they would exceed `bytes_max`. With `zeroes_deleted`, they lack the values of deleted entries.
 pub(crate) fn dump(
-    stream: &Stream,
+    object: ObjectRef<'_>,
     bytes_max: usize,
     zeroes_deleted: bool,
     blobs: &dyn Blobs,
 ) -> BlobResult<Option<Vec<u8>>> {
-    if stream.entries.memory_bytes().saturating_sub(stream.entries.block_count() * sizes::BLOCK) > bytes_max {
+    let entry_bytes =
+        |it: &Stream| it.entries.memory_bytes().saturating_sub(it.entries.block_count() * sizes::BLOCK);
+    if object.stream().is_some_and(|stream| entry_bytes(stream) > bytes_max) {
         return Ok(None);
     }
     let key = StreamKey::new(DatabaseIndex::default(), Bytes::new());
-    let bare = Stream { version: 1, deadline: None, ..stream.clone() };
+    let mut bare = object.value().map_or_else(|| object.to_object(), |value| value.without_letters().into());
+    bare.set_version(1);
+    bare.set_deadline(None);
+    let records: Box<dyn Iterator<Item = _>> = match &bare {
+        Object::Stream(stream) => Box::new(whole_records(&key, stream, blobs)),
+        Object::Value(value) => Box::new(value_records(&key, value).map(Ok)),
+    };
     let mut out = HEAD.to_vec();
     let mut encoded = Vec::new();
-    for record in whole_records(&key, &bare, blobs) {
+    for record in records {
         encoded.clear();
         match record? {
             Record::Block(block) if zeroes_deleted => {
@@ -58,8 +68,8 @@ pub(crate) fn dump(
     Ok(Some(out))
 }
 
-/// Restores the stream from the bytes made by [`dump`].
-pub(crate) fn undump(payload: &Bytes, context: &BlobContext<'_>) -> Result<Stream, RestoreError> {
+/// Restores the object from the bytes made by [`dump`].
+pub(crate) fn undump(payload: &Bytes, context: &BlobContext<'_>) -> Result<Object, RestoreError> {
     let (records, found) = payload
         .len()
         .checked_sub(HASH_BYTES)
@@ -72,7 +82,7 @@ pub(crate) fn undump(payload: &Bytes, context: &BlobContext<'_>) -> Result<Strea
     if records[..HEAD.len()] != HEAD {
         return Err(DecodeError::Invalid("dump").into());
     }
-    let mut restore = StreamRestore::default();
+    let mut restore = ObjectRestore::default();
     let mut at = HEAD.len();
     while at < records.len() {
         let (start, end) = frame(&records[at..]).ok_or(RestoreError::Incomplete)?;
@@ -80,14 +90,17 @@ pub(crate) fn undump(payload: &Bytes, context: &BlobContext<'_>) -> Result<Strea
         let mut reader = Reader::new(&record);
         let kind = reader.byte()?;
         let first = at == HEAD.len();
-        if first != (kind == tag::STREAM) {
-            return Err(RestoreError::Contradiction("not exactly one stream"));
+        if first != matches!(kind, tag::STREAM | tag::VALUE) {
+            return Err(RestoreError::Contradiction("not exactly one key"));
         }
         restore.take(kind, &mut reader, context)?;
         reader.finish()?;
         at += end;
     }
-    restore.close()?.map(|(_, stream)| stream).ok_or(RestoreError::Incomplete)
+    let object = restore.close()?.map(|(_, object)| object);
+    object
+        .filter(|it| it.view().value().is_none_or(|value| value.length() > 0))
+        .ok_or(RestoreError::Incomplete)
 }
 
 /// The first cluster version that can restore a payload.

@@ -14,12 +14,14 @@ use crate::digest::Digest;
 use crate::machine::Machine;
 use crate::migration::MigrationState;
 use crate::migration::records::migration_records;
+use crate::object::{ObjectRef, in_key_order};
 use crate::outbox::CrossShardState;
 use crate::outbox::records::cross_shard_records;
 use crate::outbox::sharing::Sharing;
 use crate::queues::QueueState;
 use crate::session::Sessions;
 use crate::stream::Stream;
+use crate::value::Value;
 use crate::version::Version;
 
 /// A machine's state at one moment.
@@ -27,6 +29,7 @@ use crate::version::Version;
 pub struct Snapshot {
     start: Start,
     pub(crate) streams: ChunkMap<StreamKey, Arc<Stream>>,
+    values: ChunkMap<StreamKey, Value>,
     sessions: Sessions,
     cross_shard: CrossShardState,
     queues: QueueState,
@@ -47,6 +50,7 @@ impl Machine {
                 version: self.keyspace.version(),
             },
             streams: self.keyspace.streams().clone(),
+            values: self.keyspace.values().by_key().clone(),
             sessions: self.sessions.clone(),
             cross_shard: self.cross_shard.clone(),
             queues: self.queues.clone(),
@@ -58,7 +62,7 @@ impl Machine {
         }
     }
 
-    /// A hash of the whole state: streams and where their blocks end, groups, sessions, deadlines, settings, counters.
+    /// A hash of the whole state: streams and where their blocks end, groups, values, sessions, deadlines, settings, counters.
     /// Machines with different states have the same digest only by chance. With history, no cold blob is read:
     /// their fingerprints stand for them.
     pub fn digest(&self) -> u64 {
@@ -88,14 +92,18 @@ impl Snapshot {
         self.start.last_stamp
     }
 
+    /// In key order.
+    pub(crate) fn objects(&self) -> impl Iterator<Item = (&StreamKey, ObjectRef<'_>)> {
+        in_key_order(self.streams.iter().map(|(key, stream)| (key, &**stream)), self.values.iter())
+    }
+
     fn has_later_settings(&self) -> bool {
         let Settings { block_entries_max, block_bytes_max, .. } = self.start.settings;
         self.start.settings != Settings { block_entries_max, block_bytes_max, ..Settings::default() }
     }
 
     fn records(&self) -> impl Iterator<Item = Record<'_>> {
-        let streams =
-            self.streams.iter().flat_map(|(key, stream)| snapshot_records(key, stream, self.version));
+        let keys = self.objects().flat_map(|(key, object)| snapshot_records(key, object, self.version));
         let sessions = self.sessions.iter().flat_map(|(id, session)| {
             let outcomes = session.outcomes.iter().map(Record::Outcome);
             std::iter::once(Record::Session(id, session)).chain(outcomes)
@@ -115,7 +123,7 @@ impl Snapshot {
             .chain(needs_history.then(|| Record::of(tag::HISTORY, &history)))
             .chain((self.queues != QueueState::default()).then(|| Record::of(tag::QUEUES, &self.queues)))
             .chain((self.version.0 >= versions::ACCOUNTS).then(|| Record::of(tag::SHARING, &self.sharing)))
-            .chain(streams)
+            .chain(keys)
             .chain(migration_records(&self.migration, self.bounds.slot_epoch, self.version))
             .chain(sessions)
             .chain(cross_shard_records(&self.cross_shard, self.version))

@@ -17,11 +17,13 @@ mod damage;
 mod dump;
 mod error;
 pub(crate) mod image;
+pub(crate) mod object_restore;
 pub(crate) mod record;
 mod redis_dump;
 pub(crate) mod restore;
 pub(crate) mod stream_records;
 pub(crate) mod stream_restore;
+pub(crate) mod value_records;
 
 pub use chunks::Chunks;
 pub use dump::{dead_letters_in_dump, dump_version, records_version};

@@ -1,8 +1,8 @@
 //! The records of a snapshot. Each is preceded by its length, and its first byte is its tag.
 //!
 //! A record is followed by the records of everything that belongs to it: a stream by its idempotent ids, its policy, its delayed entries, its
-//! blocks in order (with history: its sections and its tail) and its groups; a group by its consumers and its pending entries; a session by the
-//! outcomes it remembers.
+//! blocks in order (with history: its sections and its tail) and its groups; a group by its consumers and its pending entries; a value by its
+//! members and the dead letters that wait for its key; a session by the outcomes it remembers.
 
 use std::sync::Arc;
 
@@ -24,6 +24,8 @@ use crate::stream::idempotence::Idempotence;
 use crate::stream::pending::{Owner, PendingRecord};
 use crate::stream::row::Row;
 use crate::stream::section::Summary;
+use crate::value::Value;
+use crate::value::member::Member;
 
 /// The version of the records and of their order.
 pub(crate) const VERSION: u8 = 1;
@@ -84,6 +86,9 @@ pub(crate) mod tag {
     pub const DAMAGED: u8 = 46;
     pub const SHARING: u8 = 47;
     pub const OUTBOX_BARRIER: u8 = 48;
+    pub const VALUE: u8 = 49;
+    pub const MEMBER: u8 = 50;
+    pub const WAITING_LETTER: u8 = 51;
 }
 
 /// One record, borrowed from the state that it describes.
@@ -104,6 +109,8 @@ pub(crate) enum Record<'a> {
     Pending(EntryId, ConsumerId, &'a PendingRecord),
     /// A pending entry without a consumer. These records are in the order of claiming.
     Unowned(EntryId, &'a PendingRecord),
+    Value(&'a StreamKey, &'a Value),
+    Member(Member),
     Session(SessionId, &'a Session),
     Outcome(&'a Outcome),
     /// A tag and contents that are encoded already.
@@ -243,6 +250,12 @@ impl Record<'_> {
         Self::Encoded(encoded)
     }
 
+    pub fn encoded(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.encode(&mut out);
+        out
+    }
+
     /// Appends the tag and the contents.
     pub fn encode(&self, out: &mut Vec<u8>) {
         fn put(out: &mut Vec<u8>, tag: u8, contents: &impl WireValue) {
@@ -295,6 +308,11 @@ impl Record<'_> {
                     &SessionHead { id: *id, next: session.next, last_seen: session.last_seen },
                 );
             }
+            Self::Value(key, value) => {
+                put(out, tag::VALUE, *key);
+                (value.value_type(), (value.version, value.deadline())).encode(out);
+            }
+            Self::Member(member) => put(out, tag::MEMBER, member),
             Self::Outcome(outcome) => put(out, tag::OUTCOME, *outcome),
             Self::Encoded(encoded) => out.extend_from_slice(encoded),
             Self::End(end) => put(out, tag::END, *end),

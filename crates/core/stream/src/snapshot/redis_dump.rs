@@ -15,6 +15,7 @@ use super::record::{
     ConsumerHead, GroupHead, IdempotenceHead, PairItem, PendingItem, StreamHead, UnownedItem,
 };
 use super::stream_restore::StreamRestore;
+use crate::object::ObjectRef;
 use crate::stream::blob::BlobContext;
 use crate::stream::block::{Block, BlockBuilder};
 use crate::stream::pending::DELIVERY_COUNT_MAX;
@@ -63,7 +64,7 @@ fn converted(foreign: &Stream<'_>) -> Result<Bytes, RdbError> {
     }
     foreign.groups.iter().try_for_each(|group| take_group(&mut restore, group)).map_err(malformed)?;
     let (_, stream) = restore.close().map_err(malformed)?.ok_or(RdbError::Malformed("no stream"))?;
-    let dumped = dump(&stream, RESTORE_PAYLOAD_BYTES_MAX, false, &NoBlobs)
+    let dumped = dump(ObjectRef::Stream(&stream), RESTORE_PAYLOAD_BYTES_MAX, false, &NoBlobs)
         .map_err(|missing| malformed(missing.into()))?;
     dumped.map(Bytes::from).ok_or(RdbError::TooLarge)
 }

@@ -9,8 +9,8 @@ use rivermark_commands::varint::take_varint;
 use rivermark_types::{BlobId, SessionId, UnixMillis};
 
 use super::error::RestoreError;
+use super::object_restore::ObjectRestore;
 use super::record::{End, HistoryHead, MAGIC, SessionHead, SettingsTail, Start, VERSION, tag};
-use super::stream_restore::StreamRestore;
 use crate::bounds::Bounds;
 use crate::digest::Digest;
 use crate::keyspace::Keyspace;
@@ -38,7 +38,7 @@ pub struct SnapshotRestore {
     sharing: Option<Sharing>,
     version: Version,
     last_blob: BlobId,
-    stream: StreamRestore,
+    object: ObjectRestore,
     session: Option<(SessionId, Session)>,
     records: u64,
     digest: Digest,
@@ -131,22 +131,22 @@ impl SnapshotRestore {
             tag::SHARING => self.sharing = Some(Sharing::decode(&mut reader)?),
             tag::SUSPENDED => {
                 let since = UnixMillis::decode(&mut reader)?;
-                self.stream.stream()?.change_policy(|state| state.suspended_since = Some(since));
+                self.object.stream.stream()?.change_policy(|state| state.suspended_since = Some(since));
             }
             tag::DAMAGED => {
                 let ranges = WireValue::decode(&mut reader)?;
-                self.stream.stream()?.change_policy(|state| state.damaged = ranges);
+                self.object.stream.stream()?.change_policy(|state| state.damaged = ranges);
             }
             tag::CLUSTER_VERSION => self.version = Version(u32::decode(&mut reader)?),
             tag::HISTORY | tag::SECTION | tag::TAIL => self.take_history(kind, &mut reader)?,
             tag::BLOCK if self.version.has_history() => {
                 return Err(RestoreError::Contradiction("a block beside history"));
             }
-            tag::STREAM => {
-                self.close_stream()?;
-                self.take_of_stream(kind, &mut reader)?;
+            tag::STREAM | tag::VALUE => {
+                self.close_object()?;
+                self.take_of_object(kind, &mut reader)?;
                 let is_unknown = |version| version > self.keyspace.version();
-                if !self.cross_shard.expects_stream() && self.stream.version().is_none_or(is_unknown) {
+                if !self.cross_shard.expects_stream() && self.object.version().is_none_or(is_unknown) {
                     return Err(RestoreError::Contradiction("a key version that was never issued"));
                 }
             }
@@ -164,21 +164,21 @@ impl SnapshotRestore {
             | tag::PENDING_MOVE..=tag::WATERMARKS
             | tag::HELD_LETTER
             | tag::OUTBOX_BARRIER => {
-                self.close_stream()?;
+                self.close_object()?;
                 return self.cross_shard.take(record);
             }
             tag::MIGRATION..=tag::IMAGE_LETTER => {
-                self.close_stream()?;
+                self.close_object()?;
                 return self.migration.take(record);
             }
-            tag => self.take_of_stream(tag, &mut reader)?,
+            tag => self.take_of_object(tag, &mut reader)?,
         }
         Ok(reader.finish()?)
     }
 
-    fn take_of_stream(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn take_of_object(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let context = BlobContext { last_id: self.last_blob.into(), ..BlobContext::detached() };
-        self.stream.take(kind, reader, &context)?;
+        self.object.take(kind, reader, &context)?;
         self.last_blob = context.last_id.get();
         Ok(())
     }
@@ -194,7 +194,7 @@ impl SnapshotRestore {
                     && last_blob <= if has_history { u64::MAX / 2 } else { 0 }
             }
             _ if !has_history => false,
-            _ => return self.stream.take_reference(kind, reader, self.last_blob),
+            _ => return self.object.stream.take_reference(kind, reader, self.last_blob),
         };
         is_valid.then_some(()).ok_or(RestoreError::Contradiction("a blob out of place"))
     }
@@ -227,7 +227,7 @@ impl SnapshotRestore {
     }
 
     fn take_session(&mut self, head: &SessionHead) -> Result<(), RestoreError> {
-        self.close_stream()?;
+        self.close_object()?;
         self.close_session()?;
         if self.start.as_ref().is_none_or(|start| head.last_seen > start.last_stamp) {
             return Err(RestoreError::Contradiction("a session seen after the last stamp"));
@@ -248,19 +248,21 @@ impl SnapshotRestore {
         if (end.records, end.digest) != (self.records, self.digest.value()) {
             return Err(RestoreError::DigestMismatch);
         }
-        self.close_stream()?;
+        self.close_object()?;
         self.close_session()?;
         self.ended = true;
         Ok(())
     }
 
-    fn close_stream(&mut self) -> Result<(), RestoreError> {
-        let Some((key, stream)) = self.stream.close()? else { return Ok(()) };
+    fn close_object(&mut self) -> Result<(), RestoreError> {
+        let Some((key, object)) = self.object.close()? else { return Ok(()) };
         if self.cross_shard.expects_stream() {
-            self.cross_shard.take_stream(key, stream)
+            self.cross_shard.take_stream(key, object)
+        } else if object.view().value().is_some_and(|value| value.length() == 0) {
+            Err(RestoreError::Contradiction("a value without members"))
         } else if self.migration.expects_stream() {
-            self.migration.take_stream(key, stream)
-        } else if self.keyspace.restore(key, stream) {
+            self.migration.take_stream(key, object)
+        } else if self.keyspace.restore(key, object) {
             Ok(())
         } else {
             Err(RestoreError::Contradiction("duplicate key"))

@@ -4,6 +4,8 @@ use rivermark_commands::{BlobResult, Blobs, NoBlobs};
 use rivermark_types::StreamKey;
 
 use super::record::{PairItem, Record, tag};
+use super::value_records::value_records;
+use crate::object::ObjectRef;
 use crate::stream::Stream;
 use crate::stream::policy::{HeadExtension, PolicyHead};
 use crate::version::Version;
@@ -18,12 +20,16 @@ pub(crate) fn whole_records<'a>(
     head_records(key, stream).map(Ok).chain(blocks).chain(group_records(stream).map(Ok))
 }
 
-/// The records of a stream in a snapshot. With history, they only refer to its entries.
+/// The records of a key in a snapshot. With history, those of a stream only refer to its entries.
 pub(crate) fn snapshot_records<'a>(
     key: &'a StreamKey,
-    stream: &'a Stream,
+    object: ObjectRef<'a>,
     version: Version,
 ) -> Box<dyn Iterator<Item = Record<'a>> + 'a> {
+    let stream = match object {
+        ObjectRef::Stream(stream) => stream,
+        ObjectRef::Value(value) => return Box::new(value_records(key, value)),
+    };
     let suspended_since = stream.policy.as_ref().and_then(|state| state.suspended_since);
     let suspension = suspended_since.map(|since| Record::of(tag::SUSPENDED, &since));
     let damaged = stream.policy.iter().filter(|state| !state.damaged.is_empty());

@@ -14,3 +14,4 @@ mod random;
 mod retention;
 mod scale;
 mod shards;
+mod values;

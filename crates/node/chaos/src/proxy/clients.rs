@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{BUFFER_BYTES, Network};
 use crate::clock::Clock;
-use crate::recording::{Exchange, Origin, Recording, Session, WriteKind, ends_pairing};
+use crate::recording::{Exchange, Origin, Recording, Session, Subscriptions, WriteKind, ends_pairing};
 
 pub struct ClientProxy {
     pub node: u16,
@@ -35,6 +35,7 @@ struct Connection<'a> {
     proxy: &'a ClientProxy,
     origin: Origin,
     session: Session,
+    subscriptions: Subscriptions,
     /// Requests without a reply, and when they were sent.
     pending: VecDeque<(Request, u64)>,
     /// False once the number of replies may differ from the number of requests. Later outcomes are recorded as unknown.
@@ -51,9 +52,17 @@ impl ClientProxy {
 
     /// Forwards a connection until the node closes it, or a reply is lost.
     pub async fn serve(&self, client: impl AsyncRead + AsyncWrite, mut server: TcpStream, origin: Origin) {
-        let (session, pending) = (Session::default(), VecDeque::new());
-        let connection =
-            Connection { proxy: self, origin, session, pending, is_paired: true, is_client_waiting: true };
+        let (session, subscriptions, pending) =
+            (Session::default(), Subscriptions::default(), VecDeque::new());
+        let connection = Connection {
+            proxy: self,
+            origin,
+            session,
+            subscriptions,
+            pending,
+            is_paired: true,
+            is_client_waiting: true,
+        };
         let connection = RefCell::new(connection);
         let ((from_client, to_client), (from_server, to_server)) = (tokio::io::split(client), server.split());
         let requests = async {
@@ -130,7 +139,7 @@ impl ClientProxy {
 impl Connection<'_> {
     /// Records the reply to the oldest request. Returns whether the reply is lost.
     fn complete(&mut self, reply: &Reply) -> bool {
-        if matches!(reply, Reply::Push(_)) {
+        if !self.subscriptions.is_reply(reply, self.pending.front().map(|(request, _)| request)) {
             return false;
         }
         let Some((request, sent_ns)) = self.pending.pop_front() else { return false };

@@ -2,7 +2,8 @@
 
 use rivermark_commands::command::{
     self, ClaimReply, ConsumerRef, Deadline, Force, GroupReadFrom, GroupRef, GroupStart, NewEntryId,
-    QueueCommand, References, Trim, TrimKeep, XAdd, XAutoClaim, XClaim, XReadGroup,
+    QueueCommand, References, SetCondition, SetReply, StringWrite, Trim, TrimKeep, ValueCommand, ValueWrite,
+    XAdd, XAutoClaim, XClaim, XReadGroup,
 };
 use rivermark_commands::query::{self, Direction, XRange, XRead};
 use rivermark_commands::{Command, Fields, Query};
@@ -11,10 +12,11 @@ use rivermark_oracle::operation::{
     Acknowledgement, ClaimForm, Cursor, GroupFrom, Idempotence, Precision, ReadFrom, TrimBound, Wait,
 };
 use rivermark_protocol::Parsed;
-use rivermark_protocol::commands::parsed::NodeCommand;
+use rivermark_protocol::commands::channels::includes_events;
+use rivermark_protocol::commands::parsed::{ConnectionCommand, NodeCommand};
 use rivermark_types::{EntryId, GroupName, StreamKey};
 
-use super::{Effect, Origin, Recording, Target, digest, name};
+use super::{Effect, Origin, Recording, Target, digest, name, stream_name};
 
 const FIELD_NAMES_MAX: usize = 12;
 
@@ -39,6 +41,11 @@ pub fn translate(
         }
         Parsed::Node(NodeCommand::Queue(request)) => translation.recording.policies.record_request(request),
         Parsed::Query(Query::XLen(key)) => translation.call(key, |key| Operation::Xlen { key }),
+        Parsed::Query(Query::Value(_) | Query::Strings(_)) => translation.recording.has_values = true,
+        Parsed::Node(NodeCommand::Publish(_)) => translation.recording.has_messages = true,
+        Parsed::Connection(ConnectionCommand::Subscribe(topic, names)) => {
+            translation.recording.has_messages |= !names.iter().all(|name| includes_events(*topic, name));
+        }
         _ => {}
     }
     (translation.operations, translation.effects)
@@ -73,6 +80,22 @@ impl Translation<'_> {
 
     fn effect(&mut self, key: &StreamKey, effect: Effect) {
         self.effects.push((Target::Stream(self.recording.stream_name(key)), effect));
+    }
+
+    /// Does not register the key as a stream: a program may have a value for each job, and the end of a run reads every stream.
+    fn effect_on_any_type(&mut self, key: &StreamKey, effect: Effect) {
+        self.effects.push((Target::Stream(stream_name(key.database(), key.name())), effect));
+    }
+
+    fn write_value(&mut self, command: &ValueCommand) {
+        self.recording.has_values = true;
+        // Every other write leaves a stream as it is.
+        if let ValueWrite::String(StringWrite::Set(set)) = &command.write
+            && matches!(set.condition, SetCondition::Always | SetCondition::IfExists)
+            && set.reply != SetReply::Previous
+        {
+            self.effect_on_any_type(&command.key, Effect::Deletion);
+        }
     }
 
     fn remember_idle_time(&mut self, key: &StreamKey, group: &GroupName, idle_ms: u64) {
@@ -120,17 +143,16 @@ impl Translation<'_> {
                 }
             }
             Command::XGroupCreateConsumer(_) | Command::Persist(_) => {}
-
-            Command::Delete(keys) => keys.iter().for_each(|key| self.effect(key, Effect::Deletion)),
+            Command::Value(command) => self.write_value(command),
+            Command::Lock(_) => self.recording.has_values = true,
+            Command::Delete(keys) => {
+                keys.iter().for_each(|key| self.effect_on_any_type(key, Effect::Deletion))
+            }
             Command::FlushAll => self.effects.push((Target::Database(None), Effect::Deletion)),
             Command::FlushDatabase(database) => {
                 self.effects.push((Target::Database(Some(*database)), Effect::Deletion))
             }
-            Command::Expire(expire) => {
-                let ms =
-                    if let Deadline::InMs(ms) = expire.deadline { ms.try_into().unwrap_or(0) } else { 0 };
-                self.effect(&expire.key, Effect::Expiry(ms));
-            }
+            Command::Expire(expire) => self.effect_on_any_type(&expire.key, expiry(expire.deadline)),
             // Clients cannot send these.
             Command::Load(_)
             | Command::Merge(_)
@@ -294,6 +316,10 @@ impl Translation<'_> {
     }
 }
 
+fn expiry(deadline: Deadline) -> Effect {
+    Effect::Expiry(if let Deadline::InMs(ms) = deadline { ms.try_into().unwrap_or(0) } else { 0 })
+}
+
 fn cursor(start: GroupStart) -> Cursor {
     if let GroupStart::After(id) = start { Cursor::At(id) } else { Cursor::Newest }
 }
@@ -320,6 +346,41 @@ fn unique_value(fields: &Fields, unique: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::super::script::record;
+    use super::Effect;
+
+    #[test]
+    fn only_a_set_that_replaces_a_stream_deletes_it() {
+        for (script, deletes) in [
+            ("SET s v => +OK", true),
+            ("SET s v XX PX 5 => ?", true),
+            ("SETEX s 5 v => +OK", true),
+            ("SET s v => -OOM x", false),
+            ("SET s v NX => ?", false),
+            ("SET s v GET => ?", false),
+            ("SET s v IFNE w => ?", false),
+            ("HSET s f v => ?", false),
+            ("SET other v => +OK; EXPIRE other 5 => :1; DEL other => :1", false),
+        ] {
+            let recording = record(None, &format!("XADD s * f v => 1-0; {script}"));
+            assert_eq!(recording.notes("s").any(|note| note.effect == Effect::Deletion), deletes, "{script}");
+            assert_eq!(Vec::from_iter(recording.streams.keys()), ["s"], "{script}");
+        }
+    }
+
+    #[test]
+    fn values_and_messages_are_noticed() {
+        for (script, expected) in [
+            ("XADD s * f v => 1-0; DEL s => :1", (false, false)),
+            ("MGET a b => [nil nil]", (true, false)),
+            ("MULTI => +OK; INCR a => +QUEUED; EXEC => [:1]", (true, false)),
+            ("PUBLISH news x => :0", (false, true)),
+            ("SUBSCRIBE news => [subscribe news :1]", (false, true)),
+            ("SUBSCRIBE +switch-master => [subscribe +switch-master :1]", (false, false)),
+        ] {
+            let recording = record(None, script);
+            assert_eq!((recording.has_values, recording.has_messages), expected, "{script}");
+        }
+    }
 
     #[test]
     fn the_unique_field_may_be_a_key_of_a_json_value() {

@@ -2,16 +2,17 @@
 
 use rivermark_oracle::Operation;
 use rivermark_protocol::commands::parsed::{ClientCommand, ConnectionCommand, ReplyMode};
-use rivermark_protocol::commands::{parse, resolve};
+use rivermark_protocol::commands::{CommandGroup, parse, resolve};
 use rivermark_protocol::{Parsed, Request};
 use rivermark_resp::Reply as Wire;
 use rivermark_types::DatabaseIndex;
 use rivermark_workload::commands::is_refusal;
 
+use super::subscriptions::connection_command;
 use super::{Effect, Exchange, Note, Outcome, Record, Recording, replies, requests};
 
 /// What a write has in common with its retry: the command, the first key, and the number of arguments. The last tells apart
-/// two producers of one stream, of which only one uses IDMP.
+/// two producers of one stream, of which only one uses IDMP. The key of a value does not count, because it is often new for each job.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteKind(&'static str, Vec<u8>, usize);
 
@@ -19,6 +20,7 @@ impl WriteKind {
     pub fn of(request: &Request) -> Option<Self> {
         let spec = resolve(request).ok().filter(|spec| spec.is_write())?;
         let key = spec.keys_of(request).ok()?.next().and_then(|index| request.get(index));
+        let key = key.filter(|_| matches!(spec.group, CommandGroup::Stream));
         Some(Self(spec.name, key.map(|key| key.to_vec()).unwrap_or_default(), request.len()))
     }
 
@@ -64,7 +66,8 @@ impl Session {
         }
     }
 
-    /// The kind of the write, if its reply shows that it has changed something. A transaction counts as its first write.
+    /// The kind of the write, if its reply shows that it has changed something. A transaction counts as its acknowledgement, or
+    /// else as its first write.
     pub fn applied_write(&self, request: &Request, reply: &Wire) -> Option<WriteKind> {
         let name = resolve(request).ok()?.name;
         let has_no_effect = match (name, reply) {
@@ -77,7 +80,12 @@ impl Session {
         };
         match name {
             _ if has_no_effect => None,
-            "exec" => self.queued.as_ref()?.iter().find_map(WriteKind::of),
+            "exec" => self
+                .queued
+                .as_ref()?
+                .iter()
+                .filter_map(WriteKind::of)
+                .min_by_key(|kind| !kind.is_acknowledgement()),
             _ => WriteKind::of(request),
         }
     }
@@ -141,19 +149,15 @@ impl Session {
     }
 }
 
-/// Whether replies no longer correspond to requests one to one after this request.
+/// Whether replies can no longer be paired with requests after this one.
 pub fn ends_pairing(request: &Request) -> bool {
-    // Parsing every XADD twice would double the cost of recording.
-    !request.get(0).is_some_and(|name| name.starts_with(b"X") || name.starts_with(b"x"))
-        && matches!(
-            parse(request, DatabaseIndex::default()),
-            Ok(Parsed::Connection(
-                ConnectionCommand::Monitor
-                    | ConnectionCommand::Subscribe(..)
-                    | ConnectionCommand::Unsubscribe(..)
-                    | ConnectionCommand::Client(ClientCommand::Reply(ReplyMode::Off | ReplyMode::Skip))
-            ))
+    matches!(
+        connection_command(request),
+        Some(
+            ConnectionCommand::Monitor
+                | ConnectionCommand::Client(ClientCommand::Reply(ReplyMode::Off | ReplyMode::Skip))
         )
+    )
 }
 
 #[cfg(test)]
@@ -230,8 +234,24 @@ mod tests {
                 "{command} => {wire}"
             );
         }
-        let commands =
-            ["subscribe +switch-master", "CLIENT REPLY OFF", "MONITOR", "CLIENT REPLY ON", "XLEN a"];
-        assert_eq!(commands.map(|command| ends_pairing(&request(command))), [true, true, true, false, false]);
+    }
+
+    #[test]
+    fn a_transaction_counts_as_its_acknowledgement_and_all_keys_of_values_as_one() {
+        let kind = |command| WriteKind::of(&request(command));
+        let queued = ["SET done:1 1", "XADD b * f v", "XACK a g 1-0"].map(request).to_vec();
+        let session = Session { queued: Some(queued), ..Session::default() };
+        assert_eq!(session.applied_write(&request("EXEC"), &reply("[+OK 1-0 :1]")), kind("XACK a g 1-0"));
+        assert_eq!(kind("SET done:1 1"), kind("SET done:2 1"));
+        assert_ne!(kind("SET done:1 1"), kind("INCR done:1"));
+    }
+
+    #[test]
+    fn pairing_ends_where_replies_cannot_be_counted() {
+        let commands = ["subscribe news", "CLIENT REPLY OFF", "MONITOR", "CLIENT REPLY ON", "XLEN a"];
+        assert_eq!(
+            commands.map(|command| ends_pairing(&request(command))),
+            [false, true, true, false, false]
+        );
     }
 }

@@ -175,12 +175,11 @@ impl Reader {
         Ok(found)
     }
 
-    /// A key or a group that does not exist gives a null.
+    /// A key or a group that does not exist gives a null, and so does a key that holds a value.
     async fn ask(&mut self, words: &[&[u8]]) -> Result<Wire> {
+        let absences = ["ERR no such key", "NOGROUP", "WRONGTYPE"];
         match self.0.command(words).await? {
-            Wire::Error(error) if error.starts_with("ERR no such key") || error.starts_with("NOGROUP") => {
-                Ok(Wire::Null)
-            }
+            Wire::Error(error) if absences.iter().any(|absence| error.starts_with(absence)) => Ok(Wire::Null),
             Wire::Error(error) => bail!("{}: {error}", name(&words.join(&b' '))),
             reply => Ok(reply),
         }

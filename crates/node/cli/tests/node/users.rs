@@ -225,7 +225,7 @@ fn refusals_are_logged() {
         bob.check_line("XLEN b", NO_KEY);
     }
     bob.check("MULTI", "+OK");
-    bob.check_line("GET b", "-ERR unknown command 'GET', with args beginning with: 'b' (Rivermark stores only streams and does not have this command)");
+    bob.check_line("LPOP b", "-ERR unknown command 'LPOP', with args beginning with: 'b' (Rivermark is a stream broker and does not have this command)");
     bob.check_line("DEL b", &no_command("bob", "del"));
     operator.send("ACL LOG");
     operator.expect("*3");

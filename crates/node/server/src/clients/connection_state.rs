@@ -11,7 +11,8 @@ use rivermark_types::{DatabaseIndex, StreamKey};
 use crate::clients::access::{Account, Accounts, Context, UsersKnown};
 use crate::clients::consumers::Consumers;
 use crate::clients::monitors::MonitorHandle;
-use crate::clients::sentinel::Subscriber;
+use crate::clients::pubsub::Subscriptions;
+use crate::clients::sentinel::EventCursor;
 
 #[derive(Debug)]
 pub struct ConnectionState {
@@ -40,6 +41,12 @@ pub struct ConnectionState {
     pub replies: Replies,
     /// Set when the connection must end after this command.
     pub quit: bool,
+}
+
+#[derive(Debug)]
+pub struct Subscriber {
+    pub subscriptions: Subscriptions,
+    pub events: EventCursor,
 }
 
 #[derive(Debug, Default)]

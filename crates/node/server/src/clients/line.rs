@@ -27,7 +27,7 @@ impl Client {
         let mut line = String::with_capacity(384);
         let _ = write!(
             line,
-            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub=0 multi={}{watch} \
+            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={}{watch} \
              qbuf={} qbuf-free={} multi-mem={} obl={} oll=0 omem={} tot-mem={} events={} cmd={} \
              user={} redir={} resp={} lib-name={} lib-ver={}{totals}",
             self.id,
@@ -39,8 +39,9 @@ impl Client {
             self.idle().as_secs(),
             self.flags(&info),
             info.database,
-            info.subscriptions.of(Topic::Channel).len(),
-            info.subscriptions.of(Topic::Pattern).len(),
+            info.subscriptions[Topic::Channel as usize],
+            info.subscriptions[Topic::Pattern as usize],
+            info.subscriptions[Topic::ShardChannel as usize],
             info.queued,
             input.bytes,
             input.capacity.saturating_sub(input.bytes),
@@ -72,7 +73,7 @@ impl Client {
     fn flags(&self, info: &ClientInfo) -> String {
         let flags: String = [
             (info.monitors, 'O'),
-            (!info.subscriptions.is_empty(), 'P'),
+            (info.is_subscriber(), 'P'),
             (self.is_blocked(), 'b'),
             (info.queued >= 0, 'x'),
             (info.tracking.is_some(), 't'),

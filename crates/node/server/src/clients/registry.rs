@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::reply_budget::ReplyBudget;
-use super::subscriptions::Subscriptions;
 use super::{Client, ClientInfo, IoStats};
 use crate::clients::access::Account;
 use crate::clients::pauses::Pauses;
@@ -79,7 +78,7 @@ impl Clients {
                 no_evict: false,
                 no_touch: false,
                 tracking: None,
-                subscriptions: Subscriptions::default(),
+                subscriptions: Default::default(),
             }),
             killed: CancellationToken::new(),
             retired: AtomicBool::new(false),

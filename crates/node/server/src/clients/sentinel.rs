@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::names::MasterNames;
 use crate::clients::Client;
+use crate::clients::pubsub::Subscriptions;
 use crate::cluster::external::translate_endpoint;
 use crate::cluster::handle::ClusterHandle;
 
@@ -30,7 +31,7 @@ pub struct Sentinel {
 
 /// A connection's position in the changes of the master. Changes that it has not taken are merged, so nothing queues up.
 #[derive(Debug)]
-pub struct Subscriber {
+pub struct EventCursor {
     master: watch::Receiver<Option<Endpoint>>,
     announced: Option<Endpoint>,
 }
@@ -67,21 +68,22 @@ impl Sentinel {
         self.update(transport).borrow().clone()
     }
 
-    pub fn subscribe(&self, transport: Transport) -> Subscriber {
+    pub fn subscribe(&self, transport: Transport) -> EventCursor {
         let mut master = self.update(transport).subscribe();
         let announced = master.borrow_and_update().clone();
-        Subscriber { master, announced }
+        EventCursor { master, announced }
     }
 
-    /// The messages for a subscriber after [`Subscriber::changed`].
+    /// The messages for a subscriber after [`EventCursor::changed`].
     pub fn take_messages(
         &self,
-        subscriber: &mut Subscriber,
+        cursor: &mut EventCursor,
+        subscriptions: &Subscriptions,
         client: &Client,
         view: AddressView<'_>,
     ) -> Vec<Frame> {
-        let Some(new) = subscriber.master.borrow_and_update().clone() else { return Vec::new() };
-        let old = subscriber.announced.replace(new.clone());
+        let Some(new) = cursor.master.borrow_and_update().clone() else { return Vec::new() };
+        let old = cursor.announced.replace(new.clone());
         if old.as_ref() == Some(&new) {
             return Vec::new();
         }
@@ -89,12 +91,12 @@ impl Sentinel {
         let is_down = !self.cluster.observation().is_reachable(old.node);
         let shown = [old, &new].map(|node| translate_endpoint(view, node));
         let [old, new] = shown.map(|node| format!("{} {}", host_for(client, &node), node.port));
-        let (subscriptions, mut messages) = (client.info().subscriptions, Vec::new());
+        let mut messages = Vec::new();
         for name in self.names.lock().all() {
             if is_down {
-                messages.extend(subscriptions.messages("+sdown", &format!("master {name} {old}")));
+                messages.extend(subscriptions.messages_of_event("+sdown", format!("master {name} {old}")));
             }
-            messages.extend(subscriptions.messages("+switch-master", &format!("{name} {old} {new}")));
+            messages.extend(subscriptions.messages_of_event("+switch-master", format!("{name} {old} {new}")));
         }
         messages
     }
@@ -114,7 +116,7 @@ impl Sentinel {
     }
 }
 
-impl Subscriber {
+impl EventCursor {
     /// Resolves when the master has changed.
     pub async fn changed(&mut self) {
         if self.master.changed().await.is_err() {

@@ -3,7 +3,8 @@
 //! A shard keeps the order of a connection's writes, but shards know nothing of each other. So requests for different shards
 //! overlap only if all are XADDs, all are XACKs or all are reads. In a run of XADDs and XACKs, the XACKs are held back until the
 //! XADDs are applied: a late XACK costs at most a redelivery, and an early one can lose a job. With `pipeline-order strict`,
-//! requests for different shards never overlap. With `relaxed`, the trims and expiries that go with XADDs count as XADDs.
+//! requests for different shards never overlap. With `relaxed`, the trims and expiries that go with XADDs count as XADDs, and
+//! writes of values overlap with each other.
 //!
 //! Nor do requests that were planned for different slot maps: a migration may have refused the earlier one, which is then planned
 //! again, while the later one is already at the new owner of their key.
@@ -31,6 +32,7 @@ pub enum Class {
     Adds,
     Acks,
     AddsAndAcks,
+    Values,
     Reads,
     /// At least one request overlaps with nothing on another shard.
     Ordered,
@@ -46,6 +48,7 @@ impl Footprint {
             PipelineOrder::Strict => Class::Ordered,
             _ if is_add || is_upkeep && is_relaxed => Class::Adds,
             _ if is_ack => Class::Acks,
+            PipelineOrder::Relaxed if matches!(command, Command::Value(_)) => Class::Values,
             _ => Class::Ordered,
         };
         let is_relaxable = order != PipelineOrder::Strict && (is_add || is_ack || is_upkeep);
@@ -72,8 +75,11 @@ impl Footprint {
         }
         let class = match (self.class, other.class) {
             (one, other) if one == other => one,
-            (Class::Ordered | Class::Reads, _) | (_, Class::Ordered | Class::Reads) => Class::Ordered,
-            _ => Class::AddsAndAcks,
+            (
+                Class::Adds | Class::Acks | Class::AddsAndAcks,
+                Class::Adds | Class::Acks | Class::AddsAndAcks,
+            ) => Class::AddsAndAcks,
+            _ => Class::Ordered,
         };
         let is_relaxable = self.is_relaxable && other.is_relaxable;
         Self { class, shard: self.shard.filter(|_| self.shard == other.shard), is_relaxable, ..self }

@@ -32,6 +32,8 @@ pub enum Kind {
     Propose(Footprint),
     /// A shard must answer a query.
     Query(Footprint),
+    /// A message must reach its subscribers.
+    Publish,
     /// A task must run with exclusive use of the connection.
     Exclusive,
 }
@@ -43,6 +45,7 @@ impl Kind {
             (Self::Known, kind) | (kind, Self::Known) => Some(kind),
             (Self::Propose(one), Self::Propose(other)) => Some(Self::Propose(one.and(other))),
             (Self::Query(one), Self::Query(other)) => Some(Self::Query(one.and(other))),
+            (Self::Publish, Self::Publish) => Some(Self::Publish),
             _ => None,
         }
     }
@@ -269,6 +272,11 @@ impl Pipeline {
         [self.running, self.collecting].iter().any(|kind| matches!(kind, Kind::Propose(_)))
     }
 
+    /// Whether a task is running, and no request has been dispatched behind it.
+    pub fn runs_only_task(&self) -> bool {
+        self.running == Kind::Exclusive && self.held.is_none()
+    }
+
     /// Whether a task is running or waiting to run.
     pub fn has_task(&self) -> bool {
         self.running == Kind::Exclusive || self.held == Some(Kind::Exclusive)
@@ -310,7 +318,7 @@ impl Pipeline {
             _ if self.running.and(kind).is_none() => false,
             _ if self.collecting == Kind::Known => true,
             (_, Some(Kind::Propose(all) | Kind::Query(all))) => all.fits_one_run(),
-            _ => false,
+            (_, joined) => joined == Some(Kind::Publish),
         }
     }
 

@@ -27,6 +27,10 @@ const REDELIVERY_BYTES: usize = CONNECTION_OUTPUT_BYTES_MAX / 16;
 impl Connection {
     /// Decodes and dispatches the next request.
     pub(super) fn decode(&mut self) {
+        // A subscriber that sends a PING expects the earlier messages before its reply.
+        if self.state.subscriber.is_some() && self.takes_messages() {
+            self.write_messages();
+        }
         let before = self.input.len();
         let decoded = self.decoder.decode(&mut self.input);
         self.pipeline.observe(Event::Decoded(before - self.input.len()));
@@ -112,6 +116,10 @@ impl Connection {
                 let source = self.run.query(topology, plan, whole);
                 self.run.replies.push(PendingReply { context, source });
             }
+            Next::Publish(message) => {
+                let source = self.run.publish(message);
+                self.run.replies.push(PendingReply { context, source });
+            }
             Next::Exclusive(task) => self.begin(context, task, is_write),
         }
         if self.state.quit {
@@ -123,6 +131,7 @@ impl Connection {
     fn begin(&mut self, context: ReplyContext, task: Task, is_write: bool) {
         // A transaction behind a WATCH that failed would run unguarded.
         let guards_writes = is_write || matches!(task, Task::Watch(_));
+        self.is_blocking = matches!(task, Task::Read(..) | Task::ReadGroup(..));
         let execution = perform(Arc::clone(&self.node), Arc::clone(&self.client), task);
         let (started, origin) = (Instant::now(), guards_writes.then(|| self.origin.clone()));
         self.in_flight.push_back(Box::pin(async move {
@@ -139,7 +148,7 @@ impl Connection {
     /// Writes the replies of a run that needs no shard.
     pub(super) fn answer(&mut self) {
         self.pipeline.observe(Event::Started);
-        let run = std::mem::take(&mut self.run).start(&self.node.shards);
+        let run = std::mem::take(&mut self.run).start(&self.node);
         let finished = run.now_or_never().expect("a run without work for shards is answered at once");
         self.finish(Completion::Run(finished, None));
     }
@@ -153,7 +162,7 @@ impl Connection {
         self.pipeline.observe(Event::Started);
         // A leader under a lease answers reads immediately.
         let may_be_answered = self.in_flight.is_empty() && matches!(self.run.work, Work::Query(_));
-        let finished = std::mem::take(&mut self.run).start(&self.node.shards);
+        let finished = std::mem::take(&mut self.run).start(&self.node);
         self.in_flight.push_back(Box::pin(async move { Completion::Run(finished.await, None) }));
         if may_be_answered && let Some(Some(answered)) = self.in_flight.next().now_or_never() {
             self.finish(answered);
@@ -250,6 +259,7 @@ fn kind(DispatchedRequest { next, topology, .. }: &DispatchedRequest) -> Kind {
         Next::Query(plan, _) => {
             Kind::Query(Footprint::of_read(plan.parts.iter().map(|(shard, _)| *shard), order).under(slot_map))
         }
+        Next::Publish(_) => Kind::Publish,
         Next::Exclusive(_) => Kind::Exclusive,
     }
 }

@@ -12,6 +12,7 @@ use rivermark_cluster::Topology;
 use rivermark_commands::command::FirstEntry;
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::commands::CommandSpec;
+use rivermark_protocol::commands::parsed::Publish;
 use rivermark_protocol::{Frame, Output};
 use rivermark_router::{Join, Plan};
 use rivermark_shards::{Origin, Unavailable};
@@ -26,7 +27,9 @@ use crate::connection::order::Footprint;
 use crate::connection::read_batch::ReadBatch;
 use crate::connection::writes::Writes;
 use crate::execute::encode;
+use crate::execute::pubsub::published;
 use crate::execute::task::ReplyContext;
+use crate::node::Node;
 use crate::telemetry::Telemetry;
 use crate::telemetry::stats::Stats;
 
@@ -40,6 +43,8 @@ pub enum Source {
     Outcome(Outcome),
     /// A migration has outdated the run, and this query must run again when its turn comes.
     Again(Box<Query>),
+    /// The next result of the run's messages, once they are published.
+    Publication,
     /// The reply has been written.
     Written,
 }
@@ -49,7 +54,7 @@ impl Source {
         match self {
             Self::Part(part) => std::slice::from_ref(part),
             Self::Parts(parts, ..) => parts,
-            Self::Frame(_) | Self::Outcome(_) | Self::Again(_) | Self::Written => &[],
+            Self::Frame(_) | Self::Outcome(_) | Self::Again(_) | Self::Publication | Self::Written => &[],
         }
     }
 }
@@ -77,6 +82,7 @@ pub enum Work {
     None,
     Propose(Writes),
     Query(Vec<(ShardId, Vec<Query>)>),
+    Publish(Vec<Publish>),
 }
 
 /// Requests that were collected and have not started.
@@ -136,13 +142,29 @@ impl Run {
         Source::Part(put(items.pop().expect("a request has at least one part")))
     }
 
+    /// Adds a message. The run must have neither commands nor queries.
+    pub fn publish(&mut self, message: Publish) -> Source {
+        match &mut self.work {
+            Work::Publish(messages) => messages.push(message),
+            work => *work = Work::Publish(vec![message]),
+        }
+        Source::Publication
+    }
+
     /// Submits the writes immediately, and returns a future of the outcomes. The caller has checked that the shards
     /// have capacity.
-    pub fn start(self, shards: &Arc<Shards>) -> impl Future<Output = FinishedRun> + Send + use<> {
-        let (started, replies, topology) = (Instant::now(), self.replies, self.topology);
-        let (mut writing, mut reading) = (None, None);
+    pub fn start(
+        self,
+        Node { shards, pubsub, .. }: &Node,
+    ) -> impl Future<Output = FinishedRun> + Send + use<> {
+        let (started, mut replies, topology) = (Instant::now(), self.replies, self.topology);
+        let (mut writing, mut reading, mut publishing) = (None, None, None);
         match self.work {
             Work::None => {}
+            Work::Publish(messages) => {
+                let pubsub = Arc::clone(pubsub);
+                publishing = Some(async move { pubsub.publish(messages).await }.boxed());
+            }
             Work::Propose(writes) => writing = Some(writes.start(&shards.clients)),
             Work::Query(parts) => {
                 let (shards, topology) =
@@ -155,6 +177,15 @@ impl Run {
             }
         }
         async move {
+            if let Some(publishing) = publishing {
+                let sources = replies
+                    .iter_mut()
+                    .map(|it| &mut it.source)
+                    .filter(|it| matches!(it, Source::Publication));
+                sources
+                    .zip(publishing.await)
+                    .for_each(|(source, result)| *source = Source::Frame(published(result)));
+            }
             let parts = match (writing, reading) {
                 (Some(writing), _) => writing.await,
                 (_, Some(reading)) => reading.await,
@@ -278,7 +309,7 @@ impl FinishedRun {
                     pending.context.shape,
                     joined(&mut self.parts, &parts, join),
                 ),
-                Source::Again(_) | Source::Written => {
+                Source::Again(_) | Source::Publication | Source::Written => {
                     unreachable!("each reply is written once, with its outcome")
                 }
             };

@@ -48,7 +48,7 @@ pub fn execute_immediately(
                 info.account = account;
                 info.database = 0;
                 (info.no_evict, info.no_touch) = (false, false);
-                (info.tracking, info.subscriptions) = Default::default();
+                info.tracking = None;
                 info.protocol = Protocol::Resp2;
                 info.name = Bytes::new();
             });

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use rivermark_commands::outcome::KeyType;
 use rivermark_commands::query::{KeyProperty, Property};
 use rivermark_commands::{Outcome, Query};
 use rivermark_config::DebugAccess;
@@ -16,6 +15,7 @@ use rivermark_types::StreamKey;
 
 use crate::clients::{Client, Clients};
 use crate::cluster::shards::Shards;
+use crate::execute::encode::encoding;
 use crate::process::clock::set_skew_ms;
 
 /// How often the disk's delay was set. The operations that wait for an earlier one go on.
@@ -81,12 +81,13 @@ fn disk_fault(DiskDelay { delay, of_reads, of_writes, path_part }: DiskDelay, nu
 }
 
 async fn object(shards: &Shards, key: StreamKey) -> Result<Frame, ReplyError> {
-    if shards.query(Query::KeyType(key.clone())).await? != Outcome::KeyType(KeyType::Stream) {
+    let Outcome::KeyType(kind) = shards.query(Query::KeyType(key.clone())).await? else {
         return Err(ReplyError::NoSuchKey);
-    }
+    };
+    let encoding = encoding(kind).ok_or(ReplyError::NoSuchKey)?;
     match shards.query(Query::KeyProperty(KeyProperty { key, property: Property::MemoryBytes })).await? {
         Outcome::Integer(bytes) => {
-            Ok(Frame::Simple(format!("refcount:1 encoding:stream memory:{bytes}").into()))
+            Ok(Frame::Simple(format!("refcount:1 encoding:{encoding} memory:{bytes}").into()))
         }
         // The key was deleted after the first query.
         _ => Err(ReplyError::NoSuchKey),

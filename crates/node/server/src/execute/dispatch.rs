@@ -8,7 +8,8 @@ use std::sync::Arc;
 use rivermark_cluster::Topology;
 use rivermark_cluster::settings::Redirects;
 use rivermark_commands::{Command, Query};
-use rivermark_protocol::commands::parsed::ConnectionCommand;
+use rivermark_protocol::commands::channels::{includes_events, is_for_events_only};
+use rivermark_protocol::commands::parsed::{ConnectionCommand, NodeCommand};
 use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandSpec, resolve, table};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_router as router;
@@ -113,8 +114,8 @@ fn feed_monitors(
 }
 
 /// Rejects requests that a starting node cannot answer yet, requests of unauthenticated clients, and requests that the
-/// user has no permission for. Until the node knows the cluster's users, it serves no admin commands either, and asks
-/// no client to authenticate.
+/// user has no permission for. Until the node knows the cluster's users, it serves no admin commands and no channels of
+/// clients either, and asks no client to authenticate.
 fn admit(
     node: &Node,
     state: &ConnectionState,
@@ -123,10 +124,13 @@ fn admit(
     spec: &'static CommandSpec,
     request: &Request,
 ) -> Result<&'static CommandSpec, ReplyError> {
-    let is_open = node.access.is_open_to_all(spec.name) && !state.may_run_commands();
+    let is_open = node.access.is_open_to_all(spec.name)
+        && !state.may_run_commands()
+        && pubsub::all_channels(spec, request, includes_events);
     let may_run = is_open || state.may_run_commands() || spec.flags.contains(CommandFlags::NO_AUTH);
-    let is_allowed_while_loading =
-        spec.flags.contains(CommandFlags::LOADING) && !spec.categories.contains(AclCategories::ADMIN);
+    let is_allowed_while_loading = spec.flags.contains(CommandFlags::LOADING)
+        && !spec.categories.contains(AclCategories::ADMIN)
+        && pubsub::all_channels(spec, request, is_for_events_only);
     if is_open || !may_run || !is_allowed_while_loading {
         users.check()?;
     }
@@ -179,6 +183,9 @@ fn plan(
         Parsed::ReadGroup(read) => Next::Exclusive(Task::ReadGroup(read, permit())),
         Parsed::Encoding(key) => return Ok((Shape::Encoding, route_query(Query::KeyType(key), topology)?)),
         Parsed::KeyspaceScan(command) => Next::Exclusive(Task::KeyspaceScan(command)),
+        Parsed::Node(NodeCommand::Publish(message)) if topology.version() >= versions::VALUES => {
+            Next::Publish(message)
+        }
         Parsed::Node(command) => Next::Exclusive(Task::Node(command)),
         Parsed::Connection(command) => execute_connection_command(node, state, client, command)?,
     };
@@ -186,6 +193,11 @@ fn plan(
         && let Some(key) = command.keys().next()
     {
         node.telemetry.slot_load.count(key.slot());
+        if let Command::Lock(lock) = command
+            && let Some(other) = lock.keys.iter().find(|other| other.slot() != key.slot())
+        {
+            node.telemetry.colocation.record(key, other);
+        }
     }
     Ok((Shape::Plain, next))
 }
@@ -197,8 +209,11 @@ pub fn route_command(cluster: &ClusterHandle, command: Command, topology: &Topol
     }
     let may_upgrade =
         matches!(command, Command::Copy(_)) && topology.version() < versions::COPY_IDEMPOTENT_IDS;
+    // Values behave the same at every version of a shard, so it need not be told the cluster's first.
+    let is_known =
+        || matches!(command, Command::Value(_) | Command::Lock(_)) && topology.version() >= versions::VALUES;
     if may_upgrade
-        || upgrade::needed_by(&command) > versions::FIRST
+        || upgrade::needed_by(&command) > versions::FIRST && !is_known()
         || (needs_slices(&command) && !is_light_add(cluster, &command, topology))
     {
         return Next::Exclusive(Task::Write(command));
@@ -220,6 +235,9 @@ fn is_light_add(cluster: &ClusterHandle, command: &Command, topology: &Topology)
 fn route_query(query: Query, topology: &Topology) -> Result<Next, ReplyError> {
     // A read must not end the option to downgrade. Those that 0.3.0 has are served at any version.
     if query.version() > topology.version().max(versions::RESHARDING) {
+        if matches!(query, Query::Value(_) | Query::Strings(_)) {
+            return Ok(Next::Exclusive(Task::ReadBeforeUpgrade(query)));
+        }
         return Err(ReplyError::UpgradeIncomplete("run `rivermark cluster finish-upgrade`".into()));
     }
     let whole = (query.keys().take(2).count() != 1).then(|| Box::new(query.clone()));
@@ -259,9 +277,11 @@ fn execute_connection_command(
             Frame::OK
         }
         ConnectionCommand::Subscribe(topic, names) => {
-            pubsub::subscribe(&node.sentinel, state, client, topic, &names)?
+            return pubsub::subscribe(node, state, client, topic, &names);
         }
-        ConnectionCommand::Unsubscribe(topic, names) => pubsub::unsubscribe(state, client, topic, names),
+        ConnectionCommand::Unsubscribe(topic, names) => {
+            pubsub::unsubscribe(node, state, client, topic, names)
+        }
         ConnectionCommand::Watch(keys) => return Ok(Next::Exclusive(Task::Watch(keys))),
         other => connection::execute_immediately(&node.access, &node.clients, state, client, other)?,
     };

@@ -2,6 +2,7 @@
 
 use rivermark_commands::Outcome;
 use rivermark_commands::outcome::KeyType;
+use rivermark_commands::value::ValueType;
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::reply::write_outcome;
 use rivermark_protocol::{Frame, Output, Protocol, RedisVersion, ReplyWriter};
@@ -25,11 +26,25 @@ pub fn write(
         (_, Ok(Outcome::Rejected(rejection))) => {
             return write_frame(writer, &Frame::Error((&rejection).into()));
         }
-        (Shape::Encoding, Ok(Outcome::KeyType(KeyType::Stream))) => writer.bulk(b"stream"),
+        (Shape::Encoding, Ok(Outcome::KeyType(kind))) if let Some(name) = encoding(kind) => {
+            writer.bulk(name.as_bytes())
+        }
         (Shape::Encoding, Ok(_)) => writer.null(),
         (Shape::Plain, Ok(outcome)) => write_outcome(outcome, version, writer),
     }
     None
+}
+
+/// The name that Redis has for the encoding of a large key of this type.
+pub fn encoding(kind: KeyType) -> Option<&'static str> {
+    match kind {
+        KeyType::None => None,
+        KeyType::Stream => Some("stream"),
+        KeyType::Value(ValueType::String) => Some("raw"),
+        KeyType::Value(ValueType::Hash | ValueType::Set) => Some("hashtable"),
+        KeyType::Value(ValueType::SortedSet) => Some("skiplist"),
+        KeyType::Value(ValueType::List) => Some("quicklist"),
+    }
 }
 
 /// Writes a reply that is known. Returns the code if it is an error.

@@ -1,6 +1,11 @@
 //! Tasks with exclusive use of their connection: they start when every earlier request is answered, and nothing runs
 //! concurrently with them.
 
+use rivermark_commands::command::Settings;
+use rivermark_commands::outcome::KeyType;
+use rivermark_commands::{NoBlobs, Rejection};
+use rivermark_stream::Machine;
+use rivermark_types::UnixMillis;
 use std::sync::Arc;
 
 use rivermark_commands::{Command, Outcome, Query};
@@ -16,6 +21,7 @@ use crate::clients::access::Permit;
 use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::Answer;
 use crate::execute::blocking::{self, Reader};
+use crate::execute::pubsub;
 use crate::execute::task::{ReplyContext, Task};
 use crate::execute::{encode, moves, node_command, queue, scan, transaction};
 use crate::node::{Node, upgrade};
@@ -106,6 +112,8 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> TaskRe
         Task::Exec(prepared) => Box::pin(transaction::execute(node, client, *prepared)).await,
         Task::Write(command) => answer(Box::pin(write(node, command)).await),
         Task::Trim(trim) => answer(Box::pin(shards.trim(trim)).await),
+        Task::ReadBeforeUpgrade(query) => answer(Box::pin(read_before_upgrade(node, query)).await),
+        Task::Confirm(reply) => Box::pin(pubsub::confirm(&node.pubsub, client, reply)).await.into(),
         Task::RestrictedCopy(task) => Box::pin(copy(node, client, *task)).await.unwrap_or_else(Answer::from),
         Task::Move(command) => Box::pin(moves::execute(node, command)).await,
     })
@@ -135,6 +143,23 @@ pub async fn write(node: &Node, command: Command) -> Result<Outcome, ReplyError>
         let _ = upgrade::prepare(node, need, vec![copy.from.clone()]).await;
     }
     node.shards.propose(command).await
+}
+
+/// Earlier releases do not know the query, and a read must not end the option to downgrade. This node may not have heard of the
+/// upgrade yet, but a shard that has a value tells so.
+async fn read_before_upgrade(node: &Node, query: Query) -> Result<Outcome, ReplyError> {
+    for key in query.keys().cloned().collect::<Vec<_>>() {
+        match node.shards.query(Query::KeyType(key.clone())).await? {
+            Outcome::KeyType(KeyType::Value(_)) => return node.shards.query(query).await,
+            Outcome::KeyType(KeyType::Stream) if matches!(query, Query::Value(_)) => {
+                return Ok(Outcome::Rejected(Rejection::WrongType(key)));
+            }
+            Outcome::KeyType(_) => {}
+            refusal => return Ok(refusal),
+        }
+    }
+    let empty = Machine::new(Settings::default());
+    Ok(empty.try_query(UnixMillis::default(), &query, &NoBlobs).expect("an empty shard has no blobs"))
 }
 
 async fn watch(node: &Node, keys: Vec<StreamKey>) -> TaskResult {

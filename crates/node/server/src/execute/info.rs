@@ -104,7 +104,13 @@ async fn lines_of(node: &Node, section: Section) -> Lines {
         }
         Section::Stats => {
             let counters = node.shards.clients.counters();
-            commands::stats(&node.telemetry, &node.clients, &node.access.log, counters)
+            commands::stats(
+                &node.telemetry,
+                &node.clients,
+                node.pubsub.subscribers(),
+                &node.access.log,
+                counters,
+            )
         }
         Section::Replication => cluster::replication(&node.lifetime, &node.cluster),
         Section::Cpu => process::cpu(),

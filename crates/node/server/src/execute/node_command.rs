@@ -84,7 +84,8 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
             Ok(Frame::OK)
         }
         NodeCommand::Cluster(command) => Ok(cluster::execute(cluster, client.transport, view, &command)),
-        NodeCommand::PubSub(command) => Ok(pubsub::execute(clients, command)),
+        NodeCommand::PubSub(command) => Ok(pubsub::execute(&node.pubsub, command).await),
+        NodeCommand::Publish(message) => pubsub::publish(node, message).await,
         NodeCommand::Sentinel(command) => sentinel::execute(&node.sentinel, cluster, client, view, command),
         NodeCommand::Acl(command) => acl::execute(node, client, command).await,
     };

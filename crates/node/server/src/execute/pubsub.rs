@@ -1,45 +1,95 @@
-//! Subscriptions to Sentinel's events, and PUBSUB.
+//! Subscriptions, PUBLISH and PUBSUB.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_protocol::commands::parsed::{PubSubCommand, Topic};
-use rivermark_protocol::{CommandSpec, Frame, ReplyError, Request};
-use rivermark_types::glob::glob_matches;
+use rivermark_protocol::commands::channels::is_for_events_only;
+use rivermark_protocol::commands::parsed::{PubSubCommand, Publish, Topic};
+use rivermark_protocol::commands::{CommandGroup, CommandSpec};
+use rivermark_protocol::{Frame, ReplyError, Request};
+use rivermark_raft::Need;
+use rivermark_types::versions;
 
-use crate::clients::connection_state::ConnectionState;
-use crate::clients::sentinel::Sentinel;
-use crate::clients::{Client, Clients};
+use crate::clients::Client;
+use crate::clients::connection_state::{ConnectionState, Subscriber};
+use crate::clients::pubsub::{PubSub, Subscriptions};
+use crate::execute::task::{Next, Task};
+use crate::node::{Node, upgrade};
 
 /// # Errors
 /// The connection would have too many subscriptions.
 pub fn subscribe(
-    sentinel: &Sentinel,
+    node: &Node,
     state: &mut ConnectionState,
-    client: &Client,
+    client: &Arc<Client>,
     topic: Topic,
     names: &[Bytes],
-) -> Result<Frame, ReplyError> {
-    let confirmations = client.update_info(|info| info.subscriptions.add(topic, names))?;
-    state.subscriber.get_or_insert_with(|| Box::new(sentinel.subscribe(client.transport)));
-    Ok(Frame::Several(confirmations))
+) -> Result<Next, ReplyError> {
+    // With `sentinel-open`, a client that has not logged in gets here too.
+    let account = state.may_run_commands().then(|| Arc::clone(&state.account));
+    let receives = |name: &[u8]| {
+        !is_for_events_only(topic, name)
+            && account.as_ref().is_some_and(|it| it.permissions().may_receive(topic, name))
+    };
+    let (confirmations, has_mailbox) =
+        change(node, state, client, |all| (all.add(topic, names, receives), all.has_mailbox()));
+    let reply = Frame::Several(confirmations?);
+    Ok(if has_mailbox && !node.pubsub.is_ready() {
+        Next::Exclusive(Task::Confirm(reply))
+    } else {
+        Next::Reply(reply)
+    })
 }
 
-pub fn unsubscribe(state: &mut ConnectionState, client: &Client, topic: Topic, names: Vec<Bytes>) -> Frame {
-    client.update_info(|info| {
-        let confirmations = info.subscriptions.remove(topic, names);
-        state.subscriber.take_if(|_| info.subscriptions.is_empty());
-        Frame::Several(confirmations)
-    })
+/// Holds a confirmation back until the subscription gets every message.
+pub async fn confirm(pubsub: &PubSub, client: &Client, confirmation: Frame) -> Frame {
+    if !pubsub.ready().await {
+        client.kill();
+    }
+    confirmation
+}
+
+pub fn unsubscribe(
+    node: &Node,
+    state: &mut ConnectionState,
+    client: &Arc<Client>,
+    topic: Topic,
+    names: Vec<Bytes>,
+) -> Frame {
+    Frame::Several(change(node, state, client, |all| all.remove(topic, names)))
+}
+
+/// A connection is a subscriber for as long as it has subscriptions.
+fn change<T>(
+    node: &Node,
+    state: &mut ConnectionState,
+    client: &Arc<Client>,
+    change: impl FnOnce(&mut Subscriptions) -> T,
+) -> T {
+    let new = || {
+        let subscriptions = Subscriptions::new(node.pubsub.subscribers(), client);
+        Box::new(Subscriber { subscriptions, events: node.sentinel.subscribe(client.transport) })
+    };
+    let result = change(&mut state.subscriber.get_or_insert_with(new).subscriptions);
+    state.subscriber.take_if(|subscriber| subscriber.subscriptions.is_empty());
+    result
+}
+
+/// Whether `holds` is true of every channel or pattern that a request publishes or subscribes to.
+#[inline]
+pub fn all_channels(spec: &CommandSpec, request: &Request, holds: fn(Topic, &[u8]) -> bool) -> bool {
+    spec.group != CommandGroup::PubSub
+        || spec.channels_of(request).is_none_or(|(topic, indexes)| {
+            indexes.filter_map(|index| request.get(index)).all(|name| holds(topic, name))
+        })
 }
 
 /// # Errors
 /// The command's reply could be mistaken for a message.
 pub fn allow_for_resp2_subscriber(spec: &'static CommandSpec) -> Result<(), ReplyError> {
-    match spec.name {
-        "subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe" | "ping" | "quit" | "reset" => Ok(()),
-        name => Err(ReplyError::NotAllowedWhileSubscribed(Bytes::from_static(name.as_bytes()))),
-    }
+    let is_allowed = spec.name.ends_with("subscribe") || matches!(spec.name, "ping" | "quit" | "reset");
+    if is_allowed { Ok(()) } else { Err(ReplyError::NotAllowedWhileSubscribed(spec.name.into())) }
 }
 
 /// The reply to PING for a subscriber in RESP2.
@@ -47,33 +97,33 @@ pub fn pong(request: &Request) -> Frame {
     Frame::Array(vec![Frame::literal("pong"), Frame::Bulk(request.bytes(1).unwrap_or_default())])
 }
 
-pub fn execute(clients: &Clients, command: PubSubCommand) -> Frame {
+/// Publishes one message, in a transaction or as the first after an upgrade.
+pub async fn publish(node: &Node, message: Publish) -> Result<Frame, ReplyError> {
+    upgrade::prepare(node, Need::Required(versions::VALUES), Vec::new()).await?;
+    Ok(published(node.pubsub.publish(vec![message]).await.remove(0)))
+}
+
+pub fn published(receivers: Result<u64, ReplyError>) -> Frame {
+    receivers.map_or_else(Frame::Error, |count| Frame::Integer(count.cast_signed()))
+}
+
+pub async fn execute(pubsub: &PubSub, command: PubSubCommand) -> Frame {
+    let any = || Bytes::from_static(b"*");
     match command {
-        PubSubCommand::Channels(pattern) => {
-            let matches = |name: &Bytes| pattern.as_ref().is_none_or(|pattern| glob_matches(pattern, name));
-            Frame::Array(
-                subscribers(clients, Topic::Channel).into_keys().filter(matches).map(Frame::Bulk).collect(),
-            )
+        PubSubCommand::Channels(topic, pattern) => {
+            let counts = pubsub.count(topic, Some(pattern.unwrap_or_else(any)), Vec::new()).await;
+            Frame::Array(counts.into_keys().map(Frame::Bulk).collect())
         }
-        PubSubCommand::Subscribers(names) => {
-            let counts = subscribers(clients, Topic::Channel);
+        PubSubCommand::Subscribers(topic, names) => {
+            let counts = pubsub.count(topic, None, Vec::from_iter(BTreeSet::from_iter(names.clone()))).await;
             let counted = |name: Bytes| {
                 let count = counts.get(&name).copied().unwrap_or(0);
-                [Frame::Bulk(name), Frame::Integer(count)]
+                [Frame::Bulk(name), Frame::Integer(count.cast_signed())]
             };
             Frame::Array(names.into_iter().flat_map(counted).collect())
         }
-        PubSubCommand::Patterns => Frame::Integer(subscribers(clients, Topic::Pattern).len() as i64),
-    }
-}
-
-/// The number of subscribers of each channel or pattern that has any.
-pub(super) fn subscribers(clients: &Clients, topic: Topic) -> BTreeMap<Bytes, i64> {
-    let mut counts = BTreeMap::new();
-    for client in clients.all() {
-        for name in client.update_info(|info| info.subscriptions.of(topic).clone()) {
-            *counts.entry(name).or_default() += 1;
+        PubSubCommand::Patterns => {
+            Frame::Integer(pubsub.count(Topic::Pattern, Some(any()), Vec::new()).await.len() as i64)
         }
     }
-    counts
 }

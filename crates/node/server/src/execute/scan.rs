@@ -4,6 +4,8 @@
 //! SCAN cursor is a position in the order of all keys. That order sorts by slot first, so the cursor stays valid when
 //! slots move.
 
+use rivermark_commands::outcome::KeyType;
+use rivermark_types::versions;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,7 +13,7 @@ use rivermark_cluster::Topology;
 use rivermark_commands::query::Scan;
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::Frame;
-use rivermark_protocol::commands::parsed::{KeyspaceScan, ScanRequest, ScanTypes};
+use rivermark_protocol::commands::parsed::{KeyspaceScan, ScanRequest};
 use rivermark_shards::Unavailable;
 use rivermark_types::{DatabaseIndex, KeyPosition, SLOT_COUNT, ShardId, Slot, StreamKey};
 
@@ -34,9 +36,13 @@ fn names(keys: impl IntoIterator<Item = StreamKey>) -> Frame {
 
 /// Fills a page from the shard of the cursor's slot, and from the shards after it while the page has fewer than
 /// COUNT keys. Thus fewer than COUNT keys fit on one page, as with a single Redis.
-async fn scan(shards: &Shards, request: ScanRequest) -> Result<Answer, Unavailable> {
-    if request.types == ScanTypes::Nothing {
-        return Ok(scan_page(None, Vec::new()));
+async fn scan(shards: &Shards, mut request: ScanRequest) -> Result<Answer, Unavailable> {
+    // Earlier releases have only streams, and do not know the option.
+    let has_values = shards.version() >= versions::VALUES;
+    match request.key_type {
+        Some(KeyType::Stream) if !has_values => request.key_type = None,
+        Some(kind) if kind == KeyType::None || !has_values => return Ok(scan_page(None, Vec::new())),
+        _ => {}
     }
     let mut at = request.cursor;
     let mut keys = Vec::new();
@@ -81,8 +87,13 @@ fn scan_part(
         .filter_map(Slot::new)
         .find(|slot| topology.shard_of(*slot) != Some(shard))
         .map(KeyPosition::of_slot);
-    let scan =
-        Scan { database: request.database, from: at, count: request.count, pattern: request.pattern.clone() };
+    let scan = Scan {
+        database: request.database,
+        from: at,
+        count: request.count,
+        key_type: request.key_type,
+        pattern: request.pattern.clone(),
+    };
     Some(((shard, Query::Scan(scan)), end))
 }
 
@@ -102,7 +113,7 @@ async fn random(shards: &Shards, database: DatabaseIndex) -> Result<Answer, Unav
                 cursor: position,
                 count: RANDOM_KEY_SCAN_COUNT,
                 pattern: None,
-                types: ScanTypes::Streams,
+                key_type: None,
             };
             let Some((outcome, end)) = read_page(shards, &request, position).await? else { break };
             let Outcome::ScanPage(page) = outcome else { return Ok(Answer::Outcome(outcome)) };

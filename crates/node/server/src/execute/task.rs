@@ -7,7 +7,7 @@ use rivermark_cluster::Topology;
 use rivermark_commands::command::{Transaction, XTrim};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::parsed::{
-    BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, QueueRequest,
+    BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, Publish, QueueRequest,
 };
 use rivermark_protocol::commands::{CommandSpec, table};
 use rivermark_protocol::{Frame, Parsed, Protocol, ReplyError};
@@ -51,6 +51,8 @@ pub enum Next {
     /// Run this query. Other queries may be in flight together with it. If it has several parts, the whole is kept for a new
     /// plan.
     Query(Plan<Query>, Option<Box<Query>>),
+    /// Publish this, together with the messages that directly follow it.
+    Publish(Publish),
     /// Run this exclusively, once all earlier requests are answered.
     Exclusive(Task),
 }
@@ -75,14 +77,19 @@ pub enum Task {
     Write(Command),
     /// An XTRIM that probably needs no log entry.
     Trim(XTrim),
+    /// A read of values while the cluster may not have them yet.
+    ReadBeforeUpgrade(Query),
+    /// The reply to a subscription on a router that does not listen to a node yet.
+    Confirm(Frame),
 }
 
 impl DispatchedRequest {
-    /// Whether the request changes keys.
+    /// Whether the request changes keys or publishes.
     pub fn is_write(&self) -> bool {
         matches!(
             self.next,
             Next::Propose(..)
+                | Next::Publish(_)
                 | Next::Exclusive(
                     Task::Exec(_)
                         | Task::ReadGroup(..)
@@ -90,7 +97,9 @@ impl DispatchedRequest {
                         | Task::RestrictedCopy(_)
                         | Task::Write(_)
                         | Task::Trim(_)
-                        | Task::Node(NodeCommand::Queue(QueueRequest::Redrive { .. }))
+                        | Task::Node(
+                            NodeCommand::Publish(_) | NodeCommand::Queue(QueueRequest::Redrive { .. })
+                        )
                 )
         )
     }

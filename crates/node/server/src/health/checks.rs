@@ -186,6 +186,7 @@ fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
         Finding::new(HISTORY_DAMAGED, format!("shard {} on node {node}: {failure}", shard.id), advice)
             .on(*node)
     }));
+    findings.extend(shard.waiting_dead_letters.iter().map(|waiting| waiting.finding()));
     findings.into_iter().map(|finding| finding.of(shard.id)).collect()
 }
 

@@ -4,6 +4,7 @@ use rivermark_commands::StateMachine;
 use rivermark_raft::{Replica, ReplicaError, ReplicaStatus};
 use rivermark_stream::Machine;
 use rivermark_types::NodeId;
+use rivermark_types::StreamKey;
 use rivermark_wire::peer as wire;
 
 use crate::cluster::handle::position;
@@ -22,6 +23,27 @@ fn size_of(replica: &Replica) -> wire::ReplicaSize {
         memory_bytes: of.stored.saturating_sub(in_history),
         disk_bytes: replica.disk_bytes(),
     }
+}
+
+fn value_totals(machine: &Machine) -> Vec<wire::ValueTotals> {
+    let present = machine.value_totals().filter(|(_, totals)| totals.keys > 0);
+    present
+        .map(|(kind, it)| wire::ValueTotals {
+            type_name: kind.name().to_owned(),
+            keys: it.keys,
+            bytes: it.bytes,
+        })
+        .collect()
+}
+
+fn waiting_dead_letters(machine: &Machine) -> Vec<wire::WaitingDeadLetters> {
+    /// The others are reported once these are dealt with.
+    const KEYS_MAX: usize = 8;
+    let report = |(key, count): (&StreamKey, u64)| {
+        let key = Some(wire::Key { database: key.database().get().into(), name: key.name().clone() });
+        wire::WaitingDeadLetters { key, count }
+    };
+    machine.waiting_dead_letters().take(KEYS_MAX).map(report).collect()
 }
 
 /// `running` is `None` for the metadata shard.
@@ -58,6 +80,10 @@ pub(super) fn replica_to_wire(status: &ReplicaStatus, running: Option<&Replica>)
         version: running.map(|replica| replica.with_machine(Machine::version)),
         purged_attach: status.purged_attach,
         size: running.map(size_of),
+        values: running.map(|replica| replica.with_machine(value_totals)).unwrap_or_default(),
+        waiting_dead_letters: running
+            .map(|replica| replica.with_machine(waiting_dead_letters))
+            .unwrap_or_default(),
         membership: Some(wire::Membership {
             replica: status.id.get(),
             voters: status.voters.iter().map(|id| id.get()).collect(),

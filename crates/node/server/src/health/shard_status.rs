@@ -8,6 +8,7 @@ use rivermark_wire::peer::{self as wire, StatusResponse};
 
 use crate::health::resharding::ShardState;
 use crate::health::status::{Membership, ReplicaReport, ReplicaStall, ShardMembers, ShardSize, ShardStatus};
+use crate::health::values;
 
 type Responses = BTreeMap<NodeId, Option<StatusResponse>>;
 /// The replicas of one shard, by node.
@@ -52,7 +53,10 @@ fn shard_status(
         members.iter().flat_map(|members| members.voters.union(&members.learners)).copied().map(NodeId::new);
     let reporting = placed().filter(|replica| replica.is_full.is_some());
     let sizes = leader.into_iter().chain(placed()).filter_map(|replica| replica.size);
+    let latest = leader.or_else(|| placed().max_by_key(|replica| replica.applied));
     ShardStatus {
+        values: latest.map(values::totals).unwrap_or_default(),
+        waiting_dead_letters: latest.map(values::waiting_dead_letters).unwrap_or_default(),
         id: shard.id.get(),
         slots: shard.slots.to_string(),
         leader: led.map(|(node, _)| node.get()),

@@ -1,5 +1,6 @@
 //! The status of a cluster, its nodes and their replicas, as JSON.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -12,6 +13,7 @@ use crate::health::recovery::RecoveryStatus;
 use crate::health::resharding::{MigrationStatus, ShardState};
 pub use crate::health::storage::StorageStatus;
 use crate::health::usage::NodeUsage;
+use crate::health::values::{ValueTotals, WaitingDeadLetters};
 use crate::health::{Finding, Health};
 
 /// The output of `GET /v1/status` and `rivermark cluster status`.
@@ -278,6 +280,11 @@ pub struct ShardStatus {
     /// The id of the last migration to this shard that no member would replay from its log. Zero if that is not certain.
     #[serde(default)]
     pub purged_attach: u64,
+    /// By type, as TYPE names it. Types without values are left out.
+    #[serde(default)]
+    pub values: BTreeMap<String, ValueTotals>,
+    #[serde(default)]
+    pub waiting_dead_letters: Vec<WaitingDeadLetters>,
 }
 
 /// The nodes in the leader's latest membership or, without a leader, in that of any replica.

@@ -16,6 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Router;
 
+use crate::clients::pubsub::PubSub;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
 use crate::health::monitor::HealthMonitor;
@@ -51,6 +52,7 @@ pub struct PeerPort {
     pub health_monitor: Arc<HealthMonitor>,
     pub responder: Arc<Responder>,
     pub telemetry: Arc<Telemetry>,
+    pub pubsub: Arc<PubSub>,
     /// With node certificates, only nodes that present one are accepted.
     pub certificates: Option<Arc<Certificates>>,
     /// With a secret, only nodes that know it are accepted.
@@ -64,7 +66,8 @@ pub async fn serve(port: PeerPort, listener: AnyListener, closing: CancellationT
     let peer = peer_service(&port);
     let router = router(&port, &peer);
     // It outlives the stream of connections, which ends at `closing`.
-    let mux = mux::Server::new(peer.add_to(port.cluster.raft.mux_routes()), Silence::Closes);
+    let mux =
+        mux::Server::new(port.pubsub.add_to(peer.add_to(port.cluster.raft.mux_routes())), Silence::Closes);
     let PeerPort { certificates, secret, telemetry, .. } = port;
     let mut incoming = match certificates.filter(|certificates| certificates.for_nodes().is_some()) {
         Some(certificates) => tls_incoming(telemetry, listener, certificates, closing.clone()).boxed(),

@@ -134,6 +134,7 @@ pub fn start_on(
             health_monitor: Arc::clone(&node.health_monitor),
             responder: Arc::clone(&node.responder),
             telemetry: Arc::clone(&node.telemetry),
+            pubsub: Arc::clone(&node.pubsub),
             certificates: certificates.clone(),
             secret,
             detects_stalls,
@@ -172,6 +173,7 @@ fn spawn_loops(node: &Arc<Node>, services: &TaskTracker) {
         Arc::clone(cluster),
         Arc::clone(access),
         Arc::clone(clients),
+        Arc::clone(node.pubsub.subscribers()),
         stopping.clone(),
     ));
     services.spawn(outbox::run(
@@ -210,6 +212,7 @@ fn spawn_loops(node: &Arc<Node>, services: &TaskTracker) {
     services.spawn(Arc::clone(&node.scanner).run(stopping.clone()));
     services.spawn(Arc::clone(&node.sentinel).run(stopping.clone()));
     services.spawn(Arc::clone(health_monitor).run(stopping.clone()));
+    services.spawn(Arc::clone(&node.pubsub).run(stopping.clone()));
 }
 
 /// Runs a node until a signal, SHUTDOWN or a fatal error ends it.

@@ -30,6 +30,7 @@ pub(super) struct Sources {
     pub ledger: Ledger,
     /// With the slots of their streams.
     pub held_letters: Vec<(Slot, Bytes)>,
+    pub has_values: bool,
     /// The shards that are left out.
     pub missing_shards: BTreeSet<ShardId>,
     /// The shards that lack some of their streams or entries.
@@ -89,6 +90,7 @@ impl Sources {
             let mut machine = Machine::new(Settings::default());
             replicas.attach(&mut machine, image, &sources.images[&image])?;
             sources.held_letters.extend(machine.held_letters());
+            sources.has_values |= machine.has_values();
         }
         Ok(sources)
     }
@@ -119,6 +121,7 @@ impl Sources {
         self.moment = self.moment.max(machine.last_stamp());
         self.ledger.add(shard, &machine);
         self.held_letters.extend(machine.held_letters());
+        self.has_values |= machine.has_values();
         self.report_gaps(shard, &gaps);
         self.shards.insert(shard, Source { directory, has_gaps: !gaps.is_empty(), slot_epoch, slots });
     }

@@ -121,7 +121,7 @@ async fn merge_at_once(
 /// # Errors
 /// Some were refused.
 pub(super) fn report(existing: &[(Target<'_>, MergeResult)], policies: &Policies) -> anyhow::Result<()> {
-    let (mut merged, mut refused) = (Vec::new(), 0);
+    let (mut merged, mut differing, mut refused) = (Vec::new(), Vec::new(), 0);
     for (target, result) in existing {
         match result {
             MergeResult::Merged(got) => merged.push((target, got)),
@@ -129,7 +129,8 @@ pub(super) fn report(existing: &[(Target<'_>, MergeResult)], policies: &Policies
                 say_err!("not merged: {}: {}", stream_name(&target.key), explain(*refusal));
                 refused += 1;
             }
-            MergeResult::Created => {}
+            MergeResult::Kept { is_equal: false } => differing.push(&target.key),
+            MergeResult::Created | MergeResult::Kept { is_equal: true } => {}
         }
     }
     let sum = |part: fn(&Merged) -> u64| merged.iter().map(|(_, got)| part(got)).sum();
@@ -152,6 +153,7 @@ pub(super) fn report(existing: &[(Target<'_>, MergeResult)], policies: &Policies
             );
         }
     }
+    report_kept(&differing);
     let mut incomplete = 0;
     for (target, got) in merged {
         if let left @ 1.. = target.listed.outline.totals.entries.saturating_sub(got.entries + got.present) {
@@ -166,6 +168,16 @@ pub(super) fn report(existing: &[(Target<'_>, MergeResult)], policies: &Policies
         counted(refused + incomplete, "stream is", "streams are")
     );
     Ok(())
+}
+
+fn report_kept(differing: &[&StreamKey]) {
+    if !differing.is_empty() {
+        let values = counted(differing.len() as u64, "live value that differs", "live values that differ");
+        say!(
+            "kept {values} from the backup. To get the backup's under other names, restore with --match and --into"
+        );
+    }
+    differing.iter().take(STREAMS_SHOWN_MAX).for_each(|key| say!("  {}", stream_name(key)));
 }
 
 fn contents(got: &Merged) -> String {
@@ -188,6 +200,7 @@ fn explain(refusal: MergeRefusal) -> &'static str {
         MergeRefusal::Retention => {
             "its retention would remove the entries again. Switch that off with `rivermark policy set`, and merge again"
         }
+        MergeRefusal::WrongType => "the live key has another type",
         MergeRefusal::Suspended => "it is being imported, or was in the backup, or has damaged entries",
     }
 }

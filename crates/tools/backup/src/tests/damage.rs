@@ -99,7 +99,7 @@ fn damage_under_good_checksums_is_refused_or_restores() {
         };
         let data =
             Compressor::new().and_then(|mut compressor| compressor.compress(&records)).expect("in memory");
-        let mut writer = Writer::new(Vec::new(), 1, Vec::new()).expect("in memory");
+        let mut writer = Writer::new(Vec::new(), 1, Vec::new());
         let Ok(_) = writer.add(&Piece { data, listing }) else { return };
         let Ok(chain) = checked(&[finished(writer)]) else { return };
         let outcomes = apply(&mut machine_after([]), loads(&chain, 1, |_| 0).into_iter().map(Command::Load));

@@ -41,7 +41,7 @@ fn a_chain_has_a_limit_and_does_not_overwrite_itself() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let write = |position: usize| -> anyhow::Result<_> {
         let (path, id) = (directory.path().join(position.to_string()), position as u64);
-        fs::write(&path, finished(Writer::new(Vec::new(), id, (1..id).map(|id| (id, NOW)).collect())?))?;
+        fs::write(&path, finished(Writer::new(Vec::new(), id, (1..id).map(|id| (id, NOW)).collect())))?;
         Ok(path)
     };
     let (new, last_but_one) = (directory.path().join("new"), write(CHAIN_FILES_MAX - 1)?);

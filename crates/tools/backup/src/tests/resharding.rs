@@ -140,7 +140,7 @@ fn an_incremental_backup_recognises_blocks_that_have_migrated_beside_others_with
         apply(&mut merge.shards[machine], adding(name, numbers.clone()));
         apply(&mut unsharded, adding(name, numbers));
     }
-    let mut writer = Writer::new(Vec::new(), 1, Vec::new()).expect("in memory");
+    let mut writer = Writer::new(Vec::new(), 1, Vec::new());
     for machine in &merge.shards {
         let mut emit = |piece| writer.add(&piece).map(drop);
         cut(machine.snapshot().stream_images(), std::iter::empty(), &NoBlobs, &mut emit).expect("in memory");

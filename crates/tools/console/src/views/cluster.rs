@@ -55,6 +55,7 @@ pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> P
         (may_operate && !is_unlocked).then(|| spans![Span::link("Move leaders or drain a node", "unlock")]);
     page.sections.push(nodes(&cluster, may_operate && is_unlocked).aside(unlock.unwrap_or_default()));
     page.sections.extend(resources::storage(&cluster));
+    page.sections.extend(resources::values(&cluster));
     page.sections.extend([
         shards(&cluster, may_operate && is_unlocked),
         recent_events(events.chain(losses.unwrap_or_default()).collect(), shows_all_events, now),

@@ -58,6 +58,14 @@ pub fn storage(cluster: &Cluster) -> Option<Section> {
     (!rows.is_empty()).then(|| Section::new("Storage", [Block::Grid(Grid::new(headings, rows))]))
 }
 
+pub fn values(cluster: &Cluster) -> Option<Section> {
+    let rows = cluster.values.iter().map(|(kind, totals)| {
+        Row::new(kind, [spans![kind.clone()], spans![totals.keys], spans![human::bytes(totals.bytes)]])
+    });
+    let headings = [Heading::text("Type"), Heading::numeric("Keys"), Heading::numeric("Memory")];
+    (!cluster.values.is_empty()).then(|| Section::new("Values", [Block::Grid(Grid::new(headings, rows))]))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -100,7 +100,7 @@ fn command_and_keys(arguments: &Arguments<'_>) -> Result<(&'static CommandSpec, 
         Err(ReplyError::WrongArity(_)) => return Err(ReplyError::GetKeysArity),
         Err(_) => return Err(ReplyError::GetKeysUnknownCommand),
     };
-    if spec.keys == KeySpec::None {
+    if matches!(spec.keys, KeySpec::None | KeySpec::Channels { .. }) {
         return Err(ReplyError::GetKeysNoKeys);
     }
     Ok((spec, spec.keys_of(&request)?.filter_map(|index| request.bytes(index)).collect()))
@@ -138,7 +138,8 @@ fn description(spec: &CommandSpec) -> Frame {
     let (first, last, step) = match spec.keys {
         // The last key is relative to the end, as in Redis.
         KeySpec::Range { first, last } => (as_integer(first), last as i64, 1),
-        KeySpec::None | KeySpec::Streams { .. } => (0, 0, 0),
+        KeySpec::Channels { last } => (1, last as i64, 1),
+        KeySpec::None | KeySpec::Counted { .. } | KeySpec::Streams { .. } => (0, 0, 0),
     };
     let categories = spec.categories.names().map(|name| Frame::Simple(format!("@{name}").into()));
     Frame::Array(vec![
@@ -170,6 +171,12 @@ fn key_specifications(spec: &CommandSpec) -> Vec<Frame> {
             let mut found = vec![described(spec.key_access, by_index(as_integer(first), relative))];
             found.extend(spec.destination_access.map(|access| described(access, by_index(last as i64, 0))));
             found
+        }
+        KeySpec::Channels { last } => vec![described(spec.key_access, by_index(1, last.min(0) as i64))],
+        KeySpec::Counted { count } => {
+            let find = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]
+                .map(|(name, it)| (name, Frame::Integer(it)));
+            vec![described(spec.key_access, (by_index(as_integer(count), 0).0, search("keynum", find)))]
         }
         KeySpec::Streams { from } => {
             let from = Frame::Integer(as_integer(from));

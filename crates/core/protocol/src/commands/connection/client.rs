@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use rivermark_types::ConnectionId;
+use rivermark_types::parse_integer;
 
 use crate::commands::args::{Arguments, clipped};
 use crate::commands::block;
@@ -10,7 +11,6 @@ use crate::commands::parsed::{
     Parsed, Pause, PauseScope, ReplyMode, Switch, UnblockReason,
 };
 use crate::reply_error::ReplyError;
-use crate::resp::parse_integer;
 
 fn client(command: ClientCommand) -> Result<Parsed, ReplyError> {
     Ok(Parsed::Connection(ConnectionCommand::Client(command)))

@@ -46,7 +46,7 @@ fn expire(
     let key = arguments.key()?;
     let time = arguments.text()?;
     let (condition, existing_only) = condition(&mut arguments)?;
-    let time = crate::resp::parse_integer(time).ok_or(ReplyError::NotAnInteger)?;
+    let time = rivermark_types::parse_integer(time).ok_or(ReplyError::NotAnInteger)?;
     let invalid = || ReplyError::InvalidExpireTime(Bytes::from_static(arguments.command().as_bytes()));
     let deadline = deadline(time).ok_or_else(invalid)?;
     Ok(Parsed::Command(Command::Expire(Expire { key, deadline, condition, existing_only })))

@@ -70,7 +70,7 @@ pub(crate) fn restore(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError
             return Err(ReplyError::Syntax);
         }
     }
-    let ttl = crate::resp::parse_integer(ttl).ok_or(ReplyError::NotAnInteger)?;
+    let ttl = rivermark_types::parse_integer(ttl).ok_or(ReplyError::NotAnInteger)?;
     let deadline = match ttl {
         ..0 => return Err(ReplyError::RestoreTimeToLive),
         0 => None,

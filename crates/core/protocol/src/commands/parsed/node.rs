@@ -8,7 +8,7 @@ use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::EntryId;
 use rivermark_types::StreamKey;
 
-use super::{AclCommand, Block};
+use super::{AclCommand, Block, Topic};
 
 /// A command for the node or the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +44,8 @@ pub enum NodeCommand {
     SlowLogReset,
     Cluster(ClusterCommand),
     Acl(AclCommand),
+    /// PUBLISH and SPUBLISH.
+    Publish(Publish),
     PubSub(PubSubCommand),
     Sentinel(SentinelCommand),
     Queue(QueueRequest),
@@ -68,12 +70,19 @@ pub enum QueueRequest {
 /// PUBSUB's subcommands about the subscriptions of this node's clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PubSubCommand {
-    /// Contains the pattern, if one is given.
-    Channels(Option<Bytes>),
-    /// NUMSUB: contains the channels.
-    Subscribers(Vec<Bytes>),
+    /// CHANNELS and SHARDCHANNELS: contains the pattern, if one is given.
+    Channels(Topic, Option<Bytes>),
+    /// NUMSUB and SHARDNUMSUB: contains the channels.
+    Subscribers(Topic, Vec<Bytes>),
     /// NUMPAT.
     Patterns,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Publish {
+    pub is_for_shard: bool,
+    pub channel: Bytes,
+    pub payload: Bytes,
 }
 
 /// SENTINEL's subcommands. A name is a master's, and has neither spaces nor control characters.

@@ -9,27 +9,24 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
             "append", "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo", "arinsert",
             "arlastitems", "arlen", "armget", "armset", "arnext", "arop", "arring", "arscan", "arseek", "arset",
             "bitcount", "bitfield", "bitfield_ro", "bitop", "bitpos", "blmove", "blmovem", "blmpop", "blpop", "brpop",
-            "brpoplpush", "bzmpop", "bzpopmax", "bzpopmin", "decr", "decrby", "delex", "digest", "geoadd", "geodist",
-            "geohash", "geopos", "georadius", "georadius_ro", "georadiusbymember", "georadiusbymember_ro", "geosearch",
-            "geosearchstore", "get", "getbit", "getdel", "getex", "getrange", "getset", "hdel", "hexists", "hexpire",
-            "hexpireat", "hexpiretime", "hget", "hgetall", "hgetdel", "hgetex", "himport", "himport|discard",
-            "himport|discardall", "himport|prepare", "himport|set", "hincrby", "hincrbyfloat", "hkeys", "hlen", "hmget",
-            "hmset", "hpersist", "hpexpire", "hpexpireat", "hpexpiretime", "hpttl", "hrandfield", "hscan", "hset",
-            "hsetex", "hsetnx", "hstrlen", "httl", "hvals", "incr", "incrby", "incrbyfloat", "increx", "lcs", "lindex",
-            "linsert", "llen", "lmove", "lmovem", "lmpop", "lpop", "lpos", "lpush", "lpushx", "lrange", "lrem", "lset",
-            "ltrim", "mget", "mset", "msetex", "msetnx", "pfadd", "pfcount", "pfdebug", "pfmerge", "pfselftest",
-            "psetex", "rpop", "rpoplpush", "rpush", "rpushx", "sadd", "scard", "sdiff", "sdiffcard", "sdiffstore",
-            "set", "setbit", "setex", "setnx", "setrange", "sinter", "sintercard", "sinterstore", "sismember",
-            "smembers", "smismember", "smove", "sort", "sort_ro", "spop", "srandmember", "srem", "sscan", "strlen",
+            "brpoplpush", "bzmpop", "bzpopmax", "bzpopmin", "digest", "geoadd", "geodist", "geohash", "geopos",
+            "georadius", "georadius_ro", "georadiusbymember", "georadiusbymember_ro", "geosearch", "geosearchstore",
+            "getbit", "getex", "getrange", "getset", "hexpire", "hexpireat", "hexpiretime", "hgetdel", "hgetex",
+            "himport", "himport|discard", "himport|discardall", "himport|prepare", "himport|set", "hincrbyfloat",
+            "hkeys", "hpersist", "hpexpire", "hpexpireat", "hpexpiretime", "hpttl", "hrandfield", "hsetex", "hsetnx",
+            "hstrlen", "httl", "hvals", "incrbyfloat", "increx", "lcs", "linsert", "lmove", "lmovem", "lmpop", "lpop",
+            "lpos", "lpushx", "mset", "msetex", "msetnx", "pfadd", "pfcount", "pfdebug", "pfmerge", "pfselftest",
+            "rpop", "rpoplpush", "rpushx", "sdiff", "sdiffcard", "sdiffstore", "setbit", "setrange", "sinter",
+            "sintercard", "sinterstore", "smismember", "smove", "sort", "sort_ro", "spop", "srandmember", "strlen",
             "substr", "sunion", "sunioncard", "sunionstore", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo",
-            "vismember", "vlinks", "vrandmember", "vrange", "vrem", "vsetattr", "vsim", "zadd", "zcard", "zcount",
-            "zdiff", "zdiffstore", "zincrby", "zinter", "zintercard", "zinterstore", "zlexcount", "zmpop", "zmscore",
-            "zpopmax", "zpopmin", "zrandmember", "zrange", "zrangebylex", "zrangebyscore", "zrangestore", "zrank",
-            "zrem", "zremrangebylex", "zremrangebyrank", "zremrangebyscore", "zrevrange", "zrevrangebylex",
-            "zrevrangebyscore", "zrevrank", "zscan", "zscore", "zunion", "zunionstore",
+            "vismember", "vlinks", "vrandmember", "vrange", "vrem", "vsetattr", "vsim", "zdiff", "zdiffstore",
+            "zincrby", "zinter", "zintercard", "zinterstore", "zlexcount", "zmpop", "zmscore", "zpopmax", "zrandmember",
+            "zrangebylex", "zrangestore", "zrank", "zremrangebylex", "zremrangebyrank", "zrevrange", "zrevrangebylex",
+            "zrevrangebyscore", "zrevrank", "zscan", "zunion", "zunionstore",
         ],
-        "Rivermark stores only streams, and no arrays, bitmaps, geographical indexes, hashes, HyperLogLogs, lists, \
-         sets, sorted sets, strings or vector sets.",
+        "Of strings, hashes, sets, sorted sets and lists, Rivermark has the commands that programs use \
+         [beside their streams](values.md), and none that blocks or writes several keys. It has no arrays, bitmaps, \
+         geographical indexes, HyperLogLogs or vector sets.",
     ),
     (
         &[
@@ -58,20 +55,12 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
     ),
     (
         &[
-            "eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro", "function", "function|delete",
-            "function|dump", "function|flush", "function|help", "function|kill", "function|list", "function|load",
-            "function|restore", "function|stats", "script", "script|debug", "script|exists", "script|flush",
-            "script|help", "script|kill", "script|load",
+            "eval_ro", "evalsha_ro", "fcall", "fcall_ro", "function", "function|delete", "function|dump",
+            "function|flush", "function|help", "function|kill", "function|list", "function|load", "function|restore",
+            "function|stats", "script|debug", "script|kill",
         ],
-        "A script can run for any length of time, and every replica would have to run it. MULTI and WATCH can do \
-         what short scripts do.",
-    ),
-    (
-        &[
-            "publish", "spublish", "ssubscribe", "sunsubscribe",
-        ],
-        "Streams replace fire-and-forget messages: XREAD with BLOCK reaches every reader and loses \
-         nothing. For the same reason, there are no keyspace notifications.",
+        "There is no Lua: a script can run for any length of time, and every replica would have to run it. MULTI, \
+         WATCH and IFEQ can do what short scripts do.",
     ),
     (
         &[

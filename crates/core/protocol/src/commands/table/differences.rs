@@ -3,6 +3,12 @@
 //! without deciding which.
 
 const OWN: &str = "This command is Rivermark's own. Redis does not have it.";
+const NO_DIGESTS: &str = "IFDEQ and IFDNE are refused.";
+const ARGUMENTS_FIRST: &str = "Arguments are checked before the key is looked up.";
+const LOCKS_ONLY: &str = "Knows only [the lock scripts of some libraries](values.md#locks).";
+const SUBSCRIPTION: &str = "Is refused in a transaction. A subscriber that [may have missed a message](values.md#pubsub) is disconnected.";
+const PUBLICATION: &str = "Counts the receivers in the whole cluster, and needs a majority of its nodes.";
+const SUBSCRIBERS: &str = "Covers the whole cluster, or with `cluster-redirects` the node.";
 
 /// Full names of commands, and how they differ.
 pub(super) const DIFFERENCES: &[(&str, &str)] = &[
@@ -21,7 +27,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "xcfgset",
         "RETAIN-AGE, RETAIN-BYTES, RETAIN-ACKED, DELAY-FIELD, GAP-ERROR and FULL-ERROR are Rivermark's own: see [queues](queues.md).",
     ),
-    ("xclaim", "Arguments are checked before the key is looked up."),
+    ("xclaim", ARGUMENTS_FIRST),
     ("xdefault|del", OWN),
     ("xdefault|help", OWN),
     ("xdefault|list", OWN),
@@ -73,6 +79,20 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "A block that a trim has emptied is removed, so later trims with `~` can stop at different entries than in Redis.",
     ),
     // Keys, and their memory.
+    ("delex", NO_DIGESTS),
+    ("set", NO_DIGESTS),
+    ("mget", "Keys on several shards are read shard by shard."),
+    ("hscan", ARGUMENTS_FIRST),
+    ("sscan", ARGUMENTS_FIRST),
+    ("lindex", ARGUMENTS_FIRST),
+    ("lset", ARGUMENTS_FIRST),
+    ("zadd", "A score is a decimal number or `inf`, and -0 is stored as 0."),
+    ("zrange", "BYLEX is refused."),
+    ("eval", LOCKS_ONLY),
+    ("evalsha", LOCKS_ONLY),
+    ("script|exists", LOCKS_ONLY),
+    ("script|load", LOCKS_ONLY),
+    ("script|flush", "Has no effect."),
     ("copy", "Like RENAME. DB accepts any database."),
     (
         "dbsize",
@@ -105,18 +125,19 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "memory|usage",
         "SAMPLES is checked but has no effect, because blocks of entries are counted, not sampled.",
     ),
+    ("object|encoding", "Depends only on the type."),
     ("object|freq", "Refused: accesses to keys are not tracked."),
     ("object|idletime", "Refused: accesses to keys are not tracked."),
     ("randomkey", "Chooses from the keys of the whole cluster."),
     (
         "rename",
-        "Between two shards, commands for the new key wait until the stream has arrived, and it is refused inside a transaction.",
+        "Between two shards, commands for the new key wait until it has arrived, and it is refused inside a transaction.",
     ),
     ("renamenx", "Like RENAME."),
     (
         "restore",
-        "Accepts streams that were dumped here, by Redis 5.0 or later, or by Valkey. Other types are \
-         refused. IDLETIME and FREQ are checked, because tools that copy keys send them, but they have no \
+        "Accepts what was dumped here, and streams that were dumped by Redis 5.0 or later, or by Valkey. Their dumps of \
+         other types are refused. IDLETIME and FREQ are checked, because tools that copy keys send them, but they have no \
          effect: nothing is evicted here.",
     ),
     ("restore-asking", "Like RESTORE."),
@@ -157,12 +178,16 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
          the reply is CROSSSLOT. Its commands may take 16 MiB together. Commands about connections and nodes are not part of the log entry.",
     ),
     ("hello", "`mode` is `cluster`, and `role` is always `master`, because any node accepts writes."),
-    ("psubscribe", "Like SUBSCRIBE: a pattern must match an event of Sentinel."),
-    (
-        "subscribe",
-        "Accepts only the channels of [Sentinel's events](clients.md#programs-for-sentinel), at most 128, and not in \
-         a transaction. A user's channel patterns do not apply.",
-    ),
+    ("psubscribe", SUBSCRIPTION),
+    ("ssubscribe", SUBSCRIPTION),
+    ("subscribe", SUBSCRIPTION),
+    ("publish", PUBLICATION),
+    ("spublish", PUBLICATION),
+    ("pubsub|channels", SUBSCRIBERS),
+    ("pubsub|numpat", SUBSCRIBERS),
+    ("pubsub|numsub", SUBSCRIBERS),
+    ("pubsub|shardchannels", SUBSCRIBERS),
+    ("pubsub|shardnumsub", SUBSCRIBERS),
     ("readonly", "Has no effect: any node answers for any key, and reads see every acknowledged write."),
     ("readwrite", "Like READONLY."),
     ("select", "Is allowed in a cluster, because the number of the database is part of a key's identity."),

@@ -15,10 +15,10 @@ use super::sender::post_barrier;
 use crate::commands::queue::letters;
 use crate::commands::rename::put;
 use crate::commands::{Change, integer, transaction};
+use crate::object::Object;
 use crate::outbox::inbox::ArrivingStream;
 use crate::outbox::sharing::shared_stream;
 use crate::snapshot::RestoreError;
-use crate::stream::Stream;
 
 pub(super) fn deliver(
     change: &mut Change<'_>,
@@ -59,8 +59,8 @@ fn take_barrier(change: &mut Change<'_>, barrier: MessageId, is_answer: bool) ->
     for id in moves.filter(|id| id.shard_pair == barrier.shard_pair && *id < barrier).collect::<Vec<_>>() {
         change.sharing.staged.remove(&id);
         change.cross_shard.reservations.remove(id);
-        if let Some((_, stream)) = change.cross_shard.inbox.arriving.remove(&id).and_then(|it| it.stream) {
-            change.keyspace.count_garbage(&stream);
+        if let Some((_, object)) = change.cross_shard.inbox.arriving.remove(&id).and_then(|it| it.object) {
+            change.keyspace.count_garbage(object.view());
         }
     }
     change.cross_shard.record_move(barrier);
@@ -205,8 +205,8 @@ pub(super) fn receive_piece(
     if !is_reserved && change.cross_shard.inbox.has(message_id) {
         return Ok(change.cross_shard.outcome_of_move(message_id));
     }
-    if let Some((_, stream)) = unstage(change, message_id) {
-        change.keyspace.count_garbage(&stream);
+    if let Some((_, object)) = unstage(change, message_id) {
+        change.keyspace.count_garbage(object.view());
     }
     let arriving = change.cross_shard.inbox.arriving.entry(message_id).or_default();
     let complete = match piece {
@@ -219,8 +219,8 @@ pub(super) fn receive_piece(
         Ok(Some((key, _))) if !is_reserved && if_exists == IfExists::Keep && change.exists(&key) => {
             Outcome::Rejected(Rejection::KeyExists)
         }
-        Ok(Some((key, stream))) => {
-            put(change, &key, stream);
+        Ok(Some((key, object))) => {
+            put(change, &key, object);
             Outcome::Done
         }
         Err(error) => error.into_rejection()?,
@@ -247,7 +247,7 @@ pub(super) fn stage(change: &mut Change<'_>, message_id: MessageId, records: &By
     change.sharing.attempts += 1;
     let attempt = change.migration.last_attach + change.sharing.attempts;
     change.sharing.staged.insert(message_id, attempt);
-    let arriving = ArrivingStream { stream: Some((key, stream)), ..ArrivingStream::default() };
+    let arriving = ArrivingStream { object: Some((key, stream.into())), ..ArrivingStream::default() };
     change.cross_shard.inbox.arriving.insert(message_id, arriving);
     integer(attempt)
 }
@@ -265,9 +265,9 @@ pub(super) fn commit(change: &mut Change<'_>, message_id: MessageId, attempt: u6
     end_move(change, message_id, Outcome::Done)
 }
 
-fn unstage(change: &mut Change<'_>, message_id: MessageId) -> Option<(StreamKey, Stream)> {
+fn unstage(change: &mut Change<'_>, message_id: MessageId) -> Option<(StreamKey, Object)> {
     change.sharing.staged.remove(&message_id)?;
-    change.cross_shard.inbox.arriving.remove(&message_id)?.stream
+    change.cross_shard.inbox.arriving.remove(&message_id)?.object
 }
 
 fn end_move(change: &mut Change<'_>, message_id: MessageId, outcome: Outcome) -> BlobResult<Outcome> {

@@ -117,7 +117,7 @@ pub(super) fn post_stream(change: &mut Change<'_>, shard_pair: ShardPair, moved:
 }
 
 fn size_of_source(change: &mut Change<'_>, moved: &Move) -> Option<u64> {
-    let bytes = change.keyspace.get(&moved.from).map(|stream| stream.memory_bytes() as u64);
+    let bytes = change.keyspace.object(&moved.from).map(|object| object.memory_bytes() as u64);
     if moved.kind == MoveKind::Copy {
         change.tally.count_lookup(bytes.is_some());
     }
@@ -131,18 +131,18 @@ fn detached(moved: &Move) -> Move {
 /// A renamed stream loses its key at once. If it kept the key until it has arrived, entries added meanwhile would be
 /// lost.
 fn take(change: &mut Change<'_>, moved: Move) -> Result<OutboxMessage, Rejection> {
-    let stream = match moved.kind {
+    let object = match moved.kind {
         MoveKind::Rename => {
             let taken = change.keyspace.take(&moved.from);
             taken.inspect(|_| change.effects.push(Effect::KeyRemoved(moved.from.clone())))
         }
         MoveKind::Copy => {
             change.note_shared_blobs();
-            change.keyspace.get(&moved.from).map(|stream| stream.copied(change.version()))
+            change.keyspace.object(&moved.from).map(|object| object.copied(change.version()))
         }
     };
-    let stream = stream.ok_or(Rejection::NoSuchKey)?;
-    Ok(OutboxMessage::Stream(Arc::new(LeavingStream { moved, stream })))
+    let object = object.ok_or(Rejection::NoSuchKey)?;
+    Ok(OutboxMessage::Stream(Arc::new(LeavingStream { moved, object })))
 }
 
 pub(super) fn acknowledge(
@@ -153,7 +153,7 @@ pub(super) fn acknowledge(
     let Some(OutboxMessage::Stream(leaving)) = change.cross_shard.outbox.remove(message_id) else {
         return Outcome::Done;
     };
-    change.keyspace.count_garbage(&leaving.stream);
+    change.keyspace.count_garbage(leaving.object.view());
     let mut rejection = rejection.cloned();
     if rejection.is_some() && leaving.moved.kind == MoveKind::Rename {
         let mut key = leaving.moved.from.clone();
@@ -161,7 +161,7 @@ pub(super) fn acknowledge(
             key = displaced(&key);
             rejection = Some(Rejection::Displaced(key.clone()));
         }
-        put(change, &key, leaving.stream.clone());
+        put(change, &key, leaving.object.clone());
     }
     change.cross_shard.end_move(message_id, rejection.map_or(Outcome::Done, Outcome::Rejected));
     Outcome::Done

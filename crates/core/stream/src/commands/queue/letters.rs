@@ -3,6 +3,7 @@
 //! The step that removes an entry from its group also appends the letter, posts it to the outbox or holds it. If it can do none
 //! of these, the entry stays pending.
 
+use rivermark_types::UnixMillis;
 use std::iter::once;
 
 use rivermark_commands::command::{GroupRef, NewEntryId, QueueCommand, ShardPair};
@@ -21,6 +22,7 @@ use crate::stream::Stream;
 use crate::stream::account::End;
 use crate::stream::entries::Finder;
 use crate::stream::pending::{DELIVERY_COUNT_MAX, NEVER};
+use crate::value::Letters;
 
 /// How long an entry waits if its letter cannot be sent now.
 const RETRY_MS: u64 = 1000;
@@ -221,8 +223,12 @@ fn decide(
     Ok(if would_loop || !fits(source, &to, &letter) { Fate::Park } else { Fate::Letter(to, letter) })
 }
 
-/// Adds an entry that must not be refused. If the stream cannot take it now, it is kept as a delayed entry that is due.
+/// Adds an entry that must not be refused. If the key holds a value, that keeps it. If the stream cannot take it now, it is kept
+/// as a delayed entry that is due.
 pub(super) fn append(change: &mut Change<'_>, key: &StreamKey, fields: &Fields) -> BlobResult<()> {
+    if change.keyspace.change_value(key, |value| (value.keep_letter(fields), false)).is_some() {
+        return Ok(());
+    }
     create_with_default(change, key);
     let Change { keyspace, settings, effects, context, stamp, .. } = change;
     let mut stream = keyspace.get_or_create(key);
@@ -232,14 +238,32 @@ pub(super) fn append(change: &mut Change<'_>, key: &StreamKey, fields: &Fields) 
             let id = stream.skip_cancelled(id);
             stream.add(id, fields, settings, context)?;
         }
-        _ => {
-            let id = (stamp.get()..)
-                .find_map(|ms| stream.next_delayed_id(ms))
-                .expect("a stream has fewer entries than ids");
-            stream.change_policy(|state| state.delay(id, fields));
-        }
+        _ => keep_as_due(&mut stream, fields, *stamp),
     }
     stream.touch();
     effects.entry_added(key);
     Ok(())
+}
+
+/// Appends the dead letters that have waited for values which are gone now.
+#[inline]
+pub(crate) fn deliver_freed(change: &mut Change<'_>) {
+    while let Some((key, letters)) = change.keyspace.freed_letters.pop() {
+        deliver(change, &key, &letters);
+    }
+}
+
+#[cold]
+fn deliver(change: &mut Change<'_>, key: &StreamKey, letters: &Letters) {
+    // A stream that has replaced the value may end in a cold block, which nobody has fetched.
+    if let Some(mut stream) = change.keyspace.get_mut(key) {
+        return letters.iter().for_each(|letter| keep_as_due(&mut stream, letter, change.stamp));
+    }
+    letters.iter().for_each(|letter| append(change, key, letter).expect("a new stream has no cold blob"));
+}
+
+fn keep_as_due(stream: &mut Stream, fields: &Fields, now: UnixMillis) {
+    let id =
+        (now.get()..).find_map(|ms| stream.next_delayed_id(ms)).expect("a stream has fewer entries than ids");
+    stream.change_policy(|state| state.delay(id, fields));
 }

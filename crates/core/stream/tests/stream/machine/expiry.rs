@@ -61,7 +61,8 @@ fn scan_finds_every_key_once_whatever_the_page() {
         let mut found = Vec::new();
         let mut from = Some(KeyPosition::START);
         while let Some(position) = from {
-            let scan = Scan { database: key("s").database(), from: position, count, pattern: None };
+            let scan =
+                Scan { database: key("s").database(), from: position, count, key_type: None, pattern: None };
             let Outcome::ScanPage(page) = machine.query(at(1), &Query::Scan(scan)) else { panic!("no page") };
             found.extend(page.keys);
             from = page.next;

@@ -244,8 +244,15 @@ fn a_load_that_lacks_a_section_is_not_taken_for_invalid() {
     for (position, record) in (0..).zip(image.records(&source.files)) {
         let (mut records, counters) = (Vec::new(), image.outline().counters);
         record.and_then(|record| record.write(&mut records, &mut Vec::new())).expect("no blob is missing");
-        let load =
-            Load { key: key("t"), counters, position, records: records.into(), deadline: None, totals: None };
+        let load = Load {
+            key: key("t"),
+            counters,
+            position,
+            records: records.into(),
+            value_type: None,
+            deadline: None,
+            totals: None,
+        };
         let load = Command::Load(load);
         assert_eq!(
             target.machine.clone().try_apply(&batch(std::slice::from_ref(&load)), &NoBlobs).is_err(),

@@ -5,8 +5,8 @@ use rivermark_commands::command::{
     ShardPair,
 };
 use rivermark_commands::dead_letter::original_id;
-use rivermark_commands::{Outcome, Rejection};
-use rivermark_types::{EntryId, GroupName, ShardId};
+use rivermark_commands::{Command, Outcome, Rejection};
+use rivermark_types::{EntryId, GroupName, ShardId, versions};
 
 use crate::migrations::cluster::{Cluster, HIGH, LOW};
 use crate::text::key;
@@ -117,4 +117,18 @@ fn a_held_letter_waits_for_the_reservation_of_its_stream() {
     assert_eq!(cluster.machine(1).held_letters().len(), 1);
     cluster.housekeep(1, deliver(InboxMessage::Cancel));
     assert_eq!(letters(&mut cluster), (vec![1], 0));
+}
+
+#[test]
+fn letters_that_wait_for_a_value_move_with_it() {
+    let mut cluster = with_queue();
+    (1..=2).for_each(|shard| _ = cluster.housekeep(shard, Command::Version(versions::VALUES)));
+    cluster.run("HSET dead in the-way");
+    give_up(&mut cluster, 1);
+    cluster.relay();
+    cluster.migrate(2, 3, HIGH);
+    give_up(&mut cluster, 2);
+    cluster.relay();
+    assert_eq!(cluster.run("HDEL dead in"), Outcome::Integer(1));
+    assert_eq!(letters(&mut cluster), (vec![1, 2], 0));
 }

@@ -73,6 +73,7 @@ fn query() -> impl Strategy<Value = Query> {
             database: key().database(),
             from: KeyPosition::new(0),
             count: 5,
+            key_type: None,
             pattern: Some(Bytes::from_static(b"[a-z]*")),
         }),
         Query::Dump(key()),

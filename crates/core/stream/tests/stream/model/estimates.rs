@@ -63,5 +63,9 @@ fn large_replies_have_large_estimates() {
     }
     let (database, pattern) = (DatabaseIndex::default(), Bytes::from("*"));
     answer(&machine, 1, &Query::Keys(Keys { database, pattern }));
-    answer(&machine, 1, &Query::Scan(Scan { database, from: KeyPosition::START, count: 50, pattern: None }));
+    answer(
+        &machine,
+        1,
+        &Query::Scan(Scan { database, from: KeyPosition::START, count: 50, key_type: None, pattern: None }),
+    );
 }

@@ -264,6 +264,7 @@ impl Workload {
                 .for_each(|record| record.write(&mut records, &mut Vec::new()).expect("nothing is cold"));
             let (key, records) = (key.clone(), records.into());
             self.later.push_back(Command::Load(Load {
+                value_type: None,
                 key,
                 counters,
                 position,

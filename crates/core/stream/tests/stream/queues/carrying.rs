@@ -70,6 +70,7 @@ fn a_prefixed_copy_has_a_dead_letter_stream_of_its_own() {
         record.and_then(|record| record.write(&mut records, &mut Vec::new())).expect("nothing is cold");
     }
     shards.apply(&Command::Load(Load {
+        value_type: None,
         key: key("old:{j}"),
         counters: image.outline().counters,
         position: 0,
@@ -93,6 +94,7 @@ fn a_stream_from_a_backup_is_left_alone_until_it_is_resumed() {
         record.and_then(|record| record.write(&mut records, &mut Vec::new())).expect("nothing is cold");
         let totals = (position + 1 == count).then_some(outline.totals);
         let load = Load {
+            value_type: None,
             key: key("j"),
             counters: outline.counters,
             position,

@@ -23,6 +23,7 @@ fn back_up(shards: &Shards) -> (Load, Merge) {
     let all: Vec<_> = image.records(&NoBlobs).collect::<Result<_, _>>().expect("nothing is cold");
     all.iter().for_each(|record| record.write(&mut records, &mut Vec::new()).expect("nothing is cold"));
     let load = Load {
+        value_type: None,
         key: from.clone(),
         counters,
         position: 0,

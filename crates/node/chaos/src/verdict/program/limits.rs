@@ -39,6 +39,8 @@ pub fn not_checked(recording: &Recording, state: &FinalState, run: &ProgramRun<'
             "whether each event was written once; --unique FIELD checks that",
         ),
         (produces, "events that the program dropped without sending them"),
+        (recording.has_values, "values and locks, because the check models only streams"),
+        (recording.has_messages, "pub/sub messages, which a subscriber misses while it is disconnected"),
         (
             run.stall_ns_max.is_none() && !run.faults.is_empty(),
             "how long the program stalled; --max-stall limits that",

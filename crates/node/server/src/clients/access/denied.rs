@@ -15,6 +15,7 @@ pub fn denied(denial: Denial, account: &Account, spec: &'static CommandSpec) -> 
             ReplyError::CommandForbidden(account.name().clone(), Bytes::from_static(spec.name.as_bytes()))
         }
         Denial::Key(_) => ReplyError::KeyForbidden,
+        Denial::Channel(_) => ReplyError::ChannelForbidden,
         Denial::Database => ReplyError::DatabaseForbidden,
     }
 }
@@ -24,6 +25,7 @@ pub fn denied_by_exec(denial: Denial) -> ReplyError {
     let reason: &'static [u8] = match denial {
         Denial::Command => b"no permission to execute the command or subcommand",
         Denial::Key(_) => b"no permission to touch the specified keys",
+        Denial::Channel(_) => b"no permission to access one of the channels used as arguments",
         Denial::Database => b"no permission to access the database",
     };
     ReplyError::QueuedForbidden(Bytes::from_static(reason))
@@ -34,6 +36,7 @@ pub fn denied_in_dry_run(denial: Denial, user: &[u8], spec: &CommandSpec, reques
     let (what, object, kind): (&[u8], &[u8], &[u8]) = match denial {
         Denial::Command => (b"run", spec.name.as_bytes(), b"command"),
         Denial::Key(index) => (b"access", request.get(index).unwrap_or_default(), b"key"),
+        Denial::Channel(index) => (b"access", request.get(index).unwrap_or_default(), b"channel"),
         Denial::Database => {
             return [
                 b"User ",
@@ -53,6 +56,7 @@ pub fn log_subject<'a>(denial: Denial, spec: &'a CommandSpec, request: &'a Reque
     match denial {
         Denial::Command => (Reason::Command, spec.name.as_bytes()),
         Denial::Key(index) => (Reason::Key, request.get(index).unwrap_or_default()),
+        Denial::Channel(index) => (Reason::Channel, request.get(index).unwrap_or_default()),
         // Valkey names the number for SELECT, and otherwise the command.
         Denial::Database if spec.name == "select" => (Reason::Database, request.get(1).unwrap_or_default()),
         Denial::Database => (Reason::Database, spec.name.as_bytes()),

@@ -21,11 +21,13 @@ pub enum Reason {
     Auth,
     /// The user may not use a database.
     Database,
+    /// The user may not use a channel.
+    Channel,
 }
 
 impl Reason {
     /// All reasons, in the order of the log's counters.
-    pub const ALL: [Self; 4] = [Self::Command, Self::Key, Self::Auth, Self::Database];
+    pub const ALL: [Self; 5] = [Self::Command, Self::Key, Self::Auth, Self::Database, Self::Channel];
 
     /// The name in ACL LOG.
     pub fn name(self) -> &'static str {
@@ -34,6 +36,7 @@ impl Reason {
             Self::Key => "key",
             Self::Auth => "auth",
             Self::Database => "database",
+            Self::Channel => "channel",
         }
     }
 }

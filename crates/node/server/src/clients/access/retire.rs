@@ -1,4 +1,4 @@
-//! Closes the connections of deleted users, even if they are idle.
+//! Closes the connections of deleted users, even if they are idle, and those of subscribers that have lost a permission.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::control::Access;
 use crate::clients::Clients;
+use crate::clients::pubsub::Subscribers;
 use crate::cluster::handle::ClusterHandle;
 
 /// Runs until the node stops.
@@ -13,6 +14,7 @@ pub async fn retire_connections_of_deleted_users(
     cluster: Arc<ClusterHandle>,
     access: Arc<Access>,
     clients: Arc<Clients>,
+    subscribers: Arc<Subscribers>,
     stopping: CancellationToken,
 ) {
     let mut topology = cluster.watch_topology();
@@ -27,6 +29,11 @@ pub async fn retire_connections_of_deleted_users(
                     client.retire();
                 }
             }
+            subscribers.close_forbidden(|client, topic, name| {
+                accounts
+                    .current(&client.account())
+                    .is_some_and(|it| it.permissions().may_receive(topic, name))
+            });
         }
         tokio::select! {
             changed = topology.changed() => if changed.is_err() { return },

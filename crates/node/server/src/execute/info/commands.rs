@@ -8,14 +8,20 @@ use rivermark_shards::Counters;
 use super::{Lines, lines};
 use crate::clients::Clients;
 use crate::clients::access::{AclLog, Reason};
-use crate::execute::pubsub;
+use crate::clients::pubsub::Subscribers;
 use crate::telemetry::Telemetry;
 use crate::telemetry::stats::{CommandStats, Stats};
 
 /// The default of `latency-tracking-info-percentiles` in Redis.
 pub(in crate::execute) const PERCENTILES: [f64; 3] = [50.0, 99.0, 99.9];
 
-pub(super) fn stats(telemetry: &Telemetry, clients: &Clients, denied: &AclLog, counters: &Counters) -> Lines {
+pub(super) fn stats(
+    telemetry: &Telemetry,
+    clients: &Clients,
+    subscribers: &Subscribers,
+    denied: &AclLog,
+    counters: &Counters,
+) -> Lines {
     let stats = &telemetry.stats;
     let now = telemetry.rates.per_second();
     let kib = |bytes: f64| format!("{:.2}", bytes / 1024.0);
@@ -32,12 +38,13 @@ pub(super) fn stats(telemetry: &Telemetry, clients: &Clients, denied: &AclLog, c
         ("evicted_keys", "0".to_owned()),
         ("keyspace_hits", counters.key_hits.counted().to_string()),
         ("keyspace_misses", counters.key_misses.counted().to_string()),
-        ("pubsub_channels", pubsub::subscribers(clients, Topic::Channel).len().to_string()),
-        ("pubsub_patterns", pubsub::subscribers(clients, Topic::Pattern).len().to_string()),
+        ("pubsub_channels", subscribers.name_count(Topic::Channel).to_string()),
+        ("pubsub_patterns", subscribers.name_count(Topic::Pattern).to_string()),
+        ("pubsubshard_channels", subscribers.name_count(Topic::ShardChannel).to_string()),
         ("acl_access_denied_auth", denied.count(Reason::Auth).to_string()),
         ("acl_access_denied_cmd", denied.count(Reason::Command).to_string()),
         ("acl_access_denied_key", denied.count(Reason::Key).to_string()),
-        ("acl_access_denied_channel", "0".to_owned()),
+        ("acl_access_denied_channel", denied.count(Reason::Channel).to_string()),
         ("tracking_total_keys", "0".to_owned()),
         ("total_error_replies", stats.total_errors().to_string()),
         ("total_reads_processed", stats.reads.get().to_string()),

@@ -62,7 +62,7 @@ pub(super) fn clients(
     let watching = info.iter().filter(|info| info.watched > 0).count();
     let watched: usize = info.iter().map(|info| info.watched).sum();
     let tracking = info.iter().filter(|info| info.tracking.is_some()).count();
-    let subscribers = info.iter().filter(|info| !info.subscriptions.is_empty()).count();
+    let subscribers = info.iter().filter(|info| info.is_subscriber()).count();
     let monitors = info.iter().filter(|info| info.monitors).count();
     lines([
         ("connected_clients", all.len().to_string()),

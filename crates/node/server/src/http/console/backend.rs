@@ -1,5 +1,6 @@
 //! Console logins, and the cluster overview, which needs no login.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -141,7 +142,14 @@ impl Backend for NodeBackend {
         let status = self.node.health_monitor.cluster_status().await.translate(self.view());
         let findings = status.findings.into_iter();
         let findings = findings.filter(|finding| !matches!(&*finding.kind, "node-unreachable" | "no-leader"));
+        let mut values = BTreeMap::<_, page::ValueTotals>::new();
+        for (kind, totals) in status.shards.iter().flat_map(|shard| &shard.values) {
+            let sum = values.entry(kind.clone()).or_default();
+            sum.keys += totals.keys;
+            sum.bytes += totals.bytes;
+        }
         Cluster {
+            values,
             health: status.health.name(),
             since: unix_ms().saturating_sub(status.for_ms),
             findings: findings.map(|finding| (finding.what, finding.advice)).collect(),

@@ -1,5 +1,6 @@
 //! The options of policies, which XGROUP SETPOLICY, XCFGSET and XDEFAULT SET share.
 
+use rivermark_types::parse_integer;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use rivermark_types::size::{self, SizeError, Units};
 use crate::commands::args::Arguments;
 use crate::commands::args::clipped;
 use crate::reply_error::ReplyError;
-use crate::resp::{Request, parse_integer};
+use crate::resp::Request;
 
 const DEAD_LETTER: &str = "DEADLETTER";
 /// The unit of a bare number, with its nanoseconds.

@@ -1,0 +1,181 @@
+//! SET, GET, DELEX, INCR and their variants.
+
+use bytes::Bytes;
+use rivermark_commands::Query;
+use rivermark_commands::command::{
+    Comparison, Deadline, SetCondition, SetExpiry, SetReply, SetString, StringWrite, ValueWrite,
+};
+use rivermark_commands::query::ValueRead;
+
+use super::{Parsing, read};
+use crate::commands::args::Arguments;
+use crate::commands::block::FUTURE_MS_MAX;
+use crate::commands::parsed::Parsed;
+use crate::reply_error::ReplyError;
+
+/// The options of SET about expiry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expiry {
+    Seconds,
+    Millis,
+    AtSeconds,
+    AtMillis,
+    Keep,
+}
+
+fn write(arguments: Arguments<'_>, rest: impl FnOnce(&mut Arguments<'_>) -> Parsing<StringWrite>) -> Parsing {
+    super::write(arguments, |arguments| rest(arguments).map(ValueWrite::String))
+}
+
+/// `SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
+///
+/// As in Redis, an option may be repeated, and the last one counts.
+pub(crate) fn set(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |arguments| {
+        let (mut set, mut expiry) = (plain(arguments.bytes()?), None);
+        while arguments.left() > 0 {
+            if arguments.option("GET", 0) {
+                set.reply = SetReply::Previous;
+            } else if let Some(condition) = condition(arguments)? {
+                if set.condition != SetCondition::Always && !is_same_option(&set.condition, &condition) {
+                    return Err(ReplyError::Syntax);
+                }
+                set.condition = condition;
+            } else {
+                let option =
+                    expiry_option(arguments).filter(|new| expiry.as_ref().is_none_or(|(old, _)| old == new));
+                let option = option.ok_or(ReplyError::Syntax)?;
+                // The time is checked after all options, as in Redis.
+                expiry = Some((option, arguments.clone()));
+                (option != Expiry::Keep).then(|| arguments.take());
+            }
+        }
+        if let Some((option, mut at)) = expiry {
+            set.expiry = time(&mut at, option)?;
+        }
+        Ok(StringWrite::Set(set))
+    })
+}
+
+/// `SETNX key value`
+pub(crate) fn set_if_missing(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |arguments| {
+        let (condition, reply) = (SetCondition::IfMissing, SetReply::Count);
+        Ok(StringWrite::Set(SetString { condition, reply, ..plain(arguments.bytes()?) }))
+    })
+}
+
+/// `SETEX key seconds value`
+pub(crate) fn set_for_seconds(arguments: Arguments<'_>) -> Parsing {
+    set_expiring(arguments, Expiry::Seconds)
+}
+
+/// `PSETEX key milliseconds value`
+pub(crate) fn set_for_millis(arguments: Arguments<'_>) -> Parsing {
+    set_expiring(arguments, Expiry::Millis)
+}
+
+pub(crate) fn get(arguments: Arguments<'_>) -> Parsing {
+    read(arguments, |_| Ok(ValueRead::String))
+}
+
+pub(crate) fn get_many(mut arguments: Arguments<'_>) -> Parsing {
+    Ok(Parsed::Query(Query::Strings(arguments.keys()?)))
+}
+
+pub(crate) fn take(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |_| Ok(StringWrite::Take))
+}
+
+/// `DELEX key [IFEQ value | IFNE value]`
+pub(crate) fn delete_if(arguments: Arguments<'_>) -> Parsing {
+    match arguments.left() {
+        1 => crate::commands::keys::delete(arguments),
+        3 => write(arguments, |it| {
+            comparison(it)?.map(StringWrite::DeleteIf).ok_or(ReplyError::InvalidCondition)
+        }),
+        _ => Err(arguments.wrong_arity()),
+    }
+}
+
+pub(crate) fn increment(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |_| Ok(StringWrite::Increment(1)))
+}
+
+pub(crate) fn decrement(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |_| Ok(StringWrite::Increment(-1)))
+}
+
+pub(crate) fn increment_by(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |it| it.integer().map(StringWrite::Increment))
+}
+
+pub(crate) fn decrement_by(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |it| {
+        it.integer()?.checked_neg().map(StringWrite::Increment).ok_or(ReplyError::DecrementOverflow)
+    })
+}
+
+fn plain(text: Bytes) -> SetString {
+    SetString { text, condition: SetCondition::Always, expiry: SetExpiry::Never, reply: SetReply::Status }
+}
+
+fn set_expiring(arguments: Arguments<'_>, option: Expiry) -> Parsing {
+    write(arguments, |it| Ok(StringWrite::Set(SetString { expiry: time(it, option)?, ..plain(it.bytes()?) })))
+}
+
+fn condition(arguments: &mut Arguments<'_>) -> Parsing<Option<SetCondition>> {
+    Ok(if arguments.option("NX", 0) {
+        Some(SetCondition::IfMissing)
+    } else if arguments.option("XX", 0) {
+        Some(SetCondition::IfExists)
+    } else {
+        comparison(arguments)?.map(SetCondition::If)
+    })
+}
+
+fn is_same_option(one: &SetCondition, other: &SetCondition) -> bool {
+    match (one, other) {
+        (SetCondition::If(one), SetCondition::If(other)) => {
+            std::mem::discriminant(one) == std::mem::discriminant(other)
+        }
+        _ => one == other,
+    }
+}
+
+fn comparison(arguments: &mut Arguments<'_>) -> Parsing<Option<Comparison>> {
+    if arguments.option("IFEQ", 1) {
+        arguments.bytes().map(Comparison::Equal).map(Some)
+    } else if arguments.option("IFNE", 1) {
+        arguments.bytes().map(Comparison::NotEqual).map(Some)
+    } else if ["IFDEQ", "IFDNE"].iter().any(|word| arguments.option(word, 1)) {
+        Err(ReplyError::DigestUnsupported)
+    } else {
+        Ok(None)
+    }
+}
+
+fn expiry_option(arguments: &mut Arguments<'_>) -> Option<Expiry> {
+    use Expiry::{AtMillis, AtSeconds, Keep, Millis, Seconds};
+    let options =
+        [("EX", Seconds), ("PX", Millis), ("EXAT", AtSeconds), ("PXAT", AtMillis), ("KEEPTTL", Keep)];
+    let found =
+        options.into_iter().find(|(word, option)| arguments.option(word, usize::from(*option != Keep)));
+    found.map(|(_, option)| option)
+}
+
+fn time(arguments: &mut Arguments<'_>, option: Expiry) -> Parsing<SetExpiry> {
+    let (unit_ms, is_relative) = match option {
+        Expiry::Keep => return Ok(SetExpiry::Keep),
+        Expiry::Seconds => (1000, true),
+        Expiry::Millis => (1, true),
+        Expiry::AtSeconds => (1000, false),
+        Expiry::AtMillis => (1, false),
+    };
+    let ms = arguments
+        .integer()?
+        .checked_mul(unit_ms)
+        .filter(|ms| *ms > 0 && (!is_relative || *ms <= FUTURE_MS_MAX));
+    let ms = ms.ok_or_else(|| ReplyError::InvalidExpireTime(arguments.command().into()))?;
+    Ok(SetExpiry::At(if is_relative { Deadline::InMs(ms) } else { Deadline::AtUnixMs(ms) }))
+}

@@ -1,0 +1,127 @@
+//! The values of a keyspace. They are apart from its streams, so that a million of them slow no command on a stream.
+
+use rivermark_commands::value::ValueType;
+use rivermark_types::StreamKey;
+
+use crate::chunk_map::ChunkMap;
+use crate::sizes;
+use crate::value::Value;
+
+/// The values of one type.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ValueTotals {
+    pub keys: u64,
+    /// Their accounted size, with their keys.
+    pub bytes: u64,
+}
+
+/// Invariant: all other fields agree with `by_key`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Values {
+    by_key: ChunkMap<StreamKey, Value>,
+    totals: [ValueTotals; ValueType::ALL.len()],
+    bytes: usize,
+    /// The keys whose values keep dead letters waiting.
+    with_letters: ChunkMap<StreamKey, ()>,
+}
+
+impl Values {
+    /// A clone of this map shares all values, which is how a snapshot takes them.
+    pub fn by_key(&self) -> &ChunkMap<StreamKey, Value> {
+        &self.by_key
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn totals(&self) -> impl Iterator<Item = (ValueType, ValueTotals)> {
+        ValueType::ALL.into_iter().zip(self.totals)
+    }
+
+    pub fn with_letters(&self) -> impl Iterator<Item = (&StreamKey, &Value)> {
+        self.with_letters.iter().filter_map(|(key, ())| Some((key, self.by_key.get(key)?)))
+    }
+
+    /// The key must be new.
+    pub(super) fn insert(&mut self, key: StreamKey, value: Value) {
+        self.count(&key, Share::of(&key, &value));
+        self.by_key.insert(key, value);
+    }
+
+    pub(super) fn remove(&mut self, key: &StreamKey) -> Option<Value> {
+        let value = self.by_key.remove(key)?;
+        self.discount(key, Share::of(key, &value));
+        Some(value)
+    }
+
+    pub(super) fn change<T>(&mut self, key: &StreamKey, change: impl FnOnce(&mut Value) -> T) -> Option<T> {
+        let value = self.by_key.get_mut(key)?;
+        let before = Share::of(key, value);
+        let result = change(value);
+        let after = Share::of(key, value);
+        self.discount(key, before);
+        self.count(key, after);
+        Some(result)
+    }
+
+    pub(super) fn extract(&mut self, predicate: impl Fn(&StreamKey) -> bool) -> Self {
+        let (by_key, mut extracted) = (self.by_key.extract(predicate), Self::default());
+        for (key, value) in by_key.iter() {
+            self.discount(key, Share::of(key, value));
+            extracted.count(key, Share::of(key, value));
+        }
+        Self { by_key, ..extracted }
+    }
+
+    /// The keys of `other` must be new.
+    pub(super) fn merge(&mut self, other: &Self) {
+        other.by_key.iter().for_each(|(key, value)| self.count(key, Share::of(key, value)));
+        self.by_key.merge(&other.by_key);
+    }
+
+    /// For [`crate::invariants`].
+    pub fn are_valid(&self) -> bool {
+        let mut counted = Self::default();
+        counted.merge(self);
+        self.by_key.is_valid()
+            && (counted.totals, counted.bytes) == (self.totals, self.bytes)
+            && counted.with_letters.iter().eq(self.with_letters.iter())
+    }
+
+    fn count(&mut self, key: &StreamKey, share: Share) {
+        let totals = &mut self.totals[share.kind as usize];
+        *totals = ValueTotals { keys: totals.keys + 1, bytes: totals.bytes + share.bytes as u64 };
+        self.bytes += share.bytes;
+        if share.has_letters {
+            self.with_letters.insert(key.detached(), ());
+        }
+    }
+
+    fn discount(&mut self, key: &StreamKey, share: Share) {
+        let totals = &mut self.totals[share.kind as usize];
+        *totals = ValueTotals { keys: totals.keys - 1, bytes: totals.bytes - share.bytes as u64 };
+        self.bytes -= share.bytes;
+        if share.has_letters {
+            self.with_letters.remove(key);
+        }
+    }
+}
+
+/// What one value adds to the totals.
+#[derive(Clone, Copy)]
+struct Share {
+    kind: ValueType,
+    bytes: usize,
+    has_letters: bool,
+}
+
+impl Share {
+    fn of(key: &StreamKey, value: &Value) -> Self {
+        Self {
+            kind: value.value_type(),
+            bytes: sizes::KEY + key.name().len() + value.memory_bytes(),
+            has_letters: value.letter_count() > 0,
+        }
+    }
+}

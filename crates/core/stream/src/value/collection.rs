@@ -1,0 +1,124 @@
+//! What hashes, sets, sorted sets and lists have in common.
+
+use rivermark_commands::command::ValueWrite;
+use rivermark_commands::query::ValueRead;
+use rivermark_commands::value::ValueType;
+use rivermark_commands::{Outcome, Rejection};
+
+use super::list::List;
+use super::member::Member;
+use super::reply::Written;
+use super::sorted_set::SortedSet;
+use super::table::Table;
+use super::{hash, set};
+
+/// An empty one gives the replies for a missing key.
+#[derive(Clone, Debug)]
+pub(crate) enum Collection {
+    Hash(Table),
+    Set(Table),
+    SortedSet(SortedSet),
+    List(List),
+}
+
+impl Collection {
+    /// `None` for a string.
+    pub fn new(kind: ValueType) -> Option<Self> {
+        match kind {
+            ValueType::String => None,
+            ValueType::Hash => Some(Self::Hash(Table::default())),
+            ValueType::Set => Some(Self::Set(Table::default())),
+            ValueType::SortedSet => Some(Self::SortedSet(SortedSet::default())),
+            ValueType::List => Some(Self::List(List::default())),
+        }
+    }
+
+    pub fn value_type(&self) -> ValueType {
+        match self {
+            Self::Hash(_) => ValueType::Hash,
+            Self::Set(_) => ValueType::Set,
+            Self::SortedSet(_) => ValueType::SortedSet,
+            Self::List(_) => ValueType::List,
+        }
+    }
+
+    pub fn length(&self) -> usize {
+        match self {
+            Self::Hash(table) | Self::Set(table) => table.length(),
+            Self::SortedSet(set) => set.length(),
+            Self::List(list) => list.length(),
+        }
+    }
+
+    /// The size of all names and values.
+    pub fn text_bytes(&self) -> usize {
+        match self {
+            Self::Hash(table) | Self::Set(table) => table.text_bytes,
+            Self::SortedSet(set) => set.text_bytes,
+            Self::List(list) => list.text_bytes,
+        }
+    }
+
+    pub fn members_from(&self, position: usize) -> Box<dyn Iterator<Item = Member> + Send + '_> {
+        match self {
+            Self::Hash(table) | Self::Set(table) => Box::new(table.members_from(position)),
+            Self::SortedSet(set) => Box::new(set.members_from(position)),
+            Self::List(list) => Box::new(list.members_from(position)),
+        }
+    }
+
+    /// Adds the member of a record. Returns false if it cannot follow those before it.
+    pub fn push(&mut self, member: Member) -> bool {
+        match self {
+            Self::Hash(table) => table.push(member),
+            Self::Set(table) => member.value.is_empty() && table.push(member),
+            Self::SortedSet(set) => set.push(member),
+            Self::List(list) => {
+                list.push_back(member.name);
+                true
+            }
+        }
+    }
+
+    /// `None` if the write is for another type.
+    pub fn write(&mut self, write: &ValueWrite) -> Option<Written> {
+        match (self, write) {
+            (Self::Hash(table), ValueWrite::Hash(write)) => Some(hash::write(table, write)),
+            (Self::Set(table), ValueWrite::Set(write)) => Some(set::write(table, write)),
+            (Self::SortedSet(set), ValueWrite::SortedSet(write)) => Some(set.write(write)),
+            (Self::List(list), ValueWrite::List(write)) => Some(list.write(write)),
+            _ => None,
+        }
+    }
+
+    /// `None` if the read is for another type.
+    pub fn read(&self, read: &ValueRead) -> Option<Result<Outcome, Rejection>> {
+        match (self, read) {
+            (Self::Hash(table), ValueRead::Hash(read)) => Some(hash::read(table, read)),
+            (Self::Set(table), ValueRead::Set(read)) => Some(set::read(table, read)),
+            (Self::SortedSet(set), ValueRead::SortedSet(read)) => Some(set.read(read)),
+            (Self::List(list), ValueRead::List(read)) => Some(list.read(*read)),
+            _ => None,
+        }
+    }
+
+    /// How many members a write may visit besides those that it names.
+    pub fn visited_by(&self, write: &ValueWrite) -> usize {
+        match (self, write) {
+            (Self::SortedSet(set), ValueWrite::SortedSet(write)) => set.visited_by(write),
+            (Self::List(list), ValueWrite::List(write)) => list.visited_by(write),
+            _ => 0,
+        }
+    }
+
+    /// How many members a read may return.
+    pub fn returned_by(&self, read: &ValueRead) -> usize {
+        match (self, read) {
+            (Self::Hash(table), ValueRead::Hash(read)) => hash::returned_by(table, read),
+            (Self::Set(table), ValueRead::Set(read)) => set::returned_by(table, read),
+            (Self::SortedSet(set), ValueRead::SortedSet(read)) => set.returned_by(read),
+            (Self::List(list), ValueRead::List(read)) => list.positions(*read).len(),
+            _ => 0,
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Values beside streams. `tests/compat` compares their replies with those of Redis.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use proptest::prelude::Rng;
+use proptest::test_runner::{RngAlgorithm, TestRng};
+use rivermark_commands::value::ValueOutcome;
+use rivermark_commands::{Outcome, Rejection};
+use rivermark_types::versions;
+
+use crate::queues::letters::{TARGETS, values};
+use crate::queues::shards::Shards;
+use crate::text::key;
+
+fn with_values() -> Shards {
+    let mut shards = Shards::new();
+    shards.everywhere(&rivermark_commands::Command::Version(versions::VALUES));
+    shards
+}
+
+fn waiting(shards: &Shards) -> u64 {
+    shards.both.iter().flat_map(|shard| shard.fresh.waiting_dead_letters()).map(|(_, count)| count).sum()
+}
+
+#[test]
+fn dead_letters_wait_in_order_until_their_key_is_free_however_that_happens() {
+    let ways: [(&str, &[&str]); 6] = [
+        ("SET KEY v", &["DEL KEY"]),
+        ("SET KEY v", &["SET KEY w", "GETDEL KEY"]),
+        ("SADD KEY m", &["SREM KEY m"]),
+        ("SET KEY v", &["PEXPIRE KEY 10"]),
+        ("SET KEY v", &["COPY KEY {TAG}copy", "RENAME KEY {TAG}other"]),
+        ("HSET KEY f v", &["SET {TAG}other v", "RENAME {TAG}other KEY", "DEL KEY"]),
+    ];
+    for (target, tag) in TARGETS.into_iter().zip(["j", "dead"]) {
+        for (occupy, free) in ways {
+            let mut shards = Shards::with_account(&format!("ACKWAIT 100000 DEADLETTER {target}"), 3);
+            let named = |line: &str| line.replace("KEY", target).replace("TAG", tag);
+            shards.run(&named(occupy));
+            shards.read("a", 3);
+            shards.run("XNACK j g FATAL IDS 2 2 1");
+            for line in free {
+                assert_eq!(waiting(&shards), 2, "before {line}");
+                assert!(!matches!(shards.run(&named(line)), Outcome::Rejected(_)), "{line}");
+            }
+            shards.wait(20);
+            shards.run("XNACK j g FATAL IDS 1 3");
+            let letters = ["2 j g 2-0 fatal 1 a", "1 j g 1-0 fatal 1 a", "3 j g 3-0 fatal 1 a"];
+            assert_eq!((values(&mut shards, target), waiting(&shards)), (letters.map(String::from).into(), 0), "{free:?}");
+        }
+    }
+}
+
+#[test]
+fn a_value_is_refused_before_the_upgrade() {
+    let mut shards = Shards::new();
+    assert!(matches!(shards.run("SET j v"), Outcome::Rejected(_)));
+    assert_eq!(shards.integer("EXISTS j"), 0);
+}
+
+#[test]
+fn commands_of_queues_refuse_a_value() {
+    let mut shards = with_values();
+    shards.run("SET j v");
+    for line in ["XGROUP SETPOLICY j g ACKWAIT 1", "XCFGSET j RETAIN-AGE 1", "XINFO POLICY j", "XNACK j g FAIL IDS 1 1"] {
+        assert_eq!(shards.run(line), Outcome::Rejected(Rejection::WrongType(key("j"))), "{line}");
+    }
+}
+
+/// `Shards` compares a replica with one that restarts from a snapshot after each command.
+#[test]
+fn collections_grow_and_shrink_past_their_packed_size_alike_on_all_replicas() {
+    let (mut shards, mut random) = (with_values(), TestRng::deterministic_rng(RngAlgorithm::ChaCha));
+    for round in 0..400 {
+        let (low, count) = (random.next_u32() % 90, 1 + random.next_u32() % 24);
+        let padding = "x".repeat(if round % 7 == 0 { 150 } else { 0 });
+        let each = |text: &str| (low..low + count).map(|n| text.replace('#', &n.to_string())).collect::<String>();
+        let lines = if random.next_u32() % 5 < 2 {
+            [each(&format!(" f# v{padding}")), each(" m#"), each(" # m#"), each(&format!(" m#{padding}"))]
+                .into_iter()
+                .zip(["HSET h", "SADD s", "ZADD z", ["LPUSH l", "RPUSH l"][round % 2]])
+        } else {
+            [each(" f#"), each(" m#"), format!(" {low} {}", low + count), format!(" {} -{count}", low / 9)]
+                .into_iter()
+                .zip(["HDEL h", "SREM s", "ZREMRANGEBYSCORE z", "LTRIM l"])
+        };
+        for (arguments, name) in lines {
+            assert!(!matches!(shards.run(&format!("{name}{arguments}")), Outcome::Rejected(_)), "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_scan_returns_each_member_that_stays_while_others_come_and_go() {
+    let mut shards = with_values();
+    shards.run(&format!("SADD s{}", (0..200).map(|n| format!(" stays{n} goes{n}")).collect::<String>()));
+    let (mut cursor, mut seen) = (0, BTreeSet::<Bytes>::new());
+    for round in 0.. {
+        let Outcome::Value(ValueOutcome::Page { cursor: next, items }) = shards.run(&format!("SSCAN s {cursor} COUNT 7"))
+        else {
+            panic!("no page")
+        };
+        assert!(items.len() <= 7 && round < 200);
+        seen.extend(items);
+        shards.run(&format!("SREM s goes{round} goes{} new{}", 199 - round, round - 2));
+        shards.run(&format!("SADD s new{round} stays{round}"));
+        cursor = next;
+        if cursor == 0 {
+            break;
+        }
+    }
+    assert_eq!(seen.iter().filter(|member| member.starts_with(b"stays")).count(), 200);
+}

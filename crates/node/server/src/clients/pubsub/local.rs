@@ -1,0 +1,87 @@
+//! What nodes and routers have in common: their own subscribers, and calls to nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use prost::Message;
+use rivermark_config::Config;
+use rivermark_mux::{Calls, Method};
+use rivermark_types::{NodeId, versions};
+use rivermark_wire::peer::{Hello, PubSubRequest, PubSubResponse};
+use tonic::Status;
+
+use super::subscribers::Subscribers;
+use crate::cluster::handle::ClusterHandle;
+
+/// How long a router may take to respond.
+const TIMEOUT: Duration = Duration::from_millis(750);
+/// Large messages get more time, by this rate.
+const BYTES_PER_MS_MIN: u64 = 4096;
+/// A delivery lets other tasks run after so many patterns and subscribers.
+const YIELD_STEPS: usize = 4096;
+
+pub(super) struct Local {
+    pub config: Arc<Config>,
+    pub cluster: Arc<ClusterHandle>,
+    pub subscribers: Arc<Subscribers>,
+    /// Is told how many subscribers were disconnected for being too slow.
+    pub count_slow: Box<dyn Fn(u64) + Send + Sync>,
+}
+
+/// How long a call may take whose receiver passes it on so many times. Each hop waits longer than those behind it.
+pub(super) fn timeout(request: &PubSubRequest, hops: u32) -> Duration {
+    (TIMEOUT + Duration::from_millis(request.encoded_len() as u64 / BYTES_PER_MS_MIN)) * (2 + hops) / 2
+}
+
+/// Adds the counts of another node or router.
+pub(super) fn add(total: &mut PubSubResponse, part: PubSubResponse) {
+    total.receivers.iter_mut().zip(part.receivers).for_each(|(total, part)| *total += part);
+    total.counts.extend(part.counts);
+}
+
+impl Local {
+    /// Carries out a request for this process's own clients.
+    pub async fn deliver(&self, request: &PubSubRequest) -> PubSubResponse {
+        let (limit, mut steps) = (self.config.client_output_buffer_limit.get().pubsub(), 0);
+        let counts = request.query.as_ref().map(|query| self.subscribers.count(query)).unwrap_or_default();
+        let mut response = PubSubResponse { counts, ..PubSubResponse::default() };
+        for message in &request.messages {
+            let delivered = self.subscribers.deliver(message, &limit);
+            response.receivers.push(delivered.receivers);
+            (self.count_slow)(delivered.too_slow);
+            steps += delivered.steps;
+            if steps >= YIELD_STEPS {
+                steps = 0;
+                tokio::task::yield_now().await;
+            }
+        }
+        response
+    }
+
+    /// Resolves once the cluster has pub/sub. Before that, nothing is published.
+    pub async fn upgraded(&self) {
+        _ = self.cluster.watch_topology().wait_for(|topology| topology.version() >= versions::VALUES).await;
+    }
+
+    pub fn hello(&self, node: NodeId) -> Option<Hello> {
+        let cluster_id = self.cluster.topology().cluster_id()?.to_be_bytes().to_vec().into();
+        Some(Hello { from_node: self.cluster.id().get(), to_node: node.get(), cluster_id })
+    }
+
+    pub async fn connect(&self, node: NodeId) -> Option<Calls> {
+        self.cluster.raft.peers().mux(node)?.connect().await.ok()?
+    }
+
+    pub async fn call(
+        &self,
+        calls: &Calls,
+        node: NodeId,
+        request: PubSubRequest,
+    ) -> Result<PubSubResponse, Status> {
+        let requests =
+            stream::iter([PubSubRequest { hello: self.hello(node), ..request }]).chain(stream::pending());
+        let response = calls.call(Method::PubSub, requests).await?.try_next().await?;
+        response.ok_or_else(|| Status::unavailable("the call has ended without a response"))
+    }
+}

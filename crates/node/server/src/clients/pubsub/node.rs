@@ -1,0 +1,201 @@
+//! A node's part: it sends messages to the other nodes, takes theirs, and finds out whether it has missed any.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+use rivermark_mux::{Inbox, Method, Routes};
+use rivermark_protocol::ReplyError;
+use rivermark_shards::link::peer::check_hello;
+use rivermark_types::NodeId;
+use rivermark_wire::peer::{Gap, Hello, ListenerMessage, PubSubRequest, PubSubResponse};
+use tokio::time::Instant;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::Status;
+
+use super::gaps::{Gaps, Report, age_us};
+use super::listeners::Listeners;
+use super::local::{Local, add, timeout};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// After so many polls in a row that reach no majority, the node is cut off.
+const FAILED_POLLS_MAX: u32 = 3;
+
+pub(super) struct NodePart {
+    local: Arc<Local>,
+    listeners: Listeners,
+    gaps: Mutex<Gaps>,
+    /// When each node last called. A node that has just started may have subscribers before the others see that it is up.
+    called_at: Mutex<BTreeMap<NodeId, Instant>>,
+    /// Held during a delivery, so that a request which was given up is not mixed with the next one.
+    delivering: tokio::sync::Mutex<()>,
+}
+
+impl NodePart {
+    pub fn new(local: Arc<Local>) -> Self {
+        let gaps = Mutex::new(Gaps::new(local.cluster.raft.session_seed()));
+        Self {
+            local,
+            listeners: Listeners::default(),
+            gaps,
+            called_at: Mutex::default(),
+            delivering: ().into(),
+        }
+    }
+
+    /// Carries out a request on all nodes and routers that respond.
+    pub async fn broadcast(&self, mut request: PubSubRequest) -> Result<PubSubResponse, ReplyError> {
+        let (others, needed) = self.others();
+        let (up, down): (Vec<_>, Vec<_>) = others.into_iter().partition(|node| self.is_up(*node));
+        let publishes = !request.messages.is_empty();
+        if publishes && up.len() < needed {
+            return Err(ReplyError::PublishRefused);
+        } else if publishes {
+            request.passed_over = self.pass_over(&down);
+        }
+        let own = async { self.deliver(&request, self.delivering.lock().await).await };
+        let (mut total, responses) = join(own, self.call_all(&up, &request)).await;
+        let (mut reached, failed): (Vec<_>, Vec<_>) =
+            up.iter().partition(|node| responses.contains_key(node));
+        responses.into_values().for_each(|response| add(&mut total, response));
+        if publishes && !failed.is_empty() {
+            let notice = PubSubRequest { passed_over: self.pass_over(&failed), ..PubSubRequest::default() };
+            reached = self.call_all(&reached, &notice).await.into_keys().collect();
+        }
+        if publishes && reached.len() < needed { Err(ReplyError::PublishUnconfirmed) } else { Ok(total) }
+    }
+
+    /// Polls the other nodes for gaps, as long as anybody here could miss a message.
+    pub async fn watch_for_gaps(&self) {
+        let mut failed = 0;
+        loop {
+            tokio::select! {
+                biased;
+                () = self.local.subscribers.any() => {}
+                () = self.listeners.any() => {}
+            }
+            self.local.upgraded().await;
+            let (others, needed) = self.others();
+            let reached = self.call_all(&others, &PubSubRequest::default()).await.len();
+            failed = if reached < needed { failed + 1 } else { 0 };
+            if failed >= FAILED_POLLS_MAX {
+                self.local.subscribers.close_at_gap(Instant::now());
+                self.listeners.clear();
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    pub fn add_to(self: &Arc<Self>, routes: Routes) -> Routes {
+        let (serving, listened) = (Arc::clone(self), Arc::clone(self));
+        let routes = routes.with(Method::PubSub, move |mut requests: Inbox<PubSubRequest>| {
+            let part = Arc::clone(&serving);
+            async move {
+                let request = requests.try_next().await?.unwrap_or_default();
+                // The connection's task also carries log entries, which must not wait for a delivery.
+                let response = tokio::spawn(async move { part.serve(request).await }).await;
+                Ok(stream::iter([response.map_err(|_| Status::unavailable("the node is stopping"))?]))
+            }
+        });
+        routes.with(Method::Listen, move |mut messages: Inbox<ListenerMessage>| {
+            let part = Arc::clone(&listened);
+            async move {
+                part.check(messages.try_next().await?.unwrap_or_default().hello.as_ref())?;
+                let (number, requests) = part.listeners.add();
+                tokio::spawn(async move { part.listeners.serve(number, messages).await });
+                Ok(UnboundedReceiverStream::new(requests).map(Ok))
+            }
+        })
+    }
+
+    async fn serve(&self, request: PubSubRequest) -> Result<PubSubResponse, Status> {
+        let caller = self.check(request.hello.as_ref())?;
+        if request.is_for_cluster {
+            let refusal = |error| match error {
+                ReplyError::PublishRefused => Status::failed_precondition("no majority"),
+                _ => Status::unavailable("not confirmed"),
+            };
+            return self.broadcast(PubSubRequest { is_for_cluster: false, ..request }).await.map_err(refusal);
+        }
+        self.called_at.lock().insert(caller, Instant::now());
+        self.gaps.lock().record(request.passed_over.iter().copied().map(NodeId::new), Instant::now());
+        let turn = self.delivering.lock().await;
+        if self.take_gap(caller, request.gap.as_ref()) == Report::Outdated && !request.messages.is_empty() {
+            return Err(Status::aborted("later messages have overtaken these"));
+        }
+        let response = self.deliver(&request, turn).await;
+        Ok(PubSubResponse { gap: Some(self.gaps.lock().report_to(caller, Instant::now())), ..response })
+    }
+
+    /// Carries out a request for this node's clients and the routers that listen to it.
+    async fn deliver(
+        &self,
+        request: &PubSubRequest,
+        turn: tokio::sync::MutexGuard<'_, ()>,
+    ) -> PubSubResponse {
+        if request.messages.is_empty() && request.query.is_none() {
+            return PubSubResponse::default();
+        }
+        let forwarded = PubSubRequest { gap: None, ..request.clone() };
+        let of_routers = self.listeners.ask(&forwarded, timeout(request, 0));
+        let mut total = self.local.deliver(request).await;
+        drop(turn);
+        of_routers.await.into_iter().for_each(|response| add(&mut total, response));
+        total
+    }
+
+    /// Returns the responses that came in time.
+    async fn call_all(&self, nodes: &[NodeId], request: &PubSubRequest) -> BTreeMap<NodeId, PubSubResponse> {
+        let call = async |node: NodeId| {
+            let calls = self.local.connect(node).await?;
+            let gap = Some(self.gaps.lock().report_to(node, Instant::now()));
+            let response =
+                self.local.call(&calls, node, PubSubRequest { gap, ..request.clone() }).await.ok()?;
+            self.take_gap(node, response.gap.as_ref());
+            Some((node, response))
+        };
+        let calls = nodes.iter().map(|node| tokio::time::timeout(timeout(request, 1), call(*node)));
+        join_all(calls).await.into_iter().flatten().flatten().collect()
+    }
+
+    /// The subscribers are disconnected under the lock, so that no other request finds the gap known before that.
+    fn take_gap(&self, from: NodeId, gap: Option<&Gap>) -> Report {
+        let (mut gaps, now) = (self.gaps.lock(), Instant::now());
+        let report = gap.map_or(Report::Known, |gap| gaps.take_report(from, gap, now));
+        if let Report::New(at) = report {
+            self.local.subscribers.close_at_gap(at);
+            let gap = Some(Gap { age_us: Some(age_us(at, now)), ..Gap::default() });
+            // Each router gets it before any later message, or its call ends.
+            drop(self.listeners.ask(&PubSubRequest { gap, ..PubSubRequest::default() }, Duration::ZERO));
+        }
+        report
+    }
+
+    fn pass_over(&self, nodes: &[NodeId]) -> Vec<u64> {
+        self.gaps.lock().record(nodes.iter().copied(), Instant::now());
+        nodes.iter().map(|node| node.get()).collect()
+    }
+
+    /// The other nodes, and how many of them make a majority with this one. A node that is no member has none.
+    fn others(&self) -> (Vec<NodeId>, usize) {
+        let (topology, own) = (self.local.cluster.topology(), self.local.cluster.id());
+        let others = topology.nodes().keys().copied().filter(|node| *node != own).collect();
+        (others, if topology.node(own).is_some() { topology.nodes().len() / 2 } else { usize::MAX })
+    }
+
+    fn is_up(&self, node: NodeId) -> bool {
+        self.local.cluster.raft.peers_up().borrow().contains(&node)
+            || self.called_at.lock().get(&node).is_some_and(|at| at.elapsed() < 4 * POLL_INTERVAL)
+    }
+
+    /// Returns the caller.
+    fn check(&self, hello: Option<&Hello>) -> Result<NodeId, Status> {
+        let (hello, cluster) =
+            (hello.ok_or_else(|| Status::invalid_argument("no hello"))?, &self.local.cluster);
+        check_hello(hello, cluster.id(), cluster.topology().cluster_id())
+            .map(|()| NodeId::new(hello.from_node))
+    }
+}

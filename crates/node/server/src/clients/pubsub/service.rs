@@ -1,0 +1,140 @@
+//! What commands and startup use of pub/sub, on nodes and routers alike.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rivermark_cluster::settings::Redirects;
+use rivermark_config::{Config, Role};
+use rivermark_mux::Routes;
+use rivermark_protocol::ReplyError;
+use rivermark_protocol::commands::parsed::{Publish, Topic};
+use rivermark_types::versions;
+use rivermark_wire::peer::{PubSubRequest, PubSubResponse, Publication, SubscriberCount, SubscriptionQuery};
+use tokio_util::sync::CancellationToken;
+
+use super::local::Local;
+use super::node::NodePart;
+use super::router::RouterPart;
+use super::subscribers::Subscribers;
+use crate::cluster::handle::ClusterHandle;
+
+/// A call takes no more messages of a pipeline, so that a node with many subscribers still responds in time.
+const CALL_MESSAGES_MAX: usize = 256;
+/// How long a subscription waits for its router to reach a node.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub struct PubSub {
+    local: Arc<Local>,
+    part: Part,
+}
+
+enum Part {
+    Node(Arc<NodePart>),
+    Router(RouterPart),
+}
+
+impl PubSub {
+    /// `count_slow` is told how many subscribers were disconnected for being too slow.
+    pub fn new(
+        config: Arc<Config>,
+        cluster: Arc<ClusterHandle>,
+        count_slow: Box<dyn Fn(u64) + Send + Sync>,
+    ) -> Self {
+        let local = Arc::new(Local { config, cluster, subscribers: Arc::default(), count_slow });
+        let part = match local.config.role {
+            Role::Replica => Part::Node(Arc::new(NodePart::new(Arc::clone(&local)))),
+            Role::Router => Part::Router(RouterPart::new(Arc::clone(&local))),
+        };
+        Self { local, part }
+    }
+
+    pub fn subscribers(&self) -> &Arc<Subscribers> {
+        &self.local.subscribers
+    }
+
+    /// Returns the number of receivers of each message. After a failure, the later ones are not published.
+    pub async fn publish(&self, messages: Vec<Publish>) -> Vec<Result<u64, ReplyError>> {
+        let to_wire =
+            |Publish { is_for_shard, channel, payload }| Publication { is_for_shard, channel, payload };
+        let mut results = Vec::with_capacity(messages.len());
+        for chunk in messages.chunks(CALL_MESSAGES_MAX) {
+            let request = PubSubRequest {
+                messages: chunk.iter().cloned().map(to_wire).collect(),
+                ..Default::default()
+            };
+            match self.broadcast(request).await {
+                Ok(response) => results.extend(response.receivers.into_iter().map(Ok)),
+                Err(error) => {
+                    results.extend(chunk.iter().map(|_| Err(error.clone())));
+                    break;
+                }
+            }
+        }
+        results.resize(messages.len(), Err(ReplyError::Skipped));
+        results
+    }
+
+    /// The number of subscribers of the names that match `pattern`, and of `names`, which must be distinct. It leaves out the nodes
+    /// that do not respond. Cluster clients add up the nodes themselves.
+    pub async fn count(
+        &self,
+        topic: Topic,
+        pattern: Option<Bytes>,
+        names: Vec<Bytes>,
+    ) -> BTreeMap<Bytes, u64> {
+        let query = SubscriptionQuery { topic: topic as u32, pattern, names };
+        let (request, topology) =
+            (PubSubRequest { query: Some(query), ..Default::default() }, self.local.cluster.topology());
+        let is_for_cluster =
+            topology.settings().redirects() == Redirects::Forward && topology.version() >= versions::VALUES;
+        let response = if is_for_cluster { self.broadcast(request.clone()).await.ok() } else { None };
+        let includes_own = response.is_some() && self.is_listening();
+        let mut counts = response.map(|response| response.counts).unwrap_or_default();
+        if !includes_own {
+            counts.extend(self.local.deliver(&request).await.counts);
+        }
+        let mut by_name = BTreeMap::new();
+        counts.into_iter().for_each(|SubscriberCount { name, subscribers }| {
+            *by_name.entry(name).or_default() += subscribers
+        });
+        by_name
+    }
+
+    /// Whether a new subscription gets every message from now on.
+    pub fn is_ready(&self) -> bool {
+        self.is_listening() || self.local.cluster.topology().version() < versions::VALUES
+    }
+
+    /// Waits for [`Self::is_ready`]. Returns false if that takes too long.
+    pub async fn ready(&self) -> bool {
+        let Part::Router(router) = &self.part else { return true };
+        let mut is_listening = router.is_listening.subscribe();
+        tokio::time::timeout(LISTEN_TIMEOUT, is_listening.wait_for(|is| *is)).await.is_ok()
+    }
+
+    /// Adds the methods that a node serves.
+    pub fn add_to(&self, routes: Routes) -> Routes {
+        if let Part::Node(node) = &self.part { node.add_to(routes) } else { routes }
+    }
+
+    /// Runs until the node stops.
+    pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
+        match &self.part {
+            Part::Node(node) => stopping.run_until_cancelled(node.watch_for_gaps()).await,
+            Part::Router(router) => stopping.run_until_cancelled(router.listen()).await,
+        };
+    }
+
+    fn is_listening(&self) -> bool {
+        if let Part::Router(router) = &self.part { *router.is_listening.borrow() } else { true }
+    }
+
+    async fn broadcast(&self, request: PubSubRequest) -> Result<PubSubResponse, ReplyError> {
+        match &self.part {
+            Part::Node(node) => node.broadcast(request).await,
+            Part::Router(router) => router.broadcast(request).await,
+        }
+    }
+}

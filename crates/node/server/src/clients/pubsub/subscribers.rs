@@ -1,0 +1,132 @@
+//! The subscribers among this node's clients, by channel and pattern.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use rivermark_config::OutputLimit;
+use rivermark_protocol::commands::parsed::Topic;
+use rivermark_raft::mutants::{self, Mutant};
+use rivermark_types::ConnectionId;
+use rivermark_types::glob::glob_matches;
+use rivermark_wire::peer::{Publication, SubscriberCount, SubscriptionQuery};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::mailbox::{Delivery, Mailbox};
+use crate::clients::Client;
+
+/// A subscriber without a mailbox gets only Sentinel's events.
+type ByName = BTreeMap<Bytes, BTreeMap<ConnectionId, Option<Arc<Mailbox>>>>;
+
+#[derive(Debug, Default)]
+pub struct Subscribers {
+    by_topic: RwLock<[ByName; Topic::ALL.len()]>,
+    mailboxes: watch::Sender<BTreeMap<ConnectionId, Arc<Mailbox>>>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Delivered {
+    pub receivers: u64,
+    pub too_slow: u64,
+    /// How many patterns and subscribers were looked at.
+    pub steps: usize,
+}
+
+impl Subscribers {
+    /// How many channels or patterns have subscribers.
+    pub fn name_count(&self, topic: Topic) -> usize {
+        self.by_topic.read()[topic as usize].len()
+    }
+
+    /// Disconnects the clients that have a subscription which `is_allowed` denies.
+    pub fn close_forbidden(&self, is_allowed: impl Fn(&Client, Topic, &[u8]) -> bool) {
+        for (topic, by_name) in Topic::ALL.into_iter().zip(&*self.by_topic.read()) {
+            for (name, subscribers) in by_name {
+                let forbidden =
+                    subscribers.values().flatten().filter(|it| !is_allowed(&it.client, topic, name));
+                forbidden.for_each(|mailbox| _ = mailbox.close());
+            }
+        }
+    }
+
+    /// Disconnects those who have subscribed by the time of a gap.
+    pub(super) fn close_at_gap(&self, at: Instant) {
+        let mailboxes = self.mailboxes.borrow();
+        let affected =
+            mailboxes.values().filter(|it| it.since <= at && !mutants::is_on(Mutant::HideMissedMessages));
+        if let subscribers @ 1.. = affected.filter(|mailbox| mailbox.close()).count() {
+            tracing::warn!(subscribers, "closing subscribers that may have missed a message");
+        }
+    }
+
+    /// Resolves when any client takes published messages.
+    pub(super) async fn any(&self) {
+        _ = self.mailboxes.subscribe().wait_for(|all| !all.is_empty()).await;
+    }
+
+    pub(super) fn deliver(&self, message: &Publication, limit: &OutputLimit) -> Delivered {
+        let by_topic = self.by_topic.read();
+        let topic = if message.is_for_shard { Topic::ShardChannel } else { Topic::Channel };
+        let patterns = &by_topic[Topic::Pattern as usize];
+        let matching =
+            patterns.iter().filter(|(it, _)| !message.is_for_shard && glob_matches(it, &message.channel));
+        let direct = by_topic[topic as usize].get(&message.channel).map(|subscribers| (None, subscribers));
+        let (mut delivered, mut shared) =
+            (Delivered { steps: 1 + patterns.len(), ..Delivered::default() }, None);
+        for (pattern, subscribers) in direct.into_iter().chain(matching.map(|(name, it)| (Some(name), it))) {
+            delivered.steps += subscribers.len();
+            for mailbox in subscribers.values().flatten() {
+                match mailbox.push(pattern, shared.get_or_insert_with(|| detached(message)), limit) {
+                    Delivery::Queued => delivered.receivers += 1,
+                    Delivery::TooSlow => {
+                        delivered.too_slow += 1;
+                        tracing::warn!(client = %mailbox.client.peer(), "closing subscriber: output buffer limit exceeded");
+                    }
+                    Delivery::Closed => {}
+                }
+            }
+        }
+        delivered
+    }
+
+    /// Leaves out the names without subscribers.
+    pub(super) fn count(&self, query: &SubscriptionQuery) -> Vec<SubscriberCount> {
+        let by_topic = self.by_topic.read();
+        let Some(by_name) = by_topic.get(query.topic as usize) else { return Vec::new() };
+        let matching =
+            query.pattern.iter().flat_map(|it| by_name.iter().filter(|(name, _)| glob_matches(it, name)));
+        let found = matching.chain(query.names.iter().filter_map(|name| by_name.get_key_value(name)));
+        found
+            .map(|(name, all)| SubscriberCount { name: name.clone(), subscribers: all.len() as u64 })
+            .collect()
+    }
+
+    pub(super) fn open(&self, client: &Arc<Client>) -> Arc<Mailbox> {
+        let mailbox = Arc::new(Mailbox::new(Arc::clone(client)));
+        self.mailboxes.send_modify(|all| _ = all.insert(client.id, Arc::clone(&mailbox)));
+        mailbox
+    }
+
+    pub(super) fn forget(&self, client: ConnectionId) {
+        self.mailboxes.send_if_modified(|all| all.remove(&client).is_some());
+    }
+
+    pub(super) fn add(&self, topic: Topic, name: Bytes, client: ConnectionId, mailbox: Option<Arc<Mailbox>>) {
+        self.by_topic.write()[topic as usize].entry(name).or_default().insert(client, mailbox);
+    }
+
+    pub(super) fn remove(&self, topic: Topic, name: &Bytes, client: ConnectionId) {
+        let by_name = &mut self.by_topic.write()[topic as usize];
+        if by_name.get_mut(name).is_some_and(|all| all.remove(&client).is_some() && all.is_empty()) {
+            by_name.remove(name);
+        }
+    }
+}
+
+/// A copy, because a waiting message would keep a whole network buffer in memory.
+fn detached(message: &Publication) -> Arc<Publication> {
+    let [channel, payload] = [&message.channel, &message.payload].map(|text| Bytes::copy_from_slice(text));
+    Arc::new(Publication { channel, payload, ..*message })
+}

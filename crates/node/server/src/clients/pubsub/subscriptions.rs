@@ -1,0 +1,199 @@
+//! The channels and patterns that one connection has subscribed to.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rivermark_protocol::commands::parsed::Topic;
+use rivermark_protocol::{Frame, ReplyError};
+use rivermark_types::glob::glob_matches;
+use rivermark_types::limits::SUBSCRIPTIONS_MAX;
+use rivermark_wire::peer::Publication;
+
+use super::mailbox::{self, Mailbox};
+use super::subscribers::Subscribers;
+use crate::clients::Client;
+
+/// They end when this is dropped.
+#[derive(Debug)]
+pub struct Subscriptions {
+    subscribers: Arc<Subscribers>,
+    client: Arc<Client>,
+    names: [BTreeSet<Bytes>; Topic::ALL.len()],
+    /// Absent as long as all are only for Sentinel's events.
+    mailbox: Option<Arc<Mailbox>>,
+}
+
+impl Subscriptions {
+    pub fn new(subscribers: &Arc<Subscribers>, client: &Arc<Client>) -> Self {
+        let (subscribers, client) = (Arc::clone(subscribers), Arc::clone(client));
+        Self { subscribers, client, names: Default::default(), mailbox: None }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.names.iter().all(BTreeSet::is_empty)
+    }
+
+    pub fn has_mailbox(&self) -> bool {
+        self.mailbox.is_some()
+    }
+
+    /// Returns a confirmation for each name. `receives` says whether a name gets published messages, besides Sentinel's events.
+    ///
+    /// # Errors
+    /// There would be too many subscriptions. None is added.
+    pub fn add(
+        &mut self,
+        topic: Topic,
+        names: &[Bytes],
+        receives: impl Fn(&[u8]) -> bool,
+    ) -> Result<Vec<Frame>, ReplyError> {
+        let new: BTreeSet<&Bytes> =
+            names.iter().filter(|name| !self.names[topic as usize].contains(*name)).collect();
+        if self.names.iter().map(BTreeSet::len).sum::<usize>() + new.len() > SUBSCRIPTIONS_MAX {
+            return Err(ReplyError::TooManySubscriptions);
+        }
+        let add = |name: &Bytes| {
+            // A copy, because the name would keep the whole input buffer alive.
+            let name = Bytes::copy_from_slice(name);
+            let open = || self.subscribers.open(&self.client);
+            let mailbox = receives(&name).then(|| Arc::clone(self.mailbox.get_or_insert_with(open)));
+            self.subscribers.add(topic, name.clone(), self.client.id, mailbox);
+            self.names[topic as usize].insert(name.clone());
+            self.confirm(topic, ["subscribe", "psubscribe", "ssubscribe"], Frame::Bulk(name))
+        };
+        Ok(names.iter().map(add).collect())
+    }
+
+    /// Removes these names, or all of the topic if there are none. Returns the messages that have been waiting, which must not
+    /// come after the confirmations, and then at least one confirmation.
+    pub fn remove(&mut self, topic: Topic, mut names: Vec<Bytes>) -> Vec<Frame> {
+        const KINDS: [&str; 3] = ["unsubscribe", "punsubscribe", "sunsubscribe"];
+        if names.is_empty() {
+            names.extend(self.names[topic as usize].iter().cloned());
+        }
+        names.iter().for_each(|name| self.subscribers.remove(topic, name, self.client.id));
+        let mut frames = self.take_messages(usize::MAX);
+        frames.extend(names.is_empty().then(|| self.confirm(topic, KINDS, Frame::Null)));
+        for name in names {
+            self.names[topic as usize].remove(&name);
+            frames.push(self.confirm(topic, KINDS, Frame::Bulk(name)));
+        }
+        frames
+    }
+
+    /// Resolves when there are messages to take.
+    pub async fn ready(&self) {
+        match &self.mailbox {
+            Some(mailbox) => mailbox.ready().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Takes the oldest published messages, until they have this many bytes.
+    pub fn take_messages(&self, bytes_max: usize) -> Vec<Frame> {
+        self.mailbox.as_ref().map(|mailbox| mailbox.take(bytes_max)).unwrap_or_default()
+    }
+
+    /// One message for each subscription that matches an event of Sentinel.
+    pub fn messages_of_event(&self, channel: &'static str, payload: String) -> Vec<Frame> {
+        let event = Publication { is_for_shard: false, channel: channel.into(), payload: payload.into() };
+        let direct = self.names[Topic::Channel as usize].contains(&event.channel).then_some(None);
+        let patterns =
+            self.names[Topic::Pattern as usize].iter().filter(|it| glob_matches(it, &event.channel));
+        direct.into_iter().chain(patterns.cloned().map(Some)).map(|it| mailbox::frame(it, &event)).collect()
+    }
+
+    /// As in Redis, shard channels are counted apart from the others.
+    fn confirm(&self, topic: Topic, kinds: [&'static str; 3], name: Frame) -> Frame {
+        let counts @ [channels, patterns, of_shards] = self.names.each_ref().map(BTreeSet::len);
+        self.client.update_info(|info| info.subscriptions = counts);
+        let count = if topic == Topic::ShardChannel { of_shards } else { channels + patterns };
+        Frame::Push(vec![Frame::literal(kinds[topic as usize]), name, Frame::Integer(count as i64)])
+    }
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        for (topic, names) in Topic::ALL.into_iter().zip(&self.names) {
+            names.iter().for_each(|name| self.subscribers.remove(topic, name, self.client.id));
+        }
+        self.subscribers.forget(self.client.id);
+        self.client.update_info(|info| info.subscriptions = Default::default());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use rivermark_cluster::{User, Users};
+    use rivermark_config::OutputLimit;
+    use rivermark_router::Transport;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::clients::Clients;
+    use crate::clients::access::Accounts;
+
+    fn connect(clients: &Arc<Clients>, subscribers: &Arc<Subscribers>) -> Subscriptions {
+        let accounts = Accounts::compile(&Users::default(), &User::initial_default(), None);
+        let (peer, account) = (SocketAddr::from(([127, 0, 0, 1], 1)), Arc::clone(accounts.default_user()));
+        Subscriptions::new(
+            subscribers,
+            &clients.enter(9, Transport::Plain, peer, peer, account, 0).expect("there is room"),
+        )
+    }
+
+    fn message(bytes: usize) -> Publication {
+        Publication { is_for_shard: false, channel: "news".into(), payload: vec![0; bytes].into() }
+    }
+
+    #[test]
+    fn a_request_beyond_the_limit_adds_nothing() {
+        let names: Vec<Bytes> = (0..SUBSCRIPTIONS_MAX).map(|number| format!("{number}").into()).collect();
+        let subscribers = Arc::default();
+        let mut subscriptions = connect(&Arc::default(), &subscribers);
+        subscriptions.add(Topic::Channel, &names[1..], |_| true).expect("there is room");
+        let refused = subscriptions.add(Topic::Pattern, &names[..2], |_| true).expect_err("one too many");
+        assert!(refused.to_string().contains(&SUBSCRIPTIONS_MAX.to_string()));
+        assert_eq!(subscribers.name_count(Topic::Pattern), 0);
+        assert!(subscriptions.add(Topic::Channel, &names, |_| true).is_ok(), "a repeated name takes no room");
+        drop(subscriptions);
+        assert_eq!(subscribers.name_count(Topic::Channel), 0);
+    }
+
+    #[test]
+    fn a_slow_subscriber_is_disconnected_and_others_continue() {
+        let (clients, subscribers) = Default::default();
+        let [slow, quick] = [(); 2].map(|()| {
+            let mut subscriptions = connect(&clients, &subscribers);
+            subscriptions.add(Topic::Channel, &["news".into()], |_| true).expect("there is room");
+            subscriptions
+        });
+        let limit = OutputLimit { hard_bytes: 2500, ..OutputLimit::default() };
+        for receivers in [2, 2, 1, 1] {
+            assert_eq!(subscribers.deliver(&message(1000), &limit).receivers, receivers);
+            assert_eq!(quick.take_messages(usize::MAX).len(), 1);
+        }
+        assert!(
+            slow.client.is_killed() && slow.take_messages(usize::MAX).is_empty() && !quick.client.is_killed()
+        );
+    }
+
+    #[test]
+    fn a_gap_disconnects_only_those_who_may_have_missed_a_message() {
+        let (clients, subscribers) = Default::default();
+        let subscribe = |receives: bool| {
+            let mut subscriptions = connect(&clients, &subscribers);
+            subscriptions.add(Topic::Pattern, &["*".into()], |_| receives).expect("there is room");
+            subscriptions
+        };
+        let (early, for_events, gap) = (subscribe(true), subscribe(false), Instant::now());
+        std::thread::sleep(std::time::Duration::from_millis(1));
+        let late = subscribe(true);
+        subscribers.close_at_gap(gap);
+        assert_eq!([&early, &for_events, &late].map(|it| it.client.is_killed()), [true, false, false]);
+        assert_eq!(subscribers.deliver(&message(1), &OutputLimit::default()).receivers, 1);
+    }
+}
