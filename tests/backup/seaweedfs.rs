@@ -60,18 +60,13 @@ impl SeaweedFs {
 
     /// Also waits until the server has started.
     pub fn create_bucket(&self, name: &str) {
-        let deadline = Instant::now() + Duration::from_secs(90);
-        while self.try_request("PUT", &format!("/{name}"), &[]).is_none() {
-            let log = fs::read_to_string(self.directory.path().join("log"));
-            assert!(Instant::now() < deadline, "SeaweedFS did not start:\n{}", log.unwrap_or_default());
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        self.request("PUT", &format!("/{name}"), &[]);
     }
 
     /// Returns the body of a successful response.
     pub fn try_request(&self, method: &str, path: &str, body: &[u8]) -> Option<Vec<u8>> {
         let mut connection = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
-        connection.set_read_timeout(Some(Duration::from_secs(60))).ok()?;
+        connection.set_read_timeout(Some(Duration::from_secs(15))).ok()?;
         let head =
             format!("{method} {path} HTTP/1.0\r\nHost: 127.0.0.1\r\nContent-Length: {}\r\n\r\n", body.len());
         connection.write_all(&[head.as_bytes(), body].concat()).ok()?;
@@ -81,9 +76,18 @@ impl SeaweedFs {
         response.starts_with(b"HTTP/1.0 2").then(|| response.split_off(start))
     }
 
+    /// Retries, as S3 clients do: on a busy machine, the server now and then leaves a request unanswered.
     #[track_caller]
     pub fn request(&self, method: &str, path: &str, body: &[u8]) -> Vec<u8> {
-        self.try_request(method, path, body).unwrap_or_else(|| panic!("{method} {path} failed"))
+        let deadline = Instant::now() + Duration::from_secs(150);
+        loop {
+            if let Some(response) = self.try_request(method, path, body) {
+                return response;
+            }
+            let log = fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
+            assert!(Instant::now() < deadline, "{method} {path} failed:\n{log}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
     }
 
     pub fn has_upload(&self, bucket: &str) -> bool {
