@@ -14,4 +14,5 @@ mod queues;
 mod redis_cluster;
 mod sources;
 mod tls;
+mod values;
 mod verdicts;

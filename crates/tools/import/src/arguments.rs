@@ -22,6 +22,8 @@ Examples:
   rivermark import redis://old:6379 --to new:6379
   # Keep the copy up to date until you switch over:
   rivermark import rediss://reader@old:6380 --follow
+  # Copy the locks and results beside the streams too:
+  rivermark import redis://old:6379 --values --exclude 'cache:*'
   # Copy database 20 into database 2:
   rivermark import redis://old:6379/20 --to new:6379/2
   # Copy the streams of an RDB file:
@@ -54,6 +56,9 @@ pub struct ImportArguments {
     /// Skip streams that match this pattern; can be repeated
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<String>,
+    /// Also copy strings, hashes, sets, sorted sets and lists, except from an RDB file. --match and --exclude apply to them
+    #[arg(long)]
+    pub(crate) values: bool,
     /// Databases to copy, such as 0-3,7 [default: the one in the URL, or all]
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', value_parser = databases)]
     pub(crate) db: Vec<RangeInclusive<u16>>,
@@ -72,7 +77,7 @@ pub struct ImportArguments {
     /// Stop following once the source has not changed for this long, such as 10s
     #[arg(long, value_name = "DURATION", requires = "follow", value_parser = duration::parse)]
     pub(crate) finish_when_idle: Option<Duration>,
-    /// Delete and recopy streams at the target that cannot be resumed. Streams that are ahead of the source are kept
+    /// Delete and recopy streams at the target that cannot be resumed, and values that differ. Streams that are ahead of the source are kept
     #[arg(long)]
     pub(crate) replace: bool,
     /// Write nothing: count the streams, and list what would not be copied
@@ -148,12 +153,17 @@ impl ImportArguments {
     }
 
     /// A mistyped pattern would silently skip its streams, and the rest would be reported as equal.
-    pub(crate) fn ensure_patterns_match(&self, streams: &BTreeSet<Key>) -> anyhow::Result<()> {
+    pub(crate) fn ensure_patterns_match(
+        &self,
+        streams: &BTreeSet<Key>,
+        values: &BTreeSet<Key>,
+    ) -> anyhow::Result<()> {
+        let nor_value = if self.values { " or value" } else { "" };
         for pattern in &self.patterns {
             ensure!(
-                streams.iter().any(|key| glob_matches(pattern.as_bytes(), &key.name.0)),
-                "--match {pattern:?} selects no stream at the source. It must match the whole name, as in 'orders:*'. \
-                 Check --db and --exclude too"
+                streams.iter().chain(values).any(|key| glob_matches(pattern.as_bytes(), &key.name.0)),
+                "--match {pattern:?} selects no stream{nor_value} at the source. It must match the whole name, as in 'orders:*'. \
+                 Check --db, --exclude and --values too"
             );
         }
         Ok(())

@@ -14,8 +14,10 @@ use crate::model::{Key, Name, bytes, list, tuple};
 use crate::read;
 use crate::server::{NodeDatabase, Server};
 use crate::source::{Live, Source};
+use crate::values::contents::Kind;
 
 const KEYS_PER_PAGE: usize = 1000;
+const STREAMS: Option<&str> = Some("stream");
 
 /// Lists the source's streams and its other keys.
 pub(crate) async fn inventory(job: &Job<'_>) -> anyhow::Result<Inventory> {
@@ -24,7 +26,7 @@ pub(crate) async fn inventory(job: &Job<'_>) -> anyhow::Result<Inventory> {
         Source::Live(live) => job.with_retries(async || take_inventory(job, live).await).await?,
         Source::Dump(dump) => dump.inventory.clone(),
     };
-    job.arguments.ensure_patterns_match(&found.streams)?;
+    job.arguments.ensure_patterns_match(&found.streams, &found.values)?;
     Ok(found)
 }
 
@@ -34,7 +36,7 @@ async fn take_inventory(job: &Job<'_>, live: &Live) -> Result<Inventory> {
         .extract_if(.., |node_db| !job.databases.selects(node_db.1))
         .map(|node_db| node_db.1)
         .collect();
-    found.streams = if_supported(scan_streams(job, &live.server, &node_dbs).await)?.unwrap_or_default();
+    found.streams = if_supported(scan_keys(job, &live.server, &node_dbs, STREAMS).await)?.unwrap_or_default();
     let found = RefCell::new(found);
     let classify = async |mut keys: Vec<Key>| {
         keys.retain(|key| !found.borrow().streams.contains(key));
@@ -43,6 +45,9 @@ async fn take_inventory(job: &Job<'_>, live: &Live) -> Result<Inventory> {
             match kind.as_str() {
                 "stream" => drop(found.borrow_mut().streams.insert(key)),
                 "none" => {}
+                other if job.copies_values() && Kind::named(other).is_some() => {
+                    found.borrow_mut().values.insert(key);
+                }
                 other => found.borrow_mut().add_other(key, other),
             }
         }
@@ -62,16 +67,37 @@ pub(crate) async fn streams(job: &Job<'_>) -> Result<BTreeSet<Key>> {
     };
     let mut node_dbs = live.node_dbs().await?;
     node_dbs.retain(|node_db| job.databases.selects(node_db.1));
-    match if_supported(scan_streams(job, &live.server, &node_dbs).await)? {
+    match if_supported(scan_keys(job, &live.server, &node_dbs, STREAMS).await)? {
         Some(found) => Ok(found),
         None => Ok(take_inventory(job, live).await?.streams),
     }
 }
 
-/// The selected streams at the target. Any Rivermark node lists them all.
+/// The source's selected keys that are not streams; none unless values are copied. That takes two scans, where one for each
+/// type of value would take five, and reading a key shows its type anyway.
+pub(crate) async fn values(job: &Job<'_>) -> Result<BTreeSet<Key>> {
+    let Some(live) = job.source.live().filter(|_| job.copies_values()) else { return Ok(BTreeSet::new()) };
+    let mut node_dbs = live.node_dbs().await?;
+    node_dbs.retain(|node_db| job.databases.selects(node_db.1));
+    let mut keys = scan_keys(job, &live.server, &node_dbs, None).await?;
+    streams(job).await?.iter().for_each(|stream| _ = keys.remove(stream));
+    Ok(keys)
+}
+
+pub(crate) async fn values_of_target(job: &Job<'_>) -> Result<BTreeSet<Key>> {
+    let mut keys = keys_of_target(job, None).await?;
+    streams_of_target(job).await?.iter().for_each(|stream| _ = keys.remove(stream));
+    Ok(keys)
+}
+
 pub(crate) async fn streams_of_target(job: &Job<'_>) -> Result<BTreeSet<Key>> {
+    keys_of_target(job, STREAMS).await
+}
+
+/// The selected keys at the target. Any Rivermark node lists them all.
+async fn keys_of_target(job: &Job<'_>, kind: Option<&str>) -> Result<BTreeSet<Key>> {
     let scan_database = async |database| {
-        let found = scan_streams(job, &job.target, &[(job.target.seed(), database)]).await;
+        let found = scan_keys(job, &job.target, &[(job.target.seed(), database)], kind).await;
         if_supported(found).map(Option::unwrap_or_default)
     };
     // A user who may not run SELECT would be refused for each database.
@@ -83,14 +109,19 @@ pub(crate) async fn streams_of_target(job: &Job<'_>) -> Result<BTreeSet<Key>> {
     Ok(found.await?.into_iter().flatten().collect())
 }
 
-async fn scan_streams(job: &Job<'_>, server: &Server, node_dbs: &[NodeDatabase]) -> Result<BTreeSet<Key>> {
+async fn scan_keys(
+    job: &Job<'_>,
+    server: &Server,
+    node_dbs: &[NodeDatabase],
+    kind: Option<&str>,
+) -> Result<BTreeSet<Key>> {
     let scan_one = async |node_db| {
         let mut found = Vec::new();
         let collect = async |keys: Vec<Key>| {
             found.extend(keys);
             Ok(())
         };
-        scan(job, server, node_db, Some("stream"), collect).await.map(|()| found)
+        scan(job, server, node_db, kind, collect).await.map(|()| found)
     };
     Ok(try_join_all(node_dbs.iter().map(scan_one)).await?.into_iter().flatten().collect())
 }

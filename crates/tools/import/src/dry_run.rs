@@ -12,7 +12,7 @@ use crate::model::{Key, Stream};
 use crate::plan::Conflict;
 use crate::progress::Counts;
 use crate::report::{Findings, Report, Verdict, print};
-use crate::{discover, mirror, queues, read};
+use crate::{discover, mirror, queues, read, values};
 
 struct Forecast {
     found: Findings,
@@ -44,17 +44,18 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
         bytes += forecast.bytes;
         report.streams.insert(key.clone(), forecast.found);
     }
+    let has_switched = report.left_alone.values().any(Conflict::shows_switch);
+    let (found, value_bytes) = values::check::forecast(job, &inventory.values, has_switched).await?;
+    (report.values, bytes) = (found, bytes + value_bytes);
     queues::report_defaults(job, &mut report).await?;
     report.print_lists();
     if let Some(error) = &job.target_error {
         print(&format!("The target could not be checked: {error:#}."));
     }
     print(&format!("Would copy {} ({}). Nothing was written.", report.totals(), human::bytes(bytes as u64)));
-    Ok(if report.left_alone.is_empty() && report.failed.is_empty() && !report.has_omissions() {
-        Verdict::Equal
-    } else {
-        Verdict::Different
-    })
+    let skips_nothing =
+        report.left_alone.is_empty() && report.failed.is_empty() && report.values.unequal() == 0;
+    Ok(if skips_nothing && !report.has_omissions() { Verdict::Equal } else { Verdict::Different })
 }
 
 async fn forecast(job: &Job<'_>, key: &Key) -> Result<Option<Forecast>> {

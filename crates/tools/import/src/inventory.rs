@@ -4,17 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::Key;
 use crate::progress::counted;
+use crate::values::contents::Kind;
 
 #[derive(Clone, Default)]
 pub(crate) struct Inventory {
     /// The selected streams.
     pub streams: BTreeSet<Key>,
+    /// The selected values, if they are copied.
+    pub values: BTreeSet<Key>,
     /// For each other type, the number of keys and an example.
     other_types: BTreeMap<String, (u64, Key)>,
     /// Databases with keys that are not selected.
     pub other_databases: BTreeSet<u32>,
     /// Streams in an RDB file whose TTL has expired.
     pub expired: Vec<Key>,
+    pub is_of_file: bool,
 }
 
 impl Inventory {
@@ -29,6 +33,14 @@ impl Inventory {
         let types = self.other_types.iter().map(|(kind, (count, example))| {
             format!("{} of type {}, such as {example}", counted(*count, "key"), kind.escape_debug())
         });
+        let of_values = self.other_types.iter().filter(|(kind, _)| Kind::named(kind).is_some());
+        let values = Some(of_values.map(|(_, (count, _))| count).sum()).filter(|count| *count > 0).map(|count| {
+            let advice = match self.is_of_file {
+                true => "Values in RDB files stay behind. Start a redis-server on a copy, and import from there with --values",
+                false => "To copy values, add --values",
+            };
+            format!("that includes {}. {advice}", counted(count, "value"))
+        });
         let databases = self
             .other_databases
             .iter()
@@ -39,6 +51,6 @@ impl Inventory {
                 counted(self.expired.len() as u64, "stream")
             )
         });
-        types.chain(databases).chain(expired).collect()
+        types.chain(values).chain(databases).chain(expired).collect()
     }
 }

@@ -16,7 +16,8 @@ use crate::endpoint::Endpoint;
 use crate::fault::{Fault, Result};
 use crate::model::{DefaultPolicy, Key, Name, Stream};
 use crate::paging::Pager;
-use crate::progress::{Progress, note};
+use crate::progress::{Progress, counted, note};
+use crate::report::abbreviate;
 use crate::server::Server;
 use crate::source::{self, Dump, Epoch, Live, Source};
 use crate::transactions::Transactions;
@@ -53,6 +54,7 @@ pub(crate) struct Job<'a> {
     transactions: Transactions,
     pending: Semaphore,
     entry_bytes: Semaphore,
+    target_bytes: Semaphore,
     summary_bytes: Semaphore,
     summary_queue: Mutex<()>,
     /// The size of recent summaries.
@@ -136,6 +138,7 @@ impl<'a> Job<'a> {
             transactions: Transactions::new(range_starts),
             pending: Semaphore::new(PENDING_IN_FLIGHT as usize),
             entry_bytes: Semaphore::new(bytes_in_flight(arguments)),
+            target_bytes: Semaphore::new(ENTRY_BYTES_IN_FLIGHT),
             summary_bytes: Semaphore::new(ENTRY_BYTES_IN_FLIGHT),
             summary_queue: Mutex::new(()),
             summary_estimate: Cell::new(FIRST_SUMMARY_BYTES),
@@ -173,6 +176,16 @@ impl<'a> Job<'a> {
     pub async fn reserve_entry_bytes(&self, bytes: usize) -> SemaphorePermit<'_> {
         let bytes = bytes.min(bytes_in_flight(self.arguments)) as u32;
         self.entry_bytes.acquire_many(bytes).await.expect("the semaphore is never closed")
+    }
+
+    /// Acquires a permit for this many bytes of the target's values.
+    pub async fn reserve_target_bytes(&self, bytes: usize) -> SemaphorePermit<'_> {
+        let bytes = bytes.min(ENTRY_BYTES_IN_FLIGHT) as u32;
+        self.target_bytes.acquire_many(bytes).await.expect("the semaphore is never closed")
+    }
+
+    pub fn copies_values(&self) -> bool {
+        self.arguments.values && self.source.live().is_some()
     }
 
     /// Accounts for bytes read from the source, and sleeps as long as `--rate` requires.
@@ -257,6 +270,24 @@ impl<'a> Job<'a> {
 struct Outage {
     since: Option<Instant>,
     work_done: u64,
+}
+
+pub(crate) fn ensure_nothing_lost(job: &Job<'_>, lost: &BTreeSet<Key>, noun: &str) -> anyhow::Result<()> {
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let target = job.target.address();
+    bail!(
+        "the source seems to have lost data: {}. All or part of {} is missing: {}.\n\
+         The import has stopped, and has deleted none of that data from {target}. You can:\n  \
+         - Switch to {target} as it is. It lacks the latest writes to the source; --check shows where.\n  \
+         - Restore the source's data, and run the import again.\n  \
+         - Run the import again now, without --replace. Missing {noun}s stay at the target, and {noun}s that differ \
+         are reported and left alone.",
+        job.source.last_event(),
+        counted(lost.len() as u64, noun),
+        abbreviate(lost)
+    )
 }
 
 fn bytes_in_flight(arguments: &ImportArguments) -> usize {

@@ -5,7 +5,7 @@
 //! first copy, resuming after an interruption and following are therefore the same code, and nothing is stored between
 //! runs. docs/decisions/0028-an-import-trusts-one-history.md says why a pass may delete.
 //!
-//! Start reading at [`run`], then at `Mirror::update`, which brings one stream up to date.
+//! Start reading at [`run`], then at `Mirror::update`, which brings one stream up to date. `values` does the same for `--values`.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
@@ -33,6 +33,7 @@ mod source;
 mod switch;
 mod tls;
 mod transactions;
+mod values;
 
 use std::process::ExitCode;
 

@@ -180,9 +180,7 @@ impl<'a> Mirror<'a> {
             return Ok(false);
         };
         // Keys keep expiring after all applications have stopped, which must not delay the switch.
-        let now = ApproxTime { ms: local_ms(), uncertainty_ms: 0 };
-        let has_expired =
-            owned.deadline.is_some_and(|due| due.ms < now.ms || ApproxTime::agree(Some(due), Some(now)));
+        let has_expired = ApproxTime::has_passed(owned.deadline, local_ms());
         let epoch = writer.verify().await?;
         if !has_expired && epoch.generation != owned.epoch.generation {
             return Ok(self.record_loss(key));

@@ -100,6 +100,12 @@ impl ApproxTime {
         one.is_some_and(|one| other.is_none_or(|other| one.ms < other.ms)) && !Self::agree(one, other)
     }
 
+    /// Whether a key with this deadline may have expired by now.
+    pub fn has_passed(deadline: Option<Self>, now_ms: i64) -> bool {
+        let now = Self { ms: now_ms, uncertainty_ms: 0 };
+        deadline.is_some_and(|due| due.ms < now.ms || Self::agree(Some(due), Some(now)))
+    }
+
     pub fn agree(one: Option<Self>, other: Option<Self>) -> bool {
         match (one, other) {
             (Some(one), Some(other)) => {

@@ -8,7 +8,7 @@ use crate::model::{ApproxTime, Group, GroupDetails, Key, Name, Pending, Stream, 
 
 pub(crate) const IDS_PER_COMMAND: usize = 200;
 
-/// Why a stream at the target is left alone.
+/// Why a key at the target is left alone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Conflict {
     #[error("the target has newer entries than the source")]
@@ -25,13 +25,22 @@ pub(crate) enum Conflict {
     Unrelated,
     #[error("the source may have evicted it, or lost it in a migration, so this may be the only copy")]
     Vanished,
+    #[error("its contents or its TTL differ at the target")]
+    OtherValue,
+    #[error("it differs at the target, and streams there show that programs have switched over")]
+    SwitchedOver,
 }
 
 impl Conflict {
     /// Whether `--replace` applies. It does not where applications seem to have switched over already, so that
     /// rerunning an old command cannot undo their writes.
     pub fn is_replaceable(&self) -> bool {
-        matches!(self, Self::OwnGroup(_) | Self::Unrelated)
+        matches!(self, Self::OwnGroup(_) | Self::Unrelated | Self::OtherValue)
+    }
+
+    /// Whether this conflict of a stream means that applications use the target.
+    pub fn shows_switch(&self) -> bool {
+        matches!(self, Self::NewerEntries | Self::GroupAhead(_) | Self::Changed)
     }
 }
 

@@ -1,11 +1,13 @@
 //! Progress on standard error: a line that is redrawn on a terminal, and otherwise a new line every ten seconds.
+//! Also the Enter that answers it.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
-use std::io::{IsTerminal, stderr};
+use std::io::{IsTerminal, stderr, stdin};
 use std::time::{Duration, Instant};
 
 use rivermark_output::{human, say_err, write_stderr};
+use tokio::sync::mpsc::{Receiver, channel};
 
 const ERASE_LINE: &str = "\r\x1b[K";
 
@@ -21,6 +23,23 @@ pub(crate) fn erase() {
     }
 }
 
+/// Signals each line of standard input. A thread reads them, because the runtime would wait for the read at shutdown.
+pub(crate) fn stdin_lines(is_wanted: bool) -> Receiver<()> {
+    let (sender, receiver) = channel(64);
+    if is_wanted {
+        std::thread::spawn(move || {
+            let lines =
+                stdin().lines().map_while(Result::ok).take_while(|_| sender.blocking_send(()).is_ok());
+            if lines.count() == 0 {
+                note(
+                    "Standard input is closed, so following continues until interrupted. See --finish-when-idle.",
+                );
+            }
+        });
+    }
+    receiver
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     pub streams: u64,
@@ -32,6 +51,8 @@ pub(crate) struct Counts {
 struct Task {
     start: Instant,
     total: Counts,
+    /// What `total.streams` counts.
+    noun: &'static str,
     /// Entries that an earlier run has copied.
     resumed: u64,
 }
@@ -61,8 +82,15 @@ impl Progress {
 
     pub fn begin(&self, label: &str, total: Counts, resumed: u64) {
         self.status(label);
-        self.task.set(Some(Task { start: Instant::now(), total, resumed }));
+        self.task.set(Some(Task { start: Instant::now(), total, noun: "stream", resumed }));
         self.done.take();
+    }
+
+    pub fn begin_values(&self, label: &str, count: usize) {
+        if count > 0 {
+            self.begin(label, Counts { streams: count as u64, ..Counts::default() }, 0);
+            self.task.update(|task| task.map(|task| Task { noun: "value", ..task }));
+        }
     }
 
     pub fn count_stream(&self) {
@@ -101,7 +129,7 @@ impl Progress {
 }
 
 fn statistics(task: &Task, done: Counts, elapsed: Duration) -> String {
-    let streams = format!("{}/{}", human::count(done.streams), counted(task.total.streams, "stream"));
+    let streams = format!("{}/{}", human::count(done.streams), counted(task.total.streams, task.noun));
     if task.total.entries == 0 || done.entries == 0 {
         return format!(": {streams}");
     }
@@ -139,7 +167,7 @@ mod tests {
     #[test]
     fn an_earlier_run_counts_for_the_percentage_but_not_for_the_speed() {
         let total = Counts { streams: 20, entries: 2_000_000, bytes: 0 };
-        let task = Task { start: Instant::now(), total, resumed: 1_000_000 };
+        let task = Task { start: Instant::now(), total, noun: "stream", resumed: 1_000_000 };
         let done = Counts { streams: 3, entries: 200_000, bytes: 30_000_000 };
         let line = statistics(&task, done, Duration::from_secs(2));
         assert_eq!(line, " 60%: 3/20 streams, 1,200,000 entries, 15 MB/s, 8.0 s left");

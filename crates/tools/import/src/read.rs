@@ -5,8 +5,8 @@ use rivermark_types::EntryId;
 
 use crate::fault::{Fault, Result, if_supported};
 use crate::model::{
-    DefaultPolicy, Entry, Group, GroupDetails, Info, Key, Name, Pending, Policies, Stream, Summary, bytes,
-    count, integer, list, text,
+    ApproxTime, DefaultPolicy, Entry, Group, GroupDetails, Info, Key, Name, Pending, Policies, Stream,
+    Summary, bytes, count, integer, list, text,
 };
 use crate::server::Server;
 
@@ -42,7 +42,17 @@ pub(crate) async fn stream(server: &Server, key: &Key) -> Result<Option<Stream>>
         Err(Fault::ConcurrentChange(_)) => return Ok(None),
         other => other?,
     };
-    let (now, time_to_live) = match integer(time_to_live)? {
+    Stream::parse(stream, groups, deadline(server, key, now, integer(time_to_live)?).await?).map(Some)
+}
+
+/// From the reply to a PTTL that was answered at `now`.
+pub(crate) async fn deadline(
+    server: &Server,
+    key: &Key,
+    now: ApproxTime,
+    time_to_live: i64,
+) -> Result<Option<ApproxTime>> {
+    let (now, time_to_live) = match time_to_live {
         0.. if now.uncertainty_ms > DEADLINE_UNCERTAINTY_MS_MAX => {
             let (now, time_to_live) = server.query_timed(key, key.command("PTTL")).await?;
             // -2 means that the key has expired meanwhile.
@@ -50,7 +60,7 @@ pub(crate) async fn stream(server: &Server, key: &Key) -> Result<Option<Stream>>
         }
         time_to_live => (now, time_to_live),
     };
-    Stream::parse(stream, groups, (time_to_live >= 0).then(|| now.plus(time_to_live))).map(Some)
+    Ok((time_to_live >= 0).then(|| now.plus(time_to_live)))
 }
 
 pub(crate) async fn policies(server: &Server, key: &Key, summary: &Summary) -> Result<Policies> {

@@ -2,7 +2,9 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
+use rivermark_output::human;
 use rivermark_types::EntryId;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 
@@ -10,6 +12,12 @@ use crate::arguments::Depth;
 use crate::model::{Key, Name, Stream};
 use crate::plan::Conflict;
 use crate::progress::{self, counted};
+use crate::values::findings::ValueFindings;
+
+pub(crate) const STRANDED: &str =
+    "it is on a node that does not own its slot, so it cannot be read. Run `redis-cli --cluster fix`";
+/// One cause can affect millions of values, so each list names no more than this.
+const VALUES_NAMED: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -85,6 +93,7 @@ pub(crate) struct Report {
     pub only_at_target: Vec<Key>,
     /// The commands that would give the target the source's default policies.
     pub missing_defaults: Vec<String>,
+    pub values: ValueFindings,
 }
 
 impl Report {
@@ -117,12 +126,13 @@ impl Report {
             counted(sum(|found| found.pending.saturating_sub(found.orphans)), "pending entry"),
         ];
         let copied = || self.streams.values().filter(|found| found.omission.is_none());
-        let of_queues = [
+        let optional = [
             (copied().map(|found| found.policies).sum(), "policy"),
             (copied().map(|found| found.delayed).sum::<u64>(), "delayed entry"),
+            (self.values.count, "value"),
         ];
         parts.extend(
-            of_queues.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| counted(count, what)),
+            optional.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| counted(count, what)),
         );
         parts.join(", ")
     }
@@ -149,6 +159,9 @@ impl Report {
             |count| format!("the remaining backoff of {}", counted(count, "job")),
         );
         let defaults = self.missing_defaults.iter().map(|command| format!("a default policy: {command}"));
+        let fields = Some(&self.values.with_expiring_fields).filter(|keys| !keys.is_empty()).map(|keys| {
+            format!("the TTLs of fields in {}. These fields do not expire at the target", abbreviate(keys))
+        });
         let omissions = self
             .streams
             .iter()
@@ -162,10 +175,15 @@ impl Report {
                 .chain(orphans)
                 .chain(ids)
                 .chain(waits)
-                .chain(defaults),
+                .chain(defaults)
+                .chain(fields),
         );
         if let Some(example) = self.only_at_target.first() {
             let count = counted(self.only_at_target.len() as u64, "stream");
+            print(&format!("Only at the target, and not touched: {count}, such as {example}"));
+        }
+        if let Some(example) = self.values.only_at_target.first() {
+            let count = counted(self.values.only_at_target.len() as u64, "value");
             print(&format!("Only at the target, and not touched: {count}, such as {example}"));
         }
         let with_own: BTreeSet<_> = self
@@ -181,9 +199,15 @@ impl Report {
             ));
             print("Their retention, if any, now removes imported entries too. See `rivermark policy show`.");
         }
+        self.print_problems();
+    }
+
+    fn print_problems(&self) {
         print_left_alone(&self.left_alone, print);
-        print_list("Failed:", self.failed.iter().map(|(key, reason)| format!("{key}: {reason}")));
-        print_list("Differences:", self.differences());
+        print_values_left_alone(&self.values.left_alone, print);
+        let failed = self.failed.iter().map(|(key, reason)| format!("{key}: {reason}"));
+        print_list("Failed:", failed.chain(value_lines(&self.values.failed)));
+        print_list("Differences:", self.differences().chain(value_lines(&self.values.differences)));
         if self.streams.values().any(|found| found.has_differing_entries) {
             print("To recopy streams whose entries differ, run the import with --replace.");
         }
@@ -194,16 +218,17 @@ impl Report {
         self.print_lists();
         let skipped = self.left_alone.len() + self.failed.len();
         let all = self.streams.len() + skipped;
-        match self.differences().count() + skipped {
-            _ if all == 0 => {
+        let values = self.values.count + self.values.unequal();
+        match (self.differences().count() + skipped, self.values.unequal()) {
+            _ if all == 0 && values == 0 => {
                 print("No streams found. Check the address of the source, --db and --exclude.");
                 Verdict::Unfinished
             }
-            0 if self.has_omissions() => {
+            (0, 0) if self.has_omissions() => {
                 print(&format!("Not equal: copied {}, but not what is listed as left behind", self.totals()));
                 Verdict::Different
             }
-            0 => {
+            (0, 0) => {
                 let caveat = if self.depth == Depth::Sample {
                     " (only a sample of the entries was compared)"
                 } else {
@@ -212,16 +237,38 @@ impl Report {
                 print(&format!("Equal: {}{caveat}", self.totals()));
                 Verdict::Equal
             }
-            unequal => {
-                print(&format!("Not equal: {unequal} of {}", counted(all as u64, "stream")));
+            (unequal, unequal_values) => {
+                let of_values = (values > 0)
+                    .then(|| format!(", {} of {}", human::count(unequal_values), counted(values, "value")));
+                print(&format!(
+                    "Not equal: {unequal} of {}{}",
+                    counted(all as u64, "stream"),
+                    of_values.unwrap_or_default()
+                ));
                 Verdict::Different
             }
         }
     }
 }
 
-pub(crate) fn print_left_alone(streams: &BTreeMap<Key, Conflict>, output: fn(&str)) {
-    for (key, conflict) in streams {
+fn value_lines(values: &BTreeMap<Key, impl Display>) -> impl Iterator<Item = String> {
+    values.iter().take(VALUES_NAMED).map(|(key, what)| format!("{key}: {what}")).chain(unnamed(values.len()))
+}
+
+fn unnamed(values: usize) -> Option<String> {
+    (values > VALUES_NAMED).then(|| counted((values - VALUES_NAMED) as u64, "more value"))
+}
+
+pub(crate) fn print_values_left_alone(values: &BTreeMap<Key, Conflict>, output: fn(&str)) {
+    print_left_alone(values.iter().take(VALUES_NAMED), output);
+    unnamed(values.len()).inspect(|rest| output(&format!("Left alone: {rest}.")));
+}
+
+pub(crate) fn print_left_alone<'a>(
+    keys: impl IntoIterator<Item = (&'a Key, &'a Conflict)>,
+    output: fn(&str),
+) {
+    for (key, conflict) in keys {
         let advice = if conflict.is_replaceable() { "add --replace" } else { "delete it at the target" };
         output(&format!("Left alone: {key}: {conflict}. To overwrite it, {advice}."));
     }

@@ -61,6 +61,9 @@ pub(crate) struct Server {
     pub server_info: Fields,
     /// Why it does not answer XINFO POLICY, once it has refused to.
     pub policy_refusal: std::cell::OnceCell<Fault>,
+    /// Cleared once it has refused MEMORY USAGE, and HPTTL.
+    pub has_memory_usage: Cell<bool>,
+    pub has_field_deadlines: Cell<bool>,
 }
 
 impl Server {
@@ -78,6 +81,8 @@ impl Server {
             ahead_ms: None,
             server_info: Fields::new(),
             policy_refusal: std::cell::OnceCell::new(),
+            has_memory_usage: Cell::new(true),
+            has_field_deadlines: Cell::new(true),
         }
     }
 

@@ -4,17 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, stdin};
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
-use tokio::sync::mpsc::{Receiver, channel};
+use anyhow::ensure;
+use tokio::sync::mpsc::Receiver;
 use tokio::time::sleep;
 
 use crate::arguments::Depth;
-use crate::job::Job;
+use crate::job::{Job, ensure_nothing_lost};
 use crate::mirror::{Mirror, Pass};
 use crate::model::Key;
-use crate::progress::{Counts, counted, note, time};
-use crate::report::{Report, Verdict, abbreviate, print, print_left_alone};
-use crate::{check, discover, queues, read};
+use crate::plan::Conflict;
+use crate::progress::{Counts, counted, note, stdin_lines, time};
+use crate::report::{
+    Report, STRANDED, Verdict, abbreviate, print, print_left_alone, print_values_left_alone,
+};
+use crate::values::mirror::Values;
+use crate::{check, discover, queues, read, values};
 
 /// While following, the import sleeps as long as its last pass took, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
@@ -36,6 +40,7 @@ pub(crate) async fn check_only(job: &Job<'_>, depth: Depth) -> anyhow::Result<Ve
     check::streams(job, &streams, &mut report).await?;
     let listed = job.with_retries(async || discover::streams(job).await).await?;
     check::streams(job, &unreported(&listed, &report), &mut report).await?;
+    report.values = values::check::all(job, inventory.values).await?;
     ensure!(
         job.with_retries(async || job.source.verified_epoch().await).await?.generation == generation,
         "the source changed during the check: {}. Run the check again",
@@ -50,6 +55,7 @@ pub(crate) async fn copy_once(job: &Job<'_>) -> anyhow::Result<Verdict> {
         FinishResult::Checked(report) => report.conclude(),
         FinishResult::StillChanging(streams) => {
             print_left_alone(&import.mirror.left_alone(), print);
+            print_values_left_alone(&import.values.left_alone(), print);
             print(&format!(
                 "Unfinished: the source is still changing ({streams}). Add --follow to keep up with it."
             ));
@@ -79,7 +85,7 @@ pub(crate) async fn follow(job: &Job<'_>) -> anyhow::Result<Verdict> {
 }
 
 enum FinishResult {
-    Checked(Report),
+    Checked(Box<Report>),
     /// Lists the streams that changed.
     StillChanging(String),
 }
@@ -87,6 +93,7 @@ enum FinishResult {
 struct Import<'a> {
     job: &'a Job<'a>,
     mirror: Mirror<'a>,
+    values: Values<'a>,
     streams: BTreeSet<Key>,
     next_scan: Instant,
     left_behind: Vec<String>,
@@ -112,6 +119,7 @@ impl<'a> Import<'a> {
         let mut import = Self {
             job,
             mirror,
+            values: Values::new(job, BTreeSet::new()),
             streams,
             next_scan: start,
             left_behind,
@@ -124,14 +132,31 @@ impl<'a> Import<'a> {
         import.pass(|_| Some(Pass::Quick)).await?;
         if import.generation != generation {
             let is_gone = |key: &&Key| !import.mirror.knows(key) && !import.failed.contains_key(key);
-            ensure_nothing_lost(job, &import.streams.iter().filter(is_gone).cloned().collect())?;
+            ensure_nothing_lost(job, &import.streams.iter().filter(is_gone).cloned().collect(), "stream")?;
         }
         note(&format!(
             "Copied {} in {}.",
             counted(job.copied.get(), "entry"),
             time(start.elapsed().as_secs_f64())
         ));
+        if job.copies_values() {
+            import.copy_values(inventory.values).await?;
+        }
         Ok(import)
+    }
+
+    /// Values come after the streams, which show whether programs have switched over already.
+    async fn copy_values(&mut self, keys: BTreeSet<Key>) -> anyhow::Result<()> {
+        let start = Instant::now();
+        self.job.progress.begin_values("Copying", keys.len());
+        self.values = Values::new(self.job, keys);
+        let streams = self.streams.clone();
+        let copied = self.pass(|key| (!streams.contains(key)).then_some(Pass::Quick)).await?.len() as u64;
+        if self.generation != self.first_generation {
+            ensure_nothing_lost(self.job, &self.values.unknown(), "value")?;
+        }
+        note(&format!("Copied {} in {}.", counted(copied, "value"), time(start.elapsed().as_secs_f64())));
+        Ok(())
     }
 
     /// Returns the streams that the source lists.
@@ -143,6 +168,7 @@ impl<'a> Import<'a> {
         };
         let listed;
         (listed, self.next_scan) = job.with_retries(timed).await?;
+        self.values.scan().await?;
         // Streams that no longer exist at the source need one more visit.
         let known = self.mirror.owned().into_iter().chain(self.mirror.left_alone().into_keys());
         self.streams = listed.iter().cloned().chain(known).collect();
@@ -161,14 +187,22 @@ impl<'a> Import<'a> {
                 |key: &Key| if generation == self.generation { choose(key) } else { Some(Pass::Quick) };
             let keys = self.streams.iter().filter(|key| choose(key).is_some()).cloned().collect();
             let update = async |key: &Key| mirror.update(key, choose(key).unwrap_or(Pass::Quick)).await;
-            for (key, result) in job.each(&keys, update).await? {
+            let mut results = job.each(&keys, update).await?;
+            ensure_nothing_lost(job, &mirror.lost(), "stream")?;
+            self.values.has_switched = mirror.left_alone().values().any(Conflict::shows_switch);
+            let mut changed_values = self.values.pass(|key| choose(key).is_some()).await?;
+            ensure_nothing_lost(job, &self.values.lost(), "value")?;
+            // A stream that has taken the key of a value had to wait until that was deleted.
+            let freed = mirror.left_alone().into_keys().filter(|key| changed_values.contains(key)).collect();
+            results.extend(job.each(&freed, update).await?);
+            changed.append(&mut changed_values);
+            for (key, result) in results {
                 self.failed.remove(key);
                 match result {
                     Ok(has_changed) => changed.extend(has_changed.then(|| key.clone())),
                     Err(reason) => drop(self.failed.insert(key.clone(), reason)),
                 }
             }
-            ensure_nothing_lost(job, &mirror.lost())?;
             if job.with_retries(async || job.source.verified_epoch().await).await?.generation == generation {
                 if std::mem::replace(&mut self.generation, generation) != generation {
                     note(&format!("At the source, {}. No copied data was lost.", job.source.last_event()));
@@ -196,9 +230,10 @@ impl<'a> Import<'a> {
             } else if idle_limit.is_some_and(|limit| start.duration_since(last_change) >= limit) {
                 return Ok(());
             }
-            let mut left_alone = self.mirror.left_alone();
-            left_alone.retain(|key, _| self.announced.insert(key.clone()));
-            print_left_alone(&left_alone, note);
+            let mut left_alone = [self.mirror.left_alone(), self.values.left_alone()];
+            left_alone.iter_mut().for_each(|keys| keys.retain(|key, _| self.announced.insert(key.clone())));
+            print_left_alone(&left_alone[0], note);
+            print_values_left_alone(&left_alone[1], note);
             self.job.progress.lag(start, &advice);
             if std::mem::take(&mut is_first) {
                 // Ignore any Enter that was pressed before the prompt.
@@ -222,8 +257,9 @@ impl<'a> Import<'a> {
         let first = if depth == Depth::Full { Pass::Quick } else { Pass::Thorough };
         // If streams are short, a pass right after the first copy costs as much as the check that it might save.
         let is_recent = !job.arguments.follow && depth == Depth::Full && self.has_short_streams;
-        let current = if is_recent { self.mirror.owned() } else { BTreeSet::new() };
-        if !self.pass(|key| (!current.contains(key)).then_some(first)).await?.is_empty() {
+        let mut current = if job.arguments.follow { BTreeSet::new() } else { self.values.owned() };
+        current.extend(if is_recent { self.mirror.owned() } else { BTreeSet::new() });
+        if !self.pass(move |key| (!current.contains(key)).then_some(first)).await?.is_empty() {
             // Report a producer that is still running before the check, which takes much longer.
             let changed = self.pass(|_| Some(Pass::Quick)).await?;
             if !changed.is_empty() {
@@ -235,6 +271,7 @@ impl<'a> Import<'a> {
         let checked = self.mirror.owned().into_iter().filter(|key| !self.failed.contains_key(key)).collect();
         check::streams(job, &checked, &mut report).await?;
         self.repair(&mut report).await?;
+        report.values = self.values.check().await?;
         job.progress.status("Verifying that the source has not changed");
         sleep(quiet.saturating_sub(copied.elapsed())).await;
         catch_up(job).await?;
@@ -259,9 +296,10 @@ impl<'a> Import<'a> {
         if unchecked.iter().any(|key| self.mirror.knows(key)) {
             return Ok(FinishResult::StillChanging(abbreviate(&unchecked)));
         }
+        self.values.conclude(&mut report.values).await?;
         let mut report = complete(job, &listed, report).await?;
         queues::suspension::resume(job, &mut report).await?;
-        Ok(FinishResult::Checked(report))
+        Ok(FinishResult::Checked(Box::new(report)))
     }
 
     /// Updates the streams that differ, and checks them again. Claims do not show in summaries, and neither do entries that were
@@ -288,32 +326,12 @@ async fn catch_up(job: &Job<'_>) -> anyhow::Result<()> {
     job.with_retries(async || live.catch_up(job.arguments.retry_for).await).await
 }
 
-fn ensure_nothing_lost(job: &Job<'_>, lost: &BTreeSet<Key>) -> anyhow::Result<()> {
-    if lost.is_empty() {
-        return Ok(());
-    }
-    let target = job.target.address();
-    bail!(
-        "the source seems to have lost data: {}. All or part of {} is missing: {}.\n\
-         The import has stopped, and has deleted none of that data from {target}. You can:\n  \
-         - Switch to {target} as it is. It lacks the latest writes to the source; --check shows where.\n  \
-         - Restore the source's data, and run the import again.\n  \
-         - Run the import again now, without --replace. Missing streams stay at the target, and streams that differ \
-         are reported and left alone.",
-        job.source.last_event(),
-        counted(lost.len() as u64, "stream"),
-        abbreviate(lost)
-    )
-}
-
 fn unreported(listed: &BTreeSet<Key>, report: &Report) -> BTreeSet<Key> {
     listed.iter().filter(|key| !report.mentions(key)).cloned().collect()
 }
 
 /// Accounts for the streams that only one side lists.
 async fn complete(job: &Job<'_>, listed: &BTreeSet<Key>, mut report: Report) -> anyhow::Result<Report> {
-    const STRANDED: &str =
-        "it is on a node that does not own its slot, so it cannot be read. Run `redis-cli --cluster fix`";
     let mut unread = unreported(listed, &report);
     if !unread.is_empty() {
         // The others have expired or were deleted since they were listed.
@@ -353,21 +371,4 @@ async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result
     }
     job.progress.begin("Copying", total, resumed);
     Ok(total)
-}
-
-/// Signals each line of standard input. A thread reads them, because the runtime would wait for the read at shutdown.
-fn stdin_lines(is_wanted: bool) -> Receiver<()> {
-    let (sender, receiver) = channel(64);
-    if is_wanted {
-        std::thread::spawn(move || {
-            let lines =
-                stdin().lines().map_while(Result::ok).take_while(|_| sender.blocking_send(()).is_ok());
-            if lines.count() == 0 {
-                note(
-                    "Standard input is closed, so following continues until interrupted. See --finish-when-idle.",
-                );
-            }
-        });
-    }
-    receiver
 }

@@ -89,6 +89,10 @@ impl Dump {
                 "The file has the keys of only one cluster node. Import the other primaries' files as well.",
             );
         }
+        if arguments.values {
+            note("--values has no effect: values in RDB files stay behind.");
+        }
+        inventory.is_of_file = true;
         inventory.streams = streams.keys().cloned().collect();
         Ok(Self { path, file, streams, inventory, opened_ms: local_ms() })
     }

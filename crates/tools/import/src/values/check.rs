@@ -1,0 +1,139 @@
+//! Reads values without writing: the check, and the dry run.
+
+use std::collections::BTreeSet;
+
+use super::contents::{Found, Kind, Member};
+use super::findings::ValueFindings;
+use super::plan::{self, Circumstances, Step};
+use super::read::{Loaded, Side};
+use crate::discover;
+use crate::fault::Result;
+use crate::job::Job;
+use crate::model::{ApproxTime, Key, local_ms};
+use crate::progress::counted;
+use crate::report::{STRANDED, abbreviate, print};
+
+enum Comparison {
+    Equal,
+    Different(&'static str),
+    /// The source has no such key.
+    Missing,
+    /// The source has another type, or a value that is about to expire.
+    Skipped,
+}
+
+/// Also returns whether the value is a hash with fields that expire.
+async fn load_source<'a>(job: &'a Job<'a>, key: &Key) -> Result<(Loaded<'a>, bool)> {
+    let (source, mut expires) = (Side::source(job)?, false);
+    let inspect = async |kind, page: &[Member]| {
+        expires = expires || (kind == Kind::Hash && source.has_expiring_field(key, page).await?);
+        Ok(())
+    };
+    Ok((source.load_with(key, inspect).await?, expires))
+}
+
+async fn compare(job: &Job<'_>, key: &Key) -> Result<(Comparison, bool)> {
+    let ((source, _permit), has_expiring_fields) = load_source(job, key).await?;
+    let source = match source {
+        Found::Nothing => return Ok((Comparison::Missing, false)),
+        Found::OtherType => return Ok((Comparison::Skipped, false)),
+        Found::Value(source) => source,
+    };
+    let comparison = match Side::target(job).load(key).await?.0 {
+        Found::Nothing if ApproxTime::has_passed(source.deadline, local_ms()) => Comparison::Skipped,
+        Found::Nothing => Comparison::Different("it is missing at the target"),
+        Found::OtherType => Comparison::Different("the key holds a different type at the target"),
+        Found::Value(target) => source.difference(&target).map_or(Comparison::Equal, Comparison::Different),
+    };
+    Ok((comparison, has_expiring_fields))
+}
+
+/// Checks values that are not yet counted as equal. Returns the keys that the source does not have.
+pub(super) async fn values(
+    job: &Job<'_>,
+    keys: &BTreeSet<Key>,
+    found: &mut ValueFindings,
+) -> anyhow::Result<BTreeSet<Key>> {
+    let mut missing = BTreeSet::new();
+    job.progress.begin_values("Checking", keys.len());
+    for (key, result) in job.each(keys, async |key| compare(job, key).await).await? {
+        found.differences.remove(key);
+        found.with_expiring_fields.extend(matches!(result, Ok((_, true))).then(|| key.clone()));
+        match result.map(|(comparison, _)| comparison) {
+            Ok(Comparison::Equal) => found.count += 1,
+            Ok(Comparison::Different(what)) => drop(found.differences.insert(key.clone(), what)),
+            Ok(Comparison::Missing) => drop(missing.insert(key.clone())),
+            Ok(Comparison::Skipped) => {}
+            Err(reason) => drop(found.failed.insert(key.clone(), reason)),
+        }
+    }
+    Ok(missing)
+}
+
+/// Checks the `unchecked` ones among the keys that the source has `listed`, and accounts for those that only one side lists.
+pub(super) async fn complete(
+    job: &Job<'_>,
+    (listed, unchecked): (&BTreeSet<Key>, &BTreeSet<Key>),
+    found: &mut ValueFindings,
+) -> anyhow::Result<()> {
+    let missing = values(job, unchecked, found).await?;
+    if !missing.is_empty() {
+        // The others have expired or were deleted since they were listed.
+        let still_listed = job.with_retries(async || discover::values(job).await).await?;
+        found
+            .failed
+            .extend(missing.intersection(&still_listed).map(|key| (key.clone(), STRANDED.to_owned())));
+    }
+    found.only_at_target = job.with_retries(async || discover::values_of_target(job).await).await?;
+    found.only_at_target.retain(|key| !listed.contains(key) && !found.left_alone.contains_key(key));
+    Ok(())
+}
+
+/// `--check`. A scan can miss a key that migrates meanwhile, so another one adds to the `known` values.
+pub(crate) async fn all(job: &Job<'_>, mut known: BTreeSet<Key>) -> anyhow::Result<ValueFindings> {
+    let mut found = ValueFindings::default();
+    if job.copies_values() {
+        known.append(&mut job.with_retries(async || discover::values(job).await).await?);
+        complete(job, (&known, &known), &mut found).await?;
+    }
+    Ok(found)
+}
+
+/// `--dry-run`. Also returns the bytes that would be copied.
+pub(crate) async fn forecast(
+    job: &Job<'_>,
+    keys: &BTreeSet<Key>,
+    has_switched: bool,
+) -> anyhow::Result<(ValueFindings, usize)> {
+    let now = Circumstances { may_replace: job.arguments.replace, has_switched, ..Circumstances::default() };
+    let forecast = async |key: &Key| {
+        let ((source, _permit), has_expiring_fields) = load_source(job, key).await?;
+        let Some(source) = source.value() else { return Ok(None) };
+        let target = match job.target_error {
+            None => Side::target(job).load(key).await?.0,
+            Some(_) => Found::Nothing,
+        };
+        Ok(Some((plan::step(Some(source), &target, None, now), source.bytes, has_expiring_fields)))
+    };
+    let (mut found, mut bytes, mut replaced) = (ValueFindings::default(), 0, BTreeSet::new());
+    job.progress.begin_values("Reading", keys.len());
+    for (key, result) in job.each(keys, forecast).await? {
+        match result {
+            Ok(None) => {}
+            Ok(Some((Step::LeaveAlone(conflict), ..))) => {
+                drop(found.left_alone.insert(key.clone(), conflict))
+            }
+            Ok(Some((step, size, has_expiring_fields))) => {
+                (found.count, bytes) = (found.count + 1, bytes + size);
+                found.with_expiring_fields.extend(has_expiring_fields.then(|| key.clone()));
+                replaced.extend((step == Step::Replace).then(|| key.clone()));
+            }
+            Err(reason) => drop(found.failed.insert(key.clone(), reason)),
+        }
+    }
+    if !replaced.is_empty() {
+        let count = counted(replaced.len() as u64, "value");
+        print(&format!("Would replace {count}: {}.", abbreviate(&replaced)));
+    }
+    Ok((found, bytes))
+}

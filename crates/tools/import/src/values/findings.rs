@@ -1,0 +1,25 @@
+//! The part of the report that is about values.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::Key;
+use crate::plan::Conflict;
+
+/// Values that are in order are only counted, because there may be millions.
+#[derive(Default)]
+pub(crate) struct ValueFindings {
+    /// Those that are equal, or that a dry run would copy.
+    pub count: u64,
+    pub differences: BTreeMap<Key, &'static str>,
+    pub failed: BTreeMap<Key, String>,
+    pub left_alone: BTreeMap<Key, Conflict>,
+    /// Hashes whose fields have times to live, which Rivermark lacks.
+    pub with_expiring_fields: BTreeSet<Key>,
+    pub only_at_target: BTreeSet<Key>,
+}
+
+impl ValueFindings {
+    pub fn unequal(&self) -> u64 {
+        (self.differences.len() + self.failed.len() + self.left_alone.len()) as u64
+    }
+}

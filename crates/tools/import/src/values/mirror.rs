@@ -1,0 +1,163 @@
+//! Keeps the values at the target up to date, and remembers which of them this run may change.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::contents::Found;
+use super::findings::ValueFindings;
+use super::plan::{self, Circumstances, Owned, Step};
+use super::read::Side;
+use super::{check, write};
+use crate::discover;
+use crate::fault::Result;
+use crate::job::{Job, Writer};
+use crate::model::{ApproxTime, Key, local_ms};
+use crate::plan::Conflict;
+
+pub(crate) struct Values<'a> {
+    job: &'a Job<'a>,
+    /// The keys that may hold a value, and those that need one more visit because they did.
+    keys: BTreeSet<Key>,
+    /// Whether a stream is ahead at the target.
+    pub has_switched: bool,
+    owned: RefCell<BTreeMap<Key, Owned>>,
+    left_alone: RefCell<BTreeMap<Key, Conflict>>,
+    /// Values of which the target may have more than the source has kept.
+    lost: RefCell<BTreeSet<Key>>,
+    failed: BTreeMap<Key, String>,
+}
+
+impl<'a> Values<'a> {
+    pub fn new(job: &'a Job<'a>, keys: BTreeSet<Key>) -> Self {
+        let (owned, left_alone, lost, failed) = Default::default();
+        Self { job, keys, has_switched: false, owned, left_alone, lost, failed }
+    }
+
+    pub fn owned(&self) -> BTreeSet<Key> {
+        self.owned.borrow().keys().cloned().collect()
+    }
+
+    pub fn left_alone(&self) -> BTreeMap<Key, Conflict> {
+        self.left_alone.borrow().clone()
+    }
+
+    pub fn lost(&self) -> BTreeSet<Key> {
+        self.lost.borrow().clone()
+    }
+
+    /// The keys that held no value when they were visited.
+    pub fn unknown(&self) -> BTreeSet<Key> {
+        let (owned, left_alone) = (self.owned.borrow(), self.left_alone.borrow());
+        let is_known =
+            |key| owned.contains_key(key) || left_alone.contains_key(key) || self.failed.contains_key(key);
+        self.keys.iter().filter(|key| !is_known(key)).cloned().collect()
+    }
+
+    pub async fn scan(&mut self) -> anyhow::Result<()> {
+        let job = self.job;
+        self.keys.clear();
+        self.keys = job.with_retries(async || discover::values(job).await).await?;
+        for key in self.owned.get_mut().keys().chain(self.left_alone.get_mut().keys()) {
+            if !self.keys.contains(key) {
+                self.keys.insert(key.clone());
+            }
+        }
+        self.failed.retain(|key, _| self.keys.contains(key));
+        Ok(())
+    }
+
+    /// Updates the chosen values. Returns those that have changed at the source.
+    pub async fn pass(&mut self, is_chosen: impl Fn(&Key) -> bool) -> anyhow::Result<BTreeSet<Key>> {
+        let keys = self.keys.iter().filter(|key| is_chosen(key)).cloned().collect();
+        self.update_all(&keys, false).await
+    }
+
+    async fn update_all(&mut self, keys: &BTreeSet<Key>, is_thorough: bool) -> anyhow::Result<BTreeSet<Key>> {
+        let mut changed = BTreeSet::new();
+        for (key, result) in self.job.each(keys, async |key| self.update(key, is_thorough).await).await? {
+            self.failed.remove(key);
+            match result {
+                Ok(has_changed) => changed.extend(has_changed.then(|| key.clone())),
+                Err(reason) => drop(self.failed.insert(key.clone(), reason)),
+            }
+        }
+        Ok(changed)
+    }
+
+    /// Returns whether the value has changed at the source. If it has not, only a thorough update reads the target.
+    async fn update(&self, key: &Key, is_thorough: bool) -> Result<bool> {
+        let (job, owned) = (self.job, self.owned.borrow().get(key).copied());
+        let writer = Writer { job, key, epoch: job.source.epoch() };
+        let (source, _permit) = Side::source(job)?.load(key).await?;
+        let source = source.value();
+        let own = |fingerprint, deadline| {
+            self.owned.borrow_mut().insert(key.clone(), Owned { fingerprint, deadline, epoch: writer.epoch });
+        };
+        if let Some(owned) = owned.filter(|owned| source.is_some_and(|source| owned.is_current(source)))
+            && !is_thorough
+            && !self.left_alone.borrow().contains_key(key)
+        {
+            own(owned.fingerprint, owned.deadline);
+            return Ok(false);
+        }
+        let (target, _permit) = match source.is_some() || owned.is_some() {
+            true => Side::target(job).load(key).await?,
+            false => (Found::Nothing, None),
+        };
+        // What was read may reflect a loss that has not been noticed yet. Once recorded as a change, it would be hidden.
+        let epoch = if owned.is_some() { writer.verify().await? } else { writer.epoch };
+        let (may_replace, has_switched) = (job.arguments.replace, self.has_switched);
+        let now = Circumstances { epoch, now_ms: local_ms(), may_replace, has_switched };
+        let step = plan::step(source, &target, owned, now);
+        self.left_alone.borrow_mut().remove(key);
+        match (step, source) {
+            (Step::LeaveAlone(conflict), _) => {
+                drop(self.left_alone.borrow_mut().insert(key.clone(), conflict))
+            }
+            (Step::Stop, _) => drop(self.lost.borrow_mut().insert(key.clone())),
+            (Step::Keep, Some(source)) => {
+                own(Some(source.fingerprint()), target.value().and_then(|target| target.deadline));
+                return Ok(true);
+            }
+            (Step::Write | Step::Replace, Some(source)) => {
+                own(None, source.deadline);
+                own(write::value(&writer, source, target.value()).await?, source.deadline);
+                return Ok(true);
+            }
+            (step, _) => {
+                if step == Step::Delete {
+                    writer.apply(vec![key.command("DEL")]).await?;
+                }
+                self.owned.borrow_mut().remove(key);
+                // Keys keep expiring after all applications have stopped, which must not delay the switch.
+                return Ok(owned.is_some_and(|owned| !ApproxTime::has_passed(owned.deadline, now.now_ms)));
+            }
+        }
+        Ok(false)
+    }
+
+    /// Checks the copies, and updates those that differ. [`Self::conclude`] checks them again.
+    pub async fn check(&mut self) -> anyhow::Result<ValueFindings> {
+        let (mut found, mut keys) = (ValueFindings::default(), self.owned());
+        keys.retain(|key| !self.failed.contains_key(key) && !self.left_alone.borrow().contains_key(key));
+        check::values(self.job, &keys, &mut found).await?;
+        self.update_all(&found.differences.keys().cloned().collect(), true).await?;
+        Ok(found)
+    }
+
+    /// Completes the findings of [`Self::check`], after a pass that has found no change.
+    pub async fn conclude(&self, found: &mut ValueFindings) -> anyhow::Result<()> {
+        if !self.job.copies_values() {
+            return Ok(());
+        }
+        found.left_alone = self.left_alone();
+        found.failed.extend(self.failed.clone());
+        found.failed.retain(|key, _| !found.left_alone.contains_key(key));
+        found
+            .differences
+            .retain(|key, _| !found.left_alone.contains_key(key) && !found.failed.contains_key(key));
+        let mut unchecked = self.unknown();
+        unchecked.extend(found.differences.keys().cloned());
+        check::complete(self.job, (&self.keys, &unchecked), found).await
+    }
+}

@@ -1,0 +1,12 @@
+//! `--values`: strings, hashes, sets, sorted sets and lists.
+//!
+//! A value has no ids and no summary, so each pass reads all of it. What the import keeps is a hash of each member while it
+//! works on a value, and a fingerprint of the whole value between passes. Start reading at `plan::step`.
+
+pub(crate) mod check;
+pub(crate) mod contents;
+pub(crate) mod findings;
+pub(crate) mod mirror;
+mod plan;
+mod read;
+mod write;

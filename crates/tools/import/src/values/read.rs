@@ -1,0 +1,173 @@
+//! Reads values in pages, with commands that both Redis 5 and Rivermark have.
+//!
+//! No command limits a page in bytes. So MEMORY USAGE decides how many values are read at once, and the pages of a large value
+//! start with one member and grow as far as the members before them allow.
+
+use redis::{Cmd, Value};
+use rivermark_types::limits::COMMAND_BYTES_MAX;
+use tokio::sync::SemaphorePermit;
+
+use super::contents::{Contents, Found, Kind, Member, PAGE_BYTES, PAGE_MEMBERS_MAX, ensure_fits};
+use crate::fault::{Fault, Result, if_supported};
+use crate::job::Job;
+use crate::model::{ApproxTime, Key, bytes, count, integer, list, text, tuple};
+use crate::read;
+use crate::server::Server;
+
+/// A value below this size is asked for as a whole. It is also the size that is assumed without MEMORY USAGE.
+const SMALL_VALUE_BYTES: usize = 64 * 1024;
+
+#[derive(Clone, Copy)]
+pub(super) struct Side<'a> {
+    job: &'a Job<'a>,
+    server: &'a Server,
+    is_source: bool,
+}
+
+/// With the permit for its memory. Each side has its own permits, and the source's is taken first, so nobody waits in a circle.
+pub(super) type Loaded<'a> = (Found, Option<SemaphorePermit<'a>>);
+
+impl<'a> Side<'a> {
+    pub fn source(job: &'a Job<'a>) -> Result<Self> {
+        let live = job.source.live().ok_or(Fault::Refused("values in RDB files stay behind".to_owned()))?;
+        Ok(Self { job, server: &live.server, is_source: true })
+    }
+
+    pub fn target(job: &'a Job<'a>) -> Self {
+        Self { job, server: &job.target, is_source: false }
+    }
+
+    pub async fn load(self, key: &Key) -> Result<Loaded<'a>> {
+        self.load_with(key, async |_, _| Ok(())).await
+    }
+
+    /// Also shows each page to `inspect`. A value of the source fails if the target could not take it.
+    pub async fn load_with(
+        self,
+        key: &Key,
+        mut inspect: impl AsyncFnMut(Kind, &[Member]) -> Result<()>,
+    ) -> Result<Loaded<'a>> {
+        let ([kind, time_to_live], now, size) = self.describe(key).await?;
+        let (name, time_to_live) = (text(kind)?, integer(time_to_live)?);
+        let Some(kind) = Kind::named(&name).filter(|_| time_to_live != -2) else {
+            return Ok((
+                if time_to_live == -2 || name == "none" { Found::Nothing } else { Found::OtherType },
+                None,
+            ));
+        };
+        // A string can have 512 MiB, and is not worth fetching then. Its allocation may be somewhat larger than it is.
+        if let Some(size) =
+            size.filter(|size| self.is_source && kind == Kind::String && *size > 2 * COMMAND_BYTES_MAX)
+        {
+            ensure_fits(key, kind, size)?;
+        }
+        let mut contents = Contents::new(kind, read::deadline(self.server, key, now, time_to_live).await?);
+        let weight = size.unwrap_or(SMALL_VALUE_BYTES).min(2 * PAGE_BYTES);
+        let permit = match self.is_source {
+            true => self.job.reserve_entry_bytes(weight).await,
+            false => self.job.reserve_target_bytes(weight).await,
+        };
+        let mut pages = self.pages(key, kind);
+        if size.is_some_and(|size| size < SMALL_VALUE_BYTES) {
+            pages.count = PAGE_MEMBERS_MAX;
+        }
+        while let Some(page) = pages.next().await? {
+            inspect(kind, &page).await?;
+            contents.add(page);
+        }
+        Ok((contents.complete().map_or(Found::Nothing, Found::Value), Some(permit)))
+    }
+
+    /// The replies to TYPE and PTTL, their time, and the estimated size.
+    async fn describe(self, key: &Key) -> Result<([Value; 2], ApproxTime, Option<usize>)> {
+        if self.server.has_memory_usage.get() {
+            let commands = ["TYPE", "PTTL", "MEMORY USAGE"].map(|words| key.command(words));
+            if let Some((now, [kind, time_to_live, size])) =
+                if_supported(self.server.query_all(key, commands).await)?
+            {
+                return Ok(([kind, time_to_live], now, count(size).ok().map(|size| size as usize)));
+            }
+        }
+        let (now, replies) =
+            self.server.query_all(key, ["TYPE", "PTTL"].map(|words| key.command(words))).await?;
+        self.server.has_memory_usage.set(false);
+        Ok((replies, now, None))
+    }
+
+    pub fn pages<'k>(self, key: &'k Key, kind: Kind) -> Pages<'a, 'k> {
+        Pages { side: self, key, kind, cursor: Some(b"0".to_vec()), position: 0, count: 1 }
+    }
+
+    /// Whether any of these fields expires, as fields can since Redis 7.4.
+    pub async fn has_expiring_field(self, key: &Key, fields: &[Member]) -> Result<bool> {
+        if fields.is_empty() || self.server.is_rivermark() || !self.server.has_field_deadlines.get() {
+            return Ok(false);
+        }
+        let mut command = key.command("HPTTL");
+        command.arg("FIELDS").arg(fields.len());
+        fields.iter().for_each(|field| _ = command.arg(&field.name));
+        let Some(reply) = if_supported(self.server.query(key, command).await)? else {
+            self.server.has_field_deadlines.set(false);
+            return Ok(false);
+        };
+        Ok(list(reply)?.into_iter().any(|time_to_live| integer(time_to_live).is_ok_and(|ms| ms >= 0)))
+    }
+}
+
+pub(super) struct Pages<'a, 'k> {
+    side: Side<'a>,
+    key: &'k Key,
+    kind: Kind,
+    /// `None` at the end. Only hashes and sets use its contents.
+    cursor: Option<Vec<u8>>,
+    position: usize,
+    count: usize,
+}
+
+impl Pages<'_, '_> {
+    fn command(&self, cursor: &[u8]) -> Cmd {
+        let (key, range) = (self.key, (self.position, self.position + self.count - 1));
+        match self.kind {
+            Kind::String => key.command("GET"),
+            Kind::Hash => key.command("HSCAN").arg(cursor).arg("COUNT").arg(self.count).take(),
+            Kind::Set => key.command("SSCAN").arg(cursor).arg("COUNT").arg(self.count).take(),
+            Kind::SortedSet => key.command("ZRANGE").arg(range).arg("WITHSCORES").take(),
+            Kind::List => key.command("LRANGE").arg(range).take(),
+        }
+    }
+
+    pub async fn next(&mut self) -> Result<Option<Vec<Member>>> {
+        let Some(cursor) = self.cursor.take() else { return Ok(None) };
+        let Side { job, server, is_source } = self.side;
+        let reply = loop {
+            match server.query(self.key, self.command(&cursor)).await {
+                // Rivermark refuses a reply that is too large.
+                Err(Fault::StreamRefused(_)) if self.count > 1 => self.count = 1,
+                reply => break reply?,
+            }
+        };
+        let parse = |items| Member::parse_all(self.kind, items, self.position);
+        let (page, next) = match self.kind {
+            Kind::String if reply == Value::Nil => (Vec::new(), None),
+            Kind::String => (parse(vec![reply])?, None),
+            Kind::Hash | Kind::Set => {
+                let [next, items] = tuple(reply)?;
+                (parse(list(items)?)?, Some(bytes(next)?).filter(|next| next != b"0"))
+            }
+            Kind::SortedSet | Kind::List => {
+                let page = parse(list(reply)?)?;
+                let is_full = page.len() == self.count;
+                (page, is_full.then_some(cursor))
+            }
+        };
+        let (size, largest) = (page.iter().map(Member::bytes).sum(), page.iter().map(Member::bytes).max());
+        if is_source {
+            ensure_fits(self.key, self.kind, largest.unwrap_or(0))?;
+            job.throttle(size).await;
+        }
+        let fitting = (job.page_bytes() * page.len()).checked_div(size).unwrap_or(PAGE_MEMBERS_MAX);
+        self.count = fitting.clamp(1, (4 * self.count).min(PAGE_MEMBERS_MAX));
+        (self.cursor, self.position) = (next, self.position + page.len());
+        Ok(Some(page))
+    }
+}

@@ -1,0 +1,118 @@
+//! Makes a value at the target equal to the source's.
+//!
+//! A small value is replaced in one transaction. A large one gets the members that it lacks, and only then loses the others. So a
+//! pass writes no more than has changed, and one that is interrupted has removed nothing that the source still has. The exception
+//! is a list that did not just grow at its end: it is written again.
+
+use redis::Cmd;
+
+use super::contents::{Contents, Kind, Member, PAGE_BYTES, PAGE_MEMBERS_MAX};
+use super::read::Side;
+use crate::fault::Result;
+use crate::job::Writer;
+use crate::model::Key;
+
+/// Returns the fingerprint of what the target holds now, unless the source changed so that it is unknown.
+pub(super) async fn value(
+    writer: &Writer<'_>,
+    source: &Contents,
+    target: Option<&Contents>,
+) -> Result<Option<u64>> {
+    let Some(members) = &source.members else { return Box::pin(large(writer, source, target)).await };
+    // Without it, a collection that another client has just created would be merged with the copy.
+    let delete = (source.kind != Kind::String).then(|| writer.key.command("DEL"));
+    writer.apply(delete.into_iter().chain(add(writer, source, members)).collect()).await?;
+    Ok(Some(source.fingerprint()))
+}
+
+async fn large(writer: &Writer<'_>, source: &Contents, target: Option<&Contents>) -> Result<Option<u64>> {
+    let (job, key, kind) = (writer.job, writer.key, source.kind);
+    let kept =
+        target.filter(|target| target.kind == kind && (kind != Kind::List || target.is_part_of(source)));
+    let mut delete = kept.is_none().then(|| key.command("DEL"));
+    // The source may have changed since it was compared.
+    let mut seen = Contents::new(kind, source.deadline);
+    let mut pages = Side::source(job)?.pages(key, kind);
+    while let Some(page) = pages.next().await? {
+        let is_missing = |member: &&Member| kept.is_none_or(|kept| !kept.has(member.hash));
+        let missing: Vec<Member> = page.iter().filter(is_missing).cloned().collect();
+        for members in chunks(&missing) {
+            writer.apply(delete.take().into_iter().chain(add(writer, source, members)).collect()).await?;
+        }
+        seen.add(page);
+    }
+    let Some(seen) = seen.complete() else { return Ok(None) };
+    let Some(kept) = kept else { return Ok(Some(seen.fingerprint())) };
+    if source.deadline.or(kept.deadline).is_some() {
+        writer.apply(vec![expiry(writer, source).unwrap_or_else(|| key.command("PERSIST"))]).await?;
+    }
+    let removal = match kind {
+        _ if kept.is_part_of(&seen) => return Ok(Some(seen.fingerprint())),
+        Kind::Hash => "HDEL",
+        Kind::Set => "SREM",
+        Kind::SortedSet => "ZREM",
+        Kind::String | Kind::List => return Ok(None),
+    };
+    remove(writer, removal, kept, &seen).await?;
+    Ok(Some(seen.fingerprint()))
+}
+
+/// Removes the members of `kept` that `source` lacks. They are listed first, because a removal shifts the ranks of later pages.
+async fn remove(writer: &Writer<'_>, removal: &str, kept: &Contents, source: &Contents) -> Result<()> {
+    let (mut pages, mut surplus) = (Side::target(writer.job).pages(writer.key, kept.kind), Vec::new());
+    while let Some(page) = pages.next().await? {
+        let gone = page.into_iter().filter(|member| kept.has(member.hash) && !source.has(member.hash));
+        surplus.extend(gone.map(|member| Member { detail: None, ..member }));
+    }
+    for members in chunks(&surplus) {
+        writer.apply(vec![with_members(writer.key, removal, members)]).await?;
+    }
+    Ok(())
+}
+
+/// The deadline comes with every page, so that a copy that is never completed expires too.
+fn add(writer: &Writer<'_>, source: &Contents, members: &[Member]) -> Vec<Cmd> {
+    let words = match source.kind {
+        Kind::String => {
+            let mut set = with_members(writer.key, "SET", members);
+            return vec![set.arg(deadline_ms(writer, source).map(|ms| ("PXAT", ms))).take()];
+        }
+        Kind::Hash => "HSET",
+        Kind::Set => "SADD",
+        Kind::SortedSet => "ZADD",
+        Kind::List => "RPUSH",
+    };
+    [with_members(writer.key, words, members)].into_iter().chain(expiry(writer, source)).collect()
+}
+
+fn with_members(key: &Key, words: &str, members: &[Member]) -> Cmd {
+    let mut command = key.command(words);
+    for Member { name, detail, .. } in members {
+        match words {
+            "ZADD" => command.arg(detail).arg(name),
+            _ => command.arg(name).arg(detail),
+        };
+    }
+    command
+}
+
+fn expiry(writer: &Writer<'_>, source: &Contents) -> Option<Cmd> {
+    Some(writer.key.command("PEXPIREAT").arg(deadline_ms(writer, source)?).take())
+}
+
+/// On the target's clock.
+fn deadline_ms(writer: &Writer<'_>, source: &Contents) -> Option<i64> {
+    Some(source.deadline?.plus(writer.job.target.ahead_ms()).ms.max(1))
+}
+
+/// Runs of members that fit a page. A larger member is alone in its run.
+fn chunks(mut members: &[Member]) -> impl Iterator<Item = &[Member]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fitting = members.iter().take(PAGE_MEMBERS_MAX).take_while(|member| {
+            bytes += member.bytes();
+            bytes <= PAGE_BYTES
+        });
+        members.split_off(..fitting.count().max(1))
+    })
+}

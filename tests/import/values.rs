@@ -1,0 +1,196 @@
+//! `--values`: strings, hashes, sets, sorted sets and lists.
+
+use rivermark_tests::{Cluster, Flavor, RedisServer, Reply};
+
+use crate::import::client::{Client, both_sides, wait_until};
+use crate::import::program::{Import, import};
+use crate::import::redis_cluster::RedisCluster;
+
+const SMALL: &str =
+    "SET text a; HSET hash f 1 g 2; SADD set a b; ZADD zset 0.1 a -inf b 1e300 c; RPUSH list a b a";
+const LARGE: &str = "large-hash large-set large-zset large-list";
+
+/// Adds members to each of the [`LARGE`] collections.
+fn fill(client: &mut Client, numbers: std::ops::Range<u32>) {
+    client.run_all(numbers.flat_map(|n| {
+        [
+            format!("HSET large-hash f{n} {n}"),
+            format!("SADD large-set m{n}"),
+            format!("ZADD large-zset {n}.1 m{n}"),
+            format!("RPUSH large-list {}", n % 7),
+        ]
+    }));
+}
+
+/// The type and the members, read without the import's paging.
+fn contents(client: &mut Client, key: &str) -> (String, Vec<String>) {
+    let kind = client.text(&format!("TYPE {key}"));
+    let mut texts =
+        |line: String| client.send(&line).items().iter().filter_map(Reply::text).collect::<Vec<_>>();
+    let scored = |pair: &[String]| format!("{} {}", pair[0], pair[1].parse::<f64>().expect("a score"));
+    let mut members = match kind.as_str() {
+        "hash" => texts(format!("HGETALL {key}")).chunks(2).map(|pair| pair.join(" ")).collect(),
+        "set" => texts(format!("SMEMBERS {key}")),
+        "zset" => texts(format!("ZRANGE {key} 0 -1 WITHSCORES")).chunks(2).map(scored).collect(),
+        "list" => texts(format!("LRANGE {key} 0 -1")),
+        _ => texts(format!("MGET {key}")),
+    };
+    if kind != "list" {
+        members.sort();
+    }
+    (kind, members)
+}
+
+fn are_copied(old: &mut Client, new: &mut Client, keys: &str) -> bool {
+    keys.split(' ').all(|key| contents(old, key) == contents(new, key))
+}
+
+#[test]
+fn values_are_copied_only_on_request_and_with_their_deadlines() {
+    let (mut old, mut new, (server, _cluster)) = both_sides();
+    old.run(SMALL);
+    fill(&mut old, 0..2500);
+    old.run("XADD s 1-0 f v; EXPIRE text 900; EXPIRE hash 900; EXPIRE large-set 900; SET cache:1 x");
+    old.run("SELECT 3; SET three 3; SELECT 0; SAVE");
+    old.connection.command(&["SET", "empty", ""]).expect("a reply");
+    let file =
+        format!("{} --to 127.0.0.1:{} --values", server.directory().join("dump.rdb").display(), new.port);
+    Import::start(&file, &[])
+        .exits_with(0, &["11 values. Values in RDB files stay behind", "Equal: 1 stream"]);
+    import(&old, &new, "").exits_with(0, &["12 values. To copy values, add --values"]);
+    import(&old, &new, "--values --dry-run").exits_with(0, &["Would copy 1 stream", "12 values"]);
+    import(&old, &new, "--values --check").exits_with(1, &["Not equal: 0 of 1 stream, 12 of 12 values"]);
+    assert_eq!(new.number("DBSIZE"), 1);
+
+    import(&old, &new, "--values --match cache").exits_with(2, &["selects no stream or value"]);
+    import(&old, &new, "--values --match three --db 3 --to-db 5")
+        .exits_with(0, &["Equal: 0 streams", "1 value"]);
+    import(&old, &new, "--values --exclude cache:*").exits_with(0, &["0 pending entries, 11 values"]);
+    assert!(are_copied(&mut old, &mut new, &format!("text empty hash set zset list {LARGE}")));
+    for key in ["text", "hash", "large-set"] {
+        assert!((700..=901).contains(&new.number(&format!("TTL {key}"))), "{key}");
+    }
+    assert_eq!([new.number("TTL list"), new.number("EXISTS cache:1")], [-1, 0]);
+
+    new.run("LSET large-list 2000 x; PERSIST text; SET mine 1");
+    let differences =
+        [r#""large-list": the contents differ"#, r#""text": the TTL differs"#, r#"2 values, such as "mine""#];
+    import(&old, &new, "--values --check").exits_with(1, &differences);
+    new.run("SELECT 5");
+    assert_eq!(new.text("GET three"), "3");
+}
+
+#[test]
+fn following_mirrors_changes_deletions_and_new_types() {
+    let (mut old, mut new, _servers) = both_sides();
+    old.run(SMALL);
+    fill(&mut old, 0..1500);
+    old.run("XADD s 1-0 f v; SET early 1; EXPIRE large-zset 900");
+    let mut running = import(&old, &new, "--values --follow");
+    running.prints("press Enter");
+    old.run(
+        "MULTI; DEL text hash set; RPUSH hash a; XADD set 1-0 f v; SET s 1; EXPIRE zset 900; LPUSH list c; SET fresh 1;
+         HDEL large-hash f7; HSET large-hash f8 x; SREM large-set m7; ZREMRANGEBYSCORE large-zset 0 20;
+         ZADD large-zset 9999 m100; PERSIST large-zset; LPOP large-list; EXEC",
+    );
+    let keys = format!("text hash set s zset list fresh {LARGE}");
+    fill(&mut old, 1500..1600);
+    wait_until("the changes are copied", || {
+        new.text("TYPE set") == "stream" && are_copied(&mut old, &mut new, &keys)
+    });
+    assert!(!running.printed().contains("Left alone"));
+
+    new.run("SET early mine");
+    old.run("SET early 2; RPUSH large-list last");
+    running.prints(r#"Left alone: "early": another client changed it"#);
+    assert_eq!(running.finish(|| ()), 1);
+    running.prints("Not equal: 0 of 1 stream, 1 of 10 values");
+    assert!(are_copied(&mut old, &mut new, &keys));
+    assert!(new.number("TTL zset") > 0 && new.number("TTL large-zset") == -1);
+    assert_eq!(new.text("GET early"), "mine");
+}
+
+#[test]
+fn foreign_values_are_overwritten_only_on_request_and_not_after_the_switch() {
+    let (mut old, mut new, _servers) = both_sides();
+    old.run(&format!("{SMALL}; XADD s 1-0 f v"));
+    fill(&mut old, 0..1500);
+    // As an interrupted import leaves them.
+    fill(&mut new, 0..700);
+    new.run("SET text mine; HSET hash own 1; SET list mine");
+    let named = [
+        r#"Left alone: "text""#,
+        r#"Left alone: "hash""#,
+        "add --replace",
+        r#""list": the key holds a different"#,
+    ];
+    import(&old, &new, "--values --dry-run").exits_with(1, &named);
+    import(&old, &new, "--values --dry-run --replace").exits_with(1, &["Would replace 2 values"]);
+    import(&old, &new, "--values").exits_with(1, &[&named[..], &["3 of 9 values"]].concat());
+    assert!(are_copied(&mut old, &mut new, LARGE) && new.text("GET text") == "mine");
+    import(&old, &new, "--values --replace").exits_with(1, &["1 of 9 values"]);
+    assert!(are_copied(&mut old, &mut new, "text hash") && new.text("GET list") == "mine");
+
+    new.run("XADD s 2-0 f v; SET text newer; SREM large-set m1");
+    import(&old, &new, "--values --replace").exits_with(1, &["programs have switched over"]);
+    assert_eq!((new.text("GET text"), new.number("SCARD large-set")), ("newer".to_owned(), 1499));
+    import(&new, &old, "--values --replace --exclude list").exits_with(0, &["8 values"]);
+    assert!(are_copied(&mut old, &mut new, &format!("text hash set zset {LARGE}")));
+}
+
+#[test]
+fn a_source_that_is_flushed_stops_the_import_of_values() {
+    let (mut old, mut new, _servers) = both_sides();
+    old.run(SMALL);
+    let mut running = import(&old, &new, "--values --follow --replace");
+    running.prints("press Enter");
+    old.run("MULTI; FLUSHALL; SET text older; EXEC");
+    running.exits_with(2, &["the source seems to have lost data", "5 values is missing"]);
+    assert_eq!((new.number("DBSIZE"), new.text("GET text")), (5, "a".to_owned()));
+}
+
+#[test]
+fn a_value_that_is_too_large_does_not_stop_the_others() {
+    let (mut old, mut new, _servers) = both_sides();
+    let (fitting, limit) = ((16 << 20) - 2048, 16 << 20);
+    old.run(&format!("SETRANGE huge {} x; SETRANGE fits {fitting} x; EXPIRE fits 900", 3 * limit));
+    old.run(&format!(
+        "RPUSH long a {}; RPUSH queue a {} b; EXPIRE queue 900",
+        "x".repeat(limit),
+        "x".repeat(fitting)
+    ));
+    let failures =
+        [r#""huge": the string is too large"#, r#""long": one of its members is too large"#, "2 of 4 values"];
+    import(&old, &new, "--values").exits_with(1, &failures);
+    assert!(are_copied(&mut old, &mut new, "fits queue") && new.number("EXISTS huge long") == 0);
+}
+
+#[test]
+fn values_come_from_every_node_of_a_cluster_without_memory_usage() {
+    let source = RedisCluster::start(Flavor::Distribution, 2, &["--rename-command", "MEMORY", ""]);
+    let cluster = Cluster::start(1, 2);
+    source.client(1).run("SET {a}text 1; RPUSH {a}list a b c d e f");
+    source.client(0).run("HSET {b}hash f v; ZADD {b}zset 1 a");
+    let mut new = Client::open(cluster.port(0));
+    import(&source.client(0), &new, "--values").exits_with(0, &["4 values"]);
+    assert!(are_copied(&mut source.client(1), &mut new, "{a}text {a}list"));
+    assert!(are_copied(&mut source.client(0), &mut new, "{b}hash {b}zset"));
+}
+
+#[test]
+fn what_rivermark_lacks_is_reported_as_left_behind() {
+    let (server, cluster) = (RedisServer::start_flavor(Flavor::Newest, &[]), Cluster::start(1, 1));
+    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
+    old.run("HSET fields f v g v; HSET plain f v");
+    let mut expected = vec!["2 values"];
+    // Older versions refuse these.
+    if !old.send("HEXPIRE fields 900 FIELDS 1 g").is_error() {
+        expected.push(r#"the TTLs of fields in "fields". These"#);
+    }
+    if !old.send("ARSET array 7 a").is_error() {
+        expected.push("1 key of type array");
+    }
+    import(&old, &new, "--values --dry-run").exits_with(0, &expected);
+    import(&old, &new, "--values").exits_with(0, &expected);
+    assert!(are_copied(&mut old, &mut new, "fields plain"));
+}
