@@ -199,6 +199,37 @@ def shared_cluster():
     yield from run_cluster(Cluster, "rivermark-clients-")
 
 
+@pytest.fixture
+def router(shared_cluster, tmp_path):
+    """The port of a node that holds no data, so that a program's connections outlive every leader."""
+    port = free_base_port(1)
+    settings = {
+        "node-id": 100, "role": "router", "data-dir": str(tmp_path / "router"), "port": port,
+        "rpc-address": f"127.0.0.1:{port + 10000}", "http-address": f"127.0.0.1:{port + 2000}",
+        # A slow election must not become an error.
+        "retry-ms-max": 50_000,
+    }
+    own, table, peers = pathlib.Path(shared_cluster.nodes[0]["config"]).read_text().partition("[[")
+    kept = [line for line in own.splitlines() if line.split(" = ")[0] not in settings]
+    config = tmp_path / "router.toml"
+    changed = [f"{name} = {json.dumps(value)}" for name, value in settings.items()]
+    config.write_text("\n".join([*changed, *kept, table + peers]))
+
+    def is_serving():
+        assert process.poll() is None, "the router has ended"
+        try:
+            return redis.Redis(port=port, **PATIENT).exists("anything") == 0
+        except redis.RedisError:
+            return False
+
+    with subprocess.Popen([BINARY, "server", "--config", config]) as process:
+        try:
+            wait_until(is_serving)
+            yield port
+        finally:
+            process.kill()
+
+
 class Disturbance:
     """What happens halfway through a program: nothing, or the kill -9 of a node.
 

@@ -1,14 +1,15 @@
-"""faststream[redis]: subscribers of streams, with and without groups.
+"""faststream[redis]: subscribers of streams, with and without groups, channels, and requests with replies.
 
-Not used: its channels (pub/sub) and lists, and `broker.request`, which waits for the reply on a channel.
+Not used: its lists, which need BLPOP.
 """
 
 import asyncio
 import collections
+import contextlib
 
-import pytest
 import redis.exceptions
 from conftest import PATIENT, Cluster
+from failovers import killing_each_leader
 from faststream import AckPolicy
 from faststream.redis import RedisBroker, RedisStreamMessage, StreamSub
 
@@ -136,10 +137,57 @@ def test_one_entry_at_a_time(disturbed, key):
     asyncio.run(program())
 
 
-def test_channels_are_refused_plainly(shared_cluster):
+def test_a_channel_reaches_a_subscriber_on_another_node(shared_cluster, key):
+    heard = []
+
     async def program():
-        async with broker_of(shared_cluster, 0) as broker:
-            with pytest.raises(redis.exceptions.ResponseError, match="unknown command 'PUBLISH'"):
-                await broker.publish("text", channel="news")
+        listener, speaker = broker_of(shared_cluster, 0), broker_of(shared_cluster, 1)
+
+        @listener.subscriber(channel=key)
+        async def handle(number: int):
+            heard.append(number)
+
+        async with listener, speaker:
+            await listener.start()
+            await until(lambda: shared_cluster.client(2).pubsub_numsub(key) == [(key, 1)])
+            for number in range(20):
+                assert await speaker.publish(number, channel=key) == 1
+            await until(lambda: len(heard) >= 20)
+
+    asyncio.run(program())
+    assert heard == list(range(20))
+
+
+def test_requests_get_their_replies_while_leaders_die(shared_cluster, router, key):
+    """A request is an entry of a stream, and its reply comes on a channel."""
+    answered = []
+
+    async def program():
+        server, client = (RedisBroker(f"redis://127.0.0.1:{router}", logger=None, **PATIENT) for _ in range(2))
+
+        # A request whose reply could not be published stays pending, until it is claimed.
+        subscription = StreamSub(key, group="workers", consumer="alice", claim_min_idle_time=1500, polling_interval=200)
+
+        @server.subscriber(stream=subscription)
+        async def square(number: int) -> int:
+            return number * number
+
+        async def ask(timeout):
+            number = len(answered)
+            reply = await client.request(number, stream=key, timeout=timeout)
+            assert await reply.decode() == number * number
+            answered.append(number)
+
+        async with server, client:
+            await server.start()
+            for _ in range(20):
+                await ask(timeout=60)
+            with killing_each_leader(shared_cluster, lambda: len(answered)) as killer:
+                while not killer.done():
+                    # Messages are not stored, so a reply is lost with the node that carries it. Its caller asks again.
+                    with contextlib.suppress(TimeoutError, redis.exceptions.ConnectionError):
+                        await ask(timeout=2)
+                    await asyncio.sleep(0.02)
+            await until(lambda: is_all_acked(shared_cluster, key))
 
     asyncio.run(program())

@@ -1,6 +1,6 @@
-"""walrus: streams, consumer groups and time series.
+"""walrus: streams, consumer groups, time series, and the containers for values.
 
-Not used: its other containers, caches, locks, rate limits and models, which need strings, hashes, sets and Lua scripts.
+Not used: its locks, rate limits and models, which need its own Lua scripts.
 Creating a Database registers its scripts, but sends nothing.
 """
 
@@ -8,6 +8,7 @@ import collections
 import datetime
 import threading
 
+import pytest
 import redis
 from conftest import PATIENT, RETRIES
 from redis.backoff import ConstantBackoff
@@ -104,12 +105,20 @@ def test_a_time_series(disturbed, key):
         assert own.pending() == []
 
 
-def test_what_walrus_has_beyond_streams_is_refused_plainly(shared_cluster, key):
+def test_containers_for_values(shared_cluster, key):
     walrus = database(shared_cluster, 0)
-    for use in (lambda: walrus.Hash(key).update(a=1), lambda: walrus.lock(key).acquire(), lambda: walrus.get(key)):
-        try:
-            use()
-        except redis.ResponseError as error:
-            assert "unknown command" in str(error)
-        else:
-            raise AssertionError("it was accepted")
+    fields, members, items = walrus.Hash(f"{key}:hash"), walrus.Set(f"{key}:set"), walrus.List(f"{key}:list")
+    fields.update(a=1)
+    assert fields.incr("a", 2) == 3 and fields.as_dict() == {b"a": b"3"}
+    members.add("x", "y", "x")
+    assert members.members() == {b"x", b"y"}
+    items.extend(["one", "two"])
+    assert items.as_list() == [b"one", b"two"]
+    cache = walrus.cache(key)
+    cache.set("answer", {"n": 42}, timeout=3600)
+    assert cache.get("answer") == {"n": 42}
+
+
+def test_a_lock_with_a_script_of_its_own_is_refused_plainly(shared_cluster, key):
+    with pytest.raises(redis.ResponseError, match="runs only the lock scripts of known libraries"):
+        database(shared_cluster, 0).lock(key).acquire()

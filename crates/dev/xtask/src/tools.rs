@@ -61,7 +61,7 @@ pub const PROMTOOL: Tool = debian("promtool", "promtool --version");
 pub const CHROMIUM: Tool = debian("chromium-driver", "chromium --version && chromedriver --version");
 const VENV: Tool = debian("python3-venv", "python3 -c 'import ensurepip'");
 /// For the tests of clients, and of the programs in docs/examples and docs/deployment.md.
-pub const CLIENTS: [Tool; 9] = [
+pub const CLIENTS: [Tool; 12] = [
     debian("procps", "pkill --version"),
     debian("prometheus-redis-exporter", "prometheus-redis-exporter --version"),
     // Debian's Node modules find each other only through this path.
@@ -69,6 +69,9 @@ pub const CLIENTS: [Tool; 9] = [
     debian("golang-go", "go version"),
     debian("golang-github-gomodule-redigo-dev", "test -d /usr/share/gocode/src/github.com/gomodule/redigo"),
     debian("default-jdk-headless", "javac -version"),
+    debian("php-cli", "php --version"),
+    debian("php-redis", "php --ri redis"),
+    debian("php-symfony-redis-messenger", "test -d /usr/share/php/Symfony/Component/Messenger/Bridge/Redis"),
     debian("haproxy", "haproxy -v"),
     debian("nginx", "nginx -v"),
     debian("libnginx-mod-stream", "test -f /usr/lib/nginx/modules/ngx_stream_module.so"),
