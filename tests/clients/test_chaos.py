@@ -132,6 +132,25 @@ def test_workers_recover_after_a_finite_producer_has_exited(port: int) -> None:
     assert result.returncode == 0 and "wrote 80 entries" in result.stdout, result.stdout + result.stderr
 
 
+def test_values_and_messages_do_not_confuse_the_verdict(port: int, tmp_path: pathlib.Path) -> None:
+    with in_background(port, "--no-load", "--json", tmp_path / "r.json") as run:
+        client = redis.Redis(port=port, protocol=2, **PATIENT)
+        client.xadd("replaced", {"n": 1})
+        client.set("replaced", "text")
+        subscriber = client.connection_pool.get_connection()
+        subscriber.send_command("SUBSCRIBE", "a", "b")
+        assert [subscriber.read_response()[0] for _ in range(2)] == [b"subscribe"] * 2
+        client.publish("a", "news")
+        subscriber.send_packed_command([b"UNSUBSCRIBE\r\nXADD orders 1-1 n 1\r\n"])
+        assert [subscriber.read_response() for _ in range(4)][-1] == b"1-1"
+        control(port, "stop")
+        output = run.communicate(timeout=TIMEOUT)[0]
+    # An XADD that was paired with a message, or with no reply, would not count.
+    assert run.returncode == 0 and "wrote 2 entries" in output, output
+    limits = json.loads((tmp_path / "r.json").read_text())["program"]["not_checked"]
+    assert {"values and locks", "pub/sub messages"} <= {text.split(",")[0] for text in limits}
+
+
 def test_the_fixture_and_the_workflow_of_the_manual(port: int, tmp_path: pathlib.Path) -> None:
     (tmp_path / "conftest.py").write_text(FIXTURE)
     (tmp_path / "test_failover.py").write_text(FIXTURE_TEST)
