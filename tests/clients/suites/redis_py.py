@@ -8,6 +8,17 @@ from suite import Run
 NAME = "redis-py"
 SOURCE = "redis"
 
+PUBSUB_CLASSES = (
+    "AutoDecoding",
+    "ConnectionKilled",
+    "HealthCheckResponse",
+    "Messages",
+    "Pings",
+    "RESP3Handler",
+    "Subcommands",
+    "SubscribeUnsubscribe",
+    "Timeouts",
+)
 QUICK = Run(
     "streams and pipelines",
     as_cluster=False,
@@ -46,6 +57,21 @@ RUNS = (
             "test_asyncio/test_retry.py::*",
         ),
     ),
+    # These assert times, so they are no part of QUICK.
+    Run(
+        "locks and pub/sub",
+        as_cluster=False,
+        patterns=(
+            "test_asyncio/test_lock.py::*",
+            "test_lock.py::*",
+            # TestPubSubAutoReconnect hangs if its own reader thread takes a lock first.
+            *(
+                f"{folder}test_pubsub.py::TestPubSub{name}::*"
+                for folder in ("", "test_asyncio/")
+                for name in PUBSUB_CLASSES
+            ),
+        ),
+    ),
     Run(
         "cluster",
         as_cluster=True,
@@ -56,6 +82,8 @@ RUNS = (
             "test_cluster_transaction.py::*",
             "test_commands.py::*::test_x*",
         ),
+        # They add a mocked connection to a pool, and expect the client to take that one.
+        unstable=("test_asyncio/test_cluster_transaction.py::*::test_retry_transaction_on_connection_error*",),
     ),
 )
 

@@ -19,8 +19,6 @@ UNUSED_MODULE = r"(?m)^(pub )?mod (docker|geo|hashes|hyperloglog|keys|lists|lua|
 EDITS = {
     # Each test would start a server on a new port.
     "redis/support/mod.rs": (r"get_random_available_port\(\)", str(PORT)),
-    # Many tests of streams first make sure with GET that their key is missing. DUMP answers the same.
-    "fred/integration/utils.rs": (r"\$client\.get\(", "$client.dump("),
     # Most of the build would go into modules that control containers or test other types.
     **{
         f"fred/integration/{file}.rs": (UNUSED_MODULE, r"#[cfg(any())] \g<0>")

@@ -26,6 +26,8 @@ class Run:
     patterns: tuple[str, ...]
     port: int | None = None
     """The port of the first node, for tests that run in a network of their own. By default, a free one."""
+    unstable: tuple[str, ...] = ()
+    """Tests among the patterns that pass or fail by chance, and so do not run. Only for suites in Python."""
 
     def files(self) -> list[str]:
         return sorted({pattern.split("::")[0] for pattern in self.patterns})

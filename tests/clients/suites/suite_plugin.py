@@ -26,8 +26,9 @@ def pytest_sessionstart(session: pytest.Session) -> None:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     names = {item: item.nodeid.removeprefix("tests/").split("[")[0] for item in items}
-    config.hook.pytest_deselected(items=[item for item in items if not matches(names[item], RUN.patterns)])
-    items[:] = [item for item in items if matches(names[item], RUN.patterns)]
+    chosen = {item for item, name in names.items() if matches(name, RUN.patterns) and not matches(name, RUN.unstable)}
+    config.hook.pytest_deselected(items=[item for item in items if item not in chosen])
+    items[:] = [item for item in items if item in chosen]
     for item in items:
         group = next((group for group in LEFT_OUT if matches(names[item], group.patterns)), None)
         if group:
