@@ -19,7 +19,7 @@ use rivermark_oracle::queues::Queue;
 use rivermark_oracle::{EventKind, History, Operation};
 use rivermark_stream::{Machine, invariants};
 use rivermark_tests::Reply as Wire;
-use rivermark_workload::{Connection, Recorder};
+use rivermark_workload::{Connection, Recorder, ValueClients};
 use tokio::time::{sleep, timeout};
 
 use crate::clients::{STREAMS, connect, note_failure};
@@ -28,6 +28,7 @@ use crate::final_checks::{ask, check_invariants};
 use crate::operator::{cluster_id, operator};
 use crate::queues::accounts;
 use crate::queues::backup::{self as of_queues, all, key, wait_until_resumed};
+use crate::values;
 
 /// Backups cost CPU time, so only seeds that are multiples of this take them.
 const SEEDS_PER_BACKUP_SEED: u64 = 3;
@@ -90,6 +91,7 @@ impl Backups {
         &self,
         queues: &[Queue],
         audits: &[Audit],
+        values: Option<&ValueClients>,
         machines: &[Arc<cluster::Machine>],
     ) -> Result<Vec<String>> {
         if self.taken.borrow().is_empty() {
@@ -103,6 +105,9 @@ impl Backups {
             if let Err(broken) = invariants::check(&contents, &NoBlobs) {
                 found.push(format!("breaks an invariant: {broken}"));
             }
+            if let Some(clients) = values {
+                values::view_backup(clients, span_ns, &contents)?;
+            }
             for queue in queues {
                 found.extend(of_queues::violations(&contents, span_ns, queue)?);
             }
@@ -112,6 +117,10 @@ impl Backups {
         }
         if let Some((_, last)) = taken.last() {
             findings.extend(self.restore(last, queues, audits, machines).await?);
+            if let Some(clients) = values {
+                findings.extend(values::restore(clients, last, operator(self.cluster_id, self.nodes)).await?);
+                check_invariants(machines, "after a restore of values");
+            }
         }
         Ok(findings)
     }

@@ -32,6 +32,7 @@ mod shortcuts;
 mod trials;
 mod upgrade;
 mod users;
+mod values;
 mod world;
 
 use std::path::PathBuf;

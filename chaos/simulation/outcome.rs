@@ -9,8 +9,10 @@ use std::time::Duration;
 use rivermark_oracle::accounts::{self, Audit, AuditCounts};
 use rivermark_oracle::availability::{self, Availability};
 use rivermark_oracle::keyspace::{self, PipelineOrder, Trial};
+use rivermark_oracle::pubsub::{self, PubSub};
 use rivermark_oracle::queues::{self, Queue, QueueCounts};
 use rivermark_oracle::scans::{self, Scans};
+use rivermark_oracle::values::{self, Values};
 use rivermark_oracle::{History, Observation, Verdict, check};
 
 use crate::cluster::ClusterSpec;
@@ -79,6 +81,8 @@ pub struct Outcome {
     pub audits: Vec<Audit>,
     /// Empty unless the seed reshards.
     pub scans: Scans,
+    /// `None` in most seeds.
+    pub values: Option<(Values, PubSub)>,
     /// Empty unless the scenario is `SlowDisks`.
     pub availability: Availability,
     /// How many migrations have moved their slots.
@@ -104,6 +108,10 @@ impl Outcome {
         report.add(availability::check(&self.availability));
         self.queues.iter().for_each(|queue| report.add(queues::check(queue)));
         self.audits.iter().for_each(|audit| report.add(accounts::check(audit).0));
+        if let Some((of_values, messages)) = &self.values {
+            report.add(values::check(of_values));
+            report.add(pubsub::check(messages));
+        }
         if !findings.is_empty() {
             return fail(FailureKind::Safety, format!("{}\n{report}", findings.join("\n")));
         }
@@ -126,7 +134,7 @@ impl Outcome {
         counts
     }
 
-    /// Writes the history, the trials, the queues, the audits, the final state, the totals and the faults to files in a directory.
+    /// Writes the history, the trials, the queues, the audits, the values, the final state, the totals and the faults to files in a directory.
     pub fn save(&self, directory: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
         self.history.write(BufWriter::new(fs::File::create(directory.join("history.jsonl"))?))?;
@@ -140,6 +148,9 @@ impl Outcome {
             directory.join("audits.txt"),
             self.audits.iter().map(Audit::to_string).collect::<String>(),
         )?;
+        if let Some(values) = &self.values {
+            fs::write(directory.join("values.txt"), format!("{values:#?}\n"))?;
+        }
         fs::write(directory.join(AUDIT_COUNTS_FILE), serde_json::to_vec(&self.audit_counts())?)?;
         fs::write(directory.join(TOTALS_FILE), serde_json::to_vec(&self.totals)?)?;
         fs::write(directory.join("faults.txt"), self.faults.join("\n") + "\n")
@@ -176,6 +187,9 @@ impl fmt::Display for Outcome {
         }
         if !self.audits.is_empty() {
             write!(f, "\n{}", self.audit_counts())?;
+        }
+        if let Some((values, pubsub)) = &self.values {
+            write!(f, "\n{values}\n{pubsub}")?;
         }
         if self.spec.is_resharded {
             write!(f, "\nresharding: {} migrations, {} full scans", self.migrations, self.scans.scans.len())?;

@@ -4,8 +4,8 @@ use std::process::{Command, ExitCode};
 
 use libtest_mimic::{Arguments, Failed, Trial};
 
-/// Two plain seeds, one with work queues, and one that reshards.
-const SEEDS: [u64; 4] = [2, 3, 354, 654];
+/// Two plain seeds, one with work queues, one that reshards, and one that has values too.
+const SEEDS: [u64; 5] = [2, 3, 354, 654, 1_000_653];
 
 pub fn run() -> ExitCode {
     let trials = SEEDS.map(|seed| Trial::test(format!("seed_{seed}"), move || simulate(seed)));

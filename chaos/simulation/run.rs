@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures_util::future::{join3, join4};
 use rivermark_oracle::Observation;
 use rivermark_oracle::queues::Queue;
-use rivermark_workload::{Client, Nodes, Recorder, drain};
+use rivermark_workload::{Client, Nodes, Recorder, ValueClients, drain};
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
 
 use crate::backup::Backups;
@@ -35,7 +35,7 @@ use crate::scenario::Scenario;
 use crate::trials::Trials;
 use crate::upgrade::{self, after_version_2};
 use crate::world::{CLIENTS, Requests, World, new_sim};
-use crate::{fingerprint, idempotence, shortcuts, users};
+use crate::{fingerprint, idempotence, shortcuts, users, values};
 
 /// How long a new cluster may take until it serves.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -73,6 +73,7 @@ struct Shared {
     queues: RefCell<Option<Rc<SimulatedQueues>>>,
     audits: Audits,
     scanner: RefCell<Option<Rc<Scanner>>>,
+    values: RefCell<Option<Rc<ValueClients>>>,
     observation: RefCell<Option<Observation>>,
     /// Nodes that should be down at the end.
     down: RefCell<BTreeSet<u64>>,
@@ -103,6 +104,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         queues: RefCell::default(),
         audits: Audits::default(),
         scanner: RefCell::default(),
+        values: RefCell::default(),
         observation: RefCell::default(),
         down: RefCell::default(),
         findings: RefCell::default(),
@@ -138,6 +140,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         queues,
         audits: shared.audits.recorded(),
         scans: shared.scanner.take().map(|scanner| scanner.recorded()).unwrap_or_default(),
+        values: shared.values.take().map(|clients| clients.recorded()),
         availability: world.requests.availability.take(),
         migrations: world.migration_log.switched(),
         observation,
@@ -236,6 +239,7 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
         });
     }
     tasks.spawn_local(probes::run(Rc::clone(&shared), Arc::clone(&recorder), Rc::clone(&requests)));
+    start_values(&shared, &recorder, &mut tasks);
     let watching = Rc::clone(&shared);
     let is_over = move || watching.are_faults_over();
     tasks.spawn_local(after_version_2(shared.machines.clone(), Rc::clone(&trials).run(is_over.clone())));
@@ -270,7 +274,17 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     for key in STREAMS {
         drain(&mut operator, key).await?;
     }
-    ending::run_final_checks(&shared, &trials, backups.as_deref()).await
+    ending::run_final_checks(&shared, &recorder, &trials, backups.as_deref()).await
+}
+
+fn start_values(shared: &Rc<Shared>, recorder: &Arc<Recorder>, tasks: &mut JoinSet<()>) {
+    let Some(clients) = values::clients(recorder, shared.plan.spec, shared.plan.seed) else { return };
+    shared.values.replace(Some(Rc::clone(&clients)));
+    let shared = Rc::clone(shared);
+    tasks.spawn_local(async move {
+        let found = values::run(&clients, &shared.machines, &|| shared.stage.get() == Stage::Ending).await;
+        shared.findings.borrow_mut().extend(found);
+    });
 }
 
 /// Starts the audits and queues that the seed has, and lets them work for a while. The queues' task ends once they are drained.

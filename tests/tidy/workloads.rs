@@ -26,6 +26,14 @@ const WORKLOADS: &[&str] = &[
     "chaos/simulation/trials/wire.rs",
 ];
 
+/// The files that send the commands of values and pub/sub.
+const VALUE_WORKLOADS: &[&str] = &[
+    "crates/tools/workload/src/values/counters.rs",
+    "crates/tools/workload/src/values/locks.rs",
+    "crates/tools/workload/src/values/pubsub.rs",
+    "crates/tools/workload/src/values/templates.rs",
+];
+
 /// The text of a file, without comments and tests.
 fn code(path: &str) -> String {
     let (directory, _) = path.rsplit_once('/').expect("a file in a directory");
@@ -61,6 +69,20 @@ fn every_writing_command_is_in_a_workload() {
         "the simulation never sends the commands on the left: add them to a trial (docs/contributing/simulation.md), or say on the \
          right why not"
     );
+}
+
+/// Their tables have rows of another form. Reads count too. The subcommands of SCRIPT and PUBSUB do not, because they change nothing.
+#[test]
+fn every_command_of_values_and_pubsub_is_in_a_workload() {
+    let workloads: String = VALUE_WORKLOADS.iter().map(|path| code(path)).collect();
+    let tables = ["values", "pubsub"].map(|name| code(&format!("crates/core/protocol/src/commands/table/{name}.rs"))).concat();
+    let row = Regex::new(r#"\b(?:row|evaluation)\(\s*(?:\w+,\s*)?"([a-z]+)""#).expect("a pattern");
+    let commands: BTreeSet<String> = row.captures_iter(&tables).map(|row| row[1].to_uppercase()).collect();
+    for known in ["SET", "LTRIM", "EVALSHA", "PUBLISH"] {
+        assert!(commands.contains(known), "the pattern for rows of the command table misses {known}");
+    }
+    let unsent: Vec<_> = commands.iter().filter(|name| !workloads.contains(&format!("[\"{name}\""))).collect();
+    assert!(unsent.is_empty(), "no client in crates/tools/workload/src/values sends {unsent:?}");
 }
 
 /// A command that can be encoded is not sent unless some plan chooses it.

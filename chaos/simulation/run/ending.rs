@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rivermark_oracle::observation::Healed;
+use rivermark_workload::Recorder;
 
 use super::Shared;
 use crate::backup::Backups;
@@ -11,7 +12,7 @@ use crate::cluster::latest_topology;
 use crate::history::{check_files_are_freed, disk_limit, erasure, loss, sharing};
 use crate::trials::{Trials, hash_tags};
 use crate::world::TICK;
-use crate::{final_checks, memory_limit, redundancy, shortcuts};
+use crate::{final_checks, memory_limit, redundancy, shortcuts, values};
 
 /// A node votes this long after it started.
 const VOTE_DELAY: Duration = Duration::from_secs(1);
@@ -19,6 +20,7 @@ const VOTE_DELAY: Duration = Duration::from_secs(1);
 /// Reads the final state, and runs the checks that need a repaired cluster without other clients.
 pub(super) async fn run_final_checks(
     shared: &Shared,
+    recorder: &Recorder,
     trials: &Trials,
     backups: Option<&Backups>,
 ) -> turmoil::Result {
@@ -28,10 +30,15 @@ pub(super) async fn run_final_checks(
     shared.findings.borrow_mut().extend(differences);
     observation.replicas = final_checks::run_doctor().await?;
     trials.settle().await?;
+    let values = shared.values.borrow().clone();
+    if let Some(clients) = &values {
+        let found = values::settle(clients, recorder).await?;
+        shared.findings.borrow_mut().extend(found);
+    }
     final_checks::check_invariants(&shared.machines, "after the repair");
     if let Some(backups) = backups {
-        let found =
-            backups.check(&shared.recorded_queues(), &shared.audits.recorded(), &shared.machines).await?;
+        let (queues, audits) = (shared.recorded_queues(), shared.audits.recorded());
+        let found = backups.check(&queues, &audits, values.as_deref(), &shared.machines).await?;
         shared.findings.borrow_mut().extend(found);
     }
     let found = shortcuts::check(shared.plan.spec.nodes).await?;

@@ -24,6 +24,8 @@ const ACCOUNT_SEEDS: &str = "507,502,705,900";
 const SLOW_DISK_SEEDS: &str = "623,627,632,472,783";
 /// Nodes that stay dead, and recoveries of shards, one of them during a migration.
 const DEATH_SEEDS: &str = "941,962,965,986";
+/// Values, locks and pub/sub, each time with backups: with migrations that faults interrupt, and in an upgrade.
+const VALUE_SEEDS: &str = "1000650,1000860";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
@@ -35,7 +37,7 @@ const SAME_SCENARIO: &str = "50";
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 43] = [
+const MUTANTS: [(&str, &str, &str); 44] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -69,6 +71,7 @@ const MUTANTS: [(&str, &str, &str); 43] = [
     ("skip-every-first-attempt", "2", EVERY_SEED),
     ("trust-early-wakeup", "2", EVERY_SEED),
     ("join-sent-read", "6", EVERY_SEED),
+    ("hide-missed-messages", "1000653", EVERY_SEED),
     ("never-rebuild", "940", EVERY_SEED),
     ("recover-without-fence", "963", EVERY_SEED),
     ("recover-without-resuming", "960", EVERY_SEED),
@@ -172,6 +175,7 @@ pub fn steps() -> Vec<(String, Vec<String>)> {
         step("simulation of accounts", &["--every-case", "--only", ACCOUNT_SEEDS]),
         step("simulation of slow disks", &["--only", SLOW_DISK_SEEDS]),
         step("simulation of dead nodes", &["--only", DEATH_SEEDS]),
+        step("simulation of values", &["--only", VALUE_SEEDS]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];
     steps.extend(MUTANTS.map(|(mutant, first, stride)| {

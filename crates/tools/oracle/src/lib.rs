@@ -26,9 +26,11 @@ mod linearizable;
 pub mod model;
 pub mod observation;
 pub mod operation;
+pub mod pubsub;
 pub mod queues;
 mod removals;
 pub mod scans;
+pub mod values;
 mod violation;
 
 pub use call::{Call, End};

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::call::Call;
 
 /// The invariants. Those up to `WholeTransactions` have their own files in `invariants/`. `keyspace/` decides the next five
-/// together, `availability.rs` the last two, `scans.rs` the one before, `accounts/` the two before that, and `queues/` the rest.
+/// together. Then come those of `queues/`, two of `accounts/`, one of `scans.rs`, two of `availability.rs`, three of `values/`, and
+/// one of `pubsub.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Invariant {
@@ -45,6 +46,10 @@ pub enum Invariant {
     ScanComplete,
     WritesContinue,
     OutageReported,
+    CounterExact,
+    OneHolder,
+    ValuesExact,
+    MessagesInOrder,
 }
 
 /// A violated invariant.

@@ -1,6 +1,6 @@
 //! The workload that the simulation and chaos runs share: clients that record what they send and receive for the oracle.
 //!
-//! Start at [`Actor`], at [`Queues`] for streams with policies, or at [`Auditor`] for accounts.
+//! Start at [`Actor`], at [`Queues`] for streams with policies, at [`Auditor`] for accounts, or at [`ValueClients`].
 //! Each program provides its network as [`Nodes`].
 
 mod accounts;
@@ -11,6 +11,7 @@ mod connection;
 mod queues;
 mod recorder;
 mod transaction;
+mod values;
 
 pub use accounts::{AUDITED_GROUPS, Auditor};
 pub use actor::{Actor, GROUP, Workload, drain};
@@ -18,3 +19,4 @@ pub use client::Client;
 pub use connection::{Connection, Nodes};
 pub use queues::{QueueOptions, Queues};
 pub use recorder::Recorder;
+pub use values::ValueClients;

@@ -18,3 +18,4 @@ mod scans;
 mod soundness;
 mod stream_mutations;
 mod trials;
+mod values;
