@@ -33,7 +33,7 @@ fn the_streams_of_a_lost_shard_are_filled_in_from_an_earlier_backup() -> anyhow:
         operator.fails(&target, "restore regular", "--skip-existing");
         let mut restore = operator.command(&target, &format!("restore regular {flags}"));
         let printed = ends(&mut restore, code, &format!("restored {} streams", 30 - rescued));
-        assert!(printed.contains(&format!("skipped {rescued} streams")), "{printed}");
+        assert!(printed.contains(&format!("skipped {rescued} keys")), "{printed}");
         let count = |length| {
             (0..30).filter(|n| send(&target, &format!("XLEN orders:{n}")) == Reply::Integer(length)).count()
                 as i64
@@ -68,7 +68,7 @@ fn an_interrupted_restore_completes_its_own_streams_and_changes_no_other() {
     let printed =
         operator.succeeds(&target, "restore file --skip-existing", "continuing an interrupted restore");
     assert!(
-        printed.contains("restored 1 stream with 12 entries") && printed.contains("skipped 1 stream"),
+        printed.contains("restored 1 stream with 12 entries") && printed.contains("skipped 1 key"),
         "{printed}"
     );
     assert_equal(&source, &target, 2);

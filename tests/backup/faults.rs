@@ -101,7 +101,7 @@ fn a_killed_backup_leaves_nothing_and_an_interrupted_restore_continues() -> anyh
         restore(target).stdout.starts_with(b"continuing an interrupted restore\nrestored 1 stream")
     });
     assert_equal(&source, &target, 1);
-    operator.fails(&target, "restore file", "the cluster holds 1 stream");
+    operator.fails(&target, "restore file", "the cluster holds 1 key");
     Ok(())
 }
 

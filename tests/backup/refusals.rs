@@ -13,11 +13,11 @@ fn a_restore_into_a_cluster_with_data_accepts_only_new_streams() {
     send(&cluster, EVERYTHING);
     operator.succeeds(&cluster, "backup file", "");
     send(&cluster, "ACL DELUSER billing \n DEL once");
-    operator.fails(&cluster, "restore file", "the cluster holds 4 streams");
+    operator.fails(&cluster, "restore file", "the cluster holds 4 keys");
     operator.fails(
         &cluster,
         "restore file --into old: --match nothing*",
-        "no stream in the backup matches 'nothing*'",
+        "no key in the backup matches 'nothing*'",
     );
     assert_eq!(send(&cluster, "DBSIZE"), Reply::Integer(3));
     operator.succeeds(&cluster, "restore file --into= --match once", "restored 1 stream with 2 entries");

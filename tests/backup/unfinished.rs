@@ -44,5 +44,5 @@ fn an_abandoned_restore_leaves_its_streams_and_no_finding() {
     cluster.wait_until_healthy();
     assert!(matches!(send(&cluster, "XLEN large"), Reply::Integer(1..=11)));
     operator.succeeds(&cluster, "restore --abandon", "there are no unfinished restores");
-    operator.fails(&cluster, "restore whole", "the cluster holds 1 stream");
+    operator.fails(&cluster, "restore whole", "the cluster holds 1 key");
 }

@@ -70,13 +70,13 @@ const MAP: &[(&str, &[&str])] = &[
 /// The crates whose code must give the same result on every replica, and all they may depend on. Of chrono they use the
 /// calendar only: other crates have it built with a clock, which `BANNED_CALLS` keeps out.
 const PURE: &[(&str, &[&str])] = &[
-    ("types", &["bytes", "chrono", "crc", "thiserror"]),
+    ("types", &["bytes", "chrono", "crc", "memchr", "thiserror"]),
     ("rdb", &["crc", "itoa", "thiserror"]),
     ("commands", &["bytes", "thiserror"]),
-    ("stream", &["bytes", "thiserror"]),
+    ("stream", &["bytes", "inline-array", "thiserror"]),
     ("cluster", &["bytes", "crc", "thiserror"]),
     ("router", &["thiserror"]),
-    ("protocol", &["bytes", "itoa", "thiserror"]),
+    ("protocol", &["bytes", "itoa", "sha1", "thiserror"]),
     ("acl", &["bytes", "sha2", "subtle", "thiserror"]),
 ];
 

@@ -34,6 +34,8 @@ pub enum Denial {
     Key(usize),
     /// Likewise for a channel or a pattern.
     Channel(usize),
+    /// The script may be called, but would send this command, which is not allowed on its keys.
+    ScriptCommand(&'static str),
 }
 
 #[derive(Debug)]
@@ -174,8 +176,9 @@ impl Permissions {
             let sent = table::find(name.as_bytes()).expect("scripts send commands of the table");
             let allowed =
                 self.check(sent, &Request::from_arguments([name.as_bytes(), key.name()]), key.database());
-            // The index of a key would not be one of the caller's request.
-            allowed.map_err(|denial| denial.min(Denial::Command))?;
+            allowed.map_err(
+                |denial| if denial == Denial::Database { denial } else { Denial::ScriptCommand(name) },
+            )?;
         }
         Ok(())
     }
@@ -248,7 +251,8 @@ impl CompiledSelector {
         // If the keys cannot be found, the command will not run anyway, because its grammar rejects it.
         let Ok(keys) = spec.keys_of(request) else { return Ok(()) };
         let indirect = spec.indirect_key(request).map(|index| (index, spec.key_access));
-        for (index, access) in keys.clone().map(|index| (index, spec.access_to(index, &keys))).chain(indirect)
+        for (index, access) in
+            keys.clone().map(|index| (index, spec.access_to(request, index, &keys))).chain(indirect)
         {
             let key = request.get(index).unwrap_or_default();
             let allows =

@@ -190,7 +190,7 @@ reply_errors! {
     PayloadInvalid => "ERR DUMP payload version or checksum are wrong",
     PayloadMalformed => "ERR Bad data format",
     PayloadOfOtherType(what) => "ERR The payload holds {} in the format of Redis, which RESTORE takes only for streams: use 'rivermark import --values'",
-    DumpTooLarge => "ERR The stream is larger than what RESTORE accepts",
+    DumpTooLarge => "ERR The key is larger than what RESTORE accepts: use COPY or a backup",
     RestoreTimeToLive => "ERR Invalid TTL value, must be >= 0",
     RestoreIdleTime => "ERR Invalid IDLETIME value, must be >= 0",
     RestoreFrequency => "ERR Invalid FREQ value, must be >= 0 and <= 255",
@@ -258,7 +258,7 @@ reply_errors! {
     ChannelTooLong => "ERR A channel or pattern may have at most 4096 bytes",
     ChannelReserved(channel) => "ERR '{}' is the name of an event of Sentinel: publish to another channel",
     PublishRefused => "CLUSTERDOWN This node cannot reach the majority of its cluster, the message was not published",
-    PublishUnconfirmed => "CLUSTERDOWN The majority of the cluster has not confirmed the message, some subscribers may have got it",
+    PublishUnconfirmed => "TIMEOUT The majority of the cluster has not confirmed the message, some subscribers may have got it",
 
     // Transactions and blocking.
     MultiNested => "ERR MULTI calls can not be nested",

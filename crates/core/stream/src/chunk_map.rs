@@ -192,10 +192,15 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     pub fn between(&self, from: K, below: Option<K>) -> impl DoubleEndedIterator<Item = &(K, V)> {
         let lower = self.runs.range(..=&from).next_back().map_or(&from, |(outer, _)| outer);
         let upper = below.as_ref().map_or(Bound::Unbounded, |below| Bound::Included(below.max(lower)));
-        self.runs.range((Bound::Included(lower), upper)).flat_map(move |(_, run)| {
-            let start = run.partition_point(|(key, _)| *key < from);
-            let end = run.partition_point(|(key, _)| below.as_ref().is_none_or(|below| key < below));
-            run[start..end.max(start)].iter()
+        let runs = self.runs.range((Bound::Included(lower), upper)).map(|(_, run)| run);
+        // Only these are searched, so counting or skipping the items takes no look into the runs between them.
+        let (first, last) = (runs.clone().next(), runs.clone().next_back());
+        let start = first.map_or(0, |run| run.partition_point(|(key, _)| *key < from));
+        let end = last.zip(below).map(|(run, below)| run.partition_point(|(key, _)| *key < below));
+        runs.flat_map(move |run| {
+            let is = |edge: Option<&Run<K, V>>| edge.is_some_and(|edge| Arc::ptr_eq(edge, run));
+            let start = if is(first) { start } else { 0 };
+            run[start..end.filter(|_| is(last)).unwrap_or(run.len()).max(start)].iter()
         })
     }
 
@@ -409,6 +414,9 @@ mod tests {
                 assert_eq!(&found, &expected);
                 let backward: Vec<_> = map.range(&from, &to).rev().map(|(k, v)| (k, v)).collect();
                 assert!(backward.iter().eq(expected.iter().rev()));
+                let between = map.between(from, Some(to)).map(|(k, v)| (k, v));
+                assert!(between.eq(expected.iter().copied().filter(|(key, _)| **key < to)));
+                assert!(map.between(from, None).rev().map(|(k, v)| (k, v)).eq(model.range(from..).rev()));
                 assert!(map.range_from(&from).map(|(k, v)| (k, v)).eq(model.range(from..)));
             }
         }

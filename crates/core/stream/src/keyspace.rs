@@ -5,6 +5,7 @@
 //! keep them, deadlines and counts change only in this module.
 
 mod flushing;
+pub(crate) mod object;
 mod objects;
 mod splitting;
 mod stream_mut;
@@ -22,7 +23,7 @@ pub use self::values::ValueTotals;
 use self::values::Values;
 use crate::alarms::AlarmIndex;
 use crate::chunk_map::ChunkMap;
-use crate::object::ObjectRef;
+use crate::keyspace::object::ObjectRef;
 use crate::stream::Stream;
 use crate::usage::Usage;
 use crate::value::Letters;

@@ -24,10 +24,8 @@ mod history;
 mod keyspace;
 mod migration;
 mod needs;
-mod object;
 mod queries;
 mod queues;
-mod readiness;
 mod replicated;
 mod session;
 mod sizes;
@@ -41,9 +39,9 @@ pub use bounds::Bounds;
 pub use keyspace::ValueTotals;
 pub use machine::{Applied, ErasureScan, Machine, Remains};
 
+pub use machine::readiness::{Readiness, WaitCondition};
 pub use outbox::outgoing::{LeavingStream, OutboxMessage, PendingMove};
 pub use outbox::pieces::StreamPieces;
-pub use readiness::{Readiness, WaitCondition};
 pub use replicated::{STREAMS, streams_with_sections_of};
 pub use snapshot::{
     Chunks, RdbError, RestoreError, Snapshot, SnapshotRestore, convert_dump, dead_letters_in_dump,

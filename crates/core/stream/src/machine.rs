@@ -16,6 +16,7 @@
 mod confinement;
 pub(crate) mod decoded;
 mod erasure;
+pub(crate) mod readiness;
 mod reading;
 mod slots;
 

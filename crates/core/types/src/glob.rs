@@ -1,10 +1,18 @@
 //! Patterns of KEYS, SCAN MATCH and CONFIG GET, interpreted as in Redis's `stringmatchlen`.
 
+use memchr::memmem;
+
+/// The bytes that do not stand for themselves.
+pub const GLOB_SPECIAL_BYTES: &[u8] = b"*?[\\";
+/// A shorter run of literal bytes is not worth a substring search.
+const SEARCHED_BYTES_MIN: usize = 16;
+
 /// Whether `pattern` matches the whole of `text`. `*` stands for any run of bytes, `?` for any byte, and
 /// `[abc]`, `[a-z]` and `[^a-z]` for one byte of a set; `\` makes the next byte literal. A set that is not
 /// closed ends with the pattern.
 ///
-/// Only the last `*` is ever retried, so the time is bounded by the product of both lengths.
+/// Only the last `*` is ever retried, so the time is bounded by the product of both lengths. It is linear if a long run of literal
+/// bytes behind a `*` is missing from the text.
 pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern_at, mut text_at) = (0, 0);
     // Where to continue if the last `*` has to stand for more bytes: the position after it in the pattern,
@@ -15,6 +23,12 @@ pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
             pattern_at += 1;
             if pattern_at == pattern.len() {
                 return true;
+            }
+            let rest = &pattern[pattern_at..];
+            let literal = &rest[..rest.iter().take_while(|byte| !GLOB_SPECIAL_BYTES.contains(byte)).count()];
+            if literal.len() >= SEARCHED_BYTES_MIN {
+                let Some(skipped) = memmem::find(&text[text_at..], literal) else { return false };
+                text_at += skipped;
             }
             retry = Some((pattern_at, text_at));
             continue;
@@ -117,6 +131,13 @@ mod tests {
         check(r"a\", r"a\", true);
         check("[]a", "a", false);
         check("stream:*:[0-9]", "stream:x:7", true);
+    }
+
+    #[test]
+    fn a_long_literal_is_found_in_linear_time() {
+        let (literal, text) = ([b"a".repeat(100_000), b"b".to_vec()].concat(), b"a".repeat(4_000_000));
+        assert!(!glob_matches(&[b"*", &literal[..]].concat(), &text));
+        assert!(glob_matches(&[b"*", &literal[..], b"?"].concat(), &[&text[..], b"bc"].concat()));
     }
 
     #[test]

@@ -190,7 +190,7 @@ settings! {
     /// Each class of clients has three numbers, as in Redis: a client is disconnected at once if it exceeds the first, or if
     /// it exceeds the second for as many seconds as the third says. 0: no limit. All connections have the class "normal".
     "client-output-buffer-limit" client_output_buffer_limit: Live<OutputLimits> = Live::new(OutputLimits::default());
-    /// How many bytes of streams this node may hold. Above that, commands that need more are refused; 0: no limit.
+    /// How many bytes of streams and values this node may hold. Above that, commands that need more are refused; 0: no limit.
     /// It counts entries on the disk too. To limit only the memory for entries, set `history-memory`.
     "maxmemory" maxmemory: Live<u64> = Live::new(0), unit(Unit::Bytes);
     /// How many bytes of replies all clients together may leave unread; 0: no limit.

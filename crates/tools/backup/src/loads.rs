@@ -35,8 +35,8 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// A load without records. Its outcome is the number of records that the cluster has. It creates a stream that is
-    /// missing, but no value.
+    /// A load without records. Its outcome is the number of records that the cluster has. It creates the stream if that
+    /// is missing.
     pub fn probe(&self) -> Load {
         Load {
             key: self.key.clone(),

@@ -228,7 +228,7 @@ impl Selection {
             self.patterns.iter().find(|pattern| !catalog.streams().any(|listed| matches(pattern, listed)))
         {
             bail!(
-                "no stream in the backup matches '{}': `rivermark backup --verify` lists them",
+                "no key in the backup matches '{}': `rivermark backup --verify` lists its streams",
                 rivermark_output::printable(unmatched)
             );
         }
@@ -272,7 +272,7 @@ async fn find_conflict(
             format!(
                 "the cluster holds {}, so nothing was restored. Use a fresh cluster, add --merge to put the backup in \
                  front of the live streams, add --skip-existing to restore only the missing streams, or add --into PREFIX to restore under other names",
-                counted(count, "stream", "streams")
+                counted(count, "key", "keys")
             )
         }));
     }
@@ -330,7 +330,7 @@ fn report_skipped(skipped: &BTreeSet<StreamKey>, was_interrupted: bool) {
     }
     let note =
         if was_interrupted { ", including any that the interrupted restore had completed" } else { "" };
-    say!("skipped {}{note}", counted(skipped.len() as u64, "stream that exists", "streams that exist"));
+    say!("skipped {}{note}", counted(skipped.len() as u64, "key that exists", "keys that exist"));
     for key in skipped.iter().take(SKIPPED_NAMES_MAX) {
         say!("  already exists: {}", stream_name(key));
     }

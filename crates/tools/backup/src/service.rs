@@ -227,7 +227,7 @@ pub(crate) async fn propose_in_order(
     }
 }
 
-/// A probe has no records to tell that it is for a value.
+/// A load may have no records that tell that it is for a value.
 fn version_of(load: &Load) -> u32 {
     if load.value_type.is_some() { versions::VALUES } else { records_version(&load.records) }
 }

@@ -427,17 +427,10 @@ fn query() -> impl Strategy<Value = Query> {
         Just(Property::MemoryBytes),
     ];
     let slot = (0u16..16_384).prop_map(|raw| Slot::new(raw).expect("below the bound"));
-    let scan =
-        (key(), any::<u64>(), any::<u64>(), option::of(bytes())).prop_map(|(key, from, count, pattern)| {
-            let key_type = (count % 2 == 0).then_some(KeyType::Stream);
-            Query::Scan(Scan {
-                database: key.database(),
-                from: KeyPosition::new(from),
-                count,
-                key_type,
-                pattern,
-            })
-        });
+    let scan = (key(), any::<(u64, u64)>(), option::of(Just(KeyType::Stream)), option::of(bytes()));
+    let scan = scan.prop_map(|(key, (from, count), key_type, pattern)| {
+        Query::Scan(Scan { database: key.database(), from: KeyPosition::new(from), count, key_type, pattern })
+    });
     prop_oneof![
         4 => stream_query(),
         1 => (key(), trim()).prop_map(|(key, trim)| Query::TryTrim(XTrim { key, trim })),

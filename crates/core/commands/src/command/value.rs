@@ -127,6 +127,15 @@ pub enum ListWrite {
 impl ValueWrite {
     /// Whether it may store more than it frees.
     pub fn needs_memory(&self) -> bool {
+        // The holder of a lock must be able to extend it on a full shard.
+        if let Self::String(StringWrite::Set(SetString {
+            text,
+            condition: SetCondition::If(Comparison::Equal(old)),
+            ..
+        })) = self
+        {
+            return text.len() > old.len();
+        }
         matches!(
             self,
             Self::String(StringWrite::Set(_) | StringWrite::Increment(_))

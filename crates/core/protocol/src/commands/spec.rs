@@ -289,9 +289,20 @@ impl CommandSpec {
     }
 
     /// What the command does to the key at `index`, which must be in `keys`, the result of [`Self::keys_of`].
-    pub fn access_to(&self, index: usize, keys: &std::ops::Range<usize>) -> &'static [&'static str] {
-        match self.destination_access {
-            Some(access) if index + 1 == keys.end => access,
+    pub fn access_to(
+        &self,
+        request: &Request,
+        index: usize,
+        keys: &std::ops::Range<usize>,
+    ) -> &'static [&'static str] {
+        let has = |option: &[u8]| request.iter().skip(3).any(|word| word.eq_ignore_ascii_case(option));
+        match (self.name, self.destination_access) {
+            (_, Some(access)) if index + 1 == keys.end => access,
+            ("set", _) if has(b"get") => &["RW", "access", "update"],
+            ("set", _) if has(b"ifeq") || has(b"ifne") => &["RW", "update"],
+            ("set", _) => &["OW", "update"],
+            ("delex", _) if request.len() > 2 => &["RW", "delete"],
+            ("delex", _) => &["RM", "delete"],
             _ => self.key_access,
         }
     }

@@ -292,7 +292,7 @@ fn rejections() {
     );
     check(Rejection::KeyExists, "-BUSYKEY Target key name already exists.");
     check(Rejection::PayloadInvalid, "-ERR DUMP payload version or checksum are wrong");
-    check(Rejection::DumpTooLarge, "-ERR The stream is larger than what RESTORE accepts");
+    check(Rejection::DumpTooLarge, "-ERR The key is larger than what RESTORE accepts: use COPY or a backup");
     check(Rejection::RangeTooLarge, "-ERR The range holds more than the server returns at once, use COUNT");
     check(
         Rejection::IdleTimeNotTracked,

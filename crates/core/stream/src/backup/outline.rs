@@ -5,7 +5,7 @@ use rivermark_commands::command::{StreamCounters, StreamTotals};
 use rivermark_commands::value::ValueType;
 use rivermark_types::UnixMillis;
 
-use crate::object::ObjectRef;
+use crate::keyspace::object::ObjectRef;
 use crate::stream::Stream;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

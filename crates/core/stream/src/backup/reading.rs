@@ -10,7 +10,7 @@ use rivermark_types::{BlobRef, StreamKey};
 use super::outline::Outline;
 use crate::digest::Digest;
 use crate::history::locate_in;
-use crate::object::ObjectRef;
+use crate::keyspace::object::ObjectRef;
 use crate::outbox::outgoing::LeavingStream;
 use crate::snapshot::image::Snapshot;
 use crate::snapshot::record::Record;

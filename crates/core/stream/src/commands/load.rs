@@ -11,7 +11,7 @@ use rivermark_commands::{BlobResult, Outcome, Rejection};
 use super::rename::put;
 use super::{Change, integer};
 use crate::backup::{counters, empty_stream, extend, record_count, totals};
-use crate::object::ObjectRef;
+use crate::keyspace::object::ObjectRef;
 use crate::snapshot::value_records::{ValueRestore, contents_from, record_count_of};
 use crate::snapshot::{records_version, split_records};
 use crate::stream::Stream;

@@ -1,5 +1,7 @@
 //! Puts a stream that was loaded from a backup in front of a live one. Live entries, groups and policies stay as they are.
 
+use std::collections::BTreeSet;
+
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::command::{Cursors, Merge, MergeRefusal, MergeResult, Merged};
 use rivermark_commands::{BlobResult, Blobs, Fields, Outcome};
@@ -9,7 +11,7 @@ use rivermark_types::{EntryId, UnixMillis};
 use super::Change;
 use super::rename::put;
 use crate::backup::{counters, record_count};
-use crate::object::ObjectRef;
+use crate::keyspace::object::ObjectRef;
 use crate::snapshot::value_records::record_count_of;
 use crate::stream::Stream;
 use crate::stream::entries::Finder;
@@ -34,14 +36,19 @@ pub(super) fn apply(change: &mut Change<'_>, merge: &Merge) -> BlobResult<Outcom
     Ok(Outcome::Bytes(encoded.into()))
 }
 
-/// A live value is newer than the backup, and the two cannot be joined.
+/// A live value is newer than the backup, and the two cannot be joined. It only gets the waiting dead letters that it lacks.
 fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> MergeResult {
     if record_count_of(&saved) != merge.records {
         return MergeResult::Refused(MergeRefusal::Incomplete);
     }
     match change.keyspace.object(&merge.to) {
         Some(ObjectRef::Value(live)) if live.value_type() == saved.value_type() => {
-            MergeResult::Kept { is_equal: live.members_from(0).eq(saved.members_from(0)) }
+            let is_equal = live.members_from(0).eq(saved.members_from(0));
+            let waiting: BTreeSet<_> = live.letters().map(|letter| letter.packed().clone()).collect();
+            for letter in saved.letters().filter(|letter| !waiting.contains(letter.packed())) {
+                change.keyspace.change_value(&merge.to, |value| (value.keep_letter(letter), false));
+            }
+            MergeResult::Kept { is_equal }
         }
         Some(_) => MergeResult::Refused(MergeRefusal::WrongType),
         None => {

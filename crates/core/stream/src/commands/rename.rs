@@ -9,7 +9,7 @@ use rivermark_types::{StreamKey, versions};
 use super::Change;
 use super::keys::remove;
 use super::version::open_accounts;
-use crate::object::Object;
+use crate::keyspace::object::Object;
 use crate::snapshot::{dump_version, undump};
 use crate::stream::account::End;
 

@@ -1,13 +1,13 @@
 //! EXEC: all steps are applied at once, or none.
 
-use rivermark_commands::BlobResult;
 use rivermark_commands::command::{Step, Transaction};
-use rivermark_commands::outcome::Outcome;
+use rivermark_commands::{BlobResult, Outcome, Query, Rejection};
+use rivermark_types::limits::RANGE_BYTES_MAX;
 
 use super::Change;
 use crate::cost;
+use crate::keyspace::object::ObjectRef;
 use crate::needs::demand::Demands;
-use crate::object::ObjectRef;
 use crate::queries::{self, QuerySource, View};
 
 /// Runs the steps in order, unless a watched key has changed. As in Redis, a step that is refused does not
@@ -18,7 +18,7 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
     if !transaction.watches.iter().all(unchanged) {
         return Ok(Outcome::WatchFailed);
     }
-    let context = change.context;
+    let (context, mut returned) = (change.context, 0);
     let run = |step: &Step| match step {
         Step::Command(command) => super::apply(change, command),
         Step::Query(query) => {
@@ -34,6 +34,13 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
                 source: QuerySource::Transaction { version: change.version() },
             };
             view.count_lookups(query, change.tally);
+            // Otherwise a few short requests could ask for any multiple of a large value.
+            if matches!(query, Query::Value(_) | Query::Strings(_)) {
+                if returned >= RANGE_BYTES_MAX {
+                    return Ok(Outcome::Rejected(Rejection::ReplyTooLarge));
+                }
+                returned += queries::estimate(&view, query);
+            }
             queries::answer(&view, query)
         }
     };

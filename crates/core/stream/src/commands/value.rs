@@ -1,10 +1,13 @@
 //! The commands that change a value. Each type of collection has its own in `value/`.
 
+pub(super) mod lock;
+mod string;
+
 use rivermark_commands::command::{HashWrite, ListWrite, SetWrite, SortedSetWrite, ValueCommand, ValueWrite};
 use rivermark_commands::value::ValueType;
 use rivermark_commands::{Outcome, Rejection};
 
-use super::{Change, string};
+use super::Change;
 use crate::queries::View;
 use crate::value::Value;
 

@@ -7,7 +7,7 @@ use rivermark_types::{KeyPosition, StreamKey, UnixMillis};
 
 use super::Keyspace;
 use crate::alarms::Alarms;
-use crate::object::{Object, ObjectRef, in_key_order};
+use crate::keyspace::object::{Object, ObjectRef, in_key_order};
 use crate::stream::Stream;
 use crate::usage::Usage;
 use crate::value::Value;

@@ -19,7 +19,7 @@ pub struct Remains {
 pub struct ErasureScan {
     /// Those whose deleted entries still have values, for [`Erase::blocks`].
     pub blocks: Vec<(StreamKey, EntryId)>,
-    /// The number of dead letters in each block that has any. They go by their fields, because their groups may be gone.
+    /// The number of dead letters in each block, and behind each value, that has any. They go by their fields, because their groups may be gone.
     pub letters: Vec<(StreamKey, u64)>,
     /// The place to continue from.
     pub next: Option<(StreamKey, EntryId)>,
@@ -66,6 +66,9 @@ impl Machine {
     ) -> BlobResult<ErasureScan> {
         let (start, mut scan, mut blocks) =
             (StreamKey::lower_bound(KeyPosition::START), ErasureScan::default(), 0..blocks_max);
+        if from.is_none() {
+            scan.letters.extend(self.waiting_dead_letters().map(|(key, count)| (key.clone(), count)));
+        }
         let (start, mut first) = from.map_or((&start, EntryId::MIN), |(key, id)| (key, *id));
         for (key, stream) in self.keyspace.streams().range_from(start) {
             for row in stream.entries.blocks.rows(

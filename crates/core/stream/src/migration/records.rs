@@ -11,7 +11,7 @@ use rivermark_types::{BlobId, StreamKey, UnixMillis, versions};
 use super::{DetachedSlots, ImageHead, MigrationState};
 use crate::bounds::{Bounds, contains};
 use crate::keyspace::Keyspace;
-use crate::object::Object;
+use crate::keyspace::object::Object;
 use crate::outbox::held::{HeldLetter, HeldLetters};
 use crate::snapshot::RestoreError;
 use crate::snapshot::record::{Record, tag};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rivermark_commands::command::{InboxMessage, MessageId, Reservation, ShardPair};
 use rivermark_types::StreamKey;
 
-use crate::object::Object;
+use crate::keyspace::object::Object;
 use crate::sizes;
 use crate::stream::Stream;
 

@@ -11,7 +11,7 @@ use rivermark_commands::command::{
 use rivermark_types::limits::SHARD_PAIR_BYTES_MAX;
 use rivermark_types::{GroupName, StreamKey};
 
-use crate::object::Object;
+use crate::keyspace::object::Object;
 use crate::sizes;
 
 /// Cheap to clone.

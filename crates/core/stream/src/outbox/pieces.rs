@@ -10,7 +10,7 @@ use rivermark_types::{EntryId, StreamKey};
 
 use super::inbox::ArrivingStream;
 use super::outgoing::LeavingStream;
-use crate::object::Object;
+use crate::keyspace::object::Object;
 use crate::snapshot::RestoreError;
 use crate::snapshot::chunks::Chunker;
 use crate::snapshot::object_restore::ObjectRestore;

@@ -10,7 +10,7 @@ use rivermark_commands::codec::{Reader, WireValue, wire_struct};
 use rivermark_commands::command::{InboxMessage, MessageId, Move, Scope, ShardPair};
 use rivermark_types::{StreamKey, UnixMillis};
 
-use crate::object::Object;
+use crate::keyspace::object::Object;
 use crate::outbox::held::HeldLetter;
 use crate::outbox::inbox::ArrivingStream;
 use crate::outbox::leases::Lease;

@@ -11,9 +11,9 @@ use super::{dump, keys, policy, size, value, xinfo, xpending, xrange, xrangebysc
 use crate::bounds::Bounds;
 use crate::commands::integer;
 use crate::keyspace::Keyspace;
+use crate::keyspace::object::{ObjectRef, wrong_type};
 use crate::migration::MigrationState;
 use crate::needs::demand::Demands;
-use crate::object::{ObjectRef, wrong_type};
 use crate::outbox::CrossShardState;
 use crate::queues::QueueState;
 use crate::sizes;

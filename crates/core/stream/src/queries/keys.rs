@@ -8,7 +8,7 @@ use rivermark_types::{DatabaseIndex, KeyPosition, Slot, StreamKey};
 
 use super::{QuerySource, View};
 use crate::commands::integer;
-use crate::object::ObjectRef;
+use crate::keyspace::object::ObjectRef;
 use crate::sizes;
 
 pub(super) fn exists(view: &View<'_>, keys: &[StreamKey]) -> Outcome {

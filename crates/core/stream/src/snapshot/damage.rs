@@ -23,7 +23,7 @@ use super::{SnapshotRestore, convert_dump};
 use crate::Machine;
 use crate::digest::Digest;
 use crate::invariants::check;
-use crate::object::{Object, ObjectRef};
+use crate::keyspace::object::{Object, ObjectRef};
 use crate::outbox::held::HeldLetter;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;

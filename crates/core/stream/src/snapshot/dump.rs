@@ -18,7 +18,7 @@ use super::restore::frame;
 use super::stream_records::whole_records;
 use super::value_records::value_records;
 use crate::digest::Digest;
-use crate::object::{Object, ObjectRef};
+use crate::keyspace::object::{Object, ObjectRef};
 use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;

@@ -7,7 +7,7 @@ use super::error::RestoreError;
 use super::record::tag;
 use super::stream_restore::StreamRestore;
 use super::value_records::ValueRestore;
-use crate::object::Object;
+use crate::keyspace::object::Object;
 use crate::stream::blob::BlobContext;
 
 /// At most one of its fields is in use.

@@ -4,6 +4,8 @@
 //! blocks in order (with history: its sections and its tail) and its groups; a group by its consumers and its pending entries; a value by its
 //! members and the dead letters that wait for its key; a session by the outcomes it remembers.
 
+pub(crate) mod tag;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -32,64 +34,6 @@ pub(crate) const VERSION: u8 = 1;
 
 /// These bytes follow the first tag, so that other files are not mistaken for snapshots.
 pub(crate) const MAGIC: [u8; 4] = *b"RMSN";
-
-pub(crate) mod tag {
-    //! Tags are never renumbered.
-    pub const START: u8 = 1;
-    pub const STREAM: u8 = 2;
-    pub const BLOCK: u8 = 3;
-    pub const GROUP: u8 = 4;
-    pub const CONSUMER: u8 = 5;
-    pub const PENDING: u8 = 6;
-    pub const SESSION: u8 = 7;
-    pub const OUTCOME: u8 = 8;
-    pub const END: u8 = 9;
-    pub const SETTINGS: u8 = 10;
-    pub const UNOWNED: u8 = 11;
-    pub const IDEMPOTENCE: u8 = 12;
-    pub const PAIR: u8 = 13;
-    pub const SEQUENCES: u8 = 14;
-    pub const OUTBOX_PART: u8 = 15;
-    pub const LEAVING: u8 = 16;
-    pub const ARRIVING: u8 = 17;
-    pub const RECEIPT: u8 = 18;
-    pub const BOUNDS: u8 = 19;
-    pub const CLUSTER_VERSION: u8 = 20;
-    pub const PENDING_MOVE: u8 = 21;
-    pub const OUTBOX_CANCEL: u8 = 22;
-    pub const QUEUED: u8 = 23;
-    pub const RESERVATION: u8 = 24;
-    pub const LEASE: u8 = 25;
-    pub const WATERMARKS: u8 = 26;
-    pub const HISTORY: u8 = 27;
-    pub const SECTION: u8 = 28;
-    pub const TAIL: u8 = 29;
-    // The tags from here on need `versions::QUEUES`.
-    pub const GROUP_EXTENDED: u8 = 30;
-    pub const PENDING_EXTENDED: u8 = 31;
-    pub const WAITING: u8 = 32;
-    pub const STREAM_POLICY: u8 = 33;
-    pub const DELAYED: u8 = 34;
-    pub const DELAYED_PAIR: u8 = 35;
-    pub const SUSPENDED: u8 = 36;
-    pub const QUEUES: u8 = 37;
-    // The tags from here on need `versions::RESHARDING`.
-    pub const MIGRATION: u8 = 38;
-    pub const SLOT_IMAGE: u8 = 39;
-    pub const IMAGE_LETTER: u8 = 40;
-    pub const HELD_LETTER: u8 = 41;
-    // The tags from here on need `versions::ACCOUNTS`.
-    pub const GROUP_WITH_ACCOUNT: u8 = 42;
-    pub const JOB: u8 = 43;
-    pub const STREAM_POLICY_EXTENDED: u8 = 44;
-    pub const FORGED: u8 = 45;
-    pub const DAMAGED: u8 = 46;
-    pub const SHARING: u8 = 47;
-    pub const OUTBOX_BARRIER: u8 = 48;
-    pub const VALUE: u8 = 49;
-    pub const MEMBER: u8 = 50;
-    pub const WAITING_LETTER: u8 = 51;
-}
 
 /// One record, borrowed from the state that it describes.
 pub(crate) enum Record<'a> {

@@ -15,7 +15,7 @@ use super::record::{
     ConsumerHead, GroupHead, IdempotenceHead, PairItem, PendingItem, StreamHead, UnownedItem,
 };
 use super::stream_restore::StreamRestore;
-use crate::object::ObjectRef;
+use crate::keyspace::object::ObjectRef;
 use crate::stream::blob::BlobContext;
 use crate::stream::block::{Block, BlockBuilder};
 use crate::stream::pending::DELIVERY_COUNT_MAX;

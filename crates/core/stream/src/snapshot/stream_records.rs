@@ -5,7 +5,7 @@ use rivermark_types::StreamKey;
 
 use super::record::{PairItem, Record, tag};
 use super::value_records::value_records;
-use crate::object::ObjectRef;
+use crate::keyspace::object::ObjectRef;
 use crate::stream::Stream;
 use crate::stream::policy::{HeadExtension, PolicyHead};
 use crate::version::Version;

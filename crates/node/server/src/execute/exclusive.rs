@@ -133,11 +133,10 @@ async fn copy(
 
 /// Proposes a command once the cluster has the version that it needs.
 pub async fn write(node: &Node, command: Command) -> Result<Outcome, ReplyError> {
-    let needed = upgrade::needed_by(&command);
     if let Some(refusal) = queue::refusal_before_upgrade(node, &command).await? {
         return Ok(Outcome::Rejected(refusal));
-    } else if needed > versions::FIRST {
-        upgrade::prepare(node, Need::Required(needed), command.keys().cloned().collect()).await?;
+    } else if let Some(need) = upgrade::need_of(&command) {
+        upgrade::prepare(node, need, command.keys().cloned().collect()).await?;
     } else if let Command::Copy(copy) = &command {
         let need = Need::Preferred(versions::COPY_IDEMPOTENT_IDS);
         let _ = upgrade::prepare(node, need, vec![copy.from.clone()]).await;

@@ -8,8 +8,6 @@ use rivermark_protocol::commands::channels::is_for_events_only;
 use rivermark_protocol::commands::parsed::{PubSubCommand, Publish, Topic};
 use rivermark_protocol::commands::{CommandGroup, CommandSpec};
 use rivermark_protocol::{Frame, ReplyError, Request};
-use rivermark_raft::Need;
-use rivermark_types::versions;
 
 use crate::clients::Client;
 use crate::clients::connection_state::{ConnectionState, Subscriber};
@@ -99,7 +97,7 @@ pub fn pong(request: &Request) -> Frame {
 
 /// Publishes one message, in a transaction or as the first after an upgrade.
 pub async fn publish(node: &Node, message: Publish) -> Result<Frame, ReplyError> {
-    upgrade::prepare(node, Need::Required(versions::VALUES), Vec::new()).await?;
+    upgrade::prepare(node, upgrade::VALUES, Vec::new()).await?;
     Ok(published(node.pubsub.publish(vec![message]).await.remove(0)))
 }
 

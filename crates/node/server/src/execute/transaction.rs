@@ -14,7 +14,7 @@ use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_raft::Need;
 use rivermark_router::{colocated_keys, plan_transaction};
-use rivermark_types::{ShardId, versions};
+use rivermark_types::{DatabaseIndex, ShardId, versions};
 
 use crate::clients::Client;
 use crate::clients::access::{Context, Permit, denied_by_exec};
@@ -41,6 +41,12 @@ pub fn queue(
     if spec.flags.contains(CommandFlags::NO_MULTI) {
         queue.poisoned = true;
         return Err(ReplyError::NotAllowedInMulti);
+    }
+    // Like an unknown command: the others must not take effect without a script that may be their guard.
+    let parsed = (spec.name == "eval").then(|| spec.parse(&request, DatabaseIndex::default()));
+    if let Some(Err(unknown @ ReplyError::UnknownScript(_))) = parsed {
+        queue.poisoned = true;
+        return Err(unknown);
     }
     queue.add(spec, request)?;
     Ok((Shape::Plain, Next::Reply(Frame::Simple("QUEUED".into()))))
@@ -177,12 +183,12 @@ pub async fn execute(node: &Node, client: &Client, mut prepared: PreparedTransac
     }
     let PreparedTransaction { transaction, replies, .. } = prepared;
     for step in &transaction.steps {
-        let (needed, keys) = (upgrade::needed_by_step(step), || step.keys().cloned().collect());
+        let keys = || step.keys().cloned().collect();
         if matches!(step, Step::Query(Query::XRangeByScore(_))) {
             // Without this, workers that poll for jobs in a transaction would keep missing some after an upgrade.
             let _ = upgrade::prepare(node, Need::Preferred(versions::PRINTED_TIMES), keys()).await;
-        } else if needed > versions::FIRST
-            && let Err(error) = upgrade::prepare(node, Need::Required(needed), keys()).await
+        } else if let Some(need) = upgrade::need_of_step(step)
+            && let Err(error) = upgrade::prepare(node, need, keys()).await
         {
             return error.into();
         }

@@ -49,7 +49,7 @@ impl WaitingDeadLetters {
             "the key {key}{place} is a DEADLETTER but holds a value; dead letters that wait for it: {}",
             human::count(*count)
         );
-        let advice = "rename or delete that key. The dead letters then become its stream, and none is lost";
+        let advice = "stop the program that writes that key, because a SET would replace their stream. Then rename or delete the key, and they arrive";
         Finding::new("dead-letters-waiting", what, advice)
     }
 }

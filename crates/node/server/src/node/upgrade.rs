@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rivermark_commands::Command;
 use rivermark_commands::command::Step;
+use rivermark_commands::{Command, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_raft::{Need, ROUTERS_KNOWN_AFTER, Upgradable, Versions, complete_upgrade};
 use rivermark_router::by_shard;
@@ -50,12 +50,29 @@ pub fn needed_by(command: &Command) -> u32 {
     if let Command::Restore(restore) = command { dump_version(&restore.payload) } else { command.version() }
 }
 
-/// A query of a transaction enters the log as well.
-pub fn needed_by_step(step: &Step) -> u32 {
-    match step {
-        Step::Command(command) => needed_by(command),
-        Step::Query(query) => query.version(),
+/// Clients send commands for values and channels without knowing the release, so those must not stop a router.
+pub const VALUES: Need = Need::Requested(versions::VALUES);
+
+/// `None` if every release has the command.
+pub fn need_of(command: &Command) -> Option<Need> {
+    if matches!(command, Command::Value(_) | Command::Lock(_)) {
+        Some(VALUES)
+    } else {
+        required(needed_by(command))
     }
+}
+
+/// A query of a transaction enters the log as well.
+pub fn need_of_step(step: &Step) -> Option<Need> {
+    match step {
+        Step::Command(command) => need_of(command),
+        Step::Query(Query::Value(_) | Query::Strings(_)) => Some(VALUES),
+        Step::Query(query) => required(query.version()),
+    }
+}
+
+fn required(version: u32) -> Option<Need> {
+    (version > versions::FIRST).then_some(Need::Required(version))
 }
 
 /// Completes the upgrade for a request if necessary, and makes sure that the shards of its keys know the version.

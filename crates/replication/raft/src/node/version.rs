@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub enum Need {
     /// The request fails without it, so routers that lack it are stopped.
     Required(u32),
-    /// An operator asks for it, and is told about a router that lacks it.
+    /// Whoever asks for it is told about a router that lacks it.
     Requested(u32),
     /// The request works without it. Clients send those throughout an upgrade, so it neither waits nor stops a router.
     Preferred(u32),

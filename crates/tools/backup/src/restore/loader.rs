@@ -129,7 +129,9 @@ pub(crate) async fn find_progress<'a, 'b: 'a>(
     remote: &RemoteCluster,
     targets: impl Iterator<Item = &'a mut Target<'b>>,
 ) -> anyhow::Result<()> {
-    for targets in split_into_calls(targets, |target| target.key.name().len()) {
+    // The length of a value says nothing once a client has changed it. So all its loads are repeated, which compares their records.
+    let streams = targets.filter(|target| !target.listed.is_value());
+    for targets in split_into_calls(streams, |target| target.key.name().len()) {
         let probes: Vec<Load> = targets.iter().map(|target| target.probe()).collect();
         for (target, held) in targets.into_iter().zip(remote.load(&probes).await?) {
             // If the key holds a conflicting stream, the loads detect that again and report it.

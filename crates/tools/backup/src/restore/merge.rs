@@ -165,7 +165,7 @@ pub(super) fn report(existing: &[(Target<'_>, MergeResult)], policies: &Policies
     anyhow::ensure!(
         refused + incomplete == 0,
         "{} unchanged or incomplete. To get the backup's entries under another name, restore with --match and --into",
-        counted(refused + incomplete, "stream is", "streams are")
+        counted(refused + incomplete, "key is", "keys are")
     );
     Ok(())
 }

@@ -1,6 +1,8 @@
 //! `COMMAND ...`: the command table in the form that clients read. Names, flags and structure are those of
 //! Redis, because cluster clients use them for routing.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::commands::args::Arguments;
@@ -78,22 +80,24 @@ pub(crate) fn list(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
 
 /// `COMMAND GETKEYS command [argument ...]`
 pub(crate) fn get_keys(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (_, keys) = command_and_keys(&arguments)?;
-    reply(Frame::Array(keys.into_iter().map(Frame::Bulk).collect()))
+    let (_, request, keys) = command_and_keys(&arguments)?;
+    reply(Frame::Array(keys.filter_map(|index| request.bytes(index)).map(Frame::Bulk).collect()))
 }
 
 /// `COMMAND GETKEYSANDFLAGS command [argument ...]`
 pub(crate) fn get_keys_and_flags(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (spec, keys) = command_and_keys(&arguments)?;
-    let with_flags = |(position, key)| {
-        let flags = access(spec.access_of_key(position));
-        Frame::Array(vec![Frame::Bulk(key), flags])
+    let (spec, request, keys) = command_and_keys(&arguments)?;
+    let with_flags = |index| {
+        let flags = access(spec.access_to(&request, index, &keys));
+        Some(Frame::Array(vec![Frame::Bulk(request.bytes(index)?), flags]))
     };
-    reply(Frame::Array(keys.into_iter().enumerate().map(with_flags).collect()))
+    reply(Frame::Array(keys.clone().filter_map(with_flags).collect()))
 }
 
-/// Returns the command in the arguments, and its keys.
-fn command_and_keys(arguments: &Arguments<'_>) -> Result<(&'static CommandSpec, Vec<Bytes>), ReplyError> {
+/// Returns the command in the arguments, and the indexes of its keys.
+fn command_and_keys(
+    arguments: &Arguments<'_>,
+) -> Result<(&'static CommandSpec, Request, Range<usize>), ReplyError> {
     let request = Request::from_arguments(arguments.request().iter().skip(arguments.position()));
     let spec = match resolve::resolve(&request) {
         Ok(spec) => spec,
@@ -103,7 +107,8 @@ fn command_and_keys(arguments: &Arguments<'_>) -> Result<(&'static CommandSpec, 
     if matches!(spec.keys, KeySpec::None | KeySpec::Channels { .. }) {
         return Err(ReplyError::GetKeysNoKeys);
     }
-    Ok((spec, spec.keys_of(&request)?.filter_map(|index| request.bytes(index)).collect()))
+    let keys = spec.keys_of(&request)?;
+    Ok((spec, request, keys))
 }
 
 pub(crate) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

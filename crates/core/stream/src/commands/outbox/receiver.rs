@@ -15,7 +15,7 @@ use super::sender::post_barrier;
 use crate::commands::queue::letters;
 use crate::commands::rename::put;
 use crate::commands::{Change, integer, transaction};
-use crate::object::Object;
+use crate::keyspace::object::Object;
 use crate::outbox::inbox::ArrivingStream;
 use crate::outbox::sharing::shared_stream;
 use crate::snapshot::RestoreError;

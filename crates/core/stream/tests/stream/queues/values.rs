@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use rivermark_commands::value::ValueOutcome;
-use rivermark_commands::{Outcome, Rejection};
+use rivermark_commands::{NoBlobs, Outcome, Rejection};
 use rivermark_types::versions;
 
 use crate::queues::letters::{TARGETS, values};
@@ -40,6 +40,11 @@ fn dead_letters_wait_in_order_until_their_key_is_free_however_that_happens() {
             shards.run(&named(occupy));
             shards.read("a", 3);
             shards.run("XNACK j g FATAL IDS 2 2 1");
+            let scans = shards
+                .both
+                .iter()
+                .map(|it| it.fresh.scan_for_erasure(None, 100, &NoBlobs).expect("nothing is cold"));
+            assert_eq!(scans.flat_map(|scan| scan.letters).collect::<Vec<_>>(), [(key(target), 2)]);
             for line in free {
                 assert_eq!(waiting(&shards), 2, "before {line}");
                 assert!(!matches!(shards.run(&named(line)), Outcome::Rejected(_)), "{line}");
@@ -47,23 +52,25 @@ fn dead_letters_wait_in_order_until_their_key_is_free_however_that_happens() {
             shards.wait(20);
             shards.run("XNACK j g FATAL IDS 1 3");
             let letters = ["2 j g 2-0 fatal 1 a", "1 j g 1-0 fatal 1 a", "3 j g 3-0 fatal 1 a"];
-            assert_eq!((values(&mut shards, target), waiting(&shards)), (letters.map(String::from).into(), 0), "{free:?}");
+            assert_eq!(
+                (values(&mut shards, target), waiting(&shards)),
+                (letters.map(String::from).into(), 0),
+                "{free:?}"
+            );
         }
     }
-}
-
-#[test]
-fn a_value_is_refused_before_the_upgrade() {
-    let mut shards = Shards::new();
-    assert!(matches!(shards.run("SET j v"), Outcome::Rejected(_)));
-    assert_eq!(shards.integer("EXISTS j"), 0);
 }
 
 #[test]
 fn commands_of_queues_refuse_a_value() {
     let mut shards = with_values();
     shards.run("SET j v");
-    for line in ["XGROUP SETPOLICY j g ACKWAIT 1", "XCFGSET j RETAIN-AGE 1", "XINFO POLICY j", "XNACK j g FAIL IDS 1 1"] {
+    for line in [
+        "XGROUP SETPOLICY j g ACKWAIT 100",
+        "XCFGSET j RETAIN-AGE 1",
+        "XINFO POLICY j",
+        "XNACK j g FAIL IDS 1 1",
+    ] {
         assert_eq!(shards.run(line), Outcome::Rejected(Rejection::WrongType(key("j"))), "{line}");
     }
 }
@@ -75,7 +82,8 @@ fn collections_grow_and_shrink_past_their_packed_size_alike_on_all_replicas() {
     for round in 0..400 {
         let (low, count) = (random.next_u32() % 90, 1 + random.next_u32() % 24);
         let padding = "x".repeat(if round % 7 == 0 { 150 } else { 0 });
-        let each = |text: &str| (low..low + count).map(|n| text.replace('#', &n.to_string())).collect::<String>();
+        let each =
+            |text: &str| (low..low + count).map(|n| text.replace('#', &n.to_string())).collect::<String>();
         let lines = if random.next_u32() % 5 < 2 {
             [each(&format!(" f# v{padding}")), each(" m#"), each(" # m#"), each(&format!(" m#{padding}"))]
                 .into_iter()
@@ -97,7 +105,8 @@ fn a_scan_returns_each_member_that_stays_while_others_come_and_go() {
     shards.run(&format!("SADD s{}", (0..200).map(|n| format!(" stays{n} goes{n}")).collect::<String>()));
     let (mut cursor, mut seen) = (0, BTreeSet::<Bytes>::new());
     for round in 0.. {
-        let Outcome::Value(ValueOutcome::Page { cursor: next, items }) = shards.run(&format!("SSCAN s {cursor} COUNT 7"))
+        let Outcome::Value(ValueOutcome::Page { cursor: next, items }) =
+            shards.run(&format!("SSCAN s {cursor} COUNT 7"))
         else {
             panic!("no page")
         };

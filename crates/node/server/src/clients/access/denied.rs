@@ -10,10 +10,10 @@ use super::log::Reason;
 
 /// The reply to a request that was denied on arrival.
 pub fn denied(denial: Denial, account: &Account, spec: &'static CommandSpec) -> ReplyError {
+    let forbidden = |name: &'static str| ReplyError::CommandForbidden(account.name().clone(), name.into());
     match denial {
-        Denial::Command => {
-            ReplyError::CommandForbidden(account.name().clone(), Bytes::from_static(spec.name.as_bytes()))
-        }
+        Denial::Command => forbidden(spec.name),
+        Denial::ScriptCommand(name) => forbidden(name),
         Denial::Key(_) => ReplyError::KeyForbidden,
         Denial::Channel(_) => ReplyError::ChannelForbidden,
         Denial::Database => ReplyError::DatabaseForbidden,
@@ -23,7 +23,7 @@ pub fn denied(denial: Denial, account: &Account, spec: &'static CommandSpec) -> 
 /// The reply to a request that MULTI queued and EXEC denied, because the user's permissions had changed in between.
 pub fn denied_by_exec(denial: Denial) -> ReplyError {
     let reason: &'static [u8] = match denial {
-        Denial::Command => b"no permission to execute the command or subcommand",
+        Denial::Command | Denial::ScriptCommand(_) => b"no permission to execute the command or subcommand",
         Denial::Key(_) => b"no permission to touch the specified keys",
         Denial::Channel(_) => b"no permission to access one of the channels used as arguments",
         Denial::Database => b"no permission to access the database",
@@ -35,6 +35,7 @@ pub fn denied_by_exec(denial: Denial) -> ReplyError {
 pub fn denied_in_dry_run(denial: Denial, user: &[u8], spec: &CommandSpec, request: &Request) -> Bytes {
     let (what, object, kind): (&[u8], &[u8], &[u8]) = match denial {
         Denial::Command => (b"run", spec.name.as_bytes(), b"command"),
+        Denial::ScriptCommand(name) => (b"run", name.as_bytes(), b"command"),
         Denial::Key(index) => (b"access", request.get(index).unwrap_or_default(), b"key"),
         Denial::Channel(index) => (b"access", request.get(index).unwrap_or_default(), b"channel"),
         Denial::Database => {
@@ -55,6 +56,7 @@ pub fn denied_in_dry_run(denial: Denial, user: &[u8], spec: &CommandSpec, reques
 pub fn log_subject<'a>(denial: Denial, spec: &'a CommandSpec, request: &'a Request) -> (Reason, &'a [u8]) {
     match denial {
         Denial::Command => (Reason::Command, spec.name.as_bytes()),
+        Denial::ScriptCommand(name) => (Reason::Command, name.as_bytes()),
         Denial::Key(index) => (Reason::Key, request.get(index).unwrap_or_default()),
         Denial::Channel(index) => (Reason::Channel, request.get(index).unwrap_or_default()),
         // Valkey names the number for SELECT, and otherwise the command.

@@ -49,7 +49,9 @@ impl NodePart {
     /// Carries out a request on all nodes and routers that respond.
     pub async fn broadcast(&self, mut request: PubSubRequest) -> Result<PubSubResponse, ReplyError> {
         let (others, needed) = self.others();
-        let (up, down): (Vec<_>, Vec<_>) = others.into_iter().partition(|node| self.is_up(*node));
+        let (up, mut down): (Vec<_>, Vec<_>) = others.iter().partition(|node| self.is_up(**node));
+        // A node that was removed may return before it has disconnected its subscribers.
+        down.extend(self.called_at.lock().keys().filter(|node| !others.contains(node)));
         let publishes = !request.messages.is_empty();
         if publishes && up.len() < needed {
             return Err(ReplyError::PublishRefused);
@@ -61,7 +63,8 @@ impl NodePart {
         let (mut reached, failed): (Vec<_>, Vec<_>) =
             up.iter().partition(|node| responses.contains_key(node));
         responses.into_values().for_each(|response| add(&mut total, response));
-        if publishes && !failed.is_empty() {
+        // Without a majority the publisher gets an error, and nobody has missed an answered message.
+        if publishes && !failed.is_empty() && reached.len() >= needed {
             let notice = PubSubRequest { passed_over: self.pass_over(&failed), ..PubSubRequest::default() };
             reached = self.call_all(&reached, &notice).await.into_keys().collect();
         }

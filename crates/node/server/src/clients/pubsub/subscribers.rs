@@ -1,6 +1,7 @@
 //! The subscribers among this node's clients, by channel and pattern.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use rivermark_config::OutputLimit;
 use rivermark_protocol::commands::parsed::Topic;
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_types::ConnectionId;
-use rivermark_types::glob::glob_matches;
+use rivermark_types::glob::{GLOB_SPECIAL_BYTES, glob_matches};
 use rivermark_wire::peer::{Publication, SubscriberCount, SubscriptionQuery};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -69,9 +70,12 @@ impl Subscribers {
     pub(super) fn deliver(&self, message: &Publication, limit: &OutputLimit) -> Delivered {
         let by_topic = self.by_topic.read();
         let topic = if message.is_for_shard { Topic::ShardChannel } else { Topic::Channel };
-        let patterns = &by_topic[Topic::Pattern as usize];
-        let matching =
-            patterns.iter().filter(|(it, _)| !message.is_for_shard && glob_matches(it, &message.channel));
+        let patterns = if message.is_for_shard {
+            Vec::new()
+        } else {
+            candidates(&by_topic[Topic::Pattern as usize], &message.channel)
+        };
+        let matching = patterns.iter().copied().filter(|(it, _)| glob_matches(it, &message.channel));
         let direct = by_topic[topic as usize].get(&message.channel).map(|subscribers| (None, subscribers));
         let (mut delivered, mut shared) =
             (Delivered { steps: 1 + patterns.len(), ..Delivered::default() }, None);
@@ -125,8 +129,57 @@ impl Subscribers {
     }
 }
 
+/// The patterns whose literal beginning is a prefix of the channel. So a message costs nothing for the patterns of other users.
+fn candidates<'a, T>(patterns: &'a BTreeMap<Bytes, T>, channel: &[u8]) -> Vec<(&'a Bytes, &'a T)> {
+    let from = |prefix: &[u8]| patterns.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+    let mut found = Vec::new();
+    for length in 0..=channel.len() {
+        let literal = &channel[..length];
+        let is_special = literal.last().is_some_and(|byte| GLOB_SPECIAL_BYTES.contains(byte));
+        if is_special || !from(literal).next().is_some_and(|(pattern, _)| pattern.starts_with(literal)) {
+            return found;
+        }
+        for special in GLOB_SPECIAL_BYTES {
+            let prefix = [literal, &[*special]].concat();
+            found.extend(from(&prefix).take_while(|(pattern, _)| pattern.starts_with(&prefix)));
+        }
+    }
+    found.extend(patterns.get_key_value(channel));
+    found
+}
+
 /// A copy, because a waiting message would keep a whole network buffer in memory.
 fn detached(message: &Publication) -> Arc<Publication> {
     let [channel, payload] = [&message.channel, &message.payload].map(|text| Bytes::copy_from_slice(text));
     Arc::new(Publication { channel, payload, ..*message })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// All texts of up to four of these bytes.
+    fn texts(alphabet: &[u8]) -> Vec<Vec<u8>> {
+        (0..4).fold(vec![Vec::new()], |shorter, _| {
+            let longer =
+                shorter.iter().flat_map(|text| alphabet.iter().map(|byte| [text, &[*byte][..]].concat()));
+            longer.chain([Vec::new()]).collect()
+        })
+    }
+
+    #[test]
+    fn the_candidates_have_each_pattern_that_matches_once_and_none_with_another_beginning() {
+        let patterns: BTreeMap<Bytes, ()> =
+            texts(br"ab*?[\").into_iter().map(|text| (text.into(), ())).collect();
+        for channel in texts(b"ab*") {
+            let mut found: Vec<_> = candidates(&patterns, &channel).into_iter().map(|(it, ())| it).collect();
+            assert!(channel.starts_with(b"b") || !found.iter().any(|it| it.starts_with(b"b")));
+            found.retain(|it| glob_matches(it, &channel));
+            found.sort();
+            assert!(
+                found.into_iter().eq(patterns.keys().filter(|it| glob_matches(it, &channel))),
+                "{channel:?}"
+            );
+        }
+    }
 }

@@ -4,10 +4,11 @@ use rivermark_commands::command::{Deadline, Extension, Lock, LockAction};
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::StreamKey;
 
-use super::keys::remove;
-use super::{Change, integer, string};
+use super::string;
+use crate::commands::keys::remove;
+use crate::commands::{Change, integer};
 
-pub(super) fn apply(change: &mut Change<'_>, lock: &Lock) -> Result<Outcome, Rejection> {
+pub(in crate::commands) fn apply(change: &mut Change<'_>, lock: &Lock) -> Result<Outcome, Rejection> {
     let Lock { keys, token, action } = lock;
     let is_held = |change: &Change<'_>, key: &StreamKey| {
         string::get(change, key).map(|text| text.is_some_and(|text| text[..] == token[..]))

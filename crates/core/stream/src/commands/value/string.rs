@@ -4,9 +4,9 @@ use rivermark_commands::command::{Comparison, SetCondition, SetExpiry, SetReply,
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::{StreamKey, UnixMillis};
 
-use super::Change;
-use super::keys::remove;
-use crate::object::ObjectRef;
+use crate::commands::Change;
+use crate::commands::keys::remove;
+use crate::keyspace::object::ObjectRef;
 use crate::value::Value;
 use crate::value::member::{Text, incremented};
 use crate::value::reply::bulk_or_nil;
@@ -48,7 +48,7 @@ pub(super) fn get<'a>(change: &'a Change<'_>, key: &StreamKey) -> Result<Option<
 pub(super) fn store(change: &mut Change<'_>, key: &StreamKey, text: &[u8], deadline: Option<UnixMillis>) {
     let mut value = Value::string(text);
     value.set_deadline(deadline);
-    super::rename::put(change, key, value);
+    crate::commands::rename::put(change, key, value);
 }
 
 pub(super) fn deadline(change: &Change<'_>, key: &StreamKey) -> Option<UnixMillis> {
