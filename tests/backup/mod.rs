@@ -15,3 +15,4 @@ mod refusals;
 mod resharding;
 mod seaweedfs;
 mod unfinished;
+mod values;

@@ -2,6 +2,8 @@
 //!
 //! Only these tests need the builds of the releases, so they are a step of their own.
 
+mod values;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

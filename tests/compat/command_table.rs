@@ -18,9 +18,12 @@ const DIFFERENCES: &[(&str, Part, &str)] = &[
     ("randomkey", Part::Tips, ANY_NODE),
     ("scan", Part::Tips, ANY_NODE),
     ("wait", Part::Tips, ANY_NODE),
-    ("xadd", Part::KeySpecifications, "the notes of key specifications are left out"),
+    ("eval", Part::KeySpecifications, NO_NOTES),
+    ("set", Part::KeySpecifications, NO_NOTES),
+    ("xadd", Part::KeySpecifications, NO_NOTES),
 ];
 
+const NO_NOTES: &str = "the notes of key specifications are left out";
 const ANY_NODE: &str = "any node answers for the whole cluster, so clients must not ask several";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -71,6 +71,14 @@ fn reason_for_reply(redis: &Reply, ours: &Reply) -> Option<&'static str> {
     match redis {
         Reply::Integer(0) if ours.starts_with("ERR Invalid stream ID") => Some(ARGUMENTS_FIRST),
         Reply::Array(_) if ours == "ERR invalid cursor" => Some("a cursor is a decimal number"),
+        // HSCAN, SSCAN and LINDEX without their key.
+        Reply::Array(page) if page.len() == 2 && page[1] == Reply::Array(Vec::new()) => {
+            ours.starts_with("ERR ").then_some(ARGUMENTS_FIRST)
+        }
+        _ if redis.is_null() && ours.starts_with("ERR value is not an integer") => Some(ARGUMENTS_FIRST),
+        Reply::Error(redis) if redis.starts_with("NOGROUP") && ours.starts_with("WRONGTYPE") => {
+            Some("the types of all keys are checked before any group")
+        }
         // XDELEX and XACKDEL without their key or group.
         Reply::Array(items) if items.iter().all(|item| *item == Reply::Integer(-1)) => {
             ours.starts_with("ERR Invalid stream ID").then_some(ARGUMENTS_FIRST)
@@ -78,6 +86,7 @@ fn reason_for_reply(redis: &Reply, ours: &Reply) -> Option<&'static str> {
         Reply::Error(redis) => {
             let is_missing = redis == "ERR no such key"
                 || redis.starts_with("NOGROUP")
+                || redis.starts_with("WRONGTYPE")
                 || redis.starts_with("ERR The XGROUP");
             (is_missing && ours.starts_with("ERR ")).then_some(ARGUMENTS_FIRST)
         }

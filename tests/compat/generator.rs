@@ -2,6 +2,7 @@
 //! wrong argument.
 
 mod newer;
+mod values;
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -14,6 +15,8 @@ pub struct Generator<'a> {
     pub random: &'a mut StdRng,
     /// Whether all keys share a slot, as WATCH needs.
     pub tagged: bool,
+    /// Whether most commands are about values.
+    pub has_values: bool,
     /// The only key whose ids may come from the clock. Two streams may get equal ids within one millisecond or not, and
     /// replacing ids by their order of appearance does not hide that. The same goes for a stream that is recreated, so
     /// there is no such key once it may have been removed.
@@ -35,13 +38,17 @@ const WRONG: &[&str] =
 const REMOVING: &[&str] = &[
     "COPY",
     "DEL",
+    "DELEX",
     "EXPIRE",
     "EXPIREAT",
     "FLUSHDB",
     "PEXPIRE",
     "PEXPIREAT",
+    "PSETEX",
     "RENAME",
     "RENAMENX",
+    "SET",
+    "SETEX",
     "UNLINK",
     "XSETID",
 ];
@@ -58,8 +65,8 @@ pub fn block(read: &mut Vec<String>, ms: &str) {
 impl<'a> Generator<'a> {
     /// A generator for one sequence.
     pub fn new(random: &'a mut StdRng) -> Self {
-        let tagged = random.random_bool(0.5);
-        let mut generator = Self { random, tagged, timed: None, newest: 1, added: Vec::new() };
+        let (tagged, has_values) = (random.random_bool(0.5), random.random_bool(0.4));
+        let mut generator = Self { random, tagged, has_values, timed: None, newest: 1, added: Vec::new() };
         generator.timed = Some(generator.key());
         generator
     }
@@ -74,8 +81,13 @@ impl<'a> Generator<'a> {
     }
 
     pub fn key(&mut self) -> String {
-        let name = self.pick(&["a", "a", "a", "b", "c"]);
-        if self.tagged { format!("{{t}}{name}") } else { name }
+        let is_value = self.has_values && self.chance(0.3);
+        let name = if is_value { self.value_key().to_owned() } else { self.pick(&["a", "a", "a", "b", "c"]) };
+        self.key_named(&name)
+    }
+
+    fn key_named(&self, name: &str) -> String {
+        format!("{}{name}", if self.tagged { "{t}" } else { "" })
     }
 
     /// A key that is about to be removed as a whole.
@@ -170,6 +182,9 @@ impl<'a> Generator<'a> {
     }
 
     fn valid_command(&mut self) -> Vec<String> {
+        if self.has_values && self.chance(0.7) {
+            return if self.chance(0.8) { self.value_command() } else { self.keyspace() };
+        }
         match self.random.random_range(0..112) {
             0..26 => self.xadd(),
             26..34 => self.range(),
@@ -435,7 +450,10 @@ impl<'a> Generator<'a> {
             6 => vec!["PERSIST".into(), key],
             7 => vec!["DBSIZE".into()],
             8 => vec!["KEYS".into(), self.pick(&["*", "*a", "[ab]", "x*"])],
-            9 => vec!["SCAN".into(), "0".into(), "COUNT".into(), "1000".into()],
+            9 => {
+                let filter = self.pick(&["", "", "TYPE stream", "TYPE hash", "TYPE STRING"]);
+                self.words(&format!("SCAN 0 COUNT 1000 {filter}"))
+            }
             10 => vec!["PING".into(), "hello".into()],
             11 => vec!["ECHO".into(), "hello".into()],
             12 => vec!["NOSUCH".into(), key],

@@ -54,8 +54,9 @@ fn one(command: &[Vec<u8>], reply: Reply) -> Reply {
             Reply::Integer(value) if value > 0 => masked("time"),
             other => other,
         },
-        ("KEYS", _) => sorted(reply),
-        ("SCAN", _) => match reply {
+        ("OBJECT", "ENCODING") if reply.text().is_some_and(|name| name != "stream") => masked("engine"),
+        ("KEYS" | "SMEMBERS", _) => sorted(reply),
+        ("SCAN" | "SSCAN", _) => match reply {
             Reply::Array(items) if items.len() == 2 => sorted(items[1].clone()),
             other => other,
         },
@@ -72,6 +73,10 @@ fn sorted(reply: Reply) -> Reply {
         Reply::Array(mut items) => {
             items.sort_by_key(|item| item.text());
             Reply::Array(items)
+        }
+        Reply::Set(mut items) => {
+            items.sort_by_key(|item| item.text());
+            Reply::Set(items)
         }
         other => other,
     }

@@ -36,6 +36,8 @@ pub fn sequence(random: &mut StdRng) -> Sequence {
     let mut builder =
         SequenceBuilder { clients, spread, steps: Vec::new(), generator: Generator::new(random) };
     builder.groups();
+    // Collections need more commands to fill up.
+    let scenarios = if builder.generator.has_values { scenarios * 3 } else { scenarios };
     (0..scenarios).for_each(|_| builder.scenario());
     Sequence { resp3, spread, steps: builder.steps }
 }
@@ -105,6 +107,9 @@ impl SequenceBuilder<'_> {
             22..25 if self.clients > 1 && !self.spread => self.unblock(),
             25..27 => self.deadline(client),
             27..31 => self.idempotence(client),
+            31..33 if self.generator.has_values => {
+                self.generator.large_collection().into_iter().for_each(|command| self.send(0, command));
+            }
             _ => {
                 let command = self.generator.command();
                 self.send(client, command);
@@ -173,6 +178,7 @@ impl SequenceBuilder<'_> {
         let command = match self.generator.random.random_range(0..6) {
             _ if !watched => self.generator.command(),
             0 => return,
+            _ if self.generator.has_values && self.generator.chance(0.6) => self.generator.value_addition(),
             1 => self.generator.range(),
             2 | 3 => self.generator.group_change(),
             _ => self.generator.xadd(),

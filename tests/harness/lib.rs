@@ -11,6 +11,7 @@ pub mod ports;
 pub mod redis_server;
 pub mod releases;
 pub mod resp;
+pub mod values;
 
 use std::path::Path;
 

@@ -183,6 +183,7 @@ const PINNING_COMMANDS: &[&str] = &[
     "READWRITE",
     "RESET",
     "SELECT",
+    "SSUBSCRIBE",
     "SUBSCRIBE",
     "WATCH",
 ];

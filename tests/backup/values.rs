@@ -1,0 +1,101 @@
+//! Values in backups.
+
+use std::process::Command;
+
+use rivermark_tests::cluster::binary;
+use rivermark_tests::values::Values;
+use rivermark_tests::{Cluster, Reply, environment_number};
+
+use crate::backup::operator::{Operator, ends, send, set_maxmemory};
+
+fn format_of(operator: &Operator, name: &str) -> u8 {
+    std::fs::read(operator.path(name)).expect("a backup")[8]
+}
+
+fn text(cluster: &Cluster, line: &str) -> String {
+    send(cluster, line).text().unwrap_or_default()
+}
+
+/// `VALUES_COUNT` sets the number of keys.
+#[test]
+fn values_return_from_a_full_an_incremental_and_an_offline_backup() {
+    let (mut source, operator) = (Cluster::start(1, 3), Operator::new());
+    let values = Values { count: environment_number("VALUES_COUNT", 20_000) };
+    send(&source, "CONFIG SET pipeline-order relaxed \n XADD s 1 f v");
+    operator.succeeds(&source, "backup streams", "1 stream");
+    values.write(&mut source.connect(0));
+    send(&source, "SET changed 1 \n SET removed 1 \n SET retyped 1");
+    operator.succeeds(&source, "backup full", "values and 1 stream");
+    send(&source, "INCR changed \n DEL removed retyped \n XADD retyped 1 f v");
+    operator.succeeds(&source, "backup later --since full", "values and 2 streams");
+    source.kill_all();
+    let mut offline = Command::new(binary());
+    offline.arg("backup").arg(operator.path("offline")).arg("--folder").arg(source.data().join("node-1"));
+    ends(&mut offline, 0, "values and 2 streams");
+    assert_eq!(["streams", "full", "later", "offline"].map(|name| format_of(&operator, name)), [1, 2, 2, 2]);
+    for files in ["full later", "offline"] {
+        let target = Cluster::start(1, 2);
+        operator.succeeds(&target, &format!("restore {files}"), "values and 2 streams");
+        values.verify(&mut target.connect(0));
+        assert_eq!([text(&target, "GET changed"), text(&target, "TYPE retyped")], ["2", "stream"]);
+        assert_eq!(send(&target, "DBSIZE"), Reply::Integer(values.keys() as i64 + 3));
+    }
+}
+
+#[test]
+fn a_resumed_restore_names_a_collection_that_a_client_has_changed() {
+    let (source, operator) = (Cluster::start(1, 1), Operator::new());
+    for first in (0..4000).step_by(100) {
+        send(
+            &source,
+            &format!("RPUSH list{}", (first..first + 100).map(|n| format!(" {n:01000}")).collect::<String>()),
+        );
+    }
+    operator.succeeds(&source, "backup file", "1 value");
+    for (change, code, expected) in
+        [("RPUSH list client", 1, "changed by a client"), ("LLEN list", 0, "1 value")]
+    {
+        let target = Cluster::start(1, 1);
+        set_maxmemory(&target, "1mb");
+        operator.fails(&target, "restore file", "maxmemory");
+        set_maxmemory(&target, "0");
+        assert!(matches!(send(&target, change), Reply::Integer(2..4000)));
+        ends(&mut operator.command(&target, "restore file"), code, expected);
+        assert_eq!(send(&target, "LRANGE list 0 -1") == send(&source, "LRANGE list 0 -1"), code == 0);
+    }
+}
+
+#[test]
+fn a_merge_returns_the_dead_letters_that_waited_for_a_value_once() {
+    let (cluster, operator) = (Cluster::start(1, 1), Operator::new());
+    send(
+        &cluster,
+        "SET dead v \n XADD jobs 1 n 1 \n XGROUP CREATE jobs g 0 \n XGROUP SETPOLICY jobs g ACKWAIT 60000 DEADLETTER dead",
+    );
+    send(&cluster, "XREADGROUP GROUP g c STREAMS jobs > \n XNACK jobs g FATAL IDS 1 1");
+    operator.succeeds(&cluster, "backup file", "1 value");
+    send(&cluster, "FLUSHALL \n SET dead v");
+    (0..2).for_each(|_| drop(operator.succeeds(&cluster, "restore file --merge", "")));
+    assert_eq!(send(&cluster, "DEL dead \n XLEN dead"), Reply::Integer(1));
+}
+
+#[test]
+fn patterns_cover_values_a_merge_keeps_live_ones_and_old_locks_do_not_return() {
+    let (cluster, operator) = (Cluster::start(1, 3), Operator::new());
+    send(
+        &cluster,
+        "SET app:count 1 \n SADD app:done 1 2 \n SET app:same 1 \n SET other 1 \n SET lock mine PX 3000",
+    );
+    operator.succeeds(&cluster, "backup file", "5 values");
+    cluster.wait_until("the lock expires", |it| send(it, "EXISTS lock") == Reply::Integer(0));
+    send(&cluster, "INCR app:count \n DEL app:done other");
+    operator.succeeds(&cluster, "restore file --match app:* --into old:", "3 values");
+    assert_eq!([text(&cluster, "GET old:app:count"), text(&cluster, "GET other")], ["1", ""]);
+    let printed = operator.succeeds(&cluster, "restore file --merge", "kept 1 live value that differs");
+    assert!(printed.contains("app:count") && printed.contains("1 more value has expired"), "{printed}");
+    assert_eq!([text(&cluster, "GET app:count"), text(&cluster, "GET other")], ["2", "1"]);
+    assert_eq!(
+        ["SCARD app:done", "EXISTS lock", "DBSIZE"].map(|line| send(&cluster, line)),
+        [2, 0, 7].map(Reply::Integer)
+    );
+}

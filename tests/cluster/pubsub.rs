@@ -1,0 +1,115 @@
+//! Pub/sub over nodes and a router. A subscriber gets every message that was answered, in order, or is disconnected.
+
+use std::io::ErrorKind;
+use std::thread::{self, sleep};
+use std::time::Duration;
+
+use rivermark_tests::keys::{is_error, pipeline, run};
+use rivermark_tests::{Cluster, Connection, Reply};
+use rustix::process::Signal;
+
+use crate::cluster::history::stream::ok;
+
+const MESSAGES: u64 = 100_000;
+const PIPELINE: u64 = 500;
+
+fn subscribe(port: u16, line: &str) -> Connection {
+    let mut connection = Connection::open(port).expect("it listens");
+    assert_eq!(run(&mut connection, line).items().get(2), Some(&Reply::Integer(1)));
+    connection
+}
+
+/// Reads `PUBLISHER:NUMBER` until both publishers have ended. Returns false if the server closes the connection first.
+fn gets_all_in_order(mut subscriber: Connection) -> bool {
+    let mut next = [0; 2];
+    while next != [MESSAGES / 2; 2] {
+        let message = match subscriber.reply() {
+            Ok(message) => message.items().last().and_then(Reply::text).expect("a message"),
+            Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
+                return false;
+            }
+            Err(error) => panic!("connected, but without the messages from {next:?} on: {error}"),
+        };
+        let publisher = usize::from(message.starts_with('1'));
+        assert_eq!(message, format!("{publisher}:{}", next[publisher]));
+        next[publisher] += 1;
+    }
+    true
+}
+
+/// Publishes through the first node and a router. Returns for each node, and for the router, whether its subscriber got all.
+fn publish_with(fault: impl FnOnce(&Cluster)) -> [bool; 4] {
+    let mut cluster = Cluster::start(3, 1);
+    let ports = [cluster.port(0), cluster.port(1), cluster.port(2), cluster.start_router()];
+    let publish = |publisher: usize, port, numbers: std::ops::Range<u64>| {
+        let mut connection = Connection::open(port).expect("it listens");
+        for first in numbers.step_by(PIPELINE as usize) {
+            let lines: Vec<_> =
+                (first..first + PIPELINE).map(|n| format!("PUBLISH news {publisher}:{n}")).collect();
+            assert_eq!(pipeline(&mut connection, &lines).iter().find(|reply| reply.is_error()), None);
+        }
+    };
+    let lines = ["SUBSCRIBE news", "PSUBSCRIBE n*"];
+    let subscribers = [0, 1, 2, 3].map(|index| subscribe(ports[index], lines[index % 2]));
+    thread::scope(|scope| {
+        let readers = subscribers.map(|subscriber| scope.spawn(|| gets_all_in_order(subscriber)));
+        publish(1, ports[3], 0..MESSAGES / 4);
+        scope.spawn(|| publish(0, ports[0], 0..MESSAGES / 2));
+        scope.spawn(|| publish(1, ports[1], MESSAGES / 4..MESSAGES / 2));
+        fault(&cluster);
+        readers.map(|reader| reader.join().expect("no gap and no duplicate"))
+    })
+}
+
+#[test]
+fn subscribers_on_three_nodes_and_a_router_get_every_message_in_order() {
+    assert_eq!(publish_with(|_| {}), [true; 4]);
+}
+
+#[test]
+fn the_subscribers_of_a_node_that_was_cut_off_are_disconnected_and_the_others_get_all() {
+    let got_all = publish_with(|cluster| {
+        cluster.signal(2, Signal::STOP);
+        sleep(Duration::from_secs(4));
+        cluster.signal(2, Signal::CONT);
+    });
+    // The router may have listened to that node.
+    assert_eq!(got_all[..3], [true, true, false]);
+}
+
+#[test]
+fn a_node_without_a_majority_refuses_messages_and_disconnects_its_subscribers() {
+    let cluster = Cluster::start(3, 1);
+    let subscriber = subscribe(cluster.port(0), "SUBSCRIBE news");
+    (1..3).for_each(|node| cluster.kill(node));
+    assert!(!gets_all_in_order(subscriber));
+    assert!(is_error(&run(&mut cluster.connect(0), "PUBLISH news hello"), "CLUSTERDOWN"));
+}
+
+#[test]
+fn a_slow_subscriber_is_disconnected_at_32_mib_and_holds_nobody_up() {
+    let cluster = Cluster::start(3, 1);
+    let (mut publisher, message) = (cluster.connect(0), format!("PUBLISH news {}", "x".repeat(1 << 20)));
+    let _stalled = subscribe(cluster.port(1), "SUBSCRIBE news");
+    let is_received = |_: &u32| {
+        ok(&mut publisher, "XADD s * f v");
+        run(&mut publisher, &message) == Reply::Integer(1)
+    };
+    // The sockets hold a few MiB too.
+    let received = (0..100).take_while(is_received).count();
+    assert!((31..50).contains(&received), "{received}");
+    let info = run(&mut cluster.connect(1), "INFO stats").text().expect("a text");
+    assert!(info.contains("client_output_buffer_limit_disconnections:1\r\n"), "{info}");
+}
+
+#[test]
+fn a_connection_has_at_most_65536_subscriptions() {
+    let cluster = Cluster::start(1, 1);
+    let mut subscriber = cluster.connect(0);
+    run(&mut subscriber, &format!("SUBSCRIBE{}", (0..65_536).map(|n| format!(" c{n}")).collect::<String>()));
+    let last = (1..65_536).map(|_| subscriber.reply().expect("a confirmation")).last();
+    assert_eq!(last.expect("many").items()[2], Reply::Integer(65_536));
+    assert!(is_error(&run(&mut subscriber, "SUBSCRIBE more"), "ERR A connection may have at most 65536"));
+    assert_eq!(run(&mut cluster.connect(0), "PUBLISH c65535 hello"), Reply::Integer(1));
+    assert_eq!(subscriber.reply().expect("a message").items()[2].text().as_deref(), Some("hello"));
+}
