@@ -59,6 +59,17 @@ def test_excerpts_match_their_programs(block: str, program: str) -> None:
     assert any(textwrap.indent(block, " " * depth) in source for depth in (0, 4, 8))
 
 
+def test_the_page_on_values(client: redis.Redis) -> None:
+    transaction, excerpt, lock = blocks((ROOT / "docs/values.md").read_text())
+    assert textwrap.indent(excerpt, "    ") in (PYTHON / "exactly_once.py").read_text()
+    lines = [line.partition("#")[0].split() for line in (transaction + lock).splitlines()]
+    replies = client.pipeline(transaction=False)
+    replies.response_callbacks = {}
+    for line in lines:
+        replies.execute_command(*line)
+    assert replies.execute()[3:] == [["OK", 0], "OK", "OK", 1]
+
+
 @pytest.mark.parametrize("block", [CLUSTER_CLIENT, SENTINEL_CLIENT], ids=["cluster", "sentinel"])
 def test_a_snippet_that_runs_twice_adds_one_entry(block: str, shared_cluster: Cluster, client: redis.Redis) -> None:
     for _ in range(2):
