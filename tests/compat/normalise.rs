@@ -56,7 +56,10 @@ fn one(command: &[Vec<u8>], reply: Reply) -> Reply {
         },
         ("OBJECT", "ENCODING") if reply.text().is_some_and(|name| name != "stream") => masked("engine"),
         ("KEYS" | "SMEMBERS", _) => sorted(reply),
-        ("SCAN" | "SSCAN", _) => match reply {
+        ("SSCAN", _) if let [cursor, members] = reply.items() => {
+            Reply::Array(vec![cursor.clone(), sorted(members.clone())])
+        }
+        ("SCAN", _) => match reply {
             Reply::Array(items) if items.len() == 2 => sorted(items[1].clone()),
             other => other,
         },

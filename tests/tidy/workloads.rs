@@ -75,13 +75,16 @@ fn every_writing_command_is_in_a_workload() {
 #[test]
 fn every_command_of_values_and_pubsub_is_in_a_workload() {
     let workloads: String = VALUE_WORKLOADS.iter().map(|path| code(path)).collect();
-    let tables = ["values", "pubsub"].map(|name| code(&format!("crates/core/protocol/src/commands/table/{name}.rs"))).concat();
+    let tables = ["values", "pubsub"]
+        .map(|name| code(&format!("crates/core/protocol/src/commands/table/{name}.rs")))
+        .concat();
     let row = Regex::new(r#"\b(?:row|evaluation)\(\s*(?:\w+,\s*)?"([a-z]+)""#).expect("a pattern");
     let commands: BTreeSet<String> = row.captures_iter(&tables).map(|row| row[1].to_uppercase()).collect();
     for known in ["SET", "LTRIM", "EVALSHA", "PUBLISH"] {
         assert!(commands.contains(known), "the pattern for rows of the command table misses {known}");
     }
-    let unsent: Vec<_> = commands.iter().filter(|name| !workloads.contains(&format!("[\"{name}\""))).collect();
+    let unsent: Vec<_> =
+        commands.iter().filter(|name| !workloads.contains(&format!("[\"{name}\""))).collect();
     assert!(unsent.is_empty(), "no client in crates/tools/workload/src/values sends {unsent:?}");
 }
 

@@ -16,7 +16,8 @@ const SCORE_BOUNDS: &[&str] = &["-inf", "-inf", "+inf", "+inf", "1", "(1", "2", 
 const STRING: &[&str] = &[
     "SET K T",
     "SET K T |NX|XX|IFEQ_T|IFNE_T |GET |EX_1000|PX_900000|KEEPTTL|EXAT_9999999999|PXAT_1|EX_0",
-    "SET K T |NX|XX|IFEQ_T |NX|XX|GET|KEEPTTL |EX_1000",
+    // Redis refuses NX and XX only before IFEQ, and Rivermark also after it.
+    "SET K T |NX|XX |NX|XX|IFEQ_T|GET|KEEPTTL |EX_1000",
     "SETNX K T",
     "SETEX|PSETEX K 900000|900000|0|-1 T",
     "GET|GET|GETDEL K",

@@ -129,9 +129,9 @@ fn only_all_commands_on_all_keys_need_no_check() {
 
 #[test]
 fn rules_for_commands_that_are_not_supported_have_no_effect() {
-    allow("+@all ~* -eval -script|load -cluster|failover", &["XADD k * f v", "CLUSTER INFO"]);
-    deny("+get +script +cluster|failover +set|k", &["PING", "CLUSTER INFO"]);
-    assert!(Permissions::of(&user("+@all ~* -eval")).is_unrestricted());
+    allow("+@all ~* -fcall -script|kill -cluster|failover", &["XADD k * f v", "CLUSTER INFO"]);
+    deny("+lpop +function +cluster|failover +append|k", &["PING", "CLUSTER INFO"]);
+    assert!(Permissions::of(&user("+@all ~* -fcall")).is_unrestricted());
 }
 
 #[test]

@@ -103,6 +103,7 @@ fn only_newer_commands_are_missing_from_the_fixture() {
             "xinfo|policy",
             "xnack",
             "xrangebyscore",
+            "delex",
             "client|no-touch",
             "client|setinfo",
             "cluster|myshardid",
@@ -118,7 +119,15 @@ const POLICIES: &[(&str, &[&str])] = &[
     ("request_policy:all_nodes response_policy:agg_sum", &["slowlog|len"]),
     (
         "request_policy:all_nodes response_policy:all_succeeded",
-        &["config|resetstat", "config|rewrite", "config|set", "latency|reset", "slowlog|reset"],
+        &[
+            "config|resetstat",
+            "config|rewrite",
+            "config|set",
+            "latency|reset",
+            "script|flush",
+            "script|load",
+            "slowlog|reset",
+        ],
     ),
     (
         "request_policy:all_nodes response_policy:special",
@@ -129,6 +138,8 @@ const POLICIES: &[(&str, &[&str])] = &[
         "request_policy:all_shards response_policy:special",
         &["info", "memory|doctor", "memory|malloc-stats", "memory|stats"],
     ),
+    ("request_policy:all_shards response_policy:agg_logical_and", &["script|exists"]),
+    ("request_policy:multi_shard", &["mget"]),
     // Each key is counted by the node that the client asks for it.
     ("request_policy:multi_shard response_policy:agg_sum", &["del", "exists", "touch", "unlink"]),
 ];
@@ -270,7 +281,7 @@ fn categories() {
          blocking dangerous connection transaction scripting json search tdigest cms bloom cuckoo topk timeseries"
     );
     assert_eq!(names("acl cat TRANSACTION"), ["discard", "exec", "multi", "unwatch", "watch"]);
-    assert_eq!(names("ACL CAT hash"), [""; 0]);
+    assert_eq!(names("ACL CAT geo"), [""; 0]);
     assert_eq!(names("ACL CAT json"), [""; 0]);
     assert!(names("ACL CAT stream").contains(&"xgroup|create".to_owned()));
     refuse("ACL CAT nope", "ERR Unknown category 'nope'");

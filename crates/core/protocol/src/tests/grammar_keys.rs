@@ -184,7 +184,7 @@ fn scan() {
     check("18446744073709551615", ScanRequest { cursor: KeyPosition::new(u64::MAX), ..scan.clone() });
     check("0 COUNT 5", ScanRequest { count: 5, ..scan.clone() });
     check("0 match a* count 1", ScanRequest { count: 1, pattern: Some("a*".into()), ..scan.clone() });
-    check("0 TYPE Stream", scan.clone());
+    check("0 TYPE Stream", ScanRequest { key_type: Some(KeyType::Stream), ..scan.clone() });
     check(
         "0 TYPE zset",
         ScanRequest { key_type: Some(KeyType::Value(ValueType::SortedSet)), ..scan.clone() },

@@ -62,12 +62,8 @@ fn node_commands() {
 }
 
 #[test]
-fn there_are_no_modules_and_no_shard_channels() {
-    let none = || Frame::Array(Vec::new());
-    reply("MODULE LIST", none());
-    reply("PUBSUB SHARDCHANNELS", none());
-    let count = |name| [Frame::literal(name), Frame::Integer(0)];
-    reply("PUBSUB SHARDNUMSUB a b", Frame::Array([count("a"), count("b")].concat()));
+fn module_and_pubsub() {
+    reply("MODULE LIST", Frame::Array(Vec::new()));
     refuse("MODULE LOAD x", "ERR unknown subcommand 'LOAD'. Try MODULE HELP.");
     refuse("MODULE LIST x", "ERR wrong number of arguments for 'module|list' command");
     refuse(

@@ -47,7 +47,8 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "OOM The stream would take",
     "OOM A node's machine",
     "ERR The range holds more",
-    "ERR The key is larger than what RESTORE accepts: use COPY or a backup",
+    "ERR The reply would hold more",
+    "ERR The key is larger than what RESTORE accepts",
     "ERR The definitions of all users",
     "ERR the cluster has {} default policies",
     // Tested beside the subscriptions.

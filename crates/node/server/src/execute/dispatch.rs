@@ -145,8 +145,12 @@ fn admit(
     if state.is_resp2_subscriber() {
         pubsub::allow_for_resp2_subscriber(spec)?;
     }
-    if spec.flags.contains(CommandFlags::DENYOOM) {
-        node.check_limits()?;
+    if spec.flags.contains(CommandFlags::DENYOOM)
+        && let Err(full) = node.check_limits()
+        // A SET that extends a lock stores nothing more.
+        && !matches!(spec.parse(request, state.next_database()), Ok(Parsed::Command(it)) if !it.needs_memory())
+    {
+        return Err(full);
     }
     Ok(spec)
 }

@@ -60,10 +60,10 @@ fn foreign_newer_and_spliced_files_have_distinct_errors() {
     assert!(error_message(&[b"SQLite format 3".to_vec()]).starts_with("FILE is not a Rivermark backup"));
     assert!(error_message(&[b"REDIS0011".to_vec()]).contains("`rivermark import FILE`"));
     let mut newer = sample(1);
-    newer[8] = 2;
+    newer[8] = 3;
     let checksum = crc32c::crc32c(&newer[..20]);
     newer[20..24].copy_from_slice(&checksum.to_le_bytes());
-    assert!(error_message(&[newer]).starts_with("FILE has format version 2"));
+    assert!(error_message(&[newer]).starts_with("FILE has format version 3"));
     let spliced = [&sample(1)[..PREAMBLE_BYTES], &sample(2)[PREAMBLE_BYTES..]].concat();
     assert!(error_message(&[spliced]).starts_with("FILE is damaged at byte 24"));
 }
