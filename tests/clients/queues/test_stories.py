@@ -10,8 +10,8 @@ import traceback
 
 import pytest
 import redis
-import test_taskiq
 from bystanders import BYSTANDERS, EXPORTER
+from claiming_broker import ClaimingBroker, stop
 from conftest import NODES, program_path, wait_until
 from stage import (
     FIELDS,
@@ -55,8 +55,7 @@ def a_long_job_starts_once(stage: Stage) -> None:
     async def program() -> None:
         brokers = []
         for queue, side in ((leased, 0), (leased, 1), (plain, 0)):
-            url, timing = f"redis://127.0.0.1:{stage.ports[side]}", {"xread_block": 200, "idle_timeout": 1000}
-            brokers.append(test_taskiq.Broker(url, queue_name=queue, **timing, **test_taskiq.options()))
+            brokers.append(ClaimingBroker(f"redis://127.0.0.1:{stage.ports[side]}", queue))
             task = brokers[-1].register_task(job, task_name="job")
             await brokers[-1].startup()
             if side == 0:
@@ -64,7 +63,7 @@ def a_long_job_starts_once(stage: Stage) -> None:
         receivers = [asyncio.create_task(run_receiver_task(broker)) for broker in brokers]
         await asyncio.to_thread(finished.wait)
         await asyncio.to_thread(wait_until, lambda: stage.client().xpending(leased, "taskiq")["pending"] == 0)
-        await test_taskiq.stop(brokers, receivers)
+        await stop(brokers, receivers)
 
     running = in_background(asyncio.run, program())
     try:

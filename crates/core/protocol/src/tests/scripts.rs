@@ -33,7 +33,6 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR DEBUG SLEEP",
     "ERR Wrong protocol type name",
     "ERR expiry cannot be switched off",
-    "ERR value is not a valid float",
     // Elections decide whether there is a node that leads nothing.
     "ERR The specified node is not a master",
     // A node runs an earlier release.
