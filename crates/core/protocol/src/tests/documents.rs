@@ -32,37 +32,48 @@ const CHAPTERS: [(CommandGroup, &str); 14] = [
 /// Longer lists of missing commands are those of whole data types, which their reason names.
 const MISSING_NAMES_MAX: usize = 40;
 
-const SYNTAX_HEAD: &str = "
-## Syntax of the stream commands
-
-Words in upper case are keywords, which you may type in any case. `[a]` is optional, `<a | b>` is a required choice, and
-`...` repeats. An entry's id is `milliseconds-sequence`, and [a time](#times-as-ids) can take its place.
+/// Commands that get no row: the first half of the page covers their difference, or it is a detail of a reply.
+const MINOR: &str = "
+    xack xcfgset xclaim xdel xgroup|create xnack hscan sscan lindex lset mget
+    del exists keys object|encoding randomkey scan touch unlink
+    asking client|info client|kill client|list client|no-touch client|pause client|unblock select
+    acl|log bgrewriteaof command|docs command|list config|resetstat dbsize flushall flushdb lastsave
+    latency|doctor latency|graph latency|histogram latency|history latency|latest latency|reset lolwut
+    memory|doctor memory|malloc-stats memory|stats memory|usage save slowlog|get slowlog|len
+    slowlog|reset time
+    cluster|countkeysinslot cluster|getkeysinslot cluster|info cluster|links cluster|myshardid
+    cluster|replicas cluster|slaves sentinel|ckquorum sentinel|master
 ";
 
 const DIFFERENCES_HEAD: &str = "
 ## All commands
 
-Commands that are only named have the syntax, replies and errors of Redis. `COMMAND DOCS` returns the summary and the
-complexity of each command, and the version that introduced it.
+Minor differences follow from [the rules above](#differences-from-redis), or are details of a reply;
+[the command table](../crates/core/protocol/src/commands/table/differences.rs) describes each.
 ";
 
-fn difference(name: &str) -> Option<&'static str> {
+fn listed_difference(name: &str) -> Option<&'static str> {
     table::differences().find(|(listed, _)| *listed == name).map(|(_, difference)| difference)
 }
 
-/// A section for each stream command about which there is something to say, in the order of `syntax.txt`.
-fn stream_syntax() -> String {
-    let mut text = SYNTAX_HEAD.to_owned();
-    for Syntax { spec, forms, notes } in syntax::all() {
-        if spec.group != CommandGroup::Stream {
-            assert!(notes.is_empty(), "{}: only stream commands have room for notes", spec.name);
-        } else if !notes.is_empty() || (difference(spec.name).is_some() && !spec.name.ends_with("|help")) {
-            let (name, forms) = (typed_name(spec.name), forms.join("\n"));
-            let notes = if notes.is_empty() { String::new() } else { format!("\n{}\n", notes.join("\n")) };
-            let _ = write!(text, "\n### {name}\n\n```text\n{forms}\n```\n\n{}\n{notes}", spec.summary);
+/// A command that is only said to be like another one has the difference of that one.
+fn difference(name: &str) -> Option<&'static str> {
+    let text = listed_difference(name)?;
+    let other = text.strip_prefix("Like ").and_then(|rest| rest.strip_suffix('.'));
+    let other = other.map(|other| other.to_ascii_lowercase().replace(' ', "|"));
+    Some(other.as_deref().and_then(listed_difference).unwrap_or(text))
+}
+
+/// The stream commands that Redis lacks or that have more options here, in the order of `syntax.txt`.
+fn own_syntax() -> String {
+    let mut text = "\n```text\n".to_owned();
+    for Syntax { spec, forms, .. } in syntax::all() {
+        let is_own = difference(spec.name).is_some_and(|difference| difference.contains("Rivermark's own"));
+        if is_own && spec.group == CommandGroup::Stream && !spec.name.ends_with("|help") {
+            let _ = writeln!(text, "{}", forms.join("\n"));
         }
     }
-    text
+    text + "```\n"
 }
 
 /// Names every command. Those that differ from Redis in the same way share a row.
@@ -72,18 +83,27 @@ fn all_commands() -> String {
         let _ = writeln!(text, "\n### {title}");
         let chapter = syntax::all().into_iter().filter(|syntax| syntax.spec.group == group);
         let chapter: BTreeSet<_> =
-            chapter.map(|syntax| (typed_name(syntax.spec.name), difference(syntax.spec.name))).collect();
-        let mut names: BTreeMap<Option<&str>, Vec<String>> = BTreeMap::new();
-        for (name, difference) in chapter {
-            names.entry(difference).or_default().push(name);
+            chapter.map(|syntax| (typed_name(syntax.spec.name), syntax.spec.name)).collect();
+        let (mut same, mut minor) = (Vec::new(), Vec::new());
+        let mut different: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for (typed, name) in chapter {
+            match difference(name) {
+                None => same.push(typed),
+                Some(_) if MINOR.split_whitespace().any(|listed| listed == name) => minor.push(typed),
+                Some(difference) => different.entry(difference).or_default().push(typed),
+            }
         }
-        if let Some(same) = names.get(&None) {
-            let _ = writeln!(text, "\nAs in Redis: {}.", same.join(", "));
+        for (label, names) in [("As in Redis", same), ("With minor differences", minor)] {
+            if !names.is_empty() {
+                let _ = writeln!(text, "\n{label}: {}.", names.join(", "));
+            }
         }
         let rows: BTreeSet<_> =
-            names.iter().filter_map(|(difference, names)| Some((names.join(", "), (*difference)?))).collect();
-        text.push_str("\n| Command | How it differs, and why |\n|---|---|\n");
-        text.extend(rows.iter().map(|(names, difference)| format!("| {names} | {difference} |\n")));
+            different.into_iter().map(|(difference, names)| (names.join(", "), difference)).collect();
+        if !rows.is_empty() {
+            text.push_str("\n| Command | Difference |\n|---|---|\n");
+            text.extend(rows.iter().map(|(names, difference)| format!("| {names} | {difference} |\n")));
+        }
     }
     text
 }
@@ -113,7 +133,7 @@ fn the_page_of_commands_is_up_to_date() {
     let marker = format!("<!-- The rest is generated from the command table by `{UPDATE}`. -->\n");
     let page = std::fs::read_to_string(&path).expect("the page");
     let (written, _) = page.split_once(&marker).expect("a marker before the generated part");
-    let expected = [written, &marker, &stream_syntax(), &all_commands(), &missing_commands()].concat();
+    let expected = [written, &marker, &own_syntax(), &all_commands(), &missing_commands()].concat();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &expected).expect("docs are writable");
     } else {
@@ -131,6 +151,9 @@ fn only_existing_commands_have_differences() {
     let distinct: BTreeSet<&str> = listed.iter().copied().collect();
     assert_eq!(listed.len(), distinct.len(), "each command is listed once");
     assert!(distinct.is_subset(&names()), "{:?}", distinct.difference(&names()).collect::<Vec<_>>());
+    for name in MINOR.split_whitespace() {
+        assert!(distinct.contains(name), "{name} is in MINOR, but has no difference");
+    }
 }
 
 #[test]
