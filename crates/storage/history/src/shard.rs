@@ -47,6 +47,8 @@ pub struct ShardHistory {
     /// See [`Self::suspicions`].
     pub(crate) suspicions: AtomicU64,
     pub(crate) cleared: AtomicU64,
+    /// The latest suspicion that comes from damage, and not from an outdated inventory.
+    last_damage: AtomicU64,
     pub(crate) inventory: Mutex<Inventory>,
     /// The sorted tables that were last rebuilt by a scan, with the number of their file.
     pub(crate) scans: Mutex<VecDeque<(u64, Vec<TableEntry>)>>,
@@ -78,6 +80,7 @@ impl ShardHistory {
             absent,
             suspicions,
             cleared,
+            last_damage: AtomicU64::default(),
             inventory,
             scans,
         }
@@ -110,7 +113,7 @@ impl ShardHistory {
         if let Some(damaged) = damaged {
             let is_damaged = |file: &&Arc<HistoryFile>| damaged.contains(&file.name.sequence);
             found.iter().filter(is_damaged).for_each(|file| file.is_damaged.store(true, Ordering::Relaxed));
-            self.suspicions.fetch_add(1, Ordering::Relaxed);
+            self.note_damage();
             self.inventory.lock().has_losses = true;
         }
         self.insert(found);
@@ -153,7 +156,7 @@ impl ShardHistory {
         let mut absent = self.absent.lock();
         let is_explained = self.files().overlapping(blob.id, blob.id).iter().any(|file| file.is_damaged());
         if !is_explained && absent.len() < ABSENT_REMEMBERED_MAX && absent.insert(blob) {
-            self.suspicions.fetch_add(1, Ordering::Relaxed);
+            self.note_damage();
             self.shared.counters.damage_found.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -166,6 +169,15 @@ impl ShardHistory {
     /// Whether blobs may be damaged or missing. Does not block.
     pub fn is_suspect(&self) -> bool {
         self.suspicions() > self.cleared.load(Ordering::Relaxed)
+    }
+
+    /// Whether blobs are known to be damaged or missing. Does not block.
+    pub fn needs_repair(&self) -> bool {
+        self.last_damage.load(Ordering::Relaxed) > self.cleared.load(Ordering::Relaxed)
+    }
+
+    fn note_damage(&self) {
+        self.last_damage.fetch_max(self.suspicions.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
     }
 
     pub(crate) fn save_inventory(&self) -> Result<(), StorageError> {
@@ -275,7 +287,7 @@ impl ShardHistory {
         let report = |error: &StoreError| {
             if !file.is_damaged.swap(true, Ordering::Relaxed) {
                 self.damaged.lock().insert(file.key());
-                self.suspicions.fetch_add(1, Ordering::Relaxed);
+                self.note_damage();
                 self.shared.counters.damage_found.fetch_add(1, Ordering::Relaxed);
                 tracing::error!(shard = %self.shard, %error, "a history file is damaged; it will be repaired from other replicas");
             }

@@ -166,10 +166,13 @@ fn a_missing_file_is_noticed_at_each_start_until_its_blobs_are_back() {
     assert!(!start().is_suspect());
     fs.remove(&files(&fs)[1]).expect("removed");
     running.check_names();
-    assert!(running.is_suspect() && running.has_damaged_files());
+    assert!(running.needs_repair() && running.has_damaged_files());
     write(&start(), 100..110).expect("written");
     let restarted = start();
     assert!(restarted.is_suspect(), "a later file has hidden the loss");
+    assert!(!restarted.needs_repair(), "a power failure alone can outdate the inventory");
+    restarted.report_absent(restarted.missing_of((1..100).map(name).collect())[0]);
+    assert!(restarted.needs_repair());
     restarted.clear_suspicions(restarted.suspicions()).expect("saved");
     assert!(!restarted.is_suspect() && !start().is_suspect());
 }

@@ -314,7 +314,7 @@ impl ReplicaHistory {
         let state = self.state.lock();
         let repairing = || {
             self.files
-                .is_suspect()
+                .needs_repair()
                 .then(|| "history files are damaged or missing, and are being repaired".to_owned())
         };
         state
