@@ -15,6 +15,17 @@ pub(crate) const HANDOVER_AFTER: Duration = Duration::from_millis(1500);
 /// A write-out whose operations return sooner than this is busy rather than stuck.
 const HUNG_OPERATION: Duration = Duration::from_secs(1);
 
+/// A new leader commits its first entry, and gets the commands that have waited, within this time.
+const TAKEOVER: Duration = Duration::from_secs(1);
+
+/// How long writers have waited for a leader. One that has been stalled since it took over continues the stalls of its predecessors,
+/// or each handover would put off the report.
+pub(crate) fn writers_wait(stalled_for: Duration, led_for: Duration, followers: &[Follower]) -> Duration {
+    let is_inherited = stalled_for >= HANDOVER_AFTER && led_for <= stalled_for + TAKEOVER;
+    let predecessors = followers.iter().filter(|it| is_inherited && it.replica.recent >= HANDOVER_AFTER);
+    stalled_for + HANDOVER_AFTER * predecessors.count() as u32
+}
+
 /// A reachable voter other than the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Follower {
@@ -87,6 +98,18 @@ impl StalledLeader {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_handover_does_not_restart_the_wait_of_writers() {
+        let wait = |stalled_ms, led_ms, recent_ms| {
+            let replica = Stall { recent: Duration::from_millis(recent_ms), ..Stall::default() };
+            let before = [Follower { replica, disk: Stall::default(), node: NodeId::new(2) }];
+            writers_wait(Duration::from_millis(stalled_ms), Duration::from_millis(led_ms), &before)
+                .as_millis()
+        };
+        assert_eq!(wait(3500, 3600, 1500), STALL_REPORTED_AFTER.as_millis());
+        assert_eq!([wait(3500, 9000, 1500), wait(3500, 3600, 500), wait(500, 500, 1500)], [3500, 3500, 500]);
+    }
 
     /// The current and the recent stall of a replica and of its disk, in milliseconds.
     type Stalls = [u64; 4];

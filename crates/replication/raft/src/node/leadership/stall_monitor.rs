@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
-use crate::node::leadership::handover::{HANDOVER_AFTER, Handover, StalledLeader, followers};
+use crate::node::leadership::handover::{HANDOVER_AFTER, Handover, StalledLeader, followers, writers_wait};
 use crate::node::leadership::transfer;
 use crate::node::peers::node_info::{NodeInfo, NodeStalls};
 use crate::replica::Replica;
@@ -97,13 +97,21 @@ impl StallMonitor {
             current: stall.current.max(screening.current),
             recent: stall.recent.max(screening.recent),
         };
-        let is_reported = stall.current >= STALL_REPORTED_AFTER && !mutants::is_on(Mutant::HideStalls);
+        let led_for =
+            if replica.is_leader() { replica.stalls.lock().led_for + self.tick } else { Duration::ZERO };
+        let waited = if led_for.is_zero() || stall.current.is_zero() {
+            stall.current
+        } else {
+            writers_wait(stall.current, led_for, &followers(replica, peers))
+        };
+        let is_reported = waited >= STALL_REPORTED_AFTER && !mutants::is_on(Mutant::HideStalls);
         let report = work.filter(|_| is_reported).map(|work| {
             let (cause, awaited) = describe(replica, work, hung);
             StallReport { duration: stall.current, cause, awaited }
         });
         let stalled = peers.iter().filter(|(_, of)| !of.of_shard(replica.shard).current.is_zero());
         let mut stalls = replica.stalls.lock();
+        stalls.led_for = led_for;
         (stalls.report, stalls.peers) = (report, stalled.map(|(node, _)| *node).collect());
         (work, stall)
     }

@@ -59,12 +59,15 @@ pub(crate) struct Stalls {
     pub(crate) timer: StallTimer,
     /// Checkpoints bypass the proposer, so the log may move while no command gets into it.
     pub(crate) screening_timer: StallTimer,
+    /// Zero on a follower.
+    pub(crate) led_for: Duration,
     pub(crate) report: Option<StallReport>,
     /// The nodes whose replicas are stalled now, and so must not lead.
     pub(crate) peers: BTreeSet<NodeId>,
 }
 
-/// A replica that has had work, and has applied nothing, for [`STALL_REPORTED_AFTER`] or longer.
+/// A replica that has had work, and has applied nothing, for [`STALL_REPORTED_AFTER`] or longer. A leader gets there sooner if it has
+/// inherited the stall.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StallReport {
     pub duration: Duration,
