@@ -708,7 +708,7 @@ pub struct PubSubRequest {
     pub gap: ::core::option::Option<Gap>,
     /// The nodes that have not got a message. The receiver records a gap for each.
     #[prost(uint64, repeated, tag = "4")]
-    pub passed_over: ::prost::alloc::vec::Vec<u64>,
+    pub skipped: ::prost::alloc::vec::Vec<u64>,
     #[prost(message, repeated, tag = "5")]
     pub messages: ::prost::alloc::vec::Vec<Publication>,
     #[prost(message, optional, tag = "6")]
@@ -734,7 +734,7 @@ pub struct Publication {
     #[prost(bytes = "bytes", tag = "3")]
     pub payload: ::prost::bytes::Bytes,
 }
-/// The last time that a node was passed over, as far as one other node knows.
+/// The last time that a node was skipped, as far as one other node knows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Gap {
     /// Tells the runs of that other node apart.

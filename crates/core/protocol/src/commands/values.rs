@@ -14,6 +14,7 @@ use rivermark_commands::{Command, Query};
 use super::args::Arguments;
 use super::keys::scan::{self, COUNT_DEFAULT};
 use super::parsed::Parsed;
+use crate::commands::connection::pubsub::within_limit;
 use crate::reply_error::ReplyError;
 
 type Parsing<T = Parsed> = Result<T, ReplyError>;
@@ -52,7 +53,7 @@ fn member_scan(arguments: &mut Arguments<'_>) -> Parsing<(MemberScan, bool)> {
         if arguments.option("COUNT", 1) {
             parsed.count = scan::count(arguments)?;
         } else if arguments.option("MATCH", 1) {
-            parsed.pattern = Some(arguments.bytes()?);
+            parsed.pattern = Some(within_limit(arguments.bytes()?)?);
         } else if arguments.option("NOVALUES", 0) {
             with_values = false;
         } else {

@@ -1,7 +1,7 @@
 //! The queries that read values. Each type of collection has its own in `value/`.
 
 use rivermark_commands::outcome::KeyType;
-use rivermark_commands::query::{ValueQuery, ValueRead};
+use rivermark_commands::query::{HashRead, SetRead, ValueQuery, ValueRead};
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::StreamKey;
 
@@ -11,6 +11,9 @@ use crate::sizes;
 use crate::value::Value;
 use crate::value::member::Text;
 use crate::value::reply::{array, bulk_or_nil};
+
+/// Matching a member against so many bytes of a pattern costs about as much as returning it.
+const PATTERN_BYTES_PER_COPY: usize = 64;
 
 pub(super) fn answer(view: &View<'_>, ValueQuery { key, read }: &ValueQuery) -> Result<Outcome, Rejection> {
     let (object, missing) = (view.object(key), Value::empty(read.value_type()));
@@ -34,7 +37,14 @@ pub(super) fn estimate(view: &View<'_>, ValueQuery { key, read }: &ValueQuery) -
     let Some(value) = view.value(key) else { return 0 };
     let of_large =
         value.as_large().map(|it| it.returned_by(read) * (sizes::MEMBER + it.text_bytes() / it.length()));
-    of_large.unwrap_or_else(|| value.memory_bytes())
+    let pattern = match read {
+        ValueRead::Hash(HashRead::Scan { scan, .. }) | ValueRead::Set(SetRead::Scan(scan)) => {
+            scan.pattern.as_deref()
+        }
+        _ => None,
+    };
+    let copies = 1 + pattern.map_or(0, <[u8]>::len) / PATTERN_BYTES_PER_COPY;
+    of_large.unwrap_or_else(|| value.memory_bytes()) * copies
 }
 
 pub(super) fn estimate_strings(view: &View<'_>, keys: &[StreamKey]) -> usize {

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use rivermark_commands::query::MemberScan;
-use rivermark_types::glob::glob_matches;
+use rivermark_types::glob::{glob_matches, glob_steps};
 
 use super::member::{Member, Text, text};
 use crate::chunk_map::ChunkMap;
@@ -14,6 +14,8 @@ use crate::chunk_map::ChunkMap;
 const NUMBERS_MAX: u64 = 1 << 62;
 /// A scan returns a table of this size at once, as in Redis.
 const SCANNED_AT_ONCE_MAX: usize = 128;
+/// A page ends early once its pattern may have taken this many [steps](glob_steps).
+const MATCH_STEPS_MAX: usize = 1 << 26;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
@@ -56,10 +58,14 @@ impl Table {
 
     /// The next cursor, and the matching members of a page.
     pub(super) fn scan(&self, scan: &MemberScan) -> (u64, Vec<&(Text, Text)>) {
-        let mut rest = self.in_order.iter_from(scan.cursor);
-        let matches =
-            |(name, _): &&(Text, Text)| scan.pattern.as_ref().is_none_or(|it| glob_matches(it, name));
-        let page = rest.by_ref().take(self.page_size(scan)).map(|(_, pair)| pair).filter(matches).collect();
+        let (mut rest, mut page, mut steps) = (self.in_order.iter_from(scan.cursor), Vec::new(), 0);
+        for (_, pair @ (name, _)) in rest.by_ref().take(self.page_size(scan)) {
+            page.extend(scan.pattern.as_ref().is_none_or(|it| glob_matches(it, name)).then_some(pair));
+            steps += scan.pattern.as_ref().map_or(0, |it| glob_steps(it, name));
+            if steps > MATCH_STEPS_MAX {
+                break;
+            }
+        }
         (rest.next().map_or(0, |(number, _)| *number), page)
     }
 

@@ -2,7 +2,7 @@
 //! listen to it. See `docs/decisions/0041-a-subscriber-with-a-gap-is-disconnected.md`.
 //!
 //! Invariant: a subscriber that stays connected gets each answered message once, in its publisher's order. A node that does not
-//! respond is passed over, and a majority records that gap before the publisher is answered. A node with subscribers polls a
+//! respond is skipped, and a majority records that gap before the publisher is answered. A node with subscribers polls a
 //! majority, so it learns of every gap, or finds that it is cut off. Either way it disconnects them.
 
 mod gaps;

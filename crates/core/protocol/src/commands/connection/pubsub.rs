@@ -10,7 +10,7 @@ use crate::reply_error::ReplyError;
 
 /// `SUBSCRIBE | PSUBSCRIBE | SSUBSCRIBE name [name ...]`
 pub(crate) fn subscribe(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let names = arguments.rest()?.into_iter().map(checked).collect::<Result<_, _>>()?;
+    let names = arguments.rest()?.into_iter().map(within_limit).collect::<Result<_, _>>()?;
     Ok(Parsed::Connection(ConnectionCommand::Subscribe(topic(&arguments), names)))
 }
 
@@ -21,7 +21,7 @@ pub(crate) fn unsubscribe(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyE
 
 /// `PUBLISH | SPUBLISH channel message`
 pub(crate) fn publish(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (topic, channel) = (topic(&arguments), checked(arguments.bytes()?)?);
+    let (topic, channel) = (topic(&arguments), within_limit(arguments.bytes()?)?);
     if is_for_events_only(topic, &channel) {
         return Err(ReplyError::ChannelReserved(channel));
     }
@@ -35,7 +35,7 @@ pub(crate) fn channels(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyErro
     if arguments.left() > 1 {
         return Err(arguments.subcommand_syntax());
     }
-    pubsub(PubSubCommand::Channels(topic(&arguments), arguments.bytes().ok()))
+    pubsub(PubSubCommand::Channels(topic(&arguments), arguments.bytes().ok().map(within_limit).transpose()?))
 }
 
 /// `PUBSUB NUMSUB | SHARDNUMSUB [channel ...]`
@@ -58,7 +58,8 @@ fn topic(arguments: &Arguments<'_>) -> Topic {
     }
 }
 
-fn checked(name: Bytes) -> Result<Bytes, ReplyError> {
+/// For channels and their patterns, and the patterns of HSCAN and SSCAN.
+pub(crate) fn within_limit(name: Bytes) -> Result<Bytes, ReplyError> {
     if name.len() <= CHANNEL_BYTES_MAX { Ok(name) } else { Err(ReplyError::ChannelTooLong) }
 }
 

@@ -1,4 +1,4 @@
-//! Which nodes have been passed over, and what this node has been told about itself.
+//! Which nodes have been skipped, and what this node has been told about itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub(super) struct Gaps {
     process: u64,
-    /// For each other node, how often it was passed over, and when last.
+    /// For each other node, how often it was skipped, and when last.
     recorded: BTreeMap<NodeId, (u64, Instant)>,
     /// The latest gap that each other node has reported, by its process and number.
     reported: BTreeMap<NodeId, (u64, u64)>,
@@ -19,7 +19,7 @@ pub(super) struct Gaps {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Report {
     Known,
-    /// This node was passed over at this time, or before.
+    /// This node was skipped at this time, or before.
     New(Instant),
     /// A later one has overtaken it, and so have later messages.
     Outdated,

@@ -44,10 +44,12 @@ impl Local {
     /// Carries out a request for this process's own clients.
     pub async fn deliver(&self, request: &PubSubRequest) -> PubSubResponse {
         let (limit, mut steps) = (self.config.client_output_buffer_limit.get().pubsub(), 0);
-        let counts = request.query.as_ref().map(|query| self.subscribers.count(query)).unwrap_or_default();
-        let mut response = PubSubResponse { counts, ..PubSubResponse::default() };
+        let mut response = PubSubResponse::default();
+        if let Some(query) = &request.query {
+            response.counts = self.subscribers.count(query).await;
+        }
         for message in &request.messages {
-            let delivered = self.subscribers.deliver(message, &limit);
+            let delivered = self.subscribers.deliver(message, &limit).await;
             response.receivers.push(delivered.receivers);
             (self.count_slow)(delivered.too_slow);
             steps += delivered.steps;

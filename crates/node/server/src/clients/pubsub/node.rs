@@ -56,7 +56,7 @@ impl NodePart {
         if publishes && up.len() < needed {
             return Err(ReplyError::PublishRefused);
         } else if publishes {
-            request.passed_over = self.pass_over(&down);
+            request.skipped = self.skip(&down);
         }
         let own = async { self.deliver(&request, self.delivering.lock().await).await };
         let (mut total, responses) = join(own, self.call_all(&up, &request)).await;
@@ -65,7 +65,7 @@ impl NodePart {
         responses.into_values().for_each(|response| add(&mut total, response));
         // Without a majority the publisher gets an error, and nobody has missed an answered message.
         if publishes && !failed.is_empty() && reached.len() >= needed {
-            let notice = PubSubRequest { passed_over: self.pass_over(&failed), ..PubSubRequest::default() };
+            let notice = PubSubRequest { skipped: self.skip(&failed), ..PubSubRequest::default() };
             reached = self.call_all(&reached, &notice).await.into_keys().collect();
         }
         if publishes && reached.len() < needed { Err(ReplyError::PublishUnconfirmed) } else { Ok(total) }
@@ -124,7 +124,7 @@ impl NodePart {
             return self.broadcast(PubSubRequest { is_for_cluster: false, ..request }).await.map_err(refusal);
         }
         self.called_at.lock().insert(caller, Instant::now());
-        self.gaps.lock().record(request.passed_over.iter().copied().map(NodeId::new), Instant::now());
+        self.gaps.lock().record(request.skipped.iter().copied().map(NodeId::new), Instant::now());
         let turn = self.delivering.lock().await;
         if self.take_gap(caller, request.gap.as_ref()) == Report::Outdated && !request.messages.is_empty() {
             return Err(Status::aborted("later messages have overtaken these"));
@@ -177,7 +177,7 @@ impl NodePart {
         report
     }
 
-    fn pass_over(&self, nodes: &[NodeId]) -> Vec<u64> {
+    fn skip(&self, nodes: &[NodeId]) -> Vec<u64> {
         self.gaps.lock().record(nodes.iter().copied(), Instant::now());
         nodes.iter().map(|node| node.get()).collect()
     }

@@ -10,13 +10,16 @@ use rivermark_config::OutputLimit;
 use rivermark_protocol::commands::parsed::Topic;
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_types::ConnectionId;
-use rivermark_types::glob::{GLOB_SPECIAL_BYTES, glob_matches};
+use rivermark_types::glob::{GLOB_SPECIAL_BYTES, glob_matches, glob_steps};
 use rivermark_wire::peer::{Publication, SubscriberCount, SubscriptionQuery};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::mailbox::{Delivery, Mailbox};
 use crate::clients::Client;
+
+/// Matching lets other tasks run after so many [steps](glob_steps), which take about a millisecond.
+const YIELD_STEPS: usize = 1 << 20;
 
 /// A subscriber without a mailbox gets only Sentinel's events.
 type ByName = BTreeMap<Bytes, BTreeMap<ConnectionId, Option<Arc<Mailbox>>>>;
@@ -67,19 +70,20 @@ impl Subscribers {
         _ = self.mailboxes.subscribe().wait_for(|all| !all.is_empty()).await;
     }
 
-    pub(super) fn deliver(&self, message: &Publication, limit: &OutputLimit) -> Delivered {
-        let by_topic = self.by_topic.read();
-        let topic = if message.is_for_shard { Topic::ShardChannel } else { Topic::Channel };
-        let patterns = if message.is_for_shard {
-            Vec::new()
+    pub(super) async fn deliver(&self, message: &Publication, limit: &OutputLimit) -> Delivered {
+        let (topic, patterns) = if message.is_for_shard {
+            (Topic::ShardChannel, Vec::new())
         } else {
-            candidates(&by_topic[Topic::Pattern as usize], &message.channel)
+            (Topic::Channel, candidates(&self.by_topic.read()[Topic::Pattern as usize], &message.channel))
         };
-        let matching = patterns.iter().copied().filter(|(it, _)| glob_matches(it, &message.channel));
-        let direct = by_topic[topic as usize].get(&message.channel).map(|subscribers| (None, subscribers));
         let (mut delivered, mut shared) =
             (Delivered { steps: 1 + patterns.len(), ..Delivered::default() }, None);
-        for (pattern, subscribers) in direct.into_iter().chain(matching.map(|(name, it)| (Some(name), it))) {
+        let patterns = matching(patterns, |pattern| (pattern.clone(), message.channel.clone())).await;
+        let by_topic = self.by_topic.read();
+        let direct = by_topic[topic as usize].get(&message.channel).map(|subscribers| (None, subscribers));
+        let by_pattern =
+            patterns.iter().filter_map(|it| Some((Some(it), by_topic[Topic::Pattern as usize].get(it)?)));
+        for (pattern, subscribers) in direct.into_iter().chain(by_pattern) {
             delivered.steps += subscribers.len();
             for mailbox in subscribers.values().flatten() {
                 match mailbox.push(pattern, shared.get_or_insert_with(|| detached(message)), limit) {
@@ -96,12 +100,15 @@ impl Subscribers {
     }
 
     /// Leaves out the names without subscribers.
-    pub(super) fn count(&self, query: &SubscriptionQuery) -> Vec<SubscriberCount> {
+    pub(super) async fn count(&self, query: &SubscriptionQuery) -> Vec<SubscriberCount> {
+        let (topic, mut names) = (query.topic as usize, Vec::new());
+        if let Some(pattern) = &query.pattern {
+            let all = self.by_topic.read().get(topic).into_iter().flat_map(ByName::keys).cloned().collect();
+            names = matching(all, |name| (pattern.clone(), name.clone())).await;
+        }
         let by_topic = self.by_topic.read();
-        let Some(by_name) = by_topic.get(query.topic as usize) else { return Vec::new() };
-        let matching =
-            query.pattern.iter().flat_map(|it| by_name.iter().filter(|(name, _)| glob_matches(it, name)));
-        let found = matching.chain(query.names.iter().filter_map(|name| by_name.get_key_value(name)));
+        let found =
+            names.iter().chain(&query.names).filter_map(|name| by_topic.get(topic)?.get_key_value(name));
         found
             .map(|(name, all)| SubscriberCount { name: name.clone(), subscribers: all.len() as u64 })
             .collect()
@@ -129,22 +136,39 @@ impl Subscribers {
     }
 }
 
+/// The names whose pattern and text match. No lock is held meanwhile, because thousands of long patterns can take seconds.
+async fn matching(names: Vec<Bytes>, pattern_and_text: impl Fn(&Bytes) -> (Bytes, Bytes)) -> Vec<Bytes> {
+    let (mut found, mut steps) = (Vec::new(), 0);
+    for name in names {
+        let (pattern, text) = pattern_and_text(&name);
+        found.extend(glob_matches(&pattern, &text).then_some(name));
+        steps += glob_steps(&pattern, &text);
+        if steps >= YIELD_STEPS {
+            steps = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+    found
+}
+
 /// The patterns whose literal beginning is a prefix of the channel. So a message costs nothing for the patterns of other users.
-fn candidates<'a, T>(patterns: &'a BTreeMap<Bytes, T>, channel: &[u8]) -> Vec<(&'a Bytes, &'a T)> {
-    let from = |prefix: &[u8]| patterns.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+fn candidates<T>(patterns: &BTreeMap<Bytes, T>, channel: &[u8]) -> Vec<Bytes> {
+    let from = |prefix: &[u8]| {
+        patterns.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded)).map(|(pattern, _)| pattern)
+    };
     let mut found = Vec::new();
     for length in 0..=channel.len() {
         let literal = &channel[..length];
         let is_special = literal.last().is_some_and(|byte| GLOB_SPECIAL_BYTES.contains(byte));
-        if is_special || !from(literal).next().is_some_and(|(pattern, _)| pattern.starts_with(literal)) {
+        if is_special || !from(literal).next().is_some_and(|pattern| pattern.starts_with(literal)) {
             return found;
         }
         for special in GLOB_SPECIAL_BYTES {
             let prefix = [literal, &[*special]].concat();
-            found.extend(from(&prefix).take_while(|(pattern, _)| pattern.starts_with(&prefix)));
+            found.extend(from(&prefix).take_while(|pattern| pattern.starts_with(&prefix)).cloned());
         }
     }
-    found.extend(patterns.get_key_value(channel));
+    found.extend(patterns.get_key_value(channel).map(|(pattern, _)| pattern.clone()));
     found
 }
 
@@ -167,19 +191,25 @@ mod tests {
         })
     }
 
+    #[tokio::test]
+    async fn long_patterns_let_other_tasks_run() {
+        let (pattern, channel) =
+            (Bytes::from([b"*", &b"?".repeat(4000)[..], b"b*"].concat()), Bytes::from(vec![b'a'; 4096]));
+        let other = tokio::spawn(async {});
+        assert!(matching(vec![pattern; 3], |it| (it.clone(), channel.clone())).await.is_empty());
+        assert!(other.is_finished());
+    }
+
     #[test]
     fn the_candidates_have_each_pattern_that_matches_once_and_none_with_another_beginning() {
         let patterns: BTreeMap<Bytes, ()> =
             texts(br"ab*?[\").into_iter().map(|text| (text.into(), ())).collect();
         for channel in texts(b"ab*") {
-            let mut found: Vec<_> = candidates(&patterns, &channel).into_iter().map(|(it, ())| it).collect();
+            let mut found = candidates(&patterns, &channel);
             assert!(channel.starts_with(b"b") || !found.iter().any(|it| it.starts_with(b"b")));
             found.retain(|it| glob_matches(it, &channel));
             found.sort();
-            assert!(
-                found.into_iter().eq(patterns.keys().filter(|it| glob_matches(it, &channel))),
-                "{channel:?}"
-            );
+            assert!(found.iter().eq(patterns.keys().filter(|it| glob_matches(it, &channel))), "{channel:?}");
         }
     }
 }

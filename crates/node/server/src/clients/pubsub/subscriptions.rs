@@ -163,8 +163,8 @@ mod tests {
         assert_eq!(subscribers.name_count(Topic::Channel), 0);
     }
 
-    #[test]
-    fn a_slow_subscriber_is_disconnected_and_others_continue() {
+    #[tokio::test]
+    async fn a_slow_subscriber_is_disconnected_and_others_continue() {
         let (clients, subscribers) = Default::default();
         let [slow, quick] = [(); 2].map(|()| {
             let mut subscriptions = connect(&clients, &subscribers);
@@ -173,7 +173,7 @@ mod tests {
         });
         let limit = OutputLimit { hard_bytes: 2500, ..OutputLimit::default() };
         for receivers in [2, 2, 1, 1] {
-            assert_eq!(subscribers.deliver(&message(1000), &limit).receivers, receivers);
+            assert_eq!(subscribers.deliver(&message(1000), &limit).await.receivers, receivers);
             assert_eq!(quick.take_messages(usize::MAX).len(), 1);
         }
         assert!(
@@ -181,8 +181,8 @@ mod tests {
         );
     }
 
-    #[test]
-    fn a_gap_disconnects_only_those_who_may_have_missed_a_message() {
+    #[tokio::test]
+    async fn a_gap_disconnects_only_those_who_may_have_missed_a_message() {
         let (clients, subscribers) = Default::default();
         let subscribe = |receives: bool| {
             let mut subscriptions = connect(&clients, &subscribers);
@@ -194,6 +194,6 @@ mod tests {
         let late = subscribe(true);
         subscribers.close_at_gap(gap);
         assert_eq!([&early, &for_events, &late].map(|it| it.client.is_killed()), [true, false, false]);
-        assert_eq!(subscribers.deliver(&message(1), &OutputLimit::default()).receivers, 1);
+        assert_eq!(subscribers.deliver(&message(1), &OutputLimit::default()).await.receivers, 1);
     }
 }
