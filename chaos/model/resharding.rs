@@ -80,7 +80,7 @@ enum Rule {
     CheckReceiverOwnsSlots,
     /// A dead letter is held behind held ones, even if its stream has become local.
     HoldBehindHeld,
-    /// The held letters of a group travel with it in the slot image.
+    /// The held dead letters of a group travel with it in the slot image.
     CarryHeldLetters,
 
     /// Detach and Attach do nothing at a shard whose slot epoch has reached their id.

@@ -31,7 +31,7 @@ const SEEDS: [Range<u64>; 3] = [350..500, 760..800, 900..940];
 pub const CALM_PERIOD: Duration = Duration::from_secs(3);
 const PAUSE_MS_MAX: u64 = 200;
 
-/// `Rollback` loses what the shards have done by themselves, so it would break the promises about letters.
+/// `Rollback` loses what the shards have done by themselves, so it would break the promises about dead letters.
 pub fn are_in_seed(seed: u64) -> bool {
     SEEDS.iter().any(|seeds| seeds.contains(&(seed % 1_000)))
         && Scenario::of(seed) != Some(Scenario::Rollback)
@@ -65,6 +65,7 @@ impl SimulatedQueues {
             now: Rc::new(move || clock.now_ns()),
             seed,
             pause_ms_max: PAUSE_MS_MAX,
+            has_keys: spec.version >= versions::SELECTION,
             prefix: &|number| hash_tag(number % spec.tags(), spec.tags()),
         });
         let watch = |number| LeaderWatch::new(Slot::of(hash_tag(number, spec.tags()).as_bytes()));

@@ -151,6 +151,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'rivermark_groups{instance="a", shard="1", state="stopped"}', values: 1x9 }
+      - { series: 'rivermark_groups_at_maxqueued{instance="a", shard="1"}', values: 1x9 }
+    alert_rule_test:
+      - { alertname: RivermarkGroupAtMaxQueued, eval_time: 4m, exp_alerts: [] }
+      - { alertname: RivermarkConsumersStopped, eval_time: 6m, exp_alerts: [] }
+      - alertname: RivermarkGroupAtMaxQueued
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical, shard: "1" }
+            exp_annotations:
+              summary: "A group in shard 1 has stopped reading at MAXQUEUED"
+              description: "`rivermark groups` names the group, and `rivermark policy show` the entry that holds it up. Acknowledge that, or set MAXDELIVER."
+
+  - interval: 1m
+    input_series:
       - { series: 'rivermark_dead_lettering_groups{instance="a", shard="1"}', values: 0 1x9 0x9 }
     alert_rule_test:
       - { alertname: RivermarkDeadLettersGrow, eval_time: 0m, exp_alerts: [] }

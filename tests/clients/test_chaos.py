@@ -76,7 +76,7 @@ def reply(port: int, command: str, timeout: float = 60) -> bytes | None:
         return b""
 
 
-def test_the_usual_mistakes_are_found_and_each_has_its_cure(port: int, tmp_path: pathlib.Path) -> None:
+def test_the_usual_mistakes_are_found_and_each_has_its_fix(port: int, tmp_path: pathlib.Path) -> None:
     words = shlex.split(FIRST_COMMAND.replace("2m", "8s"))
     options, program = words[2 : words.index("--")], [sys.executable, CARELESS, "producer", "worker", "quitter"]
     result = chaos(
@@ -130,6 +130,19 @@ def test_workers_recover_after_a_finite_producer_has_exited(port: int) -> None:
     flags = ["--faults", "lost-reply", "--duration", "60s", "--unique", "order_id", "--program", f"worker={worker}"]
     result = chaos(port, *flags, "--", sys.executable, examples / "producer.py", 80)
     assert result.returncode == 0 and "wrote 80 entries" in result.stdout, result.stdout + result.stderr
+
+
+def test_jobs_of_one_key_that_overtake_each_other_are_found(port: int) -> None:
+    with in_background(port, "--no-load", "--order-field", "customer") as run:
+        client = connect(port)
+        ids = [client.xadd("orders", {"customer": "ann", "n": number}) for number in range(2)]
+        client.xgroup_create("orders", "billing", id="0")
+        client.xreadgroup("billing", "worker", {"orders": ">"})
+        for entry_id in reversed(ids):
+            client.xack("orders", "billing", entry_id)
+        control(port, "stop")
+        output = run.communicate(timeout=TIMEOUT)[0]
+    assert run.returncode == 1 and "1 job overtook an earlier one" in output and "ORDERFIELD customer" in output, output
 
 
 def test_values_and_messages_do_not_confuse_the_verdict(port: int, tmp_path: pathlib.Path) -> None:

@@ -28,6 +28,20 @@ def give_up(db: Redis, group: str, count: int) -> None:
     wait_until(lambda: [policy(db, "jobs", group)[total] for total in ["dead-lettered", "owed"]] == [count, 0])
 
 
+def test_a_group_is_ordered_and_shows_what_holds_it_up(page: Browser, nodes: Nodes, db: Redis) -> None:
+    db.xgroup_create("jobs", "mail", mkstream=True)
+    ids = [db.xadd("jobs", {"customer": customer}) for customer in ["<b>ann</b>"] * 3 + ["bob"]]
+    unlock(page, nodes, f"{SET}&ackwait=1h&orderfield=customer&maxqueued=2&filter=customer%3D*")
+    page.sees("ORDERFIELD customer MAXQUEUED 2 FILTER")
+    page.click("Set the policy")
+    wait_until(lambda: policy(db, "jobs", "mail")["maxqueued"] == 2)
+    db.xreadgroup("mail", "worker-1", {"jobs": ">"})
+    wait_until(lambda: nodes.visitor().ask("v1/groups").json["rows"][0]["state"] == "stopped")
+    page.open(nodes.url("group?name=jobs&group=mail"))
+    page.sees("Stopped at maxqueued", "Longest queues", "<b>ann</b>", ids[0], "leased by worker-1", "2 queued")
+    page.inspect("longest-queues")
+
+
 def test_a_group_gets_a_policy_is_paused_and_loses_it(page: Browser, nodes: Nodes, db: Redis) -> None:
     fill(db, "jobs", 40, "mail")
     unlock(page, nodes, "group?name=jobs&group=mail")
@@ -120,10 +134,10 @@ def test_letters_in_a_shared_stream_are_paged_and_redriven(page: Browser, nodes:
     assert len(page.texts("tbody tr")) == 3
     page.inspect("letters")
     page.click("Redrive")
-    page.sees("Redrive 53 letters", "and 43 more")
+    page.sees("Redrive 53 dead letters", "and 43 more")
     page.submit("How many", "3")
     page.inspect("redrive")
-    page.click("Redrive 3 letters")
+    page.click("Redrive 3 dead letters")
     page.sees("Sent 3 dead letters back.", "XGROUP REDRIVE jobs mail COUNT 3")
     assert (db.xlen("dead"), policy(db, "jobs", "mail")["ready"], policy(db, "jobs", "audit")["ready"]) == (54, 3, 0)
 

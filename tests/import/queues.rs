@@ -57,6 +57,22 @@ fn unselected_dead_letters_and_the_jobs_of_a_removed_policy_are_named() {
 }
 
 #[test]
+fn queued_entries_stay_behind_the_earlier_ones_of_their_key() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run_all((1..=6).map(|id| format!("XADD jobs {id} k {}", id % 3)));
+    source.run(
+        "XGROUP CREATE jobs g 0; XGROUP SETPOLICY jobs g ACKWAIT 1h ORDERFIELD k MAXQUEUED 50 FILTER k=1,2;
+         XREADGROUP GROUP g ann STREAMS jobs >",
+    );
+    for options in ["", "--check"] {
+        import(&source, &target, options).exits_with(0, &["Equal"]);
+    }
+    assert_eq!(["queued", "maxqueued"].map(|field| policy(&mut target, "jobs g", field)), [2, 50]);
+    let read = "XREADGROUP GROUP g bob STREAMS jobs >";
+    assert_same(&mut source, &mut target, &["XADD jobs 7 k 0", read, "XACK jobs g 2", read]);
+}
+
+#[test]
 fn a_queue_goes_on_where_it_was() {
     let (mut source, mut target, _clusters) = two_clusters();
     add_queue(&mut source);

@@ -1,4 +1,4 @@
-"""Measures how long others wait while one client does something heavy. Arguments choose scenes by name.
+"""Measures how long others wait while one client does something heavy. Arguments choose scenarios by name.
 
 The others are one client at each node. Each sends XADD and XLEN to every shard in turn, also to the busy one.
 """
@@ -197,14 +197,14 @@ def pipeline(cluster: Cluster) -> None:
             Client().pour(entries)
 
 
-SCENES = (calm, commands, janitor, options, transaction, doctors, removals, expiry, memory, silent, large, pipeline)
+SCENARIOS = (calm, commands, janitor, options, transaction, doctors, removals, expiry, memory, silent, large, pipeline)
 
 if __name__ == "__main__":
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    scenes = {scene.__name__: scene for scene in SCENES}
-    if set(sys.argv[1:]) - set(scenes):
-        sys.exit(f"The scenes are: {', '.join(scenes)}")
-    for name in sys.argv[1:] or scenes:
+    scenarios = {scenario.__name__: scenario for scenario in SCENARIOS}
+    if set(sys.argv[1:]) - set(scenarios):
+        sys.exit(f"The scenarios are: {', '.join(scenarios)}")
+    for name in sys.argv[1:] or scenarios:
         with running() as started:
-            scenes[name](started)
+            scenarios[name](started)

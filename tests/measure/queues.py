@@ -1,6 +1,6 @@
 """Measures what policies cost other clients and an idle cluster, and how punctual they are.
 
-RIVERMARK_BIN names the binary. Each scene has a new cluster of three nodes.
+RIVERMARK_BIN names the binary. Each scenario has a new cluster of three nodes.
 """
 
 import argparse
@@ -20,8 +20,9 @@ DAY_MS = 86_400_000
 SETTLE_SECONDS = 3
 BASELINE_SECONDS = 5
 GROUPS_PER_STREAM = 10
-# The mean distance of two due times in the scene `lateness`.
+# The mean distance of two due times in the scenario `lateness`.
 SPACING_MS = 20
+WORKERS = 16
 
 
 def now_ms() -> float:
@@ -213,18 +214,49 @@ def lateness(_: Cluster, sizes: argparse.Namespace) -> None:
     report_lateness("retries", due, lambda _: "XREADGROUP GROUP g bob COUNT 50 BLOCK 60000 STREAMS {q}retries >")
 
 
-SCENES = {scene.__name__: scene for scene in (leases, delayed, idle, lateness)}
+def work_off(port: int, stream: str, name: str) -> None:
+    """Until the group has had nothing for a second."""
+    client = Client(port)
+    while ids := ids_in(client.must(f"XREADGROUP GROUP g {name} COUNT 10 BLOCK 1000 STREAMS {stream} >")):
+        client.pour([f"XACK {stream} g {entry_id}" for entry_id in ids])
+
+
+def ordered(_: Cluster, sizes: argparse.Namespace) -> None:
+    """16 workers and a backlog of 1,000 random keys, with and without ORDERFIELD in turn."""
+    client, chance, ratios = Client(), random.Random(1), []
+
+    def seconds(stream: str, options: str) -> float:
+        client.must(f"XGROUP CREATE {stream} g 0 MKSTREAM")
+        client.must(f"XGROUP SETPOLICY {stream} g ACKWAIT {DAY_MS}{options}")
+        client.pour(f"XADD {stream} * key {chance.randrange(1000)} f {VALUE}" for _ in range(sizes.jobs))
+        began = time.monotonic()
+        with multiprocessing.Pool(WORKERS) as pool:
+            pool.starmap(work_off, [(PORTS[n % len(PORTS)], stream, f"w{n}") for n in range(WORKERS)], 1)
+        took = time.monotonic() - began - 1
+        assert count(client, f"{stream} g ACCOUNT", "acknowledged") == sizes.jobs
+        client.must(f"DEL {stream}")
+        return took
+
+    for _round in range(5):
+        plain, by_key = seconds("{q}plain", ""), seconds("{q}keyed", " ORDERFIELD key")
+        ratios.append(plain / by_key)
+        print(f"{sizes.jobs / plain:.0f} jobs per second, and {sizes.jobs / by_key:.0f} with ORDERFIELD")
+    print(f"rate with ORDERFIELD: {percentile(ratios, 0.5):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+
+
+SCENARIOS = {scenario.__name__: scenario for scenario in (leases, delayed, idle, lateness, ordered)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("scenes", nargs="*", metavar="SCENE", help=f"any of {', '.join(SCENES)}; by default all")
+    parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=f"{', '.join(SCENARIOS)}; by default all")
+    parser.add_argument("--jobs", type=int, default=100_000, help="the backlog of each round of `ordered`")
     parser.add_argument("--entries", type=int, default=1_000_000, help="how many leases or delays end at once")
     parser.add_argument("--groups", type=int, default=10_000, help="the groups of the idle cluster")
     parser.add_argument("--idle-seconds", type=float, default=20, help="the length of each of three idle periods")
     parser.add_argument("--samples", type=int, default=500, help="how many retries and delayed entries are timed")
     arguments = parser.parse_args()
-    if unknown := set(arguments.scenes) - set(SCENES):
-        parser.error(f"no such scene: {', '.join(unknown)}. The scenes are: {', '.join(SCENES)}")
-    for name in arguments.scenes or SCENES:
+    if unknown := set(arguments.scenarios) - set(SCENARIOS):
+        parser.error(f"no such scenario: {', '.join(unknown)}. The scenarios are: {', '.join(SCENARIOS)}")
+    for name in arguments.scenarios or SCENARIOS:
         with running() as started:
-            SCENES[name](started, arguments)
+            SCENARIOS[name](started, arguments)

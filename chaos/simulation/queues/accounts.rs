@@ -89,6 +89,7 @@ fn auditors(recorder: &Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Vec<Audit
         now: Rc::new(move || clock.now_ns()),
         seed,
         pause_ms_max: PAUSE_MS_MAX,
+        has_keys: false,
         prefix: &|number| hash_tag(number % spec.tags(), spec.tags()),
     };
     (0..AUDITS).map(|number| Auditor::new(&options, number)).collect()
@@ -114,8 +115,9 @@ pub fn saved<'a>(contents: &Machine, audit: &'a Audit) -> Vec<Saved<'a>> {
             dead_lettered,
             discarded,
             lost,
+            filtered,
         } = info.account;
-        Some(Account { offered, acknowledged, open, dead_lettered, discarded, lost })
+        Some(Account { offered, acknowledged, open, dead_lettered, discarded, lost, filtered })
     };
     let under = |key: &'a String| {
         Some(Saved {

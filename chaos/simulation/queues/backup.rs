@@ -67,7 +67,9 @@ pub fn violations(contents: &Machine, span_ns: &Range<u64>, queue: &Queue) -> Re
         }
         let lost = delivered.difference(&kept).filter(|id| !deleted.contains(id));
         found.extend(
-            lost.map(|id| format!("has {id} of {} neither pending in {group} nor as a letter", queue.key)),
+            lost.map(|id| {
+                format!("has {id} of {} neither pending in {group} nor as a dead letter", queue.key)
+            }),
         );
     }
     Ok(found)
@@ -90,7 +92,7 @@ pub async fn wait_until_resumed(connection: &mut Connection, key: &str) -> Resul
     Ok(None)
 }
 
-/// The entries that are pending in a group, or are letters from it.
+/// The entries that are pending in a group, or are dead letters from it.
 fn unfinished(
     contents: &Machine,
     stream: &str,
@@ -104,7 +106,7 @@ fn unfinished(
         bail!("{stream} lacks a group")
     };
     let mut ids: BTreeSet<EntryId> = pending.iter().map(|entry| entry.id).collect();
-    // A letter is a delayed entry while its stream cannot take it.
+    // A dead letter is a delayed entry while its stream cannot take it.
     for query in dead.into_iter().flat_map(|dead| [Query::XRange(all(dead)), Query::XRangeDelayed(all(dead))])
     {
         if let Outcome::Entries(letters) = ask(contents, &query)? {

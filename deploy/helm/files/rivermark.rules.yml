@@ -71,12 +71,22 @@ groups:
   - name: rivermark-consumers
     rules:
       - alert: RivermarkConsumersStopped
-        expr: sum by (cluster, shard) (rivermark_groups{state="stopped"}) > 0
+        expr: >-
+          sum by (cluster, shard) (rivermark_groups{state="stopped"}) > 0
+          unless sum by (cluster, shard) (rivermark_groups{state="stopped"}) <= sum by (cluster, shard) (rivermark_groups_at_maxqueued)
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: "Entries wait in shard {{ $labels.shard }}, and nobody reads them{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups` names the group. Restart its consumers."
+
+      - alert: RivermarkGroupAtMaxQueued
+        expr: sum by (cluster, shard) (rivermark_groups_at_maxqueued) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "A group in shard {{ $labels.shard }} has stopped reading at MAXQUEUED{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: "`rivermark groups` names the group, and `rivermark policy show` the entry that holds it up. Acknowledge that, or set MAXDELIVER."
 
       - alert: RivermarkEntriesLost
         expr: sum by (cluster, shard) (rivermark_groups{state="losing"}) > 0

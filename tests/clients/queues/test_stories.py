@@ -2,6 +2,7 @@
 
 import asyncio
 import collections
+import concurrent.futures
 import os
 import signal
 import threading
@@ -308,7 +309,50 @@ def a_rolling_restart_repeats_no_job(stage: Stage) -> None:
     assert [worker.xack(stream, GROUP, entry_id) for worker, entry_id in zip(workers, ids, strict=True)] == [1] * NODES
 
 
+def no_job_overtakes_one_of_its_customer(stage: Stage) -> None:
+    """Six workers and bursts for twelve customers. Every seventh job fails once, and every 40th outlasts a lease."""
+    client, stream = stage.client(), stage.key("customers")
+    set_policy(client, stream, "ACKWAIT 2000 BACKOFF 20 ORDERFIELD customer")
+    customers, lock = [number // 4 % 12 for number in range(192)], threading.Lock()
+    attempts, finished, running, most_at_once = collections.Counter(), collections.defaultdict(set), set(), 0
+
+    def work(name: str, side: int) -> None:
+        nonlocal most_at_once
+        worker = stage.client(side)
+        while sum(map(len, finished.values())) < len(customers):
+            for _, entries in worker.xreadgroup(GROUP, name, {stream: ">"}, count=2, block=500):
+                for entry_id, job in entries:
+                    number, customer = int(job["n"]), int(job["customer"])
+                    with lock:
+                        earlier = {other for other in range(number) if customers[other] == customer}
+                        assert earlier <= finished[customer], f"job {number} overtook {earlier - finished[customer]}"
+                        attempts[number] += 1
+                        running.add(customer)
+                        most_at_once = max(most_at_once, len(running))
+                    time.sleep(0.02)
+                    running.discard(customer)
+                    if attempts[number] == 1 and number % 7 == 3:
+                        worker.execute_command("XNACK", stream, GROUP, "FAIL", "IDS", 1, entry_id)
+                    elif attempts[number] > 1 or number % 40 != 9:
+                        with lock:
+                            finished[customer].add(number)
+                        worker.xack(stream, GROUP, entry_id)
+
+    with client.pipeline(transaction=False) as pipeline:
+        for number, customer in enumerate(customers):
+            pipeline.xadd(stream, {"n": number, "customer": customer})
+        pipeline.execute()
+    with stage.before_the_kill():
+        workers = [in_background(work, f"worker-{number}", number % 2) for number in range(6)]
+        wait_until(lambda: len(attempts) > 30)
+    for worker in concurrent.futures.as_completed(workers):
+        worker.result()
+    assert most_at_once > 1 and attempts[9] > 1
+    assert policy(client, stream, GROUP)["queued"] == 0
+
+
 TOGETHER = [
+    no_job_overtakes_one_of_its_customer,
     a_long_job_starts_once,
     heartbeats_keep_a_lease,
     a_poison_message_is_given_up,

@@ -28,7 +28,7 @@ EDITS = {
 
 
 def cargo(folder: pathlib.Path, *arguments: str) -> list[dict]:
-    # The tests are older than the compiler, and not ours to mend.
+    # The tests are older than the compiler, and not ours to fix.
     environment = os.environ | {"RUSTFLAGS": "--cap-lints allow", "CARGO_TARGET_DIR": str(folder / "target")}
     printed = subprocess.check_output(["cargo", *arguments, "--locked"], cwd=folder, env=environment)
     return [json.loads(line) for line in printed.splitlines()]

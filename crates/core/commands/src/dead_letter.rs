@@ -75,12 +75,12 @@ impl Failure<'_> {
     }
 }
 
-/// The last value of a field, because a letter's own fields follow those of the entry.
+/// The last value of a field, because a dead letter's own fields follow those of the entry.
 pub fn value<'a>(letter: impl Iterator<Item = Pair<'a>>, field: &str) -> Option<&'a [u8]> {
     letter.filter(|(name, _)| *name == field.as_bytes()).last().map(|(_, value)| value)
 }
 
-/// How many fields the original entry has, if these are the fields of a letter. An entry may use the same names.
+/// How many fields the original entry has, if these are the fields of a dead letter. An entry may use the same names.
 pub fn own_count<'a>(letter: impl Iterator<Item = Pair<'a>> + Clone) -> Option<usize> {
     let (last, (name, _)) = letter.clone().enumerate().last()?;
     let own = (last + usize::from(name != ERROR.as_bytes())).checked_sub(ALL.len()).filter(|own| *own > 0)?;

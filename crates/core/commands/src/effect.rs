@@ -18,7 +18,7 @@ pub enum Effect {
     QueueChanged(StreamKey),
     /// A database was flushed; `None` means all of them.
     Flushed(Option<DatabaseIndex>),
-    /// A move or a letter is pending in the outbox, for the outbox relay to deliver.
+    /// A move or a dead letter is pending in the outbox, for the outbox relay to deliver.
     StreamPosted,
     /// A receiver waits for a part of a transaction whose router may have died.
     PartsOverdue,

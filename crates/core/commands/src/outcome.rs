@@ -11,7 +11,7 @@ use crate::command::{MoveWatermarks, Slice};
 use crate::fields::Entries;
 use crate::value::{ValueOutcome, ValueType};
 
-pub use policy::{Account, AccountInfo, GroupPolicyInfo, StreamPolicyInfo};
+pub use policy::{Account, AccountInfo, GroupPolicyInfo, PassedEntries, StreamPolicyInfo};
 pub use rejection::Rejection;
 
 /// The result of one command or query.

@@ -1,9 +1,12 @@
 //! Policies: what a group or a stream does by itself. `docs/queues.md` describes each option.
 
+mod selection;
+
 use bytes::Bytes;
-use rivermark_types::glob::glob_matches;
+use rivermark_types::glob::{glob_matches, is_literal};
 use rivermark_types::versions;
 
+pub use self::selection::{Filter, FilterError, Selection, SelectionChange};
 use crate::codec::wire_struct;
 use crate::outcome::Rejection;
 
@@ -20,6 +23,7 @@ pub struct GroupPolicy {
     pub max_pending: u64,
     pub prefetch: u64,
     pub close_wait_ms: u64,
+    pub selection: Selection,
 }
 
 /// The options that an XGROUP SETPOLICY names.
@@ -35,6 +39,7 @@ pub struct GroupPolicyChange {
     pub prefetch: Option<u64>,
     pub close_wait_ms: Option<u64>,
     pub pause_ms: Option<u64>,
+    pub selection: SelectionChange,
 }
 
 /// The options of XCFGSET that Redis does not have. Zero switches an option off.
@@ -73,9 +78,12 @@ pub struct DefaultPolicy {
 }
 
 wire_struct! {
-    GroupPolicy { ack_wait_ms, backoff_ms, max_deliver, dead_letter, max_pending, prefetch, close_wait_ms }
+    GroupPolicy {
+        ack_wait_ms, backoff_ms, max_deliver, selection: extended, dead_letter, max_pending, prefetch, close_wait_ms
+    }
     GroupPolicyChange {
-        ack_wait_ms, backoff_ms, max_deliver, dead_letter, max_pending, prefetch, close_wait_ms, pause_ms
+        selection: extended, ack_wait_ms, backoff_ms, max_deliver, dead_letter, max_pending, prefetch, close_wait_ms,
+        pause_ms
     }
     StreamPolicy { retain_age_s, retain_bytes, removes_acked, delay_field, full_error: extended, gap_error }
     StreamPolicyChange { retain_age_s, retain_bytes, removes_acked, delay_field, full_error: extended, gap_error }
@@ -91,11 +99,17 @@ impl GroupPolicy {
 
     /// A copy that does not keep the buffer alive from which it was decoded.
     pub fn detached(&self) -> Self {
-        Self { dead_letter: changed_name(None, self.dead_letter.as_ref()), ..self.clone() }
+        let selection = SelectionChange::default().applied_to(&self.selection);
+        Self { dead_letter: changed_name(None, self.dead_letter.as_ref()), selection, ..self.clone() }
     }
 }
 
 impl GroupPolicyChange {
+    /// The first cluster version that has these options.
+    pub fn version(&self) -> u32 {
+        if self.selection == SelectionChange::default() { versions::QUEUES } else { versions::SELECTION }
+    }
+
     /// The policy after the change; `None` if there is none.
     ///
     /// # Errors
@@ -115,6 +129,7 @@ impl GroupPolicyChange {
             max_pending: self.max_pending.unwrap_or(current.max_pending),
             prefetch: self.prefetch.unwrap_or(current.prefetch),
             close_wait_ms: self.close_wait_ms.unwrap_or(current.close_wait_ms),
+            selection: self.selection.applied_to(&current.selection),
         };
         if policy.max_deliver > 0 && policy.dead_letter.is_none() {
             return Err(Rejection::MaxDeliverNeedsDeadLetter);
@@ -151,7 +166,13 @@ impl StreamPolicyChange {
 impl DefaultPolicy {
     /// The first cluster version that has these options.
     pub fn version(&self) -> u32 {
-        if self.stream.full_error { versions::ACCOUNTS } else { versions::QUEUES }
+        if self.group.as_ref().is_some_and(|group| group.selection != Selection::default()) {
+            versions::SELECTION
+        } else if self.stream.full_error {
+            versions::ACCOUNTS
+        } else {
+            versions::QUEUES
+        }
     }
 
     /// The one for exactly this name, or else the longest pattern that matches it. Of equally long ones, the last.
@@ -178,16 +199,6 @@ impl DefaultPolicy {
             stream: self.stream.detached(),
             group: self.group.as_ref().map(GroupPolicy::detached),
         }
-    }
-}
-
-fn is_literal(mut pattern: &[u8]) -> bool {
-    loop {
-        pattern = match pattern {
-            [] => return true,
-            [b'*' | b'?' | b'[', ..] => return false,
-            [b'\\', _, rest @ ..] | [_, rest @ ..] => rest,
-        };
     }
 }
 

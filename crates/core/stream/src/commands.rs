@@ -203,7 +203,7 @@ table! {
         Command::XGroupDelConsumer(it) =>
             Ok(xgroup::delete_consumer(change, it)), cost::of_pending(view, it), demands.on(&it.key).changes_groups = true;
         Command::XReadGroup(it) =>
-            xreadgroup::apply(change, it), cost::of_group_read(view, it), demands.group_read(it, u64::MAX);
+            xreadgroup::apply(change, it), cost::of_group_read(view, it, u64::MAX), demands.group_read(it, u64::MAX);
         Command::XAck(it) => xack::apply(change, it), it.ids.len() as u64, demands.on(&it.target.key).acknowledge(&it.ids);
         Command::XClaim(it) => xclaim::apply(change, it), it.ids.len() as u64, demands.on(&it.target.key).claim(it);
         Command::XAutoClaim(it) =>
@@ -213,7 +213,7 @@ table! {
         Command::XCfgSet(it) => Ok(xcfgset::configure(change, it)), 1, ();
         Command::XIdmpRecord(it) => xcfgset::record(change, it), 1, demands.on(&it.key).ids.push(from_ref(&it.entry));
         Command::XDelDamaged(it) => damaged::delete(change, it), cost::of_all_pending(view, &it.key), demands.is_unknown = true;
-        Command::Value(it) => Ok(value::apply(change, it)), value::steps(view, it), ();
+        Command::Value(it) => value::apply(change, it), value::steps(view, it), value::demand(demands, it);
         Command::Lock(it) => Ok(value::lock::apply(change, it).unwrap_or_else(Outcome::Rejected)), it.keys.len() as u64, ();
         Command::Rename(it) => Ok(rename::rename(change, it)), 1, demands.replaced.push(&it.to);
         Command::Copy(it) => Ok(rename::copy(change, it)), 1, demands.replaced.push(&it.to);
@@ -258,7 +258,7 @@ table! {
             demands.on(&trim.key).reads_everything = true;
         Slice::Flush { database, from } => Ok(keys::flush_slice(change, *database, *from)), SLICE_ENTRIES, ();
         Slice::Read { read, progress } =>
-            xreadgroup::apply_slice(change, read, *progress), cost::of_group_read(view, read).min(SLICE_ENTRIES),
+            xreadgroup::apply_slice(change, read, *progress), cost::of_group_read(view, read, SLICE_ENTRIES),
             demands.group_read(read, SLICE_ENTRIES);
     }
 }

@@ -13,6 +13,10 @@ use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 
 use crate::queries::View;
 use crate::queues::Due;
+use crate::stream::Stream;
+use crate::stream::entries::Span;
+use crate::stream::group::Group;
+use crate::stream::group_policy::selection::{Selector, Verdict};
 use crate::stream::trim::{lowest_cursor, removed_max};
 
 /// How many bytes are decoded or copied in a step.
@@ -127,7 +131,34 @@ pub(crate) fn of_trim(view: &View<'_>, key: &StreamKey, trim: &Trim) -> u64 {
     }
 }
 
-pub(crate) fn of_group_read(view: &View<'_>, read: &XReadGroup) -> u64 {
+/// A slice delivers at most `quota` entries.
+pub(crate) fn of_group_read(view: &View<'_>, read: &XReadGroup, quota: u64) -> u64 {
+    let passed =
+        read.streams.iter().filter(|(_, from)| *from == GroupReadFrom::New).filter_map(|(key, _)| {
+            let stream = view.keyspace.get(key).filter(|stream| stream.groups.have_policies())?;
+            of_selection(view, stream, stream.group(&read.group)?)
+        });
+    passed.sum::<u64>() + of_delivery(view, read).min(quota)
+}
+
+/// The entries that a read passes before its first new one. If those fill a slice, it may search much further.
+fn of_selection(view: &View<'_>, stream: &Stream, group: &Group) -> Option<u64> {
+    let (selector, mut passed, mut has_ended) = (Selector::new(group.selection()?), 0, false);
+    let span = Span::starting_at(group.last_id.successor()?, SLICE_ENTRIES);
+    // A missing block leaves the end open.
+    let _ = stream.entries.visit(span, view.blobs, |entry| {
+        has_ended = matches!(selector.decide(entry, &group.pending), Verdict::Deliver(_) | Verdict::Stop);
+        passed += 1;
+        !has_ended
+    });
+    Some(if has_ended {
+        passed
+    } else {
+        stream.entries.count_after(group.last_id, LIGHT_STEPS_MAX + 1, view.blobs)
+    })
+}
+
+fn of_delivery(view: &View<'_>, read: &XReadGroup) -> u64 {
     let wanted = [read.count, read.budget.entries].into_iter().flatten().fold(LIGHT_STEPS_MAX + 1, u64::min);
     if wanted <= SMALL_COUNT_MAX && read.streams.len() == 1 {
         return wanted;

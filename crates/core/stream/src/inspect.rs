@@ -20,6 +20,7 @@ use crate::stream::block::Block;
 use crate::stream::entries::{Finder, Span};
 pub use crate::stream::field_index::InvalidTimes;
 use crate::stream::group::Group;
+pub use crate::stream::pending::lanes::Backlog;
 use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
 use crate::stream::progress::Progress;
 
@@ -56,7 +57,7 @@ pub struct GroupTotals {
     pub missed: u64,
     /// Entries that were removed while they were pending.
     pub lost: u64,
-    /// First deliveries.
+    /// Entries that were delivered for the first time, or queued.
     pub delivered: u64,
     pub acked: u64,
 }
@@ -74,6 +75,7 @@ pub struct PendingView<'a> {
     pub holder: Option<(&'a ConsumerName, UnixMillis)>,
     /// `None` if the count is at its maximum, as after XNACK FATAL.
     pub deliveries: Option<u64>,
+    pub is_queued: bool,
 }
 
 pub struct EntryView {
@@ -236,7 +238,8 @@ impl<'a> GroupView<'a> {
     pub fn totals(&self) -> Option<GroupTotals> {
         let counts = self.group.counts?;
         let missed = counts.missed(&Progress::of(self.stream));
-        Some(GroupTotals { missed, lost: counts.lost, delivered: counts.delivered, acked: counts.acked })
+        let delivered = counts.delivered.saturating_sub(self.group.filtered());
+        Some(GroupTotals { missed, lost: counts.lost, delivered, acked: counts.acked })
     }
 
     pub fn policy(&self) -> Option<&'a GroupPolicy> {
@@ -285,6 +288,24 @@ impl<'a> GroupView<'a> {
         self.group.pending.ready()
     }
 
+    pub fn queued(&self) -> u64 {
+        self.group.pending.queued()
+    }
+
+    pub fn first_queued(&self) -> Option<EntryId> {
+        self.group.pending.queued_ids().next()
+    }
+
+    /// Whether MAXQUEUED stops the cursor.
+    pub fn is_queue_full(&self) -> bool {
+        self.group.is_queue_full()
+    }
+
+    /// One for each value of ORDERFIELD that has queued entries.
+    pub fn backlogs(self) -> impl Iterator<Item = Backlog> {
+        self.group.pending.backlogs()
+    }
+
     pub fn dead_lettered(&self) -> u64 {
         self.group.policy.as_ref().map_or(0, |policy| policy.dead_lettered)
     }
@@ -328,8 +349,10 @@ impl<'a> GroupView<'a> {
         self.group.pending.get(id).map(|record| self.describe(id, record))
     }
 
+    /// Queued entries come last.
     pub fn longest_idle_first(self) -> impl Iterator<Item = PendingView<'a>> {
-        self.group.pending.by_claim_order().map(move |(id, record)| self.describe(id, record))
+        let queued = self.group.pending.queued_ids().filter_map(move |id| self.pending_entry(id));
+        self.group.pending.by_claim_order().map(move |(id, record)| self.describe(id, record)).chain(queued)
     }
 
     pub fn pending_between(
@@ -347,7 +370,7 @@ impl<'a> GroupView<'a> {
     fn describe(self, id: EntryId, record: &PendingRecord) -> PendingView<'a> {
         let holder = record.consumer().map(|id| (&self.group.consumers.get(id).name, record.delivery_time));
         let deliveries = Some(record.delivery_count).filter(|count| *count < DELIVERY_COUNT_MAX);
-        PendingView { id, holder, deliveries }
+        PendingView { id, holder, deliveries, is_queued: record.is_queued() }
     }
 }
 

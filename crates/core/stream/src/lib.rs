@@ -45,5 +45,5 @@ pub use outbox::pieces::StreamPieces;
 pub use replicated::{STREAMS, streams_with_sections_of};
 pub use snapshot::{
     Chunks, RdbError, RestoreError, Snapshot, SnapshotRestore, convert_dump, dead_letters_in_dump,
-    dump_version, records_version,
+    dump_version, is_dump_of_value, records_version,
 };

@@ -58,7 +58,7 @@ impl CrossShardState {
         waiting.saturating_add(self.reservations.memory_bytes())
     }
 
-    /// How many letters of a group have yet to reach its dead-letter stream.
+    /// How many dead letters of a group have yet to reach its dead-letter stream.
     pub fn owed_by(&self, group: &GroupRef) -> u64 {
         self.outbox.owed_by(group) + self.held.owed_by(group)
     }

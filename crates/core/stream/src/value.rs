@@ -180,7 +180,7 @@ impl Value {
         self.letters.take()
     }
 
-    /// Letters belong to the key, so no copy has them.
+    /// Dead letters belong to the key, so no copy has them.
     pub fn without_letters(&self) -> Self {
         Self { letters: None, ..self.clone() }
     }

@@ -122,11 +122,16 @@ pub const ACK_WAIT_MS_MIN: u64 = 100;
 pub const POLICY_MS_MAX: u64 = 30 * DAY_MS;
 /// The most steps of BACKOFF.
 pub const BACKOFF_STEPS_MAX: usize = 16;
-/// The greatest value of MAXDELIVER, MAXPENDING and PREFETCH.
+/// The greatest value of MAXDELIVER, MAXPENDING, PREFETCH and MAXQUEUED.
 pub const POLICY_COUNT_MAX: u64 = 1_000_000;
+pub const MAX_QUEUED_DEFAULT: u64 = 100_000;
+/// Setting ORDERFIELD reads every pending entry, so it is refused above this many.
+pub const PENDING_TO_ORDER_MAX: u64 = 100_000;
+/// How many entries a read may queue or filter before it gives up finding one to deliver.
+pub const UNDELIVERED_SCAN_MAX: u64 = 128 * SLICE_ENTRIES;
 /// The greatest value of RETAIN-AGE: 100 years.
 pub const RETAIN_AGE_S_MAX: u64 = 36_500 * DAY_MS / 1000;
-/// The longest DEADLETTER, DELAY-FIELD and pattern of a default policy.
+/// The longest DEADLETTER, DELAY-FIELD, ORDERFIELD, FILTER and pattern of a default policy.
 pub const POLICY_NAME_BYTES_MAX: usize = 4 * KIB;
 /// How many default policies a cluster may have.
 pub const DEFAULT_POLICIES_MAX: usize = 256;

@@ -56,3 +56,5 @@ pub const RESHARDING: u32 = 8;
 pub const ACCOUNTS: u32 = 9;
 /// Values, locks and pub/sub.
 pub const VALUES: u32 = 9;
+/// ORDERFIELD, MAXQUEUED and FILTER.
+pub const SELECTION: u32 = 9;

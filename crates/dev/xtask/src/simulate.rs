@@ -17,11 +17,11 @@ const DIRECT_GETRANDOM: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
 /// The seeds that a change must pass, together with those in `chaos/simulation/quick.rs`: most of the first 20, one for each
 /// scenario that those lack, three with work queues, five that reshard, and two upgrades. They are two steps, because one would approach its timeout while the other tests take the CPU.
 const SEEDS: [&str; 2] =
-    ["1,3,4,6,7,8,9,11,12,13,14,658,662,830,850", "15,16,17,18,19,21,26,31,36,38,41,46,356,363,660,668,853"];
+    ["1,3,4,6,7,8,9,11,12,13,14,658,662,830,850", "15,16,17,18,19,21,26,31,36,38,41,46,355,363,660,668,853"];
 /// Audits with backups, without them and with resharding, and work queues during an upgrade.
 const ACCOUNT_SEEDS: &str = "507,502,705,900";
 /// Disks that hang and crawl: in the scenario, and among random faults with work queues and with resharding.
-const SLOW_DISK_SEEDS: &str = "623,627,633,472,783";
+const SLOW_DISK_SEEDS: &str = "623,627,632,472,783";
 /// Nodes that stay dead, and recoveries of shards, one of them during a migration.
 const DEATH_SEEDS: &str = "941,962,965,986";
 /// Values, locks and pub/sub, each time with backups: with migrations that faults interrupt, and in an upgrade.
@@ -37,7 +37,7 @@ const SAME_SCENARIO: &str = "50";
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 44] = [
+const MUTANTS: [(&str, &str, &str); 45] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -72,6 +72,7 @@ const MUTANTS: [(&str, &str, &str); 44] = [
     ("trust-early-wakeup", "2", EVERY_SEED),
     ("join-sent-read", "6", EVERY_SEED),
     ("hide-missed-messages", "1000653", EVERY_SEED),
+    ("ignore-order-field", "364", EVERY_SEED),
     ("never-rebuild", "940", EVERY_SEED),
     ("recover-without-fence", "963", EVERY_SEED),
     ("recover-without-resuming", "960", EVERY_SEED),

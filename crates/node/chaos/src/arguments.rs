@@ -69,6 +69,10 @@ pub struct ChaosArguments {
     /// of --unique
     #[arg(long, value_name = "STREAM:FIELD", value_parser = parse_results)]
     pub(crate) results: Option<(String, String)>,
+    /// Check that jobs with the same value in this field are acknowledged, and get their --results, in order
+    /// [default: each group's ORDERFIELD]
+    #[arg(long, value_name = "FIELD")]
+    pub(crate) order_field: Option<String>,
     /// Report more dead letters in a group as a finding
     #[arg(long, value_name = "N")]
     pub(crate) max_dead: Option<u64>,

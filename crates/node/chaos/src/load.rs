@@ -91,6 +91,7 @@ impl Load {
             now: Rc::new(move || clock.now_ns()),
             seed,
             pause_ms_max: QUEUE_PAUSE_MS_MAX,
+            has_keys: true,
             prefix: &|number| format!("chaos:{{{number}}}:"),
         }));
         let (stop, running) = (CancellationToken::new(), Rc::clone(&queues));

@@ -151,6 +151,10 @@ pub struct Recording {
     pub result_field: Option<String>,
     /// By digest, also for feeds: an entry's values of that field, and of `--unique` or `id`.
     pub job_keys: HashMap<String, [Option<String>; 2]>,
+    /// The field that `--order-field` names.
+    pub order_field: Option<String>,
+    /// By digest and field: the values of that field and of every ORDERFIELD, in the entries that the program has got.
+    pub order_keys: HashMap<(String, String), String>,
     /// Some of the fields that the program wrote, for the error about a misspelt `--unique`.
     pub field_names: BTreeSet<String>,
     /// When the program's first command on a stream ended.

@@ -81,6 +81,7 @@ async fn run_to_verdict(arguments: &ChaosArguments, interrupted: CancellationTok
         arguments.unique.clone(),
         arguments.results.clone().map(|(_, field)| field),
     )));
+    recording.borrow_mut().order_field.clone_from(&arguments.order_field);
     let cluster = Cluster::start(arguments, seed, files.directory(), Rc::clone(&recording), clock).await?;
     let addresses = cluster.http_addresses();
     say!("chaos: seed {seed}; nodes at {}; console at http://{}/", cluster.urls().join(","), addresses[0]);

@@ -97,6 +97,8 @@ pub enum Mutant {
     JoinSentRead,
     /// Subscribers stay connected although they may have missed a message.
     HideMissedMessages,
+    /// A router drops ORDERFIELD from XGROUP SETPOLICY.
+    IgnoreOrderField,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

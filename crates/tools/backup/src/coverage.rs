@@ -9,7 +9,7 @@ use rivermark_wire::backup as wire;
 
 pub(crate) const STILL_MIGRATING: &str =
     "slots are migrating between shards: `rivermark cluster status` shows what the migration waits for";
-/// No outbox reaches this number, so a held letter is applied after all messages of its shard pair.
+/// No outbox reaches this number, so a held dead letter is applied after all messages of its shard pair.
 const FIRST_HELD_NUMBER: u64 = 1 << 63;
 
 /// For every slot, the one shard whose image has it.
@@ -40,7 +40,7 @@ impl Coverage {
         self.0[usize::from(slot.get())]
     }
 
-    /// Gives a held letter its receiver. Other parts have one.
+    /// Gives a held dead letter its receiver. Other parts have one.
     pub fn address(&self, part: wire::TransactionPart) -> wire::TransactionPart {
         match part.slot.and_then(|slot| self.0.get(slot as usize)) {
             Some(owner) => wire::TransactionPart { to_shard: owner.get(), slot: None, ..part },

@@ -83,7 +83,7 @@ pub trait User: Send + Sync {
     /// Without a group in `target`, the report has up to `groups_max` of the stream's groups.
     async fn policy(&self, target: PolicyTarget, groups_max: usize) -> Result<PolicyReport, Failure>;
 
-    /// A group's letters in the dead-letter stream `stream`.
+    /// A group's dead letters in the dead-letter stream `stream`.
     async fn dead_letters(&self, stream: Text, request: DeadLettersRequest) -> Result<DeadLetters, Failure>;
 
     async fn removal(&self, request: RemovalRequest) -> Result<Removal, Failure>;

@@ -10,7 +10,7 @@ use rivermark_inspect::{Failure, Id, Text};
 
 use crate::backend::User;
 
-/// The letters of the group that `report` is about.
+/// The dead letters of the group that `report` is about.
 pub async fn letters(
     user: &dyn User,
     report: &PolicyReport,
@@ -21,7 +21,7 @@ pub async fn letters(
     let (request, mut pages) = (DeadLettersRequest { origins, ..request }, Vec::new());
     for stream in streams {
         pages.push(match user.dead_letters(stream.clone(), request.clone()).await {
-            // The first letter creates the stream.
+            // The first dead letter creates the stream.
             Err(Failure::Missing(_)) => DeadLetters { now: report.now, stream, ..DeadLetters::default() },
             found => found?,
         });
@@ -90,7 +90,7 @@ pub async fn commands(user: &dyn User, change: &PolicyChange) -> Result<Vec<Vec<
         _ => change.commands(current.as_ref())?,
     };
     commands.iter().try_for_each(|command| user.check(db(change), command))?;
-    // A redrive deletes letters, from a stream that the command does not name.
+    // A redrive deletes dead letters, from a stream that the command does not name.
     if let (PolicyChange::Redrive { .. }, Some(report)) = (change, &current)
         && let (mut streams, forbidden) = permitted(user, "xgroup|redrive", report)?
         && !forbidden.is_empty()

@@ -180,9 +180,16 @@ async fn omission(
 ) -> Result<Option<String>> {
     let may_keep_jobs = found.orphans > 0 && source.policies.by_owner.keys().any(Option::is_some);
     let jobs = if may_keep_jobs { ", any redriven or trimmed jobs that only a group has" } else { "" };
+    let queued = match source.policies.by_owner.values().map(|policy| policy.queued).sum() {
+        0 => String::new(),
+        count => format!(
+            ". No worker there would get {}: let the groups finish those first",
+            counted(count, "queued entry")
+        ),
+    };
     Ok(suspension::refusal(job, key)
         .await?
-        .map(|reason| format!("{}{jobs}, because {reason}", missing.join(", "))))
+        .map(|reason| format!("{}{jobs}, because {reason}{queued}", missing.join(", "))))
 }
 
 fn describe(group: Option<&Name>) -> String {

@@ -17,6 +17,8 @@ pub struct Account {
     pub dead_lettered: u64,
     pub discarded: u64,
     pub lost: u64,
+    #[serde(default)]
+    pub filtered: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -56,20 +58,21 @@ struct OriginRow {
 
 impl Account {
     pub(crate) fn of(group: GroupView<'_>) -> Option<Self> {
-        let outcome::Account { offered, acknowledged, open, dead_lettered, discarded, lost } =
+        let outcome::Account { offered, acknowledged, open, dead_lettered, discarded, lost, filtered } =
             group.account()?;
-        Some(Self { offered, acknowledged, open, dead_lettered, discarded, lost })
+        Some(Self { offered, acknowledged, open, dead_lettered, discarded, lost, filtered })
     }
 
-    /// The parts of `offered`, with their names in XINFO POLICY.
-    pub fn parts(&self) -> [(&'static str, u64); 5] {
-        [
+    /// The parts of `offered`, with their names in XINFO POLICY. Most groups filter nothing, so that part is left out at zero.
+    pub fn parts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let parts = [
             ("acknowledged", self.acknowledged),
             ("open", self.open),
             ("dead-lettered", self.dead_lettered),
             ("discarded", self.discarded),
             ("lost", self.lost),
-        ]
+        ];
+        parts.into_iter().chain((self.filtered > 0).then_some(("filtered", self.filtered)))
     }
 }
 

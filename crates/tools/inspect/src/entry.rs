@@ -105,4 +105,7 @@ pub struct Delivery {
     pub delivered_at: Option<u64>,
     /// `None` if the entry was given up with XNACK FATAL.
     pub deliveries: Option<u64>,
+    /// It waits for an earlier entry with the same value in the group's ORDERFIELD.
+    #[serde(default)]
+    pub is_queued: bool,
 }

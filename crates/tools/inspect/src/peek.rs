@@ -224,6 +224,7 @@ pub(crate) fn delivery(pending: &PendingView<'_>) -> Delivery {
         consumer: pending.holder.map(|(name, _)| Text(name.as_bytes().clone())),
         delivered_at: pending.holder.map(|(_, time)| time.get()),
         deliveries: pending.deliveries,
+        is_queued: pending.is_queued,
     }
 }
 

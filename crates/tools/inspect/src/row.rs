@@ -85,7 +85,7 @@ pub enum GroupState {
     Failing,
     /// A consumer holds entries, and neither reads nor acknowledges.
     Stuck,
-    /// Entries wait, and nobody reads, claims or acknowledges any.
+    /// Entries wait, and nobody reads, claims or acknowledges any; or MAXQUEUED keeps the group from reading on.
     Stopped,
     /// Entries were recently removed before they were finished.
     Losing,
@@ -122,6 +122,11 @@ pub struct GroupRow {
     /// Live entries after the group's cursor.
     pub undelivered: u64,
     pub pending: u64,
+    /// Pending entries that wait for an earlier one with the same value in the group's ORDERFIELD.
+    #[serde(default)]
+    pub queued: u64,
+    /// Since when MAXQUEUED has kept the cursor where it is, if that makes the group `stopped`.
+    pub queue_full_at: Option<u64>,
     /// Pending entries that were delivered five times or more, or given up.
     pub failed: u64,
     /// Entries that were removed before the group finished them. Like the other totals, it is unknown until the cluster's upgrade
@@ -231,6 +236,9 @@ pub struct Totals {
     /// Groups whose dead letters have grown recently.
     #[serde(default)]
     pub groups_dead_lettering: u64,
+    /// Groups whose state is `stopped` because of MAXQUEUED.
+    #[serde(default)]
+    pub groups_at_maxqueued: u64,
     /// The number of groups in each state that occurs.
     pub groups: BTreeMap<GroupState, u64>,
     pub undelivered: u64,
@@ -261,6 +269,8 @@ impl Totals {
 
     pub(crate) fn add_group(&mut self, row: &GroupRow) {
         *self.groups.entry(row.state).or_default() += 1;
+        self.groups_at_maxqueued +=
+            u64::from(row.state == GroupState::Stopped && row.queue_full_at.is_some());
         self.add_lost(row.lost);
         if let Some(letters) = &row.dead_letters {
             self.dead_lettered = self.dead_lettered.saturating_add(letters.total);
@@ -292,6 +302,7 @@ impl Totals {
         self.dead_lettered = self.dead_lettered.saturating_add(other.dead_lettered);
         self.groups_with_deadletter += other.groups_with_deadletter;
         self.groups_dead_lettering += other.groups_dead_lettering;
+        self.groups_at_maxqueued += other.groups_at_maxqueued;
         for (state, count) in &other.groups {
             *self.groups.entry(*state).or_default() += count;
         }

@@ -17,6 +17,8 @@ const MINUTE_MS: u64 = 60_000;
 const STOPPED_AFTER_MS: u64 = MINUTE_MS;
 /// A consumer that holds an entry may be busy with a long job.
 const STOPPED_WHILE_PENDING_AFTER_MS: u64 = 15 * MINUTE_MS;
+/// A group that works off a backlog of few keys is at MAXQUEUED too, but its cursor moves.
+const QUEUE_FULL_AFTER_MS: u64 = 10_000;
 const STUCK_AFTER_MS: u64 = 45_000;
 const ABANDONED_AFTER_MS: u64 = 24 * 60 * MINUTE_MS;
 /// How long a loss or a dead letter affects the state.
@@ -114,6 +116,8 @@ pub(crate) struct GroupTracker {
     holders: BTreeMap<Text, Holder>,
     /// Since when the oldest undelivered entry has waited.
     waiting_at: Option<u64>,
+    /// Since when MAXQUEUED has kept the cursor where it is.
+    full_at: Option<u64>,
     /// The last delivery, claim or acknowledgement, or the end of a pause.
     progress_at: u64,
     /// How many of the entries ever added the group has got or lost.
@@ -144,6 +148,7 @@ impl GroupTracker {
             dead_lettered: Samples::at(row.dead_lettered().unwrap_or(0)),
             waiting_at: (row.undelivered > 0)
                 .then(|| row.oldest_undelivered_at.unwrap_or(u64::MAX).min(moment.now)),
+            full_at: (group.is_queue_full() && row.undelivered > 0 && !row.is_paused).then_some(moment.now),
             passed: stream.added.saturating_sub(row.undelivered),
             row,
             ..Self::default()
@@ -211,6 +216,9 @@ impl GroupTracker {
             || row.pending < old.pending
             || row.last_delivered_id > old.last_delivered_id;
         self.progress_at = self.progress_at.max(if progressed { moment.now } else { before.progress_at });
+        if row.last_delivered_id == old.last_delivered_id {
+            self.full_at = self.full_at.and(before.full_at.or(self.full_at));
+        }
         if row.last_delivered_id == old.last_delivered_id && self.waiting_at == Some(moment.now) {
             self.waiting_at = before.waiting_at.or(self.waiting_at);
         }
@@ -262,7 +270,7 @@ impl GroupTracker {
         if matches!(past, Past::Saved(_)) && self.waiting_at == Some(now) {
             self.waiting_at = before.waiting_at.or(self.waiting_at);
         }
-        let is_lagging = row.undelivered > 0 && !row.is_paused;
+        let is_lagging = row.undelivered + row.queued > 0 && !row.is_paused;
         self.trend = Trend {
             lost: match row.lost {
                 Some(lost) => before.lost.next(lost, now),
@@ -292,7 +300,8 @@ impl GroupTracker {
         let row = &mut self.row;
         let age = |at: u64| now.saturating_sub(at);
         let available_at = self.waiting_at.into_iter().chain(self.trend.ready_at).min();
-        let wait = available_at.into_iter().chain(row.oldest_pending_at).map(age).max();
+        let queued_at = group.first_queued().and_then(|id| Id(id).time());
+        let wait = available_at.into_iter().chain(row.oldest_pending_at).chain(queued_at).map(age).max();
         row.wait_ms = wait.or((row.backlog() == 0).then_some(0));
         row.stalled_at = available_at.filter(|_| !row.is_paused).map(|at| at.max(self.progress_at));
         // A running lease is the time that the policy allows for a job.
@@ -308,13 +317,17 @@ impl GroupTracker {
             growth.is_sustained() && has_waited && (is_busy || self.progress_at > growth.since_at)
         });
         row.growing_since_at = growth.map(|growth| growth.since_at);
+        // If ready entries stay unread, the consumers are missing.
+        let is_read = self.trend.ready_at.is_none_or(|at| age(at) < QUEUE_FULL_AFTER_MS);
+        row.queue_full_at = self.full_at.filter(|at| is_read && age(*at) >= QUEUE_FULL_AFTER_MS);
+        let is_stalled = !is_leasing && row.stalled_at.is_some_and(|at| age(at) >= timeout);
         let letters = row.dead_letters.get_or_insert_default();
         letters.last_at = self.trend.dead_lettered.grew_at;
         letters.is_growing = letters.last_at.is_some_and(|at| age(at) < RECENT_FOR_MS);
         let conditions = [
             (GroupState::Abandoned, !is_leasing && unattended >= ABANDONED_AFTER_MS),
             (GroupState::Losing, row.last_lost_at.is_some_and(|at| age(at) < RECENT_FOR_MS)),
-            (GroupState::Stopped, !is_leasing && row.stalled_at.is_some_and(|at| age(at) >= timeout)),
+            (GroupState::Stopped, is_stalled || row.queue_full_at.is_some()),
             (GroupState::Stuck, row.stuck.is_some()),
             (GroupState::Failing, letters.is_growing || is_failing(group)),
             (GroupState::Behind, growth.is_some()),
@@ -349,6 +362,7 @@ fn describe(shard: u32, stream: &StreamView<'_>, group: GroupView<'_>, now: u64)
         group: Text(group.name.as_bytes().clone()),
         undelivered: undelivered.map_or(0, |(_, count)| count),
         pending: group.pending,
+        queued: group.queued(),
         failed: group.failed,
         lost: account
             .map(|account| account.lost)
@@ -367,7 +381,7 @@ fn describe(shard: u32, stream: &StreamView<'_>, group: GroupView<'_>, now: u64)
     }
 }
 
-/// Whether a failed entry needs a person. MAXDELIVER turns such entries into letters, except those that would loop.
+/// Whether a failed entry needs a person. MAXDELIVER turns such entries into dead letters, except those that would loop.
 fn is_failing(group: GroupView<'_>) -> bool {
     let Some(max @ 1..) = group.policy().map(|policy| policy.max_deliver) else { return group.failed > 0 };
     let (from, to) = (EntryId::MIN, EntryId::MAX);

@@ -21,6 +21,7 @@ mod evidence;
 pub mod history;
 mod id_text;
 mod invariants;
+pub mod key_order;
 pub mod keyspace;
 mod linearizable;
 pub mod model;

@@ -37,6 +37,8 @@ pub enum Invariant {
     NeverEarly,
     OneLetter,
     ReadyFirst,
+    KeyOrder,
+    FilterExact,
     LeasesHeld,
     WithinLimits,
     RetentionExact,

@@ -191,6 +191,7 @@ pub fn account(wire: &Wire) -> Option<Account> {
         dead_lettered: number("dead-lettered")?,
         discarded: number("discarded")?,
         lost: number("lost")?,
+        filtered: number("filtered")?,
     })
 }
 

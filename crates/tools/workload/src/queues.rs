@@ -28,6 +28,8 @@ pub struct QueueOptions<'a> {
     pub seed: u64,
     /// The longest pause between a client's commands.
     pub pause_ms_max: u64,
+    /// Whether one queue has groups with ORDERFIELD and FILTER, which would complete an upgrade.
+    pub has_keys: bool,
     /// What the keys of the queue with this number begin with, including a hash tag. Consecutive ones should be in different
     /// shards.
     pub prefix: &'a dyn Fn(u32) -> String,
@@ -42,7 +44,7 @@ pub struct Queues {
 impl Queues {
     pub fn new(options: &QueueOptions<'_>) -> Self {
         let share = |plan| SharedQueue::new(plan, Rc::clone(&options.nodes), Rc::clone(&options.now));
-        let queues = plans::all(options.seed, options.prefix).into_iter().map(share).collect();
+        let queues = plans::all(options).into_iter().map(share).collect();
         Self { queues, seed: options.seed, pause_ms_max: options.pause_ms_max }
     }
 

@@ -102,6 +102,10 @@ wire_enum! {
         58 => ScoreNotANumber,
         59 => IndexOutOfRange,
         60 => ReplyTooLarge,
+        61 => HoldsDeadLetters,
+        62 => OrderNeedsAck,
+        63 => EntriesQueued(count),
+        64 => TooManyToOrder(count),
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }

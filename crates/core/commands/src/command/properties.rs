@@ -241,7 +241,7 @@ impl QueueCommand {
             fn needs_memory(&self) -> bool;
         }
         match self {
-            Self::SetGroupPolicy { target, .. } => &target.key, QUEUES, false, ALLOW_OOM;
+            Self::SetGroupPolicy { target, change } => &target.key, change.version(), false, ALLOW_OOM;
             Self::SetStreamPolicy { idempotence, change } => &idempotence.key, change.version(), false, ALLOW_OOM;
             Self::ConnectionClosed { target, .. } => &target.key, QUEUES, false, ALLOW_OOM;
             Self::AddLetter { key, .. } => key, QUEUES, true, ALLOW_OOM;

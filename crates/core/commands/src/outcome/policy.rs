@@ -19,12 +19,27 @@ pub struct GroupPolicyInfo {
     pub next_due: Option<UnixMillis>,
     pub redelivered: u64,
     pub dead_lettered: u64,
-    /// Letters in the shard's outbox.
+    /// Dead letters in the shard's outbox.
     pub owed: u64,
     /// Entries that were removed while they were pending.
     pub lost: u64,
     /// Entries that were removed before their delivery; `None` until the cluster's upgrade is complete.
     pub missed: Option<u64>,
+    pub passed: PassedEntries,
+}
+
+/// The entries that the cursor has passed without delivering them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PassedEntries {
+    /// They are pending behind an earlier entry with the same ORDERFIELD.
+    pub queued: u64,
+    pub filtered: u64,
+}
+
+impl PassedEntries {
+    pub fn total(self) -> u64 {
+        self.queued + self.filtered
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,6 +66,7 @@ pub struct Account {
     pub dead_lettered: u64,
     pub discarded: u64,
     pub lost: u64,
+    pub filtered: u64,
 }
 
 /// A group's account, and what a redrive must know.
@@ -64,10 +80,12 @@ pub struct AccountInfo {
 }
 
 wire_struct! {
-    Account { offered, acknowledged, open, dead_lettered, discarded, lost }
+    Account { offered, acknowledged, open, dead_lettered, discarded, lost, filtered }
     AccountInfo { account, origins, redriven_bytes, is_suspended }
     GroupPolicyInfo {
-        policy, pause_ms, leased, waiting, ready, next_due, redelivered, dead_lettered, owed, lost, missed
+        policy, pause_ms, leased, waiting, ready, next_due, redelivered, dead_lettered, owed, lost, passed: extended,
+        missed
     }
+    PassedEntries { queued, filtered }
     StreamPolicyInfo { policy, idempotent_s, idempotent_pairs_max, delayed, next_due, lost, is_suspended }
 }

@@ -105,4 +105,12 @@ pub enum Rejection {
     IndexOutOfRange,
     /// The members or strings are larger than a reply may be.
     ReplyTooLarge,
+    /// SET would replace a stream of dead letters.
+    HoldsDeadLetters,
+    /// NOACK, in a group with ORDERFIELD.
+    OrderNeedsAck,
+    /// The change of a policy would strand this many queued entries.
+    EntriesQueued(u64),
+    /// ORDERFIELD would have to read this many pending entries.
+    TooManyToOrder(u64),
 }

@@ -207,7 +207,7 @@ const XGROUP: &[CommandSpec] = &[
     row("xgroup|help", 2, HELP, xgroup::help).doc("5.0.0", "O(1)", "Lists the subcommands."),
     row("xgroup|redrive", -4, WRITE.with(CommandFlags::NO_MULTI), xgroup::redrive)
         .keys(2, 2, &["RW", "update"])
-        .doc(OWN, "O(N) for N letters", "Sends a group's letters back to it."),
+        .doc(OWN, "O(N) for N dead letters", "Sends a group's dead letters back to it."),
     row("xgroup|setid", -5, WRITE, xgroup::set_id).keys(2, 2, &["RW", "update"]).doc(
         "5.0.0",
         "O(1)",

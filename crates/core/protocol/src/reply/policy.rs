@@ -10,18 +10,24 @@ use crate::resp::Frame;
 type Field = (&'static str, Frame);
 
 pub(super) fn group(info: &GroupPolicyInfo) -> Frame {
-    Frame::fields(group_options(&info.policy).into_iter().chain([
-        ("pause", number(info.pause_ms)),
-        ("leased", number(info.leased)),
-        ("waiting", number(info.waiting)),
-        ("ready", number(info.ready)),
-        ("next-due", time(info.next_due)),
-        ("redelivered", number(info.redelivered)),
-        ("dead-lettered", number(info.dead_lettered)),
-        ("owed", number(info.owed)),
-        ("lost", number(info.lost)),
-        ("missed", info.missed.map_or(Frame::Null, number)),
-    ]))
+    Frame::fields(
+        group_options(&info.policy)
+            .into_iter()
+            .chain([
+                ("pause", number(info.pause_ms)),
+                ("leased", number(info.leased)),
+                ("waiting", number(info.waiting)),
+                ("ready", number(info.ready)),
+                ("next-due", time(info.next_due)),
+                ("redelivered", number(info.redelivered)),
+                ("dead-lettered", number(info.dead_lettered)),
+                ("owed", number(info.owed)),
+                ("lost", number(info.lost)),
+                ("missed", info.missed.map_or(Frame::Null, number)),
+            ])
+            .chain(selection(&info.policy))
+            .chain([("queued", number(info.passed.queued)), ("filtered", number(info.passed.filtered))]),
+    )
 }
 
 pub(super) fn account(account: &Account) -> Frame {
@@ -32,6 +38,7 @@ pub(super) fn account(account: &Account) -> Frame {
         ("dead-lettered", number(account.dead_lettered)),
         ("discarded", number(account.discarded)),
         ("lost", number(account.lost)),
+        ("filtered", number(account.filtered)),
     ])
 }
 
@@ -70,13 +77,14 @@ pub(super) fn stream(info: &StreamPolicyInfo) -> Frame {
 
 pub fn defaults(all: &[DefaultPolicy]) -> Frame {
     let describe = |default: &DefaultPolicy| {
-        let group = group_options(default.group.as_ref().unwrap_or(&GroupPolicy::default()));
+        let group = default.group.clone().unwrap_or_default();
         let pattern = [("pattern", Frame::Bulk(default.pattern.clone()))];
         Frame::fields(
             pattern
                 .into_iter()
-                .chain(group)
+                .chain(group_options(&group))
                 .chain(stream_options(&default.stream))
+                .chain(selection(&group))
                 .chain(full_error(&default.stream)),
         )
     };
@@ -92,6 +100,15 @@ fn group_options(policy: &GroupPolicy) -> [Field; 7] {
         ("maxpending", number(policy.max_pending)),
         ("prefetch", number(policy.prefetch)),
         ("closewait", number(policy.close_wait_ms)),
+    ]
+}
+
+/// They follow the released fields, which keep their positions.
+fn selection(GroupPolicy { ack_wait_ms, selection, .. }: &GroupPolicy) -> [Field; 3] {
+    [
+        ("orderfield", name(selection.order_field.as_ref())),
+        ("maxqueued", number(if *ack_wait_ms > 0 { selection.max_queued } else { 0 })),
+        ("filter", name(selection.filter.as_ref())),
     ]
 }
 

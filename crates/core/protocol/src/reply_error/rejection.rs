@@ -67,6 +67,10 @@ impl From<&Rejection> for ReplyError {
             Rejection::ScoreNotANumber => Self::ScoreNotANumber,
             Rejection::IndexOutOfRange => Self::IndexOutOfRange,
             Rejection::ReplyTooLarge => Self::ReplyTooLarge,
+            Rejection::HoldsDeadLetters => Self::HoldsDeadLetters,
+            Rejection::OrderNeedsAck => Self::OrderNeedsAck,
+            Rejection::EntriesQueued(count) => Self::EntriesQueued(count.to_string().into()),
+            Rejection::TooManyToOrder(count) => Self::TooManyToOrder(count.to_string().into()),
             Rejection::Trimmed(after, first) => {
                 Self::Trimmed(after.to_string().into(), first.to_string().into())
             }

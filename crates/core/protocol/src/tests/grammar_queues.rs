@@ -69,13 +69,33 @@ fn options_of_redis_take_no_units() {
 
 #[test]
 fn words_for_nothing_are_no_names() {
-    for (option, commands) in [("DEADLETTER", OF_GROUP), ("DELAY-FIELD", OF_STREAM)] {
+    for (option, commands) in [("DEADLETTER", OF_GROUP), ("ORDERFIELD", OF_GROUP), ("DELAY-FIELD", OF_STREAM)]
+    {
         for start in commands.iter().map(|command| format!("{command} {option}")) {
             for word in ["off", "NONE", "no", "false", "null", "nil", "0"] {
                 fails(&start, word, "write \"\" to switch it off");
             }
             assert!(["offers", "\"\""].iter().all(|name| parsed(&format!("{start} {name}")).is_ok()));
         }
+    }
+}
+
+#[test]
+fn the_options_of_order_and_filters_have_limits() {
+    for start in OF_GROUP {
+        let accepts = |rest: &str| parsed(&format!("{start} {rest}")).is_ok();
+        let (field, filter) =
+            (format!("ORDERFIELD {}", "f".repeat(4096)), format!("FILTER f={}", "v".repeat(4094)));
+        assert!(
+            [&field, &filter, "MAXQUEUED 1", "MAXQUEUED 1000000", "FILTER \"\""].into_iter().all(accepts)
+        );
+        [field, filter]
+            .iter()
+            .for_each(|rest| fails(start, &format!("{rest}x"), "between 0 and 4096 bytes long"));
+        ["0", "1000001"]
+            .iter()
+            .for_each(|count| fails(start, &format!("MAXQUEUED {count}"), "between 1 and 1000000"));
+        fails(start, "FILTER refund", "FILTER: write a field, = and its values");
     }
 }
 

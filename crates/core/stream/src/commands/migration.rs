@@ -54,7 +54,7 @@ fn detach(change: &mut Change<'_>, id: u64, kept: &[(Slot, Slot)]) -> BlobResult
             cluster: change.queues.cluster.detached(),
         },
         keyspace: change.keyspace.extract(leaves),
-        // They stay with their group, whose later letters would otherwise overtake them.
+        // They stay with their group, whose later dead letters would otherwise overtake them.
         letters: change.cross_shard.held.extract(|letter| leaves(&letter.source.key)),
     };
     // The memory limit moves with the keys, so that each shard keeps its free memory until the limits are set again.

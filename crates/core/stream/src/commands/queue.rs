@@ -40,7 +40,7 @@ table! {
     }
     match command {
         QueueCommand::SetGroupPolicy { target, change: options } =>
-            Ok(set_group_policy(change, target, options).unwrap_or_else(Outcome::Rejected)),
+            set_group_policy(change, target, options),
             cost::of_all_pending(view, &target.key), demands.is_unknown = true;
         QueueCommand::SetStreamPolicy { idempotence, change: options } =>
             Ok(set_stream_policy(change, idempotence, options)), 1, demands.is_unknown = true;
@@ -61,7 +61,7 @@ table! {
         QueueCommand::ImportRow { key, table, id, fields } =>
             Ok(import::set_row(change, key, table, *id, fields.as_ref())), 1, demands.is_unknown = true;
         QueueCommand::SetImporting { key, is_importing } =>
-            Ok(import::set_importing(change, key, *is_importing)), cost::of_all_pending(view, key), demands.is_unknown = true;
+            import::set_importing(change, key, *is_importing), cost::of_all_pending(view, key), demands.is_unknown = true;
     }
 }
 
@@ -109,7 +109,23 @@ fn set_group_policy(
     change: &mut Change<'_>,
     target: &GroupRef,
     given: &GroupPolicyChange,
-) -> Result<Outcome, Rejection> {
+) -> BlobResult<Outcome> {
+    match set_group_options(change, target, given) {
+        Err(rejection) => return Ok(Outcome::Rejected(rejection)),
+        Ok(true) if let Some(mut stream) = change.keyspace.get_mut(&target.key) => {
+            stream.assign_lanes(&target.group, change.context.blobs)?;
+        }
+        Ok(_) => {}
+    }
+    Ok(Outcome::Done)
+}
+
+/// Returns whether the group's lanes change.
+fn set_group_options(
+    change: &mut Change<'_>,
+    target: &GroupRef,
+    given: &GroupPolicyChange,
+) -> Result<bool, Rejection> {
     let (watchers, now) = (change.metadata_watchers(), change.stamp);
     let mut stream = change.keyspace.get_mut(&target.key).ok_or(Rejection::KeyRequiredByXGroup)?;
     let no_group = || Rejection::NoGroup(target.key.detached(), target.group.detached());
@@ -119,6 +135,7 @@ fn set_group_policy(
         return Err(Rejection::DeadLetterIsSource);
     }
     let options = given.applied_to(group.configured_policy().map(|policy| &policy.options))?;
+    let is_reordered = !is_importing && group.check_reordering(options.as_ref())?;
     import::resume_policy(&mut group);
     let is_new = group.policy.is_none();
     group.policy = options.map(|options| {
@@ -139,7 +156,7 @@ fn set_group_policy(
         stream.mark_trimmed_jobs();
     }
     stream.count_change(watchers);
-    Ok(Outcome::Done)
+    Ok(is_reordered)
 }
 
 fn set_stream_policy(change: &mut Change<'_>, idempotence: &XCfgSet, given: &StreamPolicyChange) -> Outcome {

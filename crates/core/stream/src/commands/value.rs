@@ -3,25 +3,53 @@
 pub(super) mod lock;
 mod string;
 
-use rivermark_commands::command::{HashWrite, ListWrite, SetWrite, SortedSetWrite, ValueCommand, ValueWrite};
+use rivermark_commands::command::{
+    HashWrite, ListWrite, SetCondition, SetWrite, SortedSetWrite, StringWrite, ValueCommand, ValueWrite,
+};
 use rivermark_commands::value::ValueType;
-use rivermark_commands::{Outcome, Rejection};
+use rivermark_commands::{BlobResult, Outcome, Rejection, dead_letter};
+use rivermark_types::StreamKey;
 
 use super::Change;
+use crate::needs::demand::Demands;
 use crate::queries::View;
+use crate::stream::entries::Span;
 use crate::value::Value;
 
-pub(super) fn apply(change: &mut Change<'_>, command: &ValueCommand) -> Outcome {
+pub(super) fn apply(change: &mut Change<'_>, command: &ValueCommand) -> BlobResult<Outcome> {
     let kind = match &command.write {
+        ValueWrite::String(_) if replaces_streams(command) && has_dead_letters(change, &command.key)? => {
+            return Ok(Outcome::Rejected(Rejection::HoldsDeadLetters));
+        }
         ValueWrite::String(write) => {
-            return string::apply(change, &command.key, write).unwrap_or_else(Outcome::Rejected);
+            return Ok(string::apply(change, &command.key, write).unwrap_or_else(Outcome::Rejected));
         }
         ValueWrite::Hash(_) => ValueType::Hash,
         ValueWrite::Set(_) => ValueType::Set,
         ValueWrite::SortedSet(_) => ValueType::SortedSet,
         ValueWrite::List(_) => ValueType::List,
     };
-    change_collection(change, command, kind).unwrap_or_else(Outcome::Rejected)
+    Ok(change_collection(change, command, kind).unwrap_or_else(Outcome::Rejected))
+}
+
+fn replaces_streams(command: &ValueCommand) -> bool {
+    matches!(&command.write, ValueWrite::String(StringWrite::Set(set)) if set.condition != SetCondition::IfMissing)
+}
+
+/// Dead letters become a stream whenever a value at their key is deleted or expires, and its program does not expect that.
+fn has_dead_letters(change: &Change<'_>, key: &StreamKey) -> BlobResult<bool> {
+    let (Some(stream), mut found) = (change.keyspace.get(key), false) else { return Ok(false) };
+    stream.entries.visit(Span::LAST, change.context.blobs, |entry| {
+        found = dead_letter::own_count(entry.fields().collect::<Vec<_>>().into_iter()).is_some();
+        false
+    })?;
+    Ok(found)
+}
+
+pub(super) fn demand<'a>(demands: &mut Demands<'a>, command: &'a ValueCommand) {
+    if replaces_streams(command) {
+        demands.on(&command.key).spans.push(Span::LAST);
+    }
 }
 
 /// A missing key counts as an empty collection, and one that is emptied is removed.

@@ -172,7 +172,13 @@ impl<'a> Claim<'a> {
         };
         // A claim with JUSTID delivers nothing.
         self.redelivered += u64::from(self.reply == ClaimReply::Entries);
-        self.assign(id, self.holder, count)
+        self.assign(id, self.holder, count)?;
+        if before.is_none()
+            && let Some(lane) = self.group.find_lane(id, &mut self.entries)?
+        {
+            self.group.pending.join(id, lane);
+        }
+        Ok(())
     }
 
     /// Whether the limits of the group's policy let the consumer have one more entry.
@@ -217,7 +223,12 @@ impl<'a> Claim<'a> {
         let is_candidate = match record {
             None => command.force == Force::Yes,
             Some(record) if command.min_idle_ms > 0 => record.is_ready(),
-            Some(record) => record.consumer().is_none_or(|owner| owner == self.holder.consumer),
+            Some(record) if let Some(owner) = record.consumer() => owner == self.holder.consumer,
+            // A trimmed job of a lane may have been queued, and only waits to become a dead letter.
+            Some(record) => {
+                !(record.is_queued()
+                    || self.group.jobs.is_removed(id) && self.group.pending.lane_of(id).is_some())
+            }
         };
         // A worker may finish a job that was trimmed during its lease.
         let is_heartbeat = self.reply == ClaimReply::Ids && self.group.jobs.presence(id) == Presence::Trimmed;

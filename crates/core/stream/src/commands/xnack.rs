@@ -9,10 +9,11 @@ use rivermark_commands::outcome::{Outcome, Rejection};
 
 use super::queue::letters::give_up;
 use super::{Change, integer};
+use crate::stream::entries::Finder;
 use crate::stream::pending::DELIVERY_COUNT_MAX;
 
-/// Takes pending entries away from their consumers, and returns how many there were. Under a policy, it ignores those whose
-/// delivery has passed from its connection to another.
+/// Takes pending entries away from their consumers, and returns how many there were. Under a policy, it ignores queued ones, and
+/// those whose delivery has passed from its connection to another.
 pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outcome> {
     let (watchers, now, blobs) = (change.metadata_watchers(), change.stamp, change.context.blobs);
     let target = &command.target;
@@ -31,8 +32,14 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
     let (mut handled, mut exhausted) = (0, Vec::new());
     for id in &command.ids {
         let exists = command.force == Force::Yes && stream.entries.contains(*id, blobs)?;
+        let lane = match exists {
+            true => stream.groups[&target.group].find_lane(*id, &mut Finder::new(&stream.entries, blobs))?,
+            false => None,
+        };
         let mut group = stream.group_mut(&target.group).expect("the group was found above");
+        let lane = lane.filter(|_| group.pending.get(*id).is_none());
         let before = match group.pending.get(*id) {
+            Some(record) if record.is_queued() && group.policy.is_some() => continue,
             Some(_) if connection.is_some_and(|connection| group.is_superseded(*id, connection)) => continue,
             Some(record) => record.delivery_count,
             None if exists => {
@@ -49,6 +56,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
             }
             exhausted.push((*id, count));
         }
+        lane.into_iter().for_each(|lane| group.pending.join(*id, lane));
         if reason.is_some() {
             group.change_job(*id, |job| job.error.clone_from(&reason));
         }

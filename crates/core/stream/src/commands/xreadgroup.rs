@@ -30,7 +30,7 @@ pub(super) fn apply_slice(
     read_streams(change, command, progress, SLICE_ENTRIES)
 }
 
-/// Reads every stream of the command, or none if any of them lacks the group. After `quota` entries, the rest is left
+/// Reads every stream of the command, or none if any of them lacks the group or refuses NOACK. After `quota` entries, the rest is left
 /// to a slice.
 fn read_streams(
     change: &mut Change<'_>,
@@ -43,9 +43,12 @@ fn read_streams(
         if progress.began.is_none() {
             change.tally.count_lookup(stream.is_some());
         }
-        if stream.and_then(|stream| stream.group(&command.group)).is_none() {
+        let Some(group) = stream.and_then(|stream| stream.group(&command.group)) else {
             let rejection = Rejection::NoKeyOrGroupToRead(key.detached(), command.group.detached());
             return Ok(Outcome::Rejected(rejection));
+        };
+        if command.acknowledgement == Acknowledgement::Implicit && group.order_field().is_some() {
+            return Ok(Outcome::Rejected(Rejection::OrderNeedsAck));
         }
     }
     let mut allowance = Allowance::resume(&command.budget, progress.kept_bytes);
@@ -91,14 +94,14 @@ fn read_stream(
         GroupReadFrom::New => read.deliver(progress.began, change.context.blobs)?,
         GroupReadFrom::Pending(after) => read.read_pending(*after, change.context.blobs)?,
     }
-    let FinishedRead { entries, deliveries, redelivered, exhausted } = read.finish();
+    let FinishedRead { entries, deliveries, redelivered, exhausted, passed } = read.finish();
     change.tally.redelivered += redelivered;
-    if command.acknowledgement == Acknowledgement::Implicit && !entries.is_empty() {
+    if command.acknowledgement == Acknowledgement::Implicit && !entries.is_empty() || passed.filtered > 0 {
         stream.schedule_sweep(change.stamp);
     }
     // Reading pending entries again is no change. It is one in the first release, and replicas must agree.
     let is_change = *from == GroupReadFrom::New || version < versions::BOUNDS;
-    if created == Created::Yes || (is_change && !entries.is_empty()) {
+    if created == Created::Yes || (is_change && !entries.is_empty()) || passed.total() > 0 {
         stream.count_change(watchers);
     }
     drop(stream);

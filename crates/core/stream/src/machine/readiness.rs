@@ -75,10 +75,10 @@ impl Machine {
                 match (view.get(key).and_then(|stream| Some((stream, stream.group(group)?))), condition) {
                     (None, _) => (0, true),
                     (Some((_, group)), _) if group.is_paused(view.now) => (0, false),
-                    (Some((_, group)), _) if group.policy.is_some() => (
-                        (available(key, group.last_id) + group.pending.ready()).min(group.shared_capacity()),
-                        false,
-                    ),
+                    (Some((_, group)), _) if group.policy.is_some() => {
+                        let new = if group.is_queue_full() { 0 } else { available(key, group.last_id) };
+                        ((new + group.pending.ready()).min(group.shared_capacity()), false)
+                    }
                     (Some((stream, group)), WaitCondition::Claim { min_idle_ms, .. }) => (
                         available(key, group.last_id)
                             + claimable(stream, group, *min_idle_ms, view.now, blobs),

@@ -86,7 +86,9 @@ impl MigrationRestore {
             }
             (tag::IMAGE_LETTER, Some(image)) => {
                 let letter = HeldLetter::new(Bytes::decode(&mut reader)?);
-                image.letters.push(letter.ok_or(RestoreError::Contradiction("a held message is no letter"))?);
+                image
+                    .letters
+                    .push(letter.ok_or(RestoreError::Contradiction("a held message is no dead letter"))?);
             }
             _ => return Err(RestoreError::Contradiction("a record of a migration out of place")),
         }

@@ -5,12 +5,16 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use rivermark_commands::command::GroupRef;
 use rivermark_types::limits::LIGHT_STEPS_MAX;
-use rivermark_types::{GroupName, StreamKey};
+use rivermark_types::{EntryId, GroupName, StreamKey};
 
 use super::demand::{Demand, Demands, PendingRead};
+use super::is_cold;
 use crate::queries::View;
 use crate::queues::Due;
 use crate::stream::Stream;
+
+/// Up to this many open entries, a read that selects its entries fetches all of them.
+const SELECTABLE_MAX: u64 = 4096;
 
 impl<'a> Demands<'a> {
     /// `None` if the demand is not known.
@@ -21,9 +25,7 @@ impl<'a> Demands<'a> {
                     .get(&group.key)
                     .is_some_and(|stream| dead_letter(stream, &group.group).is_some())
             };
-            let is_cold = |key| {
-                view.keyspace.get(key).is_some_and(|stream| stream.entries.blocks.totals().cold_bytes > 0)
-            };
+            let is_cold = |key| view.keyspace.get(key).is_some_and(is_cold);
             if due.leases.iter().chain(&due.waits).any(may_give_up) || due.retention.iter().any(is_cold) {
                 return None;
             }
@@ -40,6 +42,7 @@ impl<'a> Demands<'a> {
             let Some(stream) = view.keyspace.get(key).filter(|stream| stream.has_policies()) else {
                 continue;
             };
+            self.is_unknown |= add_selection(stream, demand, view).is_none();
             add_own(stream, demand, view);
             let groups = demand.failing.iter().chain(demand.pending_reads.iter().map(|(name, _)| name));
             let names = groups.filter_map(|name| dead_letter(stream, name));
@@ -53,6 +56,22 @@ impl<'a> Demands<'a> {
             demand.appended += LIGHT_STEPS_MAX;
         }
     }
+}
+
+/// COUNT does not bound a read that passes entries, and any command before it can make a queued entry ready. `None` if the
+/// candidates are too many.
+fn add_selection(stream: &Stream, demand: &mut Demand<'_>, view: &View<'_>) -> Option<()> {
+    for (name, count) in &mut demand.deliveries {
+        let Some(group) = stream.group(name).filter(|group| group.selection().is_some()) else { continue };
+        let mut candidates = stream.entries.count_after(group.last_id, SELECTABLE_MAX + 1, view.blobs);
+        *count = u64::MAX;
+        if group.order_field().is_some() {
+            candidates += group.pending.len() as u64;
+            demand.pending_reads.push((*name, PendingRead::OfGroup { from: EntryId::MIN, count: u64::MAX }));
+        }
+        (candidates <= SELECTABLE_MAX || !is_cold(stream)).then_some(())?;
+    }
+    Some(())
 }
 
 fn add_own(stream: &Stream, demand: &mut Demand<'_>, view: &View<'_>) {

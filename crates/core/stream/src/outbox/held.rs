@@ -44,12 +44,12 @@ impl HeldLetters {
         self.letters.push(letter);
     }
 
-    /// Removes all letters.
+    /// Removes all dead letters.
     pub fn take(&mut self) -> Vec<HeldLetter> {
         std::mem::take(self).letters
     }
 
-    /// Removes the letters that match the predicate.
+    /// Removes the dead letters that match the predicate.
     pub fn extract(&mut self, predicate: impl Fn(&HeldLetter) -> bool) -> Self {
         let mut extracted = Self::default();
         for letter in self.take() {
@@ -70,7 +70,7 @@ impl HeldLetters {
         self.bytes >= SHARD_PAIR_BYTES_MAX
     }
 
-    /// If so, a later letter for this stream must wait behind them.
+    /// If so, a later dead letter for this stream must wait behind them.
     pub fn has_any_for(&self, stream: &StreamKey) -> bool {
         self.streams.contains(stream)
     }

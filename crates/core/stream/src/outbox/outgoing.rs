@@ -60,7 +60,7 @@ impl LeavingStream {
 }
 
 impl OutboxMessage {
-    /// The command, if the message carries a letter. No router delivers such a message.
+    /// The command, if the message carries a dead letter. No router delivers such a message.
     pub fn letter(&self) -> Option<QueueCommand> {
         if let Self::Part(part) = self { QueueCommand::unpack_letter(part) } else { None }
     }
@@ -91,7 +91,7 @@ impl OutboxMessage {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
     queues: BTreeMap<ShardPair, Queue>,
-    /// How many letters each group has here.
+    /// How many dead letters each group has here.
     owed: BTreeMap<(StreamKey, GroupName), u64>,
     memory_bytes: usize,
 }

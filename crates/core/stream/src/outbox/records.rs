@@ -165,7 +165,7 @@ impl CrossShardRestore {
                 let letter = HeldLetter::new(Bytes::decode(&mut reader)?);
                 self.cross_shard
                     .held
-                    .push(letter.ok_or(RestoreError::Contradiction("a held message is no letter"))?);
+                    .push(letter.ok_or(RestoreError::Contradiction("a held message is no dead letter"))?);
             }
             kind => self.take_ordering(kind, &mut reader)?,
         }

@@ -1,7 +1,9 @@
 //! XINFO POLICY.
 
 use rivermark_commands::command::GroupRef;
-use rivermark_commands::outcome::{AccountInfo, GroupPolicyInfo, Outcome, Rejection, StreamPolicyInfo};
+use rivermark_commands::outcome::{
+    AccountInfo, GroupPolicyInfo, Outcome, PassedEntries, Rejection, StreamPolicyInfo,
+};
 use rivermark_types::{GroupName, StreamKey};
 
 use super::View;
@@ -51,6 +53,7 @@ fn of_group(view: &View<'_>, stream: &Stream, group: &Group) -> GroupPolicyInfo 
         ready: group.pending.waiting() + group.pending.ready(),
         lost: group.counts.map_or(0, |counts| counts.lost),
         missed: group.counts.map(|counts| counts.missed(&Progress::of(stream))),
+        passed: PassedEntries { queued: group.pending.queued(), filtered: group.filtered() },
         ..GroupPolicyInfo::default()
     };
     let Some(policy) = group.configured_policy() else { return counted };

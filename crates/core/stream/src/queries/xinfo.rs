@@ -79,7 +79,7 @@ fn group_full(name: &GroupName, group: &Group, progress: &Progress, limit: usize
         entries_read: group.entries_read,
         lag: group.lag(progress),
         pending_count: group.pending.len() as u64,
-        nacked_count: group.pending.unowned(),
+        nacked_count: group.pending.unowned() - group.pending.queued(),
         pending: pending.map(|(id, record)| describe(*id, record, owner_name(group, record))).collect(),
         consumers: group.consumers.iter().map(|(_, one)| consumer_full(group, one, limit)).collect(),
     }

@@ -190,7 +190,7 @@ fn damaged_snapshots_with_history_are_refused_or_usable() {
     });
 }
 
-/// A source with a map, a held letter, and a slot image that has the streams and another letter.
+/// A source with a map, a held dead letter, and a slot image that has the streams and another dead letter.
 fn with_slot_image(machine: Machine) -> Machine {
     let mut machine = with_history(machine);
     for name in ["s", "j"] {

@@ -108,7 +108,11 @@ pub fn dump_version(payload: &Bytes) -> u32 {
     records_version(&records_of(payload))
 }
 
-/// The same for records with their lengths, as a backup has them.
+pub fn is_dump_of_value(payload: &Bytes) -> bool {
+    matches!(split_records(&records_of(payload)).next(), Some(Ok(record)) if record.first() == Some(&tag::VALUE))
+}
+
+/// [`dump_version`] for records with their lengths, as a backup has them.
 pub fn records_version(records: &Bytes) -> u32 {
     match split_records(records).map_while(Result::ok).filter_map(|record| record.first().copied()).max() {
         Some(tag::GROUP_WITH_ACCOUNT..) => versions::ACCOUNTS,

@@ -26,7 +26,7 @@ pub(crate) mod stream_restore;
 pub(crate) mod value_records;
 
 pub use chunks::Chunks;
-pub use dump::{dead_letters_in_dump, dump_version, records_version};
+pub use dump::{dead_letters_in_dump, dump_version, is_dump_of_value, records_version};
 pub(crate) use dump::{dump, split_records, undump};
 pub use error::RestoreError;
 pub use image::Snapshot;

@@ -21,6 +21,7 @@ use crate::stream::consumer::{Consumer, ConsumerId};
 use crate::stream::group::{Group, Holder};
 
 use crate::stream::jobs::Job;
+use crate::stream::pending::lanes::Lane;
 use crate::stream::policy::PolicyHead;
 use crate::stream::progress::Progress;
 use crate::stream::row::Row;
@@ -28,6 +29,7 @@ use crate::stream::section::Summary;
 
 /// No group ever has this many consumers. The limit keeps numbers from running out.
 const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;
+const LANE_OUT_OF_PLACE: RestoreError = RestoreError::Contradiction("an entry of a lane out of place");
 
 /// The stream whose records are currently being read.
 #[derive(Debug, Default)]
@@ -78,6 +80,8 @@ impl StreamRestore {
                 let (item, until) = WireValue::decode(reader)?;
                 self.take_unowned(&item, Some(until))
             }
+            tag::LANE_HEAD => self.take_lane_head(WireValue::decode(reader)?),
+            tag::QUEUED_JOB => self.take_queued(WireValue::decode(reader)?),
             tag::JOB => self.take_job(WireValue::decode(reader)?),
             tag::FORGED => {
                 let id = EntryId::decode(reader)?;
@@ -143,11 +147,36 @@ impl StreamRestore {
             origin.stream = Bytes::copy_from_slice(&origin.stream);
         }
         for policy in policy.iter_mut().chain(account.iter_mut().flat_map(|it| &mut it.suspended_policy)) {
+            policy.options = policy.options.detached();
             if std::mem::replace(&mut policy.name, name.clone()) != *name {
                 return Err(RestoreError::Contradiction("a policy of another group"));
             }
         }
         (group.counts, group.policy, group.account) = (counts, policy, account);
+        Ok(())
+    }
+
+    fn take_lane_head(&mut self, (id, lane): (EntryId, Lane)) -> Result<(), RestoreError> {
+        let is_valid = |group: &Group| {
+            group.order_field().is_some()
+                && group.pending.get(id).is_some()
+                && group.pending.lane_of(id).is_none()
+        };
+        let (_, group) = self.group.as_mut().filter(|(_, group)| is_valid(group)).ok_or(LANE_OUT_OF_PLACE)?;
+        group.pending.join(id, lane);
+        Ok(())
+    }
+
+    /// Only an import suspends lanes.
+    fn take_queued(&mut self, (id, lane): (EntryId, Option<Lane>)) -> Result<(), RestoreError> {
+        let is_importing = self.stream()?.is_importing();
+        let is_valid = |group: &Group| {
+            group.pending.get(id).is_none()
+                && lane.map_or(is_importing && group.policy.is_none(), |lane| group.pending.is_occupied(lane))
+        };
+        let (_, group) = self.group.as_mut().filter(|(_, group)| is_valid(group)).ok_or(LANE_OUT_OF_PLACE)?;
+        group.mark_queued(id);
+        lane.into_iter().for_each(|lane| group.pending.join(id, lane));
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-//! A group's account: every entry that is offered to it is open until it is acknowledged, dead-lettered, discarded or lost.
+//! A group's account: every entry that is offered to it is open until it is acknowledged, dead-lettered, discarded, lost or
+//! filtered.
 //!
 //! An XADD visits no group, so the offers that lie after the cursor are not stored here. They follow from `counts.rs`.
 
@@ -22,6 +23,7 @@ pub(crate) enum End {
     DeadLettered,
     Discarded,
     Lost,
+    Filtered,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -30,6 +32,7 @@ pub(crate) struct GroupAccount {
     pub dead_lettered: u64,
     pub discarded: u64,
     pub lost: u64,
+    pub filtered: u64,
     /// The ids that the group has passed without finishing them: disjoint ranges, in order.
     pub skipped: Vec<(EntryId, EntryId)>,
     /// The most recently used one last.
@@ -40,7 +43,11 @@ pub(crate) struct GroupAccount {
     pub unanswered: Vec<(EntryId, u64)>,
 }
 
-wire_struct! { GroupAccount { acknowledged, dead_lettered, discarded, lost, skipped, origins, suspended_policy, unanswered } }
+wire_struct! {
+    GroupAccount {
+        acknowledged, dead_lettered, discarded, lost, skipped, origins, filtered: extended, suspended_policy, unanswered
+    }
+}
 
 impl GroupAccount {
     /// Counters wrap, so that no restored value can keep the account from balancing.
@@ -51,6 +58,7 @@ impl GroupAccount {
             End::DeadLettered => &mut self.dead_lettered,
             End::Discarded => &mut self.discarded,
             End::Lost => &mut self.lost,
+            End::Filtered => &mut self.filtered,
         };
         *total = total.wrapping_add(count);
     }
@@ -60,6 +68,7 @@ impl GroupAccount {
             .wrapping_add(self.dead_lettered)
             .wrapping_add(self.discarded)
             .wrapping_add(self.lost)
+            .wrapping_add(self.filtered)
     }
 
     pub fn has_skipped(&self, id: EntryId) -> bool {

@@ -187,6 +187,12 @@ impl Group {
         self.hand_over(id, before, None);
     }
 
+    /// Makes an entry queued, outside any lane, and removes it from its consumer.
+    pub fn mark_queued(&mut self, id: EntryId) {
+        let before = self.pending.insert(id, PendingRecord::QUEUED).and_then(|before| before.consumer());
+        self.hand_over(id, before, None);
+    }
+
     /// Whether the entry has yet to be delivered or acknowledged.
     pub fn references(&self, id: EntryId) -> bool {
         self.last_id < id || self.pending.get(id).is_some()

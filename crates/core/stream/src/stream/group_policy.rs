@@ -2,6 +2,7 @@
 
 mod ownership;
 mod rules;
+pub(crate) mod selection;
 
 use rivermark_commands::codec::wire_struct;
 use rivermark_commands::policy::GroupPolicy;
@@ -39,7 +40,9 @@ impl GroupPolicyState {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        sizes::POLICY + self.options.dead_letter.as_ref().map_or(0, |name| name.len())
+        sizes::POLICY
+            + self.options.dead_letter.as_ref().map_or(0, |name| name.len())
+            + self.options.selection.text_bytes()
     }
 
     fn next_sweep(&self) -> UnixMillis {

@@ -2,13 +2,17 @@
 //!
 //! Entries released by XNACK may be claimed first, in the order of their release, then those that a policy has
 //! left waiting, then all others, longest idle first. Under a policy, these three are *ready*, *waiting* and *leased*.
+//! An entry that is *queued* in a [lane](lanes) cannot be claimed, and is not in that order.
 //! All changes of records go through [`Pending::insert`], [`Pending::insert_unowned`], [`Pending::update`] and
 //! [`Pending::remove`], which maintain both orders.
+
+pub(crate) mod lanes;
 
 use std::num::NonZeroU64;
 
 use rivermark_types::{EntryId, UnixMillis};
 
+use self::lanes::Lanes;
 use crate::chunk_map::ChunkMap;
 use crate::sizes;
 use crate::stream::consumer::ConsumerId;
@@ -16,7 +20,7 @@ use crate::stream::consumer::ConsumerId;
 /// The greatest delivery count.
 pub(crate) const DELIVERY_COUNT_MAX: u64 = i64::MAX.cast_unsigned();
 
-/// The end of the wait of a parked entry: one that was given up, but cannot become a letter.
+/// The end of the wait of a parked entry: one that was given up, but cannot become a dead letter.
 pub(crate) const NEVER: UnixMillis = UnixMillis::new(u64::MAX);
 /// A pending entry counts as failed once it has been delivered this often.
 const FAILED_DELIVERIES: u64 = 5;
@@ -33,6 +37,8 @@ pub(crate) enum Owner {
     Waiting {
         until: UnixMillis,
     },
+    /// The entry has not been delivered, and is released when it is the first of its lane.
+    Queued,
 }
 
 /// An entry that was delivered and is not yet acknowledged.
@@ -64,12 +70,20 @@ pub(crate) struct Pending {
     failed: ChunkMap<EntryId, ()>,
     unowned: u64,
     waiting: u64,
+    queued: u64,
+    lanes: Option<Box<Lanes>>,
     next_sequence: u64,
 }
 
 impl PendingRecord {
-    pub fn unowned(owner: Owner, delivery_count: u64) -> Self {
-        Self { owner, delivery_time: UnixMillis::default(), delivery_count, connection: None }
+    pub const QUEUED: Self = Self::unowned(Owner::Queued, 0);
+
+    pub const fn unowned(owner: Owner, delivery_count: u64) -> Self {
+        Self { owner, delivery_time: UnixMillis::new(0), delivery_count, connection: None }
+    }
+
+    pub fn is_queued(&self) -> bool {
+        matches!(self.owner, Owner::Queued)
     }
 
     pub fn is_ready(&self) -> bool {
@@ -79,7 +93,7 @@ impl PendingRecord {
     pub fn consumer(&self) -> Option<ConsumerId> {
         match self.owner {
             Owner::Consumer(id) => Some(id),
-            Owner::Released { .. } | Owner::Waiting { .. } => None,
+            Owner::Released { .. } | Owner::Waiting { .. } | Owner::Queued => None,
         }
     }
 
@@ -97,11 +111,12 @@ impl PendingRecord {
         self.delivery_count >= FAILED_DELIVERIES
     }
 
-    fn claim_key(&self, id: EntryId) -> ClaimKey {
+    fn claim_key(&self, id: EntryId) -> Option<ClaimKey> {
         match self.owner {
-            Owner::Released { sequence } => ClaimKey::Unowned(sequence, id),
-            Owner::Waiting { until } => ClaimKey::Waiting(until, id),
-            Owner::Consumer(_) => ClaimKey::Delivered(self.delivery_time, id),
+            Owner::Released { sequence } => Some(ClaimKey::Unowned(sequence, id)),
+            Owner::Waiting { until } => Some(ClaimKey::Waiting(until, id)),
+            Owner::Consumer(_) => Some(ClaimKey::Delivered(self.delivery_time, id)),
+            Owner::Queued => None,
         }
     }
 }
@@ -133,7 +148,11 @@ impl Pending {
     }
 
     pub fn ready(&self) -> u64 {
-        self.unowned - self.waiting
+        self.unowned - self.waiting - self.queued
+    }
+
+    pub fn queued(&self) -> u64 {
+        self.queued
     }
 
     pub fn failed(&self) -> &ChunkMap<EntryId, ()> {
@@ -170,12 +189,14 @@ impl Pending {
         let replaced = self.by_id.insert(id, record);
         if let Some(replaced) = &replaced {
             self.unindex(id, replaced);
+            if let Some(lanes) = self.lanes.as_mut().filter(|_| replaced.is_queued() != record.is_queued()) {
+                lanes.set_queued(id, record.is_queued());
+            }
         }
-        if record.consumer().is_none() {
-            self.unowned += 1;
-            self.waiting += u64::from(!record.is_ready());
+        self.count(&record, |total| *total += 1);
+        if let Some(key) = record.claim_key(id) {
+            self.by_claim_order.insert(key, ());
         }
-        self.by_claim_order.insert(record.claim_key(id), ());
         if record.has_failed() {
             self.failed.insert(id, ());
         }
@@ -197,9 +218,13 @@ impl Pending {
         }
     }
 
+    /// Only this lets the next entry of a lane start.
     pub fn remove(&mut self, id: EntryId) -> Option<PendingRecord> {
         let record = self.by_id.remove(&id)?;
         self.unindex(id, &record);
+        if self.lanes.is_some() {
+            self.leave_lane(id, record.is_queued());
+        }
         Some(record)
     }
 
@@ -231,12 +256,15 @@ impl Pending {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.len() * sizes::PENDING + (self.len() - self.unowned as usize) * sizes::OWNED
+        self.len() * sizes::PENDING
+            + (self.len() - self.unowned as usize) * sizes::OWNED
+            + self.lanes.as_ref().map_or(0, |lanes| lanes.len() * sizes::LANE_MEMBER)
     }
 
     pub fn is_valid(&self) -> bool {
-        let indexed =
-            self.by_id.iter().all(|(id, record)| self.by_claim_order.contains_key(&record.claim_key(*id)));
+        let indexed = self.by_id.iter().all(|(id, record)| {
+            record.claim_key(*id).is_none_or(|key| self.by_claim_order.contains_key(&key))
+        });
         let unowned = self.iter().filter(|(_, record)| record.consumer().is_none()).count() as u64;
         let issued = self
             .iter()
@@ -247,19 +275,31 @@ impl Pending {
             && self.by_claim_order.is_valid()
             && indexed
             && issued
-            && self.by_claim_order.len() == self.by_id.len()
+            && self.by_claim_order.len() + self.queued as usize == self.by_id.len()
+            && self.iter().filter(|(_, record)| record.is_queued()).count() as u64 == self.queued
+            && self.lanes_are_valid()
             && unowned == self.unowned
             && self.iter().filter(|(_, record)| record.is_ready()).count() as u64 == self.ready()
     }
 
     fn unindex(&mut self, id: EntryId, record: &PendingRecord) {
-        self.by_claim_order.remove(&record.claim_key(id));
+        if let Some(key) = record.claim_key(id) {
+            self.by_claim_order.remove(&key);
+        }
         if record.has_failed() {
             self.failed.remove(&id);
         }
-        if record.consumer().is_none() {
-            self.unowned -= 1;
-            self.waiting -= u64::from(!record.is_ready());
+        self.count(record, |total| *total -= 1);
+    }
+
+    #[inline]
+    fn count(&mut self, record: &PendingRecord, change: impl Fn(&mut u64)) {
+        match record.owner {
+            Owner::Consumer(_) => return,
+            Owner::Released { .. } => {}
+            Owner::Waiting { .. } => change(&mut self.waiting),
+            Owner::Queued => change(&mut self.queued),
         }
+        change(&mut self.unowned);
     }
 }

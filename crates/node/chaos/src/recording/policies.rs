@@ -24,6 +24,8 @@ pub struct Automation {
     redelivering: BTreeSet<Option<String>>,
     /// Those with a dead-letter stream.
     giving_up: BTreeSet<Option<String>>,
+    /// The ORDERFIELD of those that have one.
+    order_fields: BTreeMap<Option<String>, String>,
 }
 
 impl Automation {
@@ -37,6 +39,10 @@ impl Automation {
 
     pub fn gives_up(&self, group: &str) -> bool {
         includes(&self.giving_up, group)
+    }
+
+    pub fn order_field(&self, group: &str) -> Option<&String> {
+        self.order_fields.get(&Some(group.to_owned())).or_else(|| self.order_fields.get(&None))
     }
 
     fn add_stream_policy(&mut self, policy: &StreamPolicy) {
@@ -55,6 +61,10 @@ pub struct Policies {
     defaults: Vec<DefaultPolicy>,
     /// The longest ACKWAIT and first BACKOFF that any policy has had.
     longest_ms: (u64, u64),
+    /// Every ORDERFIELD.
+    pub order_fields: BTreeSet<String>,
+    /// Whether a client has sent XGROUP REDRIVE.
+    pub has_redrives: bool,
 }
 
 impl Policies {
@@ -77,6 +87,7 @@ impl Policies {
                 if change.ack_wait_ms.is_some_and(|ms| ms > 0) {
                     self.of(key).redelivering.insert(group.clone());
                 }
+                self.add_order_field(key, group.clone(), change.selection.order_field.as_deref());
                 self.add_dead_letter(key, group, change.dead_letter.as_deref());
             }
             QueueCommand::SetStreamPolicy { idempotence, change } => {
@@ -97,6 +108,7 @@ impl Policies {
     }
 
     pub fn record_request(&mut self, request: &QueueRequest) {
+        self.has_redrives |= matches!(request, QueueRequest::Redrive { .. });
         if let QueueRequest::SetDefault(default) = request
             && !self.defaults.contains(default)
         {
@@ -104,6 +116,9 @@ impl Policies {
                 .group
                 .iter()
                 .for_each(|policy| self.record_waits(Some(policy.ack_wait_ms), Some(&policy.backoff_ms)));
+            self.order_fields.extend(
+                default.group.iter().flat_map(|policy| policy.selection.order_field.as_deref()).map(name),
+            );
             self.defaults.push(default.detached());
         }
     }
@@ -118,11 +133,19 @@ impl Policies {
                 all.of(key).add_stream_policy(&default.stream);
                 if let Some(policy) = default.for_group_of(key.name()) {
                     all.of(key).redelivering.insert(None);
+                    all.add_order_field(key, None, policy.selection.order_field.as_deref());
                     all.add_dead_letter(key, None, policy.dead_letter.as_deref());
                 }
             }
         }
         all.streams
+    }
+
+    fn add_order_field(&mut self, key: &StreamKey, group: Option<String>, field: Option<&[u8]>) {
+        if let Some(field) = field.filter(|field| !field.is_empty()) {
+            self.of(key).order_fields.insert(group, name(field));
+            self.order_fields.insert(name(field));
+        }
     }
 
     fn add_dead_letter(&mut self, key: &StreamKey, group: Option<String>, dead_letter: Option<&[u8]>) {

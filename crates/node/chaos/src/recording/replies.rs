@@ -6,7 +6,7 @@ use rivermark_resp::Reply as Wire;
 use rivermark_types::{DatabaseIndex, EntryId};
 use rivermark_workload::commands::id;
 
-use super::{digest, stream_name};
+use super::{Recording, digest, name, stream_name};
 
 /// Codes in the replies to XDELEX and XACKDEL.
 const NOT_FOUND: Wire = Wire::Integer(-1);
@@ -77,11 +77,31 @@ fn entries(wire: &Wire) -> Option<Vec<Entry>> {
     deliveries(wire)?.into_iter().map(complete).collect()
 }
 
+/// Looks through all entries in a reply. They are not taken from XADD, because a policy may be set after that.
+pub fn remember_order_keys(recording: &mut Recording, wire: &Wire) {
+    match (wire, wire.items()) {
+        _ if recording.order_field.is_none() && recording.policies.order_fields.is_empty() => {}
+        (Wire::Map(streams), _) => {
+            streams.iter().for_each(|(_, entries)| remember_order_keys(recording, entries))
+        }
+        (_, [Wire::Bulk(_), fields, ..]) if let words @ [Wire::Bulk(_), ..] = fields.items() => {
+            for field in recording.order_field.iter().chain(&recording.policies.order_fields) {
+                if let Some(pair) = words.chunks_exact(2).find(|pair| name(bytes(&pair[0])) == *field) {
+                    let entry = (digest(words.iter().map(bytes)), field.clone());
+                    recording.order_keys.insert(entry, name(bytes(&pair[1])));
+                }
+            }
+        }
+        (_, items) => items.iter().for_each(|item| remember_order_keys(recording, item)),
+    }
+}
+
+fn bytes(word: &Wire) -> &[u8] {
+    if let Wire::Bulk(bytes) = word { bytes } else { &[] }
+}
+
 /// The entries in a reply like that of XRANGE or XCLAIM, with their digests.
 pub fn deliveries(wire: &Wire) -> Option<Vec<Delivery>> {
-    fn bytes(word: &Wire) -> &[u8] {
-        if let Wire::Bulk(bytes) = word { bytes } else { &[] }
-    }
     let delivery = |item: &Wire| match item.items() {
         [entry, fields, ..] => {
             let payload = (!fields.is_null()).then(|| digest(fields.items().iter().map(bytes)));

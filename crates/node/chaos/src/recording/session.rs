@@ -9,7 +9,7 @@ use rivermark_types::DatabaseIndex;
 use rivermark_workload::commands::is_refusal;
 
 use super::subscriptions::connection_command;
-use super::{Effect, Exchange, Note, Outcome, Record, Recording, replies, requests};
+use super::{Effect, Exchange, Note, Origin, Outcome, Record, Recording, replies, requests};
 
 /// What a write has in common with its retry: the command, the first key, and the number of arguments. The last tells apart
 /// two producers of one stream, of which only one uses IDMP. The key of a value does not count, because it is often new for each job.
@@ -134,6 +134,11 @@ impl Session {
                 }
                 recording.note(target, Note { sent_ns: exchange.sent_ns, applied_by_ns, effect });
             }
+        }
+        if exchange.origin == Origin::Program
+            && operations.iter().any(|operation| operation.group().is_some())
+        {
+            reply.inspect(|reply| replies::remember_order_keys(recording, reply));
         }
         let outcome = |operation: &mut Operation| match reply {
             None => Some(Outcome::Unknown(None)),

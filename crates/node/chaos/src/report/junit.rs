@@ -51,7 +51,7 @@ impl Report {
         }
         for finding in self.findings() {
             let kind = serde_json::to_value(finding.kind).unwrap_or_default();
-            let fix = [format!("Fix: {}", finding.cure.text)].into_iter().chain(finding.cure.command.clone());
+            let fix = [format!("Fix: {}", finding.fix.text)].into_iter().chain(finding.fix.command.clone());
             let details: Vec<String> = finding.examples.iter().cloned().chain(fix).collect();
             cases.push(case(
                 "program",

@@ -48,8 +48,8 @@ impl fmt::Display for Report {
         for (number, finding) in (1..).zip(self.findings()) {
             writeln!(f, "\n{number}. {}.", finding.summary)?;
             finding.examples.iter().take(3).try_for_each(|example| writeln!(f, "   - {example}"))?;
-            paragraph(f, "   Fix: ", &finding.cure.text)?;
-            finding.cure.command.iter().try_for_each(|command| writeln!(f, "        {command}"))?;
+            paragraph(f, "   Fix: ", &finding.fix.text)?;
+            finding.fix.command.iter().try_for_each(|command| writeln!(f, "        {command}"))?;
         }
         writeln!(f, "\n{}.", self.headline())
     }

@@ -110,7 +110,7 @@ pub fn check_broker(
 
 fn unbalanced(state: &FinalState) -> Vec<String> {
     let wrong = state.accounts.iter().filter(|(_, it)| {
-        [it.acknowledged, it.open, it.dead_lettered, it.discarded, it.lost]
+        [it.acknowledged, it.open, it.dead_lettered, it.discarded, it.lost, it.filtered]
             .into_iter()
             .fold(0, u64::wrapping_add)
             != it.offered

@@ -120,6 +120,7 @@ impl Reader {
                 dead_lettered: number(&reply, "dead-lettered")?,
                 discarded: number(&reply, "discarded")?,
                 lost: number(&reply, "lost")?,
+                filtered: number(&reply, "filtered").unwrap_or(0),
             })
         };
         Ok(read())

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Cure {
+pub struct Fix {
     pub text: String,
     /// A command that shows it.
     pub command: Option<String>,
@@ -11,143 +11,156 @@ pub struct Cure {
     pub section: &'static str,
 }
 
-fn cure(section: &'static str, text: impl Into<String>, command: impl Into<Option<String>>) -> Cure {
-    Cure { text: text.into(), command: command.into(), section }
+fn fix(section: &'static str, text: impl Into<String>, command: impl Into<Option<String>>) -> Fix {
+    Fix { text: text.into(), command: command.into(), section }
 }
 
-pub fn add_idempotence(stream: &str, field: Option<&str>) -> Cure {
+pub fn add_idempotence(stream: &str, field: Option<&str>) -> Fix {
     let text = "A write may have been applied although its reply never came, so sending it again can add it twice. Send every \
                 attempt with IDMP and the same idempotent id; the stream then keeps only the first.";
     let command =
         format!("XADD {stream} IDMP <producer> <{}> * <field> <value> …", field.unwrap_or("event id"));
-    cure("Idempotent writes", text, command)
+    fix("Idempotent writes", text, command)
 }
 
-pub fn keep_idempotent_id() -> Cure {
+pub fn keep_idempotent_id() -> Fix {
     let text = "The attempts used IDMP, but with different producers or idempotent ids. Derive both from the event, so that \
                 they stay the same across retries, redeliveries and restarts.";
-    cure("Idempotent writes", text, None)
+    fix("Idempotent writes", text, None)
 }
 
-pub fn use_distinct_ids() -> Cure {
+pub fn use_distinct_ids() -> Fix {
     let text = "The stream discards a write whose producer and idempotent id it remembers, whatever its fields are. Give each event \
                 an id of its own, such as its primary key, and not a counter that starts again after an error or a restart.";
-    cure("Idempotent writes", text, None)
+    fix("Idempotent writes", text, None)
 }
 
-pub fn widen_window(stream: &str) -> Cure {
+pub fn widen_window(stream: &str) -> Fix {
     let text = "The attempts used the same IDMP id, but the stream had forgotten it by the time of the retry. Make it remember \
                 more ids than a producer has in flight, for longer than it retries.";
-    cure("Idempotent writes", text, format!("XCFGSET {stream} IDMP-MAXSIZE 10000 IDMP-DURATION 3600"))
+    fix("Idempotent writes", text, format!("XCFGSET {stream} IDMP-MAXSIZE 10000 IDMP-DURATION 3600"))
 }
 
-pub fn retry() -> Cure {
+pub fn retry() -> Fix {
     let text = "After a broken connection, a timeout, TIMEOUT, TRYAGAIN or CLUSTERDOWN, send the write again, with IDMP, until it \
                 is acknowledged.";
-    cure("Retries", text, None)
+    fix("Retries", text, None)
 }
 
-pub fn add_claim_loop(stream: &str, group: &str) -> Cure {
+pub fn add_claim_loop(stream: &str, group: &str) -> Fix {
     let text = "An entry stays pending if its reply is lost or the worker fails before XACK, and reading with > never returns it \
                 again. Add a claim loop: every few seconds, claim the idle entries, process them, and acknowledge them with XACK.";
-    cure("A worker loop", text, format!("XAUTOCLAIM {stream} {group} <consumer> 5000 0-0 COUNT 100"))
+    fix("A worker loop", text, format!("XAUTOCLAIM {stream} {group} <consumer> 5000 0-0 COUNT 100"))
 }
 
-pub fn repair_claim_loop() -> Cure {
+pub fn repair_claim_loop() -> Fix {
     let text = "The program has a claim loop, but these entries stayed pending. Run the loop for as long as the worker lives, \
                 follow the cursor of XAUTOCLAIM, and send XACK for every claimed entry. If the loop is merely slow, raise --settle.";
-    cure("A worker loop", text, None)
+    fix("A worker loop", text, None)
 }
 
-pub fn answer_deliveries() -> Cure {
+pub fn answer_deliveries() -> Fix {
     let text = "The group's policy delivers an entry again until it is acknowledged, and the program never sent XACK or XNACK. Send \
                 XACK after processing.";
-    cure("A worker loop", text, None)
+    fix("A worker loop", text, None)
 }
 
-pub fn finish_jobs(stream: &str, group: &str) -> Cure {
+pub fn finish_jobs(stream: &str, group: &str) -> Fix {
     let text = "The worker has had these jobs, but did not finish them, and they never leave the group. Send XACK for every job that \
                 is done, and let those that keep failing become dead letters. If they merely wait for a retry, raise --settle.";
-    cure(
+    fix(
         "A worker loop",
         text,
         format!("XGROUP SETPOLICY {stream} {group} MAXDELIVER 5 DEADLETTER {stream}:dead"),
     )
 }
 
-pub fn keep_reading() -> Cure {
+pub fn keep_reading() -> Fix {
     let text = "No worker asked for these jobs. Look in the output for one that has died or hangs; --program NAME=COMMAND reports \
                 an exit. If the worker is merely slower than its producer, or than the 20 jobs a second of --feed, raise --settle.";
-    cure("A worker loop", text, None)
+    fix("A worker loop", text, None)
 }
 
-pub fn avoid_dead_letters() -> Cure {
+pub fn avoid_dead_letters() -> Fix {
     let text = "The worker failed these jobs, or held them for longer than ACKWAIT, until MAXDELIVER was reached. Send XACK after \
                 processing, do not count a broken connection as a failed job, and allow deliveries that faults use up.";
-    cure("A worker loop", text, None)
+    fix("A worker loop", text, None)
 }
 
-pub fn acknowledge_last() -> Cure {
+pub fn acknowledge_last() -> Fix {
     let text = "A job that is acknowledged is never delivered again. Write the result first, with IDMP, and send XACK only once that \
                 has succeeded, also for claimed jobs. Or send both in one MULTI.";
-    cure("A worker loop", text, None)
+    fix("A worker loop", text, None)
 }
 
-pub fn name_results() -> Cure {
+pub fn order_by_key(stream: &str, group: &str, field: &str) -> Fix {
+    let text = "A group gives the entries of one key to several workers at once, and retries a failed one after its successors. With \
+                ORDERFIELD, it delivers an entry only once the earlier ones of its key are finished. The workers need no change.";
+    fix("A worker loop", text, format!("XGROUP SETPOLICY {stream} {group} ACKWAIT 30000 ORDERFIELD {field}"))
+}
+
+pub fn finish_within_lease() -> Fix {
+    let text = "ORDERFIELD starts a key's next job at the XACK, so send that last. A worker that overruns its lease is not stopped, and \
+                runs beside the retry and the jobs after it: raise ACKWAIT or send heartbeats, and write results with IDMP. Set the \
+                policy before the workers start.";
+    fix("A worker loop", text, None)
+}
+
+pub fn name_results() -> Fix {
     let text = "No job has a result. Check --results: its field must hold the job's entry id, or the job's value of the same field, \
                 or else of --unique.";
-    cure("A worker loop", text, None)
+    fix("A worker loop", text, None)
 }
 
-pub fn acknowledge() -> Cure {
+pub fn acknowledge() -> Fix {
     let text = "With NOACK, an entry whose reply is lost cannot be delivered again. Read without NOACK, send XACK after \
                 processing, and add a claim loop.";
-    cure("A worker loop", text, None)
+    fix("A worker loop", text, None)
 }
 
-pub fn keep_pending_entries() -> Cure {
+pub fn keep_pending_entries() -> Fix {
     let text = "An entry must stay until a consumer has received it. Trim with ACKED, or so generously that entries outlive an outage, \
                 and claim a consumer's entries before XGROUP DELCONSUMER.";
-    cure("A worker loop", text, None)
+    fix("A worker loop", text, None)
 }
 
-pub fn keep_jobs(stream: &str) -> Cure {
+pub fn keep_jobs(stream: &str) -> Fix {
     let text = "Trimming or retention removed jobs that were not finished. Keep more entries, or let XADD fail when the stream is full. \
                 A group with DEADLETTER keeps the jobs that it has received. With RETAIN-ACKED 0, create the first group at 0.";
-    cure("A worker loop", text, format!("XCFGSET {stream} FULL-ERROR 1"))
+    fix("A worker loop", text, format!("XCFGSET {stream} FULL-ERROR 1"))
 }
 
-pub fn keep_position() -> Cure {
+pub fn keep_position() -> Fix {
     let text = "The program moved the group past these entries. After a reconnect, keep the group as it is: create it only if it is \
                 missing, ignore BUSYGROUP, and do not send XGROUP SETID.";
-    cure("A worker loop", text, None)
+    fix("A worker loop", text, None)
 }
 
-pub fn resume_reading() -> Cure {
+pub fn resume_reading() -> Fix {
     let text = "Catch connection errors and timeouts inside the loop, connect to the next address in RIVERMARK_URLS, and read with > \
                 again. A consumer that first rereads its own pending entries must go back to > once there are none.";
-    cure("Connecting", text, None)
+    fix("Connecting", text, None)
 }
 
-pub fn resume_from_last_id() -> Cure {
+pub fn resume_from_last_id() -> Fix {
     let text = "XREAD with $ skips what was added since the last reply. Use $ only for the first read, and then the id of the last \
                 entry that was received, also after a reconnect.";
-    cure("Retries", text, None)
+    fix("Retries", text, None)
 }
 
-pub fn survive_errors() -> Cure {
+pub fn survive_errors() -> Fix {
     let text = "Its own output says why. If that is a connection error or a timeout, catch it, and go on with the next address in \
                 RIVERMARK_URLS.";
-    cure("Connecting", text, None)
+    fix("Connecting", text, None)
 }
 
-pub fn reconnect() -> Cure {
+pub fn reconnect() -> Fix {
     let text = "Catch connection errors and timeouts inside the loop, connect to the next address in RIVERMARK_URLS, and go on.";
-    cure("Connecting", text, None)
+    fix("Connecting", text, None)
 }
 
-pub fn fail_over() -> Cure {
+pub fn fail_over() -> Fix {
     let text = "Any node serves every stream. Give the client all addresses in RIVERMARK_URLS and a timeout of a second or two, \
                 so that it leaves a node that is dead, frozen or cut off.";
-    cure("Timeouts", text, None)
+    fix("Timeouts", text, None)
 }

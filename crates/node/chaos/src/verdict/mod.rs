@@ -3,8 +3,8 @@
 
 mod broker;
 mod coverage;
-mod cures;
 pub mod final_state;
+mod fixes;
 mod idempotence;
 mod payloads;
 mod program;
@@ -12,6 +12,6 @@ pub mod recovery;
 mod stalls;
 
 pub use broker::{BrokerVerdict, check_broker};
-pub use cures::fail_over;
+pub use fixes::fail_over;
 pub use program::{Finding, ProgramRun, account_notes, check_program, moment, not_checked};
 pub use stalls::{Impact, impacts};

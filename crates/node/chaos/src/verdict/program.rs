@@ -3,6 +3,7 @@
 mod accounts;
 mod consumers;
 mod limits;
+mod order;
 mod producers;
 mod readers;
 mod results;
@@ -17,8 +18,8 @@ pub use self::accounts::account_notes;
 pub use self::limits::not_checked;
 use super::Impact;
 use super::coverage::generations;
-use super::cures::{self, Cure};
 use super::final_state::FinalState;
+use super::fixes::{self, Fix};
 use super::payloads::Attribution;
 use crate::clock::{human_time, seconds};
 use crate::fault::FaultSpan;
@@ -38,6 +39,7 @@ pub enum FindingKind {
     NeverDelivered,
     DeadLettered,
     NoResult,
+    OutOfOrder,
     NeverReceived,
     Lost,
     ProducerNeverCameBack,
@@ -51,7 +53,8 @@ pub struct Finding {
     pub count: usize,
     pub summary: String,
     pub examples: Vec<String>,
-    pub cure: Cure,
+    #[serde(rename = "cure")]
+    pub fix: Fix,
     /// When the cases arose.
     #[serde(skip)]
     pub times_ns: Vec<u64>,
@@ -75,7 +78,7 @@ impl Finding {
         cases: Vec<Case>,
         [one, many]: [&str; 2],
         summary: impl FnOnce(String) -> String,
-        cure: Cure,
+        fix: Fix,
     ) -> Option<Self> {
         let number = format!("{} {}", count(cases.len() as u64), if cases.len() == 1 { one } else { many });
         let times_ns = cases.iter().map(|(at_ns, _)| *at_ns).collect();
@@ -85,7 +88,7 @@ impl Finding {
             count: cases.len(),
             summary: summary(number),
             examples,
-            cure,
+            fix,
             times_ns,
         })
     }
@@ -119,6 +122,7 @@ pub fn check_program(recording: &Recording, state: &FinalState, run: &ProgramRun
     let generations = generations(recording, state, run.observed_ns);
     findings.extend(results::missing(recording, &generations, run));
     findings.extend(accounts::dead_letters(state, run.dead_letters_max));
+    let results = order::result_positions(recording, &generations, run);
     for generation in generations {
         if generation.records.iter().any(|record| record.exchange.origin == Origin::Program) {
             let attribution = Attribution::of(&generation);
@@ -127,6 +131,7 @@ pub fn check_program(recording: &Recording, state: &FinalState, run: &ProgramRun
             findings.extend(producers::reused_ids(recording, &generation, &attribution));
             findings.extend(consumers::never_acknowledged(recording, &generation, run));
             findings.extend(consumers::never_delivered(&generation, run));
+            findings.extend(order::out_of_order(recording, &generation, &results, run));
             let missed = readers::never_received(&generation, &attribution, run);
             findings.extend(accounts::lost(
                 recording,
@@ -148,7 +153,7 @@ pub fn check_program(recording: &Recording, state: &FinalState, run: &ProgramRun
             cases,
             ["", ""],
             summary,
-            cures::survive_errors(),
+            fixes::survive_errors(),
         ));
     }
     findings.sort_by_key(|finding| finding.kind);
@@ -171,7 +176,7 @@ fn stalls(run: &ProgramRun<'_>) -> Option<Finding> {
         Some((fault.injected_ns, format!("{length} on {} {when}", stall.stream)))
     });
     let summary = |faults| format!("{faults} stalled the program for more than {}", human_time(limit_ns));
-    Finding::new(FindingKind::Stalled, cases.collect(), ["fault", "faults"], summary, cures::fail_over())
+    Finding::new(FindingKind::Stalled, cases.collect(), ["fault", "faults"], summary, fixes::fail_over())
 }
 
 #[cfg(test)]

@@ -212,10 +212,10 @@ pub struct SetArguments {
 
 #[derive(Debug, Args)]
 pub struct ListArguments {
-    /// Maximum number of letters to print
+    /// Maximum number of dead letters to print
     #[arg(long, short = 'n', value_name = "N", default_value_t = 50)]
     pub limit: usize,
-    /// Begin at this id of a letter, or at this time (UTC, unless it has an offset)
+    /// Begin at this id of a dead letter, or at this time (UTC, unless it has an offset)
     #[arg(long, value_name = "TIME", value_parser = Position::parse)]
     pub from: Option<Position>,
     /// Only dead letters since this time, or of the last 15m, 1h or 2d
@@ -224,7 +224,7 @@ pub struct ListArguments {
     /// Only dead letters up to this time, or up to this long ago
     #[arg(long, value_name = "TIME", value_parser = Position::parse)]
     pub until: Option<Position>,
-    /// Print the newest letter first
+    /// Print the newest dead letter first
     #[arg(long)]
     pub reverse: bool,
     #[command(flatten)]
@@ -233,7 +233,7 @@ pub struct ListArguments {
 
 #[derive(Debug, Args)]
 pub struct RedriveArguments {
-    /// Maximum number of letters to send back
+    /// Maximum number of dead letters to send back
     #[arg(long, value_name = "N", default_value_t = REDRIVE_COUNT_DEFAULT, conflicts_with = "Choice")]
     pub count: usize,
     #[command(flatten)]

@@ -22,7 +22,7 @@ use crate::table::{ReportFormat, or_unknown};
 /// Keeps a URL within what proxies accept.
 const IDS_PER_REQUEST: usize = 300;
 
-/// Passes up to `request.limit` letters to `found`, and returns the id at which more may follow.
+/// Passes up to `request.limit` dead letters to `found`, and returns the id at which more may follow.
 async fn search(
     client: &Client,
     mut request: DeadLettersRequest,
@@ -71,7 +71,7 @@ pub async fn list(client: &Client, arguments: &ListArguments) -> anyhow::Result<
     };
     match search(client, request, range, print).await? {
         Some(next) if !is_closed() => {
-            say_err!("rivermark: more letters may follow: go on with --from {next}")
+            say_err!("rivermark: more dead letters may follow: go on with --from {next}")
         }
         None if is_empty && is_table => say_err!("rivermark: found no dead letters"),
         _ => {}
@@ -186,7 +186,7 @@ pub async fn redrive(client: &Client, arguments: &RedriveArguments) -> anyhow::R
     if choice.job.len() + choice.id.len() > 0 {
         return act(client, group, LetterAction::Redrive, &find(client, group, choice).await?).await;
     }
-    // Entries that fail again become letters again, so redriving until none is left might never end.
+    // Entries that fail again become dead letters again, so redriving until none is left might never end.
     let wanted = if choice.all { find(client, group, choice).await?.len() } else { *count };
     let mut sent = 0;
     while sent < wanted {
@@ -194,7 +194,7 @@ pub async fn redrive(client: &Client, arguments: &RedriveArguments) -> anyhow::R
         let redriven =
             apply(client, PolicyChange::Redrive { target: group.target(), count: batch }, sent).await?;
         sent += redriven;
-        // After a short batch, more letters may be those that have failed again. With --all, they were counted.
+        // After a short batch, more dead letters may be those that have failed again. With --all, they were counted.
         if redriven == 0 || (redriven < batch && !choice.all) {
             break;
         }

@@ -1,6 +1,8 @@
 //! Formats policies. Values are printed whole, as the flags of `policy set` accept them.
 
-use rivermark_inspect::policy::{DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, Options, PolicyReport};
+use rivermark_inspect::policy::{
+    DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, KeyQueue, Options, PolicyOption, PolicyReport,
+};
 use rivermark_output::human::{count, duration, utc};
 
 use crate::inspect::table::stream_name;
@@ -21,21 +23,46 @@ pub fn of_group(report: &PolicyReport, row: &GroupPolicyRow) -> String {
         let next = or_unknown(row.next_due_at.map(|at| time(at, report.now)));
         let now = [count(row.leased), count(row.waiting), count(row.ready), next];
         parts.push(Table::new(["LEASED", "WAITING", "READY", "NEXT DUE"], 0, [now].into_iter()).to_string());
+        parts.extend(
+            policy
+                .is_on(PolicyOption::OrderField)
+                .then(|| format!("Queued behind an entry of their key: {}", count(row.queued))),
+        );
+        parts.extend((!row.longest_queues.is_empty()).then(|| queues(&row.longest_queues)));
     }
     let totals = [Some(row.redelivered), Some(row.dead_lettered), Some(row.owed), Some(row.lost), row.missed];
     let totals = [totals.map(|total| or_unknown(total.map(count)))].into_iter();
-    parts.push(Table::new(["REDELIVERED", "DEAD-LETTERED", "OWED", "LOST", "MISSED"], 0, totals).to_string());
+    parts.push(
+        Table::new(["REDELIVERED", "DEAD-LETTERED", "IN TRANSIT", "LOST", "MISSED"], 0, totals).to_string(),
+    );
     parts.extend(row.account.map(|account| {
-        let ends = account.parts().map(|(name, number)| format!("{} {name}", count(number)));
+        let ends: Vec<_> =
+            account.parts().map(|(name, number)| format!("{} {name}", count(number))).collect();
         format!("Account: {} offered = {}", count(account.offered), ends.join(" + "))
     }));
     parts.join("\n\n")
 }
 
+fn queues(longest: &[KeyQueue]) -> String {
+    let cells = |KeyQueue { key, queued, first_id, first }: &KeyQueue| {
+        let [key, consumer] =
+            [key, &first.consumer].map(|text| or_unknown(text.as_ref().map(ToString::to_string)));
+        [
+            key,
+            first_id.to_string(),
+            consumer,
+            first.deliveries.map_or_else(|| "given up".to_owned(), count),
+            count(*queued),
+        ]
+    };
+    Table::new(["KEY", "HELD UP BY", "CONSUMER", "DELIVERIES", "QUEUED"], 3, longest.iter().map(cells))
+        .to_string()
+}
+
 pub fn of_stream(report: &PolicyReport) -> String {
     let mut parts = vec![format!("Stream {}", stream_name(&report.stream, report.db))];
     parts.extend(report.is_suspended.then(|| SUSPENDED.to_owned()));
-    parts.push(options(&report.options.with_all_of_stream()));
+    parts.push(options(&report.options.with_all(PolicyOption::OF_STREAM)));
     let next = or_unknown(report.next_due_at.map(|at| time(at, report.now)));
     let totals = [[count(report.delayed), count(report.lost), next]].into_iter();
     parts.push(Table::new(["DELAYED", "LOST", "NEXT DUE"], 0, totals).to_string());

@@ -20,7 +20,7 @@ fn group(server: &Server, names: &str) -> Value {
     json_of(server, &format!("policy show {names}"))["groups"][0].clone()
 }
 
-/// Letters reach another shard, and defaults reach all shards, a moment after the reply.
+/// Dead letters reach another shard, and defaults reach all shards, a moment after the reply.
 #[track_caller]
 fn wait_until(condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);

@@ -51,7 +51,7 @@ pub async fn run(
             () = shards.host.parts_overdue.notified() => schedule.take(pending_messages(&shards), |_| true),
             Some((message_id, was_letter)) = deliveries.next() => {
                 schedule.in_flight.remove(&message_id);
-                // There may be more letters than fit in flight, and nothing else announces them.
+                // There may be more dead letters than fit in flight, and nothing else announces them.
                 if !(was_letter && schedule.in_flight.is_empty()) {
                     continue;
                 }
@@ -98,7 +98,7 @@ impl Schedule {
     }
 }
 
-/// Also returns whether a letter was delivered.
+/// Also returns whether a dead letter was delivered.
 async fn try_deliver(transfer: Transfer<'_>, message: OutboxMessage) -> (MessageId, bool) {
     let (id, is_letter) = (transfer.message_id, message.letter().is_some());
     let result = deliver(transfer, message).await.inspect_err(|error| {

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{Transaction, XTrim};
+use rivermark_commands::command::{QueueCommand, Transaction, XTrim};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::parsed::{
     BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, Publish, QueueRequest,
 };
 use rivermark_protocol::commands::{CommandSpec, table};
 use rivermark_protocol::{Frame, Parsed, Protocol, ReplyError};
+use rivermark_raft::mutants::{self, Mutant};
 use rivermark_router::Plan;
 use rivermark_types::{ShardId, StreamKey};
 
@@ -156,6 +157,12 @@ pub fn complete(parsed: &mut Parsed, marker: Marker<'_>) -> Result<(), ReplyErro
         Parsed::Command(command) => {
             convert_restore_payload(command, &marker.state.account)?;
             marker.mark(command);
+            if mutants::is_on(Mutant::IgnoreOrderField)
+                && let Command::Queue(command) = command
+                && let QueueCommand::SetGroupPolicy { change, .. } = &mut **command
+            {
+                change.selection.order_field = None;
+            }
         }
         Parsed::ReadGroup(read) => marker.mark_read(&mut read.read),
         _ => {}

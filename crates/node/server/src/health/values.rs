@@ -49,7 +49,7 @@ impl WaitingDeadLetters {
             "the key {key}{place} is a DEADLETTER but holds a value; dead letters that wait for it: {}",
             human::count(*count)
         );
-        let advice = "stop the program that writes that key, because a SET would replace their stream. Then rename or delete the key, and they arrive";
+        let advice = "stop the program that writes that key, and rename or delete the key. Then they arrive";
         Finding::new("dead-letters-waiting", what, advice)
     }
 }

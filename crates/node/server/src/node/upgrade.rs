@@ -9,7 +9,7 @@ use rivermark_commands::{Command, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_raft::{Need, ROUTERS_KNOWN_AFTER, Upgradable, Versions, complete_upgrade};
 use rivermark_router::by_shard;
-use rivermark_stream::dump_version;
+use rivermark_stream::{dump_version, is_dump_of_value};
 use rivermark_types::versions::{self, first_release_with};
 use rivermark_types::{NodeId, StreamKey};
 use rivermark_wire::peer::StatusResponse;
@@ -55,10 +55,10 @@ pub const VALUES: Need = Need::Requested(versions::VALUES);
 
 /// `None` if every release has the command.
 pub fn need_of(command: &Command) -> Option<Need> {
-    if matches!(command, Command::Value(_) | Command::Lock(_)) {
-        Some(VALUES)
-    } else {
-        required(needed_by(command))
+    match command {
+        Command::Value(_) | Command::Lock(_) => Some(VALUES),
+        Command::Restore(restore) if is_dump_of_value(&restore.payload) => Some(VALUES),
+        _ => required(needed_by(command)),
     }
 }
 

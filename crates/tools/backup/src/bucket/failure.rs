@@ -15,7 +15,7 @@ const TRANSIENT_CODES: [&str; 5] =
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum Failure {
-    #[error("{server} answered {}{}: {}", status.as_u16(), code_suffix(code), cure(*status, code, region.as_deref()))]
+    #[error("{server} answered {}{}: {}", status.as_u16(), code_suffix(code), fix(*status, code, region.as_deref()))]
     Refused { server: String, status: StatusCode, code: String, region: Option<String> },
     #[error("no answer from {server}: {cause}. Check that it is running, the network, and AWS_ENDPOINT_URL")]
     Unreachable { server: String, cause: String },
@@ -105,8 +105,8 @@ fn code_suffix(code: &str) -> String {
     if code.is_empty() { String::new() } else { format!(" ({code})") }
 }
 
-fn cure(status: StatusCode, code: &str, region: Option<&str>) -> String {
-    let cure = match (status.as_u16(), code) {
+fn fix(status: StatusCode, code: &str, region: Option<&str>) -> String {
+    let fix = match (status.as_u16(), code) {
         (_, "NoSuchBucket") => "the bucket does not exist. Check its name, or create it",
         (_, "NoSuchKey") => "the object does not exist. Check its name",
         (_, "NoSuchUpload") => "the upload was aborted, perhaps by a lifecycle rule. Back up again",
@@ -135,7 +135,7 @@ fn cure(status: StatusCode, code: &str, region: Option<&str>) -> String {
         }
         _ => "check the URL, and that AWS_ENDPOINT_URL names an S3 API",
     };
-    cure.to_owned()
+    fix.to_owned()
 }
 
 #[cfg(test)]

@@ -140,8 +140,11 @@ async fn set(action: PolicyAction, visit: &Visit<'_>, target: &Target) -> Result
     };
     let create = report.is_none().then_some(Creation::AllEntries);
     let before = match &report {
-        Some(report) if target.group.is_none() => report.options.with_all_of_stream(),
-        _ => report.as_ref().and_then(|report| report.group_options().cloned()).unwrap_or_default(),
+        Some(report) if target.group.is_none() => report.options.with_all(PolicyOption::OF_STREAM),
+        _ => report
+            .as_ref()
+            .and_then(|report| Some(report.group_options()?.with_all(PolicyOption::OF_GROUP)))
+            .unwrap_or_default(),
     };
     let current = if before.0.is_empty() { Options::initial() } else { before.clone() };
     let parameters = target.parameters().with_all("create", may_create.then_some("true"));
@@ -254,14 +257,14 @@ async fn redrive(visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
     let report = visit.user.policy(target.policy(), 0).await?;
     let request = DeadLettersRequest { limit: wanted, ..target.letters() };
     let mut found = policies::letters(visit.user, &report, request).await?;
-    // Letters that arrive after the preview are not sent back unseen.
+    // Dead letters that arrive after the preview are not sent back unseen.
     let count = if found.next.is_some() { wanted } else { found.letters.len() };
     if count == 0 {
         let preview = vec![Block::Empty(sentence("the group has no dead letters"))];
         return Ok(Plan { target: None, preview, offer: None });
     }
     let up_to = if found.letters.len() < count { "up to " } else { "" };
-    let button = format!("Redrive {up_to}{}", counted(count as u64, "letter", "letters"));
+    let button = format!("Redrive {up_to}{}", counted(count as u64, "dead letter", "dead letters"));
     let hidden = found.letters.drain(found.letters.len().min(LETTERS_SHOWN)..).count() as u64;
     let meaning = "the oldest dead letters are deleted, and their jobs become ready for this group, with a new delivery count";
     let input = Input::new("text", "count", "How many at most").value(Some(wanted.to_string()));
@@ -321,7 +324,7 @@ fn matching(pattern: &Text, rest: &str) -> Block {
 async fn set_default(visit: &Visit<'_>) -> Result<Plan, Failure> {
     let (is_new, pattern) = (visit.query.flag("new")?, visit.query.text("pattern").unwrap_or_default());
     let before = default_of(visit, &pattern)?.unwrap_or_default();
-    let current = Options::initial().with_all_of_stream().and(&before);
+    let current = Options::initial().with_all(PolicyOption::OF_STREAM).and(&before);
     let fixed = if is_new { ("new", Text::of("true")) } else { ("pattern", pattern.clone()) };
     let fixed = Parameters::default().with(fixed.0, fixed.1).with("preview", "true");
     let mut form = Form::get(&Action::Policy(PolicyAction::SetDefault).href(fixed));

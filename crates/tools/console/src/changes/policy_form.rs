@@ -31,6 +31,8 @@ fn example(option: PolicyOption) -> &'static str {
         PolicyOption::MaxDeliver | PolicyOption::MaxPending | PolicyOption::Prefetch => "no limit",
         PolicyOption::RetainAge => "no limit, or such as 7d",
         PolicyOption::RetainBytes => "no limit, or such as 1gb",
+        PolicyOption::OrderField => "no order, or such as customer",
+        PolicyOption::Filter => "all entries",
         _ => "off",
     }
 }

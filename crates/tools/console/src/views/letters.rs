@@ -58,7 +58,7 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     };
     let aside =
         spans![Span::Muted(order.to_owned()), other, Span::link("Open the policy", policy::href(&target))];
-    page.sections.push(Section::new("Letters", blocks).aside(aside));
+    page.sections.push(Section::new("Dead letters", blocks).aside(aside));
     Ok(page)
 }
 

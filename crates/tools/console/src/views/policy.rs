@@ -1,6 +1,6 @@
 //! The policy of a group or a stream, and what it has done.
 
-use rivermark_inspect::policy::{GroupPolicyRow, Options, PolicyOption, PolicyReport};
+use rivermark_inspect::policy::{GroupPolicyRow, KeyQueue, Options, PolicyOption, PolicyReport};
 use rivermark_inspect::{Account, Failure, link};
 use rivermark_output::human;
 
@@ -59,7 +59,7 @@ fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, 
             .line(spans!["Readers get no entries. Acks, leases and waits go on."])
     }));
     let letters = if has_letters(row) {
-        spans!["in total · ", Span::link("Show the letters", letters_href(target))]
+        spans!["in total · ", Span::link("Show the dead letters", letters_href(target))]
     } else {
         spans!["no dead-letter stream"]
     };
@@ -69,12 +69,56 @@ fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, 
         Tile::new("Ready", row.ready, spans!["for the next reader"]),
         Tile::new("Dead-lettered", row.dead_lettered, letters),
     ];
+    if options.is_on(PolicyOption::OrderField) {
+        page.tiles.insert(3, Tile::new("Queued", row.queued, spans!["behind an entry of their key"]));
+    }
+    page.sections.extend(longest_queues(visit, target, row));
     let next =
         row.next_due_at.map(|at| spans![format!("The next lease or wait ends {}", due(at, visit.now))]);
-    page.sections.push(Section::new("Options", [options_table(options)]).aside(of_stream));
+    page.sections.push(
+        Section::new("Options", [options_table(&options.with_all(PolicyOption::OF_GROUP))]).aside(of_stream),
+    );
     page.sections.push(totals(row).aside(next.unwrap_or_default()));
     let pause = if row.paused_until.is_some() { PolicyAction::Resume } else { PolicyAction::Pause };
     (page, vec![PolicyAction::SetGroup, pause, PolicyAction::RemoveGroup])
+}
+
+fn longest_queues(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> Option<Section> {
+    let field = value(PolicyOption::OrderField, row.options.as_ref()?);
+    let describe = |KeyQueue { key, queued, first_id, first }: &KeyQueue| {
+        let state = match (&first.consumer, first.deliveries) {
+            (Some(consumer), _) => spans![
+                "leased by ",
+                name(consumer),
+                " ",
+                first.delivered_at.map(|at| Span::ago(at, visit.now))
+            ],
+            (None, None) => {
+                spans![Span::Badge("given up".to_owned(), Tone::Bad), " until it is acknowledged"]
+            }
+            (None, Some(0)) => spans!["waits for a reader"],
+            (None, Some(_)) => spans!["waits for a retry"],
+        };
+        let href = link("group", &target.parameters().with("from", first_id.to_string()));
+        let cells = [
+            spans![key.as_ref().map_or_else(|| Span::Muted("hidden".to_owned()), |key| name(key).into())],
+            spans![*queued],
+            spans![Span::Link(first_id.to_string(), href)],
+            state,
+            spans![first.deliveries],
+        ];
+        Row::new(first_id, cells)
+    };
+    let headings = [
+        Heading::wide("Key"),
+        Heading::numeric("Queued"),
+        Heading::text("Held up by"),
+        Heading::wide("Its state"),
+        Heading::numeric("Deliveries"),
+    ];
+    let grid = Grid::new(headings, row.longest_queues.iter().map(describe));
+    (!grid.rows.is_empty())
+        .then(|| Section::new("Longest queues", [Block::Grid(grid)]).aside(spans!["By ", field]))
 }
 
 fn has_letters(row: &GroupPolicyRow) -> bool {
@@ -83,7 +127,7 @@ fn has_letters(row: &GroupPolicyRow) -> bool {
 
 pub fn account(account: Account) -> Section {
     let mut line = spans![account.offered, " offered"];
-    for (place, (label, count)) in account.parts().into_iter().enumerate() {
+    for (place, (label, count)) in account.parts().enumerate() {
         let text = format!("{} {label}", human::count(count));
         let part = if label == "lost" && count > 0 { Span::Badge(text, Tone::Bad) } else { text.into() };
         line.0.extend([if place == 0 { " = " } else { " + " }.into(), part]);
@@ -96,7 +140,7 @@ fn totals(row: &GroupPolicyRow) -> Section {
     let rows: [(&str, Span, &str); 5] = [
         ("Redelivered", row.redelivered.into(), "Deliveries after a failure"),
         ("Dead-lettered", row.dead_lettered.into(), "Entries that the group gave up"),
-        ("Owed", row.owed.into(), "Dead letters on their way to another shard"),
+        ("In transit", row.owed.into(), "Dead letters on their way to another shard"),
         ("Lost", loss(row.lost), "Entries removed while they were pending"),
         ("Missed", row.missed.map(loss).into(), "Entries removed before their delivery"),
     ];
@@ -115,7 +159,8 @@ fn of_stream(visit: &Visit<'_>, target: &Target, report: &PolicyReport) -> (Page
         Tile::new("Delayed", report.delayed, spans![next.unwrap_or_else(|| "added for later".to_owned())]),
         Tile::new("Lost", report.lost, spans!["removed by retention, unfinished"]),
     ];
-    page.sections.push(Section::new("Options", [options_table(&report.options.with_all_of_stream())]));
+    page.sections
+        .push(Section::new("Options", [options_table(&report.options.with_all(PolicyOption::OF_STREAM))]));
     if !report.groups.is_empty() {
         let mut section = Section::new("Groups", [Block::Grid(groups(target, &report.groups))]);
         if report.groups_left_out > 0 {
@@ -185,10 +230,10 @@ fn due(at: u64, now: u64) -> String {
     format!("in {}", human::duration(at.saturating_sub(now)))
 }
 
-/// The section on the page of a group or a stream. It is left out if the user may not see the policy, or the shard's nodes
+/// The sections on the page of a group or a stream. They are left out if the user may not see the policy, or the shard's nodes
 /// are of an earlier release.
-pub async fn summary(visit: &Visit<'_>, target: &Target) -> Option<Section> {
-    let report = visit.user.policy(target.policy(), 0).await.ok()?;
+pub async fn summary(visit: &Visit<'_>, target: &Target) -> Vec<Section> {
+    let Ok(report) = visit.user.policy(target.policy(), 0).await else { return Vec::new() };
     let (mut links, mut state) = (spans![Span::link("Open the policy", href(target))], Vec::new());
     links.0.extend(
         report
@@ -204,9 +249,15 @@ pub async fn summary(visit: &Visit<'_>, target: &Target) -> Option<Section> {
             state.extend(row.paused_until.into_iter().flat_map(until));
             let [leased, waiting, ready, letters] =
                 [row.leased, row.waiting, row.ready, row.dead_lettered].map(human::count);
+            let queued = options
+                .is_on(PolicyOption::OrderField)
+                .then(|| format!(" · {} queued", human::count(row.queued)));
+            let queued = queued.unwrap_or_default();
             state.push(
-                format!("{leased} leased · {waiting} waiting · {ready} ready · {letters} dead-lettered")
-                    .into(),
+                format!(
+                    "{leased} leased · {waiting} waiting · {ready} ready{queued} · {letters} dead-lettered"
+                )
+                .into(),
             );
             in_line(options)
         }
@@ -220,5 +271,7 @@ pub async fn summary(visit: &Visit<'_>, target: &Target) -> Option<Section> {
                 .unwrap_or_else(|| none(NONE_OF_STREAM))
         }
     };
-    Some(Section::new("Policy", [Block::Text(Line(state)), Block::Text(options)]).aside(links))
+    let policy = Section::new("Policy", [Block::Text(Line(state)), Block::Text(options)]).aside(links);
+    let queues = report.groups.first().and_then(|row| longest_queues(visit, target, row));
+    [policy].into_iter().chain(queues).collect()
 }

@@ -66,6 +66,14 @@ impl Problem {
                 ],
                 "Fix the cause, then redrive or discard them.",
             ),
+            GroupState::Stopped if row.queue_full_at.is_some() => (
+                spans!["Stopped at maxqueued since ", time(row.queue_full_at), "."],
+                spans![
+                    counted(row.queued, "entry is", "entries are"),
+                    " queued behind earlier ones of their keys, so no new entry of any key is read."
+                ],
+                "Acknowledge the entry that holds up the longest queue, set maxdeliver, or raise maxqueued.",
+            ),
             GroupState::Stopped => (
                 spans!["Stopped since ", time(row.stalled_at), "."],
                 spans!["No consumer has read or acknowledged an entry for ", elapsed(row.stalled_at), "."],

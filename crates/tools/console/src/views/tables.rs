@@ -136,11 +136,10 @@ pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
         };
         let cells = [
             spans![id],
-            spans![
-                delivery
-                    .consumer
-                    .map_or_else(|| Span::Muted("released".to_owned()), |consumer| name(&consumer).into())
-            ],
+            spans![delivery.consumer.map_or_else(
+                || Span::Muted(if delivery.is_queued { "queued" } else { "released" }.to_owned()),
+                |consumer| name(&consumer).into()
+            )],
             spans![delivery.delivered_at.map(|at| human::duration(visit.now.saturating_sub(at)))],
             spans![
                 delivery.deliveries.map_or_else(|| Span::Badge("given up".to_owned(), Tone::Bad), Span::from)

@@ -29,6 +29,9 @@ const OF_GROUP: &Known = &[
     ("maxpending", "0"),
     ("prefetch", "0"),
     ("closewait", "0"),
+    ("orderfield", ""),
+    ("maxqueued", "100000"),
+    ("filter", ""),
 ];
 
 /// The options that are switched on, with their values as commands take them.
@@ -54,6 +57,8 @@ pub(crate) struct Policy {
     paused_until: Option<ApproxTime>,
     /// How many jobs wait for a retry.
     pub waiting: u64,
+    /// How many wait for an earlier one of their key.
+    pub queued: u64,
 }
 
 impl Policies {
@@ -78,7 +83,8 @@ impl Policies {
         if !options.is_empty() {
             let (paused_until, waiting) =
                 ((pause_ms > 0).then(|| now.plus(pause_ms)), info.required("waiting", count)?);
-            self.by_owner.insert(Some(name.clone()), Policy { options, paused_until, waiting });
+            let queued = info.optional("queued", count)?.unwrap_or(0);
+            self.by_owner.insert(Some(name.clone()), Policy { options, paused_until, waiting, queued });
         }
         Ok(())
     }
@@ -182,7 +188,8 @@ fn options(info: &mut Info, known: &Known) -> Result<Options> {
     for (name, off) in known {
         options.extend(
             info.optional(name, argument)?
-                .filter(|value| value != off.as_bytes())
+                // Without a policy, `maxqueued` is 0 instead of its default.
+                .filter(|value| value != off.as_bytes() && (*name, &value[..]) != ("maxqueued", b"0"))
                 .map(|value| (*name, value)),
         );
     }

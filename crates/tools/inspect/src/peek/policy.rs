@@ -1,4 +1,6 @@
-//! Reads the policies of one stream, and the letters of one group in a dead-letter stream.
+//! Reads the policies of one stream, and the dead letters of one group in a dead-letter stream.
+
+use std::cmp::Reverse;
 
 use rivermark_commands::command::GroupRef;
 use rivermark_commands::outcome::GroupPolicyInfo;
@@ -7,19 +9,22 @@ use rivermark_commands::{Outcome, Query, dead_letter};
 use rivermark_stream::inspect::{EntryView, StreamView};
 use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 
-use super::{Peek, RESPONSE_BYTES_TARGET};
+use super::{Peek, RESPONSE_BYTES_TARGET, delivery};
 use crate::account::{Account, DeadLetterOrigins};
 use crate::entry::{Entry, clip};
 use crate::permissions::{Failure, Visibility};
 use crate::policy::{
-    DeadLetter, DeadLetters, DeadLettersRequest, GroupPolicyRow, Options, PolicyReport, PolicyTarget,
+    DeadLetter, DeadLetters, DeadLettersRequest, GroupPolicyRow, KeyQueue, Options, PolicyReport,
+    PolicyTarget,
 };
 use crate::text::{Id, Text};
 
 /// One request examines this many entries of a dead-letter stream, and about this many bytes, because the stream may be
-/// long and full of other groups' letters.
+/// long and full of other groups' dead letters.
 const EXAMINED_ENTRIES_MAX: usize = 10_000;
 const EXAMINED_BYTES_MAX: usize = 16 << 20;
+const QUEUES_SHOWN: usize = 10;
+const KEY_BYTES_MAX: usize = 200;
 
 impl Peek<'_> {
     /// Without a group in `target`, the report has up to `groups_max` of the stream's groups.
@@ -43,7 +48,10 @@ impl Peek<'_> {
                 return Err(unreadable());
             };
             let row = |name: GroupName| match self.policy_info(view, Some(name.clone())) {
-                Some(Outcome::GroupPolicy(info)) => Ok(group_row(view, &name, &info, self.now)),
+                Some(Outcome::GroupPolicy(info)) => Ok(GroupPolicyRow {
+                    longest_queues: self.longest_queues(view, target).unwrap_or_default(),
+                    ..group_row(view, &name, &info, self.now)
+                }),
                 _ => Err(unreadable()),
             };
             Ok(PolicyReport {
@@ -62,11 +70,33 @@ impl Peek<'_> {
         })
     }
 
+    fn longest_queues(&self, view: StreamView<'_>, target: &PolicyTarget) -> Option<Vec<KeyQueue>> {
+        let may = |visibility| (self.may)(visibility, target.db, &target.stream.0);
+        let name = GroupName::new(target.group.clone().filter(|_| may(Visibility::Pending))?.0);
+        let group = view.group(&name)?;
+        let field = group.policy()?.selection.order_field.as_ref()?;
+        let key_of = |id| {
+            let entry = group.kept_entry(id).or_else(|| view.entry(id))?;
+            entry.fields().find(|(name, _)| name == field).map(|(_, value)| clip(value, KEY_BYTES_MAX))
+        };
+        let mut backlogs: Vec<_> = group.backlogs().collect();
+        backlogs.sort_unstable_by_key(|backlog| (Reverse(backlog.queued), backlog.first));
+        let queues = backlogs.into_iter().take(QUEUES_SHOWN).map(|backlog| {
+            Some(KeyQueue {
+                key: may(Visibility::Entries).then(|| key_of(backlog.first_queued)).flatten(),
+                queued: backlog.queued,
+                first_id: Id(backlog.first),
+                first: delivery(&group.pending_entry(backlog.first)?),
+            })
+        });
+        queues.collect()
+    }
+
     fn policy_info(&self, view: StreamView<'_>, group: Option<GroupName>) -> Option<Outcome> {
         self.machine.try_query(self.now, &Query::XInfoPolicy(view.key.clone(), group), self.blobs).ok()
     }
 
-    /// The letters in `stream` that XGROUP REDRIVE would send back to the group of the request.
+    /// The dead letters in `stream` that XGROUP REDRIVE would send back to the group of the request.
     pub fn dead_letters(&self, stream: &Text, request: &DeadLettersRequest) -> Result<DeadLetters, Failure> {
         let PolicyTarget { stream: source, db, group } = &request.source;
         self.read((stream, *db), Visibility::Entries, |view| {
@@ -109,6 +139,8 @@ fn group_row(
         leased: info.leased,
         waiting: info.waiting,
         ready: info.ready,
+        queued: info.passed.queued,
+        longest_queues: Vec::new(),
         next_due_at: info.next_due.map(UnixMillis::get),
         redelivered: info.redelivered,
         dead_lettered: info.dead_lettered,
@@ -120,7 +152,7 @@ fn group_row(
     }
 }
 
-/// Returns a page of letters, and the id at which the search goes on.
+/// Returns a page of dead letters, and the id at which the search goes on.
 fn search(
     view: StreamView<'_>,
     entries: impl Iterator<Item = EntryView>,

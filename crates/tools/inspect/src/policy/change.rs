@@ -14,7 +14,7 @@ use crate::permissions::Failure;
 use crate::text::{Id, Text};
 
 pub const REDRIVE_COUNT_DEFAULT: usize = 100;
-/// The most letters in one request, so that it does not time out.
+/// The most dead letters in one request, so that it does not time out.
 pub const REDRIVE_COUNT_MAX: usize = 1000;
 /// Only XGROUP CREATE makes an empty stream without using up an id.
 const TEMPORARY_GROUP: &str = "rivermark-create";
@@ -106,7 +106,7 @@ pub enum Creation {
 pub struct PolicyChangeResult {
     /// The commands that ran.
     pub commands: Vec<Vec<Text>>,
-    /// How many letters a redrive sent back.
+    /// How many dead letters a redrive sent back.
     pub redriven: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub discarded: Option<u64>,

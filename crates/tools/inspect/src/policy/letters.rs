@@ -9,7 +9,7 @@ use crate::parameters::{Parameters, link};
 use crate::row::Gap;
 use crate::text::{Id, Text};
 
-/// The most letters in one response.
+/// The most dead letters in one response.
 pub const LETTERS_MAX: usize = 10_000;
 const LIMIT_DEFAULT: usize = 50;
 
@@ -99,7 +99,7 @@ impl DeadLetters {
 }
 
 impl DeadLettersRequest {
-    /// The oldest letters of a group, whole.
+    /// The oldest dead letters of a group, whole.
     pub fn of(source: PolicyTarget) -> Self {
         Self { source, limit: LIMIT_DEFAULT, ..Self::default() }
     }

@@ -14,5 +14,5 @@ pub use change::{
 pub use letters::{DeadLetter, DeadLetters, DeadLettersRequest, LETTERS_MAX};
 pub use option::{Options, PolicyOption};
 pub use removal::{Removal, RemovalRequest};
-pub use report::{DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, PolicyReport, PolicyTarget};
+pub use report::{DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, KeyQueue, PolicyReport, PolicyTarget};
 pub use value::{Value, parse_pause};

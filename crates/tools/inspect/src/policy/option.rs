@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rivermark_commands::policy::{GroupPolicy, GroupPolicyChange, StreamPolicy};
-use rivermark_types::limits::{ACK_WAIT_MS_MIN, POLICY_MS_MAX, RETAIN_AGE_S_MAX};
+use rivermark_types::limits::{ACK_WAIT_MS_MIN, MAX_QUEUED_DEFAULT, POLICY_MS_MAX, RETAIN_AGE_S_MAX};
 use serde::{Deserialize, Serialize};
 
 use super::value::{Kind, Value};
@@ -27,6 +27,11 @@ pub enum PolicyOption {
     Prefetch,
     #[serde(rename = "closewait_ms")]
     CloseWait,
+    #[serde(rename = "orderfield")]
+    OrderField,
+    #[serde(rename = "maxqueued")]
+    MaxQueued,
+    Filter,
     #[serde(rename = "retain_age_s")]
     RetainAge,
     RetainBytes,
@@ -49,6 +54,9 @@ impl PolicyOption {
         Self::MaxPending,
         Self::Prefetch,
         Self::CloseWait,
+        Self::OrderField,
+        Self::MaxQueued,
+        Self::Filter,
     ];
     pub const OF_STREAM: &[Self] = &[
         Self::RetainAge,
@@ -77,6 +85,17 @@ impl PolicyOption {
             Self::MaxPending => ("maxpending", Kind::Count, "The most entries leased by the whole group"),
             Self::Prefetch => ("prefetch", Kind::Count, "The most entries leased by one consumer"),
             Self::CloseWait => ("closewait", millis(1), "How soon leases end after a client disconnects"),
+            Self::OrderField => {
+                ("orderfield", Kind::Name, "Entries with the same value in this field come one at a time")
+            }
+            Self::MaxQueued => (
+                "maxqueued",
+                Kind::Limit { default: MAX_QUEUED_DEFAULT },
+                "The most entries that wait for their turn by orderfield",
+            ),
+            Self::Filter => {
+                ("filter", Kind::Filter, "Delivers only entries that match, as in type=refund,order.*")
+            }
             Self::RetainAge => ("retain-age", seconds, "Deletes older entries, even unfinished ones"),
             Self::RetainBytes => ("retain-bytes", Kind::Size, "Deletes the oldest entries beyond this size"),
             Self::RetainAcked => ("retain-acked", flag(true), "Keeps entries that every group has acked"),
@@ -100,7 +119,8 @@ impl PolicyOption {
         match self.row().1 {
             Kind::Duration { .. } => "DURATION",
             Kind::Steps => "DURATION,...",
-            Kind::Count => "N",
+            Kind::Count | Kind::Limit { .. } => "N",
+            Kind::Filter => "FIELD=VALUE,...",
             Kind::Size => "SIZE",
             Kind::Flag { .. } => "yes|no",
             Kind::Name => "NAME",
@@ -135,8 +155,15 @@ impl PolicyOption {
 }
 
 impl Options {
+    /// It has `orderfield`, `maxqueued` and `filter` only if they are set, because earlier releases reject an option that they do
+    /// not know.
     pub fn of_group(policy: &GroupPolicy) -> Self {
-        Self(BTreeMap::from([
+        let selection = [
+            (PolicyOption::OrderField, Value::Name(policy.selection.order_field.clone().map(Text))),
+            (PolicyOption::MaxQueued, Value::Number(policy.selection.max_queued)),
+            (PolicyOption::Filter, Value::Name(policy.selection.filter.clone().map(Text))),
+        ];
+        let mut options = Self(BTreeMap::from([
             (PolicyOption::AckWait, Value::Number(policy.ack_wait_ms)),
             (PolicyOption::Backoff, Value::Steps(policy.backoff_ms.clone())),
             (PolicyOption::MaxDeliver, Value::Number(policy.max_deliver)),
@@ -144,10 +171,12 @@ impl Options {
             (PolicyOption::MaxPending, Value::Number(policy.max_pending)),
             (PolicyOption::Prefetch, Value::Number(policy.prefetch)),
             (PolicyOption::CloseWait, Value::Number(policy.close_wait_ms)),
-        ]))
+        ]));
+        options.0.extend(selection.into_iter().filter(|(option, value)| *value != option.off()));
+        options
     }
 
-    /// It has `full-error` only if that is on, because earlier releases reject an option that they do not know.
+    /// Likewise, it has `full-error` only if that is on.
     pub fn of_stream(policy: &StreamPolicy) -> Self {
         let mut options = Self(BTreeMap::from([
             (PolicyOption::RetainAge, Value::Number(policy.retain_age_s)),
@@ -160,16 +189,16 @@ impl Options {
         options
     }
 
-    /// Adds the options of a stream that are missing, switched off.
-    pub fn with_all_of_stream(&self) -> Self {
-        Self(PolicyOption::OF_STREAM.iter().map(|option| (*option, option.off())).collect()).and(self)
+    /// Adds those of these options that are missing, switched off.
+    pub fn with_all(&self, options: &[PolicyOption]) -> Self {
+        Self(options.iter().map(|option| (*option, option.off())).collect()).and(self)
     }
 
     /// What a group's first policy has for the options that it does not name.
     pub fn initial() -> Self {
         let first = GroupPolicyChange { ack_wait_ms: Some(ACK_WAIT_MS_MIN), ..GroupPolicyChange::default() };
         let policy = first.applied_to(None).ok().flatten().unwrap_or_default();
-        Self::of_group(&GroupPolicy { ack_wait_ms: 0, ..policy })
+        Self::of_group(&GroupPolicy { ack_wait_ms: 0, ..policy }).with_all(PolicyOption::OF_GROUP)
     }
 
     /// Reads the options that are among the parameters.

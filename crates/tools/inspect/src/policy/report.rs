@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use super::option::Options;
 use crate::account::{Account, DeadLetterOrigins};
+use crate::entry::Delivery;
 use crate::parameters::{Parameters, link};
 use crate::row::Gap;
-use crate::text::Text;
+use crate::text::{Id, Text};
 
 /// A stream, or one of its groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +48,11 @@ pub struct GroupPolicyRow {
     pub leased: u64,
     pub waiting: u64,
     pub ready: u64,
+    #[serde(default)]
+    pub queued: u64,
+    /// The longest first. Empty unless the request names the group, and the user may see its pending entries.
+    #[serde(default)]
+    pub longest_queues: Vec<KeyQueue>,
     /// When the next lease or wait ends.
     pub next_due_at: Option<u64>,
     pub redelivered: u64,
@@ -61,6 +67,17 @@ pub struct GroupPolicyRow {
     pub account: Option<Account>,
     #[serde(default)]
     pub origins: DeadLetterOrigins,
+}
+
+/// The entries with one value in a group's ORDERFIELD that wait for their turn.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyQueue {
+    /// `None` if the user may not read entries.
+    pub key: Option<Text>,
+    pub queued: u64,
+    /// The entry that holds them up.
+    pub first_id: Id,
+    pub first: Delivery,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

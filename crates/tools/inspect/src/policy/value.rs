@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use rivermark_commands::policy::Filter;
 use rivermark_input::duration;
 use rivermark_output::human;
 use rivermark_types::limits::{BACKOFF_STEPS_MAX, POLICY_COUNT_MAX, POLICY_MS_MAX, POLICY_NAME_BYTES_MAX};
@@ -34,11 +35,16 @@ pub(super) enum Kind {
     },
     Steps,
     Count,
+    /// A count that cannot be switched off.
+    Limit {
+        default: u64,
+    },
     Size,
     Flag {
         default: bool,
     },
     Name,
+    Filter,
 }
 
 impl Value {
@@ -60,7 +66,8 @@ impl Kind {
             Self::Duration { .. } | Self::Count | Self::Size => Value::Number(0),
             Self::Steps => Value::Steps(vec![0]),
             Self::Flag { default } => Value::Flag(default),
-            Self::Name => Value::Name(None),
+            Self::Limit { default } => Value::Number(default),
+            Self::Name | Self::Filter => Value::Name(None),
         }
     }
 
@@ -69,8 +76,8 @@ impl Kind {
         let shown = typed.to_string();
         let word = shown.trim();
         match self {
-            Self::Name if typed.0.len() > POLICY_NAME_BYTES_MAX => {
-                Err(format!("the name is longer than {POLICY_NAME_BYTES_MAX} bytes"))
+            Self::Name | Self::Filter if typed.0.len() > POLICY_NAME_BYTES_MAX => {
+                Err(format!("the text is longer than {POLICY_NAME_BYTES_MAX} bytes"))
             }
             Self::Name
                 if NO_NAMES.contains(&&*word.to_ascii_lowercase())
@@ -91,10 +98,20 @@ impl Kind {
                 "no" | "false" | OFF | "0" => Ok(Value::Flag(false)),
                 _ => Err(format!("`{word}` is neither yes nor no")),
             },
+            Self::Limit { .. } if word.is_empty() => Ok(self.off()),
+            Self::Limit { .. } => {
+                let count = word.parse().ok().filter(|count| (1..=POLICY_COUNT_MAX).contains(count));
+                count
+                    .map(Value::Number)
+                    .ok_or_else(|| format!("`{word}` is not a whole number from 1 to {POLICY_COUNT_MAX}"))
+            }
             _ if matches!(word, "" | "0") || word.eq_ignore_ascii_case(OFF) => Ok(self.off()),
             Self::Duration { unit_ms, min, max } => {
                 parse_duration(word, unit_ms, min..=max).map(Value::Number)
             }
+            Self::Filter => Filter::parse(&typed.0)
+                .map(|_| Value::Name(Some(typed.clone())))
+                .map_err(|error| error.to_string()),
             Self::Steps => parse_steps(word).map(Value::Steps),
             Self::Count => {
                 let count = word.parse().ok().filter(|count| *count <= POLICY_COUNT_MAX);

@@ -203,6 +203,25 @@ fn a_lease_that_damage_has_suspended_does_not_hide_that_a_group_has_stopped() {
 }
 
 #[test]
+fn a_group_has_stopped_at_maxqueued_only_while_its_cursor_stays() {
+    let mut replica = waiting(0);
+    replica
+        .upgrade_to(versions::SELECTION)
+        .run("XGROUP SETPOLICY s g ACKWAIT 7200000 ORDERFIELD k MAXQUEUED 1");
+    let read = "XREADGROUP GROUP g c STREAMS s >";
+    replica.run(&(1..=9).map(|id| format!("XADD s {id} k a;")).collect::<String>()).run(read).scan();
+    for id in 1..=3 {
+        assert_eq!(replica.after(9_000).run(&format!("XACK s g {id}")).run(read).group().state, Ok);
+    }
+    assert_eq!(replica.after(9_999).group().state, Ok);
+    let row = replica.after(1).group();
+    assert_eq!((row.state, row.queued, replica.scan().totals().groups_at_maxqueued), (Stopped, 1, 1));
+    replica.run("XACK s g 4").scan();
+    let row = replica.after(MINUTE).group();
+    assert_eq!((row.state, row.queue_full_at), (Stopped, None), "nobody reads");
+}
+
+#[test]
 fn a_pause_raises_no_alarm_until_a_minute_after_its_end() {
     let mut replica = waiting(0);
     replica.run("XGROUP SETPOLICY s g ACKWAIT 1000 PAUSE 172800000");
@@ -222,7 +241,7 @@ fn an_entry_that_keeps_failing_is_a_problem_unless_a_policy_will_move_it() {
     assert_eq!(replica.restart_after(MINUTE).group().problems, [Stuck, Failing]);
     assert_eq!(replica.run("XGROUP SETPOLICY s g ACKWAIT 3600000").group().problems, [Failing]);
     assert_eq!(replica.run("XGROUP SETPOLICY s g MAXDELIVER 9 DEADLETTER dead").group().state, Ok);
-    // A letter never goes to the stream that it came from.
+    // A dead letter never goes to the stream that it came from.
     replica.run("XADD s 2 dead-letter-stream dead").run(READ);
     assert_eq!(replica.run("XNACK s g FATAL IDS 1 2").group().state, Failing);
 }

@@ -140,6 +140,7 @@ pub struct Account {
     pub dead_lettered: u64,
     pub discarded: u64,
     pub lost: u64,
+    pub filtered: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -151,13 +152,15 @@ pub struct DeadLetter {
 
 impl Account {
     pub fn is_balanced(&self) -> bool {
-        let parts = [self.acknowledged, self.open, self.dead_lettered, self.discarded, self.lost];
+        let parts =
+            [self.acknowledged, self.open, self.dead_lettered, self.discarded, self.lost, self.filtered];
         parts.into_iter().try_fold(0, u64::checked_add) == Some(self.offered)
     }
 
     /// Whether it can be a later state of the same account.
     pub fn can_follow(&self, earlier: &Self) -> bool {
-        let totals = |of: &Self| [of.offered, of.acknowledged, of.dead_lettered, of.discarded, of.lost];
+        let totals =
+            |of: &Self| [of.offered, of.acknowledged, of.dead_lettered, of.discarded, of.lost, of.filtered];
         self.is_balanced() && totals(self).into_iter().zip(totals(earlier)).all(|(now, then)| now >= then)
     }
 }

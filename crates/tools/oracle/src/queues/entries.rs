@@ -130,9 +130,13 @@ fn may_be_removed(
     let is_sent = |call: &&Call| call.invoked_ns <= by_ns;
     let may_be_finished = |group: &GroupEvidence<'_>| {
         let (entry, gives_up) = (group.entries.get(&id), group.policy.dead_letter.is_some());
-        entry.is_some_and(|entry| {
-            entry.acks.iter().any(is_sent) || (gives_up && entry.grants.iter().any(is_sent))
-        }) || (gives_up && group.unknown_takes.iter().any(is_sent))
+        let is_filtered =
+            || stream.ids.iter().any(|(payload, ids)| ids.contains(&id) && group.filters_out(payload));
+        !group.policy.filter.is_empty() && is_filtered()
+            || entry.is_some_and(|entry| {
+                entry.acks.iter().any(is_sent) || (gives_up && entry.grants.iter().any(is_sent))
+            })
+            || (gives_up && group.unknown_takes.iter().any(is_sent))
     };
     stream.deletes.get(&id).is_some_and(|deletes| deletes.iter().any(is_sent))
         || match stream.queue.retention {

@@ -100,7 +100,7 @@ pub struct GroupEvidence<'a> {
     pub policy: &'a Policy,
     pub calls: Vec<&'a Call>,
     pub entries: BTreeMap<EntryId, EntryCalls<'a>>,
-    /// Those that may have sent a letter back.
+    /// Those that may have sent a dead letter back.
     pub redrives: Vec<&'a Call>,
     /// Reads without a reply, which may have got any entry.
     pub unknown_takes: Vec<&'a Call>,
@@ -169,6 +169,11 @@ impl<'a> GroupEvidence<'a> {
         let is_owned =
             self.keeps_trimmed() && self.entries.get(&id).is_some_and(|entry| !entry.grants.is_empty());
         if is_owned { self.stream.deletes.contains_key(&id) } else { self.stream.may_lose(id) }
+    }
+
+    pub fn filters_out(&self, payload: &str) -> bool {
+        let filter = &self.policy.filter;
+        !filter.is_empty() && self.stream.queue.key_of(payload).is_none_or(|key| !filter.contains(&key))
     }
 
     pub fn keeps_trimmed(&self) -> bool {

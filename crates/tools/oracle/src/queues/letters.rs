@@ -1,4 +1,4 @@
-//! `one_letter`: an entry is given up when its policy says so, and then becomes exactly one letter.
+//! `one_letter`: an entry is given up when its policy says so, and then becomes exactly one dead letter.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,15 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
     for letter in &last.letters {
         *letters.entry(letter.id).or_default() += 1;
         if let Some(what) = defect(group, last, letter) {
-            report(format!("the letter for {} {what}", letter.id));
+            report(format!("the dead letter for {} {what}", letter.id));
         }
     }
     for (id, count) in letters.iter().filter(|(_, count)| **count > 1) {
-        report(format!("{id} became {count} letters"));
+        report(format!("{id} became {count} dead letters"));
     }
     for (id, entry) in group.entries.iter().filter(|(id, _)| !letters.contains_key(id)) {
         if must_be_letter(group, *id, entry) {
-            report(format!("{id} was given up, but has no letter"));
+            report(format!("{id} was given up, but has no dead letter"));
         }
     }
     let redriven = group.redrives.iter().map(|call| call.affected());
@@ -33,7 +33,7 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
     let left = last.letters.len() as u64;
     if last.owed > 0 || !(left + least..=left + most).contains(&last.dead_lettered) {
         report(format!(
-            "{} entries were given up, but {left} letters are left, {least} to {most} were redriven, and {} are owed",
+            "{} entries were given up, but {left} dead letters are left, {least} to {most} were redriven, and {} are in transit",
             last.dead_lettered, last.owed
         ));
     }
@@ -98,7 +98,7 @@ fn defect(group: &GroupEvidence<'_>, last: &FinalGroup, letter: &Letter) -> Opti
     let none = EntryCalls::default();
     let entry = group.entries.get(&letter.id).unwrap_or(&none);
     let stream = group.stream;
-    // An entry whose XADD and reads all lost their replies is known only from its letter.
+    // An entry whose XADD and reads all lost their replies is known only from its dead letter.
     let is_original = match stream.ids.get(&*letter.payload) {
         Some(ids) => ids.contains(&letter.id) || (stream.queue.is_upgraded && !group.redrives.is_empty()),
         None => stream.adds.contains_key(&*letter.payload),
@@ -109,7 +109,9 @@ fn defect(group: &GroupEvidence<'_>, last: &FinalGroup, letter: &Letter) -> Opti
         "max-deliver" => (1..=most_count.min(letter.deliveries)).contains(&group.policy.max_deliver),
         "trimmed" => {
             let mut left = stream.queue.last.iter().flat_map(|last| &last.entries);
-            stream.trims_unfinished() && most_count > 0 && left.all(|entry| entry.id != letter.id)
+            stream.trims_unfinished()
+                && (most_count > 0 || group.policy.is_ordered)
+                && left.all(|entry| entry.id != letter.id)
         }
         _ => false,
     };

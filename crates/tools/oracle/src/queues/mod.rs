@@ -13,6 +13,7 @@ mod letters;
 mod limits;
 mod order;
 mod queue;
+mod selection;
 mod totals;
 
 pub use checker::check;

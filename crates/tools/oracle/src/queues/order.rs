@@ -112,10 +112,15 @@ fn released<'a>(group: &GroupEvidence<'a>) -> BTreeMap<(EntryId, usize), Release
     found
 }
 
-/// Whether a read was certainly the first to get an entry.
+/// Whether a read was certainly the first to reach an entry. With ORDERFIELD, another may have queued it.
 fn is_new(group: &GroupEvidence<'_>, id: EntryId, read: &Call) -> bool {
     let entry = &group.entries[&id];
-    entry.grants.iter().chain(&entry.nacks).all(|call| call.number == read.number || read.precedes(call))
+    !group.policy.is_ordered
+        && entry
+            .grants
+            .iter()
+            .chain(&entry.nacks)
+            .all(|call| call.number == read.number || read.precedes(call))
         && !may_be_taken_unseen(group, id.ms, read)
 }
 

@@ -16,6 +16,8 @@ use crate::violation::{Invariant, Violation};
 pub struct Queue {
     pub key: String,
     pub retention: Retention,
+    /// How many values its entries have in the field that groups order and filter by. See [`Self::key_of`].
+    pub keys: u64,
     /// All its groups, by name. They begin at 0.
     pub groups: BTreeMap<String, Policy>,
     /// In the order in which they were sent, without those that were refused.
@@ -51,6 +53,11 @@ pub struct Policy {
     pub max_pending: u64,
     pub prefetch: u64,
     pub close_wait_ms: u64,
+    /// ORDERFIELD.
+    pub is_ordered: bool,
+    pub max_queued: u64,
+    /// The keys that FILTER matches.
+    pub filter: Vec<u64>,
 }
 
 /// The shard got a new leader between these times.
@@ -176,6 +183,12 @@ pub struct Letter {
 }
 
 impl Queue {
+    /// It follows from the number at the end of the payload. Runs of two entries share a key, and some entries have none.
+    pub fn key_of(&self, payload: &str) -> Option<u64> {
+        let number: u64 = payload.rsplit('-').next()?.parse().ok()?;
+        Some(number.saturating_sub(1) / 2 % (self.keys + 1)).filter(|key| *key < self.keys)
+    }
+
     pub(super) fn violation(&self, invariant: Invariant, calls: &[&Call], what: &str) -> Violation {
         let named: String = calls.iter().map(|call| format!("; {call}")).collect();
         let events = calls.iter().map(|call| call.number).collect();

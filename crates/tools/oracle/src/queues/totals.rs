@@ -29,7 +29,7 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
     };
     // By payload, because at version 8 REDRIVE may add an entry again under a new id.
     for (payload, ids) in &group.stream.ids {
-        if !ids.iter().any(is_settled) && !letters.contains(payload) {
+        if !ids.iter().any(is_settled) && !letters.contains(payload) && !group.filters_out(payload) {
             report(format!("{payload:?} with the ids {ids:?} was neither acked nor given up"));
         }
     }
@@ -58,12 +58,19 @@ fn wrong_account(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Op
         () if group.keeps_trimmed() => last.missed,
         () => last.missed + last.lost,
     };
+    let unwanted = |payload: &&&str| group.filters_out(payload);
+    let present = stream.queue.last.iter().flat_map(|last| &last.entries);
+    let filtered = (
+        present.filter(|entry| group.filters_out(&entry.payload)).count() as u64,
+        stream.adds.keys().filter(unwanted).count() as u64,
+    );
     let bounds = [
         ("offered", account.offered, (offered, offered)),
         ("acknowledged", account.acknowledged, acked),
         ("dead-lettered", account.dead_lettered, (last.dead_lettered, last.dead_lettered)),
         ("discarded", account.discarded, (0, stream.deletes.len() as u64)),
         ("lost", account.lost, (0, lost_max)),
+        ("filtered", account.filtered, filtered),
     ];
     if !account.is_balanced() || account.open != open {
         return Some(format!("{account:?} does not balance with {open} open entries"));
@@ -79,7 +86,8 @@ fn wrong_account(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Op
 /// The counts are exact unless replies were lost.
 fn miscount(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Option<String> {
     let FinalGroup { lost, missed, dead_lettered, .. } = *last;
-    let stream = group.stream;
+    let (stream, added) =
+        (group.stream, added.saturating_sub(last.account.map_or(0, |account| account.filtered)));
     if !stream.trims_unfinished() && lost + missed > stream.deletes.len() as u64 {
         return Some(format!(
             "lost is {lost} and missed is {missed}, but only {} entries were deleted",
@@ -96,6 +104,10 @@ fn miscount(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Option<
             Request::Redrive { .. } => redriven += most,
             _ => {}
         }
+    }
+    // A queued entry that is removed ends without a delivery.
+    if group.policy.is_ordered {
+        unseen += lost + last.letters.iter().filter(|letter| letter.reason == "trimmed").count() as u64;
     }
     if !(missed + seen..=missed + seen + unseen).contains(&added) {
         return Some(format!(

@@ -116,7 +116,7 @@ fn an_offer_that_is_invented_or_booked_under_another_end_is_found() {
     for (ownership, script, dead) in CORRECT {
         let correct = audit(*ownership, script, dead);
         for (index, step) in correct.steps.iter().enumerate() {
-            let Account { offered, acknowledged, open, dead_lettered, discarded, lost } =
+            let Account { offered, acknowledged, open, dead_lettered, discarded, lost, .. } =
                 step.view.groups[0].account;
             let right = [offered, acknowledged, open, dead_lettered, discarded, lost];
             let moves = (0..6).flat_map(|from| (1..6).map(move |to| (from, to)));

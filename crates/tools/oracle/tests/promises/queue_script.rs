@@ -22,10 +22,12 @@ fn entry(ms: u64) -> Entry {
     Entry { id: id(ms), payload: ms.to_string() }
 }
 
-/// From the six numbers in the order of XINFO POLICY.
+/// From the numbers in the order of XINFO POLICY. The last may be missing.
 pub fn account(numbers: &[u64]) -> Option<Account> {
-    let &[offered, acknowledged, open, dead_lettered, discarded, lost] = numbers else { return None };
-    Some(Account { offered, acknowledged, open, dead_lettered, discarded, lost })
+    let &[offered, acknowledged, open, dead_lettered, discarded, lost, ref rest @ ..] = numbers else {
+        return None;
+    };
+    Some(Account { offered, acknowledged, open, dead_lettered, discarded, lost, filtered: rest.iter().sum() })
 }
 
 pub fn numbers(text: &str) -> Vec<u64> {
@@ -126,7 +128,7 @@ fn reply(request: &Request, numbers: &[u64]) -> Reply {
     }
 }
 
-/// A final state such as `entries 1 2, added 2, max-deliver 1, dead-lettered 1`. The reasons list the letters.
+/// A final state such as `entries 1 2, added 2, max-deliver 1, dead-lettered 1`. The reasons list the dead letters.
 pub fn final_state(text: &str) -> FinalQueue {
     let list =
         |name: &str| numbers(text.split(", ").find_map(|part| part.strip_prefix(name)).unwrap_or_default());

@@ -64,6 +64,44 @@ fn a_lease_has_one_holder() {
 }
 
 #[test]
+fn entries_of_one_key_come_one_after_the_other() {
+    let cases: [(&str, &[Invariant]); 9] = [
+        ("1100 b read => 2", &[KeyOrder]),
+        ("1100 b read => 2; 1200 a ack 1", &[KeyOrder]),
+        ("1100 a fail 1; 1100 b read => 2", &[KeyOrder]),
+        ("1100 a ack 1; 1100 b read => 2", &[]),
+        ("1100 a ack 1 => ?; 1100 b read => 2", &[]),
+        ("1100 a fatal 1; 1100 b read => 2", &[]),
+        ("1100 p delete 1; 1100 b read => 2", &[]),
+        ("2100 b read => 1; 5000 c read => 2", &[]),
+        ("1100 p add 3; 1100 b read => 3; 1200 a ack 1; 1200 a read => 2", &[]),
+    ];
+    for (script, expected) in cases {
+        let queue = queue(&Policy { is_ordered: true, ..with_letters() }, &format!("{LEASED}; {script}"));
+        assert_finds(&Queue { keys: 2, ..queue }, expected, script);
+    }
+}
+
+#[test]
+fn a_filtered_entry_is_counted_and_not_delivered() {
+    let filtering = |script: &str, account: &str| Queue {
+        keys: 2,
+        last: Some(final_state(&format!("entries 1 3, added 2, account {account}"))),
+        ..queue(
+            &Policy { filter: vec![0], ..policy() },
+            &format!("1 p add 1; 3 p add 3; 1000 a read => 1; 1000 a ack 1{script}"),
+        )
+    };
+    assert_finds(&filtering("", "2 1 0 0 0 0 1"), &[], "filtered");
+    assert_finds(&filtering("", "2 1 0 0 1 0 0"), &[AccountExact, LossesCounted], "counted as discarded");
+    assert_finds(
+        &filtering("; 1100 a read => 3; 1100 a ack 3", "2 2 0 0 0 0 0"),
+        &[FilterExact, AccountExact],
+        "delivered",
+    );
+}
+
+#[test]
 fn a_lease_may_end_early_once_its_connection_may_be_closed() {
     assert_all(
         &Policy { close_wait_ms: 200, ..policy() },

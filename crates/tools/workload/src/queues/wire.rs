@@ -9,6 +9,7 @@ use super::plans::Plan;
 use crate::commands::{BLOCK_MS, FIELD, field, id, single_stream_entries};
 
 const DUE_FIELD: &str = "due";
+const KEY_FIELD: &str = "key";
 
 fn owned(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
@@ -25,7 +26,12 @@ pub fn words(plan: &Plan, call: &Call) -> Vec<String> {
         Request::Add { payload, due_ms, is_idempotent } => {
             let idempotence = if *is_idempotent { owned(&["IDMP", "producer", payload]) } else { Vec::new() };
             let due = due_ms.map(|ms| owned(&[DUE_FIELD, &ms.to_string()])).unwrap_or_default();
-            [owned(&["XADD", key]), idempotence, owned(&["*", FIELD, payload]), due].concat()
+            let keyed = plan
+                .queue
+                .key_of(payload)
+                .map(|key| owned(&[KEY_FIELD, &key.to_string()]))
+                .unwrap_or_default();
+            [owned(&["XADD", key]), idempotence, owned(&["*", FIELD, payload]), due, keyed].concat()
         }
         Request::Delete { id } => with_ids(&["XDEL", key], &[*id], &[]),
         Request::Range { count } => owned(&["XREVRANGE", key, "+", "-", "COUNT", &count.to_string()]),
@@ -71,6 +77,9 @@ pub fn creation(plan: &Plan) -> Vec<Vec<String>> {
             max_pending,
             prefetch,
             close_wait_ms,
+            is_ordered,
+            max_queued,
+            filter,
         } = policy;
         let backoff = backoff_ms.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
         let dead_letter = dead_letter.as_deref().unwrap_or_default();
@@ -84,6 +93,13 @@ pub fn creation(plan: &Plan) -> Vec<Vec<String>> {
             ("CLOSEWAIT", close_wait_ms),
         ];
         set.extend(numbers.iter().flat_map(|(option, value)| owned(&[option, &value.to_string()])));
+        if *is_ordered {
+            set.extend(owned(&["ORDERFIELD", KEY_FIELD, "MAXQUEUED", &max_queued.to_string()]));
+        }
+        if !filter.is_empty() {
+            let keys = filter.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+            set.extend(owned(&["FILTER", &format!("{KEY_FIELD}={keys}")]));
+        }
         commands.extend([owned(&["XGROUP", "CREATE", key, group, "0", "MKSTREAM"]), set]);
     }
     let retention = match plan.queue.retention {
@@ -136,7 +152,7 @@ pub fn entry(item: &Wire) -> Option<Entry> {
     delivery(item).and_then(|Delivery { id, payload }| Some(Entry { id, payload: payload? }))
 }
 
-/// `None` unless it is a letter from this group.
+/// `None` unless it is a dead letter from this group.
 pub fn letter(item: &Wire, key: &str, group: &str) -> Option<Letter> {
     let fields = item.items().get(1)?;
     let text = |name| field(fields, name)?.text();

@@ -15,6 +15,7 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
             ack_wait_ms: number,
             backoff_ms: steps,
             dead_letter: name.clone(),
+            selection: SelectionChange { order_field: name.clone(), max_queued: number, filter: None },
             ..Default::default()
         };
         let stream = StreamPolicyChange {

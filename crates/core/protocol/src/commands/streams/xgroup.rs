@@ -127,7 +127,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Set the id after which a group goes on.",
             "SETPOLICY <key> <groupname> <option> <value> [<option> <value> ...]",
             "    Set how a group redelivers, retries and gives up. Options are ACKWAIT <ms>, BACKOFF <ms>[,<ms>...],",
-            "    MAXDELIVER <count>, DEADLETTER <key>, MAXPENDING <count>, PREFETCH <count>, CLOSEWAIT <ms> and PAUSE <ms>.",
+            "    MAXDELIVER <count>, DEADLETTER <key>, MAXPENDING <count>, PREFETCH <count>, CLOSEWAIT <ms>, PAUSE <ms>,",
+            "    ORDERFIELD <field>, MAXQUEUED <count> and FILTER <field>=<value>[,<value>...].",
         ],
     )
 }

@@ -1,7 +1,7 @@
 //! Suspends all policies of a stream while an import copies it with ordinary commands.
 
 use rivermark_commands::command::QueueTable;
-use rivermark_commands::{Fields, Outcome, Rejection};
+use rivermark_commands::{BlobResult, Fields, Outcome, Rejection};
 use rivermark_types::{EntryId, StreamKey};
 
 use super::create_with_default;
@@ -9,19 +9,23 @@ use crate::commands::Change;
 use crate::stream::group::Group;
 use crate::stream::progress::Progress;
 
-pub(super) fn set_importing(change: &mut Change<'_>, key: &StreamKey, is_importing: bool) -> Outcome {
+pub(super) fn set_importing(
+    change: &mut Change<'_>,
+    key: &StreamKey,
+    is_importing: bool,
+) -> BlobResult<Outcome> {
     if is_importing && !create_with_default(change, key) {
         change.keyspace.get_or_create(key);
     }
     let watchers = change.metadata_watchers();
     let Some(mut stream) = change.keyspace.get_mut(key).filter(|it| it.is_importing() != is_importing) else {
-        return Outcome::Done;
+        return Ok(Outcome::Done);
     };
     stream.change_policy(|state| state.head.extension.is_importing = is_importing);
     stream.count_change(watchers);
     if is_importing {
         stream.groups.change_where(|group| group.policy.is_some(), suspend_policy);
-        return Outcome::Done;
+        return Ok(Outcome::Done);
     }
     let progress = Progress::of(&stream);
     stream.groups.change_where(
@@ -33,8 +37,13 @@ pub(super) fn set_importing(change: &mut Change<'_>, key: &StreamKey, is_importi
     );
     stream.adopt_dead_letters(key, |_| true);
     stream.mark_trimmed_jobs();
+    let ordered =
+        stream.groups.iter().filter(|(_, it)| it.order_field().is_some() || it.pending.queued() > 0);
+    for name in ordered.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        stream.assign_lanes(&name, change.context.blobs)?;
+    }
     stream.schedule_sweep(change.stamp);
-    Outcome::Done
+    Ok(Outcome::Done)
 }
 
 pub(super) fn set_row(
@@ -66,6 +75,7 @@ pub(super) fn set_row(
 pub(crate) fn suspend_policy(group: &mut Group) {
     if let Some(account) = &mut group.account {
         account.suspended_policy = group.policy.take();
+        group.pending.clear_lanes();
     }
 }
 

@@ -1,6 +1,6 @@
-//! Gives up entries, and carries their letters to the dead-letter stream.
+//! Gives up entries, and carries their dead letters to the dead-letter stream.
 //!
-//! The step that removes an entry from its group also appends the letter, posts it to the outbox or holds it. If it can do none
+//! The step that removes an entry from its group also appends the dead letter, posts it to the outbox or holds it. If it can do none
 //! of these, the entry stays pending.
 
 use rivermark_types::UnixMillis;
@@ -24,7 +24,7 @@ use crate::stream::entries::Finder;
 use crate::stream::pending::{DELIVERY_COUNT_MAX, NEVER};
 use crate::value::Letters;
 
-/// How long an entry waits if its letter cannot be sent now.
+/// How long an entry waits if its dead letter cannot be sent now.
 const RETRY_MS: u64 = 1000;
 /// More than a message needs besides the names and fields in it.
 const FRAMING_BYTES: usize = 128;
@@ -34,7 +34,7 @@ const FRAMING_BYTES: usize = 128;
 pub(super) enum Path {
     SameShard,
     Outbox(ShardPair),
-    /// The letter waits in the shard until a migration has settled who owns its stream.
+    /// The dead letter waits in the shard until a migration has settled who owns its stream.
     Held,
 }
 
@@ -46,7 +46,7 @@ enum Fate {
     Lost,
 }
 
-/// `None` while the key is reserved by a move, there is no capacity for the letter, or the shard has yet to learn the owners of
+/// `None` while the key is reserved by a move, there is no capacity for the dead letter, or the shard has yet to learn the owners of
 /// slots.
 pub(super) fn path(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> Option<Path> {
     let (path, state) = (choose_path(change, from, to)?, &*change.cross_shard);
@@ -88,7 +88,7 @@ fn choose_path(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> Option<
     })
 }
 
-/// Applies, posts or holds a command that carries a letter. Returns the number of its message if it was posted.
+/// Applies, posts or holds a command that carries a dead letter. Returns the number of its message if it was posted.
 pub(super) fn send(change: &mut Change<'_>, path: Path, command: &QueueCommand) -> BlobResult<Option<u64>> {
     match path {
         Path::SameShard => {
@@ -109,7 +109,7 @@ pub(super) fn send(change: &mut Change<'_>, path: Path, command: &QueueCommand) 
     }
 }
 
-/// Sends the held letters that have a receiver now, in order. They use memory already, so a full outbox takes them too.
+/// Sends the held dead letters that have a receiver now, in order. They use memory already, so a full outbox takes them too.
 pub(crate) fn send_held(change: &mut Change<'_>) -> BlobResult<()> {
     for letter in change.cross_shard.held.take() {
         match forced_path(change, &letter.source.key, &letter.to) {
@@ -123,7 +123,7 @@ pub(crate) fn send_held(change: &mut Change<'_>) -> BlobResult<()> {
     Ok(())
 }
 
-/// Whether a letter fits into an outbox message, in either direction.
+/// Whether a dead letter fits into an outbox message, in either direction.
 pub(super) fn fits(source: &GroupRef, to: &StreamKey, letter: &Fields) -> bool {
     let names = source.key.name().len() + source.group.as_bytes().len() + to.name().len();
     letter.packed().len() + names + FRAMING_BYTES <= OUTBOX_MESSAGE_BYTES_MAX

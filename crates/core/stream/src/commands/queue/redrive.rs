@@ -1,4 +1,4 @@
-//! XGROUP REDRIVE. The dead-letter stream's shard decides: the step that deletes a letter also sends it, so two redrives never
+//! XGROUP REDRIVE. The dead-letter stream's shard decides: the step that deletes a dead letter also sends it, so two redrives never
 //! send the same one.
 
 use rivermark_commands::command::{GroupRef, QueueCommand};
@@ -12,6 +12,7 @@ use crate::stream::Stream;
 use crate::stream::account::End;
 use crate::stream::entries::Finder;
 use crate::stream::group::Group;
+use crate::stream::group_policy::selection::lane_of;
 use crate::stream::jobs::Presence;
 
 /// `origins` is `None` for the command of version 8.
@@ -85,8 +86,10 @@ pub(super) fn requeue_job(
     let record = group.pending.get(id).copied();
     group.pass(1);
     group.book(End::Discarded, record.is_some().into());
-    if record.is_none_or(|record| record.consumer().is_none()) {
-        group.release(id, 0);
+    match (record, group.order_field().and_then(|field| lane_of(fields.iter(), field))) {
+        (None, Some(lane)) => group.pending.enqueue(id, lane),
+        (Some(record), _) if record.consumer().is_some() || record.is_queued() => {}
+        _ => group.release(id, 0),
     }
     let mut unanswered =
         group.account.as_mut().map(|account| account.take_unanswered(id)).unwrap_or_default();

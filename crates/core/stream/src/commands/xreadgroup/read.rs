@@ -7,9 +7,9 @@ use rivermark_commands::allowance::{
 };
 use rivermark_commands::command::{Acknowledgement, ReadProgress, XReadGroup};
 use rivermark_commands::fields::{Entries, EntriesBuilder};
-use rivermark_commands::outcome::Delivery;
+use rivermark_commands::outcome::{Delivery, PassedEntries};
 use rivermark_commands::{BlobResult, Blobs};
-use rivermark_types::limits::SLICE_ENTRIES;
+use rivermark_types::limits::{SLICE_ENTRIES, UNDELIVERED_SCAN_MAX};
 use rivermark_types::{EntryId, UnixMillis};
 
 use crate::stream::Stream;
@@ -17,6 +17,7 @@ use crate::stream::account::End;
 use crate::stream::consumer::Created;
 use crate::stream::entries::{Finder, Span};
 use crate::stream::group::{Group, Holder};
+use crate::stream::group_policy::selection::{Selector, Verdict};
 use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
 use crate::stream::progress::Progress;
 
@@ -29,6 +30,7 @@ pub(super) struct FinishedRead {
     pub redelivered: u64,
     /// Entries that must be given up instead of being delivered again.
     pub exhausted: Vec<EntryId>,
+    pub passed: PassedEntries,
 }
 
 pub(super) struct Read<'a> {
@@ -50,6 +52,7 @@ pub(super) struct Read<'a> {
     deliveries: Vec<Delivery>,
     redelivered: u64,
     exhausted: Vec<EntryId>,
+    passed: PassedEntries,
 }
 
 impl<'a> Read<'a> {
@@ -87,12 +90,13 @@ impl<'a> Read<'a> {
             deliveries: Vec::new(),
             redelivered: 0,
             exhausted: Vec::new(),
+            passed: PassedEntries::default(),
         }
     }
 
     pub fn finish(self) -> FinishedRead {
-        let Self { entries, deliveries, redelivered, exhausted, .. } = self;
-        FinishedRead { entries: entries.finish(), deliveries, redelivered, exhausted }
+        let Self { entries, deliveries, redelivered, exhausted, passed, .. } = self;
+        FinishedRead { entries: entries.finish(), deliveries, redelivered, exhausted, passed }
     }
 
     /// Delivers entries that are ready or may be claimed, then new ones.
@@ -184,7 +188,9 @@ impl<'a> Read<'a> {
         let skips_pending = self.has_policy && group.pending.edges().is_some_and(|(_, last)| last >= start);
         let (wanted, before, mut skipped) =
             (self.entries.len().saturating_add(self.count), self.entries.len(), 0);
-        let count = if skips_pending { u64::MAX } else { self.count as u64 };
+        let selection = group.selection().cloned();
+        let selector = selection.as_ref().map(Selector::new);
+        let count = if skips_pending || selector.is_some() { u64::MAX } else { self.count as u64 };
         let pending_before = group.pending.len();
         let visited = entries.visit(Span::starting_at(start, count), blobs, |entry| {
             if skips_pending && group.pending.get(entry.id).is_some() {
@@ -195,6 +201,22 @@ impl<'a> Read<'a> {
                 skipped += 1;
                 return true;
             }
+            let verdict =
+                selector.as_ref().map_or(Verdict::Deliver(None), |it| it.decide(entry, &group.pending));
+            let Verdict::Deliver(lane) = verdict else {
+                match verdict {
+                    Verdict::Queue(lane) => {
+                        group.pending.enqueue(entry.id, lane);
+                        self.passed.queued += 1;
+                    }
+                    Verdict::Filter => self.passed.filtered += 1,
+                    Verdict::Stop | Verdict::Deliver(_) => return false,
+                }
+                group.deliver(entry.id, &progress);
+                // An empty reply tells a client that there is no work, so it is worth a longer search.
+                let is_empty = self.entries.is_empty() && !self.is_continued;
+                return self.passed.total() < if is_empty { UNDELIVERED_SCAN_MAX } else { SLICE_ENTRIES };
+            };
             let delivery = if claims { delivery_size(&Delivery::default()) } else { 0 };
             if !self.allowance.take(entry, head_bytes(&self.entries, self.head) + delivery) {
                 return false;
@@ -208,20 +230,24 @@ impl<'a> Read<'a> {
                 // If the entry was already pending, because the cursor was moved back, it moves to this
                 // consumer and its delivery count starts again.
                 group.assign(entry.id, self.holder, self.now, 1);
+                lane.into_iter().for_each(|lane| group.pending.join(entry.id, lane));
             }
             self.entries.len() < wanted
         });
         let delivered = (self.entries.len() - before) as u64;
         // An entry that was still pending has been offered twice, and the move of the cursor has discarded one offer.
-        let replaced = if explicit { delivered - (group.pending.len() - pending_before) as u64 } else { 0 };
-        group.pass(delivered + skipped);
+        let added = (group.pending.len() - pending_before) as u64 - self.passed.queued;
+        let replaced = if explicit { delivered - added } else { 0 };
+        let reached = delivered + skipped + self.passed.total();
+        group.pass(reached);
+        group.book(End::Filtered, self.passed.filtered);
         group.book(End::Discarded, replaced);
         group.book(End::Acknowledged, if explicit { 0 } else { delivered });
         visited?;
         if delivered > 0 && explicit {
             group.consumers.get_mut(self.holder.consumer).active_time = Some(self.now);
         }
-        if delivered + skipped > 0 && group.count_delivered(delivered + skipped, &progress) {
+        if reached > 0 && group.count_delivered(reached, &progress) {
             drop(group);
             self.stream.recount(&self.command.group, End::Discarded, blobs)?;
         }

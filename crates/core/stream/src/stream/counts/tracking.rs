@@ -40,6 +40,7 @@ impl Group {
             dead_lettered: account.dead_lettered,
             discarded: account.discarded,
             lost: account.lost.wrapping_add(trimmed),
+            filtered: account.filtered,
         }
     }
 

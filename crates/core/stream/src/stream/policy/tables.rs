@@ -17,9 +17,10 @@ use crate::stream::pending::{DELIVERY_COUNT_MAX, Owner, PendingRecord};
 
 /// A page ends with the row that takes it beyond this.
 const PAGE_BYTES: usize = 64 * 1024;
+const QUEUED: &[u8] = b"queued";
 
-/// The first field of a job's row. The second is its timer: when it was delivered, or until when it waits. A third
-/// marks a redriven job for clients, which cannot read the others.
+/// The first field of a job's row. The second is its timer: when it was delivered, or until when it waits. Further ones
+/// mark a redriven or a queued job for clients, which cannot read the others.
 struct JobRow {
     consumer: Option<ConsumerName>,
     deliveries: u64,
@@ -123,11 +124,16 @@ fn job_row(group: &Group, id: EntryId, record: &PendingRecord) -> Fields {
             (Some(group.consumers.get(consumer).name.clone()), Some(record.delivery_time))
         }
         Owner::Waiting { until } => (None, Some(until)),
-        Owner::Released { .. } => (None, None),
+        Owner::Released { .. } | Owner::Queued => (None, None),
     };
     let job = encoded(&JobRow { consumer, deliveries: record.delivery_count, presence, fields, error });
-    let pairs = [(&b"job"[..], &job[..]), (b"timer", &encoded(&timer)), (b"redriven", b"1")];
-    Fields::from_pairs(pairs[..2 + usize::from(presence == Presence::Redriven)].to_vec())
+    let timer = encoded(&timer);
+    let marks =
+        [(presence == Presence::Redriven).then_some(&b"redriven"[..]), record.is_queued().then_some(QUEUED)];
+    let marks = marks.into_iter().flatten().map(|name| (name, &b"1"[..]));
+    Fields::from_pairs(
+        [(&b"job"[..], &job[..]), (b"timer", &timer)].into_iter().chain(marks).collect::<Vec<_>>(),
+    )
 }
 
 fn import_job(group: &mut Group, id: EntryId, row: &Fields, now: UnixMillis) -> Option<()> {
@@ -146,6 +152,7 @@ fn import_job(group: &mut Group, id: EntryId, row: &Fields, now: UnixMillis) -> 
             group.assign(id, Holder { consumer, connection: None }, delivered, deliveries);
         }
         (None, Some(until)) => group.postpone(id, deliveries, until),
+        (None, None) if row.iter().any(|(name, _)| name == QUEUED) => group.mark_queued(id),
         (None, None) => group.release(id, deliveries),
     }
     group.pass(is_new.into());

@@ -29,7 +29,7 @@ fn give_up(cluster: &mut Cluster, ms: u64) {
     assert_eq!(cluster.run(&format!("XNACK j g FATAL IDS 1 {ms}")), Outcome::Integer(1));
 }
 
-/// The entries whose letters have arrived, and how many are owed.
+/// The entries whose dead letters have arrived, and how many are in transit.
 fn letters(cluster: &mut Cluster) -> (Vec<u64>, u64) {
     let (Outcome::Entries(entries), Outcome::GroupPolicy(info)) =
         (cluster.run("XRANGE dead - +"), cluster.run("XINFO POLICY j g"))

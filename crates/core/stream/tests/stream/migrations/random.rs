@@ -15,7 +15,7 @@ use crate::text::key;
 const CASES: u64 = 30;
 const STEPS: u64 = 150;
 const SHARDS_MAX: usize = 4;
-/// The streams that clients write to. All their letters go to `dead`.
+/// The streams that clients write to. All their dead letters go to `dead`.
 const QUEUES: [&str; 5] = ["j", "{j}2", "a", "b", "c"];
 
 struct Case {
@@ -23,7 +23,7 @@ struct Case {
     whole: Cluster,
     split: Cluster,
     known: Vec<(&'static str, EntryId)>,
-    /// How many keys were moved, shards removed and letters held.
+    /// How many keys were moved, shards removed and dead letters held.
     totals: [usize; 3],
 }
 
@@ -112,7 +112,7 @@ impl Case {
         }
     }
 
-    /// Letters get their ids when they arrive, and only those of one group have an order.
+    /// Dead letters get their ids when they arrive, and only those of one group have an order.
     fn compare_contents(&mut self) {
         self.split.relay();
         for name in QUEUES {

@@ -7,6 +7,7 @@ use rivermark_stream::backup::prefix_dead_letters;
 use rivermark_stream::{dead_letters_in_dump, dump_version};
 use rivermark_types::versions;
 
+use crate::queues::lanes::keyed;
 use crate::queues::shards::{START, Shards};
 use crate::text::key;
 
@@ -83,9 +84,8 @@ fn a_prefixed_copy_has_a_dead_letter_stream_of_its_own() {
     assert_eq!(shards.group("old:{j} g").policy, expected.policy);
 }
 
-#[test]
-fn a_stream_from_a_backup_is_left_alone_until_it_is_resumed() {
-    let (mut source, mut target) = (busy(), Shards::new());
+/// Loads the first stream of a backup as `j`, one record at a time.
+fn load_slowly(source: &Shards, target: &mut Shards) {
     let snapshot = source.both[0].fresh.snapshot();
     let image = snapshot.stream_images().next().expect("one stream");
     let (outline, count) = (image.outline(), image.records(&NoBlobs).count() as u64);
@@ -105,6 +105,23 @@ fn a_stream_from_a_backup_is_left_alone_until_it_is_resumed() {
         assert_eq!(target.apply(&Command::Load(load)), Outcome::Integer(position.cast_signed() + 1));
         target.wait(1000);
     }
+}
+
+#[test]
+fn a_backup_has_the_lanes() {
+    let (mut source, mut target) =
+        (keyed("ORDERFIELD k FILTER k=a,b", "abcaba"), Shards::at_version(versions::SELECTION));
+    source.read("a", 9);
+    load_slowly(&source, &mut target);
+    assert_eq!(target.group("j g").passed, source.group("j g").passed);
+    target.run("XACK j g 1");
+    assert_eq!(target.read("a", 9), [4]);
+}
+
+#[test]
+fn a_stream_from_a_backup_is_left_alone_until_it_is_resumed() {
+    let (mut source, mut target) = (busy(), Shards::new());
+    load_slowly(&source, &mut target);
     assert_eq!((target.states(), target.stream("j").delayed), ([1, 1, 1], 1));
     target.apply(&QueueCommand::Suspend { key: key("j"), is_suspended: false }.into());
     [&mut source, &mut target].into_iter().for_each(|shards| shards.wait(1000));

@@ -1,4 +1,4 @@
-//! Random batches under changing policies. Besides what [`Shards`] checks, every entry and every letter is accounted for.
+//! Random batches under changing policies. Besides what [`Shards`] checks, every entry and every dead letter is accounted for.
 //!
 //! `QUEUE_CASES` sets the number of cases, and `QUEUE_SEED` the seed of the first.
 
@@ -27,6 +27,8 @@ struct Case {
     acknowledged: Option<[u64; 2]>,
     /// With FULL-ERROR and without RETAIN-AGE, nothing may be lost.
     is_lossless: bool,
+    /// Whether groups get ORDERFIELD and FILTER.
+    selects: bool,
 }
 
 impl Case {
@@ -47,10 +49,15 @@ impl Case {
 
     fn command(&mut self) -> Command {
         let (group, consumer, id, other) = (self.pick("g|g|g|h"), self.pick("a|b"), self.id(), self.id());
-        command(&match self.below(32) {
+        command(&match self.below(if self.selects { 34 } else { 32 }) {
+            32.. => format!(
+                "XGROUP SETPOLICY j {group} {}",
+                self.pick("ORDERFIELD n|ORDERFIELD n|ORDERFIELD |ORDERFIELD at|MAXQUEUED 2|MAXQUEUED 9|FILTER n=1,2|FILTER ")
+            ),
             0..8 => format!(
-                "XADD j {}* n 1",
-                self.pick("||||MAXLEN 9 |MAXLEN ~ 6 |ACKED MAXLEN 4 |DELREF MAXLEN 8 ")
+                "XADD j {}* n {}",
+                self.pick("||||MAXLEN 9 |MAXLEN ~ 6 |ACKED MAXLEN 4 |DELREF MAXLEN 8 "),
+                self.pick("1|1|2|3")
             ),
             8..10 => format!("XADD j * at {}", self.shards.now + self.below(300) as u64),
             10..16 => format!(
@@ -117,6 +124,7 @@ impl Case {
             (Command::XAckDel(ack), Outcome::Integers(results)) => {
                 (&ack.target.group, (results[0] > 0).into())
             }
+            (_, Outcome::Rejected(_)) => return,
             (Command::XReadGroup(read), _) if read.acknowledgement == Acknowledgement::Implicit => {
                 (&read.group, ids(outcome).len() as u64)
             }
@@ -134,7 +142,10 @@ impl Case {
             let group = view.group(&name).expect("the group");
             let totals = group.totals().expect("counts");
             assert_eq!(
-                totals.delivered + totals.missed + view.count_after(group.cursor),
+                totals.delivered
+                    + group.account().map_or(0, |it| it.filtered)
+                    + totals.missed
+                    + view.count_after(group.cursor),
                 view.added,
                 "{name:?}"
             );
@@ -171,9 +182,20 @@ fn every_entry_and_letter_is_accounted_for() {
             shards.ok("XGROUP SETPOLICY j g DEADLETTER dead");
             shards.ok(&format!("XCFGSET j FULL-ERROR {}", u8::from(is_lossless)));
         }
+        let selects = acknowledged.is_some() && seed / 4 % 2 == 1;
+        if selects {
+            shards.ok("XGROUP SETPOLICY j g ORDERFIELD n");
+        }
         let random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
-        let mut case =
-            Case { random, shards, known: vec![EntryId::new(1, 0)], redriven: 0, acknowledged, is_lossless };
+        let mut case = Case {
+            random,
+            shards,
+            known: vec![EntryId::new(1, 0)],
+            redriven: 0,
+            acknowledged,
+            is_lossless,
+            selects,
+        };
         let run = || (0..BATCHES).map(|_| (case.step(), case.check()).1).last().unwrap_or_default();
         let counts =
             catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| panic!("QUEUE_SEED={seed} fails"));

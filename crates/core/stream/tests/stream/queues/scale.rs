@@ -1,13 +1,15 @@
-//! Alarms do a bounded amount of work in a batch, and none while nothing is due.
+//! Alarms and reads do a bounded amount of work in a batch, and alarms none while nothing is due.
 
 use rivermark_commands::command::Settings;
-use rivermark_commands::{Command, NoBlobs, Outcome};
+use rivermark_commands::{Command, NoBlobs, Outcome, PartOutcome, Rejection};
 use rivermark_protocol::Parsed;
 use rivermark_stream::Machine;
-use rivermark_types::limits::ALARM_STEPS_PER_BATCH;
+use rivermark_types::limits::{
+    ALARM_STEPS_PER_BATCH, MAX_QUEUED_DEFAULT, PENDING_TO_ORDER_MAX, SLICE_ENTRIES, UNDELIVERED_SCAN_MAX,
+};
 use rivermark_types::{UnixMillis, versions};
 
-use crate::queues::shards::{START, batch, cluster_info};
+use crate::queues::shards::{START, batch, cluster_info, ids};
 use crate::text::{command, parse};
 
 const MANY: u64 = 20 * ALARM_STEPS_PER_BATCH;
@@ -81,4 +83,68 @@ fn ten_thousand_idle_groups_need_no_batch_until_the_next_hour() {
     let mut machine = machine((0..10_000).flat_map(of_group));
     assert_eq!(machine.next_deadline(), Some(UnixMillis::new(START + 3_600_000)));
     assert_eq!(batches_to_catch_up(&mut machine, START + 3_600_000), 40);
+}
+
+/// A group with these options, and so many entries with each value in the field `k`.
+fn backlog(options: &str, runs: &[(&str, u64)]) -> Machine {
+    let mut machine = machine([
+        "XGROUP CREATE j g 0 MKSTREAM".to_owned(),
+        format!("XGROUP SETPOLICY j g ACKWAIT 1h {options}"),
+    ]);
+    let adds =
+        runs.iter().flat_map(|(key, count)| vec![command(&format!("XADD j * k {key}")); *count as usize]);
+    let commands: Vec<_> = [Command::Version(versions::SELECTION)].into_iter().chain(adds).collect();
+    machine.try_apply(&batch(START, &commands), &NoBlobs).expect("nothing is cold");
+    machine
+}
+
+fn run(machine: &mut Machine, text: &str) -> Outcome {
+    match machine.try_apply(&batch(START, &[command(text)]), &NoBlobs).expect("nothing is cold").parts.pop() {
+        Some(PartOutcome::Applied(mut outcomes)) => outcomes.remove(0),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// How many entries a read delivers, and how many the group has queued or filtered after it.
+fn read_and_count(machine: &mut Machine) -> (usize, u64) {
+    let delivered = ids(&run(machine, READ)).len();
+    let Parsed::Query(query) = parse("XINFO POLICY j g") else { unreachable!() };
+    let Ok(Outcome::GroupPolicy(info)) = machine.try_query(UnixMillis::new(START), &query, &NoBlobs) else {
+        panic!("no group")
+    };
+    (delivered, info.passed.total())
+}
+
+const READ: &str = "XREADGROUP GROUP g a COUNT 10 STREAMS j >";
+
+#[test]
+fn a_read_passes_one_slice_of_entries_or_more_if_it_has_found_nothing() {
+    let mut machine =
+        backlog("FILTER k=a", &[("a", 1), ("b", SLICE_ENTRIES + 2 * UNDELIVERED_SCAN_MAX - 1), ("a", 1)]);
+    assert_eq!(read_and_count(&mut machine), (1, SLICE_ENTRIES));
+    assert!(machine.is_heavy(&command(READ)));
+    assert_eq!(read_and_count(&mut machine), (0, SLICE_ENTRIES + UNDELIVERED_SCAN_MAX));
+    assert_eq!(read_and_count(&mut machine).0, 1);
+}
+
+#[test]
+fn other_keys_go_on_until_one_fills_the_default_of_maxqueued() {
+    let mut machine = backlog("ORDERFIELD k", &[("a", MAX_QUEUED_DEFAULT), ("b", 1), ("a", 1), ("c", 1)]);
+    assert_eq!(read_and_count(&mut machine), (1, SLICE_ENTRIES));
+    assert_eq!(read_and_count(&mut machine), (1, MAX_QUEUED_DEFAULT));
+    assert_eq!(read_and_count(&mut machine), (0, MAX_QUEUED_DEFAULT));
+    assert!(!machine.is_heavy(&command(READ)));
+}
+
+#[test]
+fn an_order_field_is_refused_for_too_many_pending_entries() {
+    let mut machine = backlog("PREFETCH 0", &[("a", PENDING_TO_ORDER_MAX + 1)]);
+    let first = ids(&run(&mut machine, "XREADGROUP GROUP g a STREAMS j >"))[0];
+    let set = "XGROUP SETPOLICY j g ORDERFIELD k";
+    assert_eq!(
+        run(&mut machine, set),
+        Outcome::Rejected(Rejection::TooManyToOrder(PENDING_TO_ORDER_MAX + 1))
+    );
+    run(&mut machine, &format!("XACK j g {first}"));
+    assert_eq!(run(&mut machine, set), Outcome::Done);
 }

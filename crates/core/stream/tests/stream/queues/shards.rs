@@ -100,14 +100,14 @@ impl Shards {
         shards
     }
 
-    /// Offered; then acknowledged, open, dead-lettered, discarded and lost.
+    /// Offered; then acknowledged, open, dead-lettered, discarded and lost. The rest was filtered.
     pub fn account(&mut self, names: &str) -> (u64, [u64; 5]) {
         let Outcome::Account(info) = self.run(&format!("XINFO POLICY {names} ACCOUNT")) else {
             panic!("no group {names}")
         };
         let it = info.account;
         let parts = [it.acknowledged, it.open, it.dead_lettered, it.discarded, it.lost];
-        assert_eq!(it.offered, parts.iter().sum::<u64>(), "{it:?}");
+        assert_eq!(it.offered, parts.iter().sum::<u64>() + it.filtered, "{it:?}");
         (it.offered, parts)
     }
 

@@ -11,7 +11,7 @@ use rivermark_types::versions;
 
 use crate::queues::letters::{TARGETS, values};
 use crate::queues::shards::Shards;
-use crate::text::key;
+use crate::text::{command, key};
 
 fn with_values() -> Shards {
     let mut shards = Shards::new();
@@ -59,6 +59,33 @@ fn dead_letters_wait_in_order_until_their_key_is_free_however_that_happens() {
             );
         }
     }
+}
+
+#[test]
+fn a_set_does_not_replace_the_dead_letters_that_have_waited_for_its_key() {
+    let mut shards = Shards::with_account("ACKWAIT 100000 DEADLETTER {j}dead", 1);
+    shards.ok("SET {j}dead v");
+    shards.read("a", 1);
+    shards.run("XNACK j g FATAL IDS 1 1");
+    let refused = Outcome::Rejected(Rejection::HoldsDeadLetters);
+    assert_eq!(shards.apply_at(0, &["DEL {j}dead", "SET {j}dead w"].map(command))[1], refused);
+    assert_eq!(shards.run("SETEX {j}dead 9 w"), refused);
+    assert_eq!(shards.run("SET {j}dead w NX"), Outcome::Nil);
+    assert_eq!(values(&mut shards, "{j}dead"), ["1 j g 1-0 fatal 1 a"]);
+    shards.ok("SET j w");
+}
+
+#[test]
+fn a_long_pattern_shortens_the_page_of_a_scan() {
+    let mut shards = with_values();
+    shards.run(&format!("SADD s{}", (0..200).map(|n| format!(" {n:0>300}")).collect::<String>()));
+    let mut cursor_after = |pattern: &str| match shards.run(&format!("SSCAN s 0 COUNT 1000 MATCH {pattern}"))
+    {
+        Outcome::Value(ValueOutcome::Page { cursor, .. }) => cursor,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(cursor_after("*1?"), 0);
+    assert!((1..200).contains(&cursor_after(&"?".repeat(4096))));
 }
 
 #[test]

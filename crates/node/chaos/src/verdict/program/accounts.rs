@@ -6,8 +6,8 @@ use rivermark_output::human::count;
 use super::{EXAMPLES_MAX, Finding, FindingKind};
 use crate::recording::Recording;
 use crate::verdict::coverage::Generation;
-use crate::verdict::cures;
 use crate::verdict::final_state::FinalState;
+use crate::verdict::fixes;
 
 const NOTES_MAX: usize = 20;
 
@@ -36,7 +36,7 @@ pub fn lost(
             count(lost) + if lost == 1 { " job was" } else { " jobs were" }
         ),
         examples: retention.into_iter().chain(losing.into_iter().map(describe)).take(EXAMPLES_MAX).collect(),
-        cure: cures::keep_jobs(&recording.key_name(stream)),
+        fix: fixes::keep_jobs(&recording.key_name(stream)),
         times_ns: Vec::new(),
     })
 }
@@ -56,7 +56,7 @@ pub fn dead_letters(state: &FinalState, max: Option<u64>) -> impl Iterator<Item 
                 count(it.dead_lettered)
             ),
             examples: vec![describe(account)],
-            cure: cures::avoid_dead_letters(),
+            fix: fixes::avoid_dead_letters(),
             times_ns: Vec::new(),
         })
     })
@@ -76,6 +76,7 @@ fn describe(((stream, group), it): (&(String, String), &Account)) -> String {
         (it.discarded, "discarded"),
         (it.lost, "lost"),
     ];
-    let parts = parts.map(|(number, name)| format!("{} {name}", count(number)));
+    let parts = parts.into_iter().chain((it.filtered > 0).then_some((it.filtered, "filtered")));
+    let parts: Vec<_> = parts.map(|(number, name)| format!("{} {name}", count(number))).collect();
     format!("group {group} of {stream}: {} offered = {}", count(it.offered), parts.join(" + "))
 }

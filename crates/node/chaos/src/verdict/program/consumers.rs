@@ -10,7 +10,7 @@ use super::{Case, Finding, FindingKind, ProgramRun, moment};
 use crate::clock::{SECOND_NS, nanoseconds};
 use crate::recording::{Effect, Origin, Recording};
 use crate::verdict::coverage::Generation;
-use crate::verdict::{cures, recovery};
+use crate::verdict::{fixes, recovery};
 
 /// A worker that is behind may have been stopped in the middle of a job that it got this shortly before the final state was read.
 const IN_PROGRESS_NS: u64 = 3 * SECOND_NS;
@@ -60,14 +60,14 @@ pub fn never_acknowledged(
         });
         let cases = stuck.map(|pending| describe(pending, first_deliveries.get(&(group, pending.id)), run));
         let claims = recording.claim_idle_ms.contains_key(&(stream.to_owned(), group.clone()));
-        let cure = if has_policy && has_answered {
-            cures::finish_jobs(&recording.key_name(stream), group)
+        let fix = if has_policy && has_answered {
+            fixes::finish_jobs(&recording.key_name(stream), group)
         } else if has_policy {
-            cures::answer_deliveries()
+            fixes::answer_deliveries()
         } else if claims {
-            cures::repair_claim_loop()
+            fixes::repair_claim_loop()
         } else {
-            cures::add_claim_loop(&recording.key_name(stream), group)
+            fixes::add_claim_loop(&recording.key_name(stream), group)
         };
         let summary =
             |entries| format!("{entries} delivered to group {group} of {stream} and never acknowledged");
@@ -76,7 +76,7 @@ pub fn never_acknowledged(
             cases.collect(),
             ["entry was", "entries were"],
             summary,
-            cure,
+            fix,
         )
     };
     groups.into_iter().filter_map(of_group).collect()
@@ -85,6 +85,9 @@ pub fn never_acknowledged(
 /// Takes the time of the first delivery, and whether its reply arrived.
 fn describe(pending: &FinalPending, first_delivery: Option<&(u64, bool)>, run: &ProgramRun<'_>) -> Case {
     let (at_ns, how) = match first_delivery {
+        None if pending.delivery_count == 0 => {
+            return (0, format!("{} is pending, and has not been delivered", pending.id));
+        }
         Some((at_ns, true)) => (*at_ns, format!("received it {}", moment(*at_ns, run.faults))),
         Some((at_ns, false)) => (*at_ns, format!("did not get the reply {}", moment(*at_ns, run.faults))),
         None => (0, "did not get the reply".to_owned()),
@@ -116,7 +119,7 @@ pub fn never_delivered(generation: &Generation<'_>, run: &ProgramRun<'_>) -> Vec
             cases.collect(),
             ["job was", "jobs were"],
             summary,
-            cures::keep_reading(),
+            fixes::keep_reading(),
         )
     };
     last.groups.iter().filter_map(of_group).collect()
@@ -152,6 +155,6 @@ pub fn missing(recording: &Recording, run: &ProgramRun<'_>) -> Option<Finding> {
         cases,
         ["consumer", "consumers"],
         summary,
-        cures::resume_reading(),
+        fixes::resume_reading(),
     )
 }

@@ -24,6 +24,17 @@ pub fn not_checked(recording: &Recording, state: &FinalState, run: &ProgramRun<'
             consumes && !run.has_kill_points,
             "what a crash of the worker loses; --faults kill-program checks that for each --program",
         ),
+        (
+            recording
+                .order_field
+                .as_ref()
+                .is_some_and(|field| recording.order_keys.keys().all(|(_, own)| own != field)),
+            "the order of jobs, because no delivered entry has the field of --order-field",
+        ),
+        (
+            !recording.order_keys.is_empty() && recording.policies.has_redrives,
+            "the order of jobs, because dead letters were redriven",
+        ),
         (awaits_retries, "jobs that still wait for a retry; raise --settle"),
         (
             has_dead_letters && run.dead_letters_max.is_none(),

@@ -8,7 +8,7 @@ use super::{EXAMPLES_MAX, Finding, FindingKind, ProgramRun, moment};
 use crate::recording::{Origin, Recording};
 use crate::verdict::coverage::Generation;
 use crate::verdict::payloads::{Attempt, Attribution};
-use crate::verdict::{cures, recovery};
+use crate::verdict::{fixes, recovery};
 
 pub fn written_twice(
     recording: &Recording,
@@ -33,10 +33,10 @@ pub fn written_twice(
         copies.into_iter().filter(|(event, all)| all.len() > 1 && (event.is_ok() || is_retry(all))).collect();
     twice.sort_by_key(|(_, copies)| copies[0].0);
     let key = recording.key_name(stream);
-    let cure = match [0, 1].map(|index| twice.first().and_then(|(_, copies)| copies[index].1.idempotence)) {
-        [Some(first), Some(second)] if first == second => cures::widen_window(&key),
-        [Some(_), Some(_)] => cures::keep_idempotent_id(),
-        _ => cures::add_idempotence(
+    let fix = match [0, 1].map(|index| twice.first().and_then(|(_, copies)| copies[index].1.idempotence)) {
+        [Some(first), Some(second)] if first == second => fixes::widen_window(&key),
+        [Some(_), Some(_)] => fixes::keep_idempotent_id(),
+        _ => fixes::add_idempotence(
             &key,
             field.filter(|_| twice.first().is_some_and(|(event, _)| event.is_ok())),
         ),
@@ -49,7 +49,7 @@ pub fn written_twice(
         (copies[1].1.record.exchange.sent_ns, format!("{event} in the entries {}", ids.join(", ")))
     });
     let summary = |events| format!("{events} written twice to {stream}");
-    Finding::new(FindingKind::WrittenTwice, cases.collect(), ["event was", "events were"], summary, cure)
+    Finding::new(FindingKind::WrittenTwice, cases.collect(), ["event was", "events were"], summary, fix)
 }
 
 /// Only with `--unique`, because a retry may have other fields, such as a timestamp.
@@ -87,7 +87,7 @@ pub fn never_written(
         cases.collect(),
         ["event was", "events were"],
         summary,
-        cures::retry(),
+        fixes::retry(),
     )
 }
 
@@ -113,7 +113,7 @@ pub fn reused_ids(
         cases.collect(),
         ["event was", "events were"],
         summary,
-        cures::use_distinct_ids(),
+        fixes::use_distinct_ids(),
     )
 }
 
@@ -128,6 +128,6 @@ pub fn missing(recording: &Recording, run: &ProgramRun<'_>) -> Option<Finding> {
         cases.collect(),
         ["producer", "producers"],
         summary,
-        cures::reconnect(),
+        fixes::reconnect(),
     )
 }

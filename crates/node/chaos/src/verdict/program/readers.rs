@@ -10,7 +10,7 @@ use rivermark_types::EntryId;
 use super::{Case, Finding, FindingKind, ProgramRun, moment};
 use crate::recording::{Effect, Origin, Outcome, Record};
 use crate::verdict::coverage::Generation;
-use crate::verdict::cures::{self, Cure};
+use crate::verdict::fixes::{self, Fix};
 use crate::verdict::payloads::Attribution;
 
 pub fn never_received(
@@ -32,12 +32,12 @@ pub fn never_received(
     }
     let stream = generation.stream;
     let finding = |(group, records): (Option<&str>, Vec<&Record>)| {
-        let (who, cases, cure) = match group {
-            None => ("XREAD".to_owned(), skipped_by_tail(&records, last, run), cures::resume_from_last_id()),
+        let (who, cases, fix) = match group {
+            None => ("XREAD".to_owned(), skipped_by_tail(&records, last, run), fixes::resume_from_last_id()),
             Some(group) => {
                 let cursor = *run.cursors.get(&(stream.to_owned(), group.to_owned()))?;
                 let pending = last.groups.get(group)?.pending.iter().map(|pending| pending.id).collect();
-                let (cases, cure) = missed_by_group(
+                let (cases, fix) = missed_by_group(
                     &records,
                     &entries,
                     cursor,
@@ -45,11 +45,11 @@ pub fn never_received(
                     generation.automation.gives_up(group),
                     run,
                 )?;
-                (format!("group {group}"), cases, cure)
+                (format!("group {group}"), cases, fix)
             }
         };
         let summary = |entries| format!("{entries} never received by {who} of {stream}");
-        Finding::new(FindingKind::NeverReceived, cases, ["entry was", "entries were"], summary, cure)
+        Finding::new(FindingKind::NeverReceived, cases, ["entry was", "entries were"], summary, fix)
     };
     by_group.into_iter().filter_map(finding).collect()
 }
@@ -91,7 +91,7 @@ fn missed_by_group(
     pending: &BTreeSet<EntryId>,
     has_dead_letters: bool,
     run: &ProgramRun<'_>,
-) -> Option<(Vec<Case>, Cure)> {
+) -> Option<(Vec<Case>, Fix)> {
     let reads = || records.iter().filter(|record| matches!(record.operation, Operation::Xreadgroup { .. }));
     let (first, began_ns) =
         reads().filter_map(|read| Some((returned_ids(read).next()?, read.exchange.sent_ns))).min()?;
@@ -109,7 +109,7 @@ fn missed_by_group(
     let is_without_ack = |read: &&Record| {
         matches!(read.operation, Operation::Xreadgroup { acknowledgement: Acknowledgement::None, .. })
     };
-    // A lost reply counts as a delivery, so its entries may be letters now. A read without any reply may have had every entry.
+    // A lost reply counts as a delivery, so its entries may be dead letters now. A read without any reply may have had every entry.
     if has_dead_letters && !reads().any(is_without_ack) {
         let has_unknown = reads().any(|read| matches!(read.outcome, Outcome::Unknown(_)));
         missed.retain(|_, lost_ns| lost_ns.is_none() && !has_unknown);
@@ -120,12 +120,12 @@ fn missed_by_group(
             (moved.map_or(began_ns, |moved| moved.exchange.ended_ns), format!("{id}, which was in no reply"))
         }
     });
-    let cure = match moved {
-        _ if reads().any(is_without_ack) => cures::acknowledge(),
-        Some(_) => cures::keep_position(),
-        None => cures::keep_pending_entries(),
+    let fix = match moved {
+        _ if reads().any(is_without_ack) => fixes::acknowledge(),
+        Some(_) => fixes::keep_position(),
+        None => fixes::keep_pending_entries(),
     };
-    Some((cases.collect(), cure))
+    Some((cases.collect(), fix))
 }
 
 /// An acknowledged entry counts too, because the program may have got it in a way that is not recorded.

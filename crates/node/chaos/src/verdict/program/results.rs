@@ -8,7 +8,7 @@ use rivermark_types::EntryId;
 use super::{Case, Finding, FindingKind, ProgramRun, moment};
 use crate::recording::{Origin, Outcome, Recording, name};
 use crate::verdict::coverage::Generation;
-use crate::verdict::cures;
+use crate::verdict::fixes;
 use crate::verdict::payloads::Attribution;
 
 pub struct Comparison<'a> {
@@ -96,13 +96,13 @@ pub fn missing(recording: &Recording, generations: &[Generation<'_>], run: &Prog
         let own = missing.iter().filter(|(key, _)| key.is_none() || last_stage[key] == *stream);
         let results = name(run.results.unwrap_or_default().as_bytes());
         let summary = |jobs| format!("{jobs} finished in {stream} without a result in {results}");
-        let cure = if has_any { cures::acknowledge_last() } else { cures::name_results() };
+        let fix = if has_any { fixes::acknowledge_last() } else { fixes::name_results() };
         Finding::new(
             FindingKind::NoResult,
             own.map(|(_, case)| case.clone()).collect(),
             ["job was", "jobs were"],
             summary,
-            cure,
+            fix,
         )
     };
     comparisons.iter().filter_map(finding).collect()

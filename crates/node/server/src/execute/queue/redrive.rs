@@ -1,4 +1,4 @@
-//! XGROUP REDRIVE: finds a group's letters by reading its dead-letter stream, so that no replica has to search for them.
+//! XGROUP REDRIVE: finds a group's dead letters by reading its dead-letter stream, so that no replica has to search for them.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::reply::internal;
 use crate::cluster::shards::Shards;
 
-/// Letters in the outbox are safe, so a redrive does not wait longer for them to arrive.
+/// Dead letters in the outbox are safe, so a redrive does not wait longer for them to arrive.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
 const ARRIVAL_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Few, because their sizes are not known.
@@ -96,7 +96,7 @@ async fn policy_of(shards: &Shards, source: &GroupRef) -> Result<GroupPolicyInfo
     }
 }
 
-/// So that a redrive finds the letter of an XNACK just before it.
+/// So that a redrive finds the dead letter of an XNACK just before it.
 async fn until_nothing_is_owed(shards: &Shards, source: &GroupRef) {
     while policy_of(shards, source).await.is_ok_and(|info| info.owed > 0) {
         sleep(ARRIVAL_POLL_INTERVAL).await;
@@ -124,7 +124,7 @@ impl Redrive<'_> {
     }
 
     async fn take_oldest(&mut self) -> Result<(), ReplyError> {
-        // Letters that fail again meanwhile are not sent a second time.
+        // Dead letters that fail again meanwhile are not sent a second time.
         let end = self.read(ReadFrom::Last).await?.resolved.first().copied().unwrap_or(EntryId::MIN);
         let mut after = EntryId::MIN;
         while after < end && *self.sent < self.count {

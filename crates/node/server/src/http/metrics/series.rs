@@ -192,6 +192,10 @@ pub const SERIES: &[Series] = &[
     ),
     gauge("rivermark_delayed_entries", "Delayed entries that are not due yet."),
     gauge("rivermark_dead_lettering_groups", "Groups with a new dead letter in the last 10 minutes."),
+    gauge(
+        "rivermark_groups_at_maxqueued",
+        "Groups that have stopped reading because MAXQUEUED entries are queued.",
+    ),
     gauge("rivermark_stored_dead_letters", "Dead letters that the shard's groups have now."),
     gauge(
         "rivermark_oldest_dead_letter_timestamp_seconds",
@@ -230,7 +234,7 @@ pub const SERIES: &[Series] = &[
     counter("rivermark_group_acked_entries_total", "Entries that the group has acked."),
     counter(
         "rivermark_group_offered_entries_total",
-        "Entries offered to the group: finished, open, dead-lettered, discarded or lost.",
+        "Entries offered to the group: finished, open, dead-lettered, discarded, lost or filtered.",
     ),
     counter(
         "rivermark_group_finished_entries_total",
@@ -239,6 +243,11 @@ pub const SERIES: &[Series] = &[
     counter(
         "rivermark_group_discarded_entries_total",
         "Entries that a command removed from the group on purpose.",
+    ),
+    counter("rivermark_group_filtered_entries_total", "Entries that the group's FILTER has not matched."),
+    gauge(
+        "rivermark_group_queued_entries",
+        "Pending entries that wait for an earlier one with the same ORDERFIELD.",
     ),
     counter("rivermark_group_dead_letters_total", "Entries of the group that became dead letters."),
     gauge("rivermark_group_stored_dead_letters", "Dead letters that the group has now."),

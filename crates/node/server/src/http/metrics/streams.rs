@@ -116,6 +116,7 @@ fn totals(shard: ShardId, totals: &Totals, letters: Option<DeadLetterCount>, out
     out.add("rivermark_retention_lost_entries", &[shard], totals.streams_lost);
     out.add("rivermark_delayed_entries", &[shard], totals.delayed);
     out.add("rivermark_dead_lettering_groups", &[shard], totals.groups_dead_lettering);
+    out.add("rivermark_groups_at_maxqueued", &[shard], totals.groups_at_maxqueued);
     if let Some(letters) = letters {
         out.add("rivermark_stored_dead_letters", &[shard], letters.count);
         out.add("rivermark_oldest_dead_letter_timestamp_seconds", &[shard], timestamp(letters.oldest_at));
@@ -153,6 +154,7 @@ fn group(row: &GroupRow, letters: Option<DeadLetterCount>, out: &mut Exposition)
     out.add("redis_stream_group_consumers", &labels, row.consumers);
     out.add("redis_stream_group_last_delivered_id", &labels, row.last_delivered_id.0.ms);
     out.add("rivermark_group_failed_entries", &labels, row.failed);
+    out.add("rivermark_group_queued_entries", &labels, row.queued);
     for (name, total) in [
         ("rivermark_group_lost_entries_total", row.lost),
         ("rivermark_group_delivered_entries_total", row.delivered),
@@ -160,6 +162,7 @@ fn group(row: &GroupRow, letters: Option<DeadLetterCount>, out: &mut Exposition)
         ("rivermark_group_offered_entries_total", row.account.map(|account| account.offered)),
         ("rivermark_group_finished_entries_total", row.account.map(|account| account.acknowledged)),
         ("rivermark_group_discarded_entries_total", row.account.map(|account| account.discarded)),
+        ("rivermark_group_filtered_entries_total", row.account.map(|account| account.filtered)),
         ("rivermark_group_dead_letters_total", row.dead_lettered()),
     ] {
         total.into_iter().for_each(|total| out.add(name, &labels, total));

@@ -4,7 +4,7 @@ use rivermark_types::parse_integer;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use rivermark_commands::policy::{GroupPolicyChange, StreamPolicyChange};
+use rivermark_commands::policy::{Filter, GroupPolicyChange, StreamPolicyChange};
 use rivermark_types::duration;
 use rivermark_types::limits::{
     ACK_WAIT_MS_MIN, BACKOFF_STEPS_MAX, POLICY_COUNT_MAX, POLICY_MS_MAX, POLICY_NAME_BYTES_MAX,
@@ -30,13 +30,17 @@ pub(crate) fn take_of_group(
     change: &mut GroupPolicyChange,
 ) -> Result<bool, ReplyError> {
     let count = |option, value: Bytes| number(option, &value, 0..=POLICY_COUNT_MAX);
+    let positive = |option, value: Bytes| number(option, &value, 1..=POLICY_COUNT_MAX);
     Ok(take(arguments, "ACKWAIT", &mut change.ack_wait_ms, ack_wait)?
         || take(arguments, "BACKOFF", &mut change.backoff_ms, backoff)?
         || take(arguments, "MAXDELIVER", &mut change.max_deliver, count)?
         || take(arguments, DEAD_LETTER, &mut change.dead_letter, optional_name)?
         || take(arguments, "MAXPENDING", &mut change.max_pending, count)?
         || take(arguments, "PREFETCH", &mut change.prefetch, count)?
-        || take(arguments, "CLOSEWAIT", &mut change.close_wait_ms, milliseconds)?)
+        || take(arguments, "CLOSEWAIT", &mut change.close_wait_ms, milliseconds)?
+        || take(arguments, "ORDERFIELD", &mut change.selection.order_field, optional_name)?
+        || take(arguments, "MAXQUEUED", &mut change.selection.max_queued, positive)?
+        || take(arguments, "FILTER", &mut change.selection.filter, filter)?)
 }
 
 pub(crate) fn take_pause(
@@ -100,6 +104,14 @@ fn optional_name(option: &'static str, value: Bytes) -> Result<Bytes, ReplyError
             format!("`{word}` is ambiguous: write \"\" to switch it off, or choose another name"),
         )),
         None => name(option, value),
+    }
+}
+
+fn filter(option: &'static str, value: Bytes) -> Result<Bytes, ReplyError> {
+    let value = name(option, value)?;
+    match Filter::parse(&value) {
+        Err(error) if !value.is_empty() => Err(invalid(option, error.to_string())),
+        _ => Ok(value),
     }
 }
 

@@ -1,0 +1,324 @@
+//! ORDERFIELD and MAXQUEUED.
+
+use rivermark_commands::command::{QueueCommand, QueueTable};
+use rivermark_commands::{Command, Fields, NoBlobs, Outcome, Rejection};
+use rivermark_stream::{Readiness, WaitCondition};
+use rivermark_types::{GroupName, UnixMillis, versions};
+
+use crate::queues::letters::{TARGETS, values};
+use crate::queues::shards::{Shards, ids};
+use crate::text::{command, key};
+
+const NONE: [u64; 0] = [];
+
+/// The stream `j` with an entry for each character of `keys`, from 1-0 on. One for `-` lacks the field.
+pub fn keyed(options: &str, keys: &str) -> Shards {
+    let mut shards = Shards::new();
+    shards.everywhere(&Command::Version(versions::SELECTION));
+    shards.ok("XGROUP CREATE j g 0 MKSTREAM");
+    shards.ok(&format!("XGROUP SETPOLICY j g ACKWAIT 100 {options}"));
+    for (ms, key) in (1..).zip(keys.chars()) {
+        shards.run(&format!("XADD j {ms} {} {key}", if key == '-' { "other" } else { "k" }));
+    }
+    shards
+}
+
+fn ordered(options: &str, keys: &str) -> Shards {
+    keyed(format!("ORDERFIELD k {options}").trim_end(), keys)
+}
+
+fn queued(shards: &mut Shards) -> u64 {
+    shards.group("j g").passed.queued
+}
+
+/// Reads and acknowledges until nothing comes, and returns the replies.
+fn drain(shards: &mut Shards) -> Vec<Vec<u64>> {
+    let round = || {
+        let got = shards.read("z", 9);
+        got.iter().for_each(|ms| assert_eq!(shards.integer(&format!("XACK j g {ms}")), 1));
+        Some(got).filter(|got| !got.is_empty())
+    };
+    std::iter::from_fn(round).collect()
+}
+
+fn is_ready(shards: &Shards) -> bool {
+    let condition = WaitCondition::Group { key: key("j"), group: GroupName::new("g".into()) };
+    shards.both[0].fresh.readiness(UnixMillis::new(shards.now), &condition, &NoBlobs) != Readiness::Wait
+}
+
+#[test]
+fn a_reply_has_one_entry_of_each_key_and_all_without_one() {
+    let mut shards = ordered("", "aab-a-bc");
+    assert_eq!(drain(&mut shards), [vec![1, 3, 4, 6, 8], vec![2, 7], vec![5]]);
+    shards.run("XADD j 9 k a k b");
+    shards.run("XADD j 10 k b");
+    shards.run("XADD j 11 k a");
+    assert_eq!(drain(&mut shards), [vec![9, 10], vec![11]]);
+    assert_eq!(shards.account("j g"), (11, [11, 0, 0, 0, 0]));
+}
+
+#[test]
+fn an_ack_in_the_same_batch_makes_a_cold_entry_ready() {
+    let mut shards = ordered("", "abcdefga");
+    shards.read("a", 9);
+    let outcomes =
+        shards.apply_at(0, &["XACK j g 1", "XREADGROUP GROUP g b COUNT 1 STREAMS j >"].map(command));
+    assert_eq!(ids(&outcomes[1])[0].ms, 8);
+}
+
+#[test]
+fn a_retry_comes_before_the_next_entry_of_its_key() {
+    let closed = |shards: &mut Shards| {
+        let Command::XGroupDelConsumer(target) = command("XGROUP DELCONSUMER j g a") else { unreachable!() };
+        shards.apply(&QueueCommand::ConnectionClosed { target, connection: 7 }.into());
+    };
+    for failure in
+        ["XLEN j", "XNACK j g FAIL IDS 1 1", "XNACK j g SILENT IDS 1 1", "XGROUP DELCONSUMER j g a", "closed"]
+    {
+        let mut shards = ordered("BACKOFF 50 CLOSEWAIT 10", "aa");
+        let Command::XReadGroup(mut read) = command("XREADGROUP GROUP g a STREAMS j >") else {
+            unreachable!()
+        };
+        read.connection = Some(7);
+        shards.apply(&Command::XReadGroup(read));
+        if failure == "closed" {
+            closed(&mut shards)
+        } else {
+            drop(shards.run(failure))
+        }
+        shards.wait(if failure == "closed" { 60 } else { 150 });
+        assert_eq!(drain(&mut shards), [[1], [2]], "{failure}");
+    }
+}
+
+#[test]
+fn a_dead_letter_frees_its_key_and_a_parked_entry_holds_it() {
+    for target in TARGETS {
+        let mut shards = ordered(&format!("BACKOFF 0 MAXDELIVER 1 DEADLETTER {target}"), "aaa");
+        assert_eq!(shards.read("a", 9), [1]);
+        shards.wait(100);
+        assert_eq!(shards.read("a", 9), [2]);
+        shards.run("XNACK j g FATAL IDS 1 2");
+        assert_eq!(drain(&mut shards), [[3]]);
+    }
+    let mut shards = ordered("", "aa");
+    shards.read("a", 9);
+    shards.run("XNACK j g FATAL IDS 1 1");
+    shards.wait(100_000);
+    assert_eq!(shards.read("a", 9), NONE);
+    shards.run("XACK j g 1");
+    assert_eq!(shards.read("a", 9), [2]);
+}
+
+#[test]
+fn a_redriven_entry_rejoins_by_id_behind_the_one_in_progress() {
+    for is_in_progress in [true, false] {
+        let mut shards = ordered("DEADLETTER dead", "aaaa");
+        for ms in [1, 2] {
+            assert_eq!(shards.read("a", 9), [ms]);
+            shards.run(&format!("XNACK j g FATAL IDS 1 {ms}"));
+        }
+        if is_in_progress {
+            assert_eq!(shards.read("a", 9), [3]);
+        }
+        assert_eq!(shards.redrive("j", "dead"), 2);
+        if is_in_progress {
+            assert_eq!((shards.read("b", 9), shards.integer("XACK j g 3")), (vec![], 1));
+        }
+        let expected: &[u64] = if is_in_progress { &[1, 2, 4] } else { &[1, 2, 3, 4] };
+        assert_eq!(drain(&mut shards).concat(), expected);
+    }
+}
+
+#[test]
+fn entries_that_are_offered_again_rejoin_by_id() {
+    let mut shards = ordered("", "aaaa");
+    for ms in [1, 2] {
+        shards.read("a", 9);
+        shards.run(&format!("XACK j g {ms}"));
+    }
+    assert_eq!(shards.read("a", 9), [3]);
+    shards.ok("XGROUP SETID j g 0");
+    assert_eq!((shards.read("b", 9), shards.integer("XACK j g 3")), (vec![], 1));
+    assert_eq!(drain(&mut shards), [[1], [2], [4]]);
+    assert_eq!(shards.account("j g"), (8, [6, 0, 0, 2, 0]));
+}
+
+#[test]
+fn only_xack_concerns_a_queued_entry() {
+    let mut shards = ordered("", "aaa");
+    shards.read("a", 9);
+    for claim in ["XCLAIM j g b 0 2", "XCLAIM j g b 0 2 FORCE", "XCLAIM j g b 1 2", "XAUTOCLAIM j g b 0 0"] {
+        assert_eq!(shards.ms(claim), NONE, "{claim}");
+    }
+    assert_eq!(shards.ms("XREADGROUP GROUP g b CLAIM 0 STREAMS j >"), NONE);
+    assert_eq!([shards.integer("XNACK j g SILENT IDS 1 2 FORCE"), shards.integer("XACK j g 2 1")], [0, 2]);
+    assert_eq!(drain(&mut shards), [[3]]);
+}
+
+#[test]
+fn noack_is_refused_and_changes_nothing() {
+    let mut shards = ordered("", "a");
+    shards.ok("XGROUP CREATE {j}plain g 0 MKSTREAM");
+    shards.run("XADD {j}plain 1 k a");
+    let read = shards.run("XREADGROUP GROUP g a NOACK STREAMS {j}plain j > >");
+    assert_eq!(read, Outcome::Rejected(Rejection::OrderNeedsAck));
+    assert_eq!([shards.account("j g"), shards.account("{j}plain g")], [(1, [0, 1, 0, 0, 0]); 2]);
+}
+
+#[test]
+fn queued_entries_count_towards_no_other_limit() {
+    let mut shards = ordered("MAXPENDING 3 PREFETCH 2", "aaabcd");
+    assert_eq!([shards.read("a", 9), shards.read("b", 9)], [vec![1, 4], vec![5]]);
+    shards.ok("XGROUP SETPOLICY j g PAUSE 50");
+    shards.run("XACK j g 1");
+    assert_eq!((shards.read("b", 9), shards.states(), queued(&mut shards)), (vec![], [2, 0, 1], 1));
+}
+
+#[test]
+fn at_maxqueued_the_cursor_stops_and_no_reader_wakes() {
+    let mut shards = ordered("MAXQUEUED 2", "abbac");
+    assert_eq!(shards.read("a", 9), [1, 2]);
+    assert_eq!((shards.read("a", 9), queued(&mut shards), is_ready(&shards)), (vec![], 2, false));
+    shards.run("XACK j g 2");
+    assert!(is_ready(&shards));
+    assert_eq!(shards.read("a", 9), [3, 5]);
+}
+
+#[test]
+fn a_delayed_entry_takes_its_place_when_it_is_due() {
+    let mut shards = ordered("", "");
+    shards.ok("XCFGSET j DELAY-FIELD at");
+    let later = shards.ms(&format!("XADD j * k a at {}", shards.now + 50))[0];
+    let now = shards.ms("XADD j * k a")[0];
+    assert_eq!(shards.read("a", 9), [now]);
+    shards.wait(50);
+    assert_eq!((shards.read("b", 9), shards.integer(&format!("XACK j g {now}"))), (vec![], 1));
+    assert_eq!(shards.read("b", 9), [later]);
+}
+
+#[test]
+fn queued_entries_are_pending_and_stay_in_the_stream() {
+    let mut shards = ordered("", "aaa");
+    shards.ok("XCFGSET j RETAIN-ACKED 0");
+    shards.read("a", 9);
+    assert_eq!(shards.integer("XTRIM j MAXLEN 0 ACKED"), 0);
+    let (Outcome::PendingSummary(pending), Outcome::Groups(groups)) =
+        (shards.run("XPENDING j g"), shards.run("XINFO GROUPS j"))
+    else {
+        panic!("no group")
+    };
+    assert_eq!((pending.count, groups[0].lag), (3, Some(0)));
+    assert_eq!((drain(&mut shards).len(), shards.integer("XLEN j")), (3, 0));
+}
+
+#[test]
+fn a_removed_entry_ends_at_once_if_it_is_queued_and_holds_its_key_if_it_is_leased() {
+    for (removal, account) in [("XDEL j 1 2", [0, 2, 0, 1, 0]), ("XTRIM j MAXLEN 1", [0, 2, 0, 0, 1])] {
+        let mut shards = ordered("", "aaa");
+        shards.read("a", 9);
+        shards.run(removal);
+        assert_eq!((shards.read("b", 9), shards.account("j g")), (vec![], (3, account)));
+        shards.wait(100);
+        assert_eq!(drain(&mut shards), [[3]]);
+    }
+    let mut shards = ordered("", "aa");
+    shards.read("a", 9);
+    shards.run("XDELEX j DELREF IDS 1 1");
+    assert_eq!(drain(&mut shards), [[2]]);
+}
+
+#[test]
+fn a_trimmed_queued_entry_becomes_a_dead_letter_and_cannot_be_claimed_before() {
+    let mut shards = ordered("DEADLETTER dead", "aaa");
+    shards.read("a", 9);
+    let outcomes = shards.apply_at(0, &["XTRIM j MAXLEN 1", "XCLAIM j g b 0 2"].map(command));
+    shards.wait(1);
+    assert_eq!(
+        (ids(&outcomes[1]), values(&mut shards, "dead")),
+        (vec![], vec!["a j g 2-0 trimmed 0 ".to_owned()])
+    );
+    assert_eq!((shards.read("b", 9), shards.integer("XACK j g 1")), (vec![], 1));
+    assert_eq!(drain(&mut shards), [[3]]);
+}
+
+#[test]
+fn entries_that_are_pending_already_join_as_they_are() {
+    let ways: [&[&str]; 2] = [
+        &["XREADGROUP GROUP g a COUNT 2 STREAMS j >", "XGROUP SETPOLICY j g ORDERFIELD k"],
+        &[
+            "XGROUP SETPOLICY j g ORDERFIELD k",
+            "XGROUP SETID j g 2",
+            "XCLAIM j g a 0 1 FORCE",
+            "XNACK j g FAIL IDS 1 2 FORCE",
+        ],
+    ];
+    for (way, first) in ways.into_iter().flat_map(|way| [(way, 1), (way, 2)]) {
+        let mut shards = keyed("BACKOFF 5000", "aaa");
+        way.iter().for_each(|line| drop(shards.run(line)));
+        shards.run(&format!("XACK j g {first}"));
+        assert_eq!(shards.read("b", 9), NONE, "{way:?}");
+        shards.ok("XGROUP SETPOLICY j g ORDERFIELD k");
+        shards.run(&format!("XACK j g {}", 3 - first));
+        assert_eq!(shards.read("b", 9), [3], "{way:?}");
+    }
+}
+
+#[test]
+fn no_change_of_the_policy_strands_queued_entries() {
+    let mut shards = ordered("", "abbaa");
+    shards.read("a", 9);
+    for change in ["ORDERFIELD other PREFETCH 1", "ACKWAIT 0"] {
+        let before = shards.group("j g");
+        assert_eq!(
+            shards.run(&format!("XGROUP SETPOLICY j g {change}")),
+            Outcome::Rejected(Rejection::EntriesQueued(3))
+        );
+        assert_eq!(shards.group("j g"), before);
+    }
+    shards.ok("XGROUP SETPOLICY j g ORDERFIELD ");
+    assert_eq!(drain(&mut shards), [[3, 4, 5]]);
+    shards.ok("XGROUP SETPOLICY j g ORDERFIELD k");
+    shards.ok("XGROUP SETPOLICY j g ACKWAIT 0");
+}
+
+#[test]
+fn lanes_travel_with_their_group() {
+    for way in ["RENAME {j}old j", "COPY {j}old j", "DUMP {j}old"] {
+        let mut shards = ordered("", "aaba");
+        shards.read("a", 9);
+        shards.run("RENAME j {j}old");
+        if let Outcome::Bytes(payload) = shards.run(way) {
+            let Command::Restore(mut restore) = command("RESTORE j 0 payload") else { unreachable!() };
+            restore.payload = payload;
+            assert_eq!(shards.apply(&Command::Restore(restore)), Outcome::Done);
+        }
+        assert_eq!((shards.read("b", 9), shards.integer("XACK j g 1")), (vec![], 1), "{way}");
+        assert_eq!(drain(&mut shards), [[2], [4]], "{way}");
+    }
+}
+
+#[test]
+fn an_import_copies_which_entries_are_queued() {
+    let mut source = ordered("", "aaba");
+    source.read("a", 9);
+    let Outcome::Entries(rows) = source.run("XINFO EXPORT j JOBS g 0") else { panic!("no rows") };
+    for (field, expected) in [("k", vec![vec![2], vec![4]]), ("", vec![vec![2, 4]])] {
+        let mut shards = ordered("", "aaba");
+        shards.ok("XIMPORT BEGIN j");
+        shards.ok("XGROUP SETID j g 4");
+        for row in rows.iter() {
+            let fields = row.fields.map(|pairs| Fields::from_pairs(pairs.collect::<Vec<_>>()));
+            let table = QueueTable::Jobs(GroupName::new("g".into()));
+            assert_eq!(
+                shards.apply(&QueueCommand::ImportRow { key: key("j"), table, id: row.id, fields }.into()),
+                Outcome::Done
+            );
+        }
+        shards.ok(&format!("XGROUP SETPOLICY j g ORDERFIELD {field}"));
+        shards.ok("XIMPORT END j");
+        assert_eq!(queued(&mut shards), if field.is_empty() { 0 } else { 2 });
+        shards.run("XACK j g 1");
+        assert_eq!(drain(&mut shards), expected);
+    }
+}
