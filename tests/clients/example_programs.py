@@ -15,6 +15,7 @@ from pathlib import Path
 from conftest import BINARY, ROOT, require, wait_until
 
 EXAMPLES = ROOT / "docs/examples"
+JEDIS = Path(os.environ.get("RIVERMARK_TEST_JEDIS", ROOT / "target/tools/jedis"))
 GUIDE = (ROOT / "docs/clients.md").read_text()
 ENVIRONMENT = {
     **{name: value for name, value in os.environ.items() if name not in ("RIVERMARK_URLS", "REDIS_URL", "STREAM")},
@@ -33,7 +34,7 @@ PREREQUISITES = {
     "python": ("python3", "/"),
     "node": ("node", "/usr/share/nodejs/redis"),
     "go": ("go", "/usr/share/gocode/src/github.com/gomodule/redigo"),
-    "java": ("javac", "/"),
+    "java": ("javac", str(JEDIS / "installed.txt")),
 }
 
 
@@ -53,7 +54,11 @@ class Language:
         """Builds a copy of the language's directory, unless an earlier test has."""
         directory = parent / self.name
         if not directory.exists():
-            shutil.copytree(EXAMPLES / self.name, directory, ignore=shutil.ignore_patterns("node_modules"))
+            shutil.copytree(EXAMPLES / self.name, directory, ignore=shutil.ignore_patterns("node_modules", "target"))
+            if self.name == "java":
+                # The jars that `cargo xtask setup` has installed, in place of the download.
+                (directory / "target").mkdir()
+                (directory / "target/dependency").symlink_to(JEDIS)
             subprocess.run(self.build, shell=True, cwd=directory, env=ENVIRONMENT, check=True)
         return directory
 

@@ -16,14 +16,20 @@ from pathlib import Path
 import pytest
 import redis
 from conftest import Cluster, Disturbance, wait_until
-from example_programs import ENVIRONMENT, EXAMPLES, LANGUAGES, Language, Program, running, stop, urls
+from example_programs import ENVIRONMENT, EXAMPLES, JEDIS, LANGUAGES, Language, Program, running, stop, urls
 
 # ruff checks Python, with the rest of the repository.
 LINTERS = {
     "node": 'for file in *.js; do node --check "$file"; done',
     "go": "gofmt -d .; go vet .",
-    "java": 'javac -Xlint:all -Werror -d "$CLASSES" *.java',
+    "java": 'javac -Xlint:all -Werror -cp "$JEDIS/*" -d "$CLASSES" *.java',
 }
+JAVA = [language for language in LANGUAGES if language.name == "java"]
+OTHERS = [language for language in LANGUAGES if language not in JAVA]
+
+
+def cases(languages: list[Language]) -> list[object]:
+    return [pytest.param(each, id=each.name, marks=[pytest.mark.jedis] if each in JAVA else []) for each in languages]
 
 
 @pytest.fixture(scope="session")
@@ -31,7 +37,7 @@ def builds(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("examples")
 
 
-@pytest.fixture(params=LANGUAGES, ids=lambda language: language.name)
+@pytest.fixture(params=cases(LANGUAGES))
 def language(request: pytest.FixtureRequest) -> Language:
     request.param.require_tools()
     return request.param
@@ -121,12 +127,15 @@ def test_a_reply_is_lost_and_the_node_is_killed(
     assert client.xinfo_stream(key)["iids-duplicates"] >= 1
 
 
-def test_the_node_is_paused_and_the_next_one_restarted(builds: Path, shared_cluster: Cluster, key: str) -> None:
-    """All languages at once, because each waits for its timeout."""
+@pytest.mark.parametrize("languages", [OTHERS, pytest.param(JAVA, marks=pytest.mark.jedis)], ids=["others", "java"])
+def test_the_node_is_paused_and_the_next_one_restarted(
+    languages: list[Language], builds: Path, shared_cluster: Cluster, key: str
+) -> None:
+    """Several languages at once, because each waits for its timeout."""
     cluster, client = shared_cluster, shared_cluster.client(2)
     with ExitStack() as stack:
         apps = []
-        for language in LANGUAGES:
+        for language in languages:
             language.require_tools()
             stream = f"{key}:{language.name}"
             client.xgroup_create(stream, "workers", mkstream=True)
@@ -154,18 +163,19 @@ def test_the_node_is_paused_and_the_next_one_restarted(builds: Path, shared_clus
 
 def test_other_errors_are_not_retried(language: Language, builds: Path, shared_cluster: Cluster, key: str) -> None:
     client, last_id = shared_cluster.client(0), 2**64 - 1
-    # There is one id left.
-    client.xadd(key, {"order_id": "first"}, id=f"{last_id}-{last_id - 1}")
+    # Jedis parses the parts of an id as signed numbers, so it could not read the reply with the last one.
+    ids_left = 0 if language in JAVA else 1
+    client.xadd(key, {"order_id": "first"}, id=f"{last_id}-{last_id - ids_left}")
     variables = {"REDIS_URL": urls(shared_cluster.ports[0]), "STREAM": key}
     with running(f"exec {language.producer} 2", language.build_in(builds), **variables) as producer:
         assert producer.process.wait(50) == 1
-        assert len(producer.orders("stored")) == 1
+        assert len(producer.orders("stored")) == ids_left
         assert "exhausted the last possible ID" in producer.output()
 
 
-@pytest.mark.parametrize("language", [each for each in LANGUAGES if each.name in LINTERS], indirect=True, ids=LINTERS)
+@pytest.mark.parametrize("language", cases([each for each in LANGUAGES if each.name in LINTERS]), indirect=True)
 def test_linters_find_nothing(language: Language, tmp_path: Path) -> None:
-    options = {"cwd": EXAMPLES / language.name, "env": {**ENVIRONMENT, "CLASSES": str(tmp_path)}}
+    options = {"cwd": EXAMPLES / language.name, "env": {**ENVIRONMENT, "CLASSES": str(tmp_path), "JEDIS": str(JEDIS)}}
     done = subprocess.run(["sh", "-ec", LINTERS[language.name]], capture_output=True, text=True, check=False, **options)
     # gofmt succeeds even if it prints differences.
     assert (done.returncode, done.stdout) == (0, ""), done.stderr

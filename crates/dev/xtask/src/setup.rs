@@ -88,6 +88,7 @@ fn origin(tool: Tool) -> String {
             format!("{requirements}, into {directory}")
         }
         Source::Npm { lock_file } => format!("{lock_file}, into node_modules beside it"),
+        Source::Maven { pom } => format!("the dependencies of {pom}, into {directory}"),
     }
 }
 
@@ -132,6 +133,12 @@ fn install(tool: Tool) -> Result<()> {
         Source::Npm { lock_file } => {
             let package = root().join(lock_file).with_file_name("");
             run_installer(Command::new("npm").args(["ci", "--fetch-retries=0", "--prefix"]).arg(package))?;
+        }
+        Source::Maven { pom } => {
+            let mut maven = Command::new("mvn");
+            maven.args(["--batch-mode", "--quiet", "--file", pom, "dependency:copy-dependencies"]);
+            maven.arg(format!("-Dmaven.repo.local={}", directory.join("repository").display()));
+            run_installer(maven.arg(format!("-DoutputDirectory={}", directory.display())))?;
         }
     }
     // Last, so that an interrupted installation starts over.
@@ -206,7 +213,8 @@ mod tests {
             SetupArguments { only, skip, dry_run: true }.tools()
         };
         assert_eq!(chosen(&["nats", "python"], &[]).expect("known"), [PYTHON, tools::NATS]);
-        let usual = chosen(&[], &["ioredis"]).expect("known");
+        let usual = chosen(&[], &["ioredis", "jedis"]).expect("known");
+        assert!(!usual.contains(&tools::JEDIS) && chosen(&[], &[]).expect("known").contains(&tools::JEDIS));
         assert!(usual.contains(&PYTHON) && !usual.contains(&tools::IOREDIS) && !usual.contains(&tools::NATS));
         let error = chosen(&[], &["iordis"]).expect_err("unknown").to_string();
         assert!(error.starts_with("there is no tool iordis") && error.contains("ioredis"), "{error}");

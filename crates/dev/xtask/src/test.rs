@@ -121,9 +121,9 @@ mod tests {
     fn only_the_caller_skips_steps() {
         let [wanted, skipped] = selected(&[], &[]).expect("all steps");
         assert_eq!((wanted.len(), skipped.len()), (steps::all().len(), 0));
-        let [wanted, skipped] = selected(&["clients"], &["ioredis", "helm"]).expect("known words");
+        let [wanted, skipped] = selected(&["clients"], &["ioredis", "jedis", "helm"]).expect("known words");
         assert_eq!(wanted, ["clients python", "clients redis-py", "clients redis-rs"]);
-        assert_eq!(skipped, ["clients ioredis"]);
+        assert_eq!(skipped, ["clients jedis", "clients ioredis"]);
     }
 
     #[test]

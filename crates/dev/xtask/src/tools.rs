@@ -32,6 +32,8 @@ pub enum Source {
     Pip { requirements: &'static str, arguments: &'static str },
     /// `npm ci` for a lock file of the repository.
     Npm { lock_file: &'static str },
+    /// The jars that a Maven project of the repository depends on.
+    Maven { pom: &'static str },
 }
 
 const fn debian(name: &'static str, check: &'static str) -> Tool {
@@ -61,14 +63,13 @@ pub const PROMTOOL: Tool = debian("promtool", "promtool --version");
 pub const CHROMIUM: Tool = debian("chromium-driver", "chromium --version && chromedriver --version");
 const VENV: Tool = debian("python3-venv", "python3 -c 'import ensurepip'");
 /// For the tests of clients, and of the programs in docs/examples and docs/deployment.md.
-pub const CLIENTS: [Tool; 12] = [
+pub const CLIENTS: [Tool; 11] = [
     debian("procps", "pkill --version"),
     debian("prometheus-redis-exporter", "prometheus-redis-exporter --version"),
     // Debian's Node modules find each other only through this path.
     debian("node-redis", "NODE_PATH=/usr/share/nodejs node -e \"require('redis')\""),
     debian("golang-go", "go version"),
     debian("golang-github-gomodule-redigo-dev", "test -d /usr/share/gocode/src/github.com/gomodule/redigo"),
-    debian("default-jdk-headless", "javac -version"),
     debian("php-cli", "php --version"),
     debian("php-redis", "php --ri redis"),
     debian("php-symfony-redis-messenger", "test -d /usr/share/php/Symfony/Component/Messenger/Bridge/Redis"),
@@ -97,6 +98,7 @@ pub const SUITE_SOURCES: Tool = pip(
 );
 pub const IOREDIS: Tool =
     Tool { name: "ioredis", source: Source::Npm { lock_file: "tests/clients/ioredis/package-lock.json" } };
+pub const JEDIS: Tool = Tool { name: "jedis", source: Source::Maven { pom: "docs/examples/java/pom.xml" } };
 
 pub const MORE_SUITE_SOURCES: Tool = pip(
     "suites/more-sources",
@@ -115,7 +117,7 @@ pub const CONTROL_PLANE: Tool =
 pub fn for_tests() -> Vec<Tool> {
     let debian = [REDIS, STRACE, VALGRIND, IPROUTE, OPENSSL, PROMETHEUS, PROMTOOL, CHROMIUM, VENV];
     let conda = [NEWEST_REDIS, VALKEY, SEAWEEDFS, HELM];
-    let others = [PYTHON, PYTHON_CONSOLE, PYTHON_KUBERNETES, SUITE_PACKAGES, SUITE_SOURCES, IOREDIS];
+    let others = [PYTHON, PYTHON_CONSOLE, PYTHON_KUBERNETES, SUITE_PACKAGES, SUITE_SOURCES, IOREDIS, JEDIS];
     [&debian[..], &CLIENTS, &DEBIAN_IMAGE, &conda, &others].concat()
 }
 
@@ -139,7 +141,7 @@ impl Tool {
             Source::Debian { .. } => self.name.into(),
             Source::Conda { program, .. } => self.directory().join("bin").join(program),
             Source::Python { .. } => self.directory().join("bin/python"),
-            Source::Pip { .. } | Source::Npm { .. } => self.directory(),
+            Source::Pip { .. } | Source::Npm { .. } | Source::Maven { .. } => self.directory(),
         }
     }
 
@@ -155,7 +157,8 @@ impl Tool {
     pub fn lock_files(self) -> Option<(PathBuf, PathBuf)> {
         let (Source::Python { requirements: file }
         | Source::Pip { requirements: file, .. }
-        | Source::Npm { lock_file: file }) = self.source
+        | Source::Npm { lock_file: file }
+        | Source::Maven { pom: file }) = self.source
         else {
             return None;
         };

@@ -120,6 +120,7 @@ fn clusters() -> Vec<Definition> {
         pytest("clients python", PYTHON, "tests/clients")
             .needs(&[REDIS, REDIS_CLI, OPENSSL])
             .needs(&CLIENTS)
+            .with(|command| command.args(["-m", "not jedis"]))
             .with(|command| command.args(["--numprocesses", TESTS_AT_ONCE, "--dist", "worksteal"])),
         module("upgrades", "cluster::upgrade", TESTS_AT_ONCE).provided(releases::require),
         pytest("browser", PYTHON_CONSOLE, "tests/console").needs(&[CHROMIUM, REDIS_CLI]),
@@ -130,6 +131,10 @@ fn clusters() -> Vec<Definition> {
         module("backup", "backup", TESTS_AT_ONCE).needs(&[SEAWEEDFS]).provided(releases::require),
         module("differential", "compat", "1").needs(&SERVERS).with(in_memory),
         black_box("clients redis-py", |_| suites::command(&binary())).with(|command| command.arg("--quick")),
+        pytest("clients jedis", PYTHON, "tests/clients/test_examples.py")
+            .needs(&[JEDIS])
+            .provided(require_jdk)
+            .with(|command| command.args(["-m", "jedis"]).env("RIVERMARK_TEST_JEDIS", JEDIS.path())),
         module("clients redis-rs", "redis_rs", "1"),
         black_box("clients ioredis", |_| {
             Ok(in_directory("tests/clients/ioredis", &["npm", "test", "--silent"]))
@@ -144,6 +149,11 @@ fn clusters() -> Vec<Definition> {
             .builds(Target::Test("node"))
             .needs(&[IPROUTE]),
     ]
+}
+
+fn require_jdk() -> Result<()> {
+    ensure!(succeeds("javac", &["-version"]), "install a JDK, version 17 or later");
+    Ok(())
 }
 
 fn containers() -> Vec<Definition> {
