@@ -188,7 +188,7 @@ settings! {
     "requirepass-file" requirepass_file: PathBuf = PathBuf::new(), flag("FILE");
     /// How many bytes of its replies a client may leave unread before it is disconnected.
     /// Each class of clients has three numbers, as in Redis: a client is disconnected at once if it exceeds the first, or if
-    /// it exceeds the second for as many seconds as the third says. 0: no limit. All connections have the class "normal".
+    /// it exceeds the second for as many seconds as the third says. 0: no limit. Subscribers have the class "pubsub", all others "normal".
     "client-output-buffer-limit" client_output_buffer_limit: Live<OutputLimits> = Live::new(OutputLimits::default());
     /// How many bytes of streams and values this node may hold. Above that, commands that need more are refused; 0: no limit.
     /// It counts entries on the disk too. To limit only the memory for entries, set `history-memory`.

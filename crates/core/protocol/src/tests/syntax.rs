@@ -14,8 +14,6 @@ pub struct Syntax {
     pub spec: &'static CommandSpec,
     /// Each begins with the name of the command, and may have several lines.
     pub forms: Vec<String>,
-    /// Items of a Markdown list.
-    pub notes: Vec<String>,
 }
 
 /// Every command that can be sent. A container counts only if it works without a subcommand, as COMMAND does.
@@ -37,24 +35,20 @@ pub fn all() -> Vec<Syntax> {
     let joined = SOURCE.replace("\n  ", "\r");
     for line in joined.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let text = line.replace('\r', "\n  ");
-        if text.starts_with("- ") {
-            all.last_mut().expect("a note follows a command").notes.push(text);
-            continue;
-        }
         let words: Vec<&str> = text.split_whitespace().take(2).collect();
         let spec = table::find_full(words.join("|").as_bytes()).or(table::find(words[0].as_bytes()));
         let spec = spec.filter(|spec| commands().any(|command| command == *spec));
         let spec = spec.unwrap_or_else(|| panic!("syntax.txt: no such command: {text}"));
         match all.iter_mut().find(|syntax| syntax.spec == spec) {
             Some(syntax) => syntax.forms.push(text),
-            None => all.push(Syntax { spec, forms: vec![text], notes: Vec::new() }),
+            None => all.push(Syntax { spec, forms: vec![text] }),
         }
     }
     for spec in commands() {
         if all.iter().all(|syntax| syntax.spec != spec) {
             let name = typed_name(spec.name);
             assert_eq!(spec.arity, spec.name_words() as i32, "{name} takes arguments: add it to syntax.txt");
-            all.push(Syntax { spec, forms: vec![name], notes: Vec::new() });
+            all.push(Syntax { spec, forms: vec![name] });
         }
     }
     all
@@ -74,6 +68,7 @@ fn samples(word: &str) -> Vec<&str> {
         "numids" | "parameter" => vec!["1", "2"],
         "ms-*" => vec!["1-*"],
         "lease-ms" => vec!["100"],
+        "field=values" => vec!["type=a"],
         "destination" => vec!["other"],
         "command" => vec!["xlen", "randomkey"],
         "category" => vec!["read"],
@@ -120,11 +115,11 @@ fn is_accepted(spec: &CommandSpec, words: &[(usize, &str)]) -> bool {
     parse(&Request::from_arguments(words.iter().map(|(_, word)| word)), DatabaseIndex::default()).is_ok()
 }
 
-/// Not every combination is valid: LIMIT needs `~`, for example. The notes say so.
+/// Not every combination is valid: LIMIT needs `~`, for example.
 #[test]
 fn the_parsers_accept_every_documented_word_and_need_the_required_ones() {
     let mut mistakes = Vec::new();
-    for Syntax { spec, forms, .. } in all() {
+    for Syntax { spec, forms } in all() {
         let mut shortest: Option<Vec<String>> = None;
         for form in &forms {
             let tokens = tokens(form);

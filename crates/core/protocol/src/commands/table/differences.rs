@@ -1,5 +1,5 @@
-//! How commands differ from the Redis commands of the same name, and why. `docs/commands.md` shows this
-//! beside each command. Every command must be in one of the two lists, so that a new one cannot be added
+//! How commands differ from the Redis commands of the same name, and why. `docs/commands.md` lists
+//! these differences. Every command must be in one of the two lists, so that a new one cannot be added
 //! without deciding which.
 
 const OWN: &str = "This command is Rivermark's own. Redis does not have it.";
