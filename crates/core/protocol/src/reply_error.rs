@@ -72,7 +72,7 @@ reply_errors! {
     NackNeedsPolicy => "ERR DELAY and REASON need a group with a policy: set one with XGROUP SETPOLICY",
     HoldsDeadLetters => "WRONGTYPE The key holds dead letters, which SET would delete: use another key, or DEL this one first",
     OrderNeedsAck => "ERR NOACK cannot be used in a group with ORDERFIELD, where an XACK lets the next entry of a key start",
-    EntriesQueued(count) => "ERR entries are queued behind others of their key ({} now): let the group finish them, or release them with ORDERFIELD \"\"",
+    EntriesQueued(count) => "ERR entries are queued behind others of their key ({} now): let the group finish them, or first release them by setting only ORDERFIELD to \"\"",
     TooManyToOrder(count) => "ERR ORDERFIELD can be set with at most 100000 pending entries, and the group has {}: acknowledge some first",
     RedriveRefused(reason) => "ERR nothing was redriven: {}",
     Trimmed(after, first) => "TRIMMED entries after {} are gone, the first left is {}",

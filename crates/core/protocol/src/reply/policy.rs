@@ -1,8 +1,8 @@
 //! Replies to XINFO POLICY, XDEFAULT LIST and XDELDAMAGED. Options have the names under which they are set.
 
 use bytes::Bytes;
-use rivermark_commands::outcome::{Account, GroupPolicyInfo, Loss, StreamPolicyInfo};
-use rivermark_commands::policy::{DefaultPolicy, GroupPolicy, StreamPolicy};
+use rivermark_commands::outcome::{Account, GroupPolicyInfo, Loss, PassedEntries, StreamPolicyInfo};
+use rivermark_commands::policy::{DefaultPolicy, GroupPolicy, Selection, StreamPolicy};
 use rivermark_types::{EntryId, GroupName, UnixMillis};
 
 use crate::resp::Frame;
@@ -10,6 +10,9 @@ use crate::resp::Frame;
 type Field = (&'static str, Frame);
 
 pub(super) fn group(info: &GroupPolicyInfo) -> Frame {
+    let PassedEntries { queued, filtered } = info.passed;
+    let passed = [("queued", number(queued)), ("filtered", number(filtered))];
+    let selects = info.policy.selection != Selection::default() || info.passed.total() > 0;
     Frame::fields(
         group_options(&info.policy)
             .into_iter()
@@ -25,8 +28,7 @@ pub(super) fn group(info: &GroupPolicyInfo) -> Frame {
                 ("lost", number(info.lost)),
                 ("missed", info.missed.map_or(Frame::Null, number)),
             ])
-            .chain(selection(&info.policy))
-            .chain([("queued", number(info.passed.queued)), ("filtered", number(info.passed.filtered))]),
+            .chain(selection(&info.policy.selection).into_iter().chain(passed).filter(|_| selects)),
     )
 }
 
@@ -79,12 +81,13 @@ pub fn defaults(all: &[DefaultPolicy]) -> Frame {
     let describe = |default: &DefaultPolicy| {
         let group = default.group.clone().unwrap_or_default();
         let pattern = [("pattern", Frame::Bulk(default.pattern.clone()))];
+        let selects = group.selection != Selection::default();
         Frame::fields(
             pattern
                 .into_iter()
                 .chain(group_options(&group))
                 .chain(stream_options(&default.stream))
-                .chain(selection(&group))
+                .chain(selection(&group.selection).into_iter().filter(|_| selects))
                 .chain(full_error(&default.stream)),
         )
     };
@@ -103,11 +106,11 @@ fn group_options(policy: &GroupPolicy) -> [Field; 7] {
     ]
 }
 
-/// They follow the released fields, which keep their positions.
-fn selection(GroupPolicy { ack_wait_ms, selection, .. }: &GroupPolicy) -> [Field; 3] {
+/// Only replies about groups that use these options have them, so that the others stay as they were released.
+fn selection(selection: &Selection) -> [Field; 3] {
     [
         ("orderfield", name(selection.order_field.as_ref())),
-        ("maxqueued", number(if *ack_wait_ms > 0 { selection.max_queued } else { 0 })),
+        ("maxqueued", number(selection.max_queued)),
         ("filter", name(selection.filter.as_ref())),
     ]
 }

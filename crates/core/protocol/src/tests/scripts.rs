@@ -50,6 +50,8 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR The key is larger than what RESTORE accepts",
     "ERR The definitions of all users",
     "ERR the cluster has {} default policies",
+    // This needs 100,000 pending entries. The machine's tests have it.
+    "ERR ORDERFIELD can be set with at most",
     // Tested beside the subscriptions.
     "ERR A connection may have at most",
     // These need a full disk and damaged files. `tests/cluster/history` has them.

@@ -188,8 +188,7 @@ fn options(info: &mut Info, known: &Known) -> Result<Options> {
     for (name, off) in known {
         options.extend(
             info.optional(name, argument)?
-                // Without a policy, `maxqueued` is 0 instead of its default.
-                .filter(|value| value != off.as_bytes() && (*name, &value[..]) != ("maxqueued", b"0"))
+                .filter(|value| value != off.as_bytes())
                 .map(|value| (*name, value)),
         );
     }
