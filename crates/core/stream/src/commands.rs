@@ -197,7 +197,8 @@ table! {
             demands.on(&it.target.key).delete(&it.ids);
         Command::XSetId(it) => xsetid::apply(change, it), 1, demands.on(&it.key).set_last_id(it.last_id);
         Command::XGroupCreate(it) => xgroup::create(change, it), 1, demands.on(&it.target.key).set_cursor(&it.start);
-        Command::XGroupSetId(it) => xgroup::set_id(change, it), 1, demands.on(&it.target.key).set_cursor(&it.start);
+        Command::XGroupSetId(it) =>
+            xgroup::set_id(change, it), cost::of_ordered(view, &it.target), demands.on(&it.target.key).set_cursor(&it.start);
         Command::XGroupDestroy(it) => Ok(xgroup::destroy(change, it)), 1, demands.on(&it.key).changes_groups = true;
         Command::XGroupCreateConsumer(it) => Ok(xgroup::create_consumer(change, it)), 1, ();
         Command::XGroupDelConsumer(it) =>

@@ -1,12 +1,12 @@
 //! Cheap estimates of the cost of commands.
 //!
-//! The estimates only decide on which thread work is done , never what the result is.
+//! The estimates only decide on which thread work is done, never what the result is.
 //! They read no cold blob, so the view must have [`rivermark_commands::CachedOnly`] blobs.
 //! A step is the work for one entry, pending entry, group or key: about a microsecond.
 
 use rivermark_commands::Command;
 use rivermark_commands::command::{
-    ConsumerRef, GroupReadFrom, MigrationCommand, References, Trim, TrimKeep, XAdd, XReadGroup,
+    ConsumerRef, GroupReadFrom, GroupRef, MigrationCommand, References, Trim, TrimKeep, XAdd, XReadGroup,
 };
 use rivermark_types::limits::{ALARM_STEPS_PER_BATCH, LIGHT_STEPS_MAX, SLICE_ENTRIES};
 use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
@@ -76,6 +76,11 @@ pub(crate) fn of_pending(view: &View<'_>, ConsumerRef { key, group, .. }: &Consu
 
 pub(crate) fn of_all_pending(view: &View<'_>, key: &StreamKey) -> u64 {
     view.get(key).map_or(0, |stream| stream.groups.values().map(|group| 1 + group.pending.len() as u64).sum())
+}
+
+pub(crate) fn of_ordered(view: &View<'_>, GroupRef { key, group }: &GroupRef) -> u64 {
+    let group = view.get(key).and_then(|stream| stream.group(group));
+    1 + group.filter(|group| group.order_field().is_some()).map_or(0, |group| group.pending.len() as u64)
 }
 
 pub(crate) fn of_consumer(view: &View<'_>, ConsumerRef { key, group, consumer }: &ConsumerRef) -> u64 {

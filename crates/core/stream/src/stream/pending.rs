@@ -90,6 +90,11 @@ impl PendingRecord {
         matches!(self.owner, Owner::Released { .. })
     }
 
+    /// Whether it waits for its first delivery.
+    pub fn is_unstarted(&self) -> bool {
+        self.delivery_count == 0 && (self.is_queued() || self.is_ready())
+    }
+
     pub fn consumer(&self) -> Option<ConsumerId> {
         match self.owner {
             Owner::Consumer(id) => Some(id),

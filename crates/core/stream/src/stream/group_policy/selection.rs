@@ -7,9 +7,11 @@ use rivermark_types::limits::PENDING_TO_ORDER_MAX;
 use rivermark_types::{EntryId, GroupName};
 
 use crate::stream::Stream;
+use crate::stream::account::End;
 use crate::stream::block::BlockEntry;
 use crate::stream::entries::Finder;
 use crate::stream::group::Group;
+use crate::stream::jobs::Presence;
 use crate::stream::pending::Pending;
 use crate::stream::pending::lanes::Lane;
 
@@ -82,6 +84,17 @@ impl Group {
     pub fn find_lane(&self, id: EntryId, entries: &mut Finder<'_>) -> BlobResult<Option<Lane>> {
         let Some(field) = self.order_field() else { return Ok(None) };
         Ok(self.jobs.entry(id, entries)?.and_then(|entry| lane_of(entry.pairs().into_iter(), field)))
+    }
+
+    /// Gives the entries after an id that wait in their lanes back to the cursor, which has moved there. Otherwise they would
+    /// overtake the earlier entries that it offers again.
+    pub fn unqueue_after(&mut self, cursor: EntryId) {
+        let Some(first) = cursor.successor().filter(|_| self.order_field().is_some()) else { return };
+        let after = self.pending.range(&first, &EntryId::MAX).filter(|(_, record)| record.is_unstarted());
+        let ids = after.map(|(id, _)| *id).filter(|id| self.pending.lane_of(*id).is_some());
+        let ids: Vec<_> = ids.filter(|id| self.jobs.presence(*id) == Presence::InStream).collect();
+        // From the last one, so that none of them becomes ready.
+        ids.into_iter().rev().for_each(|id| _ = self.remove_pending(id, End::Discarded));
     }
 
     /// Whether the policy may become `new`. Returns whether that changes the lanes.

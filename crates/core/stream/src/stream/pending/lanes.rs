@@ -92,9 +92,9 @@ impl Pending {
 
     /// Makes an entry that is not pending wait for its turn in a lane. It goes before a later one that has not been delivered.
     pub fn enqueue(&mut self, id: EntryId, lane: Lane) {
-        let is_untouched = |record: &PendingRecord| record.is_ready() && record.delivery_count == 0;
+        let is_unstarted = |id| self.get(id).is_some_and(PendingRecord::is_unstarted);
         let first = self.first_in(lane).map(|first| first.id);
-        if let Some(later) = first.filter(|first| id < *first && self.get(*first).is_some_and(is_untouched)) {
+        if let Some(later) = first.filter(|first| id < *first && is_unstarted(*first)) {
             self.insert(later, PendingRecord::QUEUED);
         }
         self.insert(id, PendingRecord::QUEUED);

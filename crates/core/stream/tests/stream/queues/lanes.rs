@@ -132,16 +132,25 @@ fn a_redriven_entry_rejoins_by_id_behind_the_one_in_progress() {
 
 #[test]
 fn entries_that_are_offered_again_rejoin_by_id() {
-    let mut shards = ordered("", "aaaa");
-    for ms in [1, 2] {
-        shards.read("a", 9);
-        shards.run(&format!("XACK j g {ms}"));
+    let rewound = |then: &[&str]| {
+        let mut shards = ordered("", "aaaaa");
+        for ms in [1, 2] {
+            shards.read("a", 9);
+            shards.run(&format!("XACK j g {ms}"));
+        }
+        assert_eq!(shards.read("a", 9), [3]);
+        then.iter().for_each(|line| drop(shards.run(line)));
+        (drain(&mut shards).concat(), shards.account("j g"))
+    };
+    let (seek, ack, read) = ("XGROUP SETID j g 0", "XACK j g 3", "XREADGROUP GROUP g b STREAMS j >");
+    assert_eq!(
+        rewound(&[seek, read, ack]),
+        (vec![1, 2, 4, 5], (10, [7, 0, 0, 3, 0])),
+        "behind the one in progress"
+    );
+    for order in [[seek, ack], [ack, seek]] {
+        assert_eq!(rewound(&order), (vec![1, 2, 3, 4, 5], (10, [8, 0, 0, 2, 0])), "{order:?}");
     }
-    assert_eq!(shards.read("a", 9), [3]);
-    shards.ok("XGROUP SETID j g 0");
-    assert_eq!((shards.read("b", 9), shards.integer("XACK j g 3")), (vec![], 1));
-    assert_eq!(drain(&mut shards), [[1], [2], [4]]);
-    assert_eq!(shards.account("j g"), (8, [6, 0, 0, 2, 0]));
 }
 
 #[test]
@@ -209,7 +218,7 @@ fn queued_entries_are_pending_and_stay_in_the_stream() {
         panic!("no group")
     };
     assert_eq!((pending.count, groups[0].lag), (3, Some(0)));
-    assert_eq!((drain(&mut shards).len(), shards.integer("XLEN j")), (3, 0));
+    assert_eq!((shards.integer("XACK j g 1"), drain(&mut shards).len(), shards.integer("XLEN j")), (1, 2, 0));
 }
 
 #[test]
