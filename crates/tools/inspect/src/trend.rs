@@ -318,7 +318,8 @@ impl GroupTracker {
         });
         row.growing_since_at = growth.map(|growth| growth.since_at);
         // If ready entries stay unread, the consumers are missing.
-        let is_read = self.trend.ready_at.is_none_or(|at| age(at) < QUEUE_FULL_AFTER_MS);
+        let is_read =
+            self.trend.ready_at.is_none_or(|at| age(at.max(self.progress_at)) < QUEUE_FULL_AFTER_MS);
         row.queue_full_at = self.full_at.filter(|at| is_read && age(*at) >= QUEUE_FULL_AFTER_MS);
         let is_stalled = !is_leasing && row.stalled_at.is_some_and(|at| age(at) >= timeout);
         let letters = row.dead_letters.get_or_insert_default();

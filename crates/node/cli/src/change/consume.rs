@@ -3,9 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use rivermark_inspect::policy::{PolicyReport, PolicyTarget};
 use rivermark_inspect::{CommandReply, Entry, Id, Text};
 use rivermark_output::human::count;
 use rivermark_output::{failure, is_closed, say, say_err};
+use rivermark_types::limits::UNDELIVERED_SCAN_MAX;
 
 use super::arguments::{AckArguments, ConsumeArguments, StreamArguments};
 use super::send;
@@ -58,12 +60,17 @@ struct Consumer<'a> {
 
 impl Consumer<'_> {
     async fn drain(&mut self) -> anyhow::Result<()> {
-        let ConsumeArguments { stream, group, ack, .. } = self.arguments;
+        let ConsumeArguments { stream, group, ack, follow, .. } = self.arguments;
+        let mut passed = 0;
         while self.wanted > 0 && !is_closed() {
             let (began, entries) = (Instant::now(), self.read().await?);
             self.first_read = self.first_read.or((!ack && !entries.is_empty()).then_some(began));
             if entries.is_empty() && !std::mem::take(&mut self.reads_own) {
-                break;
+                // A read gives up after filtering or queueing many entries. With `--follow`, the next round goes on.
+                let now = if *follow { 0 } else { self.passed().await };
+                if now.saturating_sub(std::mem::replace(&mut passed, now)) < UNDELIVERED_SCAN_MAX {
+                    break;
+                }
             }
             let ids: Vec<Id> = entries.iter().map(|entry| entry.id).collect();
             entries.into_iter().try_for_each(|entry| self.print(entry))?;
@@ -73,6 +80,14 @@ impl Consumer<'_> {
             anyhow::ensure!(failure().is_none(), "cannot write the output, so the entries stay pending");
         }
         Ok(())
+    }
+
+    /// How many entries the group has filtered or queued; 0 if the user may not ask.
+    async fn passed(&self) -> u64 {
+        let ConsumeArguments { stream, group, .. } = self.arguments;
+        let target = PolicyTarget { stream: stream.name.clone(), db: stream.db, group: Some(group.clone()) };
+        let report: PolicyReport = self.client.ask(&target.path()).await.unwrap_or_default();
+        report.groups.iter().map(|row| row.queued + row.account.map_or(0, |account| account.filtered)).sum()
     }
 
     async fn read(&self) -> anyhow::Result<Vec<Entry>> {

@@ -1,7 +1,7 @@
 //! Formats policies. Values are printed whole, as the flags of `policy set` accept them.
 
 use rivermark_inspect::policy::{
-    DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, KeyQueue, Options, PolicyOption, PolicyReport,
+    DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, KeyQueue, Options, PolicyOption, PolicyReport, Value,
 };
 use rivermark_output::human::{count, duration, utc};
 
@@ -23,11 +23,10 @@ pub fn of_group(report: &PolicyReport, row: &GroupPolicyRow) -> String {
         let next = or_unknown(row.next_due_at.map(|at| time(at, report.now)));
         let now = [count(row.leased), count(row.waiting), count(row.ready), next];
         parts.push(Table::new(["LEASED", "WAITING", "READY", "NEXT DUE"], 0, [now].into_iter()).to_string());
-        parts.extend(
-            policy
-                .is_on(PolicyOption::OrderField)
-                .then(|| format!("Queued behind an entry of their key: {}", count(row.queued))),
-        );
+        let is_full = matches!(policy.get(PolicyOption::MaxQueued), Value::Number(max) if row.queued >= max);
+        let full = if is_full { ". That is maxqueued, so the group reads no new entries" } else { "" };
+        let queued = format!("Queued behind an entry of their key: {}{full}", count(row.queued));
+        parts.extend(policy.is_on(PolicyOption::OrderField).then_some(queued));
         parts.extend((!row.longest_queues.is_empty()).then(|| queues(&row.longest_queues)));
     }
     let totals = [Some(row.redelivered), Some(row.dead_lettered), Some(row.owed), Some(row.lost), row.missed];
@@ -72,11 +71,12 @@ pub fn of_stream(report: &PolicyReport) -> String {
             (_, None) => "active",
             (_, Some(_)) => "paused",
         };
-        let [leased, waiting, ready, letters] = [row.leased, row.waiting, row.ready, row.dead_lettered]
-            .map(|number| or_unknown(row.options.as_ref().map(|_| count(number))));
-        [row.group.to_string(), policy.to_owned(), leased, waiting, ready, letters]
+        let [leased, waiting, ready, letters, queued] =
+            [row.leased, row.waiting, row.ready, row.dead_lettered, row.queued]
+                .map(|number| or_unknown(row.options.as_ref().map(|_| count(number))));
+        [row.group.to_string(), policy.to_owned(), leased, waiting, ready, letters, queued]
     };
-    let header = ["GROUP", "POLICY", "LEASED", "WAITING", "READY", "DEAD-LETTERED"];
+    let header = ["GROUP", "POLICY", "LEASED", "WAITING", "READY", "DEAD-LETTERED", "QUEUED"];
     let groups = Table::new(header, 2, report.groups.iter().map(cells));
     parts.extend((!groups.is_empty()).then(|| groups.for_stdout()));
     parts.extend(

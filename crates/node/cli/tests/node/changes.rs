@@ -78,6 +78,16 @@ fn entries_are_added_from_arguments_files_and_pipes() {
 }
 
 #[test]
+fn consume_searches_further_than_one_read() {
+    let shell = Shell::new(&[]);
+    let other = "XADD s * k b\n".repeat(132_000);
+    shell.server.perform(&format!("{other}XADD s * k a\nXGROUP CREATE s g 0\n"));
+    shell.run("rivermark policy set s g --ackwait 1h --filter k=a").printed();
+    assert_eq!(shell.last_words("rivermark consume s g"), "k=a");
+    shell.run("rivermark consume s g").ends(0, "no new entries");
+}
+
+#[test]
 fn a_group_is_consumed_acknowledged_and_moved() {
     let mut shell = Shell::new(&[]);
     shell.server.perform(&(1..=5).map(|n| format!("XADD s {n} n {n}\n")).collect::<String>());

@@ -126,7 +126,7 @@ fn trimming(detail: &Detail, kept: u64) -> Vec<Block> {
         };
         let headings = [Heading::wide("Group"), Heading::numeric("Unread entries lost")];
         blocks.push(Block::Grid(Grid::new(headings, affected.iter().take(GROUPS_SHOWN).map(row))));
-    } else if !detail.groups.is_empty() {
+    } else if !detail.groups.is_empty() && detail.groups.iter().all(|row| row.queued == 0) {
         blocks.push(Block::Text(spans![Span::Badge("All groups have read them".to_owned(), Tone::Good)]));
     }
     if detail.groups_pending_below_cut > 0 {

@@ -222,6 +222,18 @@ fn a_group_has_stopped_at_maxqueued_only_while_its_cursor_stays() {
 }
 
 #[test]
+fn a_group_has_stopped_at_maxqueued_although_its_one_key_advances() {
+    let mut replica = waiting(0);
+    replica.upgrade_to(versions::SELECTION).run("XGROUP SETPOLICY s g ACKWAIT 7200000 ORDERFIELD k");
+    let read = "XREADGROUP GROUP g c STREAMS s >";
+    replica.run(&(1..=9).map(|id| format!("XADD s {id} k a;")).collect::<String>()).run(read);
+    replica.run("XGROUP SETPOLICY s g MAXQUEUED 1; XADD s 10 k b; XACK s g 1").scan();
+    let states =
+        [2, 3, 4].map(|id| replica.after(4_000).run(read).run(&format!("XACK s g {id}")).group().state);
+    assert_eq!(states, [Ok, Ok, Stopped]);
+}
+
+#[test]
 fn a_pause_raises_no_alarm_until_a_minute_after_its_end() {
     let mut replica = waiting(0);
     replica.run("XGROUP SETPOLICY s g ACKWAIT 1000 PAUSE 172800000");
