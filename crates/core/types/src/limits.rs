@@ -129,6 +129,8 @@ pub const MAX_QUEUED_DEFAULT: u64 = 100_000;
 pub const PENDING_TO_ORDER_MAX: u64 = 100_000;
 /// How many entries a read may queue or filter before it gives up finding one to deliver.
 pub const UNDELIVERED_SCAN_MAX: u64 = 128 * SLICE_ENTRIES;
+/// And how many bytes of them. They may be on the disk, and the shard's other writes wait for the read.
+pub const UNDELIVERED_SCAN_BYTES_MAX: usize = 16 * MIB;
 /// The greatest value of RETAIN-AGE: 100 years.
 pub const RETAIN_AGE_S_MAX: u64 = 36_500 * DAY_MS / 1000;
 /// The longest DEADLETTER, DELAY-FIELD, ORDERFIELD, FILTER and pattern of a default policy.

@@ -1,5 +1,6 @@
 //! `rivermark consume` and `rivermark ack`.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
@@ -7,7 +8,6 @@ use rivermark_inspect::policy::{PolicyReport, PolicyTarget};
 use rivermark_inspect::{CommandReply, Entry, Id, Text};
 use rivermark_output::human::count;
 use rivermark_output::{failure, is_closed, say, say_err};
-use rivermark_types::limits::UNDELIVERED_SCAN_MAX;
 
 use super::arguments::{AckArguments, ConsumeArguments, StreamArguments};
 use super::send;
@@ -60,15 +60,16 @@ struct Consumer<'a> {
 
 impl Consumer<'_> {
     async fn drain(&mut self) -> anyhow::Result<()> {
-        let ConsumeArguments { stream, group, ack, follow, .. } = self.arguments;
-        let mut passed = 0;
+        let ConsumeArguments { stream, group, ack, .. } = self.arguments;
+        let mut unread = 0..u64::MAX;
         while self.wanted > 0 && !is_closed() {
             let (began, entries) = (Instant::now(), self.read().await?);
             self.first_read = self.first_read.or((!ack && !entries.is_empty()).then_some(began));
             if entries.is_empty() && !std::mem::take(&mut self.reads_own) {
-                // A read gives up after filtering or queueing many entries. With `--follow`, the next round goes on.
-                let now = if *follow { 0 } else { self.passed().await };
-                if now.saturating_sub(std::mem::replace(&mut passed, now)) < UNDELIVERED_SCAN_MAX {
+                // A read gives up after filtering or queueing many entries.
+                let Some(now) = self.unread().await.filter(|now| now.start > unread.start) else { break };
+                unread = now.start..now.end.min(unread.end);
+                if unread.is_empty() {
                     break;
                 }
             }
@@ -82,12 +83,15 @@ impl Consumer<'_> {
         Ok(())
     }
 
-    /// How many entries the group has filtered or queued; 0 if the user may not ask.
-    async fn passed(&self) -> u64 {
-        let ConsumeArguments { stream, group, .. } = self.arguments;
+    /// The entries after the cursor of a group that selects its entries, numbered as in its account. `None` with `--follow`, whose
+    /// next round goes on anyway.
+    async fn unread(&self) -> Option<Range<u64>> {
+        let ConsumeArguments { stream, group, follow: false, .. } = self.arguments else { return None };
         let target = PolicyTarget { stream: stream.name.clone(), db: stream.db, group: Some(group.clone()) };
-        let report: PolicyReport = self.client.ask(&target.path()).await.unwrap_or_default();
-        report.groups.iter().map(|row| row.queued + row.account.map_or(0, |account| account.filtered)).sum()
+        let row = self.client.ask::<PolicyReport>(&target.path()).await.ok()?.groups.pop()?;
+        let account = row.account.filter(|account| account.filtered + row.queued > 0)?;
+        let undelivered = account.open.saturating_sub(row.leased + row.waiting + row.ready + row.queued);
+        Some(account.offered.saturating_sub(undelivered)..account.offered)
     }
 
     async fn read(&self) -> anyhow::Result<Vec<Entry>> {

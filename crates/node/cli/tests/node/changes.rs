@@ -80,7 +80,7 @@ fn entries_are_added_from_arguments_files_and_pipes() {
 #[test]
 fn consume_searches_further_than_one_read() {
     let shell = Shell::new(&[]);
-    let other = "XADD s * k b\n".repeat(132_000);
+    let other = format!("XADD s * k {}\n", "b".repeat(50_000)).repeat(800);
     shell.server.perform(&format!("{other}XADD s * k a\nXGROUP CREATE s g 0\n"));
     shell.run("rivermark policy set s g --ackwait 1h --filter k=a").printed();
     assert_eq!(shell.last_words("rivermark consume s g"), "k=a");

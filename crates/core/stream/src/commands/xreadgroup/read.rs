@@ -9,7 +9,7 @@ use rivermark_commands::command::{Acknowledgement, ReadProgress, XReadGroup};
 use rivermark_commands::fields::{Entries, EntriesBuilder};
 use rivermark_commands::outcome::{Delivery, PassedEntries};
 use rivermark_commands::{BlobResult, Blobs};
-use rivermark_types::limits::{SLICE_ENTRIES, UNDELIVERED_SCAN_MAX};
+use rivermark_types::limits::{SLICE_ENTRIES, UNDELIVERED_SCAN_BYTES_MAX, UNDELIVERED_SCAN_MAX};
 use rivermark_types::{EntryId, UnixMillis};
 
 use crate::stream::Stream;
@@ -191,7 +191,7 @@ impl<'a> Read<'a> {
         let selection = group.selection().cloned();
         let selector = selection.as_ref().map(Selector::new);
         let count = if skips_pending || selector.is_some() { u64::MAX } else { self.count as u64 };
-        let pending_before = group.pending.len();
+        let (pending_before, mut passed_bytes) = (group.pending.len(), 0);
         let visited = entries.visit(Span::starting_at(start, count), blobs, |entry| {
             if skips_pending && group.pending.get(entry.id).is_some() {
                 group.deliver(entry.id, &progress);
@@ -215,7 +215,9 @@ impl<'a> Read<'a> {
                 group.deliver(entry.id, &progress);
                 // An empty reply tells a client that there is no work, so it is worth a longer search.
                 let is_empty = self.entries.is_empty() && !self.is_continued;
-                return self.passed.total() < if is_empty { UNDELIVERED_SCAN_MAX } else { SLICE_ENTRIES };
+                passed_bytes += entry.kept_bytes();
+                return passed_bytes < UNDELIVERED_SCAN_BYTES_MAX as u64
+                    && self.passed.total() < if is_empty { UNDELIVERED_SCAN_MAX } else { SLICE_ENTRIES };
             };
             let delivery = if claims { delivery_size(&Delivery::default()) } else { 0 };
             if !self.allowance.take(entry, head_bytes(&self.entries, self.head) + delivery) {

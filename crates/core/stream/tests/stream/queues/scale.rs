@@ -5,7 +5,8 @@ use rivermark_commands::{Command, NoBlobs, Outcome, PartOutcome, Rejection};
 use rivermark_protocol::Parsed;
 use rivermark_stream::Machine;
 use rivermark_types::limits::{
-    ALARM_STEPS_PER_BATCH, MAX_QUEUED_DEFAULT, PENDING_TO_ORDER_MAX, SLICE_ENTRIES, UNDELIVERED_SCAN_MAX,
+    ALARM_STEPS_PER_BATCH, MAX_QUEUED_DEFAULT, PENDING_TO_ORDER_MAX, SLICE_ENTRIES,
+    UNDELIVERED_SCAN_BYTES_MAX, UNDELIVERED_SCAN_MAX,
 };
 use rivermark_types::{UnixMillis, versions};
 
@@ -125,6 +126,13 @@ fn a_read_passes_one_slice_of_entries_or_more_if_it_has_found_nothing() {
     assert!(machine.is_heavy(&command(READ)));
     assert_eq!(read_and_count(&mut machine), (0, SLICE_ENTRIES + UNDELIVERED_SCAN_MAX));
     assert_eq!(read_and_count(&mut machine).0, 1);
+}
+
+#[test]
+fn a_read_passes_a_bounded_number_of_bytes() {
+    let large = "b".repeat(UNDELIVERED_SCAN_BYTES_MAX / 16);
+    let mut machine = backlog("FILTER k=a", &[(&large, 31), ("a", 1)]);
+    assert_eq!([(); 2].map(|()| read_and_count(&mut machine)), [(0, 16), (1, 31)]);
 }
 
 #[test]
