@@ -588,6 +588,21 @@ fn refuse_policies(old: &Path) {
 }
 
 #[test]
+fn an_order_field_for_an_existing_policy_completes_the_upgrade() {
+    for_builds(|release| release.protocol_version == 8, add_order_field);
+}
+
+fn add_order_field(old: &Path) {
+    let cluster = upgraded(old, &binary());
+    let policy = |options: &str| ok(&mut cluster.connect(0), &format!("XGROUP SETPOLICY s g {options}"));
+    ok(&mut cluster.connect(0), "XGROUP CREATE s g 0 MKSTREAM");
+    policy("ACKWAIT 100");
+    wait_for_version(&cluster, 8);
+    policy("ORDERFIELD k");
+    wait_for_version(&cluster, 9);
+}
+
+#[test]
 fn a_cluster_stays_at_version_8_until_its_upgrade_is_finished() {
     for_builds(|release| release.protocol_version == 8, stay_at_version_8);
 }

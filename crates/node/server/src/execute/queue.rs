@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use rivermark_cluster::{Command as ClusterCommand, Rejection, Topology};
 use rivermark_commands::command::{GroupRef, QueueCommand, XNack};
+use rivermark_commands::policy::GroupPolicy;
 use rivermark_commands::query::GroupsExist;
 use rivermark_commands::{Command, Outcome, Query, Rejection as Refusal};
 use rivermark_protocol::commands::parsed::QueueRequest;
@@ -29,12 +30,8 @@ pub async fn refusal_before_upgrade(node: &Node, command: &Command) -> Result<Op
     {
         return Ok(None);
     }
-    if let Command::XNack(XNack { target: GroupRef { key, group }, .. }) = command {
-        let has_queues = node.shards.version() >= versions::QUEUES;
-        let info = Query::XInfoPolicy(key.clone(), Some(group.clone()));
-        let has_policy = has_queues
-            && matches!(node.shards.query(info).await?, Outcome::GroupPolicy(it) if it.policy.ack_wait_ms > 0);
-        return Ok((!has_policy).then_some(Refusal::NackNeedsPolicy));
+    if let Command::XNack(XNack { target, .. }) = command {
+        return Ok(policy_of(node, target).await?.is_none().then_some(Refusal::NackNeedsPolicy));
     }
     let Command::Queue(command) = command else { return Ok(None) };
     if matches!(**command, QueueCommand::SetImporting { is_importing: true, .. }) {
@@ -53,7 +50,20 @@ pub async fn refusal_before_upgrade(node: &Node, command: &Command) -> Result<Op
     } else if change.dead_letter.as_ref().is_some_and(|name| !name.is_empty() && name == target.key.name()) {
         Some(Refusal::DeadLetterIsSource)
     } else {
-        change.applied_to(None).err()
+        change.applied_to(policy_of(node, target).await?.as_ref()).err()
+    })
+}
+
+async fn policy_of(
+    node: &Node,
+    GroupRef { key, group }: &GroupRef,
+) -> Result<Option<GroupPolicy>, ReplyError> {
+    if node.shards.version() < versions::QUEUES {
+        return Ok(None);
+    }
+    Ok(match node.shards.query(Query::XInfoPolicy(key.clone(), Some(group.clone()))).await? {
+        Outcome::GroupPolicy(info) if info.policy.ack_wait_ms > 0 => Some(info.policy),
+        _ => None,
     })
 }
 
