@@ -47,6 +47,7 @@ fn used_bytes(cluster: &Cluster, node: u16) -> u64 {
 fn fill_and_drain(cluster: &Cluster) {
     let mut stream = Stream::new("jobs");
     ok(&mut cluster.connect(0), "XGROUP CREATE jobs workers 0 MKSTREAM");
+    ok(&mut cluster.connect(0), "SET kept 1");
     stream.add(cluster, 1000);
     // One full node is enough. A third of a disk of this size is the reserve.
     let full = 2;
@@ -69,6 +70,9 @@ fn fill_and_drain(cluster: &Cluster) {
         assert_eq!(acked, Reply::Integer(batch.len() as i64));
     });
     assert!(stream.try_add(cluster, 1).is_err(), "the disk is still full");
+    let value = |line| rivermark_tests::keys::run(&mut cluster.connect(0), line);
+    assert!(matches!(value("SET kept 2"), Reply::Error(text) if text.starts_with("OOM A node's disk")));
+    assert_eq!([value("GET kept"), value("DEL kept")], [Reply::Bulk("1".into()), Reply::Integer(1)]);
     stream.trim_before(cluster, *stream.live.last().expect("there are entries") - 100);
     cluster.wait_until("XADD works again", |cluster| stream.try_add(cluster, 1).is_ok());
     (0..NODES).for_each(|node| stream.verify(cluster, node));

@@ -113,7 +113,7 @@ impl Permissions {
     /// For a command with at most one key. A command without keys is allowed for all keys or for none.
     pub fn keys_for(&self, spec: &CommandSpec) -> AllowedKeys<'_> {
         let mut allowed = AllowedKeys::default();
-        let access = spec.access_of_key(0);
+        let access = spec.key_access;
         for selector in &self.selectors {
             let only = (!selector.allows_always(spec))
                 .then(|| selector.first_arguments.get(spec.name).map_or(&[][..], Vec::as_slice));
@@ -316,7 +316,7 @@ fn databases_used(spec: &CommandSpec, request: &Request, current: DatabaseIndex)
 
 fn uses_current_database(spec: &CommandSpec) -> bool {
     let categories = [AclCategories::KEYSPACE, AclCategories::READ, AclCategories::WRITE];
-    !spec.access_of_key(0).is_empty() && spec.group != CommandGroup::PubSub
+    !spec.key_access.is_empty() && spec.group != CommandGroup::PubSub
         || categories.into_iter().any(|category| spec.categories.contains(category))
 }
 

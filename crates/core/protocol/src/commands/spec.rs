@@ -194,11 +194,6 @@ impl CommandSpec {
         self
     }
 
-    /// What the command does to its key at this position. Positions count only the keys, from 0.
-    pub fn access_of_key(&self, position: usize) -> &'static [&'static str] {
-        self.destination_access.filter(|_| position == 1).unwrap_or(self.key_access)
-    }
-
     pub fn is_write(&self) -> bool {
         self.flags.contains(CommandFlags::WRITE)
     }
