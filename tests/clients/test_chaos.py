@@ -222,7 +222,7 @@ def test_a_worker_that_never_claims_is_correct_under_a_policy(port: int, retenti
     ]
     result = worker_with_lost_replies(port, SETUP="\n".join(commands))
     assert result.returncode == 0, result.stdout + result.stderr
-    assert "does not model group policies" in " ".join(result.stdout.split())
+    assert "does not model the timers of group policies" in " ".join(result.stdout.split())
 
 
 def test_the_built_in_queues_keep_their_promises(port: int, tmp_path: pathlib.Path) -> None:

@@ -16,7 +16,7 @@ use crate::recording::{Automation, Effect, Note, Outcome, Record, Recording};
 const IN_FLIGHT_NS: u64 = 10 * SECOND_NS;
 
 /// What policies do, as notes that hold for the whole run.
-static REDELIVERY: Note = throughout(Effect::GroupChange("group policies"));
+static REDELIVERY: Note = throughout(Effect::GroupChange("the timers of group policies"));
 static RETENTION: Note = throughout(Effect::Removal(Operation::Xtrim {
     key: String::new(),
     bound: TrimBound::MaxLen(0),
