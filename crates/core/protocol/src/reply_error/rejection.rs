@@ -1,5 +1,6 @@
 //! The error for each rejection by a shard.
 
+use bytes::Bytes;
 use rivermark_commands::Rejection;
 
 use super::ReplyError;
@@ -31,18 +32,16 @@ impl From<&Rejection> for ReplyError {
             Rejection::RangeTooLarge => Self::RangeTooLarge,
             Rejection::IdleTimeNotTracked => Self::IdleTimeNotTracked,
             Rejection::AccessFrequencyNotTracked => Self::AccessFrequencyNotTracked,
-            Rejection::OutboxFull(shard) => Self::OutboxFull(shard.to_string().into()),
+            Rejection::OutboxFull(shard) => Self::OutboxFull(text(shard)),
             Rejection::ForeignSlot => Self::SlotNotServed,
             Rejection::MemoryShort => Self::MemoryShort,
             Rejection::DiskShort => Self::DiskShort,
             Rejection::NoDiskSpace { node, bytes } => {
-                Self::NoDiskSpace(bytes.div_ceil(1 << 20).to_string().into(), node.to_string().into())
+                Self::NoDiskSpace(text(&bytes.div_ceil(1 << 20)), text(node))
             }
-            Rejection::EntriesDamaged(first, last) => {
-                Self::EntriesDamaged(first.to_string().into(), last.to_string().into())
-            }
+            Rejection::EntriesDamaged(first, last) => Self::EntriesDamaged(text(first), text(last)),
             Rejection::OutOfMemory => Self::OutOfMemory,
-            Rejection::Reserved(message) => Self::KeyReserved(message.shard_pair.from.to_string().into()),
+            Rejection::Reserved(message) => Self::KeyReserved(text(&message.shard_pair.from)),
             Rejection::Resharded => Self::Resharded,
             Rejection::Fenced => Self::Fenced,
             Rejection::Skipped => Self::Skipped,
@@ -69,11 +68,13 @@ impl From<&Rejection> for ReplyError {
             Rejection::ReplyTooLarge => Self::ReplyTooLarge,
             Rejection::HoldsDeadLetters => Self::HoldsDeadLetters,
             Rejection::OrderNeedsAck => Self::OrderNeedsAck,
-            Rejection::EntriesQueued(count) => Self::EntriesQueued(count.to_string().into()),
-            Rejection::TooManyToOrder(count) => Self::TooManyToOrder(count.to_string().into()),
-            Rejection::Trimmed(after, first) => {
-                Self::Trimmed(after.to_string().into(), first.to_string().into())
-            }
+            Rejection::EntriesQueued(count) => Self::EntriesQueued(text(count)),
+            Rejection::TooManyToOrder(count) => Self::TooManyToOrder(text(count)),
+            Rejection::Trimmed(after, first) => Self::Trimmed(text(after), text(first)),
         }
     }
+}
+
+fn text(value: &impl ToString) -> Bytes {
+    value.to_string().into()
 }

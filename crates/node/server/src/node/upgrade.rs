@@ -55,11 +55,9 @@ pub const VALUES: Need = Need::Requested(versions::VALUES);
 
 /// `None` if every release has the command.
 pub fn need_of(command: &Command) -> Option<Need> {
-    match command {
-        Command::Value(_) | Command::Lock(_) => Some(VALUES),
-        Command::Restore(restore) if is_dump_of_value(&restore.payload) => Some(VALUES),
-        _ => required(needed_by(command)),
-    }
+    let is_about_values = matches!(command, Command::Value(_) | Command::Lock(_))
+        || matches!(command, Command::Restore(restore) if is_dump_of_value(&restore.payload));
+    if is_about_values { Some(VALUES) } else { required(needed_by(command)) }
 }
 
 /// A query of a transaction enters the log as well.

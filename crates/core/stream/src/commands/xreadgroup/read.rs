@@ -24,6 +24,13 @@ use crate::stream::progress::Progress;
 /// Under a policy, a read ends after it has found this many entries that are gone or must be given up.
 const SKIPPED_MAX: usize = SLICE_ENTRIES as usize;
 
+/// Whether a read may queue or filter another entry. An empty reply tells a client that there is no work, so it is worth a longer
+/// search.
+fn goes_on(passed: PassedEntries, bytes: u64, is_empty: bool) -> bool {
+    bytes < UNDELIVERED_SCAN_BYTES_MAX as u64
+        && passed.total() < if is_empty { UNDELIVERED_SCAN_MAX } else { SLICE_ENTRIES }
+}
+
 pub(super) struct FinishedRead {
     pub entries: Entries,
     pub deliveries: Vec<Delivery>,
@@ -204,20 +211,12 @@ impl<'a> Read<'a> {
             let verdict =
                 selector.as_ref().map_or(Verdict::Deliver(None), |it| it.decide(entry, &group.pending));
             let Verdict::Deliver(lane) = verdict else {
-                match verdict {
-                    Verdict::Queue(lane) => {
-                        group.pending.enqueue(entry.id, lane);
-                        self.passed.queued += 1;
-                    }
-                    Verdict::Filter => self.passed.filtered += 1,
-                    Verdict::Stop | Verdict::Deliver(_) => return false,
+                if !group.set_aside(entry.id, verdict, &mut self.passed) {
+                    return false;
                 }
                 group.deliver(entry.id, &progress);
-                // An empty reply tells a client that there is no work, so it is worth a longer search.
-                let is_empty = self.entries.is_empty() && !self.is_continued;
                 passed_bytes += entry.kept_bytes();
-                return passed_bytes < UNDELIVERED_SCAN_BYTES_MAX as u64
-                    && self.passed.total() < if is_empty { UNDELIVERED_SCAN_MAX } else { SLICE_ENTRIES };
+                return goes_on(self.passed, passed_bytes, self.entries.is_empty() && !self.is_continued);
             };
             let delivery = if claims { delivery_size(&Delivery::default()) } else { 0 };
             if !self.allowance.take(entry, head_bytes(&self.entries, self.head) + delivery) {

@@ -1,6 +1,7 @@
 //! What ORDERFIELD, MAXQUEUED and FILTER mean for a group.
 
 use bytes::Bytes;
+use rivermark_commands::outcome::PassedEntries;
 use rivermark_commands::policy::{Filter, GroupPolicy, Selection};
 use rivermark_commands::{BlobResult, Blobs, Rejection};
 use rivermark_types::limits::PENDING_TO_ORDER_MAX;
@@ -84,6 +85,19 @@ impl Group {
     pub fn find_lane(&self, id: EntryId, entries: &mut Finder<'_>) -> BlobResult<Option<Lane>> {
         let Some(field) = self.order_field() else { return Ok(None) };
         Ok(self.jobs.entry(id, entries)?.and_then(|entry| lane_of(entry.pairs().into_iter(), field)))
+    }
+
+    /// Queues or filters the entry after the cursor, and counts it. False if the verdict is another.
+    pub fn set_aside(&mut self, id: EntryId, verdict: Verdict, passed: &mut PassedEntries) -> bool {
+        match verdict {
+            Verdict::Queue(lane) => {
+                self.pending.enqueue(id, lane);
+                passed.queued += 1;
+            }
+            Verdict::Filter => passed.filtered += 1,
+            Verdict::Stop | Verdict::Deliver(_) => return false,
+        }
+        true
     }
 
     /// Gives the entries after an id that wait in their lanes back to the cursor, which has moved there. Otherwise they would
