@@ -10,7 +10,7 @@ use clap::Args;
 use plotters::prelude::*;
 
 use crate::measure::servers::{rivermark_target, start_rivermark};
-use crate::workspace::{build_release, remove_directory, root, target_directory};
+use crate::workspace::{build_release, remove_directory, target_directory};
 
 #[derive(Args)]
 pub struct GrowthArguments {
@@ -76,10 +76,10 @@ const DIMENSIONS: &[Dimension] = &[
     },
 ];
 
-/// Measures each step on a new cluster, prints a table, and draws the results in docs/growth.
+/// Measures each step on a new cluster, prints a table, and draws the results in target/growth.
 pub fn run(arguments: &GrowthArguments) -> Result<()> {
     let binary = arguments.binary.clone().map_or_else(build_release, Ok)?;
-    let directory = root().join("docs/growth");
+    let directory = target_directory().join("growth");
     std::fs::create_dir_all(&directory)?;
     let mut table =
         "| what grows | measured | size: rate per second (relative to the first) |\n|---|---|---|\n"
