@@ -197,7 +197,24 @@ def pipeline(cluster: Cluster) -> None:
             Client().pour(entries)
 
 
-SCENARIOS = (calm, commands, janitor, options, transaction, doctors, removals, expiry, memory, silent, large, pipeline)
+def queued(cluster: Cluster) -> None:
+    """One key is stuck, with as many entries as MAXQUEUED allows by default, and at most."""
+    client = Client()
+    for count in (100_000, 1_000_000):
+        for line in ("XGROUP SETPOLICY {q}jobs g ORDERFIELD ", "XTRIM {q}jobs MAXLEN 0"):
+            client.must("XGROUP CREATE {q}jobs g 0 MKSTREAM")
+            client.must(f"XGROUP SETPOLICY {{q}}jobs g ACKWAIT 1h DEADLETTER {{q}}dead ORDERFIELD k MAXQUEUED {count}")
+            client.pour(encode("XADD {q}jobs * k stuck") * count)
+            client.pour(["XREADGROUP GROUP g w STREAMS {q}jobs >"] * 10)
+            with watched(cluster, f"{line.strip()} with {count} queued entries"):
+                client.ask(line)
+            client.must("DEL {q}jobs {q}dead")
+
+
+SCENARIOS = (
+    *(calm, commands, janitor, options, transaction, doctors, removals, expiry, memory, silent, large, pipeline),
+    queued,
+)
 
 if __name__ == "__main__":
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
