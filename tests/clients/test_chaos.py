@@ -140,7 +140,7 @@ def test_jobs_of_one_key_that_overtake_each_other_are_found(port: int) -> None:
         client.xreadgroup("billing", "worker", {"orders": ">"})
         for entry_id in reversed(ids):
             client.xack("orders", "billing", entry_id)
-        control(port, "stop")
+        chaos(port, "stop")
         output = run.communicate(timeout=TIMEOUT)[0]
     assert run.returncode == 1 and "1 job overtook an earlier one" in output and "ORDERFIELD customer" in output, output
 

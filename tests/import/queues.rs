@@ -25,7 +25,10 @@ fn add_queue(source: &mut Client) {
          XNACK jobs g FATAL IDS 2 1 2; XNACK jobs g FAIL IDS 1 3; XNACK jobs g SILENT IDS 1 4",
     );
     source.run_all((0..300).map(|n| format!("XADD jobs * at 2100-01-01 n {n:0500}")));
-    wait_until("the dead letters", || policy(source, "jobs g", "owed") == 0);
+    // A new shard that does not know the owners of slots yet gives the jobs up later.
+    wait_until("the dead letters", || {
+        ["dead-lettered", "owed"].map(|it| policy(source, "jobs g", it)) == [2, 0]
+    });
 }
 
 /// Half of its pending entries are old, and one entry has a time in the future.

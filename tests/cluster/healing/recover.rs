@@ -118,9 +118,14 @@ fn old_voters_that_return_save_what_the_survivor_lacked_and_are_rebuilt() {
     assert_eq!(keys.each_ref().map(|key| length(&cluster, key)), [3, 2].map(Reply::Integer));
     let status = cluster.status(1);
     assert!(items(&status["shards"]).all(|shard| holders(shard) == [1, 2, 3].into()));
-    let files = items(&status["nodes"]).flat_map(|node| items(&node["lost_files"]));
-    let files: Vec<_> = files.filter(|file| file["shard"] == 1).collect();
-    assert_eq!(files.len(), 2, "each old voter saves the lost writes");
+    // A status lacks the files of a node that answers too late.
+    let mut files = Vec::new();
+    cluster.wait_until("each old voter has saved the lost writes", |cluster| {
+        let status = cluster.status(1);
+        let all = items(&status["nodes"]).flat_map(|node| items(&node["lost_files"]));
+        files = all.filter(|file| file["shard"] == 1).cloned().collect();
+        files.len() == 2
+    });
     let path = files[0]["path"].as_str().expect("a path");
     let printed =
         expect_success(&Command::new(binary()).args(["lost-writes", path]).output().expect("it runs"));

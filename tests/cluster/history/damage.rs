@@ -6,7 +6,7 @@ use std::process::Command;
 use rivermark_tests::cluster::binary;
 use rivermark_tests::{Cluster, Reply};
 
-use super::stream::{Stream, ok, save};
+use super::stream::{Stream, lost_in, ok, save};
 use super::{MIB, NODES, start};
 use rivermark_tests::keys::run;
 
@@ -204,8 +204,8 @@ fn a_trim_that_is_the_first_to_meet_damaged_jobs_loses_only_those() {
     });
     for (key, _) in removals {
         assert_eq!(
-            ok(&mut connection, &format!("XINFO POLICY {key} g ACCOUNT")).items().last(),
-            Some(&Reply::Integer(1))
+            lost_in(&ok(&mut connection, &format!("XINFO POLICY {key} g ACCOUNT"))),
+            Some(Reply::Integer(1))
         );
     }
     cluster.wait_until_healthy();

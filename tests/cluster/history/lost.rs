@@ -6,7 +6,7 @@ use rivermark_tests::keys::{key_in, run};
 use rivermark_tests::{Cluster, Connection, Reply};
 
 use super::damage::{flip, stop};
-use super::stream::{Stream, history_files, ok, remove_replay_copies, save};
+use super::stream::{Stream, history_files, lost_in, ok, remove_replay_copies, save};
 use super::{MIB, NODES, start};
 
 const LOST: u64 = 500;
@@ -22,7 +22,7 @@ fn with_group(cluster: &Cluster) -> Stream {
 }
 
 fn lost_by_group(connection: &mut Connection) -> Option<Reply> {
-    ok(connection, "XINFO POLICY old g ACCOUNT").items().last().cloned()
+    lost_in(&ok(connection, "XINFO POLICY old g ACCOUNT"))
 }
 
 #[test]

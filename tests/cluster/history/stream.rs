@@ -188,3 +188,9 @@ pub fn history_bytes(cluster: &Cluster, node: u16) -> u64 {
         .map(|file| file.len())
         .sum()
 }
+
+/// The field `lost` of a group's account.
+pub fn lost_in(account: &Reply) -> Option<Reply> {
+    let pair = account.items().chunks(2).find(|pair| pair[0].text().as_deref() == Some("lost"));
+    pair.map(|pair| pair[1].clone())
+}
