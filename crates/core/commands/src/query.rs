@@ -46,6 +46,8 @@ pub enum Query {
     /// Whether every stream has the group. An XREADGROUP over several shards checks this before it reads
     /// anywhere. The outcome is `Done`, or the rejection that XREADGROUP would give.
     GroupsExist(GroupsExist),
+    /// The same for an XREADGROUP with NOACK.
+    GroupsAllowNoAck(GroupsExist),
     /// The outcome of the XTRIM if it would change nothing. Otherwise `Nil`.
     TryTrim(XTrim),
     /// GET, HGET and all others that read one value.
@@ -117,6 +119,7 @@ wire_enum! {
         13 => XInfoPolicy(key, group),
         14 => XInfoAccount(key, group),
         15 => TryTrim(arguments),
+        16 => GroupsAllowNoAck(arguments),
         20 => XInfoExport(key, table, start),
         21 => Value(query),
         22 => Strings(keys),

@@ -117,8 +117,8 @@ pub fn plan_query(query: Query, topology: &Topology) -> Result<Plan<Query>, Unro
             let shares = by_shard(streams.iter().cloned(), topology)?;
             Ok(join(shares, part, |positions| Rule::Streams { positions, keys, budget }))
         }
-        QuerySpread::GroupsExist(GroupsExist { group, keys }) => {
-            let part = |keys| Query::GroupsExist(GroupsExist { group: group.clone(), keys });
+        QuerySpread::GroupsExist(GroupsExist { group, keys }, query) => {
+            let part = |keys| query(GroupsExist { group: group.clone(), keys });
             Ok(join(by_shard(keys.iter().cloned(), topology)?, part, |_| Rule::AllDone {
                 keys: keys.clone(),
             }))

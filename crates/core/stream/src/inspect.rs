@@ -20,7 +20,7 @@ use crate::stream::block::Block;
 use crate::stream::entries::{Finder, Span};
 pub use crate::stream::field_index::InvalidTimes;
 use crate::stream::group::Group;
-pub use crate::stream::pending::lanes::Backlog;
+pub use crate::stream::pending::key_queues::Backlog;
 use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
 use crate::stream::progress::Progress;
 

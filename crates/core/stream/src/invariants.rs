@@ -99,15 +99,15 @@ fn check_stream(stream: &Stream, blobs: &dyn Blobs, holds: Holds<'_>) -> Result<
 
 fn check_group(group: &Group, holds: Holds<'_>) -> Result<(), Violation> {
     holds(group.pending.is_valid() && group.consumers.is_valid(), "pending lists are in order")?;
-    let is_in_lane = |id| group.pending.lane_of(id).is_some();
-    let are_in_lanes = match group.order_field() {
-        Some(_) => group.pending.queued_ids().all(is_in_lane),
+    let has_key = |id| group.pending.order_key_of(id).is_some();
+    let have_keys = match group.order_field() {
+        Some(_) => group.pending.queued_ids().all(has_key),
         None => {
-            group.pending.lane_heads().next().is_none()
+            group.pending.queue_heads().next().is_none()
                 && (group.policy.is_none() || group.pending.queued() == 0)
         }
     };
-    holds(are_in_lanes, "queued entries are in lanes, which only ORDERFIELD makes")?;
+    holds(have_keys, "queued entries are in key queues, which only ORDERFIELD makes")?;
     holds(group.is_balanced(), "the account of a group balances")?;
     let are_pending = group.jobs.all().iter().all(|(id, _)| group.pending.get(*id).is_some());
     holds(

@@ -11,8 +11,8 @@ pub const CONSUMER: usize = 128;
 pub const PENDING: usize = 80;
 /// In addition, for a pending entry that belongs to a consumer.
 pub const OWNED: usize = 16;
-/// In addition, for one that is in a lane.
-pub const LANE_MEMBER: usize = 56;
+/// In addition, for one that is in a key queue.
+pub const KEY_QUEUE_MEMBER: usize = 56;
 pub const IDEMPOTENCE: usize = 80;
 pub const PRODUCER: usize = 80;
 pub const IDEMPOTENT_ID: usize = 96;

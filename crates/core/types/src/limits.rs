@@ -127,6 +127,8 @@ pub const POLICY_COUNT_MAX: u64 = 1_000_000;
 pub const MAX_QUEUED_DEFAULT: u64 = 100_000;
 /// Setting ORDERFIELD reads every pending entry, so it is refused above this many.
 pub const PENDING_TO_ORDER_MAX: u64 = 100_000;
+/// Or above this many bytes of them. They may be on the disk, and the shard's other writes wait.
+pub const PENDING_TO_ORDER_BYTES_MAX: u64 = 128 << 20;
 /// How many entries a read may queue or filter before it gives up finding one to deliver.
 pub const UNDELIVERED_SCAN_MAX: u64 = 128 * SLICE_ENTRIES;
 /// And how many bytes of them. They may be on the disk, and the shard's other writes wait for the read.

@@ -106,6 +106,7 @@ wire_enum! {
         62 => OrderNeedsAck,
         63 => EntriesQueued(count),
         64 => TooManyToOrder(count),
+        65 => SelectionSuspended,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }

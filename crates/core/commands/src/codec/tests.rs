@@ -409,7 +409,9 @@ fn stream_query() -> impl Strategy<Value = Query> {
         (key(), any::<u64>()).prop_map(|(key, count)| Query::XInfoStreamFull(XInfoStreamFull { key, count })),
         key().prop_map(Query::XInfoGroups),
         (key(), group()).prop_map(|(key, group)| Query::XInfoConsumers(XInfoConsumers { key, group })),
-        (group(), vec(key(), 0..3)).prop_map(|(group, keys)| Query::GroupsExist(GroupsExist { group, keys })),
+        (group(), vec(key(), 0..3), any::<bool>()).prop_map(|(group, keys, is_noack)| {
+            (if is_noack { Query::GroupsAllowNoAck } else { Query::GroupsExist })(GroupsExist { group, keys })
+        }),
     ]
 }
 

@@ -111,6 +111,8 @@ pub enum Rejection {
     OrderNeedsAck,
     /// The change of a policy would strand this many queued entries.
     EntriesQueued(u64),
-    /// ORDERFIELD would have to read this many pending entries.
+    /// ORDERFIELD would have to read this many pending entries, which are too many or too large.
     TooManyToOrder(u64),
+    /// A read or a claim, in a group whose ORDERFIELD or FILTER an import has suspended.
+    SelectionSuspended,
 }

@@ -1,7 +1,7 @@
 //! What routers, leaders and machines must know about each query, besides its answer.
 
 use rivermark_types::versions::{
-    ACCOUNTS, BOUNDS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, VALUES,
+    ACCOUNTS, BOUNDS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SELECTION, VALUES,
 };
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey};
 
@@ -25,8 +25,8 @@ pub enum QuerySpread<'a> {
     Shard(ShardId),
     /// Each shard, for the streams that it owns.
     Read(&'a XRead),
-    /// Each shard, for the streams that it owns.
-    GroupsExist(&'a GroupsExist),
+    /// Each shard, for the streams that it owns. The function makes its query.
+    GroupsExist(&'a GroupsExist, fn(GroupsExist) -> Query),
     /// Each shard, for the keys that it owns.
     Exists(&'a [StreamKey]),
     /// Each shard, for the keys that it owns.
@@ -73,7 +73,10 @@ impl Query {
             Self::XInfoPolicy(key, _) => one(key), Named, Owner, QUEUES, Planned, COUNTED;
             Self::XInfoAccount(key, _) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED;
             Self::XInfoExport(key, ..) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED;
-            Self::GroupsExist(it) => List(it.keys.iter()), Named, QuerySpread::GroupsExist(it), FIRST, Planned, UNCOUNTED;
+            Self::GroupsExist(it) =>
+                List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsExist), FIRST, Planned, UNCOUNTED;
+            Self::GroupsAllowNoAck(it) =>
+                List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsAllowNoAck), SELECTION, Planned, UNCOUNTED;
             Self::TryTrim(it) => one(&it.key), Named, Owner, ACCOUNTS, Planned, UNCOUNTED;
             Self::Value(it) => one(&it.key), Named, Owner, VALUES, Planned, COUNTED;
             Self::Strings(keys) => List(keys.iter()), Named, QuerySpread::Strings(keys), VALUES, Planned, COUNTED;

@@ -68,6 +68,7 @@ impl From<&Rejection> for ReplyError {
             Rejection::ReplyTooLarge => Self::ReplyTooLarge,
             Rejection::HoldsDeadLetters => Self::HoldsDeadLetters,
             Rejection::OrderNeedsAck => Self::OrderNeedsAck,
+            Rejection::SelectionSuspended => Self::SelectionSuspended,
             Rejection::EntriesQueued(count) => Self::EntriesQueued(text(count)),
             Rejection::TooManyToOrder(count) => Self::TooManyToOrder(text(count)),
             Rejection::Trimmed(after, first) => Self::Trimmed(text(after), text(first)),

@@ -187,8 +187,11 @@ pub(crate) fn record_count(stream: &Stream) -> u64 {
     let policy = policy.map_or(0, |state| {
         usize::from(state.head != PolicyHead::default()) + state.delayed().len() + state.forged.len()
     });
-    let jobs: usize =
-        stream.groups.values().map(|group| group.jobs.all().len() + group.pending.lane_heads().count()).sum();
+    let jobs: usize = stream
+        .groups
+        .values()
+        .map(|group| group.jobs.all().len() + group.pending.queue_heads().count())
+        .sum();
     (idempotence + policy + jobs + stream.entries.block_count()) as u64 + groups + consumers + pending
 }
 

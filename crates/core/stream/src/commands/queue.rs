@@ -11,9 +11,10 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use rivermark_commands::command::{ClusterInfo, ConsumerRef, GroupRef, QueueCommand, XCfgSet};
-use rivermark_commands::policy::{GroupPolicyChange, StreamPolicy, StreamPolicyChange};
+use rivermark_commands::policy::{GroupPolicy, GroupPolicyChange, StreamPolicy, StreamPolicyChange};
 use rivermark_commands::table;
 use rivermark_commands::{BlobResult, Outcome, Rejection};
+use rivermark_types::limits::PENDING_TO_ORDER_BYTES_MAX;
 use rivermark_types::{EntryId, StreamKey, UnixMillis, versions};
 
 use super::version::raise_version;
@@ -21,6 +22,7 @@ use super::{Change, xcfgset};
 use crate::cost;
 use crate::needs::demand::Demands;
 use crate::queries::View;
+use crate::stream::Stream;
 use crate::stream::group::Group;
 use crate::stream::group_policy::GroupPolicyState;
 
@@ -110,32 +112,25 @@ fn set_group_policy(
     target: &GroupRef,
     given: &GroupPolicyChange,
 ) -> BlobResult<Outcome> {
-    match set_group_options(change, target, given) {
+    let (watchers, now, blobs) = (change.metadata_watchers(), change.stamp, change.context.blobs);
+    let Some(mut stream) = change.keyspace.get_mut(&target.key) else {
+        return Ok(Outcome::Rejected(Rejection::KeyRequiredByXGroup));
+    };
+    let (options, is_reordered) = match checked_options(&stream, target, given) {
+        Ok(checked) => checked,
         Err(rejection) => return Ok(Outcome::Rejected(rejection)),
-        Ok(true) if let Some(mut stream) = change.keyspace.get_mut(&target.key) => {
-            stream.assign_lanes(&target.group, change.context.blobs)?;
+    };
+    let mut order_keys = None;
+    if is_reordered {
+        let group = &stream.groups[&target.group];
+        let field = options.as_ref().and_then(|options| options.selection.order_field.as_ref());
+        order_keys = stream.find_order_keys(group, field, PENDING_TO_ORDER_BYTES_MAX, blobs)?;
+        if order_keys.is_none() {
+            return Ok(Outcome::Rejected(Rejection::TooManyToOrder(group.pending.len() as u64)));
         }
-        Ok(_) => {}
     }
-    Ok(Outcome::Done)
-}
-
-/// Returns whether the group's lanes change.
-fn set_group_options(
-    change: &mut Change<'_>,
-    target: &GroupRef,
-    given: &GroupPolicyChange,
-) -> Result<bool, Rejection> {
-    let (watchers, now) = (change.metadata_watchers(), change.stamp);
-    let mut stream = change.keyspace.get_mut(&target.key).ok_or(Rejection::KeyRequiredByXGroup)?;
-    let no_group = || Rejection::NoGroup(target.key.detached(), target.group.detached());
     let is_importing = stream.is_importing();
-    let mut group = stream.group_mut(&target.group).ok_or_else(no_group)?;
-    if given.dead_letter.as_ref().is_some_and(|name| !name.is_empty() && name == target.key.name()) {
-        return Err(Rejection::DeadLetterIsSource);
-    }
-    let options = given.applied_to(group.configured_policy().map(|policy| &policy.options))?;
-    let is_reordered = !is_importing && group.check_reordering(options.as_ref())?;
+    let mut group = stream.group_mut(&target.group).expect("the group was found above");
     import::resume_policy(&mut group);
     let is_new = group.policy.is_none();
     group.policy = options.map(|options| {
@@ -151,12 +146,29 @@ fn set_group_options(
     } else if given.dead_letter.is_some() && group.keeps_trimmed() {
         group.unpark();
     }
+    order_keys.into_iter().for_each(|order_keys| group.pending.set_order_keys(order_keys));
     drop(group);
     if is_new {
         stream.mark_trimmed_jobs();
     }
     stream.count_change(watchers);
-    Ok(is_reordered)
+    Ok(Outcome::Done)
+}
+
+/// The group's options after the change, and whether that changes its key queues.
+fn checked_options(
+    stream: &Stream,
+    target: &GroupRef,
+    given: &GroupPolicyChange,
+) -> Result<(Option<GroupPolicy>, bool), Rejection> {
+    let no_group = || Rejection::NoGroup(target.key.detached(), target.group.detached());
+    let group = stream.group(&target.group).ok_or_else(no_group)?;
+    if given.dead_letter.as_ref().is_some_and(|name| !name.is_empty() && name == target.key.name()) {
+        return Err(Rejection::DeadLetterIsSource);
+    }
+    let options = given.applied_to(group.configured_policy().map(|policy| &policy.options))?;
+    let is_reordered = !stream.is_importing() && group.check_reordering(options.as_ref())?;
+    Ok((options, is_reordered))
 }
 
 fn set_stream_policy(change: &mut Change<'_>, idempotence: &XCfgSet, given: &StreamPolicyChange) -> Outcome {

@@ -1,7 +1,7 @@
 //! XAUTOCLAIM.
 
 use rivermark_commands::BlobResult;
-use rivermark_commands::command::XAutoClaim;
+use rivermark_commands::command::{Force, XAutoClaim};
 use rivermark_commands::outcome::{AutoClaimed, Outcome};
 use rivermark_types::EntryId;
 use rivermark_types::limits::SLICE_ENTRIES;
@@ -18,7 +18,7 @@ const SCANNED_PER_COUNT: u64 = 10;
 pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> BlobResult<Outcome> {
     let watchers = change.metadata_watchers();
     let (now, blobs) = (change.stamp, change.context.blobs);
-    let mut stream = match stream_to_claim(change, &command.target) {
+    let mut stream = match stream_to_claim(change, &command.target, Force::No) {
         Ok(stream) => stream,
         Err(rejection) => return Ok(Outcome::Rejected(rejection)),
     };

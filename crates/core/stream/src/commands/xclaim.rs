@@ -1,6 +1,8 @@
 //! XCLAIM, and the parts of claiming that it shares with XAUTOCLAIM.
 
-use rivermark_commands::command::{ClaimReply, ConsumerRef, DeliveryTime, Force, GroupRef, XClaim};
+use rivermark_commands::command::{
+    Acknowledgement, ClaimReply, ConsumerRef, DeliveryTime, Force, GroupRef, XClaim,
+};
 use rivermark_commands::fields::EntriesBuilder;
 use rivermark_commands::outcome::{Claimed, Outcome, Rejection};
 use rivermark_commands::{BlobResult, Blobs, Effect};
@@ -21,7 +23,7 @@ use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
 pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> BlobResult<Outcome> {
     let watchers = change.metadata_watchers();
     let (now, blobs) = (change.stamp, change.context.blobs);
-    let mut stream = match stream_to_claim(change, &command.target) {
+    let mut stream = match stream_to_claim(change, &command.target, command.force) {
         Ok(stream) => stream,
         Err(rejection) => return Ok(Outcome::Rejected(rejection)),
     };
@@ -79,15 +81,16 @@ impl FinishedClaim {
     }
 }
 
-/// The stream of a claim. Rejected if the key or the group is missing.
+/// The stream of a claim. Rejected if the key or the group is missing, or the group refuses readers. An import claims with FORCE.
 pub(super) fn stream_to_claim<'a>(
     change: &'a mut Change<'_>,
     target: &ConsumerRef,
+    force: Force,
 ) -> Result<StreamMut<'a>, Rejection> {
-    change
-        .look_up(&target.key)
-        .filter(|stream| stream.group(&target.group).is_some())
-        .ok_or_else(|| Rejection::NoKeyOrGroup(target.key.detached(), target.group.detached()))
+    let missing = || Rejection::NoKeyOrGroup(target.key.detached(), target.group.detached());
+    let stream = change.look_up(&target.key).ok_or_else(missing)?;
+    let refusal = stream.group(&target.group).ok_or_else(missing)?.refusal(Acknowledgement::Explicit);
+    refusal.filter(|_| force == Force::No).map_or(Ok(stream), Err)
 }
 
 /// Times before 1970 and in the future are replaced by the current time.
@@ -174,9 +177,9 @@ impl<'a> Claim<'a> {
         self.redelivered += u64::from(self.reply == ClaimReply::Entries);
         self.assign(id, self.holder, count)?;
         if before.is_none()
-            && let Some(lane) = self.group.find_lane(id, &mut self.entries)?
+            && let Some(order_key) = self.group.find_order_key(id, &mut self.entries)?
         {
-            self.group.pending.join(id, lane);
+            self.group.pending.join(id, order_key);
         }
         Ok(())
     }
@@ -224,10 +227,10 @@ impl<'a> Claim<'a> {
             None => command.force == Force::Yes,
             Some(record) if command.min_idle_ms > 0 => record.is_ready(),
             Some(record) if let Some(owner) = record.consumer() => owner == self.holder.consumer,
-            // A trimmed job of a lane may have been queued, and only waits to become a dead letter.
+            // A trimmed job of a key queue may have been queued, and only waits to become a dead letter.
             Some(record) => {
                 !(record.is_queued()
-                    || self.group.jobs.is_removed(id) && self.group.pending.lane_of(id).is_some())
+                    || self.group.jobs.is_removed(id) && self.group.pending.order_key_of(id).is_some())
             }
         };
         // A worker may finish a job that was trimmed during its lease.

@@ -32,14 +32,19 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
     let (mut handled, mut exhausted) = (0, Vec::new());
     for id in &command.ids {
         let exists = command.force == Force::Yes && stream.entries.contains(*id, blobs)?;
-        let lane = match exists {
-            true => stream.groups[&target.group].find_lane(*id, &mut Finder::new(&stream.entries, blobs))?,
+        let order_key = match exists {
+            true => {
+                stream.groups[&target.group].find_order_key(*id, &mut Finder::new(&stream.entries, blobs))?
+            }
             false => None,
         };
         let mut group = stream.group_mut(&target.group).expect("the group was found above");
-        let lane = lane.filter(|_| group.pending.get(*id).is_none());
+        let order_key = order_key.filter(|_| group.pending.get(*id).is_none());
         let before = match group.pending.get(*id) {
-            Some(record) if record.is_queued() && group.policy.is_some() => continue,
+            // Only an import, which uses FORCE, releases a queued entry.
+            Some(record) if record.is_queued() && (group.policy.is_some() || command.force == Force::No) => {
+                continue;
+            }
             Some(_) if connection.is_some_and(|connection| group.is_superseded(*id, connection)) => continue,
             Some(record) => record.delivery_count,
             None if exists => {
@@ -56,7 +61,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
             }
             exhausted.push((*id, count));
         }
-        lane.into_iter().for_each(|lane| group.pending.join(*id, lane));
+        order_key.into_iter().for_each(|order_key| group.pending.join(*id, order_key));
         if reason.is_some() {
             group.change_job(*id, |job| job.error.clone_from(&reason));
         }

@@ -30,7 +30,7 @@ pub(super) fn apply_slice(
     read_streams(change, command, progress, SLICE_ENTRIES)
 }
 
-/// Reads every stream of the command, or none if any of them lacks the group or refuses NOACK. After `quota` entries, the rest is left
+/// Reads every stream of the command, or none if any of them lacks the group or refuses the read. After `quota` entries, the rest is left
 /// to a slice.
 fn read_streams(
     change: &mut Change<'_>,
@@ -47,8 +47,8 @@ fn read_streams(
             let rejection = Rejection::NoKeyOrGroupToRead(key.detached(), command.group.detached());
             return Ok(Outcome::Rejected(rejection));
         };
-        if command.acknowledgement == Acknowledgement::Implicit && group.order_field().is_some() {
-            return Ok(Outcome::Rejected(Rejection::OrderNeedsAck));
+        if let Some(refusal) = group.refusal(command.acknowledgement) {
+            return Ok(Outcome::Rejected(refusal));
         }
     }
     let mut allowance = Allowance::resume(&command.budget, progress.kept_bytes);

@@ -1,6 +1,6 @@
 //! The read-only view of a shard, and the dispatch of queries.
 
-use rivermark_commands::command::{Settings, XTrim};
+use rivermark_commands::command::{Acknowledgement, Settings, XTrim};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::query::Query;
 use rivermark_commands::table;
@@ -68,7 +68,11 @@ impl<'a> View<'a> {
 
 pub(crate) fn answer(view: &View<'_>, query: &Query) -> BlobResult<Outcome> {
     if view.keyspace.has_values() && query.needs_streams() {
-        let group = if let Query::GroupsExist(it) = query { Some(&it.group) } else { None };
+        let group = if let Query::GroupsExist(it) | Query::GroupsAllowNoAck(it) = query {
+            Some(&it.group)
+        } else {
+            None
+        };
         if let Some(rejection) = wrong_type(query.keys(), group, |key| view.object(key)) {
             return Ok(Outcome::Rejected(rejection));
         }
@@ -121,7 +125,8 @@ table! {
             dump::answer(view, key),
             view.object(key).map_or(0, ObjectRef::memory_bytes) + size::of(view, key, |it| size::of_groups(it, size::of_account)),
             demands.on(key).reads_everything = true;
-        Query::GroupsExist(it) => Ok(xread::groups_exist(view, it)), 0, ();
+        Query::GroupsExist(it) => Ok(xread::groups_exist(view, it, Acknowledgement::Explicit)), 0, ();
+        Query::GroupsAllowNoAck(it) => Ok(xread::groups_exist(view, it, Acknowledgement::Implicit)), 0, ();
         Query::TryTrim(it) => try_trim(view, it), 0, demands.on(&it.key).trim(&it.trim);
         Query::Value(it) => Ok(value::answer(view, it).unwrap_or_else(Outcome::Rejected)), value::estimate(view, it), ();
         Query::Strings(keys) => Ok(value::strings(view, keys)), value::estimate_strings(view, keys), ();

@@ -1,6 +1,7 @@
 //! XREAD, and the check that XREADGROUP makes before it reads from several shards.
 
 use rivermark_commands::allowance::{Allowance, stream_head_bytes};
+use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::fields::{Entries, EntriesBuilder};
 use rivermark_commands::outcome::{Outcome, Rejection, StreamEntries, StreamsRead};
 use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
@@ -62,12 +63,16 @@ fn entries_from(
     Ok(out.finish())
 }
 
-pub(super) fn groups_exist(view: &View<'_>, query: &GroupsExist) -> Outcome {
-    let lacks = |key: &&_| view.get(key).and_then(|stream| stream.group(&query.group)).is_none();
-    match query.keys.iter().find(lacks) {
-        None => Outcome::Done,
-        Some(key) => Outcome::Rejected(Rejection::NoKeyOrGroupToRead(key.clone(), query.group.clone())),
-    }
+pub(super) fn groups_exist(
+    view: &View<'_>,
+    query: &GroupsExist,
+    acknowledgement: Acknowledgement,
+) -> Outcome {
+    let refusal = |key: &StreamKey| match view.get(key).and_then(|stream| stream.group(&query.group)) {
+        Some(group) => group.refusal(acknowledgement),
+        None => Some(Rejection::NoKeyOrGroupToRead(key.clone(), query.group.clone())),
+    };
+    query.keys.iter().find_map(refusal).map_or(Outcome::Done, Outcome::Rejected)
 }
 
 fn resolve(stream: Option<&Stream>, from: ReadFrom) -> EntryId {

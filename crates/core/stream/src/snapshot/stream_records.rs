@@ -88,12 +88,12 @@ pub(crate) fn group_records(stream: &Stream) -> impl Iterator<Item = Record<'_>>
         });
         let unowned = group.pending.by_claim_order().take_while(|(_, record)| record.consumer().is_none());
         let unowned = unowned.map(|(id, record)| Record::Unowned(id, record));
-        // In this order, every piece of a backup leaves valid lanes.
-        let heads = group.pending.lane_heads().map(|head| Record::of(tag::LANE_HEAD, &head));
+        // In this order, every piece of a backup leaves valid key queues.
+        let heads = group.pending.queue_heads().map(|head| Record::of(tag::QUEUE_HEAD, &head));
         let queued = group
             .pending
             .queued_ids()
-            .map(|id| Record::of(tag::QUEUED_JOB, &(id, group.pending.lane_of(id))));
+            .map(|id| Record::of(tag::QUEUED_JOB, &(id, group.pending.order_key_of(id))));
         let jobs = group.jobs.all().iter().map(|job| Record::of(tag::JOB, job));
         std::iter::once(Record::Group(name, group))
             .chain(consumers)

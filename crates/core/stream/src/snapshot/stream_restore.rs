@@ -21,7 +21,7 @@ use crate::stream::consumer::{Consumer, ConsumerId};
 use crate::stream::group::{Group, Holder};
 
 use crate::stream::jobs::Job;
-use crate::stream::pending::lanes::Lane;
+use crate::stream::pending::key_queues::OrderKey;
 use crate::stream::policy::PolicyHead;
 use crate::stream::progress::Progress;
 use crate::stream::row::Row;
@@ -29,7 +29,7 @@ use crate::stream::section::Summary;
 
 /// No group ever has this many consumers. The limit keeps numbers from running out.
 const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;
-const LANE_OUT_OF_PLACE: RestoreError = RestoreError::Contradiction("an entry of a lane out of place");
+const QUEUE_OUT_OF_PLACE: RestoreError = RestoreError::Contradiction("an entry of a key queue out of place");
 
 /// The stream whose records are currently being read.
 #[derive(Debug, Default)]
@@ -80,7 +80,7 @@ impl StreamRestore {
                 let (item, until) = WireValue::decode(reader)?;
                 self.take_unowned(&item, Some(until))
             }
-            tag::LANE_HEAD => self.take_lane_head(WireValue::decode(reader)?),
+            tag::QUEUE_HEAD => self.take_queue_head(WireValue::decode(reader)?),
             tag::QUEUED_JOB => self.take_queued(WireValue::decode(reader)?),
             tag::JOB => self.take_job(WireValue::decode(reader)?),
             tag::FORGED => {
@@ -156,27 +156,31 @@ impl StreamRestore {
         Ok(())
     }
 
-    fn take_lane_head(&mut self, (id, lane): (EntryId, Lane)) -> Result<(), RestoreError> {
+    fn take_queue_head(&mut self, (id, order_key): (EntryId, OrderKey)) -> Result<(), RestoreError> {
         let is_valid = |group: &Group| {
             group.order_field().is_some()
                 && group.pending.get(id).is_some()
-                && group.pending.lane_of(id).is_none()
+                && group.pending.order_key_of(id).is_none()
         };
-        let (_, group) = self.group.as_mut().filter(|(_, group)| is_valid(group)).ok_or(LANE_OUT_OF_PLACE)?;
-        group.pending.join(id, lane);
+        let (_, group) =
+            self.group.as_mut().filter(|(_, group)| is_valid(group)).ok_or(QUEUE_OUT_OF_PLACE)?;
+        group.pending.join(id, order_key);
         Ok(())
     }
 
-    /// Only an import suspends lanes.
-    fn take_queued(&mut self, (id, lane): (EntryId, Option<Lane>)) -> Result<(), RestoreError> {
+    /// Only an import suspends key queues.
+    fn take_queued(&mut self, (id, order_key): (EntryId, Option<OrderKey>)) -> Result<(), RestoreError> {
         let is_importing = self.stream()?.is_importing();
         let is_valid = |group: &Group| {
             group.pending.get(id).is_none()
-                && lane.map_or(is_importing && group.policy.is_none(), |lane| group.pending.is_occupied(lane))
+                && order_key.map_or(is_importing && group.policy.is_none(), |order_key| {
+                    group.pending.is_occupied(order_key)
+                })
         };
-        let (_, group) = self.group.as_mut().filter(|(_, group)| is_valid(group)).ok_or(LANE_OUT_OF_PLACE)?;
+        let (_, group) =
+            self.group.as_mut().filter(|(_, group)| is_valid(group)).ok_or(QUEUE_OUT_OF_PLACE)?;
         group.mark_queued(id);
-        lane.into_iter().for_each(|lane| group.pending.join(id, lane));
+        order_key.into_iter().for_each(|order_key| group.pending.join(id, order_key));
         Ok(())
     }
 

@@ -187,7 +187,7 @@ impl Group {
         self.hand_over(id, before, None);
     }
 
-    /// Makes an entry queued, outside any lane, and removes it from its consumer.
+    /// Makes an entry queued, outside any key queue, and removes it from its consumer.
     pub fn mark_queued(&mut self, id: EntryId) {
         let before = self.pending.insert(id, PendingRecord::QUEUED).and_then(|before| before.consumer());
         self.hand_over(id, before, None);

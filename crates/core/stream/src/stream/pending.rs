@@ -2,17 +2,17 @@
 //!
 //! Entries released by XNACK may be claimed first, in the order of their release, then those that a policy has
 //! left waiting, then all others, longest idle first. Under a policy, these three are *ready*, *waiting* and *leased*.
-//! An entry that is *queued* in a [lane](lanes) cannot be claimed, and is not in that order.
+//! An entry that is *queued* in a [key queue](key_queues) cannot be claimed, and is not in that order.
 //! All changes of records go through [`Pending::insert`], [`Pending::insert_unowned`], [`Pending::update`] and
 //! [`Pending::remove`], which maintain both orders.
 
-pub(crate) mod lanes;
+pub(crate) mod key_queues;
 
 use std::num::NonZeroU64;
 
 use rivermark_types::{EntryId, UnixMillis};
 
-use self::lanes::Lanes;
+use self::key_queues::KeyQueues;
 use crate::chunk_map::ChunkMap;
 use crate::sizes;
 use crate::stream::consumer::ConsumerId;
@@ -37,7 +37,7 @@ pub(crate) enum Owner {
     Waiting {
         until: UnixMillis,
     },
-    /// The entry has not been delivered, and is released when it is the first of its lane.
+    /// The entry has not been delivered, and is released when it is the first of its key queue.
     Queued,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct Pending {
     unowned: u64,
     waiting: u64,
     queued: u64,
-    lanes: Option<Box<Lanes>>,
+    key_queues: Option<Box<KeyQueues>>,
     next_sequence: u64,
 }
 
@@ -194,8 +194,10 @@ impl Pending {
         let replaced = self.by_id.insert(id, record);
         if let Some(replaced) = &replaced {
             self.unindex(id, replaced);
-            if let Some(lanes) = self.lanes.as_mut().filter(|_| replaced.is_queued() != record.is_queued()) {
-                lanes.set_queued(id, record.is_queued());
+            if let Some(key_queues) =
+                self.key_queues.as_mut().filter(|_| replaced.is_queued() != record.is_queued())
+            {
+                key_queues.set_queued(id, record.is_queued());
             }
         }
         self.count(&record, |total| *total += 1);
@@ -223,12 +225,12 @@ impl Pending {
         }
     }
 
-    /// Only this lets the next entry of a lane start.
+    /// Only this lets the next entry of a key queue start.
     pub fn remove(&mut self, id: EntryId) -> Option<PendingRecord> {
         let record = self.by_id.remove(&id)?;
         self.unindex(id, &record);
-        if self.lanes.is_some() {
-            self.leave_lane(id, record.is_queued());
+        if self.key_queues.is_some() {
+            self.leave_queue(id, record.is_queued());
         }
         Some(record)
     }
@@ -263,7 +265,7 @@ impl Pending {
     pub fn memory_bytes(&self) -> usize {
         self.len() * sizes::PENDING
             + (self.len() - self.unowned as usize) * sizes::OWNED
-            + self.lanes.as_ref().map_or(0, |lanes| lanes.len() * sizes::LANE_MEMBER)
+            + self.key_queues.as_ref().map_or(0, |key_queues| key_queues.len() * sizes::KEY_QUEUE_MEMBER)
     }
 
     pub fn is_valid(&self) -> bool {
@@ -282,7 +284,7 @@ impl Pending {
             && issued
             && self.by_claim_order.len() + self.queued as usize == self.by_id.len()
             && self.iter().filter(|(_, record)| record.is_queued()).count() as u64 == self.queued
-            && self.lanes_are_valid()
+            && self.key_queues_are_valid()
             && unowned == self.unowned
             && self.iter().filter(|(_, record)| record.is_ready()).count() as u64 == self.ready()
     }

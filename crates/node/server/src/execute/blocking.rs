@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{GroupReadFrom, ReadBudget, XReadGroup};
+use rivermark_commands::command::{Acknowledgement, GroupReadFrom, ReadBudget, XReadGroup};
 use rivermark_commands::outcome::StreamsRead;
 use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
 use rivermark_commands::{Command, Outcome, Query};
@@ -148,8 +148,10 @@ async fn read_group_once(
 ) -> Result<Outcome, ReplyError> {
     let keys: Vec<StreamKey> = read.streams.iter().map(|(key, _)| key.clone()).collect();
     if keys.len() > 1 && by_shard(keys.clone(), topology).map_err(unroutable)?.len() > 1 {
-        let exist = Query::GroupsExist(GroupsExist { group: read.group.clone(), keys });
-        let outcome = shards.query(exist).await?;
+        let is_noack =
+            read.acknowledgement == Acknowledgement::Implicit && topology.version() >= versions::SELECTION;
+        let check = if is_noack { Query::GroupsAllowNoAck } else { Query::GroupsExist };
+        let outcome = shards.query(check(GroupsExist { group: read.group.clone(), keys })).await?;
         if let Outcome::Rejected(_) = outcome {
             return Ok(outcome);
         }

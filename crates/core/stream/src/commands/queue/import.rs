@@ -40,7 +40,14 @@ pub(super) fn set_importing(
     let ordered =
         stream.groups.iter().filter(|(_, it)| it.order_field().is_some() || it.pending.queued() > 0);
     for name in ordered.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-        stream.assign_lanes(&name, change.context.blobs)?;
+        let group = &stream.groups[&name];
+        let order_keys =
+            stream.find_order_keys(group, group.order_field(), u64::MAX, change.context.blobs)?;
+        stream
+            .group_mut(&name)
+            .expect("it was listed above")
+            .pending
+            .set_order_keys(order_keys.unwrap_or_default());
     }
     stream.schedule_sweep(change.stamp);
     Ok(Outcome::Done)
@@ -75,7 +82,7 @@ pub(super) fn set_row(
 pub(crate) fn suspend_policy(group: &mut Group) {
     if let Some(account) = &mut group.account {
         account.suspended_policy = group.policy.take();
-        group.pending.clear_lanes();
+        group.pending.clear_order_keys();
     }
 }
 

@@ -12,7 +12,7 @@ use crate::stream::Stream;
 use crate::stream::account::End;
 use crate::stream::entries::Finder;
 use crate::stream::group::Group;
-use crate::stream::group_policy::selection::lane_of;
+use crate::stream::group_policy::selection::order_key_of;
 use crate::stream::jobs::Presence;
 
 /// `origins` is `None` for the command of version 8.
@@ -86,8 +86,8 @@ pub(super) fn requeue_job(
     let record = group.pending.get(id).copied();
     group.pass(1);
     group.book(End::Discarded, record.is_some().into());
-    match (record, group.order_field().and_then(|field| lane_of(fields.iter(), field))) {
-        (None, Some(lane)) => group.pending.enqueue(id, lane),
+    match (record, group.order_field().and_then(|field| order_key_of(fields.iter(), field))) {
+        (None, Some(order_key)) => group.pending.enqueue(id, order_key),
         (Some(record), _) if record.consumer().is_some() || record.is_queued() => {}
         _ => group.release(id, 0),
     }

@@ -210,7 +210,7 @@ impl<'a> Read<'a> {
             }
             let verdict =
                 selector.as_ref().map_or(Verdict::Deliver(None), |it| it.decide(entry, &group.pending));
-            let Verdict::Deliver(lane) = verdict else {
+            let Verdict::Deliver(order_key) = verdict else {
                 if !group.set_aside(entry.id, verdict, &mut self.passed) {
                     return false;
                 }
@@ -231,7 +231,7 @@ impl<'a> Read<'a> {
                 // If the entry was already pending, because the cursor was moved back, it moves to this
                 // consumer and its delivery count starts again.
                 group.assign(entry.id, self.holder, self.now, 1);
-                lane.into_iter().for_each(|lane| group.pending.join(entry.id, lane));
+                order_key.into_iter().for_each(|order_key| group.pending.join(entry.id, order_key));
             }
             self.entries.len() < wanted
         });

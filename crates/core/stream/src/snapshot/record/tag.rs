@@ -54,5 +54,5 @@ pub const OUTBOX_BARRIER: u8 = 48;
 pub const VALUE: u8 = 49;
 pub const MEMBER: u8 = 50;
 pub const WAITING_LETTER: u8 = 51;
-pub const LANE_HEAD: u8 = 52;
+pub const QUEUE_HEAD: u8 = 52;
 pub const QUEUED_JOB: u8 = 53;

@@ -1,11 +1,13 @@
 //! What ORDERFIELD, MAXQUEUED and FILTER mean for a group.
 
 use bytes::Bytes;
+use rivermark_commands::allowance::ReplySize;
+use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::outcome::PassedEntries;
 use rivermark_commands::policy::{Filter, GroupPolicy, Selection};
 use rivermark_commands::{BlobResult, Blobs, Rejection};
+use rivermark_types::EntryId;
 use rivermark_types::limits::PENDING_TO_ORDER_MAX;
-use rivermark_types::{EntryId, GroupName};
 
 use crate::stream::Stream;
 use crate::stream::account::End;
@@ -14,13 +16,13 @@ use crate::stream::entries::Finder;
 use crate::stream::group::Group;
 use crate::stream::jobs::Presence;
 use crate::stream::pending::Pending;
-use crate::stream::pending::lanes::Lane;
+use crate::stream::pending::key_queues::OrderKey;
 
 /// What a read does with the entry after the cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    Deliver(Option<Lane>),
-    Queue(Lane),
+    Deliver(Option<OrderKey>),
+    Queue(OrderKey),
     Filter,
     /// The cursor stays before it, because of MAXQUEUED.
     Stop,
@@ -38,26 +40,33 @@ impl<'a> Selector<'a> {
     }
 
     pub fn decide(&self, entry: &BlockEntry<'_>, pending: &Pending) -> Verdict {
-        if pending.queued() >= self.selection.max_queued {
+        if is_full(self.selection, pending) {
             return Verdict::Stop;
         }
         if self.filter.as_ref().is_some_and(|filter| !filter.matches(value_of(entry.fields(), filter.field)))
         {
             return Verdict::Filter;
         }
-        match self.selection.order_field.as_ref().and_then(|field| lane_of(entry.fields(), field)) {
-            Some(lane) if pending.is_occupied(lane) => Verdict::Queue(lane),
-            lane => Verdict::Deliver(lane),
+        match self.selection.order_field.as_ref().and_then(|field| order_key_of(entry.fields(), field)) {
+            Some(key) if pending.is_occupied(key) => Verdict::Queue(key),
+            key => Verdict::Deliver(key),
         }
     }
+}
+
+fn is_full(selection: &Selection, pending: &Pending) -> bool {
+    pending.queued() >= selection.max_queued
 }
 
 fn value_of<'a>(mut fields: impl Iterator<Item = (&'a [u8], &'a [u8])>, field: &[u8]) -> Option<&'a [u8]> {
     fields.find(|(name, _)| *name == field).map(|(_, value)| value)
 }
 
-pub(crate) fn lane_of<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>, field: &[u8]) -> Option<Lane> {
-    value_of(fields, field).map(Lane::of)
+pub(crate) fn order_key_of<'a>(
+    fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    field: &[u8],
+) -> Option<OrderKey> {
+    value_of(fields, field).map(OrderKey::of)
 }
 
 impl Group {
@@ -74,24 +83,45 @@ impl Group {
 
     /// Whether MAXQUEUED stops the cursor.
     pub fn is_queue_full(&self) -> bool {
-        self.selection().is_some_and(|selection| self.pending.queued() >= selection.max_queued)
+        self.selection().is_some_and(|selection| is_full(selection, &self.pending))
     }
 
     pub fn filtered(&self) -> u64 {
         self.account.as_ref().map_or(0, |account| account.filtered)
     }
 
-    /// The lane in which a pending entry, or one that is about to be, belongs.
-    pub fn find_lane(&self, id: EntryId, entries: &mut Finder<'_>) -> BlobResult<Option<Lane>> {
+    /// The key queue in which a pending entry, or one that is about to be, belongs.
+    pub fn find_order_key(&self, id: EntryId, entries: &mut Finder<'_>) -> BlobResult<Option<OrderKey>> {
         let Some(field) = self.order_field() else { return Ok(None) };
-        Ok(self.jobs.entry(id, entries)?.and_then(|entry| lane_of(entry.pairs().into_iter(), field)))
+        Ok(self.jobs.entry(id, entries)?.and_then(|entry| order_key_of(entry.pairs().into_iter(), field)))
+    }
+
+    /// The selection, even while an import suspends it.
+    fn configured_selection(&self) -> Option<&Selection> {
+        self.configured_policy().map(|policy| &policy.options.selection)
+    }
+
+    /// Whether it has an ORDERFIELD, even while an import suspends that.
+    pub fn is_ordered(&self) -> bool {
+        self.configured_selection().is_some_and(|selection| selection.order_field.is_some())
+    }
+
+    /// Why the group must not deliver entries to a reader. Without its policy, it would neither order nor filter them.
+    #[inline]
+    pub fn refusal(&self, acknowledgement: Acknowledgement) -> Option<Rejection> {
+        let selection = self.configured_selection().filter(|selection| selection.is_on())?;
+        if self.policy.is_none() {
+            return Some(Rejection::SelectionSuspended);
+        }
+        (acknowledgement == Acknowledgement::Implicit && selection.order_field.is_some())
+            .then_some(Rejection::OrderNeedsAck)
     }
 
     /// Queues or filters the entry after the cursor, and counts it. False if the verdict is another.
     pub fn set_aside(&mut self, id: EntryId, verdict: Verdict, passed: &mut PassedEntries) -> bool {
         match verdict {
-            Verdict::Queue(lane) => {
-                self.pending.enqueue(id, lane);
+            Verdict::Queue(key) => {
+                self.pending.enqueue(id, key);
                 passed.queued += 1;
             }
             Verdict::Filter => passed.filtered += 1,
@@ -100,18 +130,18 @@ impl Group {
         true
     }
 
-    /// Gives the entries after an id that wait in their lanes back to the cursor, which has moved there. Otherwise they would
-    /// overtake the earlier entries that it offers again.
+    /// Gives the entries after an id that wait for their first delivery back to the cursor, which has moved there. Otherwise they
+    /// would overtake the earlier entries that it offers again.
     pub fn unqueue_after(&mut self, cursor: EntryId) {
-        let Some(first) = cursor.successor().filter(|_| self.order_field().is_some()) else { return };
+        let Some(first) = cursor.successor().filter(|_| self.is_ordered()) else { return };
         let after = self.pending.range(&first, &EntryId::MAX).filter(|(_, record)| record.is_unstarted());
-        let ids = after.map(|(id, _)| *id).filter(|id| self.pending.lane_of(*id).is_some());
-        let ids: Vec<_> = ids.filter(|id| self.jobs.presence(*id) == Presence::InStream).collect();
+        let ids: Vec<_> =
+            after.map(|(id, _)| *id).filter(|id| self.jobs.presence(*id) == Presence::InStream).collect();
         // From the last one, so that none of them becomes ready.
         ids.into_iter().rev().for_each(|id| _ = self.remove_pending(id, End::Discarded));
     }
 
-    /// Whether the policy may become `new`. Returns whether that changes the lanes.
+    /// Whether the policy may become `new`. Returns whether that changes the key queues.
     pub fn check_reordering(&self, new: Option<&GroupPolicy>) -> Result<bool, Rejection> {
         let field = new.and_then(|policy| policy.selection.order_field.as_ref());
         let (queued, pending) = (self.pending.queued(), self.pending.len() as u64);
@@ -128,14 +158,22 @@ impl Group {
 }
 
 impl Stream {
-    /// Puts the pending entries of a group into the lanes of its present ORDERFIELD, or into none.
-    pub fn assign_lanes(&mut self, name: &GroupName, blobs: &dyn Blobs) -> BlobResult<()> {
-        let Some(group) = self.group(name).filter(|group| group.pending.len() > 0) else { return Ok(()) };
+    /// The key queues in which a field puts the pending entries of a group. `None` if that would read more than `bytes_max`.
+    pub fn find_order_keys(
+        &self,
+        group: &Group,
+        field: Option<&Bytes>,
+        mut bytes_max: u64,
+        blobs: &dyn Blobs,
+    ) -> BlobResult<Option<Vec<(EntryId, OrderKey)>>> {
         let (mut entries, mut members) = (Finder::new(&self.entries, blobs), Vec::new());
+        let Some(field) = field else { return Ok(Some(members)) };
         for (id, _) in group.pending.iter() {
-            members.extend(group.find_lane(*id, &mut entries)?.map(|lane| (*id, lane)));
+            let Some(entry) = group.jobs.entry(*id, &mut entries)? else { continue };
+            let Some(left) = bytes_max.checked_sub(entry.kept_bytes()) else { return Ok(None) };
+            bytes_max = left;
+            members.extend(order_key_of(entry.pairs().into_iter(), field).map(|key| (*id, key)));
         }
-        self.group_mut(name).expect("it was found above").pending.set_lanes(members);
-        Ok(())
+        Ok(Some(members))
     }
 }

@@ -7,7 +7,7 @@ use rivermark_stream::backup::prefix_dead_letters;
 use rivermark_stream::{dead_letters_in_dump, dump_version};
 use rivermark_types::versions;
 
-use crate::queues::lanes::keyed;
+use crate::queues::order::keyed;
 use crate::queues::shards::{START, Shards};
 use crate::text::key;
 
@@ -108,7 +108,7 @@ fn load_slowly(source: &Shards, target: &mut Shards) {
 }
 
 #[test]
-fn a_backup_has_the_lanes() {
+fn a_backup_has_the_key_queues() {
     let (mut source, mut target) =
         (keyed("ORDERFIELD k FILTER k=a,b", "abcaba"), Shards::at_version(versions::SELECTION));
     source.read("a", 9);

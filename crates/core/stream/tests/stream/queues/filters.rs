@@ -1,9 +1,9 @@
 //! FILTER.
 
-use crate::queues::lanes::keyed;
+use crate::queues::order::keyed;
 
 #[test]
-fn filtered_entries_join_no_lane_and_have_their_own_count() {
+fn filtered_entries_are_not_queued_and_have_their_own_count() {
     let mut shards = keyed("FILTER k=a,c ORDERFIELD k", "bab-ac");
     assert_eq!(shards.read("a", 9), [2, 6]);
     let passed = shards.group("j g").passed;

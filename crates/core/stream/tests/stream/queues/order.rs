@@ -292,7 +292,7 @@ fn no_change_of_the_policy_strands_queued_entries() {
 }
 
 #[test]
-fn lanes_travel_with_their_group() {
+fn key_queues_travel_with_their_group() {
     for way in ["RENAME {j}old j", "COPY {j}old j", "DUMP {j}old"] {
         let mut shards = ordered("", "aaba");
         shards.read("a", 9);
@@ -329,5 +329,36 @@ fn an_import_copies_which_entries_are_queued() {
         assert_eq!(queued(&mut shards), if field.is_empty() { 0 } else { 2 });
         shards.run("XACK j g 1");
         assert_eq!(drain(&mut shards), expected);
+    }
+}
+
+#[test]
+fn a_group_delivers_nothing_while_an_import_suspends_its_order_or_filter() {
+    for (options, after) in [("ORDERFIELD k", vec![vec![3], vec![4]]), ("FILTER k=a", vec![vec![3, 4]])] {
+        let mut shards = keyed(options, "a-aa");
+        assert_eq!(shards.read("a", 1), [1]);
+        shards.ok("XGROUP SETID j g 2");
+        shards.ok("XIMPORT BEGIN j");
+        for read in ["XREADGROUP GROUP g b STREAMS j >", "XAUTOCLAIM j g b 0 0", "XCLAIM j g b 0 1"] {
+            assert_eq!(shards.run(read), Outcome::Rejected(Rejection::SelectionSuspended), "{read}");
+        }
+        assert_eq!(shards.ms("XCLAIM j g b 0 1 JUSTID FORCE"), [1]);
+        shards.ok("XIMPORT END j");
+        shards.run("XACK j g 1");
+        assert_eq!(drain(&mut shards), after);
+    }
+}
+
+#[test]
+fn no_command_during_an_import_lets_a_queued_entry_overtake() {
+    for (line, expected) in [("XNACK j g SILENT IDS 1 4", &[3, 4][..]), ("XGROUP SETID j g 0", &[1, 2, 3, 4])]
+    {
+        let mut shards = ordered("", "aaaa");
+        for ms in [1, 2] {
+            shards.read("a", 9);
+            shards.run(&format!("XACK j g {ms}"));
+        }
+        ["XIMPORT BEGIN j", line, "XIMPORT END j"].into_iter().for_each(|line| drop(shards.run(line)));
+        assert_eq!(drain(&mut shards), expected.iter().map(|ms| vec![*ms]).collect::<Vec<_>>(), "{line}");
     }
 }
