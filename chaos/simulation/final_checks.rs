@@ -25,6 +25,8 @@ use crate::cluster::{ClusterSpec, HTTP_PORT, Machine, host};
 use crate::history::blobs::DiskBlobs;
 use crate::network::SimulatedSocket;
 
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
+const RESTART_PAUSE: Duration = Duration::from_millis(200);
 const PAGE: &str = "1000";
 /// How long a healed cluster may take until doctor has no findings.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -174,6 +176,22 @@ pub async fn ask(connection: &mut Connection, words: &[&str]) -> Result<Wire> {
     match connection.command(words).await? {
         Wire::Error(error) => bail!("{}: {error}", words.join(" ")),
         reply => Ok(reply),
+    }
+}
+
+/// Like [`ask`], on a new connection to the first node.
+pub async fn send(command: &[&str]) -> Result<Wire> {
+    ask(&mut connect(1).await?, command).await
+}
+
+/// Repeats a command while nodes start again.
+pub async fn retry(command: &[&str]) -> Result<Wire> {
+    let deadline = Instant::now() + RESTART_TIMEOUT;
+    loop {
+        match send(command).await {
+            Err(_) if Instant::now() < deadline => sleep(RESTART_PAUSE).await,
+            ended => return ended,
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use rivermark_oracle::keyspace::PipelineOrder;
 use crate::cluster::ClusterSpec;
 use crate::disk::slow;
 use crate::history::{HistorySizes, erasure, loss, sharing};
+use crate::queues::{self, trimming};
 use crate::scenario::Scenario;
 use crate::{goals, resharding};
 
@@ -39,6 +40,8 @@ pub struct Plan {
     pub erases: bool,
     /// Whether a stream of many files is renamed and copied at the end, while nodes stop.
     pub shares_files: bool,
+    /// Whether many queued entries are trimmed at the end, while a node stops.
+    pub trims_queue: bool,
 }
 
 impl Plan {
@@ -92,6 +95,7 @@ impl Plan {
             loses_entries,
             erases,
             shares_files,
+            trims_queue: queues::are_in_seed(seed) && seed % trimming::ONE_IN == 3,
         }
     }
 

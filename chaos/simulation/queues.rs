@@ -3,6 +3,7 @@
 pub mod accounts;
 pub mod backup;
 mod policies;
+pub mod trimming;
 
 use std::cell::RefCell;
 use std::ops::Range;

@@ -8,12 +8,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use rivermark_tests::Reply as Wire;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::clients::connect;
 use crate::cluster::ClusterSpec;
-use crate::final_checks::{ask, run_doctor};
+use crate::final_checks::{ask, retry, run_doctor, send};
 
 /// One seed in this many has the check.
 pub const ONE_IN: u64 = 10;
@@ -25,7 +24,6 @@ const STOP_WITHIN_MS: u64 = 300;
 const DOWN_FOR: Duration = Duration::from_millis(200);
 /// A move with an unknown outcome has reserved its target by then, so that a read of that waits for it.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `tags` has a hash tag for each shard, and `down` are the nodes that the driver keeps down.
 ///
@@ -81,18 +79,4 @@ pub async fn check(
     let read = retry(&["XREADGROUP", "GROUP", "g", "c", "STREAMS", &key(at), ">"]).await?;
     ensure!(read.items().first().and_then(|of| of.items().get(1)) == Some(&entries), "a group got {read:?}");
     run_doctor().await.map(drop)
-}
-
-async fn send(command: &[&str]) -> Result<Wire> {
-    ask(&mut connect(1).await?, command).await
-}
-
-async fn retry(command: &[&str]) -> Result<Wire> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match send(command).await {
-            Err(_) if Instant::now() < deadline => sleep(DOWN_FOR).await,
-            ended => return ended,
-        }
-    }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rivermark_oracle::observation::Healed;
+use rivermark_types::versions;
 use rivermark_workload::Recorder;
 
 use super::Shared;
@@ -10,6 +11,7 @@ use crate::backup::Backups;
 use crate::clients::REPLY_TIMEOUT;
 use crate::cluster::latest_topology;
 use crate::history::{check_files_are_freed, disk_limit, erasure, loss, sharing};
+use crate::queues::trimming;
 use crate::trials::{Trials, hash_tags};
 use crate::world::TICK;
 use crate::{final_checks, memory_limit, redundancy, shortcuts, values};
@@ -43,28 +45,7 @@ pub(super) async fn run_final_checks(
     }
     let found = shortcuts::check(shared.plan.spec.nodes).await?;
     shared.findings.borrow_mut().extend(found);
-    let tags = hash_tags(&latest_topology(&shared.machines));
-    if shared.plan.limits_memory {
-        let found = memory_limit::check(shared.plan.spec.nodes, &tags).await?;
-        shared.findings.borrow_mut().extend(found);
-    }
-    if shared.plan.limits_disk {
-        let found = disk_limit::check(shared.plan.spec.nodes, shared.plan.seed).await?;
-        shared.findings.borrow_mut().extend(found);
-    }
-    if shared.plan.shares_files {
-        let found = sharing::check(shared.plan.spec, &tags, &shared.down, shared.plan.seed).await;
-        shared.findings.borrow_mut().extend(found.err().map(|error| format!("shared files: {error:#}")));
-    }
-    if shared.plan.erases {
-        let found = erasure::check(shared.plan.spec, &tags, &shared.machines, shared.plan.seed).await;
-        shared.findings.borrow_mut().extend(found.err().map(|error| format!("erasure: {error:#}")));
-    }
-    if shared.plan.loses_entries {
-        let found =
-            loss::check(shared.plan.spec, &tags, &shared.machines, &shared.down, shared.plan.seed).await;
-        shared.findings.borrow_mut().extend(found.err().map(|error| format!("lost entries: {error:#}")));
-    }
+    run_planned_checks(shared).await?;
     for down in final_checks::minorities(&shared.plan.spec) {
         shared.down.replace(down.clone());
         tokio::time::sleep(TICK * 2).await;
@@ -84,5 +65,36 @@ pub(super) async fn run_final_checks(
     let budget_ns = u64::try_from(REPLY_TIMEOUT.as_nanos()).expect("seconds");
     observation.healed = Some(Healed { at_ns: shared.healed_ns.get(), budget_ns });
     shared.observation.replace(Some(observation));
+    Ok(())
+}
+
+/// The checks that only some seeds have.
+async fn run_planned_checks(shared: &Shared) -> turmoil::Result {
+    let tags = hash_tags(&latest_topology(&shared.machines));
+    if shared.plan.limits_memory {
+        let found = memory_limit::check(shared.plan.spec.nodes, &tags).await?;
+        shared.findings.borrow_mut().extend(found);
+    }
+    if shared.plan.limits_disk {
+        let found = disk_limit::check(shared.plan.spec.nodes, shared.plan.seed).await?;
+        shared.findings.borrow_mut().extend(found);
+    }
+    if shared.plan.shares_files {
+        let found = sharing::check(shared.plan.spec, &tags, &shared.down, shared.plan.seed).await;
+        shared.findings.borrow_mut().extend(found.err().map(|error| format!("shared files: {error:#}")));
+    }
+    if shared.plan.trims_queue && latest_topology(&shared.machines).version() >= versions::SELECTION {
+        let found = trimming::check(shared.plan.spec, &tags, &shared.down, shared.plan.seed).await;
+        shared.findings.borrow_mut().extend(found.err().map(|error| format!("trimmed queue: {error:#}")));
+    }
+    if shared.plan.erases {
+        let found = erasure::check(shared.plan.spec, &tags, &shared.machines, shared.plan.seed).await;
+        shared.findings.borrow_mut().extend(found.err().map(|error| format!("erasure: {error:#}")));
+    }
+    if shared.plan.loses_entries {
+        let found =
+            loss::check(shared.plan.spec, &tags, &shared.machines, &shared.down, shared.plan.seed).await;
+        shared.findings.borrow_mut().extend(found.err().map(|error| format!("lost entries: {error:#}")));
+    }
     Ok(())
 }

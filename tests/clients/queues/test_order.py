@@ -1,9 +1,11 @@
-"""What a key that is stuck costs the rest of its group, and the log."""
+"""What a key that is stuck costs its group, its shard and the log, and the reads that an ordered group refuses."""
 
 import json
 import time
 import urllib.request
 
+import pytest
+import redis
 from conftest import wait_until
 from stage import GROUP, HOUR_MS, TIMEOUT, in_background, new_cluster, policy, read, set_policy
 
@@ -38,3 +40,38 @@ def test_a_stuck_key_stops_the_group_only_at_maxqueued_and_blocked_readers_stay_
         client.xack("jobs", GROUP, ids[0])
         assert sorted(reader.result() for reader in readers) == [[ids[1]], [ids[6]]]
         assert policy(client, "jobs", GROUP)["queued"] == 2
+
+
+@pytest.mark.parametrize("trim", ["XTRIM jobs MAXLEN 1", "XADD jobs MAXLEN 1 * key b"])
+def test_other_commands_run_while_a_long_queue_is_trimmed(trim: str) -> None:
+    count = 40_000
+    with new_cluster(nodes=1, shards=1) as cluster:
+        client = cluster.client()
+        set_policy(client, "jobs", f"ACKWAIT {HOUR_MS} ORDERFIELD key DEADLETTER dead")
+        pipeline = client.pipeline(transaction=False)
+        for _ in range(count):
+            pipeline.xadd("jobs", {"key": "a"})
+        pipeline.execute()
+        assert [len(read(client, "jobs", "stuck")) for _ in range(2)] == [1, 0]
+        trimming, lengths = in_background(cluster.client().execute_command, *trim.split()), set()
+        while not trimming.done():
+            lengths.add(client.xlen("jobs"))
+        assert trimming.result() and client.xlen("jobs") == 1
+        assert any(1 < length < count for length in lengths), lengths
+        # The first entry is still on lease, and XTRIM leaves the last.
+        wait_until(lambda: client.xlen("dead") == count - (2 if trim.startswith("XTRIM") else 1))
+        assert policy(client, "jobs", GROUP)["lost"] == 0
+
+
+@pytest.mark.parametrize(("option", "error"), [("NOACK", "NOACK cannot be used"), ("", "is being imported")])
+def test_a_read_over_two_shards_is_refused_as_a_whole(option: str, error: str) -> None:
+    with new_cluster(nodes=1, shards=2) as cluster:
+        client = cluster.client()
+        set_policy(client, "a", f"ACKWAIT {HOUR_MS} ORDERFIELD key")
+        client.xgroup_create("b", GROUP, "0", mkstream=True)
+        added = client.xadd("b", {"key": "a"})
+        if not option:
+            client.execute_command("XIMPORT", "BEGIN", "a")
+        with pytest.raises(redis.ResponseError, match=error):
+            client.execute_command(*f"XREADGROUP GROUP {GROUP} w {option} STREAMS a b > >".split())
+        assert read(client, "b", "w") == [added]

@@ -21,7 +21,7 @@ use crate::plan::route::needs_new_plan;
 use crate::plan::streams::{joined, unclaimed};
 
 /// New data may arrive as fast as slices remove it. After this many slices, the unsliced command does the rest.
-const REMOVAL_SLICES_MAX: u32 = 16 * 1024;
+const REMOVAL_SLICES_MAX: u32 = 64 * 1024;
 
 /// Whether [`in_slices`] splits this command.
 pub fn needs_slices(command: &Command) -> bool {
@@ -70,6 +70,27 @@ where
         }
     };
     result.map_err(SliceError::FirstSlice)
+}
+
+/// Like [`in_slices`], for a command with a [trim](Command::keepref_trim) that groups may keep many jobs of. Even a duplicate of an
+/// idempotent XADD then trims.
+///
+/// # Errors
+/// [`SliceError`].
+pub async fn trim_in_slices<E, F>(
+    command: Command,
+    propose: impl Fn(Command) -> F,
+) -> Result<Outcome, SliceError<E>>
+where
+    F: Future<Output = Result<Outcome, E>>,
+{
+    if let Command::XAdd(whole) = command {
+        add(whole, propose).await.map_err(SliceError::FirstSlice)
+    } else if let Command::XTrim(trim) = command {
+        remove(Slice::Trim { trim, from: EntryId::MIN }, propose).await
+    } else {
+        propose(command).await.map_err(SliceError::FirstSlice)
+    }
 }
 
 fn drops_without_limit(trim: &Trim) -> bool {

@@ -1,12 +1,13 @@
 //! Cheap estimates of the cost of commands.
 //!
-//! The estimates only decide on which thread work is done, never what the result is.
+//! The estimates only decide on which thread work is done, and whether in slices, never what the result is.
 //! They read no cold blob, so the view must have [`rivermark_commands::CachedOnly`] blobs.
 //! A step is the work for one entry, pending entry, group or key: about a microsecond.
 
 use rivermark_commands::Command;
 use rivermark_commands::command::{
     ConsumerRef, GroupReadFrom, GroupRef, MigrationCommand, References, Trim, TrimKeep, XAdd, XReadGroup,
+    XTrim,
 };
 use rivermark_types::limits::{ALARM_STEPS_PER_BATCH, LIGHT_STEPS_MAX, SLICE_ENTRIES};
 use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
@@ -80,7 +81,7 @@ pub(crate) fn of_all_pending(view: &View<'_>, key: &StreamKey) -> u64 {
 
 pub(crate) fn of_ordered(view: &View<'_>, GroupRef { key, group }: &GroupRef) -> u64 {
     let group = view.get(key).and_then(|stream| stream.group(group));
-    1 + group.filter(|group| group.order_field().is_some()).map_or(0, |group| group.pending.len() as u64)
+    1 + group.filter(|group| group.is_ordered()).map_or(0, |group| group.pending.len() as u64)
 }
 
 pub(crate) fn of_consumer(view: &View<'_>, ConsumerRef { key, group, consumer }: &ConsumerRef) -> u64 {
@@ -108,32 +109,78 @@ pub(crate) fn of_held(view: &View<'_>) -> u64 {
     (held.iter().len() + held.memory_bytes() / STEP_BYTES) as u64
 }
 
-pub(crate) fn of_trim(view: &View<'_>, key: &StreamKey, trim: &Trim) -> u64 {
-    let Some(stream) = view.get(key) else { return 0 };
-    let per_block = stream.length().div_ceil(stream.entries.block_count().max(1) as u64).max(1);
-    let below = |id| stream.entries.count_before(id, (LIGHT_STEPS_MAX + 1) * per_block, view.blobs);
-    let excess = match trim.keep {
-        TrimKeep::MaxLength(max) => stream.length().saturating_sub(max),
-        TrimKeep::MinId(min) => below(min),
-    };
-    let removed = excess.min(removed_max(trim, view.settings));
-    match trim.references {
-        // Groups copy the jobs that they own.
-        References::Keep if removed > 0 && stream.groups.have_policies() => {
-            let each = 1 + of_bytes(stream.entries.memory_bytes()) / stream.length().max(1);
-            let owning = stream.groups.values().filter(|group| group.owns_jobs());
-            removed / per_block
-                + owning.map(|group| removed.min(group.pending.len() as u64) * each).sum::<u64>()
+/// How much a trim removes.
+struct Extent<'a> {
+    view: &'a View<'a>,
+    stream: &'a Stream,
+    per_block: u64,
+    /// The entries beyond what it keeps.
+    excess: u64,
+    /// Those that its limit allows.
+    removed: u64,
+}
+
+impl<'a> Extent<'a> {
+    fn of(view: &'a View<'a>, key: &StreamKey, trim: &Trim) -> Option<Self> {
+        let stream = view.get(key)?;
+        let per_block = stream.length().div_ceil(stream.entries.block_count().max(1) as u64).max(1);
+        let empty = Self { view, stream, per_block, excess: 0, removed: 0 };
+        let excess = match trim.keep {
+            TrimKeep::MaxLength(max) => stream.length().saturating_sub(max),
+            TrimKeep::MinId(min) => empty.below(min),
+        };
+        Some(Self { excess, removed: excess.min(removed_max(trim, view.settings)), ..empty })
+    }
+
+    fn below(&self, id: EntryId) -> u64 {
+        self.stream.entries.count_before(id, (LIGHT_STEPS_MAX + 1) * self.per_block, self.view.blobs)
+    }
+
+    fn blocks(&self) -> u64 {
+        self.removed / self.per_block
+    }
+
+    /// Groups copy the jobs that they own.
+    fn of_jobs(&self) -> u64 {
+        let Self { stream, removed, .. } = *self;
+        if removed == 0 || !stream.groups.have_policies() {
+            return 0;
         }
-        References::Keep => removed / per_block,
+        let each = 1 + of_bytes(stream.entries.memory_bytes()) / stream.length().max(1);
+        let owning = stream.groups.values().filter(|group| group.owns_jobs());
+        owning.map(|group| removed.min(group.pending.len() as u64) * each).sum()
+    }
+}
+
+pub(crate) fn of_trim(view: &View<'_>, key: &StreamKey, trim: &Trim) -> u64 {
+    let Some(extent @ Extent { stream, excess, removed, .. }) = Extent::of(view, key, trim) else { return 0 };
+    match trim.references {
+        References::Keep => extent.blocks() + extent.of_jobs(),
         References::Drop => removed + stream.groups.len() as u64,
         // Entries that have to stay do not count towards the limit. Those that are not delivered yet are not looked at.
         References::Acknowledged => {
-            let seen =
-                if excess <= SLICE_ENTRIES { excess } else { excess.min(below(lowest_cursor(stream))) };
+            let seen = if excess <= SLICE_ENTRIES {
+                excess
+            } else {
+                excess.min(extent.below(lowest_cursor(stream)))
+            };
             seen + stream.groups.len() as u64
         }
     }
+}
+
+/// With KEEPREF, a slice removes any number of blocks that hold no job.
+pub(crate) fn of_trim_slice(view: &View<'_>, XTrim { key, trim }: &XTrim) -> u64 {
+    let extent = Extent::of(view, key, trim).filter(|_| trim.references == References::Keep);
+    SLICE_ENTRIES + of_groups(view, key) + extent.map_or(0, |extent| extent.blocks())
+}
+
+/// Whether the jobs that groups must keep make a trim heavy.
+pub(crate) fn trims_many_jobs(view: &View<'_>, key: &StreamKey, trim: &Trim) -> bool {
+    Extent::of(view, key, trim).is_some_and(|extent| {
+        extent.of_jobs() > LIGHT_STEPS_MAX
+            && extent.stream.first_owned_job().is_some_and(|job| extent.below(job) < extent.removed)
+    })
 }
 
 /// A slice delivers at most `quota` entries.

@@ -18,6 +18,7 @@ pub(crate) mod decoded;
 mod erasure;
 pub(crate) mod readiness;
 mod reading;
+mod slicing;
 mod slots;
 
 use std::ops::Range;
@@ -27,7 +28,7 @@ use rivermark_commands::batch::{Batch, Part, PartOutcome};
 use rivermark_commands::command::{ClusterInfo, MessageId, MoveWatermarks, Settings};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::{
-    BlobResult, Blobs, CachedOnly, Command, Effect, MissingBlob, Needs, NoBlobs, Rejection, Tally,
+    BlobResult, Blobs, CachedOnly, Command, Effect, MissingBlob, Needs, Rejection, Tally,
 };
 use rivermark_types::limits::{
     ALARM_STEPS_PER_BATCH, EXPIRED_PER_BATCH, LIGHT_STEPS_MAX, SECTION_BLOCKS_MAX,
@@ -168,13 +169,6 @@ impl Machine {
             Needs::Blobs(missing) => LightAttempt::Needs(missing),
             Needs::Unknown => LightAttempt::Heavy,
         })
-    }
-
-    /// Whether a command by itself would take more than [`LIGHT_STEPS_MAX`] steps, and may be sliced. FULL-ERROR must see an XADD
-    /// together with its trim.
-    pub fn is_heavy(&self, command: &Command) -> bool {
-        commands::steps(&self.view(self.last_stamp, &NoBlobs), command) > LIGHT_STEPS_MAX
-            && !command.keys().any(|key| self.keyspace.get(key).is_some_and(|stream| stream.has_full_error()))
     }
 
     /// The first release removes all expired keys at once, and replicas must agree.

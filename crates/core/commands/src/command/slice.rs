@@ -14,7 +14,7 @@ use crate::codec::{wire_enum, wire_struct};
 pub enum Slice {
     /// XGROUP DELCONSUMER.
     DeleteConsumer(ConsumerRef),
-    /// XTRIM with DELREF or ACKED, which has processed the entries below `from`.
+    /// XTRIM, which has processed the entries below `from`. With KEEPREF, it needs `versions::ACCOUNTS`.
     Trim { trim: XTrim, from: EntryId },
     /// FLUSHDB, which has processed the keys before `from`.
     Flush { database: DatabaseIndex, from: KeyPosition },

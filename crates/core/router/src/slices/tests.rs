@@ -10,7 +10,7 @@ use rivermark_protocol::commands::resolve;
 use rivermark_protocol::{Authentication, Parsed, RequestDecoder};
 use rivermark_stream::Machine;
 use rivermark_types::limits::READ_BYTES_MAX;
-use rivermark_types::{DatabaseIndex, SessionId, UnixMillis};
+use rivermark_types::{DatabaseIndex, GroupName, SessionId, UnixMillis};
 
 use super::*;
 
@@ -226,4 +226,67 @@ fn a_cluster_with_earlier_releases_gets_the_command_itself() {
         let result = in_slices(command.clone(), versions::SLICES - 1, refuse).now_or_never();
         assert_eq!(result, Some(Err(SliceError::FirstSlice(command))));
     }
+}
+
+/// `j` has 1,500 acknowledged entries, a leased one, and 2,999 that are queued behind it. All have a value of this size.
+fn queue(dead_letter: &str, value_bytes: usize) -> Machine {
+    let mut machine = Machine::new(Settings::default());
+    apply(&mut machine, &Command::Version(versions::SELECTION));
+    let add = parse(&format!("XADD j * k {}", "v".repeat(value_bytes)));
+    (0..4500).for_each(|_| drop(apply(&mut machine, &add)));
+    let policy = format!("XGROUP SETPOLICY j g ACKWAIT 1h ORDERFIELD k {dead_letter}");
+    let read = "XREADGROUP GROUP g a STREAMS j >";
+    ["XGROUP CREATE j g 100-1499", &policy, read, read]
+        .into_iter()
+        .for_each(|line| drop(apply(&mut machine, &parse(line))));
+    machine
+}
+
+/// Like [`compare`], once the timers have made all dead letters. Returns how many entries each slice has left in the stream.
+fn compare_trim(start: &Machine, line: &str) -> Vec<Outcome> {
+    let ask = |machine: &Machine, query| machine.try_query(NOW, &query, &NoBlobs).unwrap();
+    let (mut whole, split, command) = (start.clone(), RefCell::new(start.clone()), parse(line));
+    let (key, lengths) = (command.keys().next().unwrap().clone(), RefCell::new(Vec::new()));
+    let propose = |slice| {
+        let outcome = apply(&mut split.borrow_mut(), &slice);
+        lengths.borrow_mut().push(ask(&split.borrow(), Query::XLen(key.clone())));
+        ready(Ok::<_, ()>(outcome))
+    };
+    let outcome = trim_in_slices(command.clone(), propose).now_or_never();
+    assert_eq!(outcome, Some(Ok(apply(&mut whole, &command))), "{line}");
+    let [whole, split] = [whole, split.into_inner()].map(|mut machine| {
+        while machine.next_deadline().is_some_and(|deadline| deadline <= NOW) {
+            machine.try_apply(&Batch { stamp: NOW, parts: Vec::new() }, &NoBlobs).unwrap();
+        }
+        let dead = parse("DEL {j}dead").keys().next().unwrap().clone();
+        let account = Query::XInfoAccount(key.clone(), GroupName::new("g".into()));
+        [Query::XInfoStream(key.clone()), Query::XLen(dead), account].map(|query| ask(&machine, query))
+    });
+    assert_eq!(whole, split, "{line}");
+    lengths.into_inner()
+}
+
+#[test]
+fn a_slice_of_a_trim_with_keepref_counts_only_jobs() {
+    for dead_letter in ["", "DEADLETTER {j}dead"] {
+        let start = queue(dead_letter, 1);
+        for (line, lengths) in [
+            ("XTRIM j MAXLEN 0", &[1900, 800, 0][..]),
+            ("XTRIM j MAXLEN 3000", &[3000]),
+            ("XTRIM j MINID 100-4242", &[1900, 800, 258]),
+            ("XTRIM j MAXLEN ~ 750", &[1900, 800, 800]),
+            ("XTRIM j MAXLEN ~ 0 LIMIT 3050", &[1900, 1500]),
+            ("XADD j MAXLEN 1 * k v", &[4501, 1901, 801, 1]),
+            ("XADD j IDMP p 1 MAXLEN 1 * k v", &[4501, 1901, 801, 1]),
+        ] {
+            let expected: Vec<_> = lengths.iter().copied().map(Outcome::Integer).collect();
+            assert_eq!(compare_trim(&start, line), expected, "{line} {dead_letter}");
+        }
+    }
+}
+
+#[test]
+fn a_slice_of_a_trim_copies_a_bounded_number_of_bytes() {
+    let slices = |dead_letter| compare_trim(&queue(dead_letter, 5000), "XTRIM j MAXLEN 0").len();
+    assert_eq!([slices(""), slices("DEADLETTER {j}dead")], [3, 58]);
 }

@@ -36,22 +36,25 @@ impl Trimmer<'_> {
     /// Trims a stream from the front and returns how many entries were removed. Trimming leaves no tombstones.
     pub fn trim(&self, stream: &mut Stream) -> BlobResult<u64> {
         match self.trim.references {
-            References::Keep => self.trim_blocks(stream),
+            References::Keep => Ok(self.trim_blocks(stream, None)?.0),
             References::Drop | References::Acknowledged => {
                 Ok(self.trim_entries(stream, EntryId::MIN, u64::MAX)?.0)
             }
         }
     }
 
-    /// Looks at about [`SLICE_ENTRIES`] entries from an id on. Returns how many were removed and, if there is more, how and
-    /// where to continue.
+    /// Looks at about [`SLICE_ENTRIES`] entries from an id on. With KEEPREF, only the jobs that groups own count. Returns how many
+    /// entries were removed and, if there is more, how and where to continue.
     pub fn trim_slice(
         &self,
         stream: &mut Stream,
         from: EntryId,
     ) -> BlobResult<(u64, Option<(Trim, EntryId)>)> {
         let budget = removed_max(self.trim, self.settings);
-        let (removed, next) = self.trim_entries(stream, from, SLICE_ENTRIES)?;
+        let (removed, next) = match self.trim.references {
+            References::Keep => self.trim_blocks(stream, Some(SLICE_ENTRIES))?,
+            References::Drop | References::Acknowledged => self.trim_entries(stream, from, SLICE_ENTRIES)?,
+        };
         let precision = match self.trim.precision {
             TrimPrecision::Exact => TrimPrecision::Exact,
             TrimPrecision::Blocks { .. } => TrimPrecision::Blocks { limit: Some(budget - removed) },
@@ -125,24 +128,34 @@ impl Trimmer<'_> {
     }
 
     /// Removes whole blocks without reading them, and if trimming is exact, also entries at the front of one more block.
-    fn trim_blocks(&self, stream: &mut Stream) -> BlobResult<u64> {
+    ///
+    /// Also returns where to continue, if it stops because groups have taken `steps_max` steps to keep their jobs.
+    fn trim_blocks(&self, stream: &mut Stream, steps_max: Option<u64>) -> BlobResult<(u64, Option<EntryId>)> {
         let (budget, mut removed) = (removed_max(self.trim, self.settings), 0u64);
-        let mut limits = self.copy_limits;
+        let (mut limits, mut steps, mut next) = (self.copy_limits, 0, None);
         let mut keep_jobs = |stream: &mut Stream, last| {
             if stream.groups.have_policies() {
                 stream.keep_jobs(last, &mut limits, self.context.blobs)
             } else {
-                Ok(())
+                Ok(0)
             }
         };
         while !self.is_satisfied(stream) {
+            if steps_max.is_some_and(|max| steps >= max) {
+                next = Some(stream.first_id());
+                break;
+            }
             if let Some(summary) = stream.entries.blocks.first_summary()
                 && let live = summary.totals().live
                 && removed + live <= budget
                 && self.removes_all(stream.length(), live, summary.last)
+                // In a slice, a section with jobs goes block by block, unless it may be damaged.
+                && (steps_max.is_none()
+                    || stream.is_suspended()
+                    || stream.first_owned_job().is_none_or(|job| job > summary.last_live))
             {
                 let last = summary.last_live;
-                keep_jobs(stream, last)?;
+                steps += keep_jobs(stream, last)?;
                 stream.note_trimmed(last);
                 stream.entries.blocks.remove_first_section();
                 removed += live;
@@ -154,7 +167,7 @@ impl Trimmer<'_> {
                 break;
             }
             if self.removes_all(stream.length(), live, row.last) {
-                keep_jobs(stream, row.last_live)?;
+                steps += keep_jobs(stream, row.last_live)?;
                 stream.entries.remove_block(&row, self.context)?;
                 stream.note_trimmed(row.last_live);
                 removed += live;
@@ -182,7 +195,7 @@ impl Trimmer<'_> {
         if removed > 0 {
             stream.entries.sweep_indexes();
         }
-        Ok(removed)
+        Ok((removed, next))
     }
 
     /// Goes block by block but decides for each entry, since groups may refer to it: either they lose their

@@ -10,6 +10,7 @@ mod writes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -45,6 +46,8 @@ pub struct Shards {
     delivered: Arc<Mutex<Vec<MessageId>>>,
     /// The versions that shards are known to have.
     announced: Mutex<BTreeSet<(ShardId, u32)>>,
+    /// Whether a replica on this node may have had policies a moment ago.
+    may_have_policies: AtomicBool,
     topology: watch::Receiver<Arc<Topology>>,
 }
 
@@ -62,6 +65,7 @@ impl Shards {
             shared_reads: SharedReads::default(),
             delivered: Arc::default(),
             announced: Mutex::default(),
+            may_have_policies: AtomicBool::new(true),
             topology,
         }
     }

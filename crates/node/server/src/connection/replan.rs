@@ -59,7 +59,7 @@ impl Replanner {
         let mut collected: Option<(Writes, Footprint)> = None;
         let mut parts = Vec::new();
         while let Some((position, command)) = pending.front() {
-            match route_command(&self.node.cluster, command.clone(), topology) {
+            match route_command(&self.node, command.clone(), topology) {
                 Next::Propose(shard, command) => {
                     let own = Footprint::of_write(shard, &command, topology.settings().pipeline_order());
                     let (writes, all) =

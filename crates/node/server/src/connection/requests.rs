@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Completion, Connection};
-use crate::cluster::shards::trims::likely_removes_nothing;
+use crate::cluster::shards::trims::{has_unknown_cost, likely_removes_nothing};
 use crate::connection::order::Footprint;
 use crate::connection::pipeline::{CloseMode, Event, Kind};
 use crate::connection::replan::Replanner;
@@ -37,7 +37,7 @@ impl Connection {
         match decoded {
             Ok(Some(request)) => {
                 let mut dispatched = dispatch(&self.node, &mut self.state, &self.client, request);
-                self.try_trim_as_read(&mut dispatched);
+                self.plan_lone_trim(&mut dispatched);
                 self.is_state_dirty = true;
                 self.work += 1;
                 if self.state.may_run_commands() {
@@ -64,13 +64,17 @@ impl Connection {
     }
 
     /// A task has the connection to itself, so a trim within a pipeline stays a write, and shares its commit.
-    fn try_trim_as_read(&self, DispatchedRequest { next, topology, .. }: &mut DispatchedRequest) {
+    fn plan_lone_trim(&self, DispatchedRequest { next, topology, .. }: &mut DispatchedRequest) {
         if let Next::Propose(shard, Command::XTrim(trim)) = next
             && self.pipeline.is_idle()
             && self.input.is_empty()
-            && likely_removes_nothing(&self.node.cluster.raft, topology, *shard, trim)
         {
-            *next = Next::Exclusive(Task::Trim(trim.clone()));
+            let raft = &self.node.cluster.raft;
+            if likely_removes_nothing(raft, topology, *shard, trim) {
+                *next = Next::Exclusive(Task::Trim(trim.clone()));
+            } else if has_unknown_cost(raft, topology, *shard, trim) {
+                *next = Next::Exclusive(Task::SlicedTrim(Command::XTrim(trim.clone())));
+            }
         }
     }
 

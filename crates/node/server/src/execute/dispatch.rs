@@ -173,7 +173,7 @@ fn plan(
         Parsed::Command(command) if is_restricted_copy(&command, &state.account) => {
             Next::Exclusive(Task::RestrictedCopy(Box::new((command, permit()))))
         }
-        Parsed::Command(command) => route_command(&node.cluster, command, topology),
+        Parsed::Command(command) => route_command(node, command, topology),
         Parsed::Query(query) => route_query(query, topology)?,
         Parsed::Read(read) if read.block.is_none() => route_query(Query::XRead(read.read), topology)?,
         Parsed::Read(read) => Next::Exclusive(Task::Read(read, permit())),
@@ -182,7 +182,7 @@ fn plan(
                 && read.read.streams.len() == 1
                 && !node.shards.local_waiters.has_waiter_for(&read.read) =>
         {
-            route_command(&node.cluster, Command::XReadGroup(read.read), topology)
+            route_command(node, Command::XReadGroup(read.read), topology)
         }
         Parsed::ReadGroup(read) => Next::Exclusive(Task::ReadGroup(read, permit())),
         Parsed::Encoding(key) => return Ok((Shape::Encoding, route_query(Query::KeyType(key), topology)?)),
@@ -207,9 +207,12 @@ fn plan(
 }
 
 /// Decides whether a write can join a run.
-pub fn route_command(cluster: &ClusterHandle, command: Command, topology: &Topology) -> Next {
+pub fn route_command(Node { cluster, shards, .. }: &Node, command: Command, topology: &Topology) -> Next {
     if plan_move(&command, topology).is_some() {
         return Next::Exclusive(Task::Move(command));
+    }
+    if shards.trims_many_jobs(&cluster.raft, topology, &command) {
+        return Next::Exclusive(Task::SlicedTrim(command));
     }
     let may_upgrade =
         matches!(command, Command::Copy(_)) && topology.version() < versions::COPY_IDEMPOTENT_IDS;

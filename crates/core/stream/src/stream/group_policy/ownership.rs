@@ -6,6 +6,7 @@ use rivermark_commands::dead_letter::Origin;
 use rivermark_commands::{BlobResult, Blobs, Fields};
 use rivermark_types::{EntryId, StreamKey, UnixMillis};
 
+use crate::cost;
 use crate::stream::Stream;
 use crate::stream::entries::Finder;
 use crate::stream::group::Group;
@@ -77,11 +78,16 @@ impl Group {
 
 impl Stream {
     /// Must precede the trimming of all entries up to an id. A job whose fields are damaged, or beyond the limits, is not
-    /// copied. Groups share the bytes of their copies.
+    /// copied. Groups share the bytes of their copies. Returns the [steps](cost) that it took.
     #[cold]
-    pub fn keep_jobs(&mut self, last: EntryId, limits: &mut CopyLimits, blobs: &dyn Blobs) -> BlobResult<()> {
+    pub fn keep_jobs(
+        &mut self,
+        last: EntryId,
+        limits: &mut CopyLimits,
+        blobs: &dyn Blobs,
+    ) -> BlobResult<u64> {
         let (first, mut result, mut finder) = (self.first_id(), Ok(()), Finder::new(&self.entries, blobs));
-        let mut copies = BTreeMap::<EntryId, Fields>::new();
+        let (mut copies, mut steps) = (BTreeMap::<EntryId, Fields>::new(), 0);
         let mut keep = |group: &mut Group| {
             for id in group.jobs_in_stream(&first, &last).collect::<Vec<_>>() {
                 let room = limits.group_bytes.saturating_sub(group.jobs.trimmed_bytes());
@@ -96,18 +102,26 @@ impl Stream {
                         let copy = finder
                             .get(id)?
                             .map(|entry| Fields::from_pairs(entry.fields().collect::<Vec<_>>()));
+                        steps += copy.as_ref().map_or(0, |copy| cost::of_bytes(copy.packed().len()));
                         copy.filter(|copy| copy.packed().len() <= room)
                             .inspect(|copy| _ = copies.insert(id, copy.clone()))
                     }
                 };
                 group.remove_job(id, Presence::Trimmed, fields);
+                steps += 1;
             }
             Ok(())
         };
         let is_affected =
             |group: &Group| group.owns_jobs() && group.jobs_in_stream(&first, &last).next().is_some();
         self.groups.change_where(is_affected, |group| result = result.and_then(|()| keep(group)));
-        result
+        result.map(|()| steps)
+    }
+
+    /// The first entry for which a trim has to [keep jobs](Self::keep_jobs).
+    pub fn first_owned_job(&self) -> Option<EntryId> {
+        let (first, owning) = (self.first_id(), self.groups.values().filter(|group| group.owns_jobs()));
+        owning.filter_map(|group| group.jobs_in_stream(&first, &EntryId::MAX).next()).min()
     }
 
     /// The first job from an id on that a trim would copy.

@@ -5,8 +5,8 @@ use rivermark_commands::{Command, NoBlobs, Outcome, PartOutcome, Rejection};
 use rivermark_protocol::Parsed;
 use rivermark_stream::Machine;
 use rivermark_types::limits::{
-    ALARM_STEPS_PER_BATCH, MAX_QUEUED_DEFAULT, PENDING_TO_ORDER_MAX, SLICE_ENTRIES,
-    UNDELIVERED_SCAN_BYTES_MAX, UNDELIVERED_SCAN_MAX,
+    ALARM_STEPS_PER_BATCH, LIGHT_STEPS_MAX, MAX_QUEUED_DEFAULT, PENDING_TO_ORDER_BYTES_MAX,
+    PENDING_TO_ORDER_MAX, SLICE_ENTRIES, UNDELIVERED_SCAN_BYTES_MAX, UNDELIVERED_SCAN_MAX,
 };
 use rivermark_types::{UnixMillis, versions};
 
@@ -154,5 +154,38 @@ fn an_order_field_is_refused_for_too_many_pending_entries() {
         Outcome::Rejected(Rejection::TooManyToOrder(PENDING_TO_ORDER_MAX + 1))
     );
     run(&mut machine, &format!("XACK j g {first}"));
+    assert_eq!(run(&mut machine, set), Outcome::Done);
+}
+
+#[test]
+fn only_a_trim_of_many_jobs_needs_slices() {
+    let many = LIGHT_STEPS_MAX + 1000;
+    let mut machine = backlog("ORDERFIELD k", &[("a", 2 * many)]);
+    let needs_slices = |machine: &Machine, text: &str| machine.trims_many_jobs(&command(text));
+    assert!(machine.may_have_policies() && !Machine::new(Settings::default()).may_have_policies());
+    assert!(!needs_slices(&machine, "XTRIM j MAXLEN 0"), "no entry is a job yet");
+    run(&mut machine, &format!("XGROUP SETID j g {START}-{many}"));
+    (0..2).for_each(|_| drop(run(&mut machine, READ)));
+    let texts = [
+        "XTRIM j MAXLEN 0",
+        "XADD j MAXLEN 0 * k a",
+        "XTRIM j MAXLEN ~ 0",
+        &format!("XTRIM j MAXLEN {}", many + 100),
+    ];
+    assert_eq!(texts.map(|text| needs_slices(&machine, text)), [true, true, false, false]);
+    run(&mut machine, "XCFGSET j FULL-ERROR 1");
+    assert_eq!(texts.map(|text| needs_slices(&machine, text)), [true, false, false, false]);
+}
+
+#[test]
+fn an_order_field_is_refused_for_too_many_pending_bytes() {
+    let large = "a".repeat((PENDING_TO_ORDER_BYTES_MAX / 64) as usize - 100);
+    let mut machine = backlog("PREFETCH 0", &[(&large, 65)]);
+    let pending: Vec<_> = (0..65).flat_map(|_| ids(&run(&mut machine, READ))).collect();
+    let set = "XGROUP SETPOLICY j g ORDERFIELD k";
+    let before = machine.digest();
+    assert_eq!(run(&mut machine, set), Outcome::Rejected(Rejection::TooManyToOrder(65)));
+    assert_eq!(machine.digest(), before);
+    run(&mut machine, &format!("XACK j g {}", pending[0]));
     assert_eq!(run(&mut machine, set), Outcome::Done);
 }

@@ -1,0 +1,89 @@
+//! Trims a stream whose groups have so many queued entries that it takes slices, and stops nodes between two of them.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use rivermark_oracle::accounts::Account;
+use rivermark_tests::Reply as Wire;
+use rivermark_types::limits::LIGHT_STEPS_MAX;
+use rivermark_workload::commands::account;
+use tokio::time::sleep;
+
+use crate::clients::connect;
+use crate::cluster::ClusterSpec;
+use crate::final_checks::{ask, retry, send};
+
+/// Of the seeds with queues, one in this many has the check.
+pub const ONE_IN: u64 = 10;
+const GROUPS: u64 = 64;
+const ENTRIES: u64 = LIGHT_STEPS_MAX / GROUPS + 10;
+/// For every replica to catch up, and for the dead letters to arrive.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
+const DOWN_FOR: Duration = Duration::from_millis(200);
+
+/// `tags` has a hash tag for each shard, and `down` are the nodes that the driver keeps down.
+///
+/// # Errors
+/// Says what the cluster did wrong.
+pub async fn check(
+    spec: ClusterSpec,
+    tags: &[String],
+    down: &RefCell<BTreeSet<u64>>,
+    seed: u64,
+) -> Result<()> {
+    let (key, dead) = (format!("{}stuck", tags[0]), format!("{}stuck:dead", tags[tags.len() - 1]));
+    fill(&key, &dead).await?;
+    sleep(SETTLE_TIME).await;
+    let (mut watcher, trim) = (connect(1).await?, ["XTRIM", &key, "MAXLEN", "0"]);
+    let interrupt = async {
+        let mut length = Wire::Integer(ENTRIES.cast_signed());
+        while length == Wire::Integer(ENTRIES.cast_signed()) {
+            length = ask(&mut watcher, &["XLEN", &key]).await?;
+        }
+        ensure!(length != Wire::Integer(0), "no other command ran during {trim:?}");
+        down.replace([1 + seed / ONE_IN % spec.nodes].into());
+        sleep(DOWN_FOR).await;
+        down.take();
+        Ok(())
+    };
+    let (trimmed, interrupted) = tokio::join!(send(&trim), interrupt);
+    interrupted?;
+    match trimmed {
+        Ok(count) => ensure!(count == Wire::Integer(ENTRIES.cast_signed()), "{trim:?} returned {count:?}"),
+        Err(_) => _ = retry(&trim).await?,
+    }
+    sleep(SETTLE_TIME).await;
+    // The first entry is still on lease.
+    let (ended, open) = (ENTRIES - 1, Account { offered: ENTRIES, open: 1, ..Account::default() });
+    for (group, expected) in
+        [("0", Account { dead_lettered: ended, ..open }), ("1", Account { lost: ended, ..open })]
+    {
+        let found = account(&retry(&["XINFO", "POLICY", &key, group, "ACCOUNT"]).await?);
+        ensure!(found == Some(expected), "group {group} has {found:?} instead of {expected:?}");
+    }
+    let dead_letters = retry(&["XLEN", &dead]).await?;
+    ensure!(
+        dead_letters == Wire::Integer(ended.cast_signed()),
+        "{ended} jobs have {dead_letters:?} dead letters"
+    );
+    Ok(())
+}
+
+/// All entries have the same key. Only the first group has a dead-letter stream.
+async fn fill(key: &str, dead: &str) -> Result<()> {
+    let mut client = connect(1).await?;
+    ask(&mut client, &["MULTI"]).await?;
+    for _ in 0..ENTRIES {
+        ask(&mut client, &["XADD", key, "*", "customer", "ann"]).await?;
+    }
+    for number in 0..GROUPS {
+        let (group, dead) = (&*number.to_string(), if number == 0 { dead } else { "" });
+        let policy = ["ACKWAIT", "1h", "ORDERFIELD", "customer", "DEADLETTER", dead];
+        ask(&mut client, &["XGROUP", "CREATE", key, group, "0"]).await?;
+        ask(&mut client, &[&["XGROUP", "SETPOLICY", key, group][..], &policy].concat()).await?;
+        ask(&mut client, &["XREADGROUP", "GROUP", group, "stuck", "STREAMS", key, ">"]).await?;
+    }
+    ask(&mut client, &["EXEC"]).await.map(drop)
+}
