@@ -89,7 +89,7 @@ fn auditors(recorder: &Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Vec<Audit
         now: Rc::new(move || clock.now_ns()),
         seed,
         pause_ms_max: PAUSE_MS_MAX,
-        has_keys: false,
+        has_keys: true,
         prefix: &|number| hash_tag(number % spec.tags(), spec.tags()),
     };
     (0..AUDITS).map(|number| Auditor::new(&options, number)).collect()

@@ -27,6 +27,9 @@ const NAMES_MAX: usize = 24;
 /// A REDRIVE takes nothing while the outbox is full, or the stream has damaged entries.
 const REDRIVE_ATTEMPTS_MAX: u32 = 60;
 const REDRIVE_PAUSE: Duration = Duration::from_millis(500);
+/// How the errors begin that ORDERFIELD and FILTER may cause.
+const REFUSALS: [&str; 3] =
+    ["ERR NOACK cannot", "ERR entries are queued", "ERR the stream is being imported"];
 
 pub struct Auditor {
     audit: Rc<RefCell<Audit>>,
@@ -116,6 +119,9 @@ impl Auditor {
         };
         match (&replies[reads.len()], &mut action) {
             (Wire::Error(error), Action::Add { .. }) if error.starts_with("FULL") => action = Action::Full,
+            (Wire::Error(error), _) if REFUSALS.iter().any(|it| error.starts_with(it)) => {
+                action = Action::Refused
+            }
             (Wire::Error(error), _) => bail!("{}: {error}", session::text(&command)),
             (Wire::Bulk(dump), Action::Dump) => self.chooser.dump = Some(dump.clone()),
             (reply, Action::Read { delivered, .. }) => {

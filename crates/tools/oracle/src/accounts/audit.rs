@@ -1,10 +1,20 @@
 //! What is recorded of an audit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use rivermark_types::EntryId;
 use serde::Serialize;
+
+/// The keys that every FILTER of an audit matches.
+pub const FILTERED_KEYS: [u64; 2] = [0, 2];
+/// The entries whose payloads are multiples of this have no key.
+const KEYLESS: u64 = 7;
+
+/// An entry has a field for each of some moduli, with the remainder of its payload.
+pub fn key_of(payload: u64, modulus: u64) -> Option<u64> {
+    (!payload.is_multiple_of(KEYLESS)).then_some(payload % modulus)
+}
 
 /// A stream that begins empty, and keeps its groups. A group is named by its index, and a payload is a unique number.
 #[derive(Clone, Debug, Default)]
@@ -55,6 +65,8 @@ pub enum Action {
     },
     /// An XADD that got the error `FULL`.
     Full,
+    /// A command that ORDERFIELD or FILTER does not allow.
+    Refused,
     Trim(References),
     Delete(EntryId, References),
     /// XREADGROUP with `>`. `delivered` is `None` without a reply.
@@ -120,7 +132,14 @@ pub struct GroupView {
     pub cursor: EntryId,
     /// With their consumers, which may be empty.
     pub pending: BTreeMap<EntryId, String>,
+    /// Those of them that have neither a consumer nor a delivery.
+    pub unstarted: BTreeSet<EntryId>,
     pub account: Account,
+    /// The fields of ORDERFIELD and FILTER, as in [`key_of`].
+    pub order_modulus: Option<u64>,
+    pub filter_modulus: Option<u64>,
+    pub max_queued: u64,
+    pub queued: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -162,6 +181,13 @@ impl Account {
         let totals =
             |of: &Self| [of.offered, of.acknowledged, of.dead_lettered, of.discarded, of.lost, of.filtered];
         self.is_balanced() && totals(self).into_iter().zip(totals(earlier)).all(|(now, then)| now >= then)
+    }
+}
+
+impl GroupView {
+    pub fn filters_out(&self, payload: u64) -> bool {
+        let matches = |modulus| key_of(payload, modulus).is_some_and(|key| FILTERED_KEYS.contains(&key));
+        self.filter_modulus.is_some_and(|modulus| !matches(modulus))
     }
 }
 

@@ -7,25 +7,11 @@ use std::mem::take;
 
 use rivermark_types::EntryId;
 
-use super::audit::{Account, Action, Certainty, GroupView, Ownership, References, Step, View};
+use super::audit::{Account, Action, Certainty, GroupView, Ownership, References};
+use super::change::{Change, Checked};
 use super::counts::{AuditCounts, Case};
+use super::order::Order;
 use crate::violation::Invariant;
-
-pub type Checked = Result<(), (Invariant, String)>;
-
-/// One step, with what it did to the stream.
-pub struct Change<'a> {
-    pub step: &'a Step,
-    pub before: &'a View,
-    /// Also delayed entries that came and went between the views.
-    pub appended: Vec<EntryId>,
-    pub deleted: Option<EntryId>,
-    pub trimmed: Vec<EntryId>,
-    pub is_importing: bool,
-    pub may_trim_unfinished: bool,
-    /// Whether RETAIN-AGE or RETAIN-BYTES can have run.
-    pub has_retention: bool,
-}
 
 /// Where the fields of a pending job are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +30,7 @@ struct Offers {
     undelivered: BTreeSet<EntryId>,
     pending: BTreeMap<EntryId, Job>,
     account: Account,
+    order: Order,
 }
 
 #[derive(Default)]
@@ -96,7 +83,10 @@ impl Book {
             self.receive_redriven(view);
         }
         self.end_vanished(change, view)?;
-        self.compare(change, view, &earlier)
+        self.compare(change, view, &earlier)?;
+        let Offers { undelivered, pending, order, .. } = &mut self.offers;
+        let in_stream = pending.iter().filter(|(_, job)| **job == Job::InStream).map(|(id, _)| id);
+        order.follow(change, self.group, in_stream.chain(&*undelivered).copied().collect())
     }
 
     /// The books assume that an action came before the timers. Without its reply, that may be wrong.
@@ -123,7 +113,7 @@ impl Book {
         let own = self.group;
         match &change.step.action {
             Action::Read { group, is_noack, delivered } if *group == own => {
-                return self.read(view.cursor, *is_noack, delivered.as_deref());
+                return self.read(change, *is_noack, delivered.as_deref());
             }
             Action::Ack { group, ids } if *group == own => {
                 ids.iter().for_each(|id| self.end(*id, Case::Acked))
@@ -141,6 +131,12 @@ impl Book {
                 let ahead: BTreeSet<EntryId> = entries.copied().filter(|id| *id > view.cursor).collect();
                 for id in take(&mut self.offers.undelivered).symmetric_difference(&ahead) {
                     self.book(if ahead.contains(id) { Case::MovedBack } else { Case::Skipped });
+                }
+                let unstarted = change.before.groups[own].unstarted.intersection(&ahead);
+                for id in
+                    unstarted.filter(|id| view.order_modulus.is_some() && !view.pending.contains_key(id))
+                {
+                    self.end(*id, Case::Unqueued);
                 }
                 self.offers.undelivered = ahead;
             }
@@ -172,17 +168,25 @@ impl Book {
         Ok(())
     }
 
-    fn read(&mut self, cursor: EntryId, is_noack: bool, delivered: Option<&[EntryId]>) -> Checked {
-        for id in self.offers.undelivered.range(..=cursor).copied().collect::<Vec<_>>() {
+    fn read(&mut self, change: &Change<'_>, is_noack: bool, delivered: Option<&[EntryId]>) -> Checked {
+        let view = &change.step.view.groups[self.group];
+        for id in self.offers.undelivered.range(..=view.cursor).copied().collect::<Vec<_>>() {
             self.offers.undelivered.remove(&id);
+            let is_delivered = delivered.map(|ids| ids.contains(&id));
             if self.offers.pending.contains_key(&id) && !(is_noack && self.ownership == Ownership::NoPolicy) {
                 self.book(Case::OfferedTwice);
-            } else if delivered.is_some_and(|ids| !ids.contains(&id)) {
+            } else if change.payload(id).is_some_and(|payload| view.filters_out(payload)) {
+                if is_delivered == Some(true) {
+                    return Err((Invariant::FilterExact, format!("{id} was delivered, but does not match")));
+                }
+                self.book(Case::Filtered);
+            } else if is_delivered == Some(false) && view.order_modulus.is_none() {
                 return Err((Invariant::DeliveredAtLeastOnce, format!("the read has skipped {id}")));
-            } else if is_noack {
+            } else if is_noack && view.order_modulus.is_none() {
                 self.book(Case::NoAck);
             } else {
                 self.offers.pending.insert(id, Job::InStream);
+                self.offers.order.pass(id);
             }
         }
         Ok(())
@@ -302,7 +306,7 @@ impl Book {
     }
 
     fn compare(&mut self, change: &Change<'_>, view: &GroupView, earlier: &Account) -> Checked {
-        let Offers { undelivered, pending, account } = &mut self.offers;
+        let Offers { undelivered, pending, account, .. } = &mut self.offers;
         if let Some(id) = view.pending.keys().find(|id| !pending.contains_key(id)) {
             return Err((Invariant::PendingExact, format!("{id} is pending without an open offer")));
         }
@@ -365,6 +369,7 @@ impl Book {
             Case::Acked | Case::NoAck => &mut account.acknowledged,
             Case::GivenUp | Case::TrimmedToDeadLetter => &mut account.dead_lettered,
             Case::TrimmedUndelivered | Case::TrimmedPending => &mut account.lost,
+            Case::Filtered => &mut account.filtered,
             _ => &mut account.discarded,
         } += 1;
         self.counts.note(case);

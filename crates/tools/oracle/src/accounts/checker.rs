@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivermark_types::EntryId;
 
 use super::audit::{Action, Audit, Certainty, DeadLetter, Step, View};
-use super::book::{Book, Change, Checked};
+use super::book::Book;
+use super::change::{Change, Checked};
 use super::counts::{AuditCounts, Case};
 use crate::violation::{Findings, Invariant, Violation};
 
@@ -100,6 +101,7 @@ impl<'a> Checker<'a> {
     fn count(&mut self, change: &Change<'_>) {
         match change.step.action {
             Action::Full => self.counts.note(Case::Full),
+            Action::Refused => self.counts.note(Case::Refused),
             Action::Discard { .. } => self.counts.note(Case::DeadLetterDiscarded),
             Action::Rename => self.counts.note(Case::Renamed),
             Action::Restore => self.counts.note(Case::Restored),
@@ -108,6 +110,13 @@ impl<'a> Checker<'a> {
         }
         if change.has_retention && !change.trimmed.is_empty() {
             self.counts.note(Case::Retention);
+        }
+        for (before, after) in change.before.groups.iter().zip(&change.step.view.groups) {
+            if after.queued > before.queued {
+                self.counts.note(Case::Queued);
+            } else if before.queued > 0 && after.order_modulus.is_none() {
+                self.counts.note(Case::Released);
+            }
         }
         if change.step.certainty == Certainty::ReplyLost {
             self.counts.note(Case::LostReplies);
@@ -159,6 +168,9 @@ fn check_entries(change: &Change<'_>) -> Checked {
             Invariant::RefusedHasNoEffect,
             "it got FULL, but has trimmed, or FULL-ERROR is off".to_owned(),
         ));
+    }
+    if *action == Action::Refused && view != before {
+        return Err((Invariant::RefusedHasNoEffect, "it was refused, but has changed the stream".to_owned()));
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Case {
     Groups,
-    /// Comparisons of an account with the books in which all six numbers were equal.
+    /// Comparisons of an account with the books in which all numbers were equal.
     Equal,
     /// Comparisons that the records could not decide. The books continue from the server's numbers.
     InDoubt,
@@ -35,9 +35,16 @@ pub enum Case {
     ConsumerDeleted,
     TrimmedUndelivered,
     TrimmedPending,
+    Filtered,
+    /// XGROUP SETID has given a queued entry back to the cursor.
+    Unqueued,
     // What the accounts went through.
     Retention,
     Full,
+    Queued,
+    /// ORDERFIELD was switched off while entries were queued.
+    Released,
+    Refused,
     OwnershipChanged,
     DeadLetterDiscarded,
     Renamed,

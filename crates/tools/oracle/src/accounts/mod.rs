@@ -5,11 +5,14 @@
 
 mod audit;
 mod book;
+mod change;
 mod checker;
 mod counts;
+mod order;
 
 pub use audit::{
-    Account, Action, Audit, Certainty, DeadLetter, GroupView, Ownership, References, Step, View,
+    Account, Action, Audit, Certainty, DeadLetter, FILTERED_KEYS, GroupView, Ownership, References, Step,
+    View, key_of,
 };
 pub use checker::check;
 pub use counts::{AuditCounts, Case};

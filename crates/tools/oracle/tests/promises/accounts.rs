@@ -54,6 +54,7 @@ fn step(ownership: Ownership, line: &str) -> Step {
         "wait" => Action::Other,
         "add" => Action::Add { payload: *parts[0].last().expect("an entry"), trims: true },
         "full" => Action::Full,
+        "refused" => Action::Refused,
         "read" | "noack" => {
             Action::Read { group, is_noack: command == "noack", delivered: Some(vec![cursor]) }
         }
@@ -78,8 +79,8 @@ fn step(ownership: Ownership, line: &str) -> Step {
         _ => Certainty::Isolated,
     };
     let pending = parts[2].iter().map(|ms| (id(*ms), "a".to_owned())).collect();
-    let groups =
-        vec![GroupView { ownership, cursor, pending, account: account(&parts[3]).expect("six numbers") }];
+    let account = account(&parts[3]).expect("six numbers");
+    let groups = vec![GroupView { ownership, cursor, pending, account, ..GroupView::default() }];
     let view =
         View { entries: parts[0].iter().map(|ms| (id(*ms), *ms)).collect(), groups, ..View::default() };
     Step { time_ns: 0, command: command.to_owned(), action, certainty, view }
@@ -154,6 +155,7 @@ fn a_job_neither_vanishes_nor_appears_without_a_cause() {
         (Owning, "wait: 1 2 |1|| 2 0 1 1 0 0; redrive: 1 2 3 |1|| 3 0 2 1 0 0", OnlyAttempted),
         (Owning, "wait: 1 2 |1|| 2 0 1 1 0 0; wait: 1 2 |1| 1 | 3 0 2 1 0 0", PendingExact),
         (Owning, "full: 1 2 |1| 1 | 2 0 2 0 0 0", RefusedHasNoEffect),
+        (Owning, "refused: 1 2 |2| 1 2 | 2 0 2 0 0 0", RefusedHasNoEffect),
     ] {
         assert_finds(&audit(ownership, script, &[]), Some(expected));
     }
@@ -180,4 +182,44 @@ fn a_timer_may_come_before_a_command_whose_reply_was_lost() {
     assert_eq!([Case::InDoubt, Case::JobsInDoubt].map(|case| check(&late).1.get(case)), [1, 1]);
     assert_finds(&audit(Owning, "ack?: 1 2 |1|| 2 1 1 1 0 0", &[1]), Some(AccountExact));
     assert_finds(&audit(Owning, "ack?: 1 2 |1|| 1 0 1 0 0 0", &[]), Some(AccountExact));
+}
+
+/// All entries have one key. `queued` has the unstarted jobs after each step of the script, and how many the server calls queued.
+fn ordered(script: &str, queued: &[(&[u64], u64)]) -> Audit {
+    let mut audit = audit(Policy, script, &[]);
+    let all = [(&[][..], 0); 4].into_iter().chain(queued.iter().copied());
+    for (step, (unstarted, queued)) in audit.steps.iter_mut().zip(all) {
+        let group = &mut step.view.groups[0];
+        (group.order_modulus, group.max_queued, group.queued) = (Some(1), 9, queued);
+        group.unstarted = unstarted.iter().copied().map(id).collect();
+    }
+    audit
+}
+
+#[test]
+fn a_job_waits_for_its_predecessor_even_if_that_is_offered_again() {
+    let (read, waits, none) = ("read: 1 2 |2| 1 2 | 2 0 2 0 0 0", (&[2][..], 1), (&[][..], 0));
+    assert_finds(&ordered(read, &[waits]), None);
+    assert_finds(&ordered(read, &[none]), Some(KeyOrder));
+    assert_finds(&ordered(read, &[(&[2], 0)]), Some(KeyOrder));
+    assert_finds(&ordered(&format!("{read}; ack: 1 2 |2| 2 | 2 1 1 0 0 0"), &[waits, none]), None);
+    assert_finds(&ordered(&format!("{read}; setid: 1 2 |0| 1 | 4 0 3 0 1 0"), &[waits, none]), None);
+    let stays = format!("{read}; setid: 1 2 |0| 1 2 | 4 0 4 0 0 0; ack: 1 2 |0| 2 | 4 1 3 0 0 0");
+    assert_finds(&ordered(&stays, &[waits, waits, none]), Some(KeyOrder));
+}
+
+#[test]
+fn an_entry_that_does_not_match_is_filtered() {
+    // The filter is set after the first delivery. With a modulus of 1 it matches every key, and 7 has none.
+    let filtered = |script: &str, count| {
+        let mut audit = audit(Policy, &format!("add: 1 2 7 |1| 1 | 3 0 3 0 0 0; {script}"), &[]);
+        let last = audit.steps.last_mut().expect("a step");
+        (last.view.groups[0].filter_modulus, last.view.groups[0].account.filtered) = (Some(1), count);
+        let delivered = last.view.groups[0].pending.keys().copied().skip(1).collect();
+        last.action = Action::Read { group: 0, is_noack: false, delivered: Some(delivered) };
+        audit
+    };
+    assert_finds(&filtered("read: 1 2 7 |7| 1 2 | 3 0 2 0 0 0", 1), None);
+    assert_finds(&filtered("read: 1 2 7 |7| 1 2 | 3 0 2 0 1 0", 0), Some(AccountExact));
+    assert_finds(&filtered("read: 1 2 7 |7| 1 2 7 | 3 0 3 0 0 0", 0), Some(FilterExact));
 }

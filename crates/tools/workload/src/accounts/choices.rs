@@ -3,16 +3,17 @@
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
-use rivermark_oracle::accounts::{Action, Ownership, References, View};
+use rivermark_oracle::accounts::{Action, FILTERED_KEYS, Ownership, References, View, key_of};
 use rivermark_types::EntryId;
 
 use super::session::{Words, words};
-use super::views::AUDITED_GROUPS;
+use super::views::{AUDITED_GROUPS, KEY_FIELD};
 use crate::commands::FIELD;
 
 const CHANGING: usize = 0;
 const OWNING: usize = 1;
 const DUE_FIELD: &str = "due";
+const MODULI: [u64; 2] = [2, 3];
 
 pub type Choice = (Words, Action);
 
@@ -49,10 +50,17 @@ impl Chooser {
         [groups, [delay, self.group_policy(key, CHANGING), self.group_policy(key, OWNING)]].concat()
     }
 
-    pub fn ending(&self) -> [Choice; 2] {
+    /// A policy cannot be removed while entries are queued.
+    pub fn ending(&self) -> Vec<Choice> {
+        let set = |group: usize, options: &[&str]| {
+            (
+                words(&[&["XGROUP", "SETPOLICY", &self.key, AUDITED_GROUPS[group]], options].concat()),
+                Action::Other,
+            )
+        };
         let remove =
-            |group: usize| words(&["XGROUP", "SETPOLICY", &self.key, AUDITED_GROUPS[group], "ACKWAIT", "0"]);
-        [CHANGING, OWNING].map(|group| (remove(group), Action::Other))
+            |group| [set(group, &["ACKWAIT", "1000", "ORDERFIELD", ""]), set(group, &["ACKWAIT", "0"])];
+        [CHANGING, OWNING].map(remove).concat()
     }
 
     pub fn next(&mut self) -> Choice {
@@ -86,6 +94,7 @@ impl Chooser {
             41..45 => (self.stream_policy(key), Action::Other),
             45..49 => (self.group_policy(key, CHANGING), Action::Other),
             49..51 => (self.group_policy(key, OWNING), Action::Other),
+            51..55 => (self.selection(key), Action::Other),
             _ => self.work(key, group),
         }
     }
@@ -101,7 +110,11 @@ impl Chooser {
             &["MAXLEN", "~", "4"],
         ]);
         let due: &[&str] = if self.random.random_ratio(1, 6) { &[DUE_FIELD, "+1s"] } else { &[] };
-        let command = words(&[&["XADD", key], trim, &["*", FIELD, &self.payloads.to_string()], due].concat());
+        let mut command =
+            words(&[&["XADD", key], trim, &["*", FIELD, &self.payloads.to_string()], due].concat());
+        for (modulus, value) in MODULI.iter().filter_map(|it| Some((it, key_of(self.payloads, *it)?))) {
+            command.extend(words(&[&format!("{KEY_FIELD}{modulus}"), &value.to_string()]));
+        }
         (command, Action::Add { payload: self.payloads, trims: !trim.is_empty() })
     }
 
@@ -179,6 +192,22 @@ impl Chooser {
             ["MAXPENDING", self.pick(["0", "0", "4"])],
         ];
         words(&[&set, options.as_flattened()].concat())
+    }
+
+    /// Sets, changes or removes ORDERFIELD or FILTER.
+    fn selection(&mut self, key: &str) -> Words {
+        let (group, field) = (self.pick([CHANGING, OWNING]), format!("{KEY_FIELD}{}", self.pick(MODULI)));
+        let filter = format!("{field}={}", FILTERED_KEYS.map(|key| key.to_string()).join(","));
+        let max_queued = self.pick(["2", "100"]);
+        let all: [&[&str]; _] = [
+            &["ORDERFIELD", &field, "MAXQUEUED", max_queued],
+            &["ORDERFIELD", &field, "MAXQUEUED", max_queued, "FILTER", ""],
+            &["ORDERFIELD", &field, "FILTER", &filter],
+            &["ORDERFIELD", "", "FILTER", &filter],
+            &["ORDERFIELD", "", "FILTER", ""],
+        ];
+        let options = self.pick(all);
+        words(&[&["XGROUP", "SETPOLICY", key, AUDITED_GROUPS[group], "ACKWAIT", "1000"], options].concat())
     }
 
     fn entry(&mut self) -> EntryId {

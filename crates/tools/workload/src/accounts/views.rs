@@ -14,6 +14,9 @@ use crate::commands::{FIELD, account, field, id};
 /// never has a policy.
 pub const AUDITED_GROUPS: [&str; 3] = ["changing", "owning", "plain"];
 
+/// The name of a field with a key is this, and its modulus.
+pub const KEY_FIELD: &str = "mod";
+
 pub fn commands(key: &str) -> Vec<Words> {
     let mut all = vec![
         words(&["XRANGE", key, "-", "+"]),
@@ -50,6 +53,14 @@ fn view(replies: &[Wire]) -> Option<View> {
 fn group(info: &Wire, replies: &[Wire]) -> Option<GroupView> {
     let [Wire::Array(pending), policy, numbers] = replies else { return None };
     let row = |row: &Wire| Some((id(row.items().first()?)?, row.items().get(1)?.text().unwrap_or_default()));
+    let is_unstarted = |row: &&Wire| {
+        row.items()[1].text().is_none_or(|consumer| consumer.is_empty())
+            && row.items().get(3) == Some(&Wire::Integer(0))
+    };
+    let modulus =
+        |option| field(policy, option)?.text()?.strip_prefix(KEY_FIELD)?.split('=').next()?.parse().ok();
+    let count =
+        |name| if let Some(&Wire::Integer(count)) = field(policy, name) { count.unsigned_abs() } else { 0 };
     Some(GroupView {
         ownership: match (is_set(policy, "ackwait"), is_set(policy, "deadletter")) {
             (false, _) => Ownership::NoPolicy,
@@ -58,7 +69,12 @@ fn group(info: &Wire, replies: &[Wire]) -> Option<GroupView> {
         },
         cursor: id(field(info, "last-delivered-id")?)?,
         pending: pending.iter().map(row).collect::<Option<_>>()?,
+        unstarted: pending.iter().filter(is_unstarted).filter_map(|row| id(&row.items()[0])).collect(),
         account: account(numbers)?,
+        order_modulus: modulus("orderfield"),
+        filter_modulus: modulus("filter"),
+        max_queued: count("maxqueued"),
+        queued: count("queued"),
     })
 }
 
