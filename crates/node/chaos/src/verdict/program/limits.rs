@@ -3,7 +3,7 @@
 use rivermark_oracle::Operation;
 use rivermark_oracle::operation::Cursor;
 
-use super::{ProgramRun, consumers, results};
+use super::{ProgramRun, consumers, order, results};
 use crate::recording::{Origin, Record, Recording};
 use crate::verdict::coverage::{Generation, generations};
 use crate::verdict::final_state::FinalState;
@@ -34,6 +34,10 @@ pub fn not_checked(recording: &Recording, state: &FinalState, run: &ProgramRun<'
         (
             !recording.order_keys.is_empty() && recording.policies.has_redrives,
             "the order of jobs, because dead letters were redriven",
+        ),
+        (
+            !recording.order_keys.is_empty() && generations.iter().any(order::has_replayed),
+            "the order of the jobs that XGROUP SETID offered again",
         ),
         (awaits_retries, "jobs that still wait for a retry; raise --settle"),
         (

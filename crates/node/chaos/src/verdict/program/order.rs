@@ -21,6 +21,8 @@ struct Job<'a> {
     /// When the program got it.
     received_ns: Vec<u64>,
     acks: Vec<&'a Record>,
+    /// Whether XGROUP SETID may have offered it after a later one, which is out of order on purpose.
+    is_replayed: bool,
 }
 
 impl Job<'_> {
@@ -53,16 +55,17 @@ pub fn out_of_order(
     results: &ResultPositions<'_>,
     run: &ProgramRun<'_>,
 ) -> Vec<Finding> {
-    let moves_back = |record: &&Record| matches!(record.operation, Operation::XgroupSetid { .. });
-    // Both bring old jobs back on purpose.
-    if recording.policies.has_redrives || generation.records.iter().any(moves_back) {
+    // They bring old jobs back on purpose.
+    if recording.policies.has_redrives {
         return Vec::new();
     }
     let of_group = |(group, jobs): (&str, BTreeMap<EntryId, Job<'_>>)| {
         let by_policy = generation.automation.order_field(group);
         let field = recording.order_field.as_ref().or(by_policy)?;
         let key_of = |job: &Job<'_>| recording.order_keys.get(&(job.digest?.to_owned(), field.clone()));
-        let jobs: Vec<_> = jobs.iter().filter_map(|(id, job)| Some((key_of(job)?, *id, job))).collect();
+        let jobs: Vec<_> = (jobs.iter().filter(|(_, job)| !job.is_replayed))
+            .filter_map(|(id, job)| Some((key_of(job)?, *id, job)))
+            .collect();
         let mut cases = by_acknowledgements(&jobs, run);
         cases.extend(by_results(recording, &jobs, results));
         let case = |(later, (earlier, key, job)): (_, Overtaken<'_>)| -> Case {
@@ -86,6 +89,11 @@ pub fn out_of_order(
         Finding::new(FindingKind::OutOfOrder, cases, ["job overtook", "jobs overtook"], summary, fix)
     };
     jobs_by_group(generation).into_iter().filter_map(of_group).collect()
+}
+
+/// Whether [`out_of_order`] leaves out jobs because of XGROUP SETID.
+pub fn has_replayed(generation: &Generation<'_>) -> bool {
+    jobs_by_group(generation).values().flat_map(BTreeMap::values).any(|job| job.is_replayed)
 }
 
 type Keyed<'a> = (&'a String, EntryId, &'a Job<'a>);
@@ -155,7 +163,34 @@ fn jobs_by_group<'a>(generation: &Generation<'a>) -> BTreeMap<&'a str, BTreeMap<
             _ => {}
         }
     }
+    groups.iter_mut().for_each(|(group, jobs)| mark_replayed(generation, group, jobs));
     groups
+}
+
+/// Marks the jobs that were delivered after an XGROUP SETID, although they or later ones had been delivered before it.
+fn mark_replayed(generation: &Generation<'_>, group: &str, jobs: &mut BTreeMap<EntryId, Job<'_>>) {
+    let own = || generation.records.iter().filter(|record| record.operation.group() == Some(group));
+    let last_id = |read: &Record| match read.reply()? {
+        Reply::Deliveries { entries } => entries.iter().map(|entry| entry.id).max(),
+        _ => None,
+    };
+    let delivered_before =
+        greatest_before(own().filter_map(|read| Some((read.exchange.sent_ns, last_id(read)?))));
+    let seeks = own().filter(|record| matches!(record.operation, Operation::XgroupSetid { .. }));
+    let replayed_before = greatest_before(
+        seeks.filter_map(|seek| Some((seek.exchange.sent_ns, delivered_before(seek.exchange.ended_ns)?))),
+    );
+    for (id, job) in jobs {
+        job.is_replayed = job.received_ns.iter().any(|at_ns| replayed_before(*at_ns) >= Some(*id));
+    }
+}
+
+/// The greatest of these ids before a time.
+fn greatest_before(timed: impl Iterator<Item = (u64, EntryId)>) -> impl Fn(u64) -> Option<EntryId> {
+    let mut timed: Vec<_> = timed.collect();
+    timed.sort_unstable();
+    (1..timed.len()).for_each(|at| timed[at].1 = timed[at].1.max(timed[at - 1].1));
+    move |before_ns| timed[..timed.partition_point(|(at_ns, _)| *at_ns < before_ns)].last().map(|(_, id)| *id)
 }
 
 #[cfg(test)]
@@ -190,6 +225,16 @@ mod tests {
         assert_eq!(found(Some("k"), None, &[&read(1, "a"), &read(2, "a"), ack_1, ack_2]), None);
         assert_eq!(found(Some("k"), None, &[&read(1, "a"), &read(2, "b"), ack_2, ack_1]), None);
         assert_eq!(found(None, None, &[&read(1, "a"), &read(2, "a"), ack_2, ack_1]), None);
+    }
+
+    #[test]
+    fn only_the_jobs_that_setid_offers_again_are_left_out() {
+        let ([one, two, three], seek) = ([1, 2, 3].map(|id| read(id, "a")), "XGROUP SETID s g 0 => +OK");
+        let [ack_1, ack_2, ack_3] = [1, 2, 3].map(|id| format!("XACK s g {id}-0 => :1"));
+        let is_found = |steps: &[&str]| found(Some("k"), None, steps).is_some();
+        assert!(is_found(&[seek, &one, &two, &ack_2, &ack_1]));
+        assert!(is_found(&[&one, &ack_1, seek, &one, &ack_1, &two, &three, &ack_3, &ack_2]));
+        assert!(!is_found(&[&one, &ack_1, &two, &ack_2, seek, &one, &ack_1]));
     }
 
     #[test]
