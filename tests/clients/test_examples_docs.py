@@ -6,11 +6,13 @@ Only the ports of the nodes are replaced, and the chaos run is shortened.
 import re
 import textwrap
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 import redis
 from conftest import NODES, ROOT, Cluster, free_base_port, wait_until
 from example_programs import EXAMPLES, GUIDE, running, urls
+from redis.sentinel import Sentinel
 
 PYTHON = EXAMPLES / "python"
 FIRST_PORT = 6379
@@ -75,6 +77,29 @@ def test_a_snippet_that_runs_twice_adds_one_entry(block: str, shared_cluster: Cl
     for _ in range(2):
         exec(with_ports(block, shared_cluster), {})
     assert client.xlen("orders") == 1
+
+
+def test_the_users_for_sentinels(tmp_path: Path) -> None:
+    logins = [{"username": "watcher", "password": "password"}, {"password": "password"}]
+    cluster = Cluster(tmp_path, nodes=1)
+    try:
+        admin, address = cluster.client(0), ("127.0.0.1", cluster.ports[0])
+        for command, login in zip(re.findall(r"`(ACL SETUSER .*?)`", GUIDE), logins, strict=True):
+            admin.execute_command(*command.split())
+            assert Sentinel([address], sentinel_kwargs=login).discover_master("mymaster") == address
+    finally:
+        cluster.stop()
+
+
+def test_the_filter_of_the_page_on_work_queues(client: redis.Redis) -> None:
+    [option] = re.findall(r"`(FILTER .*?)`", (ROOT / "docs/queues.md").read_text())
+    client.xgroup_create("orders", "some", mkstream=True)
+    client.execute_command("XGROUP", "SETPOLICY", "orders", "some", "ACKWAIT", "1h", *option.split())
+    entries = [{"type": "refund"}, {"type": "order.paid"}, {"type": "refunded"}, {"type": "order"}, {"kind": "refund"}]
+    for fields in entries:
+        client.xadd("orders", fields)
+    [[_, delivered]] = client.xreadgroup("some", "worker", {"orders": ">"})
+    assert [fields for _, fields in delivered] == entries[:2]
 
 
 @pytest.mark.usefixtures("redis_cli")

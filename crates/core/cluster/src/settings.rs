@@ -184,7 +184,7 @@ impl Setting {
                 default: 0,
                 min: 0,
                 max: PipelineOrder::Relaxed as u64,
-                summary: "Which of a connection's commands for different shards overlap: XADDs; none (`strict`); also XTRIM and EXPIRE (`relaxed`).",
+                summary: "Which of a connection's commands for different shards overlap: XADDs, XACKs or reads; none (`strict`); also XTRIM, EXPIRE and writes to values (`relaxed`).",
             },
             Self::RebuildAfterSeconds => SettingSpec {
                 name: "rebuild-after-seconds",
