@@ -67,6 +67,7 @@ class Client:
 @dataclass
 class Cluster:
     pids: list[int]
+    folder: str
 
     def resident_mib(self, which: str = "VmRSS") -> list[int]:
         texts = [Path(f"/proc/{pid}/status").read_text() for pid in self.pids]
@@ -102,6 +103,6 @@ def running() -> Iterator[Cluster]:
                 assert dev.stdout is not None
                 assert dev.stdout.readline(), "the cluster did not start"
                 infos = [Client(port).must("INFO server") for port in PORTS]
-                yield Cluster([int(re.findall(rb"process_id:(\d+)", info)[0]) for info in infos]).settled()
+                yield Cluster([int(re.findall(rb"process_id:(\d+)", info)[0]) for info in infos], folder).settled()
             finally:
                 dev.terminate()
