@@ -14,14 +14,14 @@ use rivermark_commands::command::{
 };
 use rivermark_commands::fields::EntriesBuilder;
 use rivermark_commands::outcome::{StreamClaims, StreamEntries};
-use rivermark_commands::{Command, Outcome};
+use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_types::EntryId;
 
 use crate::plan::route::needs_new_plan;
 use crate::plan::streams::{joined, unclaimed};
 
 /// New data may arrive as fast as slices remove it. After this many slices, the unsliced command does the rest.
-const REMOVAL_SLICES_MAX: u32 = 64 * 1024;
+const REMOVAL_SLICES_MAX: u32 = 16 * 1024;
 
 /// Whether [`in_slices`] splits this command.
 pub fn needs_slices(command: &Command) -> bool {
@@ -60,7 +60,10 @@ where
         Slicing::Read(whole @ XReadGroup { budget: ReadBudget::UNLIMITED, claim_min_idle_ms: None, .. }) => {
             ordinary::read(whole.clone(), propose).await
         }
-        Slicing::Add(whole) if supports_slices => add(whole.clone(), propose).await,
+        Slicing::Add(whole) if supports_slices => add(whole.clone(), cluster_version, propose).await,
+        Slicing::Removal(Slice::Trim { trim, .. }) if supports_slices => {
+            return remove(first_trim(trim, EntryId::MAX, cluster_version), propose).await;
+        }
         Slicing::Removal(first) if supports_slices => return remove(first, propose).await,
         Slicing::Removal(Slice::Trim { trim, .. }) if drops_without_limit(&trim.trim) => {
             return ordinary::trim(trim, propose).await;
@@ -72,8 +75,8 @@ where
     result.map_err(SliceError::FirstSlice)
 }
 
-/// Like [`in_slices`], for a command with a [trim](Command::keepref_trim) that groups may keep many jobs of. Even a duplicate of an
-/// idempotent XADD then trims.
+/// Like [`in_slices`], for a command with a [trim](Command::keepref_trim) that groups may keep many jobs of. It needs
+/// [`versions::ACCOUNTS`]. A duplicate of an idempotent XADD trims up to the original's entry, which finishes an interrupted trim.
 ///
 /// # Errors
 /// [`SliceError`].
@@ -85,11 +88,21 @@ where
     F: Future<Output = Result<Outcome, E>>,
 {
     if let Command::XAdd(whole) = command {
-        add(whole, propose).await.map_err(SliceError::FirstSlice)
+        add(whole, versions::ACCOUNTS, propose).await.map_err(SliceError::FirstSlice)
     } else if let Command::XTrim(trim) = command {
-        remove(Slice::Trim { trim, from: EntryId::MIN }, propose).await
+        remove(first_trim(trim, EntryId::MAX, versions::ACCOUNTS), propose).await
     } else {
         propose(command).await.map_err(SliceError::FirstSlice)
+    }
+}
+
+/// `last` is where the stream ended when the command began.
+fn first_trim(trim: XTrim, last: EntryId, cluster_version: u32) -> Slice {
+    let from = EntryId::MIN;
+    if cluster_version >= versions::ACCOUNTS {
+        Slice::BoundedTrim { trim, from, last }
+    } else {
+        Slice::Trim { trim, from }
     }
 }
 
@@ -98,15 +111,19 @@ fn drops_without_limit(trim: &Trim) -> bool {
         && matches!(trim.precision, TrimPrecision::Exact | TrimPrecision::Blocks { limit: Some(0) })
 }
 
-async fn add<E, F>(mut whole: XAdd, propose: impl Fn(Command) -> F) -> Result<Outcome, E>
+async fn add<E, F>(
+    mut whole: XAdd,
+    cluster_version: u32,
+    propose: impl Fn(Command) -> F,
+) -> Result<Outcome, E>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
     let trim = whole.trim.take().map(|trim| XTrim { key: whole.key.clone(), trim });
     let added = propose(Command::XAdd(whole)).await?;
-    if let (Outcome::EntryId(_), Some(trim)) = (&added, trim) {
+    if let (Outcome::EntryId(id), Some(trim)) = (&added, trim) {
         // The entry is stored, and an error would make the client add it again. The next trim removes any leftovers.
-        let _ = remove(Slice::Trim { trim, from: EntryId::MIN }, propose).await;
+        let _ = remove(first_trim(trim, *id, cluster_version), propose).await;
     }
     Ok(added)
 }
@@ -176,6 +193,10 @@ where
             Ok(outcome) if slices > 0 && (outcome.is_deferred() || needs_new_plan(&outcome)) => {
                 return Err(SliceError::PartlyApplied);
             }
+            // A value has replaced the stream.
+            Ok(Outcome::Rejected(Rejection::WrongType(_))) if slices > 0 => {
+                return Ok(Outcome::Integer(total));
+            }
             Err(_) if slices > 0 => return Err(SliceError::PartlyApplied),
             // A refusal after the first slice means that the group is gone, and with it everything that was removed.
             result => return result.map_err(SliceError::FirstSlice),
@@ -188,7 +209,9 @@ fn last_removal(next: Slice) -> Command {
     match next {
         Slice::DeleteConsumer(target) => Command::XGroupDelConsumer(target),
         Slice::Trim { trim, .. } => Command::XTrim(trim),
-        Slice::Flush { .. } | Slice::Read { .. } => Command::Slice(Box::new(next)),
+        Slice::BoundedTrim { .. } | Slice::Flush { .. } | Slice::Read { .. } => {
+            Command::Slice(Box::new(next))
+        }
     }
 }
 

@@ -256,6 +256,9 @@ table! {
             Ok(xgroup::delete_consumer_slice(change, it)), SLICE_ENTRIES, demands.on(&it.key).changes_groups = true;
         Slice::Trim { trim, from } =>
             xtrim::apply_slice(change, trim, *from), cost::of_trim_slice(view, trim), demands.on(&trim.key).reads_everything = true;
+        Slice::BoundedTrim { trim, from, last } =>
+            xtrim::apply_bounded_slice(change, trim, *from, *last), cost::of_trim_slice(view, trim),
+            demands.on(&trim.key).reads_everything = true;
         Slice::Flush { database, from } => Ok(keys::flush_slice(change, *database, *from)), SLICE_ENTRIES, ();
         Slice::Read { read, progress } =>
             xreadgroup::apply_slice(change, read, *progress), cost::of_group_read(view, read, SLICE_ENTRIES),

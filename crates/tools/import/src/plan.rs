@@ -13,7 +13,9 @@ pub(crate) const IDS_PER_COMMAND: usize = 200;
 pub(crate) enum Conflict {
     #[error("the target has newer entries than the source")]
     NewerEntries,
-    #[error("group {0} has read or acknowledged more at the target than at the source")]
+    #[error(
+        "group {0} has read or acknowledged more at the target, or SETID or REDRIVE has set it back at the source"
+    )]
     GroupAhead(Name),
     #[error("another client changed it at the target during the import")]
     Changed,

@@ -160,6 +160,11 @@ fn slice() -> impl Strategy<Value = Slice> {
     prop_oneof![
         consumer_ref().prop_map(Slice::DeleteConsumer),
         (key(), trim(), id()).prop_map(|(key, trim, from)| Slice::Trim { trim: XTrim { key, trim }, from }),
+        (key(), trim(), id(), id()).prop_map(|(key, trim, from, last)| Slice::BoundedTrim {
+            trim: XTrim { key, trim },
+            from,
+            last
+        }),
         key().prop_map(|key| Slice::Flush { database: key.database(), from: key.position() }),
         (xreadgroup(), progress).prop_map(|(read, progress)| Slice::Read { read, progress }),
     ]

@@ -127,7 +127,7 @@ impl Command {
             Self::ClusterInfo(_) => Keyless, Named, Everywhere, QUEUES, ALLOW_OOM, Exempt, Whole;
             Self::Migration(_) => Keyless, Named, Everywhere, RESHARDING, ALLOW_OOM, Exempt, Whole;
             Self::Queue(it) => one(it.key()), Named, Owner, it.version(), it.needs_memory(), Planned, Whole;
-            Self::Slice(it) => it.keys(), it.reach(), it.spread(), SLICES, ALLOW_OOM, Planned, Whole;
+            Self::Slice(it) => it.keys(), it.reach(), it.spread(), it.version(), ALLOW_OOM, Planned, Whole;
             Self::Transaction(it) =>
                 it.keys(), Steps(it), CommandSpread::Transaction(it), it.version(), it.needs_memory(), Planned, Whole;
             Self::Outbox(it) =>
@@ -192,12 +192,14 @@ impl Slice {
             fn keys(&self) -> RequestKeys<'_>;
             fn reach(&self) -> Reach<'_>;
             fn spread(&self) -> CommandSpread<'_>;
+            fn version(&self) -> u32;
         }
         match self {
-            Self::DeleteConsumer(it) => one(&it.key), Named, Owner;
-            Self::Trim { trim, .. } => one(&trim.key), Named, Owner;
-            Self::Flush { database, .. } => Keyless, Database(Some(*database)), Everywhere;
-            Self::Read { read, .. } => RequestKeys::ReadGroup(read.streams.iter()), Named, Owner;
+            Self::DeleteConsumer(it) => one(&it.key), Named, Owner, SLICES;
+            Self::Trim { trim, .. } => one(&trim.key), Named, Owner, SLICES;
+            Self::BoundedTrim { trim, .. } => one(&trim.key), Named, Owner, ACCOUNTS;
+            Self::Flush { database, .. } => Keyless, Database(Some(*database)), Everywhere, SLICES;
+            Self::Read { read, .. } => RequestKeys::ReadGroup(read.streams.iter()), Named, Owner, SLICES;
         }
     }
 }

@@ -14,8 +14,11 @@ use crate::codec::{wire_enum, wire_struct};
 pub enum Slice {
     /// XGROUP DELCONSUMER.
     DeleteConsumer(ConsumerRef),
-    /// XTRIM, which has processed the entries below `from`. With KEEPREF, it needs `versions::ACCOUNTS`.
+    /// XTRIM with DELREF or ACKED, which has processed the entries below `from`. `versions::ACCOUNTS` replaces it.
     Trim { trim: XTrim, from: EntryId },
+    /// Any XTRIM, which has processed the entries below `from`. Those after `last` were added meanwhile, so it neither counts nor
+    /// removes them. The first slice may have [`EntryId::MAX`] for the end of the stream.
+    BoundedTrim { trim: XTrim, from: EntryId, last: EntryId },
     /// FLUSHDB, which has processed the keys before `from`.
     Flush { database: DatabaseIndex, from: KeyPosition },
     /// XREADGROUP, with its remaining budget.
@@ -45,6 +48,7 @@ wire_enum! {
         2 => Trim { trim, from },
         3 => Flush { database, from },
         4 => Read { read, progress },
+        5 => BoundedTrim { trim, from, last },
     }
 }
 

@@ -122,6 +122,7 @@ fn slices_have_the_outcome_and_the_effect_of_the_whole() {
     ] {
         let counted = [versions::SLICES - 1, versions::SLICES].map(|version| compare(&start, line, version));
         assert_eq!(counted, slices, "{line}");
+        assert_eq!(compare(&start, line, versions::ACCOUNTS), slices[1], "{line}");
     }
 }
 
@@ -289,4 +290,44 @@ fn a_slice_of_a_trim_with_keepref_counts_only_jobs() {
 fn a_slice_of_a_trim_copies_a_bounded_number_of_bytes() {
     let slices = |dead_letter| compare_trim(&queue(dead_letter, 5000), "XTRIM j MAXLEN 0").len();
     assert_eq!([slices(""), slices("DEADLETTER {j}dead")], [3, 58]);
+}
+
+/// Applies other commands after so many slices. Returns the outcome, and the length of `j`.
+fn interrupted(line: &str, after: u32, others: &[&str]) -> (Outcome, Outcome) {
+    let (machine, slices, command) = (RefCell::new(queue("", 1)), Cell::new(0), parse(line));
+    let length = Query::XLen(command.keys().next().unwrap().clone());
+    let propose = |slice| {
+        let outcome = apply(&mut machine.borrow_mut(), &slice);
+        slices.set(slices.get() + 1);
+        for other in others.iter().filter(|_| slices.get() == after) {
+            apply(&mut machine.borrow_mut(), &parse(other));
+        }
+        ready(Ok::<_, ()>(outcome))
+    };
+    let outcome = match command.keepref_trim() {
+        Some(_) => trim_in_slices(command, propose).now_or_never(),
+        None => in_slices(command, versions::ACCOUNTS, propose).now_or_never(),
+    };
+    (outcome.unwrap().unwrap(), machine.borrow().try_query(NOW, &length, &NoBlobs).unwrap())
+}
+
+#[test]
+fn a_trim_spares_what_is_added_or_put_in_its_place_meanwhile() {
+    let later = ["XADD j * k w"; 3];
+    let older = ["XADD {j}old 1 k w", "XADD {j}old 2 k w", "XADD {j}old 3 k w", "RENAME {j}old j"];
+    let newer = ["DEL j", "XADD j 200 k w", "XADD j 201 k w", "XADD j 202 k w"];
+    for line in ["XTRIM j MAXLEN 0", "XTRIM j MINID 999", "XTRIM j MAXLEN 0 DELREF", "XADD j MAXLEN 0 * k v"]
+    {
+        for (others, after) in [&later[..], &older, &newer].into_iter().flat_map(|it| [(it, 1), (it, 2)]) {
+            assert_eq!(
+                interrupted(line, after, others).1,
+                Outcome::Integer(3),
+                "{line}, {after}: {others:?}"
+            );
+        }
+    }
+    let overlapping = ["XADD {j}old 1 k w", "XADD {j}old 200 k w", "RENAME {j}old j"];
+    assert_eq!(interrupted("XTRIM j MAXLEN 0", 1, &overlapping).1, Outcome::Integer(2));
+    assert_eq!(interrupted("XTRIM j MAXLEN 10", 1, &later), (Outcome::Integer(4490), Outcome::Integer(13)));
+    assert_eq!(interrupted("XTRIM j MAXLEN 0", 1, &["SET j v"]).0, Outcome::Integer(2600));
 }

@@ -8,7 +8,8 @@ use rivermark_output::human::{count, duration, utc};
 use crate::inspect::table::stream_name;
 use crate::table::{Table, or_unknown};
 
-const SUSPENDED: &str = "Policies are suspended until the restore or import ends, or the damaged entries are restored or trimmed.";
+const SUSPENDED: &str = "Policies are suspended until the restore or import ends, or the damaged entries are restored or trimmed. \
+                         During an import, groups with orderfield or filter refuse readers.";
 
 pub fn of_group(report: &PolicyReport, row: &GroupPolicyRow) -> String {
     let state = match (&row.options, row.paused_until) {
@@ -68,6 +69,7 @@ pub fn of_stream(report: &PolicyReport) -> String {
     let cells = |row: &GroupPolicyRow| {
         let policy = match (&row.options, row.paused_until) {
             (None, _) => "none",
+            _ if report.is_suspended => "suspended",
             (_, None) => "active",
             (_, Some(_)) => "paused",
         };

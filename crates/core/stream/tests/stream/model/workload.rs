@@ -233,7 +233,8 @@ impl Workload {
     fn slice(&mut self) -> Option<Command> {
         let slice = match self.matching(|command| !matches!(command, Command::XAdd(_))) {
             Command::XReadGroup(read) => Slice::Read { read, progress: ReadProgress::START },
-            Command::XTrim(trim) => Slice::Trim { trim, from: self.id() },
+            Command::XTrim(trim) if self.one_in(2) => Slice::Trim { trim, from: self.id() },
+            Command::XTrim(trim) => Slice::BoundedTrim { trim, from: EntryId::MIN, last: self.id() },
             Command::XGroupDelConsumer(target) => Slice::DeleteConsumer(target),
             _ => return None,
         };
