@@ -201,7 +201,7 @@ def queued(cluster: Cluster) -> None:
     """One key is stuck, with as many entries as MAXQUEUED allows by default, and at most."""
     client = Client()
     for count in (100_000, 1_000_000):
-        for line in ("XGROUP SETPOLICY {q}jobs g ORDERFIELD ", "XTRIM {q}jobs MAXLEN 0"):
+        for line in ("XGROUP SETPOLICY {q}jobs g ORDERFIELD ", "XGROUP SETID {q}jobs g 0", "XTRIM {q}jobs MAXLEN 0"):
             client.must("XGROUP CREATE {q}jobs g 0 MKSTREAM")
             client.must(f"XGROUP SETPOLICY {{q}}jobs g ACKWAIT 1h DEADLETTER {{q}}dead ORDERFIELD k MAXQUEUED {count}")
             client.pour(encode("XADD {q}jobs * k stuck") * count)

@@ -8,7 +8,7 @@ use tokio::try_join;
 use crate::fault::Result;
 use crate::job::{Job, Writer};
 use crate::model::{Group, GroupDetails, Key, Name, Summary};
-use crate::{plan, read};
+use crate::{plan, queues, read};
 
 const GROUPS_AT_ONCE: usize = 64;
 const COMMANDS_PER_TRANSACTION: usize = 500;
@@ -65,8 +65,9 @@ impl Groups<'_> {
         let Self { job, key, .. } = self;
         let copy = async |name: &Name, source: GroupDetails, target: GroupDetails| {
             let (wanted, present) = (&self.source.groups[name], self.target.groups.get(name));
+            let policy = queues::policy_command(job, key, self.source, name);
             let commands =
-                plan::group(key, name, (wanted, &source), (present, &target), job.target.ahead_ms());
+                plan::group(key, name, (wanted, &source), (present, &target), policy, job.target.ahead_ms());
             for commands in commands.chunks(COMMANDS_PER_TRANSACTION) {
                 writer.apply(commands.to_vec()).await?;
             }

@@ -134,17 +134,20 @@ pub(crate) fn properties(key: &Key, source: &Stream, target: &Stream, ahead_ms: 
 /// Makes a group at the target equal to that at the source.
 ///
 /// The cursor moves last. So wherever the import is interrupted, an entry up to the target's cursor that is pending
-/// only at the source must have been acknowledged at the target.
+/// only at the source must have been acknowledged at the target. A new group gets its `policy` at once, because
+/// a worker that is already waiting for it would ignore ORDERFIELD and FILTER.
 pub(crate) fn group(
     key: &Key,
     name: &Name,
     (wanted, source): (&Group, &GroupDetails),
     (present, target): (Option<&Group>, &GroupDetails),
+    policy: Option<Cmd>,
     ahead_ms: i64,
 ) -> Vec<Cmd> {
     let mut list = CommandList { key, commands: Vec::new() };
     if present.is_none() {
         list.add("XGROUP CREATE").arg(&name.0).arg(0);
+        list.commands.extend(policy);
     }
     for consumer in source.consumers.difference(&target.consumers) {
         list.add("XGROUP CREATECONSUMER").arg(&name.0).arg(&consumer.0);
@@ -226,10 +229,17 @@ mod tests {
             let packed = String::from_utf8(command.get_packed_command()).unwrap();
             packed.lines().skip(2).step_by(2).collect::<Vec<_>>().join(" ")
         };
-        group(&Key { database: 0, name: name("s") }, &name("g"), source, target, 30)
-            .iter()
-            .map(line)
-            .collect()
+        group(
+            &Key { database: 0, name: name("s") },
+            &name("g"),
+            source,
+            target,
+            Some(redis::cmd("POLICY")),
+            30,
+        )
+        .iter()
+        .map(line)
+        .collect()
     }
 
     #[test]
@@ -246,6 +256,15 @@ mod tests {
             "XGROUP SETID s g 5-0",
         ];
         assert_eq!(planned((&at(5), &source), (Some(&at(3)), &target)), expected);
+    }
+
+    #[test]
+    fn a_new_group_gets_its_policy_before_anything_else() {
+        let none = GroupDetails::default();
+        assert_eq!(
+            planned((&at(5), &none), (None, &none)),
+            ["XGROUP CREATE s g 0", "POLICY", "XGROUP SETID s g 5-0"]
+        );
     }
 
     #[test]

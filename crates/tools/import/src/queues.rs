@@ -44,6 +44,12 @@ pub(crate) async fn copy(
     Ok(())
 }
 
+/// Gives a group the policy that it has at the source, if the target can keep that suspended.
+pub(crate) fn policy_command(job: &Job<'_>, key: &Key, source: &Summary, group: &Name) -> Option<redis::Cmd> {
+    let policy = source.policies.by_owner.get(&Some(group.clone()))?;
+    suspension::is_suspended(job, key).then(|| policy.command(key, Some(group), local_ms()))
+}
+
 async fn copy_policies(writer: &Writer<'_>, wanted: &Policies, present: &Policies) -> Result<()> {
     let (Writer { job, key, .. }, now_ms, none) = (writer, local_ms(), Policy::default());
     let earlier = job.queues.copied.borrow().get(*key).cloned().unwrap_or_default();

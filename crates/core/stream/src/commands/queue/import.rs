@@ -41,13 +41,8 @@ pub(super) fn set_importing(
         stream.groups.iter().filter(|(_, it)| it.order_field().is_some() || it.pending.queued() > 0);
     for name in ordered.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
         let group = &stream.groups[&name];
-        let order_keys =
-            stream.find_order_keys(group, group.order_field(), u64::MAX, change.context.blobs)?;
-        stream
-            .group_mut(&name)
-            .expect("it was listed above")
-            .pending
-            .set_order_keys(order_keys.unwrap_or_default());
+        let keys = stream.find_order_keys(group, group.order_field(), u64::MAX, change.context.blobs)?;
+        stream.group_mut(&name).expect("it was listed above").resume_order(keys.unwrap_or_default());
     }
     stream.schedule_sweep(change.stamp);
     Ok(Outcome::Done)

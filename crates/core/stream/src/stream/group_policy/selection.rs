@@ -141,6 +141,17 @@ impl Group {
         ids.into_iter().rev().for_each(|id| _ = self.remove_pending(id, End::Discarded));
     }
 
+    /// Ends an import. One that was interrupted has copied some queued entries as ready ones, so all that were never delivered wait
+    /// for their turn again.
+    pub fn resume_order(&mut self, members: Vec<(EntryId, OrderKey)>) {
+        for (id, _) in &members {
+            if self.pending.get(*id).is_some_and(|record| record.is_ready() && record.is_unstarted()) {
+                self.mark_queued(*id);
+            }
+        }
+        self.pending.set_order_keys(members);
+    }
+
     /// Whether the policy may become `new`. Returns whether that changes the key queues.
     pub fn check_reordering(&self, new: Option<&GroupPolicy>) -> Result<bool, Rejection> {
         let field = new.and_then(|policy| policy.selection.order_field.as_ref());

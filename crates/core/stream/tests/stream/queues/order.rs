@@ -362,3 +362,20 @@ fn no_command_during_an_import_lets_a_queued_entry_overtake() {
         assert_eq!(drain(&mut shards), expected.iter().map(|ms| vec![*ms]).collect::<Vec<_>>(), "{line}");
     }
 }
+
+#[test]
+fn the_end_of_an_interrupted_import_queues_what_was_never_delivered() {
+    let mut shards = ordered("", "aababb");
+    shards.ok("XIMPORT BEGIN j");
+    for line in [
+        "XCLAIM j g a 0 1 JUSTID FORCE",
+        "XNACK j g FAIL IDS 5 2 3 4 5 6 RETRYCOUNT 0 FORCE",
+        "XGROUP SETID j g 6",
+    ] {
+        shards.run(line);
+    }
+    shards.ok("XIMPORT END j");
+    assert_eq!(drain(&mut shards), [[3], [5], [6]]);
+    shards.run("XACK j g 1");
+    assert_eq!(drain(&mut shards), [[2], [4]]);
+}
