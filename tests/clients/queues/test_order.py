@@ -75,3 +75,16 @@ def test_a_read_over_two_shards_is_refused_as_a_whole(option: str, error: str) -
         with pytest.raises(redis.ResponseError, match=error):
             client.execute_command(*f"XREADGROUP GROUP {GROUP} w {option} STREAMS a b > >".split())
         assert read(client, "b", "w") == [added]
+
+
+def test_a_pipelined_xadd_does_not_overtake_an_xack_of_its_stream() -> None:
+    with new_cluster(nodes=1, shards=2) as cluster:
+        client = cluster.client()
+        set_policy(client, "a", f"ACKWAIT {HOUR_MS}")
+        client.execute_command("XCFGSET", "a", "FULL-ERROR", 1)
+        client.xadd("a", {"step": 0})
+        # The other stream is on the same shard, and then on the other one.
+        for other in ("{a}log", "b"):
+            [job] = read(client, "a", "w")
+            pipeline = client.pipeline(transaction=False).xadd(other, {"done": job}).xack("a", GROUP, job)
+            assert pipeline.xadd("a", {"step": 1}, maxlen=1, approximate=False).execute()[1] == 1

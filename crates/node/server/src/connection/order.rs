@@ -2,7 +2,8 @@
 //!
 //! A shard keeps the order of a connection's writes, but shards know nothing of each other. So requests for different shards
 //! overlap only if all are XADDs, all are XACKs or all are reads. In a run of XADDs and XACKs, the XACKs are held back until the
-//! XADDs are applied: a late XACK costs at most a redelivery, and an early one can lose a job. With `pipeline-order strict`,
+//! XADDs are applied: a late XACK costs at most a redelivery, and an early one can lose a job. An XADD to the acknowledged
+//! stream itself keeps its place, because what it may trim or is refused for depends on the XACK. With `pipeline-order strict`,
 //! requests for different shards never overlap. With `relaxed`, the trims and expiries that go with XADDs count as XADDs, and
 //! writes of values overlap with each other.
 //!
@@ -13,7 +14,7 @@ use rivermark_cluster::settings::PipelineOrder;
 use rivermark_commands::Command;
 use rivermark_commands::command::{Deadline, References};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_types::ShardId;
+use rivermark_types::{ShardId, StreamKey};
 
 /// The class of a set of requests, and the shard that they go to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +26,9 @@ pub struct Footprint {
     slot_map: u64,
     /// Whether they would fit one run with `pipeline-order relaxed`, and the order is not strict.
     is_relaxable: bool,
+    /// Bloom filters of the streams of XACKs and XADDs. A false match only costs a commit.
+    acked: u128,
+    added: u128,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +56,9 @@ impl Footprint {
             _ => Class::Ordered,
         };
         let is_relaxable = order != PipelineOrder::Strict && (is_add || is_ack || is_upkeep);
-        Self { class, shard: Some(shard), slot_map: 0, is_relaxable }
+        let stream = |own| command.keys().next().filter(|_| class == own).map_or(0, bloom_bits);
+        let (acked, added) = (stream(Class::Acks), stream(Class::Adds));
+        Self { class, shard: Some(shard), slot_map: 0, is_relaxable, acked, added }
     }
 
     pub fn of_read(mut shards: impl Iterator<Item = ShardId>, order: PipelineOrder) -> Self {
@@ -62,6 +68,8 @@ impl Footprint {
             shard,
             slot_map: 0,
             is_relaxable: false,
+            acked: 0,
+            added: 0,
         }
     }
 
@@ -69,11 +77,14 @@ impl Footprint {
         if mutants::is_on(Mutant::OvertakeRefused) { self } else { Self { slot_map, ..self } }
     }
 
+    /// `other` comes later.
     pub fn and(self, other: Self) -> Self {
         if self.slot_map != other.slot_map {
             return Self { class: Class::Ordered, shard: None, is_relaxable: false, ..other };
         }
+        let follows_own_ack = other.added != 0 && self.acked & other.added == other.added;
         let class = match (self.class, other.class) {
+            _ if follows_own_ack => Class::Ordered,
             (one, other) if one == other => one,
             (
                 Class::Adds | Class::Acks | Class::AddsAndAcks,
@@ -81,8 +92,16 @@ impl Footprint {
             ) => Class::AddsAndAcks,
             _ => Class::Ordered,
         };
-        let is_relaxable = self.is_relaxable && other.is_relaxable;
-        Self { class, shard: self.shard.filter(|_| self.shard == other.shard), is_relaxable, ..self }
+        let is_relaxable = self.is_relaxable && other.is_relaxable && !follows_own_ack;
+        let (acked, added) = (self.acked | other.acked, self.added | other.added);
+        Self {
+            class,
+            shard: self.shard.filter(|_| self.shard == other.shard),
+            is_relaxable,
+            acked,
+            added,
+            ..self
+        }
     }
 
     /// Whether these requests can form a run, which holds its XACKs back.
@@ -99,6 +118,11 @@ impl Footprint {
     pub fn may_overlap(self) -> bool {
         self.shard.is_some() || !matches!(self.class, Class::Ordered | Class::AddsAndAcks)
     }
+}
+
+fn bloom_bits(key: &StreamKey) -> u128 {
+    let hash = key.position().get();
+    1 << (hash % 128) | 1 << (hash / 128 % 128)
 }
 
 /// Whether it only bounds a stream, as XADD with MAXLEN does. A deadline that may have passed would be a DEL.

@@ -9,8 +9,8 @@ use super::*;
 
 /// Simulates a connection from a script, and logs the actions that the pipeline returns.
 ///
-/// In scripts and logs, requests are letters: `k` has a known reply, `w` is XADD, `t` XADD with ACKED, `c` XACK, `d` DEL, `r`
-/// reads, `n` is XADD under a newer slot map, and `a` is a task that runs alone. Capitals go to another shard.
+/// In scripts and logs, requests are letters: `k` has a known reply, `w` is XADD, `t` XADD with ACKED, `c` XACK, `j` XADD to its stream, `d`
+/// DEL, `r` reads, `n` is XADD under a newer slot map, and `a` is a task that runs alone. Capitals go to another shard.
 struct ScriptedConnection {
     pipeline: Pipeline,
     input: VecDeque<char>,
@@ -39,7 +39,8 @@ fn kind(request: char, order: PipelineOrder) -> Kind {
     match request.to_ascii_lowercase() {
         'k' => Kind::Known,
         'w' | 'n' => write("XADD s * f v"),
-        'c' => write("XACK s g 1"),
+        'c' => write("XACK jobs g 1"),
+        'j' => write("XADD jobs * f v"),
         't' => write("XADD s ACKED MAXLEN 1 * f v"),
         'd' => write("DEL s"),
         'r' => Kind::Query(Footprint::of_read([shard].into_iter(), order)),
@@ -259,6 +260,9 @@ fn requests_for_different_shards_overlap_only_if_their_order_does_not_matter() {
         ("wcd dw", "wcd? dw?"),
         // A run holds its XACKs back, so it takes any number of pairs. The next one collects meanwhile.
         ("wCwCWc wC wC answered", "wCwCWc? wCwC? >6"),
+        // No XADD overtakes an XACK of its own stream.
+        ("Wjc", "Wjc?"),
+        ("Wcj answered", "Wc? j? >2"),
         ("w C answered", "w? C? >1"),
         ("C w answered", "C? w? >1"),
         ("wD answered", "w? D? >1"),
