@@ -6,7 +6,7 @@ use std::process::Command;
 
 use rivermark_tests::cluster::binary;
 use rivermark_tests::releases::{RELEASES, Release, fixtures, for_releases, run};
-use rivermark_tests::{Cluster, Connection, Reply};
+use rivermark_tests::{Cluster, Reply};
 use serde_json::Value;
 
 use rivermark_tests::cluster::expect_success;
@@ -67,7 +67,8 @@ fn first_difference(cluster: &Cluster, node: u16, recording: &Value) -> Option<S
 }
 
 /// Restores each recorded DUMP payload under a new key, and compares it with the stream it was taken from.
-fn assert_dumps_restore(connection: &mut Connection, recording: &Value) {
+fn assert_dumps_restore(cluster: &Cluster, recording: &Value) {
+    let mut connection = cluster.connect(0);
     for (key, hex) in recording["dumps"].as_object().expect("payloads by key") {
         let hex = hex.as_str().expect("a string");
         let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal");
@@ -79,7 +80,9 @@ fn assert_dumps_restore(connection: &mut Connection, recording: &Value) {
             [&["XRANGE", key, "-", "+"][..], &["XINFO", "GROUPS", key]]
                 .map(|words| connection.command(words).expect("a reply"))
         };
-        assert!(contents(&copy) == contents(key), "{key} differs from its restored payload");
+        // Under a policy, a timer deletes the consumers that have been idle since the recording.
+        cluster
+            .wait_until(&format!("{key} equals its restored payload"), |_| contents(&copy) == contents(key));
     }
 }
 
@@ -112,7 +115,7 @@ fn open_data(release: &Release) {
     cluster.restart_all();
     assert_recorded_replies(&cluster, nodes - 1, &recording);
     cluster.assert_replicas_agree();
-    assert_dumps_restore(&mut cluster.connect(0), &recording);
+    assert_dumps_restore(&cluster, &recording);
 }
 
 #[test]
