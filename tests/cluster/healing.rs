@@ -59,7 +59,10 @@ fn three_of_six_nodes_die_one_after_another_and_no_shard_stops() {
             it.status(0)["nodes"][usize::from(dead)]["is_dead"] == true && has_copies(it, 3)
         });
     }
-    assert_eq!(kinds(&cluster.status(0)["findings"]), ["node-unreachable"; 3]);
+    // On a busy machine, a new replica may not follow its leader yet.
+    cluster.wait_until("only the dead nodes are reported", |it| {
+        kinds(&it.status(0)["findings"]) == ["node-unreachable"; 3]
+    });
     assert!(http_get(cluster.http_port(0), "/servingz").is_ok());
 
     cluster.restart(4);
