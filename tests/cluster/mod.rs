@@ -25,6 +25,7 @@ mod shortcuts;
 mod shutdown;
 mod slow_leader;
 mod tls;
+mod trims;
 pub(crate) mod upgrade;
 mod users;
 mod values;

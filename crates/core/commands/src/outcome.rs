@@ -59,6 +59,8 @@ pub enum Outcome {
         read: Vec<StreamClaims>,
         next: Box<Slice>,
     },
+    /// An XADD or XTRIM has more to trim than its batch had steps left. Later commands of its client must wait for the rest.
+    PartialTrim(Box<PartialTrim>),
     /// The shard added messages with these numbers to its outbox. `own` are the outcomes of its own part.
     Posted {
         numbers: Vec<u64>,
@@ -81,6 +83,14 @@ impl From<ValueOutcome> for Outcome {
     fn from(outcome: ValueOutcome) -> Self {
         Self::Value(outcome)
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartialTrim {
+    /// The entry of an XADD.
+    pub added: Option<EntryId>,
+    pub removed: i64,
+    pub rest: Slice,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -125,6 +135,7 @@ impl Outcome {
             | Self::Integers(_)
             | Self::WatchFailed
             | Self::Rejected(_)
+            | Self::PartialTrim(_)
             | Self::Waiting { .. }
             | Self::MoveWatermarks(_)
             | Self::GroupPolicy(_)
@@ -137,6 +148,12 @@ impl Outcome {
     /// Whether the command was not applied because it has to wait for a move, or for a command before it.
     pub fn is_deferred(&self) -> bool {
         matches!(self, Self::Rejected(Rejection::Reserved(_) | Rejection::Skipped))
+    }
+
+    /// Whether the shard skips the later commands of the session.
+    #[inline]
+    pub fn suspends_session(&self) -> bool {
+        self.is_deferred() || matches!(self, Self::PartialTrim(_))
     }
 }
 

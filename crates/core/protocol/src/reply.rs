@@ -68,7 +68,9 @@ pub fn write_outcome(outcome: Outcome, version: RedisVersion, writer: &mut Reply
             writer.array(outcomes.len());
             outcomes.into_iter().for_each(|outcome| write_outcome(outcome, version, writer));
         }
-        Outcome::Waiting { .. } | Outcome::MoveWatermarks(_) => writer.error(&ReplyError::OutcomeUnknown),
+        Outcome::Waiting { .. } | Outcome::MoveWatermarks(_) | Outcome::PartialTrim(_) => {
+            writer.error(&ReplyError::OutcomeUnknown)
+        }
         Outcome::Rejected(rejection) => writer.error(&ReplyError::from(&rejection)),
     }
 }

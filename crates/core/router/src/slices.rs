@@ -13,7 +13,7 @@ use rivermark_commands::command::{
     ReadBudget, ReadProgress, References, Slice, Slicing, Trim, TrimPrecision, XAdd, XReadGroup, XTrim,
 };
 use rivermark_commands::fields::EntriesBuilder;
-use rivermark_commands::outcome::{StreamClaims, StreamEntries};
+use rivermark_commands::outcome::{PartialTrim, StreamClaims, StreamEntries};
 use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_types::EntryId;
 
@@ -60,11 +60,12 @@ where
         Slicing::Read(whole @ XReadGroup { budget: ReadBudget::UNLIMITED, claim_min_idle_ms: None, .. }) => {
             ordinary::read(whole.clone(), propose).await
         }
-        Slicing::Add(whole) if supports_slices => add(whole.clone(), cluster_version, propose).await,
-        Slicing::Removal(Slice::Trim { trim, .. }) if supports_slices => {
-            return remove(first_trim(trim, EntryId::MAX, cluster_version), propose).await;
+        // The shard itself stops a long trim.
+        Slicing::Add(_) | Slicing::Removal(Slice::Trim { .. }) if cluster_version >= versions::ACCOUNTS => {
+            propose(command).await
         }
-        Slicing::Removal(first) if supports_slices => return remove(first, propose).await,
+        Slicing::Add(whole) if supports_slices => add(whole.clone(), propose).await,
+        Slicing::Removal(first) if supports_slices => return remove(first, None, propose).await,
         Slicing::Removal(Slice::Trim { trim, .. }) if drops_without_limit(&trim.trim) => {
             return ordinary::trim(trim, propose).await;
         }
@@ -75,35 +76,14 @@ where
     result.map_err(SliceError::FirstSlice)
 }
 
-/// Like [`in_slices`], for a command with a [trim](Command::keepref_trim) that groups may keep many jobs of. It needs
-/// [`versions::ACCOUNTS`]. A duplicate of an idempotent XADD trims up to the original's entry, which finishes an interrupted trim.
-///
-/// # Errors
-/// [`SliceError`].
-pub async fn trim_in_slices<E, F>(
-    command: Command,
-    propose: impl Fn(Command) -> F,
-) -> Result<Outcome, SliceError<E>>
+/// Executes the rest of a trim through `propose`. Returns the outcome of the whole command, unless it is an XTRIM that failed midway.
+pub async fn finish_trim<E, F>(partial: PartialTrim, propose: impl Fn(Command) -> F) -> Option<Outcome>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    if let Command::XAdd(whole) = command {
-        add(whole, versions::ACCOUNTS, propose).await.map_err(SliceError::FirstSlice)
-    } else if let Command::XTrim(trim) = command {
-        remove(first_trim(trim, EntryId::MAX, versions::ACCOUNTS), propose).await
-    } else {
-        propose(command).await.map_err(SliceError::FirstSlice)
-    }
-}
-
-/// `last` is where the stream ended when the command began.
-fn first_trim(trim: XTrim, last: EntryId, cluster_version: u32) -> Slice {
-    let from = EntryId::MIN;
-    if cluster_version >= versions::ACCOUNTS {
-        Slice::BoundedTrim { trim, from, last }
-    } else {
-        Slice::Trim { trim, from }
-    }
+    let outcome = remove(partial.rest, Some(partial.removed), propose).await.ok();
+    // The entry is stored, and an error would make the client add it again. The next trim removes any leftovers.
+    partial.added.map(Outcome::EntryId).or(outcome)
 }
 
 fn drops_without_limit(trim: &Trim) -> bool {
@@ -111,19 +91,15 @@ fn drops_without_limit(trim: &Trim) -> bool {
         && matches!(trim.precision, TrimPrecision::Exact | TrimPrecision::Blocks { limit: Some(0) })
 }
 
-async fn add<E, F>(
-    mut whole: XAdd,
-    cluster_version: u32,
-    propose: impl Fn(Command) -> F,
-) -> Result<Outcome, E>
+async fn add<E, F>(mut whole: XAdd, propose: impl Fn(Command) -> F) -> Result<Outcome, E>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
     let trim = whole.trim.take().map(|trim| XTrim { key: whole.key.clone(), trim });
     let added = propose(Command::XAdd(whole)).await?;
     if let (Outcome::EntryId(id), Some(trim)) = (&added, trim) {
-        // The entry is stored, and an error would make the client add it again. The next trim removes any leftovers.
-        let _ = remove(first_trim(trim, *id, cluster_version), propose).await;
+        let rest = Slice::Trim { trim, from: EntryId::MIN };
+        finish_trim(PartialTrim { added: Some(*id), removed: 0, rest }, propose).await;
     }
     Ok(added)
 }
@@ -177,11 +153,17 @@ impl ReadAccumulator {
     }
 }
 
-async fn remove<E, F>(first: Slice, propose: impl Fn(Command) -> F) -> Result<Outcome, SliceError<E>>
+/// `earlier` is what the command has removed before, if `first` is not its first step.
+async fn remove<E, F>(
+    first: Slice,
+    earlier: Option<i64>,
+    propose: impl Fn(Command) -> F,
+) -> Result<Outcome, SliceError<E>>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    let (mut command, mut total, mut slices) = (Command::Slice(Box::new(first)), 0, 0);
+    let (mut command, mut total, mut slices) =
+        (Command::Slice(Box::new(first)), earlier.unwrap_or(0), u32::from(earlier.is_some()));
     loop {
         match propose(command).await {
             Ok(Outcome::Unfinished { removed, next, .. }) => {

@@ -24,7 +24,7 @@ mod xgroup;
 mod xnack;
 mod xreadgroup;
 mod xsetid;
-mod xtrim;
+pub(crate) mod xtrim;
 
 use std::slice::from_ref;
 
@@ -34,6 +34,7 @@ use rivermark_commands::{BlobResult, Tally, table};
 use rivermark_types::limits::{KEPT_JOBS_BYTES_MAX, KEPT_JOBS_BYTES_MAX_WHEN_SHORT, SLICE_ENTRIES};
 use rivermark_types::{BlobId, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
 
+use self::xtrim::TrimBudget;
 use crate::bounds::Bounds;
 use crate::cost;
 use crate::effect::Effects;
@@ -63,6 +64,7 @@ pub(crate) struct Change<'a> {
     pub tally: &'a mut Tally,
     pub context: &'a BlobContext<'a>,
     pub stamp: UnixMillis,
+    pub trim_budget: TrimBudget,
     /// Sessions that are to forget their outcomes below a sequence, once the current part no longer uses its own.
     pub forgotten: Vec<(SessionId, u64)>,
     /// Whether all sessions are to end then.

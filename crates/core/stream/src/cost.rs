@@ -171,16 +171,8 @@ pub(crate) fn of_trim(view: &View<'_>, key: &StreamKey, trim: &Trim) -> u64 {
 
 /// With KEEPREF, a slice removes any number of blocks that hold no job.
 pub(crate) fn of_trim_slice(view: &View<'_>, XTrim { key, trim }: &XTrim) -> u64 {
-    let extent = Extent::of(view, key, trim).filter(|_| trim.references == References::Keep);
+    let extent = (trim.references == References::Keep).then(|| Extent::of(view, key, trim)).flatten();
     SLICE_ENTRIES + of_groups(view, key) + extent.map_or(0, |extent| extent.blocks())
-}
-
-/// Whether the jobs that groups must keep make a trim heavy.
-pub(crate) fn trims_many_jobs(view: &View<'_>, key: &StreamKey, trim: &Trim) -> bool {
-    Extent::of(view, key, trim).is_some_and(|extent| {
-        extent.of_jobs() > LIGHT_STEPS_MAX
-            && extent.stream.first_owned_job().is_some_and(|job| extent.below(job) < extent.removed)
-    })
 }
 
 /// A slice delivers at most `quota` entries.

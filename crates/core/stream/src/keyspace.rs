@@ -74,8 +74,6 @@ struct Totals {
     /// fresh blobs.
     fresh: ChunkMap<StreamKey, ()>,
     alarms: AlarmIndex<StreamKey>,
-    /// Set once a stream has had a policy. It only saves looking, so replicas need not agree on it.
-    may_have_policies: bool,
     /// The streams with policies that the current batch has changed.
     changed_queues: Vec<StreamKey>,
 }
@@ -92,10 +90,6 @@ impl Totals {
 }
 
 impl Keyspace {
-    pub fn may_have_policies(&self) -> bool {
-        self.totals.may_have_policies
-    }
-
     pub fn get(&self, key: &StreamKey) -> Option<&Stream> {
         self.streams.get(key).map(|stream| &**stream)
     }

@@ -40,6 +40,7 @@ pub use self::erasure::{ErasureScan, Remains};
 use crate::alarms::Alarm;
 use crate::bounds::Bounds;
 use crate::commands::queue::alarms;
+use crate::commands::xtrim::TrimBudget;
 use crate::commands::{self, Change};
 use crate::cost;
 use crate::effect::Effects;
@@ -269,6 +270,7 @@ impl Machine {
                 tally,
                 context,
                 stamp,
+                trim_budget: TrimBudget::FULL,
                 forgotten: Vec::new(),
                 forgets_sessions: false,
             },
@@ -356,9 +358,12 @@ fn apply_part(
     decoded: &DecodedBatch<'_>,
     own: Range<usize>,
 ) -> BlobResult<PartOutcome> {
-    let stamp = change.stamp;
+    let (stamp, has_router) = (change.stamp, part.session != SessionId::NONE);
     let mut apply = |index: usize| {
         let command = &decoded.commands[index];
+        change.trim_budget.applies = has_router
+            && matches!(command, Command::XAdd(_) | Command::XTrim(_))
+            && change.version.0 >= versions::ACCOUNTS;
         match change.refusal(decoded.route(index), command) {
             Some(rejection) => Ok(Outcome::Rejected(rejection)),
             None => {
@@ -366,7 +371,7 @@ fn apply_part(
             }
         }
     };
-    if part.session == SessionId::NONE {
+    if !has_router {
         return own.map(apply).collect::<BlobResult<_>>().map(PartOutcome::Applied);
     }
     Ok(match sessions.admit(part, stamp) {
@@ -379,7 +384,7 @@ fn apply_part(
             for index in fresh {
                 let outcome =
                     if is_suspended { Outcome::Rejected(Rejection::Skipped) } else { apply(index)? };
-                is_suspended = outcome.is_deferred();
+                is_suspended = outcome.suspends_session();
                 session.remember(outcome.clone());
                 outcomes.push(outcome);
             }

@@ -5,9 +5,9 @@
 //! ([`Admission::Gap`]). A session that sends nothing for [`SESSION_IDLE_MS_MAX`] of stamped time is
 //! forgotten. Its router then gets [`Admission::Unknown`] and must not blindly retry.
 //!
-//! A command for a reserved key is refused, and its router sends it again later. Commands that were sent behind it must not
-//! overtake it, and only the router knows which of them belong to the same client. So the refusal suspends the session: all
-//! later commands are skipped, until the router has acknowledged every outcome.
+//! A command for a reserved key is refused, and its router sends it again later. A long trim stops early, and its router sends the
+//! rest in slices. Commands that were sent behind such a one must not overtake it, and only the router knows which of them belong
+//! to the same client. So it suspends the session: all later commands are skipped, until the router has acknowledged every outcome.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -59,7 +59,7 @@ impl Session {
     }
 
     pub fn is_suspended(&self) -> bool {
-        self.outcomes.back().is_some_and(Outcome::is_deferred)
+        self.outcomes.back().is_some_and(Outcome::suspends_session)
     }
 
     /// Records the outcome of command `next`.

@@ -94,7 +94,7 @@ impl Node {
         let count_slow = Box::new(move |count| counted.stats.slow_client_disconnects.add(count));
         Arc::new(Self {
             pubsub: Arc::new(PubSub::new(Arc::clone(&config), Arc::clone(&cluster), count_slow)),
-            shards: Arc::new(Shards::new(shard_clients, host, cluster.watch_topology())),
+            shards: Shards::new(shard_clients, host, cluster.watch_topology()),
             memory: Arc::new(MemoryLimit::new(Arc::clone(&config), default_history_memory)),
             disk: Arc::new(DiskLimit::new(Arc::clone(&config))),
             saves: Arc::new(Saves::new(unix_time().0)),

@@ -15,7 +15,7 @@ pub(crate) mod window;
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use super::counters::Counters;
 use super::endpoint::WaitCondition;
 use crate::blocking::waits::Wait;
+use crate::client::backlog::FinishTrim;
 use crate::client::encoded::EncodedCommands;
 use crate::client::leader_tracker::{LeaderTracker, ShardDirectory};
 use crate::client::origin::Origin;
@@ -40,6 +41,7 @@ pub struct ShardClients {
     session_seed: u64,
     options: ClientOptions,
     counters: Arc<Counters>,
+    finish_trim: Arc<OnceLock<FinishTrim>>,
     shards: RwLock<BTreeMap<ShardId, Arc<ShardClient>>>,
 }
 
@@ -63,8 +65,14 @@ impl ShardClients {
             session_seed,
             options,
             counters,
+            finish_trim: Arc::default(),
             shards: RwLock::default(),
         })
+    }
+
+    /// Only the caller can follow a stream to another shard. Until this is called, the outcome of a long trim is unknown.
+    pub fn finish_trims_with(&self, finish: FinishTrim) {
+        self.finish_trim.get_or_init(|| finish);
     }
 
     /// Waits until the shard's queue has capacity, which it normally has. Callers await this before each
@@ -79,7 +87,7 @@ impl ShardClients {
     }
 
     /// Submits commands to a shard. Each is applied exactly once, in this order, and after everything that was
-    /// submitted to the shard before, except for commands that wait for a reserved key. The call itself queues the
+    /// submitted to the shard before, except for commands that wait for a reserved key or a long trim. The call itself queues the
     /// commands. The future only awaits their outcomes, one per command, and dropping it does not cancel the commands.
     /// The commands are not atomic: others may be applied between them.
     pub fn submit(&self, shard: ShardId, commands: impl Into<EncodedCommands>) -> SubmitFuture {
@@ -169,6 +177,7 @@ impl ShardClients {
                 SessionIds::new(self.session_seed),
                 self.options,
                 Arc::clone(&self.counters),
+                Arc::clone(&self.finish_trim),
             );
             Arc::new(ShardClient { tracker, session })
         });

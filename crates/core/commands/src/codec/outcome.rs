@@ -5,8 +5,8 @@ use super::wire::{Wire, wire_enum, wire_struct};
 use crate::batch::PartOutcome;
 use crate::outcome::{
     AutoClaimed, Claimed, ConsumerFull, ConsumerInfo, DatabaseCount, Delivery, GroupFull, GroupInfo,
-    IdempotenceInfo, KeyType, Loss, Outcome, PendingEntry, PendingRecord, PendingSummary, Rejection,
-    ScanPage, StreamClaims, StreamEntries, StreamFull, StreamHead, StreamInfo, StreamsRead,
+    IdempotenceInfo, KeyType, Loss, Outcome, PartialTrim, PendingEntry, PendingRecord, PendingSummary,
+    Rejection, ScanPage, StreamClaims, StreamEntries, StreamFull, StreamHead, StreamInfo, StreamsRead,
 };
 
 wire_enum! {
@@ -41,6 +41,7 @@ wire_enum! {
         68 => Unfinished { removed, read, next },
         69 => Waiting { progress },
         70 => MoveWatermarks(watermarks),
+        71 => PartialTrim(partial),
         26 => GroupPolicy(info),
         27 => StreamPolicy(info),
         28 => Account(info),
@@ -131,6 +132,7 @@ wire_struct! {
     ConsumerInfo { name, pending, idle_ms, inactive_ms }
     ScanPage { next, keys }
     Loss { entries, ranges, groups }
+    PartialTrim { added, removed, rest }
     DatabaseCount { database, keys, expiring }
 }
 

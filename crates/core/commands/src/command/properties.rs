@@ -15,7 +15,7 @@ use self::Fence::{Exempt, Planned};
 use self::Slicing::{Removal, Whole};
 use super::{
     Command, InboxMessage, LockAction, MoveKind, NewEntryId, OutboxCommand, QueueCommand, References, Slice,
-    Step, Transaction, Trim, XAdd, XAutoClaim, XReadGroup, XTrim,
+    Step, Transaction, XAdd, XAutoClaim, XReadGroup, XTrim,
 };
 use crate::request_keys::Reach::{Database, Named, Steps};
 use crate::request_keys::RequestKeys::Keyless;
@@ -153,15 +153,6 @@ impl Command {
             Self::Queue(command) => !command.carries_letter(),
             _ => true,
         }
-    }
-
-    /// The trim of an XADD or XTRIM with KEEPREF. It is cheap unless groups own many of the entries, which only a replica can tell.
-    #[inline]
-    pub fn keepref_trim(&self) -> Option<(&StreamKey, &Trim)> {
-        let (Self::XAdd(XAdd { key, trim: Some(trim), .. }) | Self::XTrim(XTrim { key, trim })) = self else {
-            return None;
-        };
-        (trim.references == References::Keep).then_some((key, trim))
     }
 
     /// Lets `change` edit the transaction that the command applies at its shard. Returns whether it has one.

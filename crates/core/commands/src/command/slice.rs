@@ -16,8 +16,8 @@ pub enum Slice {
     DeleteConsumer(ConsumerRef),
     /// XTRIM with DELREF or ACKED, which has processed the entries below `from`. `versions::ACCOUNTS` replaces it.
     Trim { trim: XTrim, from: EntryId },
-    /// Any XTRIM, which has processed the entries below `from`. Those after `last` were added meanwhile, so it neither counts nor
-    /// removes them. The first slice may have [`EntryId::MAX`] for the end of the stream.
+    /// The rest of a [partial trim](crate::outcome::PartialTrim), which has processed the entries below `from`. Those after `last` were
+    /// added meanwhile, so it neither counts nor removes them.
     BoundedTrim { trim: XTrim, from: EntryId, last: EntryId },
     /// FLUSHDB, which has processed the keys before `from`.
     Flush { database: DatabaseIndex, from: KeyPosition },

@@ -31,7 +31,10 @@ fn parse_in(database: u8, line: &str) -> Command {
 }
 
 fn apply(machine: &mut Machine, command: &Command) -> Outcome {
-    let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+    apply_in(PartBuilder::new(SessionId::NONE, 0, 0), machine, command)
+}
+
+fn apply_in(mut part: PartBuilder, machine: &mut Machine, command: &Command) -> Outcome {
     part.push(command);
     match machine
         .try_apply(&Batch { stamp: NOW, parts: vec![part.finish()] }, &NoBlobs)
@@ -122,7 +125,12 @@ fn slices_have_the_outcome_and_the_effect_of_the_whole() {
     ] {
         let counted = [versions::SLICES - 1, versions::SLICES].map(|version| compare(&start, line, version));
         assert_eq!(counted, slices, "{line}");
-        assert_eq!(compare(&start, line, versions::ACCOUNTS), slices[1], "{line}");
+        let is_left_to_shard = line.starts_with("XTRIM") || line.starts_with("XADD");
+        assert_eq!(
+            compare(&start, line, versions::ACCOUNTS),
+            if is_left_to_shard { 1 } else { slices[1] },
+            "{line}"
+        );
     }
 }
 
@@ -229,12 +237,12 @@ fn a_cluster_with_earlier_releases_gets_the_command_itself() {
     }
 }
 
-/// `j` has 1,500 acknowledged entries, a leased one, and 2,999 that are queued behind it. All have a value of this size.
-fn queue(dead_letter: &str, value_bytes: usize) -> Machine {
+/// `j` has 1,500 acknowledged entries, a leased one, and so many jobs in all that are queued behind it. All have a value of this size.
+fn queue(dead_letter: &str, jobs: u32, value_bytes: usize) -> Machine {
     let mut machine = Machine::new(Settings::default());
     apply(&mut machine, &Command::Version(versions::SELECTION));
     let add = parse(&format!("XADD j * k {}", "v".repeat(value_bytes)));
-    (0..4500).for_each(|_| drop(apply(&mut machine, &add)));
+    (0..1500 + jobs).for_each(|_| drop(apply(&mut machine, &add)));
     let policy = format!("XGROUP SETPOLICY j g ACKWAIT 1h ORDERFIELD k {dead_letter}");
     let read = "XREADGROUP GROUP g a STREAMS j >";
     ["XGROUP CREATE j g 100-1499", &policy, read, read]
@@ -243,91 +251,109 @@ fn queue(dead_letter: &str, value_bytes: usize) -> Machine {
     machine
 }
 
-/// Like [`compare`], once the timers have made all dead letters. Returns how many entries each slice has left in the stream.
-fn compare_trim(start: &Machine, line: &str) -> Vec<Outcome> {
-    let ask = |machine: &Machine, query| machine.try_query(NOW, &query, &NoBlobs).unwrap();
-    let (mut whole, split, command) = (start.clone(), RefCell::new(start.clone()), parse(line));
-    let (key, lengths) = (command.keys().next().unwrap().clone(), RefCell::new(Vec::new()));
+const DEAD_LETTER: &str = "DEADLETTER {j}dead";
+
+fn ask(machine: &Machine, query: &Query) -> Outcome {
+    machine.try_query(NOW, query, &NoBlobs).unwrap()
+}
+
+/// Executes a trim as a router does. `after` is called after each log entry, and returns whether the shard is still available.
+fn trim(machine: &mut Machine, line: &str, after: impl FnMut(&mut Machine) -> bool) -> Option<Outcome> {
+    let first = apply_in(PartBuilder::new(SessionId::new(1), 1, 1), machine, &parse(line));
+    let state = RefCell::new((machine, after));
     let propose = |slice| {
-        let outcome = apply(&mut split.borrow_mut(), &slice);
-        lengths.borrow_mut().push(ask(&split.borrow(), Query::XLen(key.clone())));
-        ready(Ok::<_, ()>(outcome))
+        let (machine, after) = &mut *state.borrow_mut();
+        ready(after(machine).then(|| apply(machine, &slice)).ok_or(()))
     };
-    let outcome = trim_in_slices(command.clone(), propose).now_or_never();
-    assert_eq!(outcome, Some(Ok(apply(&mut whole, &command))), "{line}");
-    let [whole, split] = [whole, split.into_inner()].map(|mut machine| {
+    match first {
+        Outcome::PartialTrim(partial) => finish_trim(*partial, propose).now_or_never().unwrap(),
+        whole => Some(whole),
+    }
+}
+
+fn length(machine: &Machine) -> Outcome {
+    ask(machine, &Query::XLen(parse("DEL j").keys().next().unwrap().clone()))
+}
+
+/// Like [`compare`], once the timers have made all dead letters. Returns the length of the stream before each slice.
+fn compare_trim(start: &Machine, line: &str) -> Vec<Outcome> {
+    let (mut whole, mut split, mut lengths) = (start.clone(), start.clone(), Vec::new());
+    let outcome = trim(&mut split, line, |machine| {
+        lengths.push(length(machine));
+        true
+    });
+    assert_eq!(outcome, Some(apply(&mut whole, &parse(line))), "{line}");
+    let [whole, split] = [whole, split].map(|mut machine| {
         while machine.next_deadline().is_some_and(|deadline| deadline <= NOW) {
             machine.try_apply(&Batch { stamp: NOW, parts: Vec::new() }, &NoBlobs).unwrap();
         }
-        let dead = parse("DEL {j}dead").keys().next().unwrap().clone();
+        let [key, dead] = ["DEL j", "DEL {j}dead"].map(|line| parse(line).keys().next().unwrap().clone());
         let account = Query::XInfoAccount(key.clone(), GroupName::new("g".into()));
-        [Query::XInfoStream(key.clone()), Query::XLen(dead), account].map(|query| ask(&machine, query))
+        [Query::XInfoStream(key), Query::XLen(dead), account].map(|query| ask(&machine, &query))
     });
     assert_eq!(whole, split, "{line}");
-    lengths.into_inner()
+    lengths
 }
 
 #[test]
-fn a_slice_of_a_trim_with_keepref_counts_only_jobs() {
-    for dead_letter in ["", "DEADLETTER {j}dead"] {
-        let start = queue(dead_letter, 1);
-        for (line, lengths) in [
-            ("XTRIM j MAXLEN 0", &[1900, 800, 0][..]),
-            ("XTRIM j MAXLEN 3000", &[3000]),
-            ("XTRIM j MINID 100-4242", &[1900, 800, 258]),
-            ("XTRIM j MAXLEN ~ 750", &[1900, 800, 800]),
-            ("XTRIM j MAXLEN ~ 0 LIMIT 3050", &[1900, 1500]),
-            ("XADD j MAXLEN 1 * k v", &[4501, 1901, 801, 1]),
-            ("XADD j IDMP p 1 MAXLEN 1 * k v", &[4501, 1901, 801, 1]),
-        ] {
-            let expected: Vec<_> = lengths.iter().copied().map(Outcome::Integer).collect();
-            assert_eq!(compare_trim(&start, line), expected, "{line} {dead_letter}");
-        }
+fn a_partial_trim_ends_as_the_whole_command_would() {
+    let start = queue(DEAD_LETTER, 19_000, 1);
+    for (line, lengths) in [
+        ("XTRIM j MAXLEN 0", &[2600, 1500, 400][..]),
+        ("XTRIM j MAXLEN 3000", &[]),
+        ("XTRIM j MINID 100-19242", &[2600, 1500]),
+        ("XTRIM j MAXLEN ~ 0 LIMIT 18550", &[2600]),
+        ("XTRIM j MAXLEN 1500 DELREF", &[4100, 3000, 1900]),
+        ("XADD j MAXLEN 1 * k v", &[2601, 1501, 401]),
+        ("XADD j IDMP p 1 MAXLEN 2000 * k v", &[2601]),
+    ] {
+        let expected: Vec<_> = lengths.iter().copied().map(Outcome::Integer).collect();
+        assert_eq!(compare_trim(&start, line), expected, "{line}");
     }
 }
 
 #[test]
 fn a_slice_of_a_trim_copies_a_bounded_number_of_bytes() {
-    let slices = |dead_letter| compare_trim(&queue(dead_letter, 5000), "XTRIM j MAXLEN 0").len();
-    assert_eq!([slices(""), slices("DEADLETTER {j}dead")], [3, 58]);
+    let slices = |dead_letter| compare_trim(&queue(dead_letter, 3000, 5000), "XTRIM j MAXLEN 0").len();
+    assert_eq!([slices(""), slices(DEAD_LETTER)], [0, 42]);
 }
 
-/// Applies other commands after so many slices. Returns the outcome, and the length of `j`.
-fn interrupted(line: &str, after: u32, others: &[&str]) -> (Outcome, Outcome) {
-    let (machine, slices, command) = (RefCell::new(queue("", 1)), Cell::new(0), parse(line));
-    let length = Query::XLen(command.keys().next().unwrap().clone());
-    let propose = |slice| {
-        let outcome = apply(&mut machine.borrow_mut(), &slice);
-        slices.set(slices.get() + 1);
-        for other in others.iter().filter(|_| slices.get() == after) {
-            apply(&mut machine.borrow_mut(), &parse(other));
-        }
-        ready(Ok::<_, ()>(outcome))
-    };
-    let outcome = match command.keepref_trim() {
-        Some(_) => trim_in_slices(command, propose).now_or_never(),
-        None => in_slices(command, versions::ACCOUNTS, propose).now_or_never(),
-    };
-    (outcome.unwrap().unwrap(), machine.borrow().try_query(NOW, &length, &NoBlobs).unwrap())
+#[test]
+fn only_an_xadd_has_an_outcome_if_its_trim_fails_midway() {
+    let start = queue(DEAD_LETTER, 19_000, 1);
+    let failed = ["XTRIM j MAXLEN 0", "XADD j MAXLEN 0 200-1 k v"]
+        .map(|line| trim(&mut start.clone(), line, |_| false));
+    assert_eq!(failed, [None, Some(Outcome::EntryId(EntryId::new(200, 1)))]);
 }
 
 #[test]
 fn a_trim_spares_what_is_added_or_put_in_its_place_meanwhile() {
+    let start = queue(DEAD_LETTER, 19_000, 1);
+    // Applies other commands before the slice with this number. Returns the outcome, and the length of `j`.
+    let interrupted = |line: &str, before: u32, others: &[&str]| {
+        let (mut machine, mut slices) = (start.clone(), 0);
+        let outcome = trim(&mut machine, line, |machine| {
+            slices += 1;
+            others.iter().filter(|_| slices == before).for_each(|other| drop(apply(machine, &parse(other))));
+            true
+        });
+        (outcome.unwrap(), length(&machine))
+    };
     let later = ["XADD j * k w"; 3];
     let older = ["XADD {j}old 1 k w", "XADD {j}old 2 k w", "XADD {j}old 3 k w", "RENAME {j}old j"];
     let newer = ["DEL j", "XADD j 200 k w", "XADD j 201 k w", "XADD j 202 k w"];
     for line in ["XTRIM j MAXLEN 0", "XTRIM j MINID 999", "XTRIM j MAXLEN 0 DELREF", "XADD j MAXLEN 0 * k v"]
     {
-        for (others, after) in [&later[..], &older, &newer].into_iter().flat_map(|it| [(it, 1), (it, 2)]) {
+        for (others, before) in [&later[..], &older, &newer].into_iter().flat_map(|it| [(it, 1), (it, 2)]) {
             assert_eq!(
-                interrupted(line, after, others).1,
+                interrupted(line, before, others).1,
                 Outcome::Integer(3),
-                "{line}, {after}: {others:?}"
+                "{line}, {before}: {others:?}"
             );
         }
     }
     let overlapping = ["XADD {j}old 1 k w", "XADD {j}old 200 k w", "RENAME {j}old j"];
     assert_eq!(interrupted("XTRIM j MAXLEN 0", 1, &overlapping).1, Outcome::Integer(2));
-    assert_eq!(interrupted("XTRIM j MAXLEN 10", 1, &later), (Outcome::Integer(4490), Outcome::Integer(13)));
-    assert_eq!(interrupted("XTRIM j MAXLEN 0", 1, &["SET j v"]).0, Outcome::Integer(2600));
+    assert_eq!(interrupted("XTRIM j MAXLEN 10", 1, &later), (Outcome::Integer(20_490), Outcome::Integer(13)));
+    assert_eq!(interrupted("XTRIM j MAXLEN 0", 1, &["SET j v"]).0, Outcome::Integer(17_900));
 }

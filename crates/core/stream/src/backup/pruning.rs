@@ -146,6 +146,7 @@ fn pin(command: &mut Command, outcome: &Outcome) {
         {
             add.id = NewEntryId::Exact(*id)
         }
+        Outcome::PartialTrim(partial) if let Some(id) = partial.added => pin(command, &Outcome::EntryId(id)),
         Outcome::Transaction(outcomes) | Outcome::Posted { own: outcomes, .. } => {
             command.change_transaction(|transaction| pin_steps(transaction, outcomes));
         }

@@ -16,7 +16,7 @@ use crate::stream::trim::Trimmer;
 pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outcome> {
     let (version, copy_limits) = (change.version(), change.copy_limits());
     let is_created = command.missing_key == MissingKey::Create && create_with_default(change, &command.key);
-    let Change { keyspace, settings, effects, context, stamp, .. } = change;
+    let Change { keyspace, settings, effects, context, stamp, trim_budget, .. } = change;
     let added = keyspace.change(&command.key, command.missing_key, |mut stream: StreamMut<'_>| {
         let pair = match &command.id {
             NewEntryId::Idempotent(pair) => Some(pair),
@@ -69,12 +69,13 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
             }
             idempotence.added += 1;
         }
-        if let Some(trimmer) = trimmer {
-            trimmer.trim(&mut stream)?;
-        }
+        let outcome = match trimmer {
+            Some(trimmer) => trim_budget.trim(&trimmer, (&command.key, &mut stream), Some(id))?.1,
+            None => Outcome::EntryId(id),
+        };
         stream.touch();
         effects.entry_added(&command.key);
-        Ok(Outcome::EntryId(id))
+        Ok(outcome)
     });
     // Only a default policy makes a new stream refuse an entry.
     if is_created && matches!(added, Some(Ok(Outcome::Rejected(_)))) {

@@ -53,7 +53,6 @@ impl Keyspace {
                     self.totals.fresh.insert(key.clone(), ());
                 }
                 self.totals.alarms.update(&key, &Alarms::NONE, &stream.alarms());
-                self.totals.may_have_policies |= stream.has_policies();
                 self.streams.insert(key, Arc::new(stream));
             }
         }

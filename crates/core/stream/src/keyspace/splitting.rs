@@ -17,7 +17,6 @@ impl Keyspace {
                 version: self.totals.version,
                 fresh: self.totals.fresh.extract(&predicate),
                 alarms,
-                may_have_policies: self.totals.may_have_policies,
                 ..Totals::default()
             },
             ..Self::default()
@@ -43,7 +42,6 @@ impl Keyspace {
         self.deadlines.merge(&other.deadlines);
         self.totals.fresh.merge(&other.totals.fresh);
         self.totals.alarms.merge(&other.totals.alarms);
-        self.totals.may_have_policies |= other.totals.may_have_policies;
         self.totals.usage += other.totals.usage;
         self.restore_version(other.totals.version);
         for (own, added) in self.counts.iter_mut().zip(other.counts) {

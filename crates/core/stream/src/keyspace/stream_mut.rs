@@ -51,7 +51,6 @@ impl<'a> StreamMut<'a> {
     fn update_alarms(&mut self) {
         let before = self.alarms_before.as_deref().unwrap_or(&Alarms::NONE);
         self.totals.alarms.update(self.key, before, &self.stream.alarms());
-        self.totals.may_have_policies = true;
         if self.totals.changed_queues.last() != Some(self.key) {
             self.totals.changed_queues.push(self.key.clone());
         }

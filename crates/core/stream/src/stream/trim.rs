@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use rivermark_commands::command::{References, Settings, Trim, TrimKeep, TrimPrecision};
 use rivermark_commands::query::Direction;
 use rivermark_commands::{BlobResult, Blobs};
-use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, GroupName, versions};
 
 use super::jobs::{CopyLimits, Presence};
@@ -32,35 +31,47 @@ pub(crate) struct Trimmer<'a> {
     pub context: &'a BlobContext<'a>,
 }
 
+/// What a trim has done.
+pub(crate) struct Trimmed {
+    pub removed: u64,
+    /// The [steps](crate::cost) for the jobs that groups keep, or for the entries that were removed one by one.
+    pub steps: u64,
+    /// How and where to continue, if there is more.
+    pub rest: Option<(Trim, EntryId)>,
+}
+
 impl Trimmer<'_> {
     /// Trims a stream from the front and returns how many entries were removed. Trimming leaves no tombstones.
     pub fn trim(&self, stream: &mut Stream) -> BlobResult<u64> {
-        match self.trim.references {
-            References::Keep => Ok(self.trim_blocks(stream, None)?.0),
-            References::Drop | References::Acknowledged => {
-                Ok(self.trim_entries(stream, EntryId::MIN, u64::MAX)?.0)
-            }
-        }
+        Ok(self.trim_slice(stream, EntryId::MIN, None)?.removed)
     }
 
-    /// Looks at about [`SLICE_ENTRIES`] entries from an id on. With KEEPREF, only the jobs that groups own count. Returns how many
-    /// entries were removed and, if there is more, how and where to continue.
+    /// Looks at about `steps_max` entries from an id on. With KEEPREF, only the jobs that groups own count, and their bytes.
     pub fn trim_slice(
         &self,
         stream: &mut Stream,
         from: EntryId,
-    ) -> BlobResult<(u64, Option<(Trim, EntryId)>)> {
-        let budget = removed_max(self.trim, self.settings);
+        steps_max: Option<u64>,
+    ) -> BlobResult<Trimmed> {
+        let mut steps = 0;
         let (removed, next) = match self.trim.references {
-            References::Keep => self.trim_blocks(stream, Some(SLICE_ENTRIES))?,
-            References::Drop | References::Acknowledged => self.trim_entries(stream, from, SLICE_ENTRIES)?,
+            References::Keep => self.trim_blocks(stream, &mut steps, steps_max)?,
+            References::Drop | References::Acknowledged => self
+                .trim_entries(stream, from, steps_max.unwrap_or(u64::MAX))
+                .inspect(|(removed, _)| steps = *removed)?,
         };
-        let precision = match self.trim.precision {
-            TrimPrecision::Exact => TrimPrecision::Exact,
-            TrimPrecision::Blocks { .. } => TrimPrecision::Blocks { limit: Some(budget - removed) },
+        let rest = next.and_then(|next| Some((self.after(removed)?, next)));
+        Ok(Trimmed { removed, steps, rest })
+    }
+
+    /// The trim with what is left of its LIMIT, if anything is.
+    fn after(&self, removed: u64) -> Option<Trim> {
+        let precision = match (self.trim.precision, removed_max(self.trim, self.settings) - removed) {
+            (TrimPrecision::Exact, _) => TrimPrecision::Exact,
+            (TrimPrecision::Blocks { .. }, 0) => return None,
+            (TrimPrecision::Blocks { .. }, left) => TrimPrecision::Blocks { limit: Some(left) },
         };
-        // A limit of zero would mean none.
-        Ok((removed, next.filter(|_| removed < budget).map(|next| (Trim { precision, ..*self.trim }, next))))
+        Some(Trim { precision, ..*self.trim })
     }
 
     /// Whether it would remove an entry from an id on, if another were added first. It reads no more than the trim.
@@ -130,18 +141,20 @@ impl Trimmer<'_> {
     /// Removes whole blocks without reading them, and if trimming is exact, also entries at the front of one more block.
     ///
     /// Also returns where to continue, if it stops because groups have taken `steps_max` steps to keep their jobs.
-    fn trim_blocks(&self, stream: &mut Stream, steps_max: Option<u64>) -> BlobResult<(u64, Option<EntryId>)> {
+    fn trim_blocks(
+        &self,
+        stream: &mut Stream,
+        steps: &mut u64,
+        steps_max: Option<u64>,
+    ) -> BlobResult<(u64, Option<EntryId>)> {
         let (budget, mut removed) = (removed_max(self.trim, self.settings), 0u64);
-        let (mut limits, mut steps, mut next) = (self.copy_limits, 0, None);
+        let (mut limits, mut next, has_policies) = (self.copy_limits, None, stream.groups.have_policies());
+        let steps_max = steps_max.filter(|_| has_policies);
         let mut keep_jobs = |stream: &mut Stream, last| {
-            if stream.groups.have_policies() {
-                stream.keep_jobs(last, &mut limits, self.context.blobs)
-            } else {
-                Ok(0)
-            }
+            if has_policies { stream.keep_jobs(last, &mut limits, self.context.blobs) } else { Ok(0) }
         };
         while !self.is_satisfied(stream) {
-            if steps_max.is_some_and(|max| steps >= max) {
+            if steps_max.is_some_and(|max| *steps >= max) {
                 next = Some(stream.first_id());
                 break;
             }
@@ -149,13 +162,13 @@ impl Trimmer<'_> {
                 && let live = summary.totals().live
                 && removed + live <= budget
                 && self.removes_all(stream.length(), live, summary.last)
-                // In a slice, a section with jobs goes block by block, unless it may be damaged.
+                // In a slice, a section with jobs to copy goes block by block, unless it may be damaged. Others need not be read.
                 && (steps_max.is_none()
                     || stream.is_suspended()
-                    || stream.first_owned_job().is_none_or(|job| job > summary.last_live))
+                    || stream.first_job_to_copy(stream.first_id()).is_none_or(|job| job > summary.last_live))
             {
                 let last = summary.last_live;
-                steps += keep_jobs(stream, last)?;
+                *steps += keep_jobs(stream, last)?;
                 stream.note_trimmed(last);
                 stream.entries.blocks.remove_first_section();
                 removed += live;
@@ -167,7 +180,7 @@ impl Trimmer<'_> {
                 break;
             }
             if self.removes_all(stream.length(), live, row.last) {
-                steps += keep_jobs(stream, row.last_live)?;
+                *steps += keep_jobs(stream, row.last_live)?;
                 stream.entries.remove_block(&row, self.context)?;
                 stream.note_trimmed(row.last_live);
                 removed += live;
@@ -177,7 +190,7 @@ impl Trimmer<'_> {
                 if stream.groups.have_policies()
                     && let Some(last) = self.last_removed(&row, stream.length())?
                 {
-                    keep_jobs(stream, last)?;
+                    *steps += keep_jobs(stream, last)?;
                 }
                 let (mut lengths, mut last) = ((0..=stream.length()).rev(), EntryId::MIN);
                 removed += u64::from(stream.entries.delete_from_block(row, self.context, |entry| {

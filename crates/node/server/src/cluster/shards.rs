@@ -10,7 +10,6 @@ mod writes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,8 +45,6 @@ pub struct Shards {
     delivered: Arc<Mutex<Vec<MessageId>>>,
     /// The versions that shards are known to have.
     announced: Mutex<BTreeSet<(ShardId, u32)>>,
-    /// Whether a replica on this node may have had policies a moment ago.
-    may_have_policies: AtomicBool,
     topology: watch::Receiver<Arc<Topology>>,
 }
 
@@ -56,8 +53,8 @@ impl Shards {
         clients: Arc<ShardClients>,
         host: Arc<ShardHost>,
         topology: watch::Receiver<Arc<Topology>>,
-    ) -> Self {
-        Self {
+    ) -> Arc<Self> {
+        let shards = Arc::new(Self {
             clients,
             host,
             local_waiters: LocalWaiters::default(),
@@ -65,9 +62,10 @@ impl Shards {
             shared_reads: SharedReads::default(),
             delivered: Arc::default(),
             announced: Mutex::default(),
-            may_have_policies: AtomicBool::new(true),
             topology,
-        }
+        });
+        shards.finish_partial_trims();
+        shards
     }
 
     /// The latest topology that this node knows.

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Completion, Connection};
-use crate::cluster::shards::trims::{has_unknown_cost, likely_removes_nothing};
+use crate::cluster::shards::trims::likely_removes_nothing;
 use crate::connection::order::Footprint;
 use crate::connection::pipeline::{CloseMode, Event, Kind};
 use crate::connection::replan::Replanner;
@@ -68,13 +68,9 @@ impl Connection {
         if let Next::Propose(shard, Command::XTrim(trim)) = next
             && self.pipeline.is_idle()
             && self.input.is_empty()
+            && likely_removes_nothing(&self.node.cluster.raft, topology, *shard, trim)
         {
-            let raft = &self.node.cluster.raft;
-            if likely_removes_nothing(raft, topology, *shard, trim) {
-                *next = Next::Exclusive(Task::Trim(trim.clone()));
-            } else if has_unknown_cost(raft, topology, *shard, trim) {
-                *next = Next::Exclusive(Task::SlicedTrim(Command::XTrim(trim.clone())));
-            }
+            *next = Next::Exclusive(Task::Trim(trim.clone()));
         }
     }
 

@@ -207,12 +207,9 @@ fn plan(
 }
 
 /// Decides whether a write can join a run.
-pub fn route_command(Node { cluster, shards, .. }: &Node, command: Command, topology: &Topology) -> Next {
+pub fn route_command(Node { cluster, .. }: &Node, command: Command, topology: &Topology) -> Next {
     if plan_move(&command, topology).is_some() {
         return Next::Exclusive(Task::Move(command));
-    }
-    if shards.trims_many_jobs(&cluster.raft, topology, &command) {
-        return Next::Exclusive(Task::SlicedTrim(command));
     }
     let may_upgrade =
         matches!(command, Command::Copy(_)) && topology.version() < versions::COPY_IDEMPOTENT_IDS;
@@ -231,10 +228,13 @@ pub fn route_command(Node { cluster, shards, .. }: &Node, command: Command, topo
     }
 }
 
-/// A sliced command stalls its pipeline, which producers cannot afford. So an XADD is sliced only if this node's
-/// replica shows that it has many entries to trim.
+/// A sliced command stalls its pipeline, which producers cannot afford. So until shards stop long trims themselves, an XADD is
+/// sliced only if this node's replica shows that it has many entries to trim.
 fn is_light_add(cluster: &ClusterHandle, command: &Command, topology: &Topology) -> bool {
     let Command::XAdd(add) = command else { return false };
+    if topology.version() >= versions::ACCOUNTS {
+        return true;
+    }
     let replica = topology.shard_of(add.key.slot()).and_then(|shard| cluster.raft.replica(shard));
     !replica.is_some_and(|replica| replica.with_machine(|machine: &Machine| machine.is_heavy(command)))
 }

@@ -112,7 +112,6 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> TaskRe
         Task::Exec(prepared) => Box::pin(transaction::execute(node, client, *prepared)).await,
         Task::Write(command) => answer(Box::pin(write(node, command)).await),
         Task::Trim(trim) => answer(Box::pin(shards.trim(trim)).await),
-        Task::SlicedTrim(command) => answer(Box::pin(shards.trim_in_slices(command)).await),
         Task::ReadBeforeUpgrade(query) => answer(Box::pin(read_before_upgrade(node, query)).await),
         Task::Confirm(reply) => Box::pin(pubsub::confirm(&node.pubsub, client, reply)).await.into(),
         Task::RestrictedCopy(task) => Box::pin(copy(node, client, *task)).await.unwrap_or_else(Answer::from),

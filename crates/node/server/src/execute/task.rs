@@ -78,8 +78,6 @@ pub enum Task {
     Write(Command),
     /// An XTRIM that probably needs no log entry.
     Trim(XTrim),
-    /// An XADD or XTRIM that may remove many jobs of a group.
-    SlicedTrim(Command),
     /// A read of values while the cluster may not have them yet.
     ReadBeforeUpgrade(Query),
     /// The reply to a subscription on a router that does not listen to a node yet.
@@ -100,7 +98,6 @@ impl DispatchedRequest {
                         | Task::RestrictedCopy(_)
                         | Task::Write(_)
                         | Task::Trim(_)
-                        | Task::SlicedTrim(_)
                         | Task::Node(
                             NodeCommand::Publish(_) | NodeCommand::Queue(QueueRequest::Redrive { .. })
                         )

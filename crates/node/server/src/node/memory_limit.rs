@@ -99,7 +99,7 @@ impl MemoryLimit {
         stored
     }
 
-    /// Enforces both limits and `maxmemory-clients` until the node stops. It visits every replica anyway, so it also checks for policies.
+    /// Enforces both limits and `maxmemory-clients` until the node stops.
     pub async fn run(
         self: Arc<Self>,
         cluster: Arc<ClusterHandle>,
@@ -114,7 +114,6 @@ impl MemoryLimit {
                 .stats
                 .slow_client_disconnects
                 .add(clients.enforce_reply_budget(self.config.maxmemory_clients.get()));
-            shards.check_for_policies(&cluster.raft);
             self.enforce(&cluster, &shards).await;
         }
     }

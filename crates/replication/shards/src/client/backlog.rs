@@ -1,52 +1,74 @@
 //! Answers the callers of a session, and keeps the submissions that its shard has deferred.
 //!
-//! A shard rejects a command for a reserved key, and skips the rest of the session until the router has acknowledged
-//! that. So the session drains, and all deferred submissions return here. Those of other origins go back to the front
-//! of the intake. Those of the command's origin are parked until the stream has arrived, together with all that follow
-//! them.
+//! A shard rejects a command for a reserved key, or stops a long trim, and skips the rest of the session until the router
+//! has acknowledged that. So the session drains, and all deferred submissions return here. Those of other origins go back
+//! to the front of the intake. Those of the command's origin are parked until the stream has arrived or the trim is
+//! finished, together with all that follow them.
 //!
 //! Invariant: the submissions of an origin enter the window in their order.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 
 use rivermark_commands::command::Fence;
 use rivermark_commands::command::MessageId;
+use rivermark_commands::outcome::PartialTrim;
 use rivermark_commands::{Outcome, Rejection};
 use tokio::time::Instant;
 
 use super::encoded::{decode, skip};
 use super::intake::Intake;
+use super::origin::Origin;
 use super::submitted::{Reply, Unavailable};
 use super::window::{Caller, Submission, is_resharded};
 
 /// Resolves when a move has no reservation any more, or with false if it makes no progress.
 pub(super) type WatchReservation = Box<dyn Fn(MessageId) -> BoxFuture<'static, bool> + Send>;
 
+/// Executes the rest of a trim, wherever its stream is by then. Resolves to the outcome of the command, if that is known.
+pub type FinishTrim = Box<dyn Fn(PartialTrim) -> BoxFuture<'static, Option<Outcome>> + Send + Sync>;
+
+/// What the first command of a submission waits for.
+enum Blocker {
+    Move(MessageId),
+    Trim(Box<PartialTrim>),
+}
+
+enum Unblocked {
+    /// With false if the move makes no progress.
+    Move(MessageId, bool),
+    Trim(Origin, Option<Outcome>),
+}
+
 pub(super) struct Backlog {
     intake: Arc<Intake>,
-    /// The submissions that were returned while the session drains, by sequence number, each with the move that it
-    /// waits for.
-    returned: BTreeMap<u64, (Submission<Reply>, Option<MessageId>)>,
-    /// For each waiting origin, the move and at least one submission. They do not count against the intake's capacity,
-    /// or they could crowd out other keys; each connection has its own limit.
-    parked: Vec<(MessageId, Vec<Submission<Reply>>)>,
+    /// The submissions that were returned while the session drains, by sequence number.
+    returned: BTreeMap<u64, (Submission<Reply>, Option<Blocker>)>,
+    /// For each waiting origin, the move or `None` for a trim, and at least one submission. They do not count against the
+    /// intake's capacity, or they could crowd out other keys; each connection has its own limit.
+    parked: Vec<(Option<MessageId>, Vec<Submission<Reply>>)>,
     watch: WatchReservation,
-    watches: FuturesUnordered<BoxFuture<'static, (MessageId, bool)>>,
+    finish_trim: Arc<OnceLock<FinishTrim>>,
+    watches: FuturesUnordered<BoxFuture<'static, Unblocked>>,
 }
 
 impl Backlog {
-    pub(super) fn new(intake: Arc<Intake>, watch: WatchReservation) -> Self {
+    pub(super) fn new(
+        intake: Arc<Intake>,
+        watch: WatchReservation,
+        finish_trim: Arc<OnceLock<FinishTrim>>,
+    ) -> Self {
         Self {
             intake,
             returned: BTreeMap::new(),
             parked: Vec::new(),
             watch,
+            finish_trim,
             watches: FuturesUnordered::new(),
         }
     }
@@ -107,15 +129,15 @@ impl Backlog {
                 let refused = commands.into_iter().zip(&own).filter(|(_, outcome)| is_resharded(outcome));
                 submission.caller.resharded.extend(refused.map(|(command, _)| command));
             }
-            let Some(applied) = own.iter().position(Outcome::is_deferred) else {
+            let Some(applied) = own.iter().position(Outcome::suspends_session) else {
                 submission.caller.succeed(own);
                 continue;
             };
-            let blocker = match own[applied] {
-                Outcome::Rejected(Rejection::Reserved(message_id)) => Some(message_id),
+            let blocker = match own.drain(applied..).next() {
+                Some(Outcome::Rejected(Rejection::Reserved(message_id))) => Some(Blocker::Move(message_id)),
+                Some(Outcome::PartialTrim(partial)) => Some(Blocker::Trim(partial)),
                 _ => None,
             };
-            own.truncate(applied);
             submission.caller.applied.append(&mut own);
             drop_commands(&mut submission, applied);
             self.returned.insert(sequence, (submission, blocker));
@@ -135,23 +157,30 @@ impl Backlog {
     fn skip_or_park(
         &mut self,
         submission: Submission<Reply>,
-        blocker: Option<MessageId>,
+        blocker: Option<Blocker>,
     ) -> Option<Submission<Reply>> {
         let origin = &submission.caller.origin;
-        if origin.has_failed() {
-            submission.caller.refuse(submission.count, Rejection::Skipped);
-        } else if let Some((_, parked)) =
-            self.parked.iter_mut().find(|(_, of)| of[0].caller.origin == *origin)
-        {
-            parked.push(submission);
-        } else if let Some(message_id) = blocker {
-            if self.parked.iter().all(|(watched, _)| *watched != message_id) {
-                let ended = (self.watch)(message_id);
-                self.watches.push(Box::pin(async move { (message_id, ended.await) }));
+        let parked = self.parked.iter_mut().find(|(_, of)| of[0].caller.origin == *origin);
+        match (blocker, parked) {
+            // The command has begun, so it cannot be skipped.
+            (Some(Blocker::Trim(partial)), _) => {
+                let (origin, finished) =
+                    (origin.clone(), self.finish_trim.get().map(|finish| finish(*partial)));
+                self.watches.push(Box::pin(async move {
+                    Unblocked::Trim(origin, OptionFuture::from(finished).await.flatten())
+                }));
+                self.parked.push((None, vec![submission]));
             }
-            self.parked.push((message_id, vec![submission]));
-        } else {
-            return Some(submission);
+            _ if origin.has_failed() => submission.caller.refuse(submission.count, Rejection::Skipped),
+            (_, Some((_, parked))) => parked.push(submission),
+            (Some(Blocker::Move(message_id)), None) => {
+                if self.parked.iter().all(|(watched, _)| *watched != Some(message_id)) {
+                    let ended = (self.watch)(message_id);
+                    self.watches.push(Box::pin(async move { Unblocked::Move(message_id, ended.await) }));
+                }
+                self.parked.push((Some(message_id), vec![submission]));
+            }
+            (None, None) => return Some(submission),
         }
         None
     }
@@ -160,32 +189,66 @@ impl Backlog {
         !self.parked.is_empty()
     }
 
-    /// Resolves when parked submissions have gone back to the intake, or were refused.
+    /// Resolves when parked submissions have gone back to the intake, or were answered.
     pub(super) async fn unpark(&mut self) -> Option<()> {
-        let (message_id, has_ended) = self.watches.next().await?;
-        let mut woken: Vec<_> = self
-            .parked
-            .extract_if(.., |(watched, _)| *watched == message_id)
-            .flat_map(|(_, of)| of)
-            .collect();
-        if has_ended {
-            // The timeout for finding a leader restarts.
-            woken.iter_mut().for_each(|submission| submission.since = Instant::now());
-            self.intake.put_back(woken);
-        } else {
-            woken.into_iter().for_each(|one| one.caller.refuse(one.count, Rejection::Reserved(message_id)));
-        }
+        let mut woken = match self.watches.next().await? {
+            Unblocked::Move(message_id, has_ended) => {
+                let woken = self
+                    .parked
+                    .extract_if(.., |(watched, _)| *watched == Some(message_id))
+                    .flat_map(|(_, of)| of);
+                if !has_ended {
+                    woken.for_each(|one| one.caller.refuse(one.count, Rejection::Reserved(message_id)));
+                    return Some(());
+                }
+                woken.collect()
+            }
+            Unblocked::Trim(origin, outcome) => self.end_trim(&origin, outcome),
+        };
+        // The timeout for finding a leader restarts.
+        woken.iter_mut().for_each(|submission| submission.since = Instant::now());
+        self.intake.put_back(woken);
         Some(())
     }
 
-    /// Answers the submissions from the window, and all that wait. None of them was applied. If their shard was removed, those
-    /// that it would have refused as a retired shard get that refusal, so that they are planned again.
-    pub(super) fn close(
+    /// Gives the first parked command of an origin its outcome. Returns the submissions that remain.
+    fn end_trim(&mut self, origin: &Origin, outcome: Option<Outcome>) -> Vec<Submission<Reply>> {
+        let at = self.parked.iter().position(|(_, of)| of[0].caller.origin == *origin);
+        let (_, mut parked) = self.parked.remove(at.expect("a trim parks its origin"));
+        let mut first = parked.remove(0);
+        match outcome {
+            None => first.caller.fail(first.count, Unavailable::OutcomeUnknown),
+            Some(outcome) if first.count == 1 => first.caller.succeed(vec![outcome]),
+            Some(outcome) => {
+                first.caller.applied.push(outcome);
+                drop_commands(&mut first, 1);
+                parked.insert(0, first);
+            }
+        }
+        parked
+    }
+
+    /// Answers the submissions from the window, and all that wait. If their shard was removed, those that it would have refused as a
+    /// retired shard get that refusal, so that they are planned again, and trims are finished at the new owners of their streams.
+    pub(super) async fn close(
         &mut self,
         from_window: Vec<Submission<Reply>>,
         is_removed: bool,
         error: &Unavailable,
     ) {
+        self.refuse_unsent(from_window, is_removed, error);
+        self.resume(Vec::new());
+        while is_removed && self.parked.iter().any(|(watched, _)| watched.is_none()) {
+            self.unpark().await;
+        }
+        self.refuse_unsent(Vec::new(), is_removed, error);
+        for (watched, parked) in self.parked.drain(..) {
+            let error = if watched.is_some() { error } else { &Unavailable::OutcomeUnknown };
+            parked.into_iter().for_each(|submission| submission.caller.fail(submission.count, error.clone()));
+        }
+    }
+
+    fn refuse_unsent(&mut self, from_window: Vec<Submission<Reply>>, is_removed: bool, error: &Unavailable) {
         for submission in from_window.into_iter().chain(self.intake.take_all()) {
             let commands = || decode(Bytes::copy_from_slice(&submission.commands), submission.count);
             if is_removed && commands().iter().all(|command| command.fence() != Fence::Exempt) {
@@ -194,10 +257,6 @@ impl Backlog {
             } else {
                 self.fail(vec![submission.into()], error);
             }
-        }
-        let returned = std::mem::take(&mut self.returned).into_values().map(|(submission, _)| submission);
-        for submission in returned.chain(self.parked.drain(..).flat_map(|(_, of)| of)) {
-            submission.caller.fail(submission.count, error.clone());
         }
     }
 }

@@ -224,7 +224,7 @@ impl<R> Window<R> {
             Ok(PartOutcome::Applied(outcomes)) if outcomes.len() == self.parts[at].count as usize => {
                 let part = self.parts.remove(at).expect("position found it");
                 let first = part.first_sequence;
-                if outcomes.last().is_some_and(Outcome::is_deferred) {
+                if outcomes.last().is_some_and(Outcome::suspends_session) {
                     self.suspended_at = Some(self.suspended_at.map_or(first, |at| at.min(first)));
                 } else if !outcomes.iter().any(is_resharded) {
                     return Step::Deliver(part.callers, outcomes);

@@ -10,4 +10,5 @@ mod readers;
 mod removed;
 mod reserved;
 mod session;
+mod trims;
 mod waiters;

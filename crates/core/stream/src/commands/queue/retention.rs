@@ -80,8 +80,8 @@ pub(super) fn enforce(change: &mut Change<'_>, key: &StreamKey, budget: u64) -> 
     let sweep = stream.policy.as_ref().and_then(|state| state.head.sweep).filter(|sweep| sweep.due <= now);
     if let Some(sweep) = sweep {
         let is_wanted = stream.removes_acked() && !stream.groups.is_empty();
-        let (removed, next) =
-            if is_wanted { trimmer.trim_slice(&mut stream, sweep.from)? } else { (0, None) };
+        let trimmed = is_wanted.then(|| trimmer.trim_slice(&mut stream, sweep.from, Some(SLICE_ENTRIES)));
+        let (removed, next) = trimmed.transpose()?.map_or((0, None), |it| (it.removed, it.rest));
         steps += if next.is_some() { SLICE_ENTRIES } else { removed };
         stream.change_policy(|state| state.head.sweep = next.map(|(_, from)| Sweep { from, ..sweep }));
         if next.is_none() && sweep.repeats {

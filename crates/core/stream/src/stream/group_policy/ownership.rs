@@ -118,12 +118,6 @@ impl Stream {
         result.map(|()| steps)
     }
 
-    /// The first entry for which a trim has to [keep jobs](Self::keep_jobs).
-    pub fn first_owned_job(&self) -> Option<EntryId> {
-        let (first, owning) = (self.first_id(), self.groups.values().filter(|group| group.owns_jobs()));
-        owning.filter_map(|group| group.jobs_in_stream(&first, &EntryId::MAX).next()).min()
-    }
-
     /// The first job from an id on that a trim would copy.
     pub fn first_job_to_copy(&self, from: EntryId) -> Option<EntryId> {
         let keeping = self.groups.values().filter(|group| group.keeps_trimmed());

@@ -1,14 +1,14 @@
 //! Alarms and reads do a bounded amount of work in a batch, and alarms none while nothing is due.
 
 use rivermark_commands::command::Settings;
-use rivermark_commands::{Command, NoBlobs, Outcome, PartOutcome, Rejection};
+use rivermark_commands::{Batch, Command, NoBlobs, Outcome, PartBuilder, PartOutcome, Rejection};
 use rivermark_protocol::Parsed;
 use rivermark_stream::Machine;
 use rivermark_types::limits::{
     ALARM_STEPS_PER_BATCH, LIGHT_STEPS_MAX, MAX_QUEUED_DEFAULT, PENDING_TO_ORDER_BYTES_MAX,
     PENDING_TO_ORDER_MAX, SLICE_ENTRIES, UNDELIVERED_SCAN_BYTES_MAX, UNDELIVERED_SCAN_MAX,
 };
-use rivermark_types::{UnixMillis, versions};
+use rivermark_types::{SessionId, UnixMillis, versions};
 
 use crate::queues::shards::{START, batch, cluster_info, ids};
 use crate::text::{command, parse};
@@ -157,24 +157,57 @@ fn an_order_field_is_refused_for_too_many_pending_entries() {
     assert_eq!(run(&mut machine, set), Outcome::Done);
 }
 
+/// Applies a part of a new session, and a PERSIST behind it. Returns how many entries are left, and whether the PERSIST had to wait.
+fn trim_in_a_session(start: &Machine, texts: &[&str]) -> (u64, bool) {
+    let (mut machine, mut part) = (start.clone(), PartBuilder::new(SessionId::new(1), 1, 1));
+    texts.iter().chain(&["PERSIST j"]).for_each(|text| part.push(&command(text)));
+    let batch = Batch { stamp: UnixMillis::new(START), parts: vec![part.finish()] };
+    let applied = machine.try_apply(&batch, &NoBlobs).expect("nothing is cold").parts.pop();
+    let (Some(PartOutcome::Applied(outcomes)), Outcome::Integer(left)) = (applied, length(&machine, "j"))
+    else {
+        panic!("the part was not applied")
+    };
+    let has_waited = outcomes.last() == Some(&Outcome::Rejected(Rejection::Skipped));
+    assert_eq!(outcomes.iter().any(|outcome| matches!(outcome, Outcome::PartialTrim(_))), has_waited);
+    (left.unsigned_abs(), has_waited)
+}
+
 #[test]
-fn only_a_trim_of_many_jobs_needs_slices() {
-    let many = LIGHT_STEPS_MAX + 1000;
-    let mut machine = backlog("ORDERFIELD k", &[("a", 2 * many)]);
-    let needs_slices = |machine: &Machine, text: &str| machine.trims_many_jobs(&command(text));
-    assert!(machine.may_have_policies() && !Machine::new(Settings::default()).may_have_policies());
-    assert!(!needs_slices(&machine, "XTRIM j MAXLEN 0"), "no entry is a job yet");
-    run(&mut machine, &format!("XGROUP SETID j g {START}-{many}"));
+fn the_trims_of_a_batch_stop_after_a_bounded_number_of_jobs() {
+    let mut machine = backlog("ORDERFIELD k DEADLETTER dead", &[("a", 40_000)]);
+    assert_eq!(trim_in_a_session(&machine, &["XTRIM j MAXLEN 0"]), (0, false), "no entry is a job yet");
     (0..2).for_each(|_| drop(run(&mut machine, READ)));
-    let texts = [
-        "XTRIM j MAXLEN 0",
-        "XADD j MAXLEN 0 * k a",
-        "XTRIM j MAXLEN ~ 0",
-        &format!("XTRIM j MAXLEN {}", many + 100),
-    ];
-    assert_eq!(texts.map(|text| needs_slices(&machine, text)), [true, true, false, false]);
-    run(&mut machine, "XCFGSET j FULL-ERROR 1");
-    assert_eq!(texts.map(|text| needs_slices(&machine, text)), [true, false, false, false]);
+    let left = 40_000 - LIGHT_STEPS_MAX.next_multiple_of(100);
+    for (texts, expected) in [
+        (&["XTRIM j MAXLEN 0"][..], (left, true)),
+        (&["XTRIM j MAXLEN 23600"], (left, false)),
+        (&["XTRIM j MAXLEN 23599"], (left, true)),
+        (&["XADD j MAXLEN 0 * k a"], (left + 1, true)),
+        (&["XADD j IDMP p 1 MAXLEN 0 DELREF * k a"], (left + 1, true)),
+        (&["XADD j MAXLEN 0 ACKED * k a"], (40_001, true)),
+        (&["XADD j MAXLEN ~ 0 * k a"], (30_001, false)),
+        (&["XADD j MAXLEN ~ 0 * k a"; 3], (left + 2, true)),
+        (&["XTRIM j MAXLEN ~ 0 LIMIT 100"; 400], (left, true)),
+        (&["XADD j IDMP p 1 * k a", "XADD j IDMP p 1 MAXLEN 0 * k a"], (40_001, false)),
+    ] {
+        assert_eq!(trim_in_a_session(&machine, texts), expected, "{}", texts[0]);
+    }
+    (0..3).for_each(|number| drop(run(&mut machine, &format!("XGROUP CREATE j {number} 0"))));
+    assert_eq!(
+        trim_in_a_session(&machine, &["XTRIM j MAXLEN 0 DELREF"]),
+        (35_900, true),
+        "four groups share the steps"
+    );
+}
+
+#[test]
+fn a_read_passes_a_bounded_number_of_entries_that_waited_for_the_cursor() {
+    let mut machine = backlog("ORDERFIELD k", &[("a", 3 * SLICE_ENTRIES), ("b", 1)]);
+    (0..2).for_each(|_| drop(run(&mut machine, READ)));
+    [format!("XACK j g {START}-0 {START}-{}", 3 * SLICE_ENTRIES), "XGROUP SETID j g 0".to_owned()]
+        .iter()
+        .for_each(|text| drop(run(&mut machine, text)));
+    assert_eq!([(); 2].map(|()| read_and_count(&mut machine)), [(1, 3 * SLICE_ENTRIES - 1); 2]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Trims with KEEPREF that are not simply proposed. Most of those that follow each XADD remove nothing, and a linearizable read answers
-//! them without a log entry. Those that remove many jobs of a group would block their shard, and are sliced.
+//! Trims that do not take exactly one log entry. Most of those that follow each XADD remove nothing, and a linearizable read answers
+//! them. Those that would block their shard are finished in slices.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{References, TrimPrecision, XTrim};
@@ -9,7 +9,7 @@ use rivermark_commands::{CachedOnly, Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_raft::RaftNode;
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_router::slices::{SliceError, trim_in_slices};
+use rivermark_router::slices::finish_trim;
 use rivermark_stream::Machine;
 use rivermark_types::{ShardId, UnixMillis, versions};
 
@@ -28,39 +28,16 @@ pub fn likely_removes_nothing(raft: &RaftNode, topology: &Topology, shard: Shard
     replica.with_machine(|machine: &Machine| machine.try_query(now, &query, &blobs)) == Ok(NOTHING_REMOVED)
 }
 
-/// Whether this node could not tell that the trim removes many jobs.
-pub fn has_unknown_cost(raft: &RaftNode, topology: &Topology, shard: ShardId, trim: &XTrim) -> bool {
-    trim.trim.references == References::Keep
-        && topology.version() >= versions::ACCOUNTS
-        && raft.replica(shard).is_none()
-}
-
 impl Shards {
-    /// Must be called periodically. It spares the producers of a cluster without policies the lock of a replica.
-    pub fn check_for_policies(&self, raft: &RaftNode) {
-        let any = raft.replicas().iter().any(|replica| replica.with_machine(Machine::may_have_policies));
-        self.may_have_policies.store(any, Ordering::Relaxed);
-    }
-
-    /// Whether this node's replica shows that the command needs [`Self::trim_in_slices`].
-    #[inline]
-    pub fn trims_many_jobs(&self, raft: &RaftNode, topology: &Topology, command: &Command) -> bool {
-        self.may_have_policies.load(Ordering::Relaxed)
-            && topology.version() >= versions::ACCOUNTS
-            && (command.keepref_trim())
-                .and_then(|(key, _)| raft.replica(topology.shard_of(key.slot())?))
-                .is_some_and(|replica| {
-                    replica.with_machine(|machine: &Machine| machine.trims_many_jobs(command))
-                })
-    }
-
-    /// # Errors
-    /// The shard could not be reached in time.
-    pub async fn trim_in_slices(&self, command: Command) -> Result<Outcome, ReplyError> {
-        trim_in_slices(command, |slice| self.propose(slice)).await.map_err(|interrupted| match interrupted {
-            SliceError::FirstSlice(error) => error,
-            SliceError::PartlyApplied => ReplyError::OutcomeUnknown,
-        })
+    pub(super) fn finish_partial_trims(self: &Arc<Self>) {
+        let shards = Arc::downgrade(self);
+        self.clients.finish_trims_with(Box::new(move |partial| {
+            let shards = shards.upgrade();
+            Box::pin(async move {
+                let shards = shards?;
+                finish_trim(partial, |slice| shards.propose(slice)).await
+            })
+        }));
     }
 
     /// Asks the leader first, and proposes the trim unless it would remove nothing.
@@ -75,8 +52,7 @@ impl Shards {
             Ok(NOTHING_REMOVED) => Ok(NOTHING_REMOVED),
             // A proposal would wait as long again.
             Err(error @ ReplyError::ShardDown(..)) => Err(error),
-            // The local replica was wrong or missing, so the cost is not known.
-            Ok(_) | Err(_) => Box::pin(self.trim_in_slices(Command::XTrim(trim))).await,
+            Ok(_) | Err(_) => self.propose(Command::XTrim(trim)).await,
         }
     }
 }
