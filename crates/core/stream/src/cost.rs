@@ -187,7 +187,7 @@ pub(crate) fn of_group_read(view: &View<'_>, read: &XReadGroup, quota: u64) -> u
 
 /// The entries that a read passes before its first new one. If those fill a slice, it may search much further.
 fn of_selection(view: &View<'_>, stream: &Stream, group: &Group) -> Option<u64> {
-    let (selector, mut passed, mut has_ended) = (Selector::new(group.selection()?), 0, false);
+    let (selector, mut passed, mut has_ended) = (Selector::new(group.selection()?, group), 0, false);
     let span = Span::starting_at(group.last_id.successor()?, SLICE_ENTRIES);
     // A missing block leaves the end open.
     let _ = stream.entries.visit(span, view.blobs, |entry| {

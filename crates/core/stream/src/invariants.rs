@@ -108,6 +108,8 @@ fn check_group(group: &Group, holds: Holds<'_>) -> Result<(), Violation> {
         }
     };
     holds(have_keys, "queued entries are in key queues, which only ORDERFIELD makes")?;
+    let mut keys = group.pending.order_keys(&EntryId::MIN, &EntryId::MAX);
+    holds(keys.all(|key| group.next_in_order(key).is_none()), "no entry is queued without a reason")?;
     holds(group.is_balanced(), "the account of a group balances")?;
     let are_pending = group.jobs.all().iter().all(|(id, _)| group.pending.get(*id).is_some());
     holds(

@@ -146,7 +146,7 @@ fn set_group_policy(
     } else if given.dead_letter.is_some() && group.keeps_trimmed() {
         group.unpark();
     }
-    order_keys.into_iter().for_each(|order_keys| group.pending.set_order_keys(order_keys));
+    order_keys.into_iter().for_each(|order_keys| group.set_order_keys(order_keys));
     drop(group);
     if is_new {
         stream.mark_trimmed_jobs();

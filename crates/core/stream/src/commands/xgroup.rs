@@ -62,10 +62,6 @@ pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> BlobResu
         return Ok(Outcome::Rejected(no_group(&command.target)));
     };
     let moved_back = start < group.last_id;
-
-    if moved_back {
-        group.unqueue_after(start);
-    }
     group.entries_read = command.entries_read.map(|read| read.min(entries_added));
     drop(group);
     stream.set_cursor(&command.target.group, start, blobs)?;

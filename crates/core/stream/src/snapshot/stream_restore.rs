@@ -174,7 +174,8 @@ impl StreamRestore {
         let is_valid = |group: &Group| {
             group.pending.get(id).is_none()
                 && order_key.map_or(is_importing && group.policy.is_none(), |order_key| {
-                    group.pending.is_occupied(order_key)
+                    group.order_field().is_some()
+                        && (group.pending.is_behind(id, order_key) || group.awaits_cursor(id))
                 })
         };
         let (_, group) =

@@ -87,7 +87,11 @@ impl Group {
 
     /// Removes a pending entry from the group and from its consumer; false if it is not pending.
     pub fn remove_pending(&mut self, id: EntryId, end: End) -> bool {
+        let order_key = self.pending.order_key_of(id);
         let Some(record) = self.pending.remove(id) else { return false };
+        if let Some(key) = order_key {
+            self.advance(key);
+        }
         if let Some(consumer) = record.consumer() {
             self.consumers.get_mut(consumer).pending.remove(&id);
         }

@@ -1,5 +1,6 @@
 //! A group's policy, with its pause and its totals.
 
+mod order;
 mod ownership;
 mod rules;
 pub(crate) mod selection;

@@ -225,7 +225,6 @@ impl Pending {
         }
     }
 
-    /// Only this lets the next entry of a key queue start.
     pub fn remove(&mut self, id: EntryId) -> Option<PendingRecord> {
         let record = self.by_id.remove(&id)?;
         self.unindex(id, &record);
@@ -243,6 +242,11 @@ impl Pending {
     /// In id order.
     pub fn iter(&self) -> impl Iterator<Item = &(EntryId, PendingRecord)> {
         self.by_id.iter()
+    }
+
+    /// It takes a step for each run of records, not for each record.
+    pub fn count_after(&self, id: EntryId) -> u64 {
+        id.successor().map_or(0, |first| self.by_id.between(first, None).count() as u64)
     }
 
     /// In the order in which they may be claimed.

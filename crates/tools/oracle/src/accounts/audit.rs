@@ -134,6 +134,7 @@ pub struct GroupView {
     pub pending: BTreeMap<EntryId, String>,
     /// Those of them that have neither a consumer nor a delivery.
     pub unstarted: BTreeSet<EntryId>,
+    pub waiting: u64,
     pub account: Account,
     /// The fields of ORDERFIELD and FILTER, as in [`key_of`].
     pub order_modulus: Option<u64>,

@@ -132,11 +132,13 @@ impl Book {
                 for id in take(&mut self.offers.undelivered).symmetric_difference(&ahead) {
                     self.book(if ahead.contains(id) { Case::MovedBack } else { Case::Skipped });
                 }
-                let unstarted = change.before.groups[own].unstarted.intersection(&ahead);
-                for id in
-                    unstarted.filter(|id| view.order_modulus.is_some() && !view.pending.contains_key(id))
-                {
-                    self.end(*id, Case::Unqueued);
+                let before = &change.before.groups[own];
+                // A job that XNACK has delayed is in progress, although it may look as if it had never started.
+                let is_ordered = view.order_modulus.is_some() && !change.is_importing && before.waiting == 0;
+                if view.cursor < before.cursor && is_ordered {
+                    let unstarted = before.unstarted.intersection(&ahead).copied();
+                    let unstarted = unstarted.inspect(|_| self.counts.note(Case::QueuedAhead));
+                    self.offers.order.rewind(unstarted, &ahead);
                 }
                 self.offers.undelivered = ahead;
             }
@@ -201,7 +203,14 @@ impl Book {
         }
         for id in &change.trimmed {
             let mut is_unfinished = self.offers.undelivered.remove(id);
-            if is_unfinished {
+            if is_unfinished
+                && self.ownership != Ownership::NoPolicy
+                && self.offers.pending.get(id) == Some(&Job::InStream)
+            {
+                self.book(Case::OfferedTwice);
+                // A timer may have ended the job first.
+                self.is_step_in_doubt |= change.step.certainty != Certainty::Isolated;
+            } else if is_unfinished {
                 self.book(Case::TrimmedUndelivered);
             }
             if let Some(job @ Job::InStream) = self.offers.pending.get_mut(id) {

@@ -36,12 +36,12 @@ pub enum Case {
     TrimmedUndelivered,
     TrimmedPending,
     Filtered,
-    /// XGROUP SETID has given a queued entry back to the cursor.
-    Unqueued,
     // What the accounts went through.
     Retention,
     Full,
     Queued,
+    /// XGROUP SETID has moved the cursor back past an entry that waits for its turn.
+    QueuedAhead,
     /// ORDERFIELD was switched off while entries were queued.
     Released,
     Refused,

@@ -24,6 +24,12 @@ impl Order {
         self.blocked.insert(id);
     }
 
+    /// The cursor has moved back. The jobs after it that have not started go behind the entries that are `offered` again.
+    pub fn rewind(&mut self, unstarted: impl Iterator<Item = EntryId>, offered: &BTreeSet<EntryId>) {
+        self.blocked.extend(unstarted);
+        self.open.extend(offered);
+    }
+
     /// `open` has the open offers whose entries are in the stream now.
     pub fn follow(&mut self, change: &Change<'_>, group: usize, open: BTreeSet<EntryId>) -> Checked {
         let (step, view) = (change.step, &change.step.view.groups[group]);
@@ -59,7 +65,8 @@ impl Order {
         let most = match view.order_modulus {
             None if !change.is_importing => 0,
             Some(_) if is_read && change.step.certainty == Certainty::Isolated => {
-                before.queued.max(view.max_queued)
+                let ahead = before.pending.keys().filter(|id| **id > before.cursor).count() as u64;
+                before.queued.max(view.max_queued + ahead)
             }
             _ => u64::MAX,
         };

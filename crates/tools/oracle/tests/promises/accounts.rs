@@ -203,9 +203,16 @@ fn a_job_waits_for_its_predecessor_even_if_that_is_offered_again() {
     assert_finds(&ordered(read, &[none]), Some(KeyOrder));
     assert_finds(&ordered(read, &[(&[2], 0)]), Some(KeyOrder));
     assert_finds(&ordered(&format!("{read}; ack: 1 2 |2| 2 | 2 1 1 0 0 0"), &[waits, none]), None);
-    assert_finds(&ordered(&format!("{read}; setid: 1 2 |0| 1 | 4 0 3 0 1 0"), &[waits, none]), None);
+    assert_finds(
+        &ordered(&format!("{read}; setid: 1 2 |0| 1 | 4 0 3 0 1 0"), &[waits, none]),
+        Some(JobOwned),
+    );
     let stays = format!("{read}; setid: 1 2 |0| 1 2 | 4 0 4 0 0 0; ack: 1 2 |0| 2 | 4 1 3 0 0 0");
+    assert_finds(&ordered(&stays, &[waits, waits, waits]), None);
     assert_finds(&ordered(&stays, &[waits, waits, none]), Some(KeyOrder));
+    let was_ready = format!("{read}; ack: 1 2 |2| 2 | 2 1 1 0 0 0; setid: 1 2 |0| 2 | 4 1 3 0 0 0");
+    assert_finds(&ordered(&was_ready, &[waits, (&[2], 0), waits]), None);
+    assert_finds(&ordered(&was_ready, &[waits, (&[2], 0), (&[2], 0)]), Some(KeyOrder));
 }
 
 #[test]

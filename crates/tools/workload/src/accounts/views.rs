@@ -75,6 +75,7 @@ fn group(info: &Wire, replies: &[Wire]) -> Option<GroupView> {
         filter_modulus: modulus("filter"),
         max_queued: count("maxqueued"),
         queued: count("queued"),
+        waiting: count("waiting"),
     })
 }
 

@@ -87,7 +87,7 @@ pub(super) fn requeue_job(
     group.pass(1);
     group.book(End::Discarded, record.is_some().into());
     match (record, group.order_field().and_then(|field| order_key_of(fields.iter(), field))) {
-        (None, Some(order_key)) => group.pending.enqueue(id, order_key),
+        (None, Some(order_key)) => group.enqueue(id, order_key),
         (Some(record), _) if record.consumer().is_some() || record.is_queued() => {}
         _ => group.release(id, 0),
     }
@@ -98,6 +98,9 @@ pub(super) fn requeue_job(
         job.expired = unanswered.pop().or(job.expired);
         job.superseded.extend(unanswered);
     });
+    if let Some(order_key) = group.pending.order_key_of(id) {
+        group.advance(order_key);
+    }
     Ok(())
 }
 

@@ -196,27 +196,20 @@ impl<'a> Read<'a> {
         let (wanted, before, mut skipped) =
             (self.entries.len().saturating_add(self.count), self.entries.len(), 0);
         let selection = group.selection().cloned();
-        let selector = selection.as_ref().map(Selector::new);
+        let selector = selection.as_ref().map(|selection| Selector::new(selection, &group));
         let count = if skips_pending || selector.is_some() { u64::MAX } else { self.count as u64 };
-        let (pending_before, mut passed_bytes) = (group.pending.len(), 0);
+        let (cursor, pending_before, mut passed_bytes) = (group.last_id, group.pending.len(), 0);
         let visited = entries.visit(Span::starting_at(start, count), blobs, |entry| {
-            if skips_pending && group.pending.get(entry.id).is_some() {
-                group.deliver(entry.id, &progress);
-                // After XSETID, another entry may have the id of a removed job.
-                let end = if group.jobs.is_removed(entry.id) { End::Lost } else { End::Discarded };
-                group.book(end, 1);
+            if skips_pending && skip_started(&mut group, entry.id, &progress) {
                 skipped += 1;
                 return true;
             }
             let verdict =
                 selector.as_ref().map_or(Verdict::Deliver(None), |it| it.decide(entry, &group.pending));
             let Verdict::Deliver(order_key) = verdict else {
-                if !group.set_aside(entry.id, verdict, &mut self.passed) {
-                    return false;
-                }
-                group.deliver(entry.id, &progress);
                 passed_bytes += entry.kept_bytes();
-                return goes_on(self.passed, passed_bytes, self.entries.is_empty() && !self.is_continued);
+                return set_aside(&mut group, entry.id, verdict, &progress, &mut self.passed)
+                    && goes_on(self.passed, passed_bytes, self.entries.is_empty() && !self.is_continued);
             };
             let delivery = if claims { delivery_size(&Delivery::default()) } else { 0 };
             if !self.allowance.take(entry, head_bytes(&self.entries, self.head) + delivery) {
@@ -237,8 +230,11 @@ impl<'a> Read<'a> {
         });
         let delivered = (self.entries.len() - before) as u64;
         // An entry that was still pending has been offered twice, and the move of the cursor has discarded one offer.
-        let added = (group.pending.len() - pending_before) as u64 - self.passed.queued;
-        let replaced = if explicit { delivered - added } else { 0 };
+        let added = (group.pending.len() - pending_before) as u64;
+        let replaced = if explicit { delivered + self.passed.queued - added } else { 0 };
+        if skips_pending {
+            group.follow_cursor(cursor);
+        }
         let reached = delivered + skipped + self.passed.total();
         group.pass(reached);
         group.book(End::Filtered, self.passed.filtered);
@@ -301,6 +297,42 @@ impl<'a> Read<'a> {
         group.count_redelivered(self.redelivered);
         Ok(())
     }
+}
+
+/// Moves the cursor past an entry that is pending, unless it is queued and has waited for the cursor. Returns whether it has.
+fn skip_started(group: &mut Group, id: EntryId, progress: &Progress) -> bool {
+    if group.pending.get(id).is_none_or(|record| record.is_queued() && group.awaits_cursor(id)) {
+        return false;
+    }
+    group.deliver(id, progress);
+    // After XSETID, another entry may have the id of a removed job.
+    let end = if group.jobs.is_removed(id) { End::Lost } else { End::Discarded };
+    group.book(end, 1);
+    true
+}
+
+/// Queues or filters the entry after the cursor, and counts it. False if the verdict is another.
+fn set_aside(
+    group: &mut Group,
+    id: EntryId,
+    verdict: Verdict,
+    progress: &Progress,
+    passed: &mut PassedEntries,
+) -> bool {
+    match verdict {
+        Verdict::Queue(key) => {
+            group.deliver(id, progress);
+            group.enqueue(id, key);
+            group.advance(key);
+            passed.queued += 1;
+        }
+        Verdict::Filter => {
+            group.deliver(id, progress);
+            passed.filtered += 1;
+        }
+        Verdict::Stop | Verdict::Deliver(_) => return false,
+    }
+    true
 }
 
 /// What it means under a policy that a consumer reads its own pending entry again.

@@ -62,8 +62,18 @@ impl Group {
     fn miss(&mut self, end: End, missed: u64) {
         let Some(counts) = &mut self.counts else { return };
         counts.missed = counts.missed.saturating_add(missed);
-        counts.position = counts.position.map(|position| position.wrapping_add(missed));
-        self.end_undelivered(end, missed);
+        self.withdraw_offers(end, missed);
+    }
+
+    /// A job after the cursor is about to be trimmed. What becomes of the job says whether the entry is lost, not its second offer.
+    pub fn discard_second_offer(&mut self, is_kept: bool) {
+        if is_kept { self.withdraw_offers(End::Discarded, 1) } else { self.miss(End::Discarded, 1) }
+    }
+
+    fn withdraw_offers(&mut self, end: End, count: u64) {
+        let Some(counts) = &mut self.counts else { return };
+        counts.position = counts.position.map(|position| position.wrapping_add(count));
+        self.end_undelivered(end, count);
     }
 
     fn end_undelivered(&mut self, end: End, count: u64) {
@@ -121,8 +131,9 @@ impl Stream {
     pub fn set_cursor(&mut self, name: &GroupName, cursor: EntryId, blobs: &dyn Blobs) -> BlobResult<()> {
         let first_id = self.first_id();
         if let Some(mut group) = self.group_mut(name) {
-            let passed =
-                std::mem::replace(&mut group.last_id, cursor).successor().filter(|first| *first <= cursor);
+            let before = std::mem::replace(&mut group.last_id, cursor);
+            group.follow_cursor(before);
+            let passed = before.successor().filter(|first| *first <= cursor);
             if let Some(account) = &mut group.account {
                 account.skip(passed.map(|first| (first, cursor)));
                 account.keep_skipped(first_id, cursor);

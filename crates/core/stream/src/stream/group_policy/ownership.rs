@@ -107,6 +107,9 @@ impl Stream {
                             .inspect(|copy| _ = copies.insert(id, copy.clone()))
                     }
                 };
+                if id > group.last_id {
+                    group.discard_second_offer(fields.is_some());
+                }
                 group.remove_job(id, Presence::Trimmed, fields);
                 steps += 1;
             }

@@ -3,18 +3,15 @@
 use bytes::Bytes;
 use rivermark_commands::allowance::ReplySize;
 use rivermark_commands::command::Acknowledgement;
-use rivermark_commands::outcome::PassedEntries;
 use rivermark_commands::policy::{Filter, GroupPolicy, Selection};
 use rivermark_commands::{BlobResult, Blobs, Rejection};
 use rivermark_types::EntryId;
 use rivermark_types::limits::PENDING_TO_ORDER_MAX;
 
 use crate::stream::Stream;
-use crate::stream::account::End;
 use crate::stream::block::BlockEntry;
 use crate::stream::entries::Finder;
 use crate::stream::group::Group;
-use crate::stream::jobs::Presence;
 use crate::stream::pending::Pending;
 use crate::stream::pending::key_queues::OrderKey;
 
@@ -32,30 +29,38 @@ pub(crate) enum Verdict {
 pub(crate) struct Selector<'a> {
     selection: &'a Selection,
     filter: Option<Filter<'a>>,
+    /// How many entries were pending after the cursor. They do not count towards MAXQUEUED, since they may wait for the cursor.
+    ahead: u64,
 }
 
 impl<'a> Selector<'a> {
-    pub fn new(selection: &'a Selection) -> Self {
-        Self { selection, filter: selection.parsed_filter() }
+    pub fn new(selection: &'a Selection, group: &Group) -> Self {
+        Self { selection, filter: selection.parsed_filter(), ahead: group.pending.count_after(group.last_id) }
     }
 
     pub fn decide(&self, entry: &BlockEntry<'_>, pending: &Pending) -> Verdict {
-        if is_full(self.selection, pending) {
+        if is_full(self.selection, pending, self.ahead) {
             return Verdict::Stop;
         }
-        if self.filter.as_ref().is_some_and(|filter| !filter.matches(value_of(entry.fields(), filter.field)))
+        // A job stays one, whatever the filter says by now.
+        let joined = (self.ahead > 0).then(|| pending.order_key_of(entry.id)).flatten();
+        if joined.is_none()
+            && self
+                .filter
+                .as_ref()
+                .is_some_and(|filter| !filter.matches(value_of(entry.fields(), filter.field)))
         {
             return Verdict::Filter;
         }
-        match self.selection.order_field.as_ref().and_then(|field| order_key_of(entry.fields(), field)) {
-            Some(key) if pending.is_occupied(key) => Verdict::Queue(key),
+        match joined.or_else(|| order_key_of(entry.fields(), self.selection.order_field.as_ref()?)) {
+            Some(key) if pending.is_behind(entry.id, key) => Verdict::Queue(key),
             key => Verdict::Deliver(key),
         }
     }
 }
 
-fn is_full(selection: &Selection, pending: &Pending) -> bool {
-    pending.queued() >= selection.max_queued
+fn is_full(selection: &Selection, pending: &Pending, ahead: u64) -> bool {
+    pending.queued().saturating_sub(ahead) >= selection.max_queued
 }
 
 fn value_of<'a>(mut fields: impl Iterator<Item = (&'a [u8], &'a [u8])>, field: &[u8]) -> Option<&'a [u8]> {
@@ -83,7 +88,9 @@ impl Group {
 
     /// Whether MAXQUEUED stops the cursor.
     pub fn is_queue_full(&self) -> bool {
-        self.selection().is_some_and(|selection| is_full(selection, &self.pending))
+        self.selection().is_some_and(|selection| {
+            is_full(selection, &self.pending, self.pending.count_after(self.last_id))
+        })
     }
 
     pub fn filtered(&self) -> u64 {
@@ -115,41 +122,6 @@ impl Group {
         }
         (acknowledgement == Acknowledgement::Implicit && selection.order_field.is_some())
             .then_some(Rejection::OrderNeedsAck)
-    }
-
-    /// Queues or filters the entry after the cursor, and counts it. False if the verdict is another.
-    pub fn set_aside(&mut self, id: EntryId, verdict: Verdict, passed: &mut PassedEntries) -> bool {
-        match verdict {
-            Verdict::Queue(key) => {
-                self.pending.enqueue(id, key);
-                passed.queued += 1;
-            }
-            Verdict::Filter => passed.filtered += 1,
-            Verdict::Stop | Verdict::Deliver(_) => return false,
-        }
-        true
-    }
-
-    /// Gives the entries after an id that wait for their first delivery back to the cursor, which has moved there. Otherwise they
-    /// would overtake the earlier entries that it offers again.
-    pub fn unqueue_after(&mut self, cursor: EntryId) {
-        let Some(first) = cursor.successor().filter(|_| self.is_ordered()) else { return };
-        let after = self.pending.range(&first, &EntryId::MAX).filter(|(_, record)| record.is_unstarted());
-        let ids: Vec<_> =
-            after.map(|(id, _)| *id).filter(|id| self.jobs.presence(*id) == Presence::InStream).collect();
-        // From the last one, so that none of them becomes ready.
-        ids.into_iter().rev().for_each(|id| _ = self.remove_pending(id, End::Discarded));
-    }
-
-    /// Ends an import. One that was interrupted has copied some queued entries as ready ones, so all that were never delivered wait
-    /// for their turn again.
-    pub fn resume_order(&mut self, members: Vec<(EntryId, OrderKey)>) {
-        for (id, _) in &members {
-            if self.pending.get(*id).is_some_and(|record| record.is_ready() && record.is_unstarted()) {
-                self.mark_queued(*id);
-            }
-        }
-        self.pending.set_order_keys(members);
     }
 
     /// Whether the policy may become `new`. Returns whether that changes the key queues.

@@ -1,6 +1,6 @@
 //! Key queues: the pending entries that have the same value in their group's ORDERFIELD.
 //!
-//! A member is *queued* until the others are gone. Invariant: the first member of a key queue is not queued.
+//! This is the index. `group_policy/order.rs` decides when a member ceases to be queued.
 
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_types::EntryId;
@@ -78,8 +78,19 @@ impl Pending {
         self.key_queues.as_ref()?.of_entry.get(&id).copied()
     }
 
-    pub fn is_occupied(&self, key: OrderKey) -> bool {
-        self.first_in(key).is_some()
+    /// Whether an entry has to wait for another member of a key queue.
+    pub fn is_behind(&self, id: EntryId, key: OrderKey) -> bool {
+        self.first_in(key).is_some_and(|first| !first.is_queued || first.id < id)
+    }
+
+    /// The member that is in progress, or else the lowest queued one, and whether it is queued.
+    pub fn head(&self, key: OrderKey) -> Option<(EntryId, bool)> {
+        self.first_in(key).map(|first| (first.id, first.is_queued))
+    }
+
+    /// The key queue of each member from `first` to `last`.
+    pub fn order_keys<'a>(&'a self, first: &'a EntryId, last: &'a EntryId) -> impl Iterator<Item = OrderKey> {
+        self.key_queues.iter().flat_map(|it| it.of_entry.range(first, last)).map(|(_, key)| *key)
     }
 
     /// Adds a pending entry that is in no key queue to one, in its present state.
@@ -90,31 +101,7 @@ impl Pending {
         key_queues.members.insert(Member { key, is_queued, id }, ());
     }
 
-    /// Makes an entry that is not pending wait for its turn in a key queue. It goes before a later one that has not been delivered.
-    pub fn enqueue(&mut self, id: EntryId, key: OrderKey) {
-        let is_unstarted = |id| self.get(id).is_some_and(PendingRecord::is_unstarted);
-        let first = self.first_in(key).map(|first| first.id);
-        if let Some(later) = first.filter(|first| id < *first && is_unstarted(*first)) {
-            self.insert(later, PendingRecord::QUEUED);
-        }
-        self.insert(id, PendingRecord::QUEUED);
-        self.join(id, key);
-        self.advance(key);
-    }
-
-    /// Replaces all key queues. The queued entries that then have nothing to wait for become ready, by id.
-    pub fn set_order_keys(&mut self, members: Vec<(EntryId, OrderKey)>) {
-        self.clear_order_keys();
-        members.into_iter().for_each(|(id, key)| self.join(id, key));
-        for id in self.queued_ids().collect::<Vec<_>>() {
-            match self.order_key_of(id) {
-                Some(key) => self.advance(key),
-                None => _ = self.insert_unowned(id, 0),
-            }
-        }
-    }
-
-    /// The queued entries stay so until [`Self::set_order_keys`].
+    /// The queued entries stay so until the group sets new order keys.
     pub fn clear_order_keys(&mut self) {
         self.key_queues = None;
     }
@@ -134,8 +121,9 @@ impl Pending {
         let key_queues = std::iter::from_fn(move || {
             let first = members.next()?;
             let own = std::iter::from_fn(|| members.next_if(|member| member.key == first.key));
-            let mut queued = own.filter(|member| member.is_queued);
+            let mut queued = own.filter(|member| member.is_queued && !first.is_queued);
             let backlog = |next: Member| Backlog { first: first.id, first_queued: next.id, queued: 0 };
+            // One that is queued as a whole waits for the cursor, not for an entry.
             Some(queued.next().map(backlog).map(|it| Backlog { queued: 1 + queued.count() as u64, ..it }))
         });
         key_queues.flatten()
@@ -145,24 +133,15 @@ impl Pending {
         let Some(key_queues) = &mut self.key_queues else { return };
         let Some(key) = key_queues.of_entry.remove(&id) else { return };
         key_queues.members.remove(&Member { key, is_queued, id });
-        self.advance(key);
     }
 
     pub(super) fn key_queues_are_valid(&self) -> bool {
         let is_indexed = |Member { key, is_queued, id }| {
             self.order_key_of(id) == Some(key)
                 && self.get(id).map(PendingRecord::is_queued) == Some(is_queued)
-                && self.first_in(key).is_some_and(|first| !first.is_queued)
         };
         self.members().all(is_indexed)
             && self.members().count() == self.key_queues.as_ref().map_or(0, |it| it.len())
-    }
-
-    /// Makes the first entry of a key queue ready, if all of them are queued.
-    fn advance(&mut self, key: OrderKey) {
-        if let Some(first) = self.first_in(key).filter(|first| first.is_queued) {
-            self.insert_unowned(first.id, 0);
-        }
     }
 
     fn first_in(&self, key: OrderKey) -> Option<Member> {

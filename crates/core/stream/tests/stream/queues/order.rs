@@ -153,6 +153,56 @@ fn entries_that_are_offered_again_rejoin_by_id() {
     }
 }
 
+/// The first entry of each key is acknowledged, and the cursor is back at the start.
+fn rewound(options: &str, keys: &str) -> Shards {
+    let mut shards = ordered(options, keys);
+    shards.read("a", 9).into_iter().for_each(|ms| drop(shards.run(&format!("XACK j g {ms}"))));
+    shards.ok("XGROUP SETID j g 0");
+    shards
+}
+
+#[test]
+fn a_group_keeps_the_jobs_that_wait_for_its_cursor() {
+    let mut shards = rewound("DEADLETTER dead", "aaa");
+    assert_eq!((queued(&mut shards), shards.integer("XTRIM j MAXLEN 0")), (2, 3));
+    shards.wait(1);
+    assert_eq!(values(&mut shards, "dead"), ["a j g 2-0 trimmed 0 ", "a j g 3-0 trimmed 0 "]);
+    assert_eq!(shards.account("j g"), (6, [1, 0, 2, 2, 1]), "only the new offer of the first entry is lost");
+
+    for (cursor, expected) in [
+        ("$", vec![vec![3, 4], vec![5]]),
+        ("3", vec![vec![3, 4], vec![5]]),
+        ("1", vec![vec![2, 3], vec![4, 5]]),
+    ] {
+        let mut shards = rewound("", "ababa");
+        shards.ok(&format!("XGROUP SETID j g {cursor}"));
+        assert_eq!(drain(&mut shards), expected, "{cursor}");
+    }
+}
+
+#[test]
+fn jobs_that_wait_for_the_cursor_neither_stop_it_nor_count_as_new() {
+    let mut shards = ordered("", "aaaab");
+    shards.read("a", 9);
+    ["XACK j g 1 5", "XGROUP SETPOLICY j g MAXQUEUED 2 FILTER k=b", "XGROUP SETID j g 0"]
+        .into_iter()
+        .for_each(|line| drop(shards.run(line)));
+    assert!(is_ready(&shards));
+    assert_eq!(drain(&mut shards), [vec![2, 5], vec![3], vec![4]]);
+}
+
+#[test]
+fn a_redriven_job_does_not_wait_for_a_cursor_that_cannot_reach_it() {
+    let mut shards = ordered("DEADLETTER dead", "a");
+    shards.read("a", 9);
+    shards.run("XNACK j g FATAL IDS 1 1");
+    shards.run("XTRIM j MAXLEN 0");
+    shards.ok("XGROUP SETID j g 0");
+    assert_eq!(shards.redrive("j", "dead"), 1);
+    shards.ok("XGROUP SETID j g 0");
+    assert_eq!(drain(&mut shards), [[1]]);
+}
+
 #[test]
 fn only_xack_concerns_a_queued_entry() {
     let mut shards = ordered("", "aaa");

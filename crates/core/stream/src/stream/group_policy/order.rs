@@ -1,0 +1,87 @@
+//! When the entries of a [key queue](crate::stream::pending::key_queues) get their turn.
+//!
+//! An entry is *queued* until the others of its key are gone. After XGROUP SETID backwards, it also waits until the cursor has passed it
+//! again, or it would overtake the earlier entries that are offered again. It stays pending meanwhile, so the group still owns it.
+//!
+//! Invariant: the first member of a key queue is not queued, unless it [waits for the cursor](Group::awaits_cursor).
+
+use rivermark_types::EntryId;
+
+use crate::stream::group::Group;
+use crate::stream::jobs::Presence;
+use crate::stream::pending::PendingRecord;
+use crate::stream::pending::key_queues::OrderKey;
+
+impl Group {
+    /// Whether a pending entry lies after the cursor. A redriven one may not be in the stream, where the cursor would find it.
+    pub fn awaits_cursor(&self, id: EntryId) -> bool {
+        id > self.last_id && self.jobs.presence(id) == Presence::InStream
+    }
+
+    /// Makes an entry wait for its turn, which [`Self::advance`] must then check. It goes before a later one that has not been delivered.
+    pub fn enqueue(&mut self, id: EntryId, key: OrderKey) {
+        if let Some((later, false)) = self.pending.head(key)
+            && id < later
+            && self.pending.get(later).is_some_and(PendingRecord::is_unstarted)
+        {
+            self.mark_queued(later);
+        }
+        self.pending.insert(id, PendingRecord::QUEUED);
+        self.pending.join(id, key);
+    }
+
+    /// The queued entry of a key that has nothing to wait for.
+    pub fn next_in_order(&self, key: OrderKey) -> Option<EntryId> {
+        self.pending
+            .head(key)
+            .filter(|(id, is_queued)| *is_queued && !self.awaits_cursor(*id))
+            .map(|(id, _)| id)
+    }
+
+    pub fn advance(&mut self, key: OrderKey) {
+        if let Some(id) = self.next_in_order(key) {
+            self.pending.insert_unowned(id, 0);
+        }
+    }
+
+    /// Must follow each move of the cursor that may pass pending entries.
+    pub fn follow_cursor(&mut self, before: EntryId) {
+        let cursor = self.last_id;
+        if cursor < before && self.order_field().is_some() {
+            let ready = self.pending.by_claim_order().take_while(|(_, record)| record.is_ready());
+            let early = ready.filter(|(id, record)| record.is_unstarted() && self.awaits_cursor(*id));
+            let early: Vec<_> =
+                early.filter_map(|(id, _)| Some((id, self.pending.order_key_of(id)?))).collect();
+            for (id, key) in early {
+                self.mark_queued(id);
+                self.advance(key);
+            }
+        } else if let Some(first) = before.successor().filter(|first| *first <= cursor) {
+            let passed: Vec<_> = self.pending.order_keys(&first, &cursor).collect();
+            passed.into_iter().for_each(|key| self.advance(key));
+        }
+    }
+
+    /// Replaces all key queues. The queued entries that then have nothing to wait for become ready, by id.
+    pub fn set_order_keys(&mut self, members: Vec<(EntryId, OrderKey)>) {
+        self.pending.clear_order_keys();
+        members.into_iter().for_each(|(id, key)| self.pending.join(id, key));
+        for id in self.pending.queued_ids().collect::<Vec<_>>() {
+            match self.pending.order_key_of(id) {
+                Some(key) => self.advance(key),
+                None => _ = self.pending.insert_unowned(id, 0),
+            }
+        }
+    }
+
+    /// Ends an import. One that was interrupted has copied some queued entries as ready ones, so all that were never delivered wait
+    /// for their turn again.
+    pub fn resume_order(&mut self, members: Vec<(EntryId, OrderKey)>) {
+        for (id, _) in &members {
+            if self.pending.get(*id).is_some_and(|record| record.is_ready() && record.is_unstarted()) {
+                self.mark_queued(*id);
+            }
+        }
+        self.set_order_keys(members);
+    }
+}
