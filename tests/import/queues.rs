@@ -134,6 +134,36 @@ fn following_mirrors_queues_and_an_interruption_leaves_them_suspended() {
 }
 
 #[test]
+fn a_policy_that_the_source_has_removed_gives_way_to_the_default_of_the_target() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    target.run("XDEFAULT SET b* ACKWAIT 1d DEADLETTER dead:* RETAIN-BYTES 1000000");
+    target.run("ACL SETUSER blind on nopass ~* +@all -xdefault");
+    for key in ["a", "b"] {
+        source.fill(key, 1..=2);
+        source.run(&format!(
+            "XGROUP CREATE {key} g 0; XGROUP SETPOLICY {key} g ACKWAIT 1h FILTER k=1; XCFGSET {key} GAP-ERROR 1"
+        ));
+    }
+    source.run("XGROUP SETPOLICY b g BACKOFF 1d; XNACK b g FAIL IDS 1 1 RETRYCOUNT 1 FORCE");
+    import(&source, &target, "").exits_with(0, &["Equal"]);
+    assert_eq!(policy(&mut target, "b g", "waiting"), 1);
+    for key in ["a", "b"] {
+        source.run(&format!("XGROUP SETPOLICY {key} g ACKWAIT 0; XCFGSET {key} GAP-ERROR 0"));
+    }
+    import(&source, &target, "--check").exits_with(1, &["the policy of group \"g\" (only at the target)"]);
+    let urls = format!("redis://127.0.0.1:{} --to redis://blind:x@127.0.0.1:{}", source.port, target.port);
+    Import::start(&urls, &[]).exits_with(1, &["Not equal", "needs +xdefault|list"]);
+    import(&source, &target, "").exits_with(0, &["Equal", "\"a\": removed the stream's policy"]);
+    import(&source, &target, "--check").exits_with(0, &["Equal", "its defaults, apply to \"b\"\n"]);
+    assert_same(&mut source, &mut target, &["XINFO POLICY a", "XREADGROUP GROUP g ann STREAMS a >"]);
+    assert_eq!(policy(&mut target, "b g", "ready"), 1);
+    assert_eq!(
+        [("b g", "ackwait"), ("b", "gap-error")].map(|(of, it)| policy(&mut target, of, it)),
+        [86_400_000, 0]
+    );
+}
+
+#[test]
 fn default_policies_of_the_target_wait_for_the_end() {
     let (mut source, mut target, _servers) = both_sides();
     for (key, options) in [

@@ -14,7 +14,7 @@ use crate::arguments::ImportArguments;
 use crate::databases::Databases;
 use crate::endpoint::Endpoint;
 use crate::fault::{Fault, Result};
-use crate::model::{DefaultPolicy, Key, Name, Stream};
+use crate::model::{DefaultPolicy, Key, Stream};
 use crate::paging::Pager;
 use crate::progress::{Progress, counted, note};
 use crate::report::abbreviate;
@@ -72,8 +72,6 @@ pub(crate) struct QueueState {
     pub suspended: RefCell<BTreeMap<Key, bool>>,
     /// Why the target does not suspend a stream.
     pub refusals: RefCell<BTreeMap<Key, String>>,
-    /// Whose policies it has copied. It removes only those, because the target's others are its own.
-    pub copied: RefCell<BTreeMap<Key, BTreeSet<Option<Name>>>>,
     /// The notes that it has printed.
     pub notes: RefCell<BTreeSet<String>>,
 }

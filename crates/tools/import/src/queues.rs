@@ -8,14 +8,16 @@ use rivermark_types::EntryId;
 use self::tables::{Row, Table};
 use crate::fault::{Fault, Result};
 use crate::job::{Job, Writer};
-use crate::model::{DefaultPolicy, Key, Name, Policies, Policy, Summary, local_ms};
+use crate::model::{DefaultPolicy, Group, GroupDetails, Key, Name, Policies, Policy, Summary, local_ms};
 use crate::paging::Span;
-use crate::progress::counted;
-use crate::read;
+use crate::progress::{counted, note};
 use crate::report::{Findings, Report};
+use crate::{plan, read};
 
 const ALL: Span = EntryId::MIN..=EntryId::MAX;
 const POLICIES_PER_TRANSACTION: usize = 100;
+const UNKNOWN_DEFAULTS: &str = "the removal of policies that only the target has: to tell them from its defaults, the \
+                                target's user needs +xdefault|list";
 
 /// Follows the copying of entries and groups. Unless it `is_thorough`, it skips tables whose summaries were equal before that.
 pub(crate) async fn copy(
@@ -27,7 +29,7 @@ pub(crate) async fn copy(
     let (Writer { job, key, .. }, wanted) = (writer, &source.policies);
     if wanted.are_known && suspension::is_suspended(job, key) {
         let present = read::policies(&job.target, key, source).await?;
-        copy_policies(writer, wanted, &present).await?;
+        copy_policies(writer, source, &present).await?;
         if is_thorough || (wanted.delayed, wanted.next_due) != (present.delayed, present.next_due) {
             Table::Delayed.copy(writer, ALL).await?;
         }
@@ -50,21 +52,58 @@ pub(crate) fn policy_command(job: &Job<'_>, key: &Key, source: &Summary, group: 
     suspension::is_suspended(job, key).then(|| policy.command(key, Some(group), local_ms()))
 }
 
-async fn copy_policies(writer: &Writer<'_>, wanted: &Policies, present: &Policies) -> Result<()> {
-    let (Writer { job, key, .. }, now_ms, none) = (writer, local_ms(), Policy::default());
-    let earlier = job.queues.copied.borrow().get(*key).cloned().unwrap_or_default();
-    let removed = present
-        .by_owner
-        .keys()
-        .filter(|owner| earlier.contains(owner) && !wanted.by_owner.contains_key(owner));
-    let changes = wanted.missing_in(present, now_ms).chain(removed.map(|owner| (owner, &none)));
+async fn copy_policies(writer: &Writer<'_>, source: &Summary, present: &Policies) -> Result<()> {
+    let (Writer { job, key, .. }, wanted, now_ms) = (writer, &source.policies, local_ms());
+    let surplus = surplus(job, key, wanted, present).await?.unwrap_or_default();
+    for (owner, _) in surplus.iter().filter(|(owner, _)| present.by_owner[*owner].waiting > 0) {
+        if let Some((name, group)) = owner.as_ref().and_then(|name| source.groups.get_key_value(name)) {
+            end_waits(writer, name, group).await?;
+        }
+    }
+    let changes =
+        wanted.missing_in(present, now_ms).chain(surplus.iter().map(|(owner, policy)| (*owner, policy)));
     let commands: Vec<_> =
         changes.map(|(owner, policy)| policy.command(key, owner.as_ref(), now_ms)).collect();
     for commands in commands.chunks(POLICIES_PER_TRANSACTION) {
         writer.apply(commands.to_vec()).await?;
     }
-    job.queues.copied.borrow_mut().insert(writer.key.clone(), wanted.by_owner.keys().cloned().collect());
+    for (owner, _) in surplus {
+        note(&format!(
+            "{key}: removed {} at the target, because the source has none.",
+            describe(owner.as_ref())
+        ));
+    }
     Ok(())
+}
+
+/// Releases a group's unowned jobs again, or the next policy would keep the waits of the one that is removed.
+async fn end_waits(writer: &Writer<'_>, name: &Name, group: &Group) -> Result<()> {
+    let mut pending = read::group_details(&writer.job.target, writer.key, name, group).await?.pending;
+    pending.retain(|_, it| it.delivered.is_none());
+    let (unowned, none) = (GroupDetails { pending, ..GroupDetails::default() }, GroupDetails::default());
+    for command in plan::group(writer.key, name, (group, &unowned), (Some(group), &none), None, 0) {
+        writer.apply(vec![command]).await?;
+    }
+    Ok(())
+}
+
+/// `None` if the user may not list them.
+async fn target_defaults<'a>(job: &'a Job<'_>) -> Result<Option<&'a [DefaultPolicy]>> {
+    Ok(job.queues.defaults.get_or_try_init(|| read::default_policies(&job.target)).await?.as_deref())
+}
+
+/// See [`Policies::surplus_in`]. `None` if the target has policies of its own that cannot be told from its defaults.
+async fn surplus<'a>(
+    job: &'a Job<'_>,
+    key: &'a Key,
+    source: &'a Policies,
+    target: &'a Policies,
+) -> Result<Option<Vec<(&'a Option<Name>, Policy)>>> {
+    if source.surplus_in(target, key, None).next().is_none() {
+        return Ok(Some(Vec::new()));
+    }
+    let defaults = target_defaults(job).await?;
+    Ok(defaults.map(|all| source.surplus_in(target, key, DefaultPolicy::find(all, key)).collect()))
 }
 
 /// Whether a producer has added delayed entries at the target. They do not show in its last id.
@@ -95,6 +134,9 @@ pub(crate) async fn compare(
     found.has_own_policy = target.by_owner.keys().any(|owner| !wanted.by_owner.contains_key(owner));
     let mut missing: Vec<_> =
         wanted.missing_in(target, local_ms()).map(|(owner, _)| describe(owner.as_ref())).collect();
+    let surplus = surplus(job, key, wanted, target).await?;
+    let only_at_target = |owner: &Option<Name>| format!("{} (only at the target)", describe(owner.as_ref()));
+    missing.extend(surplus.iter().flatten().map(|(owner, _)| only_at_target(owner)));
     if wanted.delayed != target.delayed
         || (wanted.delayed > 0 && Table::Delayed.find(job, key, ALL, |_| true).await?.is_some())
     {
@@ -121,6 +163,8 @@ pub(crate) async fn compare(
         found.omission = omission(job, key, source, &missing, found).await?;
         found.difference =
             found.omission.is_none().then(|| format!("the sides differ in {}", missing.join(", ")));
+    } else if surplus.is_none() {
+        found.omission = Some(UNKNOWN_DEFAULTS.to_owned());
     } else if wanted.in_transit > 0 {
         found.difference =
             Some(format!("the source has {} in transit", counted(wanted.in_transit, "dead letter")));

@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use redis::Value;
-use rivermark_types::glob::glob_matches;
+use rivermark_types::glob::{glob_matches, is_literal};
 
 use super::{ApproxTime, Info, Key, Name, bytes, count, integer};
 use crate::fault::Result;
@@ -119,6 +119,21 @@ impl Policies {
             })
         })
     }
+
+    /// The policies that only a copy has, other than by default. Each comes with the one that a new copy would get.
+    pub fn surplus_in<'a>(
+        &'a self,
+        copy: &'a Self,
+        key: &'a Key,
+        default: Option<&'a DefaultPolicy>,
+    ) -> impl Iterator<Item = (&'a Option<Name>, Policy)> {
+        let own =
+            copy.by_owner.iter().filter(|(owner, _)| self.are_known && !self.by_owner.contains_key(owner));
+        own.filter_map(move |(owner, policy)| {
+            let options = default.map(|it| it.options_for(key, owner.as_ref())).unwrap_or_default();
+            (options != policy.options).then(|| (owner, Policy { options, ..Policy::default() }))
+        })
+    }
 }
 
 impl Policy {
@@ -163,6 +178,25 @@ impl DefaultPolicy {
 
     pub fn matches(&self, key: &Key) -> bool {
         glob_matches(&self.pattern.0, &key.name.0)
+    }
+
+    /// The one that applies to a new stream or group.
+    pub fn find<'a>(all: &'a [Self], key: &Key) -> Option<&'a Self> {
+        all.iter()
+            .filter(|it| it.matches(key))
+            .max_by_key(|it| (is_literal(&it.pattern.0), it.pattern.0.len()))
+    }
+
+    fn options_for(&self, key: &Key, group: Option<&Name>) -> Options {
+        let known = if group.is_some() { OF_GROUP } else { OF_STREAM };
+        let mut options = self.options.clone();
+        options.retain(|name, _| known.iter().any(|(known, _)| known == name));
+        if let Some(template) = options.get_mut("deadletter")
+            && let Some(star) = template.iter().position(|byte| *byte == b'*')
+        {
+            template.splice(star..=star, key.name.0.iter().copied());
+        }
+        options
     }
 
     pub fn limits_deliveries(&self) -> bool {

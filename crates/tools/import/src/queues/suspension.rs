@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::fault::{Fault, Result, if_supported};
 use crate::job::{Job, Writer};
-use crate::model::{Key, Summary};
+use crate::model::{DefaultPolicy, Key, Summary};
 use crate::progress::{counted, note};
 use crate::read;
 use crate::report::{Report, abbreviate};
@@ -31,15 +31,14 @@ pub(super) fn is_suspended(job: &Job<'_>, key: &Key) -> bool {
 /// Must be called when the copy no longer exists.
 pub(crate) fn forget(job: &Job<'_>, key: &Key) {
     job.queues.suspended.borrow_mut().remove(key);
-    job.queues.copied.borrow_mut().remove(key);
 }
 
 /// Suspends the stream if either side has a policy for it, and returns whether it is suspended. `unseen` is a copy whose policies
 /// are not known yet.
 pub(crate) async fn prepare(writer: &Writer<'_>, source: &Summary, unseen: Option<&Summary>) -> Result<bool> {
     let Writer { job, key, .. } = *writer;
-    let defaults = job.queues.defaults.get_or_try_init(|| read::default_policies(&job.target)).await?;
-    let default = defaults.iter().flatten().filter(|it| it.matches(key)).max_by_key(|it| it.pattern.0.len());
+    let defaults = super::target_defaults(job).await?;
+    let default = defaults.and_then(|all| DefaultPolicy::find(all, key));
     let mut is_needed = !source.policies.is_empty() || default.is_some() || defaults.is_none();
     if let Some(target) = unseen.filter(|_| !is_needed) {
         let policies = read::policies(&job.target, key, target).await?;
