@@ -9,7 +9,7 @@ use rivermark_oracle::keyspace::PipelineOrder;
 use crate::cluster::ClusterSpec;
 use crate::disk::slow;
 use crate::history::{HistorySizes, erasure, loss, sharing};
-use crate::queues::{self, trimming};
+use crate::queues;
 use crate::scenario::Scenario;
 use crate::{goals, resharding};
 
@@ -40,8 +40,8 @@ pub struct Plan {
     pub erases: bool,
     /// Whether a stream of many files is renamed and copied at the end, while nodes stop.
     pub shares_files: bool,
-    /// Whether many queued entries are trimmed at the end, while a node stops.
-    pub trims_queue: bool,
+    /// Whether it ends with the checks of `queues/routing.rs` and `queues/trimming.rs`.
+    pub checks_queues: bool,
 }
 
 impl Plan {
@@ -95,7 +95,7 @@ impl Plan {
             loses_entries,
             erases,
             shares_files,
-            trims_queue: queues::are_in_seed(seed) && seed % trimming::ONE_IN == 3,
+            checks_queues: queues::are_in_seed(seed) && seed % queues::CHECKED_ONE_IN == 3,
         }
     }
 

@@ -3,6 +3,7 @@
 pub mod accounts;
 pub mod backup;
 mod policies;
+pub mod routing;
 pub mod trimming;
 
 use std::cell::RefCell;
@@ -28,6 +29,8 @@ use crate::upgrade;
 
 /// These of every thousand seeds have queues. The second range also reshards, and the third upgrades.
 const SEEDS: [Range<u64>; 3] = [350..500, 760..800, 900..940];
+/// Of those, one in this many ends with the checks of [`routing`] and [`trimming`].
+pub const CHECKED_ONE_IN: u64 = 10;
 /// Queues run for this long before the first fault, because few leases end after it.
 pub const CALM_PERIOD: Duration = Duration::from_secs(3);
 const PAUSE_MS_MAX: u64 = 200;

@@ -7,18 +7,18 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use rivermark_oracle::accounts::Account;
 use rivermark_tests::Reply as Wire;
+use rivermark_tests::resp::encode;
 use rivermark_types::limits::LIGHT_STEPS_MAX;
 use rivermark_workload::commands::account;
 use tokio::time::sleep;
 
+use super::CHECKED_ONE_IN;
 use crate::clients::connect;
 use crate::cluster::ClusterSpec;
-use crate::final_checks::{ask, retry, send};
+use crate::final_checks::{ask, retry};
 
-/// Of the seeds with queues, one in this many has the check.
-pub const ONE_IN: u64 = 10;
 const GROUPS: u64 = 64;
-const ENTRIES: u64 = LIGHT_STEPS_MAX / GROUPS + 10;
+const ENTRIES: u64 = LIGHT_STEPS_MAX / GROUPS + 150;
 /// For every replica to catch up, and for the dead letters to arrive.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 const DOWN_FOR: Duration = Duration::from_millis(200);
@@ -37,29 +37,41 @@ pub async fn check(
     fill(&key, &dead).await?;
     sleep(SETTLE_TIME).await;
     let (mut watcher, trim) = (connect(1).await?, ["XTRIM", &key, "MAXLEN", "0"]);
+    let (variant, next_id) = (seed / CHECKED_ONE_IN, format!("{}-0", ENTRIES + 1));
+    let (first, reply, added) = match variant % 4 {
+        0 | 1 => (
+            vec!["XADD", &key, "MAXLEN", "0", &next_id, "customer", "ann"],
+            Wire::Bulk(next_id.clone().into()),
+            1,
+        ),
+        _ => (trim.to_vec(), Wire::Integer(ENTRIES.cast_signed()), 0),
+    };
     let interrupt = async {
         let mut length = Wire::Integer(ENTRIES.cast_signed());
         while length == Wire::Integer(ENTRIES.cast_signed()) {
             length = ask(&mut watcher, &["XLEN", &key]).await?;
         }
-        ensure!(length != Wire::Integer(0), "no other command ran during {trim:?}");
-        down.replace([1 + seed / ONE_IN % spec.nodes].into());
+        ensure!(length != Wire::Integer(0), "no other command ran during {first:?}");
+        down.replace([spec.nodes - variant / 4 % spec.nodes].into());
         sleep(DOWN_FOR).await;
         down.take();
         Ok(())
     };
-    let (trimmed, interrupted) = tokio::join!(send(&trim), interrupt);
+    let (trimmed, interrupted) = tokio::join!(send_before_deletion(&first, &key), interrupt);
     interrupted?;
     match trimmed {
-        Ok(count) => ensure!(count == Wire::Integer(ENTRIES.cast_signed()), "{trim:?} returned {count:?}"),
+        Ok(replies) => {
+            ensure!(replies == [reply, Wire::Integer(0)], "{first:?} and an XDEL returned {replies:?}")
+        }
         Err(_) => _ = retry(&trim).await?,
     }
     sleep(SETTLE_TIME).await;
     // The first entry is still on lease.
-    let (ended, open) = (ENTRIES - 1, Account { offered: ENTRIES, open: 1, ..Account::default() });
-    for (group, expected) in
-        [("0", Account { dead_lettered: ended, ..open }), ("1", Account { lost: ended, ..open })]
-    {
+    let (ended, open) = (ENTRIES - 1, Account { offered: ENTRIES + added, open: 1, ..Account::default() });
+    for (group, expected) in [
+        ("0", Account { dead_lettered: ended, lost: added, ..open }),
+        ("1", Account { lost: ended + added, ..open }),
+    ] {
         let found = account(&retry(&["XINFO", "POLICY", &key, group, "ACCOUNT"]).await?);
         ensure!(found == Some(expected), "group {group} has {found:?} instead of {expected:?}");
     }
@@ -71,12 +83,21 @@ pub async fn check(
     Ok(())
 }
 
+/// The XDEL of the last job finds it only if it overtakes the trim.
+async fn send_before_deletion(trim: &[&str], key: &str) -> Result<[Wire; 2]> {
+    let mut client = connect(1).await?;
+    client.send(&[encode(trim), encode(&["XDEL", key, &ENTRIES.to_string()])].concat()).await?;
+    let replies = [client.reply().await?, client.reply().await?];
+    ensure!(!replies.iter().any(Wire::is_error), "{replies:?}");
+    Ok(replies)
+}
+
 /// All entries have the same key. Only the first group has a dead-letter stream.
 async fn fill(key: &str, dead: &str) -> Result<()> {
     let mut client = connect(1).await?;
     ask(&mut client, &["MULTI"]).await?;
-    for _ in 0..ENTRIES {
-        ask(&mut client, &["XADD", key, "*", "customer", "ann"]).await?;
+    for id in 1..=ENTRIES {
+        ask(&mut client, &["XADD", key, &id.to_string(), "customer", "ann"]).await?;
     }
     for number in 0..GROUPS {
         let (group, dead) = (&*number.to_string(), if number == 0 { dead } else { "" });

@@ -11,7 +11,7 @@ use crate::backup::Backups;
 use crate::clients::REPLY_TIMEOUT;
 use crate::cluster::latest_topology;
 use crate::history::{check_files_are_freed, disk_limit, erasure, loss, sharing};
-use crate::queues::trimming;
+use crate::queues::{routing, trimming};
 use crate::trials::{Trials, hash_tags};
 use crate::world::TICK;
 use crate::{final_checks, memory_limit, redundancy, shortcuts, values};
@@ -83,7 +83,12 @@ async fn run_planned_checks(shared: &Shared) -> turmoil::Result {
         let found = sharing::check(shared.plan.spec, &tags, &shared.down, shared.plan.seed).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("shared files: {error:#}")));
     }
-    if shared.plan.trims_queue && latest_topology(&shared.machines).version() >= versions::SELECTION {
+    if shared.plan.checks_queues && latest_topology(&shared.machines).version() >= versions::SELECTION {
+        let found = routing::check(&tags).await;
+        shared
+            .findings
+            .borrow_mut()
+            .extend(found.err().map(|error| format!("queues on two shards: {error:#}")));
         let found = trimming::check(shared.plan.spec, &tags, &shared.down, shared.plan.seed).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("trimmed queue: {error:#}")));
     }

@@ -37,7 +37,7 @@ const SAME_SCENARIO: &str = "50";
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 45] = [
+const MUTANTS: [(&str, &str, &str); 46] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -73,6 +73,7 @@ const MUTANTS: [(&str, &str, &str); 45] = [
     ("join-sent-read", "6", EVERY_SEED),
     ("hide-missed-messages", "1000653", EVERY_SEED),
     ("ignore-order-field", "364", EVERY_SEED),
+    ("overtake-own-ack", "363", EVERY_TENTH_SEED),
     ("never-rebuild", "940", EVERY_SEED),
     ("recover-without-fence", "963", EVERY_SEED),
     ("recover-without-resuming", "960", EVERY_SEED),

@@ -99,6 +99,8 @@ pub enum Mutant {
     HideMissedMessages,
     /// A router drops ORDERFIELD from XGROUP SETPOLICY.
     IgnoreOrderField,
+    /// A pipelined XADD goes before an XACK of its own stream.
+    OvertakeOwnAck,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

@@ -82,7 +82,9 @@ impl Footprint {
         if self.slot_map != other.slot_map {
             return Self { class: Class::Ordered, shard: None, is_relaxable: false, ..other };
         }
-        let follows_own_ack = other.added != 0 && self.acked & other.added == other.added;
+        let follows_own_ack = other.added != 0
+            && self.acked & other.added == other.added
+            && !mutants::is_on(Mutant::OvertakeOwnAck);
         let class = match (self.class, other.class) {
             _ if follows_own_ack => Class::Ordered,
             (one, other) if one == other => one,
