@@ -35,10 +35,12 @@ impl TrimBudget {
         (key, stream): (&StreamKey, &mut Stream),
         added: Option<EntryId>,
     ) -> BlobResult<(u64, Outcome)> {
+        // FULL-ERROR has checked an XADD's trim against this state. A later slice could meet jobs that are unfinished again.
+        let may_stop = self.applies && !(added.is_some() && stream.has_full_error());
         let Trimmed { removed, steps, rest } = trimmer.trim_slice(
             stream,
             EntryId::MIN,
-            self.applies.then(|| self.steps_for(trimmer.trim, stream)),
+            may_stop.then(|| self.steps_for(trimmer.trim, stream)),
         )?;
         self.steps_left = self.steps_left.saturating_sub(steps);
         let Some((trim, from)) = rest else {

@@ -201,6 +201,16 @@ fn the_trims_of_a_batch_stop_after_a_bounded_number_of_jobs() {
 }
 
 #[test]
+fn under_full_error_only_an_xtrim_stops_early() {
+    let mut machine = backlog("PREFETCH 0", &[("a", 20_000)]);
+    for text in ["XGROUP SETID j g $", "XCFGSET j FULL-ERROR 1"] {
+        assert_eq!(run(&mut machine, text), Outcome::Done);
+    }
+    assert_eq!(trim_in_a_session(&machine, &["XADD j MAXLEN 10 DELREF * k a"]), (10, false));
+    assert_eq!(trim_in_a_session(&machine, &["XTRIM j MAXLEN 10 DELREF"]), (3600, true));
+}
+
+#[test]
 fn a_read_passes_a_bounded_number_of_entries_that_waited_for_the_cursor() {
     let mut machine = backlog("ORDERFIELD k", &[("a", 3 * SLICE_ENTRIES), ("b", 1)]);
     (0..2).for_each(|_| drop(run(&mut machine, READ)));
