@@ -1,12 +1,13 @@
 """What a key that is stuck costs its group, its shard and the log, and the reads that an ordered group refuses."""
 
 import json
+import subprocess
 import time
 import urllib.request
 
 import pytest
 import redis
-from conftest import wait_until
+from conftest import BINARY, wait_until
 from stage import GROUP, HOUR_MS, TIMEOUT, in_background, new_cluster, policy, read, set_policy
 
 
@@ -40,6 +41,18 @@ def test_a_stuck_key_stops_the_group_only_at_maxqueued_and_blocked_readers_stay_
         client.xack("jobs", GROUP, ids[0])
         assert sorted(reader.result() for reader in readers) == [[ids[1]], [ids[6]]]
         assert policy(client, "jobs", GROUP)["queued"] == 2
+
+
+def test_policy_show_does_not_count_entries_after_the_cursor_towards_maxqueued() -> None:
+    with new_cluster(nodes=1, shards=1) as cluster:
+        client = cluster.client()
+        show = [BINARY, "policy", "show", "jobs", GROUP, "--address", f"127.0.0.1:{cluster.ports[0] + 2000}"]
+        set_policy(client, "jobs", f"ACKWAIT {HOUR_MS} ORDERFIELD key MAXQUEUED 2")
+        ids = [client.xadd("jobs", {"key": "a"}) for _ in range(3)]
+        assert read(client, "jobs", "stuck") == ids[:1]
+        assert "That is maxqueued" in subprocess.check_output(show, text=True, timeout=TIMEOUT)
+        client.xgroup_setid("jobs", GROUP, 0)
+        assert "of their key: 2\n" in subprocess.check_output(show, text=True, timeout=TIMEOUT)
 
 
 @pytest.mark.parametrize("trim", ["XTRIM jobs MAXLEN 1", "XADD jobs MAXLEN 1 * key b"])

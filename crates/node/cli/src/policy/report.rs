@@ -1,7 +1,7 @@
 //! Formats policies. Values are printed whole, as the flags of `policy set` accept them.
 
 use rivermark_inspect::policy::{
-    DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, KeyQueue, Options, PolicyOption, PolicyReport, Value,
+    DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, KeyQueue, Options, PolicyOption, PolicyReport,
 };
 use rivermark_output::human::{count, duration, utc};
 
@@ -24,8 +24,8 @@ pub fn of_group(report: &PolicyReport, row: &GroupPolicyRow) -> String {
         let next = or_unknown(row.next_due_at.map(|at| time(at, report.now)));
         let now = [count(row.leased), count(row.waiting), count(row.ready), next];
         parts.push(Table::new(["LEASED", "WAITING", "READY", "NEXT DUE"], 0, [now].into_iter()).to_string());
-        let is_full = matches!(policy.get(PolicyOption::MaxQueued), Value::Number(max) if row.queued >= max);
-        let full = if is_full { ". That is maxqueued, so the group reads no new entries" } else { "" };
+        let full =
+            if row.is_queue_full { ". That is maxqueued, so the group reads no new entries" } else { "" };
         let queued = format!("Queued behind an entry of their key: {}{full}", count(row.queued));
         parts.extend(policy.is_on(PolicyOption::OrderField).then_some(queued));
         parts.extend((!row.longest_queues.is_empty()).then(|| queues(&row.longest_queues)));

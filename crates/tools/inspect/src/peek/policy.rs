@@ -140,6 +140,7 @@ fn group_row(
         waiting: info.waiting,
         ready: info.ready,
         queued: info.passed.queued,
+        is_queue_full: view.group(name).is_some_and(|group| group.is_queue_full()),
         longest_queues: Vec::new(),
         next_due_at: info.next_due.map(UnixMillis::get),
         redelivered: info.redelivered,

@@ -50,6 +50,9 @@ pub struct GroupPolicyRow {
     pub ready: u64,
     #[serde(default)]
     pub queued: u64,
+    /// Whether `maxqueued` stops the group. Entries that wait for its cursor do not count.
+    #[serde(default)]
+    pub is_queue_full: bool,
     /// The longest first. Empty unless the request names the group, and the user may see its pending entries.
     #[serde(default)]
     pub longest_queues: Vec<KeyQueue>,
