@@ -73,7 +73,7 @@ const MUTANTS: [(&str, &str, &str); 46] = [
     ("join-sent-read", "6", EVERY_SEED),
     ("hide-missed-messages", "1000653", EVERY_SEED),
     ("ignore-order-field", "364", EVERY_SEED),
-    ("overtake-own-ack", "363", EVERY_TENTH_SEED),
+    ("overtake-own-ack", "373", EVERY_TENTH_SEED),
     ("never-rebuild", "940", EVERY_SEED),
     ("recover-without-fence", "963", EVERY_SEED),
     ("recover-without-resuming", "960", EVERY_SEED),
