@@ -537,6 +537,9 @@ fn plain_outcome() -> impl Strategy<Value = Outcome> {
         vec(any::<u64>(), 0..3).prop_map(Outcome::KeyVersions),
         vec(any::<i64>(), 0..3).prop_map(Outcome::Integers),
         bytes().prop_map(Outcome::Bytes),
+        (option::of(id()), any::<i64>(), slice()).prop_map(|(added, removed, rest)| {
+            Outcome::PartialTrim(Box::new(PartialTrim { added, removed, rest }))
+        }),
         Just(Outcome::WatchFailed),
         rejection().prop_map(Outcome::Rejected),
     ]

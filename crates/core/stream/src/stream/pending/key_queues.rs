@@ -121,9 +121,9 @@ impl Pending {
         let key_queues = std::iter::from_fn(move || {
             let first = members.next()?;
             let own = std::iter::from_fn(|| members.next_if(|member| member.key == first.key));
+            // One that is queued as a whole waits for the cursor, not for an entry.
             let mut queued = own.filter(|member| member.is_queued && !first.is_queued);
             let backlog = |next: Member| Backlog { first: first.id, first_queued: next.id, queued: 0 };
-            // One that is queued as a whole waits for the cursor, not for an entry.
             Some(queued.next().map(backlog).map(|it| Backlog { queued: 1 + queued.count() as u64, ..it }))
         });
         key_queues.flatten()
