@@ -76,6 +76,22 @@ fn queued_entries_stay_behind_the_earlier_ones_of_their_key() {
 }
 
 #[test]
+fn entries_that_were_ready_before_their_group_was_ordered_stay_ready() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run_all((1..=4).map(|id| format!("XADD jobs {id} k a")));
+    source.run(
+        "XGROUP CREATE jobs g 0; XGROUP SETPOLICY jobs g ACKWAIT 1h; XREADGROUP GROUP g ann STREAMS jobs >;
+         XNACK jobs g SILENT IDS 2 2 3; XACK jobs g 4; XGROUP SETPOLICY jobs g ORDERFIELD k; XADD jobs 5 k a;
+         XREADGROUP GROUP g ann COUNT 3 STREAMS jobs >; XNACK jobs g SILENT IDS 2 2 3",
+    );
+    for options in ["", "--check"] {
+        import(&source, &target, options).exits_with(0, &["Equal"]);
+    }
+    assert_eq!(["ready", "queued"].map(|field| policy(&mut target, "jobs g", field)), [2, 1]);
+    assert_same(&mut source, &mut target, &["XREADGROUP GROUP g bob STREAMS jobs >"]);
+}
+
+#[test]
 fn a_queue_goes_on_where_it_was() {
     let (mut source, mut target, _clusters) = two_clusters();
     add_queue(&mut source);

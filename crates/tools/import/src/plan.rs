@@ -135,7 +135,8 @@ pub(crate) fn properties(key: &Key, source: &Stream, target: &Stream, ahead_ms: 
 ///
 /// The cursor moves last. So wherever the import is interrupted, an entry up to the target's cursor that is pending
 /// only at the source must have been acknowledged at the target. A new group gets its `policy` at once, because
-/// a worker that is already waiting for it would ignore ORDERFIELD and FILTER.
+/// a worker that is already waiting for it would ignore ORDERFIELD and FILTER. The policy also precedes entries that may be
+/// queued, because XNACK queues them only in an ordered group.
 pub(crate) fn group(
     key: &Key,
     name: &Name,
@@ -145,8 +146,11 @@ pub(crate) fn group(
     ahead_ms: i64,
 ) -> Vec<Cmd> {
     let mut list = CommandList { key, commands: Vec::new() };
+    let outdated = outdated(source, target);
     if present.is_none() {
         list.add("XGROUP CREATE").arg(&name.0).arg(0);
+    }
+    if present.is_none() || outdated.iter().any(|(_, it)| it.delivered.is_none() && it.deliveries == 0) {
         list.commands.extend(policy);
     }
     for consumer in source.consumers.difference(&target.consumers) {
@@ -156,7 +160,6 @@ pub(crate) fn group(
     for ids in acknowledged.map(EntryId::to_string).collect::<Vec<_>>().chunks(IDS_PER_COMMAND) {
         list.add("XACK").arg(&name.0).arg(ids);
     }
-    let outdated = outdated(source, target);
     // Entries that one read delivered together take one command.
     for alike in outdated.chunk_by(|a, b| a.1 == b.1).flat_map(|alike| alike.chunks(IDS_PER_COMMAND)) {
         let ids: Vec<String> = alike.iter().map(|(id, _)| id.to_string()).collect();
@@ -264,6 +267,16 @@ mod tests {
         assert_eq!(
             planned((&at(5), &none), (None, &none)),
             ["XGROUP CREATE s g 0", "POLICY", "XGROUP SETID s g 5-0"]
+        );
+    }
+
+    #[test]
+    fn the_policy_precedes_an_entry_that_may_be_queued() {
+        let mut source = group_details(&[(5, "", None)]);
+        source.pending.values_mut().for_each(|pending| pending.deliveries = 0);
+        assert_eq!(
+            planned((&at(5), &source), (Some(&at(5)), &GroupDetails::default())),
+            ["POLICY", "XNACK s g FAIL IDS 1 5-0 RETRYCOUNT 0 FORCE"]
         );
     }
 

@@ -55,7 +55,10 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
         };
         let count = command.retry_count.unwrap_or(counted(command.mode, before));
         let wait_ms = if command.mode == NackMode::Silent { 0 } else { group.backoff_after(count) };
-        if !group.retry(*id, count, delay_ms.unwrap_or(wait_ms), now) {
+        if count == 0 && command.force == Force::Yes && group.is_ordered() && group.policy.is_none() {
+            // Only the job's row tells whether it is ready, and the import may be interrupted before it has copied that.
+            group.mark_queued(*id);
+        } else if !group.retry(*id, count, delay_ms.unwrap_or(wait_ms), now) {
             if group.pending.get(*id).is_none() {
                 group.release(*id, before);
             }

@@ -42,7 +42,7 @@ pub(super) fn set_importing(
     for name in ordered.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
         let group = &stream.groups[&name];
         let keys = stream.find_order_keys(group, group.order_field(), u64::MAX, change.context.blobs)?;
-        stream.group_mut(&name).expect("it was listed above").resume_order(keys.unwrap_or_default());
+        stream.group_mut(&name).expect("it was listed above").set_order_keys(keys.unwrap_or_default());
     }
     stream.schedule_sweep(change.stamp);
     Ok(Outcome::Done)

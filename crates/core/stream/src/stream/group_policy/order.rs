@@ -47,14 +47,16 @@ impl Group {
     /// Must follow each move of the cursor that may pass pending entries.
     pub fn follow_cursor(&mut self, before: EntryId) {
         let cursor = self.last_id;
-        if cursor < before && self.order_field().is_some() {
+        if cursor < before && self.is_ordered() {
             let ready = self.pending.by_claim_order().take_while(|(_, record)| record.is_ready());
             let early = ready.filter(|(id, record)| record.is_unstarted() && self.awaits_cursor(*id));
-            let early: Vec<_> =
-                early.filter_map(|(id, _)| Some((id, self.pending.order_key_of(id)?))).collect();
-            for (id, key) in early {
-                self.mark_queued(id);
-                self.advance(key);
+            for id in early.map(|(id, _)| id).collect::<Vec<_>>() {
+                let key = self.pending.order_key_of(id);
+                // An import has suspended the key queues. Its end releases the entries that have no key.
+                if key.is_some() || self.policy.is_none() {
+                    self.mark_queued(id);
+                }
+                key.into_iter().for_each(|key| self.advance(key));
             }
         } else if let Some(first) = before.successor().filter(|first| *first <= cursor) {
             let passed: Vec<_> = self.pending.order_keys(&first, &cursor).collect();
@@ -72,16 +74,5 @@ impl Group {
                 None => _ = self.pending.insert_unowned(id, 0),
             }
         }
-    }
-
-    /// Ends an import. One that was interrupted has copied some queued entries as ready ones, so all that were never delivered wait
-    /// for their turn again.
-    pub fn resume_order(&mut self, members: Vec<(EntryId, OrderKey)>) {
-        for (id, _) in &members {
-            if self.pending.get(*id).is_some_and(|record| record.is_ready() && record.is_unstarted()) {
-                self.mark_queued(*id);
-            }
-        }
-        self.set_order_keys(members);
     }
 }

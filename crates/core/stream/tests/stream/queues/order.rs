@@ -357,23 +357,39 @@ fn key_queues_travel_with_their_group() {
     }
 }
 
+fn copy_jobs(source: &mut Shards, target: &mut Shards) {
+    let Outcome::Entries(rows) = source.run("XINFO EXPORT j JOBS g 0") else { panic!("no rows") };
+    for row in rows.iter() {
+        let fields = row.fields.map(|pairs| Fields::from_pairs(pairs.collect::<Vec<_>>()));
+        let table = QueueTable::Jobs(GroupName::new("g".into()));
+        let import = QueueCommand::ImportRow { key: key("j"), table, id: row.id, fields };
+        assert_eq!(target.apply(&import.into()), Outcome::Done);
+    }
+}
+
+#[test]
+fn an_import_keeps_entries_ready_that_were_so_before_the_order_began() {
+    let (mut source, mut copy) = (ordered("", "aaaa"), ordered("", "aaaa"));
+    source.read("a", 3);
+    source.ok("XGROUP SETPOLICY j g ORDERFIELD ");
+    source.ok("XGROUP SETPOLICY j g ORDERFIELD k");
+    copy.ok("XIMPORT BEGIN j");
+    assert_eq!(copy.integer("XNACK j g FAIL IDS 3 2 3 4 RETRYCOUNT 0 FORCE"), 3);
+    copy.ok("XGROUP SETID j g 4");
+    copy_jobs(&mut source, &mut copy);
+    copy.ok("XIMPORT END j");
+    assert_eq!([drain(&mut source), drain(&mut copy)], [[[2, 3, 4]]; 2]);
+}
+
 #[test]
 fn an_import_copies_which_entries_are_queued() {
     let mut source = ordered("", "aaba");
     source.read("a", 9);
-    let Outcome::Entries(rows) = source.run("XINFO EXPORT j JOBS g 0") else { panic!("no rows") };
     for (field, expected) in [("k", vec![vec![2], vec![4]]), ("", vec![vec![2, 4]])] {
         let mut shards = ordered("", "aaba");
         shards.ok("XIMPORT BEGIN j");
         shards.ok("XGROUP SETID j g 4");
-        for row in rows.iter() {
-            let fields = row.fields.map(|pairs| Fields::from_pairs(pairs.collect::<Vec<_>>()));
-            let table = QueueTable::Jobs(GroupName::new("g".into()));
-            assert_eq!(
-                shards.apply(&QueueCommand::ImportRow { key: key("j"), table, id: row.id, fields }.into()),
-                Outcome::Done
-            );
-        }
+        copy_jobs(&mut source, &mut shards);
         shards.ok(&format!("XGROUP SETPOLICY j g ORDERFIELD {field}"));
         shards.ok("XIMPORT END j");
         assert_eq!(queued(&mut shards), if field.is_empty() { 0 } else { 2 });
