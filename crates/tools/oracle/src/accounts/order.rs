@@ -64,6 +64,8 @@ impl Order {
         let is_read = matches!(change.step.action, Action::Read { .. });
         let most = match view.order_modulus {
             None if !change.is_importing => 0,
+            // The import has copied which jobs are queued, so its end may only release some.
+            Some(_) if change.step.action == Action::EndImport => before.queued,
             Some(_) if is_read && change.step.certainty == Certainty::Isolated => {
                 let ahead = before.pending.keys().filter(|id| **id > before.cursor).count() as u64;
                 before.queued.max(view.max_queued + ahead)

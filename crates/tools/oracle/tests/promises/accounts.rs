@@ -216,6 +216,15 @@ fn a_job_waits_for_its_predecessor_even_if_that_is_offered_again() {
 }
 
 #[test]
+fn the_end_of_an_import_queues_no_ready_job() {
+    let script = "read: 1 2 |2| 1 2 | 2 0 2 0 0 0; ack: 1 2 |2| 2 | 2 1 1 0 0 0;
+                  begin: 1 2 |2| 2 | 1 0 1 0 0 0; end: 1 2 |2| 2 | 1 0 1 0 0 0";
+    let (waits, ready) = ((&[2][..], 1), (&[2][..], 0));
+    assert_finds(&ordered(script, &[waits, ready, ready, ready]), None);
+    assert_finds(&ordered(script, &[waits, ready, ready, waits]), Some(KeyOrder));
+}
+
+#[test]
 fn an_entry_that_does_not_match_is_filtered() {
     // The filter is set after the first delivery. With a modulus of 1 it matches every key, and 7 has none.
     let filtered = |script: &str, count| {
