@@ -65,7 +65,7 @@ fn queued_entries_stay_behind_the_earlier_ones_of_their_key() {
     source.run_all((1..=6).map(|id| format!("XADD jobs {id} k {}", id % 3)));
     source.run(
         "XGROUP CREATE jobs g 0; XGROUP SETPOLICY jobs g ACKWAIT 1h ORDERFIELD k MAXQUEUED 50 FILTER k=1,2;
-         XREADGROUP GROUP g ann STREAMS jobs >",
+         XREADGROUP GROUP g ann STREAMS jobs >; XDEL jobs 1",
     );
     for options in ["", "--check"] {
         import(&source, &target, options).exits_with(0, &["Equal"]);

@@ -103,7 +103,7 @@ fn check_group(group: &Group, holds: Holds<'_>) -> Result<(), Violation> {
     let have_keys = match group.order_field() {
         Some(_) => group.pending.queued_ids().all(has_key),
         None => {
-            group.pending.queue_heads().next().is_none()
+            (group.is_ordered() || group.pending.order_keys(&EntryId::MIN, &EntryId::MAX).next().is_none())
                 && (group.policy.is_none() || group.pending.queued() == 0)
         }
     };

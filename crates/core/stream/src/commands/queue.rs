@@ -132,7 +132,7 @@ fn set_group_policy(
     let is_importing = stream.is_importing();
     let mut group = stream.group_mut(&target.group).expect("the group was found above");
     import::resume_policy(&mut group);
-    let is_new = group.policy.is_none();
+    let (is_new, field_before) = (group.policy.is_none(), group.order_field().cloned());
     group.policy = options.map(|options| {
         let mut policy =
             group.policy.take().unwrap_or_else(|| GroupPolicyState::new(&target.group, options.clone(), now));
@@ -142,6 +142,9 @@ fn set_group_policy(
         policy
     });
     if is_importing {
+        if group.order_field() != field_before.as_ref() {
+            group.pending.clear_order_keys();
+        }
         import::suspend_policy(&mut group);
     } else if given.dead_letter.is_some() && group.keeps_trimmed() {
         group.unpark();

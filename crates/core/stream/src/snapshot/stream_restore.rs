@@ -158,9 +158,7 @@ impl StreamRestore {
 
     fn take_queue_head(&mut self, (id, order_key): (EntryId, OrderKey)) -> Result<(), RestoreError> {
         let is_valid = |group: &Group| {
-            group.order_field().is_some()
-                && group.pending.get(id).is_some()
-                && group.pending.order_key_of(id).is_none()
+            group.is_ordered() && group.pending.get(id).is_some() && group.pending.order_key_of(id).is_none()
         };
         let (_, group) =
             self.group.as_mut().filter(|(_, group)| is_valid(group)).ok_or(QUEUE_OUT_OF_PLACE)?;
@@ -172,10 +170,11 @@ impl StreamRestore {
     fn take_queued(&mut self, (id, order_key): (EntryId, Option<OrderKey>)) -> Result<(), RestoreError> {
         let is_importing = self.stream()?.is_importing();
         let is_valid = |group: &Group| {
+            let is_suspended = is_importing && group.policy.is_none();
             group.pending.get(id).is_none()
-                && order_key.map_or(is_importing && group.policy.is_none(), |order_key| {
-                    group.order_field().is_some()
-                        && (group.pending.is_behind(id, order_key) || group.awaits_cursor(id))
+                && order_key.map_or(is_suspended, |order_key| {
+                    group.is_ordered()
+                        && (is_suspended || group.pending.is_behind(id, order_key) || group.awaits_cursor(id))
                 })
         };
         let (_, group) =

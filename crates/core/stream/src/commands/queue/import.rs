@@ -77,7 +77,7 @@ pub(super) fn set_row(
 pub(crate) fn suspend_policy(group: &mut Group) {
     if let Some(account) = &mut group.account {
         account.suspended_policy = group.policy.take();
-        group.pending.clear_order_keys();
+        group.suspend_order();
     }
 }
 

@@ -3,7 +3,8 @@
 //! An entry is *queued* until the others of its key are gone. After XGROUP SETID backwards, it also waits until the cursor has passed it
 //! again, or it would overtake the earlier entries that are offered again. It stays pending meanwhile, so the group still owns it.
 //!
-//! Invariant: the first member of a key queue is not queued, unless it [waits for the cursor](Group::awaits_cursor).
+//! Invariant: the first member of a key queue is not queued, unless it [waits for the cursor](Group::awaits_cursor), or an import has
+//! [suspended the order](Group::suspend_order).
 
 use rivermark_types::EntryId;
 
@@ -34,7 +35,7 @@ impl Group {
     pub fn next_in_order(&self, key: OrderKey) -> Option<EntryId> {
         self.pending
             .head(key)
-            .filter(|(id, is_queued)| *is_queued && !self.awaits_cursor(*id))
+            .filter(|(id, is_queued)| *is_queued && !self.awaits_cursor(*id) && self.policy.is_some())
             .map(|(id, _)| id)
     }
 
@@ -62,6 +63,19 @@ impl Group {
             let passed: Vec<_> = self.pending.order_keys(&first, &cursor).collect();
             passed.into_iter().for_each(|key| self.advance(key));
         }
+    }
+
+    /// The key of a job whose entry is gone, so that it may not be read again.
+    pub fn removed_order_key(&self, id: EntryId) -> Option<OrderKey> {
+        self.pending.order_key_of(id).filter(|_| self.jobs.is_removed(id))
+    }
+
+    /// During an import, only removed jobs are in key queues. Its end reads the keys of the others.
+    pub fn suspend_order(&mut self) {
+        let jobs = self.jobs.all().iter();
+        let removed: Vec<_> = jobs.filter_map(|(id, _)| Some((*id, self.removed_order_key(*id)?))).collect();
+        self.pending.clear_order_keys();
+        removed.into_iter().for_each(|(id, key)| self.pending.join(id, key));
     }
 
     /// Replaces all key queues. The queued entries that then have nothing to wait for become ready, by id.

@@ -152,7 +152,11 @@ impl Stream {
         let (mut entries, mut members) = (Finder::new(&self.entries, blobs), Vec::new());
         let Some(field) = field else { return Ok(Some(members)) };
         for (id, _) in group.pending.iter() {
-            let Some(entry) = group.jobs.entry(*id, &mut entries)? else { continue };
+            let Some(entry) = group.jobs.entry(*id, &mut entries)? else {
+                let kept = group.pending.order_key_of(*id).filter(|_| group.order_field() == Some(field));
+                members.extend(kept.map(|key| (*id, key)));
+                continue;
+            };
             let Some(left) = bytes_max.checked_sub(entry.kept_bytes()) else { return Ok(None) };
             bytes_max = left;
             members.extend(order_key_of(entry.pairs().into_iter(), field).map(|key| (*id, key)));

@@ -101,6 +101,11 @@ impl Pending {
         key_queues.members.insert(Member { key, is_queued, id }, ());
     }
 
+    /// Takes a pending entry out of its key queue, if it is in one.
+    pub fn leave(&mut self, id: EntryId) {
+        self.leave_queue(id, self.get(id).is_some_and(PendingRecord::is_queued));
+    }
+
     /// The queued entries stay so until the group sets new order keys.
     pub fn clear_order_keys(&mut self) {
         self.key_queues = None;

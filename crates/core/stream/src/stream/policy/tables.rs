@@ -18,9 +18,10 @@ use crate::stream::pending::{DELIVERY_COUNT_MAX, Owner, PendingRecord};
 /// A page ends with the row that takes it beyond this.
 const PAGE_BYTES: usize = 64 * 1024;
 const QUEUED: &[u8] = b"queued";
+const ORDER_KEY: &[u8] = b"order-key";
 
 /// The first field of a job's row. The second is its timer: when it was delivered, or until when it waits. Further ones
-/// mark a redriven or a queued job for clients, which cannot read the others.
+/// mark a redriven or a queued job for clients, which cannot read the others. The last is the order key of a removed job.
 struct JobRow {
     consumer: Option<ConsumerName>,
     deliveries: u64,
@@ -131,8 +132,10 @@ fn job_row(group: &Group, id: EntryId, record: &PendingRecord) -> Fields {
     let marks =
         [(presence == Presence::Redriven).then_some(&b"redriven"[..]), record.is_queued().then_some(QUEUED)];
     let marks = marks.into_iter().flatten().map(|name| (name, &b"1"[..]));
+    let order_key = group.removed_order_key(id).map(|key| encoded(&key));
+    let further = marks.chain(order_key.as_deref().map(|key| (ORDER_KEY, key)));
     Fields::from_pairs(
-        [(&b"job"[..], &job[..]), (b"timer", &timer)].into_iter().chain(marks).collect::<Vec<_>>(),
+        [(&b"job"[..], &job[..]), (b"timer", &timer)].into_iter().chain(further).collect::<Vec<_>>(),
     )
 }
 
@@ -140,6 +143,10 @@ fn import_job(group: &mut Group, id: EntryId, row: &Fields, now: UnixMillis) -> 
     let mut values = row.iter().map(|(_, value)| value);
     let JobRow { consumer, deliveries, presence, fields, error } = decoded(values.next()?)?;
     let timer: Option<UnixMillis> = decoded(values.next()?)?;
+    let order_key = match row.iter().find(|(name, _)| *name == ORDER_KEY) {
+        Some((_, key)) => Some(decoded(key)?).filter(|_| group.is_ordered()),
+        None => None,
+    };
     let is_valid = deliveries <= DELIVERY_COUNT_MAX
         && error.as_ref().is_none_or(|error| error.len() <= NACK_REASON_BYTES_MAX)
         && (presence == Presence::Trimmed || fields.is_some() == (presence == Presence::Redriven));
@@ -155,6 +162,8 @@ fn import_job(group: &mut Group, id: EntryId, row: &Fields, now: UnixMillis) -> 
         (None, None) if row.iter().any(|(name, _)| name == QUEUED) => group.mark_queued(id),
         (None, None) => group.release(id, deliveries),
     }
+    group.pending.leave(id);
+    order_key.into_iter().for_each(|order_key| group.pending.join(id, order_key));
     group.pass(is_new.into());
     group.change_job(id, |job| *job = Job { presence, fields, error, ..Job::default() });
     Some(())

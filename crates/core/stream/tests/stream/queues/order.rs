@@ -382,6 +382,37 @@ fn an_import_keeps_entries_ready_that_were_so_before_the_order_began() {
 }
 
 #[test]
+fn a_removed_entry_on_lease_keeps_its_key_through_an_import() {
+    for removal in ["XDEL j 1", "XTRIM j MINID 2", "XTRIM j MINID 3"] {
+        let (mut source, mut copy) = (ordered("", "aaaa"), ordered("", "aaaa"));
+        source.read("a", 9);
+        source.run(removal);
+        ["XIMPORT BEGIN j", removal, "XGROUP SETID j g 4"].into_iter().for_each(|line| drop(copy.run(line)));
+        copy_jobs(&mut source, &mut copy);
+        // A later import of the same stream must not forget the key either.
+        source.ok("XIMPORT BEGIN j");
+        let rest = if removal.ends_with('3') { &[[3], [4]][..] } else { &[[2], [3], [4]] };
+        for mut shards in [source, copy] {
+            shards.ok("XGROUP SETPOLICY j g PREFETCH 9");
+            shards.ok("XIMPORT END j");
+            assert_eq!((shards.read("b", 9), shards.integer("XACK j g 1")), (vec![], 1), "{removal}");
+            assert_eq!(drain(&mut shards), rest, "{removal}");
+        }
+    }
+}
+
+#[test]
+fn another_field_during_an_import_frees_the_key_of_a_removed_entry() {
+    let mut shards = ordered("", "a");
+    shards.read("a", 1);
+    for line in ["XDEL j 1", "XADD j 2 other a", "XIMPORT BEGIN j", "XGROUP SETPOLICY j g ORDERFIELD other"] {
+        shards.run(line);
+    }
+    shards.ok("XIMPORT END j");
+    assert_eq!(drain(&mut shards), [[2]]);
+}
+
+#[test]
 fn an_import_copies_which_entries_are_queued() {
     let mut source = ordered("", "aaba");
     source.read("a", 9);
