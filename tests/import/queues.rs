@@ -92,6 +92,24 @@ fn entries_that_were_ready_before_their_group_was_ordered_stay_ready() {
 }
 
 #[test]
+fn a_check_tells_ready_jobs_from_queued_and_waiting_ones() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run_all((1..=2).map(|id| format!("XADD jobs {id} k a")));
+    source.run(
+        "XGROUP CREATE jobs g 0; XGROUP SETPOLICY jobs g ACKWAIT 1h BACKOFF 1h ORDERFIELD k;
+         XREADGROUP GROUP g ann STREAMS jobs >; XNACK jobs g FAIL IDS 1 1",
+    );
+    for change in [
+        "XNACK jobs g FAIL IDS 1 1 DELAY 0",
+        "XIMPORT BEGIN jobs; XGROUP SETPOLICY jobs g ORDERFIELD other; XIMPORT END jobs; XGROUP SETPOLICY jobs g ORDERFIELD k",
+    ] {
+        import(&source, &target, "").exits_with(0, &["Equal"]);
+        target.run(change);
+        import(&source, &target, "--check").exits_with(1, &["the state of the jobs of group"]);
+    }
+}
+
+#[test]
 fn a_queue_goes_on_where_it_was() {
     let (mut source, mut target, _clusters) = two_clusters();
     add_queue(&mut source);

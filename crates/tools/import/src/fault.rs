@@ -60,7 +60,8 @@ impl Fault {
             _ if details.contains("invalid password") => Self::Login(text),
             _ if details.contains("too large to be stored") => Self::TooLarge,
             _ if details.starts_with("unknown command 'XNACK'") => Self::StreamRefused(format!(
-                "{request}: this version cannot store entries that were released with XNACK. Claim them first"
+                "{request}: this version cannot store pending entries without an owner. Claim those that were released \
+                 with XNACK, and let workers finish those that ORDERFIELD has queued"
             )),
             _ if RACES.iter().any(|race| details.contains(race)) => Self::ConcurrentChange(text),
             _ if details.starts_with("unknown command 'SCAN'") => Self::Refused(format!(

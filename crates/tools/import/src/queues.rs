@@ -143,7 +143,9 @@ pub(crate) async fn compare(
         missing.push(counted(wanted.delayed.max(target.delayed), "delayed entry"));
     }
     // Once both sides run their timers, these differ by some milliseconds. They are the second field.
-    let matters = |row: &Row| target.is_suspended || row.source.get(..2) != row.target.get(..2);
+    let matters = |Row { source, target: copy }: &Row| {
+        target.is_suspended || (source.get(..2), source.get(4..)) != (copy.get(..2), copy.get(4..))
+    };
     for (name, policy) in wanted.by_owner.iter().filter_map(|(owner, policy)| Some((owner.as_ref()?, policy)))
     {
         let jobs = Table::Jobs(name);

@@ -157,7 +157,7 @@ impl Policy {
 /// The rest varies from one reading to the next, although no client has changed anything.
 impl Hash for Policy {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.options.hash(state);
+        (&self.options, self.queued).hash(state);
     }
 }
 

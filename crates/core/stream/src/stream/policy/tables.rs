@@ -21,7 +21,7 @@ const QUEUED: &[u8] = b"queued";
 const ORDER_KEY: &[u8] = b"order-key";
 
 /// The first field of a job's row. The second is its timer: when it was delivered, or until when it waits. Further ones
-/// mark a redriven or a queued job for clients, which cannot read the others. The last is the order key of a removed job.
+/// mark a redriven, queued or waiting job for clients, which cannot read the others. The last is the order key of a removed job.
 struct JobRow {
     consumer: Option<ConsumerName>,
     deliveries: u64,
@@ -129,8 +129,11 @@ fn job_row(group: &Group, id: EntryId, record: &PendingRecord) -> Fields {
     };
     let job = encoded(&JobRow { consumer, deliveries: record.delivery_count, presence, fields, error });
     let timer = encoded(&timer);
-    let marks =
-        [(presence == Presence::Redriven).then_some(&b"redriven"[..]), record.is_queued().then_some(QUEUED)];
+    let marks = [
+        (presence == Presence::Redriven).then_some(&b"redriven"[..]),
+        record.is_queued().then_some(QUEUED),
+        matches!(record.owner, Owner::Waiting { .. }).then_some(b"waiting"),
+    ];
     let marks = marks.into_iter().flatten().map(|name| (name, &b"1"[..]));
     let order_key = group.removed_order_key(id).map(|key| encoded(&key));
     let further = marks.chain(order_key.as_deref().map(|key| (ORDER_KEY, key)));
