@@ -35,8 +35,13 @@ impl TrimBudget {
         (key, stream): (&StreamKey, &mut Stream),
         added: Option<EntryId>,
     ) -> BlobResult<(u64, Outcome)> {
-        // FULL-ERROR has checked an XADD's trim against this state. A later slice could meet jobs that are unfinished again.
-        let may_stop = self.applies && !(added.is_some() && stream.has_full_error());
+        // FULL-ERROR has found no job that the XADD would remove. So there is no reference to drop, and whole blocks can go.
+        // They must go now, because a later slice could meet jobs that are unfinished again.
+        let is_checked =
+            added.is_some() && stream.has_full_error() && trimmer.trim.references != References::Acknowledged;
+        let references = if is_checked { References::Keep } else { trimmer.trim.references };
+        let trimmer = Trimmer { trim: &Trim { references, ..*trimmer.trim }, ..*trimmer };
+        let may_stop = self.applies && !is_checked;
         let Trimmed { removed, steps, rest } = trimmer.trim_slice(
             stream,
             EntryId::MIN,

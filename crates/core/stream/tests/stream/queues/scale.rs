@@ -201,13 +201,20 @@ fn the_trims_of_a_batch_stop_after_a_bounded_number_of_jobs() {
 }
 
 #[test]
-fn under_full_error_only_an_xtrim_stops_early() {
+fn an_xadd_that_full_error_has_checked_trims_whole_blocks_at_once() {
     let mut machine = backlog("PREFETCH 0", &[("a", 20_000)]);
     for text in ["XGROUP SETID j g $", "XCFGSET j FULL-ERROR 1"] {
         assert_eq!(run(&mut machine, text), Outcome::Done);
     }
-    assert_eq!(trim_in_a_session(&machine, &["XADD j MAXLEN 10 DELREF * k a"]), (10, false));
-    assert_eq!(trim_in_a_session(&machine, &["XTRIM j MAXLEN 10 DELREF"]), (3600, true));
+    let (long, rest) = ("XADD j MAXLEN 3000 DELREF * k a", "XTRIM j MAXLEN 10 DELREF");
+    for (texts, expected) in [
+        (&[long][..], (3000, false)),
+        (&[long, rest], (10, false)),
+        (&[rest], (3600, true)),
+        (&["XADD j MAXLEN 10 ACKED * k a"], (3601, true)),
+    ] {
+        assert_eq!(trim_in_a_session(&machine, texts), expected, "{texts:?}");
+    }
 }
 
 #[test]
