@@ -101,11 +101,29 @@ fn a_check_tells_ready_jobs_from_queued_and_waiting_ones() {
     );
     for change in [
         "XNACK jobs g FAIL IDS 1 1 DELAY 0",
+        "XNACK jobs g FAIL IDS 1 1 DELAY 2h",
         "XIMPORT BEGIN jobs; XGROUP SETPOLICY jobs g ORDERFIELD other; XIMPORT END jobs; XGROUP SETPOLICY jobs g ORDERFIELD k",
     ] {
         import(&source, &target, "").exits_with(0, &["Equal"]);
         target.run(change);
         import(&source, &target, "--check").exits_with(1, &["the state of the jobs of group"]);
+    }
+    target.run("DEL jobs");
+    for options in ["--since 2-0", "--since 2-0 --check"] {
+        import(&source, &target, options).exits_with(0, &["Left behind", "Equal"]);
+    }
+}
+
+#[test]
+fn waits_that_end_at_the_source_during_an_import_are_no_difference() {
+    let (mut source, target, _clusters) = two_clusters();
+    source.fill("jobs", 1..=1000);
+    source.run(
+        "XGROUP CREATE jobs g 0; XGROUP SETPOLICY jobs g ACKWAIT 1h; XREADGROUP GROUP g ann STREAMS jobs >",
+    );
+    source.run_all((1..=1000).map(|id| format!("XNACK jobs g FAIL IDS 1 {id} DELAY {}", 10 * id)));
+    for options in ["", "--check"] {
+        import(&source, &target, options).exits_with(0, &["Equal"]);
     }
 }
 

@@ -142,10 +142,9 @@ pub(crate) async fn compare(
     {
         missing.push(counted(wanted.delayed.max(target.delayed), "delayed entry"));
     }
-    // Once both sides run their timers, these differ by some milliseconds. They are the second field.
-    let matters = |Row { source, target: copy }: &Row| {
-        target.is_suspended || (source.get(..2), source.get(4..)) != (copy.get(..2), copy.get(4..))
-    };
+    // The end of an import releases the jobs that were queued behind one that --since has left out.
+    let ignores_queued = !target.is_suspended && job.arguments.since > EntryId::MIN && found.orphans > 0;
+    let matters = |row: &Row| !row.jobs_agree(local_ms() + job.target.ahead_ms(), ignores_queued);
     for (name, policy) in wanted.by_owner.iter().filter_map(|(owner, policy)| Some((owner.as_ref()?, policy)))
     {
         let jobs = Table::Jobs(name);

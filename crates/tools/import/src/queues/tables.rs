@@ -9,7 +9,7 @@ use tokio::try_join;
 use super::suspension::{Upgrade, suspend};
 use crate::fault::{Fault, Result, if_supported};
 use crate::job::{Job, Writer};
-use crate::model::{Entry, Key, Name, list};
+use crate::model::{ApproxTime, Entry, Key, Name, list};
 use crate::paging::Span;
 use crate::server::Server;
 use crate::transactions::command_bytes;
@@ -31,6 +31,25 @@ pub(super) enum Table<'a> {
 pub(super) struct Row {
     pub source: Vec<Vec<u8>>,
     pub target: Vec<Vec<u8>>,
+}
+
+impl Row {
+    /// Compares the rows of a job. Each side runs its own timers, or none, so a wait that is over equals no wait.
+    pub fn jobs_agree(&self, now_ms: i64, ignores_queued: bool) -> bool {
+        let [source, target] = [&self.source, &self.target].map(|fields| {
+            let mut state: BTreeMap<_, _> =
+                fields.as_chunks().0.iter().map(|[name, value]| (&name[..], value)).collect();
+            state.retain(|name, _| *name != b"timer" && !(ignores_queued && *name == b"queued"));
+            let [leased, waiting] = [&b"leased"[..], b"waiting"].map(|name| {
+                // A parked job waits for longer than an i64 holds.
+                Some(String::from_utf8_lossy(state.remove(name)?).parse().unwrap_or(i64::MAX))
+            });
+            let times = [leased, waiting.max(Some(now_ms))];
+            (state, times.map(|ms| ms.map(|ms| ApproxTime { ms, uncertainty_ms: 0 })))
+        });
+        source.0 == target.0
+            && source.1.into_iter().zip(target.1).all(|(one, other)| ApproxTime::agree(one, other))
+    }
 }
 
 impl Table<'_> {
@@ -147,5 +166,34 @@ impl Table<'_> {
     /// Every stream is asked for forged dead letters, and hardly any has some. Other pages count like those of a large group.
     fn weight(self) -> u64 {
         if self == Self::Forged { 0 } else { u64::MAX }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timers_may_differ_by_two_seconds_and_other_state_not_at_all() {
+        let fields = |text: &str| text.split_whitespace().map(Vec::from).collect();
+        for (source, target, expected) in [
+            ("job 1 timer a leased 1000", "job 1 timer b leased 3000", [true, true]),
+            ("job 1 timer a leased 1000", "job 1 timer b leased 3001", [false, false]),
+            ("job 1 timer a waiting 6000", "job 1 timer b waiting 8001", [false, false]),
+            ("job 1 timer a", "job 1 timer b waiting 1000", [true, true]),
+            ("job 1 timer a", "job 1 timer b waiting 7000", [true, true]),
+            ("job 1 timer a", "job 1 timer b waiting 7001", [false, false]),
+            ("job 1 timer a waiting 18446744073709551615", "job 1 timer b waiting 1", [false, false]),
+            ("job 1 timer a", "job 2 timer a", [false, false]),
+            ("job 1 timer a", "", [false, false]),
+            ("job 1 timer a queued 1", "job 1 timer a", [false, true]),
+        ] {
+            let row = Row { source: fields(source), target: fields(target) };
+            assert_eq!(
+                [false, true].map(|ignores_queued| row.jobs_agree(5000, ignores_queued)),
+                expected,
+                "{source}, {target}"
+            );
+        }
     }
 }

@@ -21,7 +21,7 @@ const QUEUED: &[u8] = b"queued";
 const ORDER_KEY: &[u8] = b"order-key";
 
 /// The first field of a job's row. The second is its timer: when it was delivered, or until when it waits. Further ones
-/// mark a redriven, queued or waiting job for clients, which cannot read the others. The last is the order key of a removed job.
+/// repeat its state and timer for clients, which cannot read the others. The last is the order key of a removed job.
 struct JobRow {
     consumer: Option<ConsumerName>,
     deliveries: u64,
@@ -128,18 +128,16 @@ fn job_row(group: &Group, id: EntryId, record: &PendingRecord) -> Fields {
         Owner::Released { .. } | Owner::Queued => (None, None),
     };
     let job = encoded(&JobRow { consumer, deliveries: record.delivery_count, presence, fields, error });
-    let timer = encoded(&timer);
-    let marks = [
-        (presence == Presence::Redriven).then_some(&b"redriven"[..]),
-        record.is_queued().then_some(QUEUED),
-        matches!(record.owner, Owner::Waiting { .. }).then_some(b"waiting"),
+    let timer_name = if record.consumer().is_some() { &b"leased"[..] } else { b"waiting" };
+    let row = [
+        Some((&b"job"[..], job)),
+        Some((b"timer", encoded(&timer))),
+        (presence == Presence::Redriven).then(|| (&b"redriven"[..], b"1".to_vec())),
+        record.is_queued().then(|| (QUEUED, b"1".to_vec())),
+        timer.map(|time| (timer_name, time.get().to_string().into_bytes())),
+        group.removed_order_key(id).map(|key| (ORDER_KEY, encoded(&key))),
     ];
-    let marks = marks.into_iter().flatten().map(|name| (name, &b"1"[..]));
-    let order_key = group.removed_order_key(id).map(|key| encoded(&key));
-    let further = marks.chain(order_key.as_deref().map(|key| (ORDER_KEY, key)));
-    Fields::from_pairs(
-        [(&b"job"[..], &job[..]), (b"timer", &timer)].into_iter().chain(further).collect::<Vec<_>>(),
-    )
+    Fields::from_pairs(row.iter().flatten().map(|(name, value)| (*name, &value[..])).collect::<Vec<_>>())
 }
 
 fn import_job(group: &mut Group, id: EntryId, row: &Fields, now: UnixMillis) -> Option<()> {
