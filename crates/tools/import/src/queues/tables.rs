@@ -36,19 +36,38 @@ pub(super) struct Row {
 impl Row {
     /// Compares the rows of a job. Each side runs its own timers, or none, so a wait that is over equals no wait.
     pub fn jobs_agree(&self, now_ms: i64, ignores_queued: bool) -> bool {
-        let [source, target] = [&self.source, &self.target].map(|fields| {
-            let mut state: BTreeMap<_, _> =
-                fields.as_chunks().0.iter().map(|[name, value]| (&name[..], value)).collect();
-            state.retain(|name, _| *name != b"timer" && !(ignores_queued && *name == b"queued"));
-            let [leased, waiting] = [&b"leased"[..], b"waiting"].map(|name| {
-                // A parked job waits for longer than an i64 holds.
-                Some(String::from_utf8_lossy(state.remove(name)?).parse().unwrap_or(i64::MAX))
-            });
-            let times = [leased, waiting.max(Some(now_ms))];
-            (state, times.map(|ms| ms.map(|ms| ApproxTime { ms, uncertainty_ms: 0 })))
-        });
-        source.0 == target.0
-            && source.1.into_iter().zip(target.1).all(|(one, other)| ApproxTime::agree(one, other))
+        let [source, target] = [&self.source, &self.target].map(|fields| JobState::parse(fields, now_ms));
+        source.other_fields == target.other_fields
+            && (ignores_queued || source.is_queued == target.is_queued)
+            && ApproxTime::agree(source.leased_at, target.leased_at)
+            && ApproxTime::agree(Some(source.waits_until), Some(target.waits_until))
+    }
+}
+
+struct JobState<'a> {
+    leased_at: Option<ApproxTime>,
+    /// Never in the past.
+    waits_until: ApproxTime,
+    is_queued: bool,
+    other_fields: BTreeMap<&'a [u8], &'a [u8]>,
+}
+
+impl<'a> JobState<'a> {
+    fn parse(row: &'a [Vec<u8>], now_ms: i64) -> Self {
+        let mut fields: BTreeMap<_, _> =
+            row.as_chunks().0.iter().map(|[name, value]| (&name[..], &value[..])).collect();
+        let mut take = |name: &str| fields.remove(name.as_bytes());
+        // A parked job waits for longer than an i64 holds.
+        let ms = |value| String::from_utf8_lossy(value).parse().unwrap_or(i64::MAX);
+        let exactly = |ms| ApproxTime { ms, uncertainty_ms: 0 };
+        // `leased` and `waiting` repeat it.
+        take("timer");
+        Self {
+            leased_at: take("leased").map(ms).map(exactly),
+            waits_until: exactly(take("waiting").map_or(now_ms, ms).max(now_ms)),
+            is_queued: take("queued").is_some(),
+            other_fields: fields,
+        }
     }
 }
 

@@ -65,7 +65,7 @@ impl Group {
         }
     }
 
-    /// The key of a job whose entry is gone, so that it may not be read again.
+    /// The key of a job whose entry was removed. Only its key queue still has it.
     pub fn removed_order_key(&self, id: EntryId) -> Option<OrderKey> {
         self.pending.order_key_of(id).filter(|_| self.jobs.is_removed(id))
     }
