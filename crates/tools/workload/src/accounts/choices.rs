@@ -110,8 +110,13 @@ impl Chooser {
             &["MAXLEN", "~", "4"],
         ]);
         let due: &[&str] = if self.random.random_ratio(1, 6) { &[DUE_FIELD, "+1s"] } else { &[] };
-        let mut command =
-            words(&[&["XADD", key], trim, &["*", FIELD, &self.payloads.to_string()], due].concat());
+        // Under FULL-ERROR, the oracle may expect DELREF to act as KEEPREF.
+        let is_checked = self.view.has_full_error && !self.is_importing && !trim.is_empty();
+        let references: &[&str] =
+            if is_checked && self.payloads.is_multiple_of(2) { &["DELREF"] } else { &[] };
+        let mut command = words(
+            &[&["XADD", key], trim, references, &["*", FIELD, &self.payloads.to_string()], due].concat(),
+        );
         for (modulus, value) in MODULI.iter().filter_map(|it| Some((it, key_of(self.payloads, *it)?))) {
             command.extend(words(&[&format!("{KEY_FIELD}{modulus}"), &value.to_string()]));
         }
