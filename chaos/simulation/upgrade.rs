@@ -18,7 +18,11 @@ const PAUSE: Duration = Duration::from_millis(300);
 
 /// The version from which a seed is upgraded.
 pub fn old_version(seed: u64) -> Option<u32> {
-    let version = if seed.is_multiple_of(2) { 8 } else { 2 };
+    let version = match seed % 4 {
+        0 => 8,
+        2 => 9,
+        _ => 2,
+    };
     (SEEDS.contains(&(seed % 1_000)) && !goals::are_in_seed(seed)).then_some(version)
 }
 
@@ -26,7 +30,7 @@ pub fn old_version(seed: u64) -> Option<u32> {
 pub async fn finish(machines: Vec<Arc<Machine>>) {
     let cluster_id = latest_topology(&machines).cluster_id().expect("the cluster serves");
     let operator = operator(cluster_id, machines.len() as u64);
-    while complete_upgrade(&operator, Need::Requested(PROTOCOL_VERSION)).await.is_err() {
+    while complete_upgrade(&operator, Need::Explicit(PROTOCOL_VERSION)).await.is_err() {
         sleep(PAUSE).await;
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Only these tests need the builds of the releases, so they are a step of their own.
 
+mod explicit;
 mod values;
 
 use std::fs::{self, Permissions};
@@ -636,7 +637,7 @@ fn stay_at_version_8(old: &Path) {
         Reply::Integer(1),
         "a group owns its jobs as soon as the command returns"
     );
-    wait_for_version(&cluster, 9);
+    wait_for_version(&cluster, 10);
     assert!(!has_hint());
     cluster.assert_replicas_agree();
 }
@@ -682,6 +683,6 @@ fn finish_upgrade(old: &Path) {
     cluster.wait_until("the upgrade is complete", |cluster| {
         cluster.operate(&["finish-upgrade"]).status.success()
     });
-    wait_for_version(&cluster, 9);
+    wait_for_version(&cluster, 10);
     assert!(expect_success(&cluster.operate(&["finish-upgrade"])).contains("already complete"));
 }

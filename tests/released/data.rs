@@ -98,6 +98,7 @@ fn open_data(release: &Release) {
     let mut cluster = Cluster::resume(nodes, number("shards"), |directory| {
         tar::Archive::new(decompressed(release, "data.tar.zst")).unpack(directory).expect("an archive");
     });
+    assert_eq!(cluster.status(0)["cluster_version"], 10, "`dev` finishes the upgrade");
     for node in 0..nodes {
         assert_recorded_replies(&cluster, node, &recording);
         for (key, bytes) in MEMORY_USAGE {

@@ -5,11 +5,14 @@
 
 /// The protocol version of this release, which nodes report to each other. Raise it once for a release that has a new message,
 /// command or setting, or changes the digests of machines, and keep the former one in [`RELEASED`].
-pub const PROTOCOL_VERSION: u32 = 9;
+pub const PROTOCOL_VERSION: u32 = 10;
 
 /// The versions to which a cluster is raised: at most one for each release. Release 0.3.0 has also recorded 3 to 7, so machines
 /// still tell those apart. Every node that supports one of them supports 8.
-pub const RELEASED: [u32; 4] = [1, 2, 8, PROTOCOL_VERSION];
+pub const RELEASED: [u32; 5] = [1, 2, 8, 9, PROTOCOL_VERSION];
+
+/// The last version to which a command that needs it raises a cluster. Only `finish-upgrade` raises it further.
+pub const LAST_ON_DEMAND: u32 = 9;
 
 /// The version of the first release that has the features of this one.
 pub fn first_release_with(version: u32) -> u32 {

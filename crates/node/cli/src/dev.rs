@@ -18,6 +18,7 @@ use futures_util::stream::FuturesUnordered;
 use rivermark_config::local::{self, HTTP_PORT_OFFSET, RPC_PORT_OFFSET, SHUTDOWN_MS_MAX};
 use rivermark_config::{Config, InitialNode};
 use rivermark_dial::http::http_get;
+use rivermark_input::ConnectionArguments;
 use rivermark_output::{say, say_err};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
@@ -143,6 +144,7 @@ impl Cluster {
                 bail!("node {id} exited before it was ready ({status}). Last lines of {log}:\n{tail}");
             }
         }
+        self.finish_upgrade().await;
         say!("{}", self.report().render(self.format)?);
         while let Some((index, status)) = self.exits.next().await {
             let Running { node, pid } = &self.running[index];
@@ -153,6 +155,23 @@ impl Cluster {
         }
         say_err!("all nodes have exited; their logs are next to {}", self.running[0].node.log.display());
         Ok(ExitCode::FAILURE)
+    }
+
+    /// All nodes run this binary, so nobody has to decide when. The cluster also serves if this fails.
+    async fn finish_upgrade(&self) {
+        let first = &self.running[0].node;
+        let connection = ConnectionArguments {
+            address: Some(first.address(HTTP_PORT_OFFSET)),
+            config: Some(first.config.clone()),
+            ..ConnectionArguments::default()
+        };
+        match crate::operate::finish_upgrade_if_needed(&connection).await {
+            Ok(true) => say_err!("upgraded the cluster: earlier releases can no longer open its data"),
+            Ok(false) => {}
+            Err(error) => {
+                say_err!("cannot finish the upgrade: {error:#}. Run `rivermark cluster finish-upgrade`")
+            }
+        }
     }
 
     async fn stop(mut self) {

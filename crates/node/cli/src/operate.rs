@@ -35,6 +35,20 @@ pub async fn run(arguments: &OperateArguments) -> anyhow::Result<()> {
     Operation::open(arguments.target()).await?.perform(arguments).await
 }
 
+/// Finishes the upgrade of a cluster that an earlier release has left. Returns false if there was none to finish.
+///
+/// # Errors
+/// The cluster cannot be reached, or refuses.
+pub async fn finish_upgrade_if_needed(connection: &ConnectionArguments) -> anyhow::Result<bool> {
+    let client = Client::open(connection, endpoint).await?;
+    if status(&client).await?.cluster_version >= Some(PROTOCOL_VERSION) {
+        return Ok(false);
+    }
+    let operator = operator(&client, connection).await?;
+    Operation { operator, client, wait_max: SHARDS_UPGRADED_WITHIN }.raise_version().await?;
+    Ok(true)
+}
+
 struct Operation {
     operator: AdminClient,
     client: Client,
@@ -177,12 +191,16 @@ impl Operation {
             status(&self.client).await?.cluster_version.is_some(),
             "the node at this address runs an earlier release: upgrade it, or give the --address of an upgraded node"
         );
-        complete_upgrade(&self.operator, Need::Requested(PROTOCOL_VERSION))
-            .await
-            .map_err(anyhow::Error::msg)?;
-        self.wait_for_shards_to_upgrade().await?;
+        self.raise_version().await?;
         say!("the upgrade is complete: the cluster has version {PROTOCOL_VERSION}");
         Ok(())
+    }
+
+    async fn raise_version(&self) -> anyhow::Result<()> {
+        complete_upgrade(&self.operator, Need::Explicit(PROTOCOL_VERSION))
+            .await
+            .map_err(anyhow::Error::msg)?;
+        self.wait_for_shards_to_upgrade().await
     }
 
     /// Each shard learns the version through its own log, and applies commands as the earlier release did until then.

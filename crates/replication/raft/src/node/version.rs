@@ -1,15 +1,15 @@
 //! Raises the cluster's version, which enables commands that earlier releases do not understand.
 //!
 //! The version is recorded in the metadata, because a node that is down cannot report which version it supports. An
-//! upgraded cluster records it only when it first needs it. Until then, its nodes can be downgraded to the earlier
-//! release.
+//! upgraded cluster records it when an operator finishes the upgrade or, up to [`LAST_ON_DEMAND`], when it first needs it. Until
+//! then, its nodes can be downgraded to the earlier release.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rivermark_cluster::Command;
 use rivermark_types::NodeId;
-use rivermark_types::versions::{RELEASED, first_release_with};
+use rivermark_types::versions::{LAST_ON_DEMAND, RELEASED, first_release_with};
 use rivermark_wire::peer::{Router, StatusResponse};
 use tokio::time::{Instant, sleep};
 
@@ -30,6 +30,18 @@ pub enum Need {
     Requested(u32),
     /// The request works without it. Clients send those throughout an upgrade, so it neither waits nor stops a router.
     Preferred(u32),
+    /// Like `Requested`, from an operator who asks for the upgrade itself.
+    Explicit(u32),
+}
+
+impl Need {
+    pub fn version(self) -> u32 {
+        let (Self::Required(version)
+        | Self::Requested(version)
+        | Self::Preferred(version)
+        | Self::Explicit(version)) = self;
+        version
+    }
 }
 
 /// What a cluster has, and what its processes support.
@@ -53,7 +65,7 @@ pub trait Upgradable {
 /// # Errors
 /// A message that names what to upgrade or to start.
 pub async fn complete_upgrade(cluster: &impl Upgradable, need: Need) -> Result<(), String> {
-    let (Need::Required(needed) | Need::Requested(needed) | Need::Preferred(needed)) = need;
+    let needed = need.version();
     let began = Instant::now();
     let may_wait = |limit| !matches!(need, Need::Preferred(_)) && began.elapsed() < limit;
     loop {
@@ -100,10 +112,15 @@ pub async fn complete_upgrade(cluster: &impl Upgradable, need: Need) -> Result<(
 
 /// The release to which the cluster is raised.
 fn target(versions: &Versions, need: Need) -> Result<u32, String> {
-    let (Need::Required(needed) | Need::Requested(needed) | Need::Preferred(needed)) = need;
+    let needed = need.version();
     let least = first_release_with(needed);
+    if least > LAST_ON_DEMAND && !matches!(need, Need::Explicit(_)) {
+        return Err(format!(
+            "this needs cluster version {least}: upgrade all nodes, and run `rivermark cluster finish-upgrade`"
+        ));
+    }
     // A cluster that release 0.3.0 has left between two versions must keep the option to go back to that release.
-    let mut most = if RELEASED.contains(&versions.cluster) { u32::MAX } else { least };
+    let mut most = if RELEASED.contains(&versions.cluster) { least.max(LAST_ON_DEMAND) } else { least };
     if versions.nodes.is_empty() {
         return Err("this node does not know its cluster yet: try again".to_owned());
     }
@@ -132,12 +149,12 @@ fn target(versions: &Versions, need: Need) -> Result<u32, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::Need::{Preferred, Requested, Required};
+    use super::Need::{Explicit, Preferred, Requested, Required};
     use super::*;
 
-    /// The first node supports version 9.
+    /// The first node supports version 10.
     fn target_of(cluster: u32, second: Option<u32>, router: Option<u32>, need: Need) -> Result<u32, String> {
-        let nodes = [(NodeId::new(1), Some(9)), (NodeId::new(2), second)].into();
+        let nodes = [(NodeId::new(1), Some(10)), (NodeId::new(2), second)].into();
         let router =
             router.map(|protocol_version| Router { node: 100, protocol_version, ..Router::default() });
         target(&Versions { cluster, nodes, routers: Vec::from_iter(router) }, need)
@@ -159,6 +176,10 @@ mod tests {
             (7, 9, None, Required(8), 8),
             (3, 9, None, Requested(9), 9),
             (8, 9, Some(8), Required(9), 9),
+            (8, 10, None, Required(9), 9),
+            (8, 10, None, Requested(9), 9),
+            (9, 10, None, Explicit(10), 10),
+            (2, 10, Some(10), Explicit(10), 10),
         ] {
             assert_eq!(target_of(cluster, Some(second), router, need), Ok(expected), "{case:?}");
         }
@@ -169,6 +190,9 @@ mod tests {
         for (second, router, need, expected) in [
             (Some(2), None, Required(3), "node 2 runs an earlier release"),
             (Some(8), None, Requested(9), "node 2 runs an earlier release"),
+            (Some(10), None, Required(10), "this needs cluster version 10"),
+            (Some(10), None, Requested(10), "this needs cluster version 10"),
+            (Some(10), Some(9), Explicit(10), "router 100 runs an earlier release"),
             (None, None, Required(3), "node 2 does not answer"),
             (Some(9), Some(0), Preferred(3), "router 100 runs an earlier release"),
             (Some(9), Some(8), Requested(9), "router 100 runs an earlier release"),
