@@ -6,6 +6,7 @@
 mod addresses;
 mod changes;
 mod client;
+mod clocks;
 mod damage;
 mod deaths;
 mod disks;
@@ -68,6 +69,7 @@ pub enum Scenario {
     DeadNodes,
     Recovery,
     FalseAlarm,
+    WrongClocks,
     /// From this version.
     Upgrade(u32),
 }
@@ -89,13 +91,15 @@ impl Scenario {
 
     /// Seeds 1, 6, 11 and so on have the general scenarios in turn, seeds 13, 38 and so on those for history, and seeds 9, 19 and so on that
     /// for goals. So any 50 seeds in a row have all of them. Seeds that reshard have four more. Seeds 620 to 635 of every thousand
-    /// hang each kind of disk operation instead, seeds 830 to 839 depose live leaders, and seeds 940 to 999 kill nodes for good.
+    /// hang each kind of disk operation instead, seeds 800 to 814 set clocks wrong, seeds 815 to 829 hide damage from the removal
+    /// of replicas, seeds 830 to 839 depose live leaders, and seeds 940 to 999 kill nodes for good.
     pub fn of(seed: u64) -> Option<Self> {
         let in_turn = |all: &[Self], one_in: u64, first: u64| {
             (seed % one_in == first).then(|| all[(seed / one_in) as usize % all.len()])
         };
         let of_range = match seed % 1000 {
             620..636 => Some(Self::SlowDisks),
+            800..815 => Some(Self::WrongClocks),
             830..840 => Some(Self::FalseAlarm),
             940..960 => Some(Self::DeadNodes),
             960.. => Some(Self::Recovery),
@@ -180,6 +184,7 @@ impl Scenario {
             Self::SlowDisks => stalls::slow_down_disks(world, seed),
             Self::DeadNodes => deaths::kill_nodes_for_good(world, spec),
             Self::Recovery => recovery::recover_shards(world, spec),
+            Self::WrongClocks => clocks::set_clocks_wrong(world),
             Self::FalseAlarm => false_alarm::depose_live_leaders(world),
             Self::Upgrade(old) => upgrade::replace_each_node(world, old),
         }?;

@@ -1,6 +1,7 @@
 //! Real three-node clusters, killed and restarted under load.
 
 mod blocking;
+mod clocks;
 mod corruption;
 mod cross_shard;
 mod durability;

@@ -22,6 +22,8 @@ fn stay_at_version_9(old: &Path) {
         ok(&mut cluster.connect(0), line);
     }
     expect_success(&cluster.operate(&["reshard", "2", "--wait-seconds", "120"]));
+    let refusal = cluster.operate(&["reset-time"]).stderr;
+    assert!(String::from_utf8_lossy(&refusal).contains("finish-upgrade"));
     wait_for_version(&cluster, 9);
 
     (0..3).for_each(|node| save(&cluster, node));
@@ -31,4 +33,24 @@ fn stay_at_version_9(old: &Path) {
     expect_success(&cluster.operate(&["finish-upgrade"]));
     wait_for_version(&cluster, 10);
     assert_eq!(ok(&mut cluster.connect(1), "EXISTS lock s"), Reply::Integer(2));
+}
+
+#[test]
+fn a_time_that_0_4_0_has_left_ahead_is_reset() {
+    for_builds(
+        |release| release.protocol_version == 9,
+        |old| {
+            let mut cluster = Cluster::start_build(old, 3, 1);
+            for node in 0..3 {
+                cluster.configure(node, |config| {
+                    drop(config.insert("enable-debug-command".into(), "yes".into()))
+                });
+            }
+            replace_all(&mut cluster, old);
+            crate::cluster::clocks::leave_time_ahead(&cluster);
+            replace_all(&mut cluster, &binary());
+            expect_success(&cluster.operate(&["finish-upgrade"]));
+            crate::cluster::clocks::assert_time_is_reset(&cluster);
+        },
+    );
 }

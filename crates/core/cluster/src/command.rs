@@ -107,6 +107,8 @@ pub enum Command {
     /// Records that the changes which follow from a configured goal were made.
     RecordConfiguredGoal(ConfiguredGoal),
     RecordColocation(Colocation),
+    /// Sets the recorded times that are later than this one back to it. Needs `versions::TIME_RESET`.
+    ResetTime(UnixMillis),
 }
 
 impl Command {
@@ -131,6 +133,7 @@ impl Command {
             Self::Recover(_) | Self::RecordConfiguredGoal(_) | Self::RecordColocation(_) => {
                 versions::ACCOUNTS
             }
+            Self::ResetTime(_) => versions::TIME_RESET,
             Self::SetGoal(change) if change.version() >= versions::RESHARDING => change.version(),
             Self::TakeSteps { steps, .. } => steps.iter().map(Step::version).max().unwrap_or(versions::FIRST),
             _ => versions::FIRST,

@@ -115,6 +115,7 @@ impl Machine {
                 Ok(Change::made_if(std::mem::replace(&mut self.change().configured_goal, *goal) != *goal))
             }
             Command::RecordColocation(colocation) => Ok(self.record_colocation(colocation)),
+            Command::ResetTime(now) => Ok(self.reset_time(*now)),
             Command::AddNode(node) => self.add_node(node),
             Command::UpdateNode(update) => self.update_node(update),
             Command::SetNodeState { node, state } => self.set_node_state(*node, *state),
@@ -315,6 +316,17 @@ impl Machine {
             self.change().colocation = Some(colocation.clone());
         }
         Change::made_if(is_later)
+    }
+
+    fn reset_time(&mut self, now: UnixMillis) -> Change {
+        let topology = self.change();
+        let colocated_at = topology.colocation.as_mut().map(|colocation| &mut colocation.at);
+        let mut change = Change::None;
+        for time in topology.last_backup.iter_mut().chain(colocated_at).filter(|time| **time > now) {
+            *time = now;
+            change = Change::Made;
+        }
+        change
     }
 
     fn known_node(&self, node: NodeId) -> Result<&Node, Rejection> {

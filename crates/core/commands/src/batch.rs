@@ -9,7 +9,7 @@
 //! a leader change), the second one is answered from memory.
 
 use bytes::Bytes;
-use rivermark_types::{SessionId, UnixMillis};
+use rivermark_types::{SessionId, Stamp};
 
 use crate::outcome::Outcome;
 
@@ -32,8 +32,8 @@ pub struct Part {
 /// One log entry: parts that share a stamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// The leader's clock. If it goes back, the machine keeps using the latest stamp.
-    pub stamp: UnixMillis,
+    /// The leader's clock. If it goes back, or is from before a reset of the time, the machine keeps using the latest stamp.
+    pub stamp: Stamp,
     /// In proposal order.
     pub parts: Vec<Part>,
 }

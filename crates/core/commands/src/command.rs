@@ -48,7 +48,7 @@ pub use outbox::{DeliveryPath, InboxMessage, MessageId, OutboxCommand, Resume, S
 pub use properties::{CommandSpread, Fence, Slicing};
 pub use queue::{ClusterInfo, QueueCommand, QueueTable};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
-pub use settings::Settings;
+pub use settings::{ResetTime, Settings};
 pub use slice::{ReadProgress, Slice};
 pub use transaction::{Step, Transaction};
 pub use value::{
@@ -116,6 +116,8 @@ pub enum Command {
     Amend(Box<Amend>),
     /// A step of `rivermark erase-deleted`.
     Erase(Box<Erase>),
+    /// Sets the shard's time back. Its outcome is `Nil` while keys are on their way between shards.
+    ResetTime(ResetTime),
     /// A slice of a command that reads or removes many entries or keys.
     Slice(Box<Slice>),
     /// EXEC: applies all steps, or none if a watched key has changed.
@@ -174,6 +176,7 @@ wire_enum! {
         52 => Merge(arguments),
         53 => Value(command),
         54 => Lock(arguments),
+55 => ResetTime(arguments),
         19 => XDelDamaged(arguments),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_types::{BlobRef, UnixMillis};
+use rivermark_types::{BlobRef, Stamp};
 
 use crate::batch::Part;
 
@@ -41,7 +41,7 @@ pub struct Unreadable {
 pub struct Screened {
     /// A payload to propose first. It records the damage, and so suspends the timers that would need the blobs.
     pub record: Option<Bytes>,
-    pub stamp: UnixMillis,
+    pub stamp: Stamp,
     /// One for each part of the payload, in which commands that need lost blobs are replaced by their refusal. `None` for a part that
     /// needs a suspected blob, and must be sent again later.
     pub parts: Vec<Option<Part>>,

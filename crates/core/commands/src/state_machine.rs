@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use rivermark_types::{BlobId, BlobRef, Roots, ShardId, StreamKey, UnixMillis};
+use rivermark_types::{BlobId, BlobRef, Roots, ShardId, Stamp, StreamKey, UnixMillis};
 
 use crate::batch::PartOutcome;
 use crate::blobs::{BlobLocation, BlobResult, Blobs, Footprint, FreshBlob, MissingBlob};
@@ -94,8 +94,8 @@ pub trait StateMachine: Any + Send + Sync {
     fn image(&self) -> Box<dyn Image>;
 
     /// The greatest stamp applied; zero if payloads have none.
-    fn greatest_stamp(&self) -> UnixMillis {
-        UnixMillis::default()
+    fn greatest_stamp(&self) -> Stamp {
+        Stamp::default()
     }
 
     /// When the machine next changes without a command. A batch stamped at or after that time triggers the change.

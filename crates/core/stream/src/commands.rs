@@ -64,6 +64,7 @@ pub(crate) struct Change<'a> {
     pub tally: &'a mut Tally,
     pub context: &'a BlobContext<'a>,
     pub stamp: UnixMillis,
+    pub time_epoch: &'a mut u32,
     pub trim_budget: TrimBudget,
     /// Sessions that are to forget their outcomes below a sequence, once the current part no longer uses its own.
     pub forgotten: Vec<(SessionId, u64)>,
@@ -236,6 +237,7 @@ table! {
         Command::Erase(it) => erase::apply(change, it), it.blocks.len() as u64, demands.is_unknown = true;
         // It may visit every block and every group.
         Command::Version(it) => version::raise_version(change, *it), cost::of_bytes(view.keyspace.memory_bytes()), ();
+        Command::ResetTime(it) => Ok(expire::reset_time::apply(change, *it)), cost::of_bytes(view.keyspace.memory_bytes()), demands.is_unknown = true;
         Command::ClusterInfo(it) => Ok(queue::set_cluster_info(change, it)), 1, ();
         // Keys may arrive, and held dead letters may be appended.
         Command::Migration(it) => migration::apply(change, it), cost::of_migration(view, it), demands.is_unknown = true;

@@ -5,7 +5,7 @@
 //! ([`Machine::digest`] compares them). The outcome of a command that is refused is a
 //! [`rivermark_commands::Rejection`], replicated like any other. The only error is a cold blob that the host cannot get.
 //!
-//! Time is the batch's stamp and never goes back. Keys whose deadline the stamp has reached are removed before the batch's
+//! Time is the batch's stamp, and only a reset sets it back. Keys whose deadline the stamp has reached are removed before the batch's
 //! first command. If they are many, some are left to later batches, or to the first command that names them. So no command
 //! sees an expired key. Queries run between batches and treat such keys as missing. The alarms of
 //! policies are handled around the commands, within a budget as well (`commands/queue/alarms.rs`).
@@ -33,7 +33,7 @@ use rivermark_commands::{
 use rivermark_types::limits::{
     ALARM_STEPS_PER_BATCH, EXPIRED_PER_BATCH, LIGHT_STEPS_MAX, SECTION_BLOCKS_MAX,
 };
-use rivermark_types::{BlobId, BlobRef, SessionId, ShardId, StreamKey, UnixMillis, versions};
+use rivermark_types::{BlobId, BlobRef, SessionId, ShardId, Stamp, StreamKey, UnixMillis, versions};
 
 use self::decoded::DecodedBatch;
 pub use self::erasure::{ErasureScan, Remains};
@@ -68,6 +68,8 @@ pub struct Machine {
     pub(crate) version: Version,
     pub(crate) settings: Settings,
     pub(crate) last_stamp: UnixMillis,
+    /// See [`Stamp::epoch`].
+    pub(crate) time_epoch: u32,
     /// The id that was issued last.
     pub(crate) last_blob: BlobId,
     /// The same on all replicas. Only tests lower it.
@@ -113,6 +115,7 @@ impl Machine {
             version: Version::default(),
             settings,
             last_stamp: UnixMillis::default(),
+            time_epoch: 0,
             last_blob: BlobId::default(),
             section_blocks_max: SECTION_BLOCKS_MAX,
             numbering: Arc::default(),
@@ -181,11 +184,7 @@ impl Machine {
     fn stamp_of(&self, decoded: &DecodedBatch<'_>) -> UnixMillis {
         let attach = pending_attach(decoded.with_migration(), self.bounds.slot_epoch);
         let image = attach.and_then(|(_, id)| self.migration.offered_for(id));
-        decoded
-            .batch
-            .stamp
-            .max(self.last_stamp)
-            .max(image.map_or(UnixMillis::default(), |image| image.head.stamp))
+        self.time_at(decoded.batch.stamp).max(image.map_or(UnixMillis::default(), |image| image.head.stamp))
     }
 
     /// The batch must have no missing image.
@@ -202,7 +201,7 @@ impl Machine {
         self.queues.begin_batch(stamp);
         let (due, budget) =
             (self.queues.due(&self.keyspace, stamp), ALARM_STEPS_PER_BATCH + commands.len() as u64);
-        let (parts, effects, tally) = self.change(stamp, blobs, |change, sessions| {
+        let ((parts, ended_at), effects, tally) = self.change(stamp, blobs, |change, sessions| {
             for _ in 0..expired_max {
                 let Some(key) = change.keyspace.first_expired(stamp).cloned() else { break };
                 change.expire(&key);
@@ -220,8 +219,12 @@ impl Machine {
             }
             due.iter().try_for_each(|due| alarms::after_commands(change, due, budget))?;
             change.effects.queues_changed(change.keyspace.take_changed_queues());
-            Ok(outcomes)
+            Ok((outcomes, change.stamp))
         })?;
+        if ended_at < stamp {
+            self.last_stamp = ended_at;
+            self.sessions.reset_time(ended_at);
+        }
         let effects = effects.finish(|key| self.keyspace.get(key).is_some());
         Ok(Applied { parts, effects, tally })
     }
@@ -244,28 +247,17 @@ impl Machine {
         };
         let (mut all_effects, mut all_tally) = (Effects::default(), Tally::default());
         let (effects, tally) = (&mut all_effects, &mut all_tally);
-        let Self {
-            keyspace,
-            sessions,
-            cross_shard,
-            queues,
-            bounds,
-            migration,
-            sharing,
-            version,
-            settings,
-            ..
-        } = self;
         let result = act(
             &mut Change {
-                keyspace,
-                cross_shard,
-                queues,
-                bounds,
-                migration,
-                sharing,
-                version,
-                settings,
+                keyspace: &mut self.keyspace,
+                cross_shard: &mut self.cross_shard,
+                queues: &mut self.queues,
+                bounds: &mut self.bounds,
+                migration: &mut self.migration,
+                sharing: &mut self.sharing,
+                version: &mut self.version,
+                settings: &mut self.settings,
+                time_epoch: &mut self.time_epoch,
                 effects,
                 tally,
                 context,
@@ -274,7 +266,7 @@ impl Machine {
                 forgotten: Vec::new(),
                 forgets_sessions: false,
             },
-            sessions,
+            &mut self.sessions,
         );
         (self.last_blob, self.torn_by) = (context.last_id.get(), result.as_ref().err().copied());
         self.torn_at = context.failed_at.get();
@@ -282,6 +274,11 @@ impl Machine {
             self.numbering = Arc::default();
         }
         Ok((result?, all_effects, all_tally))
+    }
+
+    /// The shard's time according to a leader's stamp. A stamp from before a reset says nothing about it.
+    pub fn time_at(&self, stamp: Stamp) -> UnixMillis {
+        if stamp.epoch == self.time_epoch { stamp.at.max(self.last_stamp) } else { self.last_stamp }
     }
 
     /// The greatest stamp applied.

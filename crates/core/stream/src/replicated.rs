@@ -11,7 +11,7 @@ use rivermark_commands::{
     SlotImage, StateMachine, Unreadable,
 };
 use rivermark_types::limits::SECTION_BLOCKS_MAX;
-use rivermark_types::{BlobId, BlobRef, Roots, StreamKey, UnixMillis};
+use rivermark_types::{BlobId, BlobRef, Roots, Stamp, StreamKey, UnixMillis};
 
 use crate::machine::decoded::DecodedBatch;
 use crate::machine::{self, LightAttempt, Machine};
@@ -101,8 +101,8 @@ impl StateMachine for Machine {
         Box::new(self.snapshot())
     }
 
-    fn greatest_stamp(&self) -> UnixMillis {
-        self.last_stamp()
+    fn greatest_stamp(&self) -> Stamp {
+        Stamp { epoch: self.time_epoch, at: self.last_stamp }
     }
 
     fn next_change_at(&self) -> Option<UnixMillis> {

@@ -107,6 +107,13 @@ impl Sessions {
         self.by_id.retain(|_, session| stamp.since_ms(session.last_seen) <= SESSION_IDLE_MS_MAX);
     }
 
+    /// After the shard's time was set back, no session was last seen in its future.
+    pub fn reset_time(&mut self, now: UnixMillis) {
+        for session in self.by_id.values_mut() {
+            session.last_seen = session.last_seen.min(now);
+        }
+    }
+
     /// In id order.
     pub fn iter(&self) -> impl Iterator<Item = (SessionId, &Session)> {
         self.by_id.iter().map(|(id, session)| (*id, session))

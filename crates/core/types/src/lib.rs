@@ -31,5 +31,5 @@ pub use names::{ConsumerName, GroupName};
 pub use replica_id::ReplicaId;
 pub use score::Score;
 pub use slot::{SLOT_COUNT, Slot, hash_tag};
-pub use time::{Clock, UnixMillis};
+pub use time::{Clock, Stamp, UnixMillis};
 pub use time_id::TimeId;

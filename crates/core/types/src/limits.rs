@@ -251,8 +251,7 @@ pub const MONITOR_ARGUMENT_BYTES_MAX: usize = 4 * KIB;
 pub const MONITOR_ARGUMENTS_MAX: usize = 256;
 /// The greatest number of seconds that DEBUG SLEEP accepts.
 pub const DEBUG_SLEEP_S_MAX: u64 = 60;
-/// How far DEBUG SET-CLOCK-SKEW may offset a clock, in either direction. Stamps never go back, so the time of a shard
-/// whose leader was ahead stands still until the other clocks have caught up.
+/// How far DEBUG SET-CLOCK-SKEW may offset a clock, in either direction.
 pub const DEBUG_CLOCK_SKEW_MS_MAX: u64 = 60 * 60 * 1000;
 
 /// How many history files a node keeps open.

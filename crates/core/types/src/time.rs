@@ -18,9 +18,28 @@ impl UnixMillis {
         self.0.saturating_sub(earlier.0)
     }
 
+    /// The time `ms` earlier, saturating.
+    pub const fn minus_ms(self, ms: u64) -> Self {
+        Self(self.0.saturating_sub(ms))
+    }
+
     /// The time `ms` later, saturating.
     pub const fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))
+    }
+}
+
+/// A shard's time. It goes back only when an operator resets it, which begins a new epoch, so stamps themselves never go back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Stamp {
+    /// How often the shard's time has been reset.
+    pub epoch: u32,
+    pub at: UnixMillis,
+}
+
+impl From<UnixMillis> for Stamp {
+    fn from(at: UnixMillis) -> Self {
+        Self { epoch: 0, at }
     }
 }
 

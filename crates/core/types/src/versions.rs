@@ -61,3 +61,5 @@ pub const ACCOUNTS: u32 = 9;
 pub const VALUES: u32 = 9;
 /// ORDERFIELD, MAXQUEUED and FILTER.
 pub const SELECTION: u32 = 9;
+/// A shard's time can be reset.
+pub const TIME_RESET: u32 = 10;

@@ -16,8 +16,10 @@ pub const PROGRAM: &str = "simulation";
 const DIRECT_GETRANDOM: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
 /// The seeds that a change must pass, together with those in `chaos/simulation/quick.rs`: most of the first 20, one for each
 /// scenario that those lack, three with work queues, five that reshard, and two upgrades. They are two steps, because one would approach its timeout while the other tests take the CPU.
-const SEEDS: [&str; 2] =
-    ["1,3,4,6,7,8,9,11,12,13,14,658,662,830,850", "15,16,17,18,19,21,26,31,36,38,41,46,355,363,660,668,853"];
+const SEEDS: [&str; 2] = [
+    "1,3,4,6,7,8,9,11,12,13,14,658,662,800,830,850",
+    "15,16,17,18,19,21,26,31,36,38,41,46,355,363,660,668,853",
+];
 /// Audits with backups, without them and with resharding, and work queues during an upgrade.
 const ACCOUNT_SEEDS: &str = "507,502,705,900";
 /// Disks that hang and crawl: in the scenario, and among random faults with work queues and with resharding.
@@ -37,7 +39,7 @@ const SAME_SCENARIO: &str = "50";
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 46] = [
+const MUTANTS: [(&str, &str, &str); 48] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -74,6 +76,8 @@ const MUTANTS: [(&str, &str, &str); 46] = [
     ("hide-missed-messages", "1000653", EVERY_SEED),
     ("ignore-order-field", "364", EVERY_SEED),
     ("overtake-own-ack", "373", EVERY_TENTH_SEED),
+    ("trust-own-clock", "800", EVERY_SEED),
+    ("ignore-heartbeat-delay", "800", EVERY_SEED),
     ("never-rebuild", "940", EVERY_SEED),
     ("recover-without-fence", "963", EVERY_SEED),
     ("recover-without-resuming", "960", EVERY_SEED),

@@ -43,7 +43,7 @@ pub(crate) fn print(file: &Path) -> anyhow::Result<()> {
         }
         script.lines.drain(..).for_each(|line| say!("{line}"));
         for other in script.others.drain(..) {
-            say_err!("log entry {index} of {} UTC, not printed: {other}", utc(batch.stamp.get()));
+            say_err!("log entry {index} of {} UTC, not printed: {other}", utc(batch.stamp.at.get()));
         }
     }
     Ok(())

@@ -4,6 +4,7 @@ mod goal;
 mod preview;
 mod progress;
 mod recover;
+mod reset_time;
 pub mod rpc;
 mod split;
 
@@ -72,6 +73,7 @@ impl Operation {
             }
             OperateArguments::Cancel { .. } => return self.cancel().await,
             OperateArguments::FinishUpgrade { .. } => return self.finish_upgrade().await,
+            OperateArguments::ResetTime { .. } => return self.reset_time().await,
             OperateArguments::Undrain { node, .. } => return self.undrain(NodeId::new(*node)).await,
             OperateArguments::TransferLeader { shard, node, .. } => {
                 return self.transfer_leader(ShardId::new(*shard), NodeId::new(*node)).await;

@@ -1,232 +1,215 @@
-//! Cluster time: the median of the nodes' clocks.
+//! What this node knows of the other nodes' clocks.
 //!
-//! A leader's timestamps decide when keys expire and when a consumer counts as idle, but a single machine's clock may
-//! jump, stall or run fast. So nodes exchange their time in heartbeats and use the median. Between two readings, time
-//! advances with the machine's monotonic clock, which cannot be set.
+//! A leader's timestamps decide when keys expire and entries are deleted, but a single machine's clock may be wrong by any amount.
+//! So every response to a heartbeat has its sender's time. The peer has read its clock at some moment of the round trip, which gives
+//! a lower and an upper bound. A late response therefore says little, and nothing false.
 //!
-//! The median is always a little late, because readings are rounded down and arrive after a network delay. So it only checks
-//! the machine's own clock, and replaces it when the two disagree. Otherwise a client that shares the leader's clock would get
-//! ids from before it sent the command, and see keys after their deadline.
+//! Times are kept as offsets from this machine's monotonic clock, which cannot be set.
 
-use std::collections::BTreeMap;
+pub(crate) mod bounds;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rivermark_types::{Clock, NodeId, UnixMillis};
+use rivermark_types::{Clock, NodeId, ReplicaId, UnixMillis};
 use tokio::time::Instant;
 
-const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a peer's last clock reading stays valid. The monotonic clock is accurate enough over that period.
-const READING_TTL: Duration = Duration::from_secs(600);
-/// An older reading may come from a clock that has since been corrected. A follower hears only from its leaders, so it
-/// may never find out.
-const RECENT_FOR: Duration = Duration::from_secs(5);
+use self::bounds::Bounds;
+use crate::mutants::{self, Mutant};
 
-/// The greatest apparent skew that is tolerated. Messages take time, so small differences mean nothing.
+/// The greatest skew of a node's clock that is not reported.
 pub const CLOCK_DIFFERENCE_MAX_MS: u64 = 1_000;
+/// How often a node reads the clock of a peer to which it sends no heartbeats.
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// An older reading may come from a clock that has since been set.
+const READING_TTL: Duration = Duration::from_secs(5);
+/// Two clocks drift apart by at most a millisecond in this time. NTP slews each by up to 500 ppm.
+const DRIFT_PERIOD: Duration = Duration::from_secs(1);
 
-/// How far the machine's own clock may be from the median and still be used. It exceeds the usual delay of a heartbeat, and
-/// bounds the error that one bad clock can cause.
-const OWN_CLOCK_TOLERANCE_MS: u64 = 250;
-
-fn own_unless_wrong(own: u64, median: u64) -> UnixMillis {
-    UnixMillis::new(if own.abs_diff(median) <= OWN_CLOCK_TOLERANCE_MS { own } else { median })
+/// This machine's two clocks at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LocalTime {
+    pub(crate) monotonic_ms: i64,
+    /// The wall clock less the monotonic one.
+    pub(crate) offset: i64,
 }
 
-/// Returns the median of these times. If there are two in the middle, it returns the one nearer to the expected time.
-fn median_of(mut times: Vec<u64>, expected: u64) -> u64 {
-    times.sort_unstable();
-    let (low, high) = (times[(times.len() - 1) / 2], times[times.len() / 2]);
-    if high.abs_diff(expected) < low.abs_diff(expected) { high } else { low }
-}
-
-/// A time in milliseconds, and when it was read.
-#[derive(Clone, Copy)]
-struct Reading {
-    at: Instant,
-    ms: u64,
-}
-
-impl Reading {
-    fn extrapolate_to(self, now: Instant) -> u64 {
-        self.ms + u64::try_from((now - self.at).as_millis()).unwrap_or(u64::MAX / 2)
+impl LocalTime {
+    pub(crate) fn at_offset(self, offset: i64) -> UnixMillis {
+        UnixMillis::new(self.monotonic_ms.saturating_add(offset).max(0).cast_unsigned())
     }
 }
 
-/// This machine's clock, and the readings that other nodes have reported.
+#[derive(Clone, Copy)]
+struct Reading {
+    bounds: Bounds,
+    at: Instant,
+}
+
 pub(crate) struct Clocks {
     own: Arc<dyn Clock>,
+    started: Instant,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     peers: BTreeMap<NodeId, Reading>,
-    agreed: Option<Reading>,
-    /// How far this machine's clock is ahead of `agreed`. Zero without a recent reading, because the skew is then
-    /// unknown.
-    ahead_ms: i64,
-}
-
-impl State {
-    /// Forgets readings that are too old, and earlier ones that this machine's clock and all recent ones contradict. Returns
-    /// whether any is recent.
-    fn forget_outdated(&mut self, own: u64, now: Instant) -> bool {
-        let agrees = |reading: &Reading| {
-            reading.extrapolate_to(now.max(reading.at)).abs_diff(own) <= CLOCK_DIFFERENCE_MAX_MS
-        };
-        let mut recent = self.peers.values().filter(|reading| now < reading.at + RECENT_FOR).peekable();
-        let has_recent = recent.peek().is_some();
-        let is_confirmed = has_recent && recent.all(agrees);
-        self.peers.retain(|_, reading| now < reading.at + READING_TTL && (!is_confirmed || agrees(reading)));
-        has_recent
-    }
+    /// The offset on which this node and most of its peers last agreed.
+    agreed: Option<i64>,
+    is_skewed: bool,
 }
 
 impl Clocks {
     pub(crate) fn new(own: Arc<dyn Clock>) -> Self {
-        Self { own, state: Mutex::default() }
+        Self { own, started: Instant::now(), state: Mutex::default() }
     }
 
-    /// The time of this machine's own clock, to be sent to other nodes. It arrives late by the time that the message takes, which
-    /// does not matter here.
+    /// The time of this machine's own clock, to be sent to other nodes.
     pub(crate) fn own_ms(&self) -> u64 {
         self.own.now().get()
     }
 
-    /// Records another node's time. Nodes of earlier releases send zero.
-    pub(crate) fn record_peer_time(&self, node: NodeId, ms: u64) {
-        if ms > 0 {
-            self.state.lock().peers.insert(node, Reading { at: Instant::now(), ms });
-        }
+    pub(crate) fn local(&self) -> LocalTime {
+        // In this order, a pause of the process between the two cannot make the wall clock look ahead.
+        let wall_ms = self.own_ms().cast_signed();
+        let monotonic_ms = self.monotonic_ms(Instant::now());
+        LocalTime { monotonic_ms, offset: wall_ms - monotonic_ms }
     }
 
-    pub(crate) fn now(&self) -> UnixMillis {
-        self.at(Instant::now())
+    fn monotonic_ms(&self, at: Instant) -> i64 {
+        (at - self.started).as_millis() as i64
     }
 
-    fn at(&self, now: Instant) -> UnixMillis {
+    /// Records the time in a peer's response to a request that was sent at `sent_at`.
+    pub(crate) fn record(&self, peer: NodeId, peer_ms: u64, sent_at: Instant) {
+        let now = Instant::now();
+        // The first release sends no time, and trusts its leader's.
+        let peer_ms = if peer_ms == 0 { self.own_ms() } else { peer_ms }.cast_signed();
+        let sent_at = if mutants::is_on(Mutant::IgnoreHeartbeatDelay) { now } else { sent_at };
+        // Both clocks are rounded down.
+        let mut bounds = Bounds {
+            earliest: peer_ms.saturating_sub(self.monotonic_ms(now) + 1),
+            latest: peer_ms.saturating_sub(self.monotonic_ms(sent_at) - 1),
+        };
         let mut state = self.state.lock();
-        let own = self.own_ms();
-        if let Some(agreed) = state.agreed.filter(|agreed| now < agreed.at + REFRESH_INTERVAL) {
-            return own_unless_wrong(own, agreed.extrapolate_to(now.max(agreed.at)));
+        if let Some(earlier) = state.peers.get(&peer) {
+            let periods = |at| self.monotonic_ms(at) / DRIFT_PERIOD.as_millis() as i64;
+            bounds = bounds.narrowed_by(earlier.bounds, periods(now) - periods(earlier.at));
         }
-        let has_recent = state.forget_outdated(own, now);
-        let mut times: Vec<u64> =
-            state.peers.values().map(|reading| reading.extrapolate_to(now.max(reading.at))).collect();
-        times.push(own);
-        let ms = median_of(times, state.agreed.map_or(own, |agreed| agreed.extrapolate_to(now)));
-        state.agreed = Some(Reading { at: now, ms });
-        let ahead_ms = if has_recent { own.cast_signed().saturating_sub(ms.cast_signed()) } else { 0 };
-        let is_wrong = |ahead_ms: i64| ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS;
-        match (is_wrong(state.ahead_ms), is_wrong(ahead_ms)) {
+        state.peers.insert(peer, Reading { bounds, at: now });
+    }
+
+    pub(crate) fn needs_probe(&self, peer: NodeId) -> bool {
+        self.state.lock().peers.get(&peer).is_none_or(|reading| reading.at.elapsed() >= PROBE_INTERVAL / 2)
+    }
+
+    /// The bounds of true time, if most clocks of each set of voters are right. `None` if too few of them are known.
+    pub(crate) fn of_voters(
+        &self,
+        voters: &[BTreeSet<ReplicaId>],
+        own: NodeId,
+        local: LocalTime,
+    ) -> Option<Bounds> {
+        let state = self.state.lock();
+        let of_voter = |voter: &ReplicaId| {
+            if voter.node() == own || mutants::is_on(Mutant::TrustOwnClock) {
+                return Some(Bounds::exactly(local.offset));
+            }
+            state.peers.get(&voter.node()).and_then(Reading::if_recent)
+        };
+        let of_set = |set: &BTreeSet<ReplicaId>| {
+            Bounds::of_majority(set.iter().filter_map(of_voter).collect(), set.len())
+        };
+        voters.iter().map(of_set).collect::<Option<Vec<_>>>()?.into_iter().reduce(Bounds::union)
+    }
+
+    /// The time according to most of the nodes that respond. It is for reports: a shard goes by [`Self::of_voters`].
+    pub(crate) fn now(&self) -> UnixMillis {
+        let local = self.local();
+        local.at_offset(local.offset - self.skew_ms(local))
+    }
+
+    /// How far this machine's clock is ahead of [`Self::now`].
+    pub(crate) fn ahead_ms(&self) -> i64 {
+        self.skew_ms(self.local())
+    }
+
+    fn skew_ms(&self, local: LocalTime) -> i64 {
+        let mut state = self.state.lock();
+        // Of the times that a peer may have, the one nearest to this machine's, so that a slow network is no skew.
+        let nearest = |bounds: Bounds| Bounds::exactly(local.offset.clamp(bounds.earliest, bounds.latest));
+        let mut all: Vec<Bounds> = state.peers.values().filter_map(Reading::if_recent).map(nearest).collect();
+        all.push(Bounds::exactly(local.offset));
+        let count = all.len();
+        let bounds = Bounds::of_majority(all, count).expect("all of them are known");
+        let estimate = bounds.estimate(local.offset, state.agreed);
+        if estimate.is_agreed && count > 1 {
+            state.agreed = Some(estimate.offset);
+        }
+        let ahead_ms = local.offset.saturating_sub(estimate.offset);
+        let is_skewed = ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS;
+        match (state.is_skewed, is_skewed) {
             (false, true) => {
-                tracing::warn!(ahead_ms, "clock skew detected: sync this machine's clock with NTP");
+                tracing::warn!(ahead_ms, "clock skew detected: sync this machine's clock with NTP")
             }
             (true, false) => tracing::info!(ahead_ms, "clock skew resolved"),
             _ => {}
         }
-        state.ahead_ms = ahead_ms;
-        own_unless_wrong(own, ms)
+        state.is_skewed = is_skewed;
+        ahead_ms
     }
+}
 
-    /// Returns how far this machine's clock is ahead of the median.
-    pub(crate) fn ahead_ms(&self) -> i64 {
-        self.now();
-        self.state.lock().ahead_ms
+impl Reading {
+    fn if_recent(&self) -> Option<Bounds> {
+        (self.at.elapsed() < READING_TTL).then_some(self.bounds)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
-
     use super::*;
 
-    struct ManualClock(Arc<AtomicU64>);
+    const NOW_MS: u64 = 1_800_000_000_000;
+    const HOUR_MS: u64 = 3_600_000;
 
-    impl Clock for ManualClock {
+    struct StoppedClock(u64);
+
+    impl Clock for StoppedClock {
         fn now(&self) -> UnixMillis {
-            UnixMillis::new(self.0.load(Ordering::Relaxed))
+            UnixMillis::new(self.0)
         }
     }
 
-    /// Returns a settable clock, and the clocks of a node to which two peers have reported 10,000.
-    fn manual_clocks() -> (Arc<AtomicU64>, Clocks, Instant) {
-        let own = Arc::new(AtomicU64::new(10_000));
-        let clocks = Clocks::new(Arc::new(ManualClock(Arc::clone(&own))));
-        [2, 3].into_iter().for_each(|node| clocks.record_peer_time(NodeId::new(node), 10_000));
-        // The real clock may have advanced between the two.
-        let reported_at = Instant::now();
-        clocks.state.lock().peers.values_mut().for_each(|reading| reading.at = reported_at);
-        (own, clocks, reported_at)
+    fn voters(nodes: [u64; 3]) -> BTreeSet<ReplicaId> {
+        nodes.map(|node| ReplicaId::new(NodeId::new(node), 0)).into()
     }
 
-    #[test]
-    fn no_single_clock_makes_time_jump_or_stand_still() {
-        let (own, clocks, start) = manual_clocks();
-        let after = |seconds| clocks.at(start + Duration::from_secs(seconds)).get() / 100;
-        assert_eq!(after(0), 100);
-        own.store(700_000, Ordering::Relaxed);
-        assert_eq!(after(1), 110);
-        assert_eq!(clocks.state.lock().ahead_ms / 100, 6_890);
-        own.store(0, Ordering::Relaxed);
-        assert_eq!(after(5), 150);
+    #[tokio::test(start_paused = true)]
+    async fn only_recent_readings_of_a_majority_of_each_set_of_voters_count() {
+        let clocks = Clocks::new(Arc::new(StoppedClock(NOW_MS + HOUR_MS)));
+        let earliest =
+            |sets: &[_]| clocks.of_voters(sets, NodeId::new(1), clocks.local()).map(|it| it.earliest);
+        assert_eq!(earliest(&[voters([1, 2, 3])]), None);
+        clocks.record(NodeId::new(2), NOW_MS, Instant::now());
+        assert_eq!(earliest(&[voters([1, 2, 3])]), Some(NOW_MS.cast_signed() - 1));
+        assert_eq!(earliest(&[voters([1, 2, 3]), voters([1, 3, 4])]), None);
+        assert_eq!((clocks.ahead_ms() + 500) / 1000, 3_600);
+        tokio::time::advance(READING_TTL).await;
+        assert_eq!((earliest(&[voters([1, 2, 3])]), clocks.ahead_ms()), (None, 0));
     }
 
-    #[test]
-    fn one_node_uses_its_own_clock_and_two_use_the_one_nearer_the_expected_time() {
-        let (own, clocks, start) = manual_clocks();
-        let after = |seconds| clocks.at(start + Duration::from_secs(seconds)).get() / 100;
-        assert_eq!(after(0), 100);
-        clocks.state.lock().peers.remove(&NodeId::new(2));
-        for wrong in [0, 700_000] {
-            own.store(wrong, Ordering::Relaxed);
-            assert_eq!(after(1 + wrong / 700_000), 110 + wrong / 70_000, "the other one goes on as expected");
+    #[tokio::test(start_paused = true)]
+    async fn late_responses_are_no_skew() {
+        let clocks = Clocks::new(Arc::new(StoppedClock(NOW_MS)));
+        let sent_at = Instant::now();
+        tokio::time::advance(Duration::from_secs(3)).await;
+        for peer in [2, 3] {
+            clocks.record(NodeId::new(peer), NOW_MS - 2_900, sent_at);
         }
-        own.store(20_000, Ordering::Relaxed);
-        assert_eq!(after(READING_TTL.as_secs() + 1), 200);
-    }
-
-    #[test]
-    fn stale_readings_do_not_report_skew() {
-        let (own, clocks, start) = manual_clocks();
-        let after = |seconds| {
-            own.store(50_000 + seconds * 1000, Ordering::Relaxed);
-            let now = clocks.at(start + Duration::from_secs(seconds)).get() / 1000;
-            (now, clocks.state.lock().ahead_ms > 0)
-        };
-        assert_eq!([after(0), after(10)], [(10, true), (20, false)]);
-        let leaders = Reading { at: start + Duration::from_secs(11), ms: 61_000 };
-        clocks.state.lock().peers.insert(NodeId::new(4), leaders);
-        assert_eq!(after(11), (61, false));
-    }
-
-    #[test]
-    fn the_own_clock_is_used_exactly_while_it_is_near_the_median() {
-        for (case, elapsed_us, own_ms, expected) in [
-            ("a millisecond has begun since the last reading", 600, 10_001, 10_001),
-            ("the heartbeats were 30 ms late", 200_000, 10_230, 10_230),
-            ("ahead by the tolerance", 200_000, 10_450, 10_450),
-            ("further ahead", 200_000, 10_451, 10_200),
-            ("behind by the tolerance", 200_000, 9_950, 9_950),
-            ("further behind", 200_000, 9_949, 10_200),
-            ("a jump between two readings", 50_000, 700_000, 10_050),
-        ] {
-            let (own, clocks, start) = manual_clocks();
-            clocks.state.lock().peers.values_mut().for_each(|reading| reading.at = start);
-            assert_eq!(clocks.at(start).get(), 10_000);
-            own.store(own_ms, Ordering::Relaxed);
-            assert_eq!(clocks.at(start + Duration::from_micros(elapsed_us)).get(), expected, "{case}");
-        }
-    }
-
-    #[test]
-    fn an_even_median_is_the_one_nearer_the_expected_time() {
-        assert_eq!(median_of(vec![7], 0), 7);
-        assert_eq!(median_of(vec![900, 10, 11], 0), 11);
-        assert_eq!((median_of(vec![900, 10], 12), median_of(vec![900, 10], 899)), (10, 900));
-        assert_eq!(median_of(vec![1, 10, 11, 900], 0), 10);
+        assert_eq!(clocks.ahead_ms(), 0);
     }
 }

@@ -58,6 +58,7 @@ pub use replica::leadership::Leadership;
 pub use replica::propose::pause::{AppliedCount, WritePause};
 pub use replica::propose::queue::EncodedPart;
 pub use replica::read::votes::FollowerVote;
+pub use replica::stamps::TIME_AHEAD_MAX_MS;
 pub use replica::status::stall::StallReport;
 pub use replica::status::{FollowerStatus, RaftRole, ReplicaStatus};
 pub use rivermark_mux::Connection;

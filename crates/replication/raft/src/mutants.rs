@@ -101,6 +101,10 @@ pub enum Mutant {
     IgnoreOrderField,
     /// A pipelined XADD goes before an XACK of its own stream.
     OvertakeOwnAck,
+    /// A leader goes by its own clock, whatever the other replicas' clocks say.
+    TrustOwnClock,
+    /// The time in a response to a heartbeat counts as that of its arrival.
+    IgnoreHeartbeatDelay,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

@@ -29,6 +29,7 @@ mod stalls;
 pub(crate) mod starter;
 #[cfg(test)]
 mod tests;
+mod time;
 pub(crate) mod version;
 
 use std::sync::Arc;

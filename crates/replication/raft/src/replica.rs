@@ -42,7 +42,7 @@ use openraft::impls::EmptyNode;
 use parking_lot::Mutex;
 use rivermark_commands::{PartOutcome, StateMachine};
 use rivermark_raft_log::{RaftLog, ShardLog};
-use rivermark_types::{LogIndex, ReplicaId, ShardId, UnixMillis};
+use rivermark_types::{LogIndex, ReplicaId, ShardId, Stamp, UnixMillis};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -139,7 +139,7 @@ impl Replica {
         }
         let network = context.network.for_replica(shard, id)?;
         let Engine { raft, cell, history, stopping } = Engine::start(&context, &network).await?;
-        let stamps = Stamps::new(Arc::clone(&context.clocks), Arc::clone(&cell));
+        let stamps = Stamps::new(id.node(), raft.clone(), Arc::clone(&context.clocks), Arc::clone(&cell));
         let reads = Reads::new(raft.clone(), Arc::clone(&cell), network.clone(), context.timing);
         let (leadership, leadership_receiver) = watch::channel(Leadership::default());
         let replica = Arc::new(Self {
@@ -255,9 +255,19 @@ impl Replica {
         self.cell.read(|machine| read(downcast(machine)))
     }
 
-    /// Returns the current time for queries and waiters. It is monotonic, and never before an applied timestamp.
-    pub fn now(&self) -> UnixMillis {
+    /// The shard's time, for queries after a [`Self::read_barrier`].
+    pub fn stamp(&self) -> Stamp {
         self.stamps.next()
+    }
+
+    /// The shard's time, for reports and timers.
+    pub fn now(&self) -> UnixMillis {
+        self.stamps.approximate()
+    }
+
+    /// How far the shard's time is ahead of its replicas' clocks.
+    pub fn time_ahead_ms(&self) -> u64 {
+        self.stamps.read().ahead_ms
     }
 
     /// Returns the longest time that a batch took from its proposal to its outcome since the last call, or zero if there was

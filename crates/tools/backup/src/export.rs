@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use rivermark_cluster::versions;
 use rivermark_commands::command::{MessageId, OutboxCommand, Scope, ShardPair};
-use rivermark_commands::{Blobs, Outcome, Rejection};
+use rivermark_commands::{Blobs, Outcome, Rejection, StateMachine};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{Need, PinnedBlobs, RaftNode, ReadColdError, Replica, is_offloading_disabled};
 use rivermark_stream::{Machine, OutboxMessage};
 use rivermark_types::limits::MOVE_LEASE_MS;
-use rivermark_types::{ShardId, UnixMillis};
+use rivermark_types::{ShardId, Stamp, UnixMillis};
 use rivermark_wire::backup::export_response::{Confirmed, End, Outbox, Part, Prepared};
 use rivermark_wire::backup::{self as wire, Step};
 use tokio::runtime::Handle;
@@ -71,7 +71,7 @@ impl Drop for MoveLease {
 
 impl Export {
     /// Serves the call after its first request. The replica has passed a read barrier since `began`.
-    pub async fn run(mut self, first: Step, began: UnixMillis) -> Result<(), Status> {
+    pub async fn run(mut self, first: Step, began: Stamp) -> Result<(), Status> {
         let image = match first {
             Step::Prepare => self.capture().await?,
             _ => self.send_image(began).await?,
@@ -109,9 +109,9 @@ impl Export {
         let lease = stop_moves(&self.shards, &replica).await?;
         self.send(Part::Prepared(Prepared {})).await?;
         self.expect(Step::Capture).await?;
-        let moment = replica.now();
+        let stamp = replica.stamp();
         let (pause, applied) = replica.pause_writes(WRITE_PAUSE_MAX).await.map_err(|_| self.leaderless())?;
-        let image = self.send_image(moment).await?;
+        let image = self.send_image(stamp).await?;
         self.expect(Step::Confirm).await?;
         let is_unchanged = replica.is_unchanged_since(applied).await.map_err(|_| self.leaderless())?;
         drop((pause, lease));
@@ -137,8 +137,11 @@ impl Export {
         Ok(image)
     }
 
-    async fn send_image(&mut self, moment: UnixMillis) -> Result<Image, Status> {
+    async fn send_image(&mut self, stamp: Stamp) -> Result<Image, Status> {
         let (machine, blobs) = self.replica.with_pinned(Machine::clone);
+        // At a time from before a reset, keys would count as expired.
+        let moment =
+            if stamp.epoch == machine.greatest_stamp().epoch { stamp.at } else { machine.last_stamp() };
         self.send(Part::Image(describe(&machine, moment))).await?;
         Ok(Image { machine, blobs, moment })
     }

@@ -54,7 +54,7 @@ impl InMemoryBackup {
                 part.push(&Command::Load(load?));
             }
             machine.try_apply(
-                &Batch { stamp: chain.latest().summary.moment, parts: vec![part.finish()] },
+                &Batch { stamp: chain.latest().summary.moment.into(), parts: vec![part.finish()] },
                 &NoBlobs,
             )?;
         }

@@ -79,7 +79,7 @@ impl Backup for Service {
         let shard = ShardId::new(first.shard);
         let leaderless = || Status::unavailable(self.raft.why_leaderless(shard));
         let replica = self.raft.replica(shard).ok_or_else(leaderless)?;
-        let began = replica.now();
+        let began = replica.stamp();
         replica.read_barrier().await.map_err(|_| leaderless())?;
         let (out, responses) = mpsc::channel(PIECES_AHEAD);
         let (raft, shards) = (Arc::clone(&self.raft), Arc::clone(&self.shards));

@@ -74,7 +74,7 @@ impl Replica {
     }
 
     fn commit(&mut self, part: PartBuilder) -> &mut Self {
-        let batch = Batch { stamp: UnixMillis::new(self.now), parts: vec![part.finish()] };
+        let batch = Batch { stamp: UnixMillis::new(self.now).into(), parts: vec![part.finish()] };
         self.machine.try_apply(&batch, &NoBlobs).expect("nothing is cold");
         self
     }

@@ -82,6 +82,7 @@ impl Command {
             Self::Recover(recover) => writer.message(28, |w| write_recover(w, recover)),
             Self::RecordConfiguredGoal(goal) => writer.message(29, |w| write_configured_goal(w, *goal)),
             Self::RecordColocation(colocation) => writer.message(30, |w| write_colocation(w, colocation)),
+            Self::ResetTime(now) => writer.message(31, |w| w.number(1, now.get())),
         }
         writer.into_bytes()
     }
@@ -128,6 +129,7 @@ impl Command {
             28 => read_recover(message).map(|recover| Self::Recover(Box::new(recover))),
             29 => read_configured_goal(message).map(Self::RecordConfiguredGoal),
             30 => read_colocation(message).map(Self::RecordColocation),
+            31 => read_number(message, "time").map(UnixMillis::new).map(Self::ResetTime),
             _ => Err(DecodeError::Unknown { what: "command", number: tag }),
         }
     }
@@ -379,13 +381,14 @@ mod tests {
             let unknown = DecodeError::Unknown { what: "command", number: *tag };
             Command::decode(&writer.into_bytes()) != Err(unknown)
         };
-        let versions: [&[u64]; 6] = [
+        let versions: [&[u64]; 7] = [
             &[1, 2, 3, 4, 5, 6, 8, 9, 10, 11],
             &[12, 13, 14, 15, 16],
             &[17, 18],
             &[19, 20, 21, 22],
             &[23, 24, 25, 26, 27],
             &[28, 29, 30],
+            &[31],
         ];
         assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
         assert_eq!(Setting::ALL.map(|setting| setting.version(1)), [1, 1, 1, 1, 1, 3, 9]);

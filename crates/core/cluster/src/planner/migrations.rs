@@ -55,9 +55,15 @@ impl<'a> Scheduler<'a> {
         let needed = topology.stream_shards().filter(|shard| !shard.is_unused() && !transfers.is_empty());
         let leaderless: Vec<_> = needed.filter(|shard| !statistics.shard(shard.id).has_leader).collect();
         scheduler.blockers.extend(leaderless.iter().map(|shard| Blocker::NoLeader(shard.id)));
+        // The target of a migration continues from the later of the two shards' times.
+        let is_ahead = |shard: &&Shard| statistics.shard(shard.id).is_time_ahead && !transfers.is_empty();
+        let ahead: Vec<_> = topology.slot_owners().filter(is_ahead).collect();
+        scheduler.blockers.extend(ahead.iter().map(|shard| Blocker::TimeAhead(shard.id)));
         let mut sources = 0;
         for own in transfers.chunk_by(|one, next| one.source == next.source) {
-            if sources < 2 * MIGRATIONS_MAX && scheduler.schedule(own, leaderless.is_empty()) {
+            if sources < 2 * MIGRATIONS_MAX
+                && scheduler.schedule(own, leaderless.is_empty() && ahead.is_empty())
+            {
                 sources += 1;
             }
         }

@@ -39,6 +39,10 @@ pub enum Blocker {
     Rewriting(NodeId),
     #[error("no other node that responds can take a replica of shard {0}: start or add one")]
     NoNodeToGrow(ShardId),
+    #[error(
+        "the time of shard {0} is ahead, and would expire the keys of another shard: run `rivermark cluster reset-time`"
+    )]
+    TimeAhead(ShardId),
 }
 
 /// What a node is receiving, including the moves that start now.

@@ -97,6 +97,8 @@ pub struct ShardStatistics {
     pub purged_attach: u64,
     /// For how long the observer has seen it without a leader. It tells a new shard that is stuck from one that is starting.
     pub leaderless_ms: u64,
+    /// Whether its time is ahead of its replicas' clocks.
+    pub is_time_ahead: bool,
 }
 
 impl ShardStatistics {
@@ -121,6 +123,7 @@ impl Statistics {
             outgoing: None,
             purged_attach: 0,
             leaderless_ms: 0,
+            is_time_ahead: false,
         };
         self.shards.get(&shard).unwrap_or(&UNKNOWN)
     }

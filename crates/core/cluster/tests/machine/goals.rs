@@ -98,6 +98,7 @@ impl Model {
             let placed: BTreeSet<NodeId> = topology.replicas(*shard).iter().copied().collect();
             let bytes = self.bytes.get(&shard.get()).copied().unwrap_or(0);
             let statistics = ShardStatistics {
+                is_time_ahead: false,
                 size: Size { stored: bytes, memory: 0, disk: bytes },
                 has_leader: voters.difference(&self.down).count() * 2 > voters.len(),
                 is_settled: placed == *voters,

@@ -4,7 +4,7 @@
 //! of the bytes. The proposer joins parts without decoding them.
 
 use bytes::Bytes;
-use rivermark_types::{SessionId, UnixMillis};
+use rivermark_types::{SessionId, Stamp, UnixMillis};
 
 use super::reader::{DecodeError, Reader};
 use super::wire::{Wire, wire_struct};
@@ -12,8 +12,10 @@ use crate::batch::{Batch, Part};
 use crate::command::{Command, Route};
 
 const BATCH_VERSION: u8 = 1;
+/// The stamp begins with its epoch.
+const BATCH_VERSION_WITH_EPOCH: u8 = 2;
 /// The version and a stamp.
-const HEADER_BYTES_MAX: usize = 1 + 10;
+const HEADER_BYTES_MAX: usize = 1 + 5 + 10;
 /// Stands in the place of a command's tag. A route follows, and then the command.
 const ROUTE_TAG: u8 = 96;
 
@@ -155,16 +157,21 @@ pub struct BatchBuilder {
 
 impl BatchBuilder {
     /// An empty batch with the leader's stamp.
-    pub fn new(stamp: UnixMillis) -> Self {
-        Self::with_capacity(stamp, 0)
+    pub fn new(stamp: impl Into<Stamp>) -> Self {
+        Self::with_capacity(stamp.into(), 0)
     }
 
     /// Like [`Self::new`], with capacity for encoded parts of `parts_bytes` in total. The log keeps batches in memory
     /// for a while, including their unused capacity.
-    pub fn with_capacity(stamp: UnixMillis, parts_bytes: usize) -> Self {
+    pub fn with_capacity(stamp: Stamp, parts_bytes: usize) -> Self {
         let mut encoded = Vec::with_capacity(HEADER_BYTES_MAX + parts_bytes);
-        encoded.push(BATCH_VERSION);
-        stamp.encode(&mut encoded);
+        if stamp.epoch == 0 {
+            encoded.push(BATCH_VERSION);
+        } else {
+            encoded.push(BATCH_VERSION_WITH_EPOCH);
+            stamp.epoch.encode(&mut encoded);
+        }
+        stamp.at.encode(&mut encoded);
         Self { encoded }
     }
 
@@ -203,12 +210,15 @@ impl Batch {
 
     /// Decodes no more than the stamp.
     pub fn stamp_of(encoded: &Bytes) -> Option<UnixMillis> {
-        Self::read_stamp(&mut Reader::new(encoded)).ok()
+        Self::read_stamp(&mut Reader::new(encoded)).ok().map(|stamp| stamp.at)
     }
 
-    fn read_stamp(reader: &mut Reader<'_>) -> Result<UnixMillis, DecodeError> {
+    fn read_stamp(reader: &mut Reader<'_>) -> Result<Stamp, DecodeError> {
         match reader.byte()? {
-            BATCH_VERSION => UnixMillis::decode(reader),
+            BATCH_VERSION => UnixMillis::decode(reader).map(Stamp::from),
+            BATCH_VERSION_WITH_EPOCH => {
+                Ok(Stamp { epoch: u32::decode(reader)?, at: UnixMillis::decode(reader)? })
+            }
             version => Err(DecodeError::UnknownVersion(version)),
         }
     }

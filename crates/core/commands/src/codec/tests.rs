@@ -605,7 +605,7 @@ proptest! {
             builder.push_encoded_part(&encoded);
             expected.push(part);
         }
-        let batch = Batch { stamp: UnixMillis::new(stamp), parts: expected };
+        let batch = Batch { stamp: UnixMillis::new(stamp).into(), parts: expected };
         let encoded = builder.finish();
         prop_assert_eq!(&encoded, &batch.encode());
         prop_assert_eq!(Batch::decode(&encoded), Ok(batch));

@@ -34,3 +34,13 @@ impl Default for Settings {
 wire_struct! {
     Settings { block_entries_max, block_bytes_max, idempotent_s, idempotent_pairs_max }
 }
+
+/// Moves a shard's time back, together with every deadline in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResetTime {
+    /// The epoch that it ends. In any other it changes nothing, so it may be repeated.
+    pub epoch: u32,
+    pub back_ms: u64,
+}
+
+crate::wire_struct! { ResetTime { epoch, back_ms } }

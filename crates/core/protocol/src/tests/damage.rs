@@ -99,7 +99,7 @@ fn decoded(input: &[u8], chunk: usize) -> (Vec<Request>, bool) {
 fn apply(machine: &mut Machine, command: &Command) {
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
     part.push(command);
-    let batch = Batch { stamp: UnixMillis::new(6), parts: vec![part.finish()] };
+    let batch = Batch { stamp: UnixMillis::new(6).into(), parts: vec![part.finish()] };
     let batch = Batch::decode(&batch.encode()).expect("what was encoded decodes");
     machine.try_apply(&batch, &NoBlobs).expect("nothing is cold");
     assert_eq!(check(machine, &NoBlobs), Ok(()), "after {command:?}");

@@ -37,7 +37,7 @@ fn apply(machine: &mut Machine, command: &Command) -> Outcome {
 fn apply_in(mut part: PartBuilder, machine: &mut Machine, command: &Command) -> Outcome {
     part.push(command);
     match machine
-        .try_apply(&Batch { stamp: NOW, parts: vec![part.finish()] }, &NoBlobs)
+        .try_apply(&Batch { stamp: NOW.into(), parts: vec![part.finish()] }, &NoBlobs)
         .unwrap()
         .parts
         .remove(0)
@@ -55,7 +55,7 @@ fn machine() -> Machine {
     let lines = "XADD t * f v;XGROUP CREATE s g 0;XGROUP CREATE t g 0;XREADGROUP GROUP g a COUNT 2500 STREAMS s >;XDEL s 100-1023 100-1500;XACK s g 100-0 100-1250 100-2499";
     lines.split(';').for_each(|line| drop(apply(&mut machine, &parse(line))));
     machine
-        .try_apply(&Batch { stamp: UnixMillis::new(NOW.get() + 10), parts: Vec::new() }, &NoBlobs)
+        .try_apply(&Batch { stamp: UnixMillis::new(NOW.get() + 10).into(), parts: Vec::new() }, &NoBlobs)
         .unwrap();
     machine
 }
@@ -182,7 +182,7 @@ fn a_slow_read_never_claims_its_own_deliveries() {
     let propose = |slice| {
         let mut machine = machine.borrow_mut();
         let stamp = UnixMillis::new(machine.last_stamp().get() + 100);
-        machine.try_apply(&Batch { stamp, parts: Vec::new() }, &NoBlobs).unwrap();
+        machine.try_apply(&Batch { stamp: stamp.into(), parts: Vec::new() }, &NoBlobs).unwrap();
         ready(Ok::<_, ()>(apply(&mut machine, &slice)))
     };
     let read = parse("XREADGROUP GROUP g b COUNT 9999 CLAIM 5 STREAMS s >");
@@ -285,7 +285,7 @@ fn compare_trim(start: &Machine, line: &str) -> Vec<Outcome> {
     assert_eq!(outcome, Some(apply(&mut whole, &parse(line))), "{line}");
     let [whole, split] = [whole, split].map(|mut machine| {
         while machine.next_deadline().is_some_and(|deadline| deadline <= NOW) {
-            machine.try_apply(&Batch { stamp: NOW, parts: Vec::new() }, &NoBlobs).unwrap();
+            machine.try_apply(&Batch { stamp: NOW.into(), parts: Vec::new() }, &NoBlobs).unwrap();
         }
         let [key, dead] = ["DEL j", "DEL {j}dead"].map(|line| parse(line).keys().next().unwrap().clone());
         let account = Query::XInfoAccount(key.clone(), GroupName::new("g".into()));

@@ -139,18 +139,23 @@ pub fn prefix_dead_letters(records: &Bytes, prefix: &[u8]) -> Result<Bytes, Deco
 /// # Errors
 /// A record is malformed.
 pub fn remove_retention(records: &Bytes) -> Result<Bytes, DecodeError> {
-    rewrite(records, &[tag::STREAM_POLICY, tag::STREAM_POLICY_EXTENDED], |kind, reader, out| {
-        let head = PolicyHead::decode(reader)?;
-        let options = StreamPolicy { retain_age_s: 0, retain_bytes: 0, removes_acked: false, ..head.options };
-        let mut head = PolicyHead { options, sweep: None, ..head };
-        if head == PolicyHead::default() {
-            // A load's position counts records, and an empty head would be none. This bound excludes no id.
-            head.cancelled_below = EntryId::new(1, 0);
-        }
-        out.push(kind);
-        head.encode(out);
-        Ok(())
-    })
+    rewrite(
+        records,
+        &[tag::STREAM_POLICY, tag::STREAM_POLICY_EXTENDED, tag::STREAM_POLICY_WITH_OFFSET],
+        |kind, reader, out| {
+            let head = PolicyHead::decode(reader)?;
+            let options =
+                StreamPolicy { retain_age_s: 0, retain_bytes: 0, removes_acked: false, ..head.options };
+            let mut head = PolicyHead { options, sweep: None, ..head };
+            if head == PolicyHead::default() {
+                // A load's position counts records, and an empty head would be none. This bound excludes no id.
+                head.cancelled_below = EntryId::new(1, 0);
+            }
+            out.push(kind);
+            head.encode(out);
+            Ok(())
+        },
+    )
 }
 
 /// Replaces each record that has one of these tags with what `write` makes of it.

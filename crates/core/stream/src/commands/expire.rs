@@ -1,5 +1,7 @@
 //! EXPIRE and its variants, and PERSIST.
 
+pub(super) mod reset_time;
+
 use rivermark_commands::command::{ExistingOnly, Expire, ExpireCondition};
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::{StreamKey, UnixMillis};

@@ -211,12 +211,22 @@ fn reschedule(
     let Some(state) = saved.policy.as_ref().filter(|state| !is_same && state.next_due().is_some()) else {
         return Ok(0);
     };
-    live.change_policy(|state| state.head.extension.delays_since_ms = saved_since);
+    let live_offset_ms = live.change_policy(|own| {
+        own.head.extension.delays_since_ms = saved_since;
+        if own.delayed().is_empty() {
+            own.head.delay_offset_ms = state.head.delay_offset_ms;
+        }
+        own.head.delay_offset_ms
+    });
+    let live_id = |saved: EntryId| {
+        let due_ms = saved.ms.saturating_sub(state.head.delay_offset_ms);
+        EntryId::new(due_ms.saturating_add(live_offset_ms), saved.seq)
+    };
     // Jobs for a round time have the same ids in both streams. Those get new ids, after the others have taken theirs.
     let (mut free, mut taken) = (Vec::new(), Vec::new());
     for (id, fields) in state.delayed().iter() {
-        let waiting = live.policy.as_ref().and_then(|own| own.delayed().get(id)).cloned();
-        match waiting.or(fields_of(live, *id, blobs)?) {
+        let waiting = live.policy.as_ref().and_then(|own| own.delayed().get(&live_id(*id))).cloned();
+        match waiting.or(fields_of(live, live_id(*id), blobs)?) {
             None => free.push((*id, fields, true)),
             Some(own) if own != *fields => taken.push((*id, fields, false)),
             Some(_) => {}
@@ -225,9 +235,9 @@ fn reschedule(
     let mut count = 0;
     for (saved_id, fields, is_free) in free.into_iter().chain(taken) {
         let id = if is_free {
-            Some(saved_id)
+            Some(live_id(saved_id))
         } else {
-            (saved_id.ms..=u64::MAX).find_map(|ms| live.next_delayed_id(ms))
+            (live_id(saved_id).ms..=u64::MAX).find_map(|ms| live.next_delayed_id(ms))
         };
         let Some(id) = id.filter(|id| live.change_policy(|state| state.delay(*id, fields))) else { continue };
         if saved.is_forged(saved_id) {

@@ -1,9 +1,9 @@
 //! XADD.
 
-use rivermark_commands::BlobResult;
 use rivermark_commands::command::{IdempotentId, MissingKey, NewEntryId, Settings, XAdd};
 use rivermark_commands::dead_letter::has_origin;
 use rivermark_commands::outcome::{Outcome, Rejection};
+use rivermark_commands::{BlobResult, Fields};
 use rivermark_types::{EntryId, UnixMillis, versions};
 
 use super::Change;
@@ -50,12 +50,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
             return Ok(Outcome::Rejected(Rejection::QueueFull));
         }
         match delayed {
-            Some(id) => stream.change_policy(|state| {
-                if state.head.extension.delays_since_ms == 0 && version >= versions::ACCOUNTS {
-                    state.head.extension.delays_since_ms = stamp.get();
-                }
-                state.delay(id, &command.fields);
-            }),
+            Some(id) => delay(&mut stream, id, &command.fields, *stamp, version),
             None => stream.add(id, &command.fields, settings, context)?,
         }
         if has_origin(&command.fields) && version >= versions::ACCOUNTS && !stream.is_importing() {
@@ -97,4 +92,15 @@ fn added_before(
     let id = idempotence.find(pair)?;
     idempotence.duplicates += 1;
     Some(id)
+}
+
+fn delay(stream: &mut StreamMut<'_>, id: EntryId, fields: &Fields, now: UnixMillis, version: u32) {
+    let offset_ms = stream.next_delay_offset_ms(now);
+    stream.change_policy(|state| {
+        if state.head.extension.delays_since_ms == 0 && version >= versions::ACCOUNTS {
+            state.head.extension.delays_since_ms = now.get();
+        }
+        state.head.delay_offset_ms = offset_ms;
+        state.delay(id, fields);
+    });
 }

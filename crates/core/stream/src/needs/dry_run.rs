@@ -9,7 +9,7 @@ use rivermark_commands::{
     Batch, BlobLocation, BlobResult, Blobs, Command, InFlight, MissingBlob, Part, PartBuilder, Screened,
     Unreadable,
 };
-use rivermark_types::{BlobRef, SessionId, StreamKey, UnixMillis, versions};
+use rivermark_types::{BlobRef, SessionId, Stamp, StreamKey, versions};
 
 use crate::machine::Machine;
 use crate::machine::decoded::DecodedBatch;
@@ -22,7 +22,7 @@ struct DryRun<'a> {
     blobs: &'a dyn Blobs,
     /// What precedes the batch, for each stream.
     records: BTreeMap<StreamKey, QueueCommand>,
-    stamp: UnixMillis,
+    stamp: Stamp,
     parts: Vec<Option<Part>>,
 }
 
@@ -80,7 +80,7 @@ impl DryRun<'_> {
     fn record(&self) -> Option<Batch> {
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
         self.records.values().for_each(|record| part.push(&record.clone().into()));
-        (part.count() > 0).then(|| Batch { stamp: UnixMillis::default(), parts: vec![part.finish()] })
+        (part.count() > 0).then(|| Batch { stamp: Stamp::default(), parts: vec![part.finish()] })
     }
 
     /// `None` if it succeeds.

@@ -43,7 +43,7 @@ impl Machine {
         let commands: Vec<Command> =
             batch.parts.iter().flat_map(|part| part.iter().map_while(Result::ok)).collect();
         let (blobs, mut summary) = (CachedOnly(blobs), None);
-        let view = self.view(batch.stamp, &blobs);
+        let view = self.view(self.time_at(batch.stamp), &blobs);
         let due = self.queues.due(&self.keyspace, view.now);
         let needs = of_batch_behind(&view, &commands, due.as_ref(), |demands| {
             summary = Some(self.summarise(demands));

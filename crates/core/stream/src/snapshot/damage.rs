@@ -92,7 +92,7 @@ fn machine(taken: &[bool]) -> Machine {
         let mut part = PartBuilder::new(session, 1, 0);
         part.push(command);
         machine
-            .try_apply(&Batch { stamp: UnixMillis::new(10), parts: vec![part.finish()] }, &NoBlobs)
+            .try_apply(&Batch { stamp: UnixMillis::new(10).into(), parts: vec![part.finish()] }, &NoBlobs)
             .expect("nothing is cold");
     }
     machine
@@ -105,7 +105,7 @@ fn machines() -> impl Strategy<Value = Machine> {
 fn run(machine: &mut Machine, command: &Command) -> Vec<PartOutcome> {
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
     part.push(command);
-    let batch = Batch { stamp: UnixMillis::new(10), parts: vec![part.finish()] };
+    let batch = Batch { stamp: UnixMillis::new(10).into(), parts: vec![part.finish()] };
     machine.try_apply(&batch, &NoBlobs).expect("nothing is cold").parts
 }
 

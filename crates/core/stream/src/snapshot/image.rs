@@ -38,6 +38,7 @@ pub struct Snapshot {
     sharing: Sharing,
     version: Version,
     last_blob: BlobId,
+    time_epoch: u32,
 }
 
 impl Machine {
@@ -59,6 +60,7 @@ impl Machine {
             sharing: self.sharing.clone(),
             version: self.version,
             last_blob: self.last_shared_blob(),
+            time_epoch: self.time_epoch,
         }
     }
 
@@ -123,6 +125,7 @@ impl Snapshot {
             .chain(needs_history.then(|| Record::of(tag::HISTORY, &history)))
             .chain((self.queues != QueueState::default()).then(|| Record::of(tag::QUEUES, &self.queues)))
             .chain((self.version.0 >= versions::ACCOUNTS).then(|| Record::of(tag::SHARING, &self.sharing)))
+            .chain((self.time_epoch > 0).then(|| Record::of(tag::TIME_EPOCH, &self.time_epoch)))
             .chain(keys)
             .chain(migration_records(&self.migration, self.bounds.slot_epoch, self.version))
             .chain(sessions)

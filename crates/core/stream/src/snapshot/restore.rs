@@ -38,6 +38,7 @@ pub struct SnapshotRestore {
     sharing: Option<Sharing>,
     version: Version,
     last_blob: BlobId,
+    time_epoch: u32,
     object: ObjectRestore,
     session: Option<(SessionId, Session)>,
     records: u64,
@@ -101,6 +102,7 @@ impl SnapshotRestore {
                     version,
                     last_stamp,
                     last_blob,
+                    time_epoch: self.time_epoch,
                     ..Machine::new(settings)
                 })
             }
@@ -127,6 +129,7 @@ impl SnapshotRestore {
             tag::START => self.take_start(&mut reader)?,
             tag::SETTINGS => self.take_settings(&SettingsTail::decode(&mut reader)?)?,
             tag::BOUNDS => self.bounds = Bounds::decode(&mut reader)?,
+            tag::TIME_EPOCH => self.time_epoch = u32::decode(&mut reader)?,
             tag::QUEUES => self.queues = QueueState::decode(&mut reader)?,
             tag::SHARING => self.sharing = Some(Sharing::decode(&mut reader)?),
             tag::SUSPENDED => {

@@ -69,7 +69,13 @@ pub(crate) fn head_records<'a>(key: &'a StreamKey, stream: &'a Stream) -> impl I
     });
     let policy = stream.policy.iter().flat_map(|state| {
         let is_extended = state.head.options.full_error || state.head.extension != HeadExtension::default();
-        let kind = if is_extended { tag::STREAM_POLICY_EXTENDED } else { tag::STREAM_POLICY };
+        let kind = if state.head.delay_offset_ms > 0 {
+            tag::STREAM_POLICY_WITH_OFFSET
+        } else if is_extended {
+            tag::STREAM_POLICY_EXTENDED
+        } else {
+            tag::STREAM_POLICY
+        };
         let head = (state.head != PolicyHead::default()).then(|| Record::of(kind, &state.head));
         let forged = state.forged.iter().map(|(id, ())| Record::of(tag::FORGED, id));
         head.into_iter()

@@ -88,7 +88,7 @@ impl StreamRestore {
                 let earlier = self.stream()?.change_policy(|state| state.forged.insert(id, ()));
                 earlier.map_or(Ok(()), |()| Err(RestoreError::Contradiction("duplicate forged dead letter")))
             }
-            tag::STREAM_POLICY | tag::STREAM_POLICY_EXTENDED => {
+            tag::STREAM_POLICY | tag::STREAM_POLICY_EXTENDED | tag::STREAM_POLICY_WITH_OFFSET => {
                 self.take_policy(&PolicyHead::decode(reader)?)
             }
             tag::DELAYED => self.take_delayed(&WireValue::decode(reader)?),

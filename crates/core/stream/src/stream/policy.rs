@@ -38,6 +38,8 @@ pub(crate) struct PolicyHead {
     /// ids from being reused, at no cost per entry.
     pub cancelled_below: EntryId,
     pub extension: HeadExtension,
+    /// How far the ids of delayed entries are ahead of their due times. A reset of the shard's time moves only the latter.
+    pub delay_offset_ms: u64,
 }
 
 /// The part that needs `versions::ACCOUNTS`.
@@ -60,7 +62,7 @@ pub(crate) struct Sweep {
 }
 
 wire_struct! {
-    PolicyHead { options, lost, trimmed_id, extension: extended, sweep, cancelled_below }
+    PolicyHead { options, lost, trimmed_id, extension: extended, sweep, cancelled_below, delay_offset_ms: extended }
     HeadExtension { delays_since_ms: extended, is_importing, first_time_ms }
     Sweep { due, from, repeats }
 }
@@ -75,7 +77,7 @@ impl StreamPolicyState {
     }
 
     pub fn next_due(&self) -> Option<UnixMillis> {
-        self.delayed.first().map(|(id, _)| UnixMillis::new(id.ms))
+        self.delayed.first().map(|(id, _)| UnixMillis::new(id.ms).minus_ms(self.head.delay_offset_ms))
     }
 
     /// False if the id is taken.

@@ -97,7 +97,7 @@ fn part(session: u64, first_sequence: u64, acknowledged_below: u64, commands: &[
 }
 
 fn apply_parts(machine: &mut Machine, stamp: u64, parts: Vec<Part>) -> Applied {
-    let applied = machine.apply(&Batch { stamp: at(stamp), parts });
+    let applied = machine.apply(&Batch { stamp: at(stamp).into(), parts });
     check(machine, &NoBlobs).expect("the invariants hold");
     applied
 }

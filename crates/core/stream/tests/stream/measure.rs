@@ -105,7 +105,7 @@ fn add_jobs(machine: &mut Machine, time: &dyn Fn(u64) -> String) -> Duration {
                 fields: Fields::from_pairs([(&b"run_at"[..], value.as_bytes()), (b"do", b"report")]),
             }));
         }
-        let batch = Batch { stamp: UnixMillis::new(1_700_000_000_000), parts: vec![part.finish()] };
+        let batch = Batch { stamp: UnixMillis::new(1_700_000_000_000).into(), parts: vec![part.finish()] };
         let start = Instant::now();
         machine.apply(&batch);
         spent += start.elapsed();

@@ -35,7 +35,7 @@ fn machine() -> Machine {
 fn batch_of(stamp: u64, commands: &[Command]) -> Batch {
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
     commands.iter().for_each(|command| part.push(command));
-    let batch = Batch { stamp: UnixMillis::new(stamp), parts: vec![part.finish()] };
+    let batch = Batch { stamp: UnixMillis::new(stamp).into(), parts: vec![part.finish()] };
     Batch::decode(&batch.encode()).expect("what was encoded decodes")
 }
 

@@ -13,6 +13,7 @@ mod merging;
 mod order;
 mod ownership;
 mod random;
+mod reset_time;
 mod retention;
 mod scale;
 mod shards;

@@ -160,7 +160,11 @@ impl Translation<'_> {
             | Command::Bound(_)
             | Command::Version(_) => {}
             Command::Refused(..) | Command::Slice(_) | Command::Transaction(_) | Command::Outbox(_) => {}
-            Command::ClusterInfo(_) | Command::Migration(_) | Command::Amend(_) | Command::Erase(_) => {}
+            Command::ClusterInfo(_)
+            | Command::Migration(_)
+            | Command::Amend(_)
+            | Command::Erase(_)
+            | Command::ResetTime(_) => {}
             Command::XSetId(_)
             | Command::XIdmpRecord(_)
             | Command::XDelDamaged(_)

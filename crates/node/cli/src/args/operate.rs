@@ -156,6 +156,12 @@ pub enum OperateArguments {
         #[command(flatten)]
         target: OperateTarget,
     },
+    /// Set shards whose time is ahead back to the nodes' clocks, once those are right; locks, leases and delays keep their remaining time
+    ResetTime {
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
     /// Drop the cluster's goal; the steps in flight finish, and nodes that were being drained return to service
     Cancel {
         /// How to connect to the cluster.
@@ -228,6 +234,7 @@ impl OperateArguments {
             Self::AddNode { target, .. }
             | Self::Cancel { target }
             | Self::FinishUpgrade { target }
+            | Self::ResetTime { target }
             | Self::Recover { target, .. }
             | Self::Undrain { target, .. }
             | Self::TransferLeader { target, .. } => target,

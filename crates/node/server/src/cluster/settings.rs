@@ -156,7 +156,7 @@ mod tests {
         for command in missing_commands(topology, SHARD, machine) {
             let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
             part.push(&command);
-            let batch = Batch { stamp: UnixMillis::new(1), parts: vec![part.finish()] };
+            let batch = Batch { stamp: UnixMillis::new(1).into(), parts: vec![part.finish()] };
             machine.try_apply(&batch, &NoBlobs).expect("nothing is cold");
             names.extend(format!("{command:?}").split('(').next().map(str::to_owned));
         }

@@ -5,12 +5,12 @@ mod goal;
 mod redundancy;
 mod replicas;
 mod stalls;
+mod time;
 pub(crate) mod zones;
 
 use std::collections::BTreeSet;
 
 use rivermark_cluster::Topology;
-use rivermark_raft::CLOCK_DIFFERENCE_MAX_MS;
 use rivermark_types::{ShardId, versions};
 
 use crate::health::checks::replicas::HISTORY_DAMAGED;
@@ -39,6 +39,7 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     findings.extend(active().flat_map(check_shard));
     findings.extend(active().filter_map(|shard| copies::check_shard(status, shard)));
     findings.extend(status.shards.iter().filter_map(copies::check_retired));
+    findings.extend(active().filter_map(|shard| time::check_shard(status, shard)));
     findings.extend(zones::check(status));
     findings.retain(|finding| !goal::explains(status, finding));
     findings.extend(goal::check(status));
@@ -121,13 +122,7 @@ fn check_node(status: &ClusterStatus, node: &NodeStatus) -> Vec<Finding> {
         return vec![copies::unreachable(status, node)];
     }
     let mut findings = Vec::from_iter(stalls::check_disk(node));
-    if node.clock_ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS {
-        let way = if node.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
-        let seconds = node.clock_ahead_ms.unsigned_abs() as f64 / 1000.0;
-        let what = format!("the clock of node {id} is {seconds:.1} s {way} the majority of nodes");
-        let advice = "sync the clock with NTP; until then the cluster uses the other nodes' time";
-        findings.push(Finding::new("clock", what, advice));
-    }
+    findings.extend(time::check_clock(status, node));
     for other in &node.detours {
         let what = format!("node {id} reaches node {other} only through a relay");
         let advice = "check the network between the two nodes: the direct connection is down in at least one direction";

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivermark_cluster::Topology;
 use rivermark_cluster::planner::{NodeStatistics, Plan, ShardStatistics, Size, Statistics};
 use rivermark_output::human;
+use rivermark_raft::TIME_AHEAD_MAX_MS;
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
@@ -146,6 +147,7 @@ fn of_shard(shard: &ShardStatus) -> ShardStatistics {
     });
     ShardStatistics {
         size,
+        is_time_ahead: shard.time_ahead_ms > TIME_AHEAD_MAX_MS,
         has_leader: shard.leader.is_some(),
         is_settled: shard.leader.is_some() && follows_topology && is_membership_settled(shard),
         incoming: incoming.collect(),

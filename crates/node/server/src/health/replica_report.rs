@@ -79,6 +79,7 @@ pub(super) fn replica_to_wire(status: &ReplicaStatus, running: Option<&Replica>)
         is_full: running.map(|replica| replica.with_machine(is_full)),
         version: running.map(|replica| replica.with_machine(Machine::version)),
         purged_attach: status.purged_attach,
+        time_ahead_ms: running.map_or(0, Replica::time_ahead_ms),
         size: running.map(size_of),
         values: running.map(|replica| replica.with_machine(value_totals)).unwrap_or_default(),
         waiting_dead_letters: running

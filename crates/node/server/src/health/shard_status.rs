@@ -57,6 +57,7 @@ fn shard_status(
     ShardStatus {
         values: latest.map(values::totals).unwrap_or_default(),
         waiting_dead_letters: latest.map(values::waiting_dead_letters).unwrap_or_default(),
+        time_ahead_ms: leader.map_or(0, |replica| replica.time_ahead_ms),
         id: shard.id.get(),
         slots: shard.slots.to_string(),
         leader: led.map(|(node, _)| node.get()),

@@ -285,6 +285,9 @@ pub struct ShardStatus {
     pub values: BTreeMap<String, ValueTotals>,
     #[serde(default)]
     pub waiting_dead_letters: Vec<WaitingDeadLetters>,
+    /// How far the shard's time is ahead of its replicas' clocks, according to its leader.
+    #[serde(default)]
+    pub time_ahead_ms: u64,
 }
 
 /// The nodes in the leader's latest membership or, without a leader, in that of any replica.

@@ -177,6 +177,9 @@ fn cluster(view: &ClusterHandle, history: &HealthHistory, out: &mut Exposition) 
             out.add("rivermark_follower_missing_bytes", &labels, follower.missing_bytes);
         }
         out.add("rivermark_stream_keys", &[shard], replica.keys);
+        if let Some(running) = view.raft.replica(replica.shard) {
+            out.add("rivermark_shard_time_ahead_seconds", &[shard], running.time_ahead_ms() as f64 / 1000.0);
+        }
     }
 }
 

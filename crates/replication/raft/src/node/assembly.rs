@@ -26,7 +26,7 @@ use crate::node::repair::rebuild::ReplicaRebuilder;
 use crate::node::repair::scrub::Scrubber;
 use crate::node::repair::{audit, failures, rollback_evidence};
 use crate::node::starter::ReplicaStarter;
-use crate::node::{RaftNode, disk_space};
+use crate::node::{RaftNode, disk_space, time};
 use crate::replica::apply::Observers;
 use crate::replica::engine::ReplicaContext;
 use crate::replica::history::HistoryContext;
@@ -176,6 +176,14 @@ impl RaftNode {
                 stopping(),
             )));
             loops.push(spawn(self.election_monitor().run()));
+            let probing = time::probe_clocks(
+                Arc::clone(&self.clocks),
+                Arc::clone(&self.hosted),
+                Arc::clone(&self.view),
+                self.ticker,
+                stopping(),
+            );
+            loops.push(spawn(probing));
         }
         loops
     }
@@ -218,7 +226,6 @@ impl RaftNode {
         ElectionMonitor {
             ticker: self.ticker,
             timing: self.options.timing,
-            clocks: Arc::clone(&self.clocks),
             hosted: Arc::clone(&self.hosted),
             leaders: Arc::clone(&self.view.leaders),
             stalls: StallMonitor {

@@ -200,7 +200,7 @@ impl Applier {
         if applied.is_checkpoint {
             self.cell.checkpoints.pass(index, || self.cell.read(StateMachine::image));
         }
-        self.cell.stamp.fetch_max(stamp.get(), Ordering::AcqRel);
+        *self.cell.stamp.lock() = stamp;
         Ok(applied)
     }
 
@@ -337,7 +337,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         self.amender.reset();
         self.history.remove_copies(meta.last_log_id.map_or(0, |id| id.index)).await;
         self.history.note_installed(meta.last_log_id.map_or(0, |id| id.index), bytes, roots, fill.is_some());
-        self.cell.stamp.fetch_max(stamp.get(), Ordering::AcqRel);
+        *self.cell.stamp.lock() = stamp;
         self.cell.note_snapshot();
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();

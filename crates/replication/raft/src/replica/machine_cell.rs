@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rivermark_commands::{MachineKind, StateMachine};
-use rivermark_types::UnixMillis;
+use rivermark_types::Stamp;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -20,7 +20,7 @@ pub(crate) struct MachineCell {
     /// The index after that of the last applied log entry.
     pub(super) applied_next: watch::Sender<u64>,
     /// The greatest stamp that was applied.
-    pub(super) stamp: AtomicU64,
+    pub(super) stamp: Mutex<Stamp>,
     /// Tells the proposer that the machine's next deadline has become earlier.
     pub(super) deadline_advanced: Notify,
     /// The machine's count of changes at its last snapshot.
@@ -42,7 +42,7 @@ impl MachineCell {
             machine: RwLock::new((kind.empty)()),
             forked: tokio::sync::Mutex::default(),
             applied_next: watch::Sender::new(0),
-            stamp: AtomicU64::new(0),
+            stamp: Mutex::default(),
             deadline_advanced: Notify::new(),
             changes_saved: AtomicU64::new(0),
             leads: AtomicBool::new(false),
@@ -76,8 +76,8 @@ impl MachineCell {
     }
 
     /// The greatest stamp that was applied.
-    pub(crate) fn stamp(&self) -> UnixMillis {
-        UnixMillis::new(self.stamp.load(Ordering::Acquire))
+    pub(crate) fn stamp(&self) -> Stamp {
+        *self.stamp.lock()
     }
 
     /// Subscribes to the index after that of the last applied log entry.

@@ -15,6 +15,7 @@ use rivermark_wire::raft as wire;
 use rivermark_wire::raft::heartbeat_answer::Result as HeartbeatResult;
 use rivermark_wire::raft::raft_client::RaftClient;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Status, Streaming};
 
@@ -59,6 +60,12 @@ impl Heartbeats {
             Ok(answered) => answered.unwrap_or_else(|_| Err(ended())),
             Err(_) => Err(Status::deadline_exceeded("heartbeat timed out")),
         }
+    }
+
+    /// Reads a peer's clock with a heartbeat for no shard. Every release refuses that at once, in a response that has its time.
+    pub(crate) async fn probe_clock(self: Arc<Self>, peer: NodeId) {
+        const TIMEOUT: Duration = Duration::from_secs(5);
+        let _ = self.send(peer, wire::AppendRequest::default(), TIMEOUT).await;
     }
 
     /// Starts the task that sends to a peer. It ends when `self` is dropped, because `self` holds the sender.
@@ -120,7 +127,9 @@ impl PeerStream {
                 }
                 response = responses.message() => match response {
                     Ok(Some(response)) => {
-                        self.clocks.record_peer_time(self.peer, response.clock_ms);
+                        if let Some(sent_at) = self.in_flight.last_sent_of(&response.answers) {
+                            self.clocks.record(self.peer, response.clock_ms, sent_at);
+                        }
                         response.answers.into_iter().for_each(|answer| self.in_flight.answered(answer));
                     }
                     Ok(None) => return Status::unavailable("the peer closed the heartbeat stream"),
@@ -142,27 +151,35 @@ impl PeerStream {
     }
 }
 
-/// The heartbeats in flight, by number.
+/// The heartbeats in flight, by number, each with the time at which it was sent.
 #[derive(Default)]
 struct InFlight {
     last: u64,
-    replies: BTreeMap<u64, Reply>,
+    replies: BTreeMap<u64, (Instant, Reply)>,
 }
 
 impl InFlight {
     fn number(&mut self, waiting: QueuedHeartbeat) -> wire::Heartbeat {
         self.last += 1;
-        self.replies.insert(self.last, waiting.reply);
+        self.replies.insert(self.last, (Instant::now(), waiting.reply));
         wire::Heartbeat { number: self.last, append: Some(waiting.request) }
     }
 
     /// Drops heartbeats whose sender has stopped waiting. Otherwise they would pile up if the peer never responds.
     fn drop_abandoned(&mut self) {
-        self.replies.retain(|_, reply| !reply.is_closed());
+        self.replies.retain(|_, (_, reply)| !reply.is_closed());
+    }
+
+    fn last_sent_of(&self, answers: &[wire::HeartbeatAnswer]) -> Option<Instant> {
+        answers
+            .iter()
+            .filter_map(|answer| self.replies.get(&answer.number))
+            .map(|(sent_at, _)| *sent_at)
+            .max()
     }
 
     fn answered(&mut self, answer: wire::HeartbeatAnswer) {
-        let Some(reply) = self.replies.remove(&answer.number) else { return };
+        let Some((_, reply)) = self.replies.remove(&answer.number) else { return };
         let result = match answer.result {
             Some(HeartbeatResult::Response(response)) => Ok(response),
             Some(HeartbeatResult::Refused(reason)) => Err(Status::unavailable(reason)),
@@ -173,7 +190,7 @@ impl InFlight {
     }
 
     fn fail(&mut self, status: &Status) {
-        for reply in std::mem::take(&mut self.replies).into_values() {
+        for (_, reply) in std::mem::take(&mut self.replies).into_values() {
             let _ = reply.send(Err(status.clone()));
         }
     }

@@ -8,7 +8,7 @@ use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{LostEntries, ReadColdError, Replica, drop_in_background};
 use rivermark_stream::Machine;
 use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
-use rivermark_types::{EntryId, UnixMillis};
+use rivermark_types::{EntryId, Stamp};
 use tokio::sync::Semaphore;
 use tokio::task::consume_budget;
 
@@ -56,7 +56,7 @@ async fn answer_with_watermarks(replica: &Replica, queries: &[Query], counters: 
 }
 
 async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
-    let now = replica.now();
+    let stamp = replica.stamp();
     let (mut room, mut first) = if let Some(Query::ReadBatch(first)) = queries.last() {
         (LIGHT_ANSWERS_BYTES_MAX, *first)
     } else {
@@ -65,15 +65,17 @@ async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) 
     let mut outcomes = Vec::with_capacity(queries.len());
     // The machine is released after each query, so that writes need not wait for a series of them.
     for query in queries {
-        let weight =
-            replica.with_machine(|machine: &Machine| machine.estimate_bytes(now, query, replica.blobs()));
+        let weight = replica.with_machine(|machine: &Machine| {
+            machine.estimate_bytes(machine.time_at(stamp), query, replica.blobs())
+        });
         if weight > room && first == FirstEntry::IfItFits {
-            let bytes = reply_bytes(replica, now, query).unwrap_or(weight);
+            let bytes = reply_bytes(replica, stamp, query).unwrap_or(weight);
             outcomes.push(Outcome::Integer(i64::try_from(bytes).unwrap_or(i64::MAX)));
             break;
         }
         (room, first) = (room.saturating_sub(weight), FirstEntry::IfItFits);
         let in_memory = |machine: &Machine| {
+            let now = machine.time_at(stamp);
             let outcome = machine.try_query(now, query, &CachedOnly(replica.blobs())).ok()?;
             Some((machine.lookups(now, query), outcome))
         };
@@ -84,7 +86,7 @@ async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) 
                 let heavy =
                     if matches!(query, Query::XRangeByScore(_)) { &SCORE_SCANS } else { &HEAVY_READS };
                 let _permit = if is_light { &COLD_READS } else { heavy }.acquire().await;
-                Box::pin(answer_on_clone(replica, now, query)).await?
+                Box::pin(answer_on_clone(replica, stamp, query)).await?
             }
         };
         counters.count(&lookups);
@@ -95,19 +97,22 @@ async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) 
 }
 
 /// The size of a reply that is far smaller than the work for it. The router reserves this much of `maxmemory-clients` while it waits.
-fn reply_bytes(replica: &Replica, now: UnixMillis, query: &Query) -> Option<usize> {
+fn reply_bytes(replica: &Replica, stamp: Stamp, query: &Query) -> Option<usize> {
     let Query::XRangeByScore(scan) = query else { return None };
     let (key, count, direction) = (scan.key.clone(), Some(scan.count?), Direction::Forward);
     let as_many = Query::XRange(XRange { key, start: EntryId::MIN, end: EntryId::MAX, count, direction });
-    Some(replica.with_machine(|machine: &Machine| machine.estimate_bytes(now, &as_many, replica.blobs())))
+    Some(replica.with_machine(|machine: &Machine| {
+        machine.estimate_bytes(machine.time_at(stamp), &as_many, replica.blobs())
+    }))
 }
 
 async fn answer_on_clone(
     replica: &Replica,
-    now: UnixMillis,
+    stamp: Stamp,
     query: &Query,
 ) -> Result<(Tally, Outcome), Refusal> {
     let (clone, blobs) = replica.with_pinned(|machine: &Machine| machine.clone_for(query));
+    let now = clone.time_at(stamp);
     let owned = query.clone();
     let ask = move |clone: &mut Machine, blobs: &dyn Blobs| {
         clone.try_query(now, &owned, blobs).or_else(|missing| {

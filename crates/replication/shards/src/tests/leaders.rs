@@ -149,7 +149,7 @@ impl Cluster {
 impl State {
     fn apply(&mut self, part: Part) -> PartOutcome {
         self.stamp += 1;
-        let batch = Batch { stamp: UnixMillis::new(self.stamp), parts: vec![part] };
+        let batch = Batch { stamp: UnixMillis::new(self.stamp).into(), parts: vec![part] };
         self.machine.try_apply(&batch, &NoBlobs).expect("nothing is cold").parts.remove(0)
     }
 

@@ -154,7 +154,7 @@ impl Replicas {
         machine.offer_image(self.slot_image(image).with_context(failed)?);
         let owned = owned.as_slice().iter().map(|range| (range.first(), range.last())).collect();
         part.push(&MigrationCommand::Attach { id, source, owned }.into());
-        let batch = Batch { stamp: machine.last_stamp(), parts: vec![part.finish()] };
+        let batch = Batch { stamp: machine.last_stamp().into(), parts: vec![part.finish()] };
         machine.try_apply(&batch, &self.blobs()).map(drop).with_context(failed)
     }
 

@@ -28,7 +28,7 @@ fn an_incremental_backup_reads_no_unchanged_block() {
     assert!(full == back_up(&fresh, 1, None), "where entries lie does not show in a backup");
     let (mut part, before) = (PartBuilder::new(SessionId::NONE, 0, 0), host.machine.last_blob());
     adding(5_000..5_100).for_each(|command| part.push(&command));
-    let batch = Batch { stamp: NOW, parts: vec![part.finish()] };
+    let batch = Batch { stamp: NOW.into(), parts: vec![part.finish()] };
     fresh.apply(&batch);
     host.apply(&batch);
     host.evict_all();

@@ -172,7 +172,7 @@ impl ShardAccess for Migrating {
         *submitted += 1;
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
         part.push_routed(&Route { slot_epoch, receivers: Vec::new() }, &command);
-        let batch = Batch { stamp: NOW, parts: vec![part.finish()] };
+        let batch = Batch { stamp: NOW.into(), parts: vec![part.finish()] };
         let mut applied = merge.shards[usize::from(shard == TARGET)].apply(&batch);
         let Some(PartOutcome::Applied(mut outcomes)) = applied.parts.pop() else { panic!("not applied") };
         ready(Ok(outcomes.remove(0))).boxed()

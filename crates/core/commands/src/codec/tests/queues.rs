@@ -74,7 +74,7 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
     })
 }
 
-fn history_commands(source: &GroupRef, flag: bool) -> [Command; 4] {
+fn history_commands(source: &GroupRef, flag: bool) -> [Command; 5] {
     let (key, start) = (&source.key, EntryId::MIN);
     let message_id =
         MessageId { shard_pair: ShardPair { from: ShardId::new(1), to: ShardId::new(2) }, number: 3 };
@@ -106,5 +106,6 @@ fn history_commands(source: &GroupRef, flag: bool) -> [Command; 4] {
         Command::XDelDamaged(XDelDamaged { key: key.clone(), start, end: EntryId::MAX }),
         Command::Amend(Box::new(Amend { index: 7, blob, ranges: vec![amended] })),
         Command::Erase(Box::new(erase)),
+        Command::ResetTime(crate::command::ResetTime { epoch: 1, back_ms: 3_600_000 }),
     ]
 }

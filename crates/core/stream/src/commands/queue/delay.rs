@@ -39,9 +39,10 @@ pub(crate) fn delayed_id(
     if due_ms <= now.get() {
         return Ok(None);
     }
+    let id_ms = due_ms.saturating_add(stream.next_delay_offset_ms(now));
     let id = match command.id {
-        NewEntryId::Exact(_) => stream.next_id(&command.id, now)?,
-        _ => stream.next_delayed_id(due_ms).ok_or(Rejection::DelayedIdTaken)?,
+        NewEntryId::Exact(id) => stream.next_id(&NewEntryId::Exact(EntryId::new(id_ms, id.seq)), now)?,
+        _ => stream.next_delayed_id(id_ms).ok_or(Rejection::DelayedIdTaken)?,
     };
     let is_taken = stream.policy.as_ref().is_some_and(|state| state.delayed().contains_key(&id));
     if is_taken { Err(Rejection::DelayedIdTaken) } else { Ok(Some(id)) }

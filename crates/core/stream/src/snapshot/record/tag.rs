@@ -56,3 +56,6 @@ pub const MEMBER: u8 = 50;
 pub const WAITING_LETTER: u8 = 51;
 pub const QUEUE_HEAD: u8 = 52;
 pub const QUEUED_JOB: u8 = 53;
+// The tags from here on need `versions::TIME_RESET`.
+pub const TIME_EPOCH: u8 = 54;
+pub const STREAM_POLICY_WITH_OFFSET: u8 = 55;

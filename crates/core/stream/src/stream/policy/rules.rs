@@ -136,6 +136,17 @@ impl Stream {
         }
     }
 
+    /// The [`PolicyHead::delay_offset_ms`] for a new delayed entry. While none is waiting, the offset shrinks to what keeps ids from
+    /// going back.
+    pub fn next_delay_offset_ms(&self, now: UnixMillis) -> u64 {
+        let Some(state) = &self.policy else { return 0 };
+        if state.delayed.is_empty() {
+            state.head.delay_offset_ms.min(self.last_id.ms.saturating_sub(now.get()))
+        } else {
+            state.head.delay_offset_ms
+        }
+    }
+
     /// The next free id for an entry that is due at this millisecond.
     pub fn next_delayed_id(&self, ms: u64) -> Option<EntryId> {
         let delayed = self.policy.as_ref().and_then(|state| state.delayed.floor(&EntryId::new(ms, u64::MAX)));
@@ -171,7 +182,10 @@ impl Stream {
     /// The delayed entries that [`Self::append_due`] would append.
     pub fn due_entries(&self, now: UnixMillis) -> impl Iterator<Item = &(EntryId, Fields)> {
         let state = self.policy.iter().filter(|_| !self.is_suspended());
-        state.flat_map(|state| state.delayed.iter()).take_while(move |(id, _)| id.ms <= now.get())
+        state.flat_map(move |state| {
+            let last_ms = now.plus_ms(state.head.delay_offset_ms).get();
+            state.delayed.iter().take_while(move |(id, _)| id.ms <= last_ms)
+        })
     }
 
     /// Appends delayed entries that are due, for about `steps_max` steps. Returns the steps that it took. An entry whose id

@@ -37,7 +37,14 @@ impl Stream {
     pub fn export_rows(&self, table: &QueueTable, start: EntryId) -> Entries {
         let (state, end) = (self.policy.iter(), &EntryId::MAX);
         match table {
-            QueueTable::Delayed => page(state.flat_map(|state| state.delayed.range(&start, end)).cloned()),
+            QueueTable::Delayed => {
+                let first = self.delayed_id_of_row(start);
+                page(state.flat_map(|state| {
+                    let row_id =
+                        |id: &EntryId| EntryId::new(id.ms.saturating_sub(state.head.delay_offset_ms), id.seq);
+                    state.delayed.range(&first, end).map(move |(id, fields)| (row_id(id), fields.clone()))
+                }))
+            }
             QueueTable::Forged => page(state.flat_map(|state| {
                 let ids = state.forged.range(&start, end).map(|(id, ())| *id);
                 ids.filter(|id| *id >= self.first_id() || state.delayed.contains_key(id))
@@ -51,6 +58,12 @@ impl Stream {
                 page((1..).map(|number| EntryId::new(number, 0)).zip(rows).filter(|(id, _)| *id >= start))
             }
         }
+    }
+
+    /// The row of a delayed entry has its due time as its id, because the other cluster has not had this shard's resets.
+    fn delayed_id_of_row(&self, row: EntryId) -> EntryId {
+        let offset_ms = self.policy.as_ref().map_or(0, |state| state.head.delay_offset_ms);
+        EntryId::new(row.ms.saturating_add(offset_ms), row.seq)
     }
 
     /// Estimates the size of a page.
@@ -74,11 +87,14 @@ impl Stream {
         now: UnixMillis,
     ) -> Option<()> {
         match (table, row) {
-            (QueueTable::Delayed, None) => _ = self.cancel_delayed(id),
-            (QueueTable::Delayed, Some(fields)) => self.change_policy(|state| {
-                state.take(id);
-                state.delay(id, fields);
-            }),
+            (QueueTable::Delayed, None) => _ = self.cancel_delayed(self.delayed_id_of_row(id)),
+            (QueueTable::Delayed, Some(fields)) => {
+                let id = self.delayed_id_of_row(id);
+                self.change_policy(|state| {
+                    state.take(id);
+                    state.delay(id, fields);
+                });
+            }
             (QueueTable::Forged, None) => _ = self.change_policy(|state| state.forged.remove(&id)),
             (QueueTable::Forged, Some(_)) => _ = self.change_policy(|state| state.forged.insert(id, ())),
             (QueueTable::Jobs(name), None) => _ = self.group_mut(name)?.remove_pending(id, End::Discarded),

@@ -23,7 +23,7 @@ impl Shard {
     }
 
     fn run(&mut self, command: impl Into<Command>) -> Outcome {
-        let batch = Batch { stamp: at(10), parts: vec![part(0, 0, 0, &[command.into()])] };
+        let batch = Batch { stamp: at(10).into(), parts: vec![part(0, 0, 0, &[command.into()])] };
         let applied = self.machine.apply(&batch);
         self.log.push(batch);
         outcomes(applied).remove(0)

@@ -161,7 +161,7 @@ fn blocks_end_where_redis_nodes_end() {
             if random.below(10) == 0 {
                 commands.push(Command::XDel(XDel { key: key("s"), ids: vec![id(ms)] }));
             }
-            machine.apply(&Batch { stamp: at(1), parts: vec![part(0, 0, 0, &commands)] });
+            machine.apply(&Batch { stamp: at(1).into(), parts: vec![part(0, 0, 0, &commands)] });
             if step % 250 != 249 {
                 continue;
             }

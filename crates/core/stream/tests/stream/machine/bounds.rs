@@ -69,7 +69,7 @@ fn a_hold_for_the_disk_refuses_only_growth_and_survives_a_snapshot() {
         host.restart();
         assert_eq!(host.machine.digest(), digest, "version {version}");
         let mut run = |stamp, command| {
-            let batch = Batch { stamp: at(stamp), parts: vec![part(0, 0, 0, &[command])] };
+            let batch = Batch { stamp: at(stamp).into(), parts: vec![part(0, 0, 0, &[command])] };
             outcomes(host.machine.try_apply(&batch, &host.files).expect("no blob is missing")).remove(0)
         };
         assert_eq!(run(149, xadd("a")), Outcome::Rejected(Rejection::DiskShort));

@@ -64,14 +64,15 @@ fn what_an_earlier_version_has_deleted_is_in_no_dump_and_can_be_erased() {
 #[test]
 fn a_reply_that_a_session_remembers_can_be_erased() {
     let mut host = with_removals(versions::ACCOUNTS);
-    host.apply(&Batch { stamp: at(1), parts: vec![part(7, 1, 0, &[xreadgroup("s", 2)])] });
+    host.apply(&Batch { stamp: at(1).into(), parts: vec![part(7, 1, 0, &[xreadgroup("s", 2)])] });
     run(&mut host, command("XDEL s 2"));
     assert_eq!(absent_from_state(&mut host), REMOVED);
     let outcomes = host.machine.remains().outcomes;
     run(&mut host, Command::Erase(outcomes.into()));
     assert_eq!(absent_from_state(&mut host), [1, 2, 8, 22]);
-    let repeated = host
-        .machine
-        .try_apply(&Batch { stamp: at(1), parts: vec![part(7, 1, 0, &[xreadgroup("s", 2)])] }, &host.files);
+    let repeated = host.machine.try_apply(
+        &Batch { stamp: at(1).into(), parts: vec![part(7, 1, 0, &[xreadgroup("s", 2)])] },
+        &host.files,
+    );
     assert_eq!(repeated.expect("intact").parts, [PartOutcome::SessionUnknown], "it is not applied twice");
 }

@@ -17,7 +17,7 @@ fn long_stream() -> Machine {
 #[test]
 fn a_heavy_batch_leaves_the_machine_alone_and_has_the_same_result_on_the_copy() {
     let mut machine = long_stream();
-    let payload = |command| Batch { stamp: at(2), parts: vec![part(0, 0, 0, &[command])] }.encode();
+    let payload = |command| Batch { stamp: at(2).into(), parts: vec![part(0, 0, 0, &[command])] }.encode();
     for light in [xreadgroup("a", LIGHT_STEPS_MAX), xreadgroup("empty", u64::MAX)] {
         assert!(matches!(machine.apply_if_light(&payload(light), &NoBlobs), Ok(Attempt::Applied { .. })));
     }
@@ -35,7 +35,7 @@ fn a_slice_of_a_trim_counts_the_groups_that_it_looks_at() {
     let trim =
         Trim { keep: TrimKeep::MaxLength(0), precision: TrimPrecision::Exact, references: References::Drop };
     let slice = Slice::Trim { trim: XTrim { key: key("a"), trim }, from: EntryId::MIN };
-    let batch = Batch { stamp: at(2), parts: vec![part(0, 0, 0, &[Command::Slice(slice.into())])] };
+    let batch = Batch { stamp: at(2).into(), parts: vec![part(0, 0, 0, &[Command::Slice(slice.into())])] };
     let Ok(Attempt::Applied { steps, .. }) = long_stream().apply_if_light(&batch.encode(), &NoBlobs) else {
         panic!("taken for heavy")
     };
@@ -51,7 +51,7 @@ fn each_xadd_of_a_batch_counts_its_own_trim_of_its_own_stream() {
         Command::XAdd(add)
     };
     let is_heavy = |commands: &[Command]| {
-        let batch = Batch { stamp: at(2), parts: vec![part(0, 0, 0, commands)] };
+        let batch = Batch { stamp: at(2).into(), parts: vec![part(0, 0, 0, commands)] };
         matches!(long_stream().apply_if_light(&batch.encode(), &NoBlobs), Ok(Attempt::Heavy))
     };
     let others = (0..200).map(|number| trimming(&*number.to_string().leak(), 0));

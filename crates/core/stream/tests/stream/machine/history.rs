@@ -19,7 +19,7 @@ use crate::host::{Host, Path};
 pub(super) const BLOCKS: TrimPrecision = TrimPrecision::Blocks { limit: Some(0) };
 
 pub(super) fn batch(commands: &[Command]) -> Batch {
-    Batch { stamp: at(1), parts: vec![part(0, 0, 0, commands)] }
+    Batch { stamp: at(1).into(), parts: vec![part(0, 0, 0, commands)] }
 }
 
 pub(super) fn run(host: &mut Host, command: Command) -> Outcome {

@@ -74,7 +74,7 @@ fn exactly_the_commands_that_need_lost_entries_are_refused() {
 fn a_part_that_needs_a_suspected_blob_waits_and_the_others_do_not() {
     let (host, blobs, _) = damaged(LOSSES[0]);
     let parts = [xadd("other"), xreadgroup("s", 50), xadd("s")].map(|command| part(0, 0, 0, &[command]));
-    let payload = Batch { stamp: at(1), parts: parts.to_vec() }.encode();
+    let payload = Batch { stamp: at(1).into(), parts: parts.to_vec() }.encode();
     let dry_run = |unreadable| host.machine.dry_run(&payload, &[], &unreadable, &host.files);
     assert!(matches!(dry_run(Unreadable::default()), Err(MissingBlob(blob)) if blobs.contains(&blob)));
     let screened = dry_run(Unreadable { suspected: blobs.into(), ..Unreadable::default() });
@@ -92,7 +92,7 @@ fn xdeldamaged_removes_the_recorded_range_and_nothing_else() {
         let mut apply = |part| {
             outcomes(
                 host.machine
-                    .try_apply(&Batch { stamp: at(1), parts: vec![part] }, &host.files)
+                    .try_apply(&Batch { stamp: at(1).into(), parts: vec![part] }, &host.files)
                     .expect("applied"),
             )
         };

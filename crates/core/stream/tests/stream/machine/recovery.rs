@@ -17,7 +17,7 @@ struct Shard {
 
 impl Shard {
     fn run(&mut self, command: impl Into<Command>) -> Outcome {
-        let batch = Batch { stamp: at(self.stamp), parts: vec![part(0, 0, 0, &[command.into()])] };
+        let batch = Batch { stamp: at(self.stamp).into(), parts: vec![part(0, 0, 0, &[command.into()])] };
         let Answer::Parts(parts) = self.host.apply(&batch).0.answer else { panic!("the batch has a part") };
         self.host.restart();
         check(&self.host.machine, &self.host.files).expect("the invariants hold");

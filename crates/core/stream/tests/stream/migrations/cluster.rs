@@ -51,7 +51,7 @@ pub struct Migration {
 pub fn batch(stamp: u64, route: &Route, commands: &[Command]) -> Batch {
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
     commands.iter().for_each(|command| part.push_routed(route, command));
-    Batch { stamp: UnixMillis::new(stamp), parts: vec![part.finish()] }
+    Batch { stamp: UnixMillis::new(stamp).into(), parts: vec![part.finish()] }
 }
 
 pub fn slot(raw: u16) -> Slot {

@@ -82,7 +82,7 @@ fn a_retired_shard_repeats_its_outcomes_and_refuses_the_rest() {
     let of_session = |count| {
         let mut part = PartBuilder::new(SessionId::new(7), 1, 0);
         (1..=count).for_each(|ms| part.push_routed(&old, &command(&format!("XADD dead {ms} n 1"))));
-        Batch { stamp: now, parts: vec![part.finish()] }
+        Batch { stamp: now.into(), parts: vec![part.finish()] }
     };
     let added = cluster.apply_batch(2, &of_session(1)).remove(0);
     cluster.migrate(2, 1, HIGH);

@@ -161,7 +161,7 @@ fn an_order_field_is_refused_for_too_many_pending_entries() {
 fn trim_in_a_session(start: &Machine, texts: &[&str]) -> (u64, bool) {
     let (mut machine, mut part) = (start.clone(), PartBuilder::new(SessionId::new(1), 1, 1));
     texts.iter().chain(&["PERSIST j"]).for_each(|text| part.push(&command(text)));
-    let batch = Batch { stamp: UnixMillis::new(START), parts: vec![part.finish()] };
+    let batch = Batch { stamp: UnixMillis::new(START).into(), parts: vec![part.finish()] };
     let applied = machine.try_apply(&batch, &NoBlobs).expect("nothing is cold").parts.pop();
     let (Some(PartOutcome::Applied(outcomes)), Outcome::Integer(left)) = (applied, length(&machine, "j"))
     else {

@@ -31,6 +31,7 @@ pub struct Shard {
 pub struct Shards {
     pub both: [Shard; 2],
     pub now: u64,
+    pub time_epoch: u32,
     /// While this is set, messages stay in their outboxes.
     pub is_relay_down: bool,
 }
@@ -38,7 +39,7 @@ pub struct Shards {
 pub fn batch(stamp: u64, commands: &[Command]) -> Batch {
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
     commands.iter().for_each(|command| part.push(command));
-    Batch { stamp: UnixMillis::new(stamp), parts: vec![part.finish()] }
+    Batch { stamp: UnixMillis::new(stamp).into(), parts: vec![part.finish()] }
 }
 
 pub fn cluster_info() -> ClusterInfo {
@@ -78,7 +79,7 @@ impl Shards {
 
     pub fn at_version(version: u32) -> Self {
         let shard = || Shard { fresh: downcast((KIND.empty)()), cold: Host::new(KIND) };
-        let mut shards = Self { both: [shard(), shard()], now: START, is_relay_down: false };
+        let mut shards = Self { both: [shard(), shard()], now: START, time_epoch: 0, is_relay_down: false };
         shards.everywhere(&Command::Version(version));
         shards.everywhere(&Command::Configure(Settings { block_entries_max: 3, ..Settings::default() }));
         shards
@@ -132,7 +133,9 @@ impl Shards {
     }
 
     pub fn apply_at(&mut self, index: usize, commands: &[Command]) -> Vec<Outcome> {
-        let (Shard { fresh, cold }, batch) = (&mut self.both[index], batch(self.now, commands));
+        let Shard { fresh, cold } = &mut self.both[index];
+        let mut batch = batch(self.now, commands);
+        batch.stamp.epoch = self.time_epoch;
         let mut applied = fresh.try_apply(&batch, &NoBlobs).expect("nothing is cold");
         assert_eq!(cold.apply(&batch).0.answer, Answer::Parts(applied.parts.clone()), "{commands:?}");
         cold.restart();

@@ -102,6 +102,7 @@ pub const SERIES: &[Series] = &[
     gauge("rivermark_blocked_readers", "Blocked reads of this node's clients, counted once for each shard."),
     gauge("rivermark_blocked_readers_parked", "Blocked readers waiting at leaders on this node."),
     counter("rivermark_wakes_total", "Blocked readers woken by leaders on this node."),
+    gauge("rivermark_shard_time_ahead_seconds", "How far the shard's time is ahead of its replicas' clocks."),
     gauge("rivermark_stream_keys", "Keys of the shard."),
     counter("rivermark_key_hits_total", "Successful key lookups for read commands, by leaders on this node."),
     counter("rivermark_key_misses_total", "Failed key lookups for read commands, by leaders on this node."),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::clocks::Clocks;
 use crate::node::hosted::HostedReplicas;
 use crate::node::leadership::handover::HANDOVER_AFTER;
 use crate::node::leadership::leaders::Leaders;
@@ -23,7 +22,7 @@ const ELECTION_TIMEOUTS_MAX: u32 = 3;
 pub(crate) struct ElectionMonitor {
     pub(crate) ticker: Ticker,
     pub(crate) timing: Timing,
-    pub(crate) clocks: Arc<Clocks>,
+
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) leaders: Arc<Leaders>,
     pub(crate) stalls: StallMonitor,
@@ -40,12 +39,12 @@ impl ElectionMonitor {
         loop {
             tokio::select! {
                 _ = ticks.tick() => {
-                    // This detects clock skew even if nothing else reads the time.
-                    self.clocks.now();
                     let replicas = self.hosted.all();
                     let stalls = self.stalls.sample(&replicas);
                     for replica in replicas {
                         let is_stalled = stalls.disk.current.max(stalls.of_shard(replica.shard).current) >= HANDOVER_AFTER;
+                        // A shard's time keeps running while nothing else reads it.
+                        replica.stamps.next();
                         check_replica(&self.leaders, replica, is_stalled, timeout_ticks);
                     }
                 }

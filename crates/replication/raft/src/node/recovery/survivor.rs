@@ -10,7 +10,7 @@ use rivermark_cluster::{Command, Recovery};
 use rivermark_commands::{Batch, BatchBuilder, PartBuilder};
 use rivermark_raft_log::{EntryCodec, LeaderId, LogEntry, LogId, OnDurable, ShardLog, Vote};
 use rivermark_store::SnapshotStore;
-use rivermark_types::{LogIndex, ReplicaId, SessionId, ShardId, Term, UnixMillis};
+use rivermark_types::{LogIndex, ReplicaId, SessionId, ShardId, Stamp, Term, UnixMillis};
 use rivermark_wire::raft as wire;
 use tokio::time::timeout;
 
@@ -109,13 +109,17 @@ impl Survivor {
         let now = self.clocks.now().plus_ms(CLOCK_DIFFERENCE_MAX_MS + 1);
         let mut commands = topology.commands_after(recovery, now);
         commands.retain(|_| !mutants::is_on(Mutant::RecoverWithoutResuming));
+        let epoch = self.hosted.get(recovery.shard).map_or(0, |replica| replica.stamp().epoch);
         // Without a stamp of its own, the first makes no timer due before these commands have run.
-        let batches = [(UnixMillis::default(), commands), (now, Vec::new())].map(|(stamp, commands)| {
-            let (mut batch, mut part) = (BatchBuilder::new(stamp), PartBuilder::new(SessionId::NONE, 0, 0));
-            commands.iter().for_each(|command| part.push(command));
-            batch.push_part(&part.finish());
-            batch.finish()
-        });
+        let batches = [(Stamp::default(), commands), (Stamp { epoch, at: now }, Vec::new())].map(
+            |(stamp, commands)| {
+                let (mut batch, mut part) =
+                    (BatchBuilder::new(stamp), PartBuilder::new(SessionId::NONE, 0, 0));
+                commands.iter().for_each(|command| part.push(command));
+                batch.push_part(&part.finish());
+                batch.finish()
+            },
+        );
         Ok(batches.into())
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use openraft::raft::AppendError;
-use rivermark_types::NodeId;
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::heartbeat_answer::Result as Answer;
 use tokio::sync::mpsc;
@@ -40,8 +39,6 @@ impl HeartbeatHandler {
             tokio::select! {
                 message = requests.message() => match message {
                     Ok(Some(message)) => {
-                        let from = message.heartbeats.first().and_then(|heartbeat| heartbeat.append.as_ref()?.target.as_ref());
-                        from.inspect(|from| clocks.record_peer_time(NodeId::new(from.from_node), message.clock_ms));
                         in_flight.extend(message.heartbeats.into_iter().map(|heartbeat| self.answer(heartbeat)));
                     }
                     Ok(None) | Err(_) => return,

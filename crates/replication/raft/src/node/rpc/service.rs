@@ -27,6 +27,7 @@ use crate::node::repair::comparison::take_step;
 use crate::node::rpc::append_handler::handle_appends;
 use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
 use crate::node::rpc::replica_lookup::{ReplicaLookup, engine_stopped};
+use crate::node::time::reset_time;
 use crate::replica::divergence::history::History;
 use crate::replica::history::fetch::send_frames;
 use crate::replica::snapshot::SnapshotData;
@@ -237,6 +238,13 @@ impl RaftCalls for Service {
         let taken_over = spawn(async move { survivor.take_over(replica.into(), command).await }).await;
         taken_over.map_err(engine_stopped)?.map_err(Status::failed_precondition)?;
         Ok(Response::new(wire::RecoverResponse {}))
+    }
+
+    async fn reset_time(&self, request: Request<wire::ResetTimeRequest>) -> Reply<wire::ResetTimeResponse> {
+        let shard = self.lookup.shard(request.into_inner().target)?;
+        let replica = self.lookup.hosted.get(shard).filter(|replica| replica.is_leader());
+        let replica = replica.ok_or_else(|| Status::unavailable("not the shard's leader"))?;
+        reset_time(&replica, &self.view.topology()).await.map(Response::new)
     }
 
     async fn checkpoint(&self, request: Request<wire::CheckpointRequest>) -> Reply<wire::CheckpointResponse> {

@@ -32,7 +32,7 @@ fn entry(index: u64, steps: u64) -> Entry {
     let key = StreamKey::new(DatabaseIndex::default(), Bytes::from_static(b"k"));
     let mut part = PartBuilder::new(SessionId::new(0), 0, 0);
     part.push(&Command::Delete(vec![key; steps as usize]));
-    let batch = Batch { stamp: UnixMillis::new(1), parts: vec![part.finish()] };
+    let batch = Batch { stamp: UnixMillis::new(1).into(), parts: vec![part.finish()] };
     let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1.into() }, index };
     Entry { log_id, payload: EntryPayload::Normal(Payload(batch.encode())) }
 }

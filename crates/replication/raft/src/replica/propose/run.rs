@@ -19,7 +19,7 @@ use crate::replica::leadership::Leadership;
 use crate::replica::propose::plan::{Plan, Step};
 use crate::replica::propose::preflight::{BatchNumber, Preflight};
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
-use crate::replica::stamps::Stamps;
+use crate::replica::stamps::{SETTLE_POLL_INTERVAL, Stamps};
 use crate::ticker::Ticker;
 use crate::type_config::{ClientWriteResult, Completion, Payload};
 
@@ -104,6 +104,10 @@ impl Proposer {
                 Wake::Deadlines => timer.check_at = None,
                 Wake::Leadership => {
                     self.plan.leadership_changed();
+                    // Their responses bring the other replicas' clocks.
+                    if self.leadership.borrow().is_local_leader && !self.stamps.is_settled() {
+                        self.send_heartbeats().await;
+                    }
                     let log_end = self.raft.metrics().borrow_watched().last_log_index;
                     self.preflight.begin_term(log_end.map_or(0, |index| index + 1));
                 }
@@ -137,6 +141,9 @@ impl Proposer {
     fn next_work(&mut self, deadline_passed: bool) -> Work {
         loop {
             let leadership = *self.leadership.borrow();
+            if leadership.is_local_leader && self.shard != ShardId::METADATA && !self.stamps.is_settled() {
+                return Work::Wait(Some(Instant::now() + SETTLE_POLL_INTERVAL));
+            }
             let mut state = self.queue.state.lock();
             let mut situation = state.situation(
                 leadership.is_local_leader,

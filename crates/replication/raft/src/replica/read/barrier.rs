@@ -1,10 +1,11 @@
 //! How a replica's callers begin a read.
 
-use rivermark_types::NodeId;
+use rivermark_types::{NodeId, ShardId};
 
 use super::votes::FollowerVote;
 use crate::error::ReadError;
 use crate::replica::Replica;
+use crate::replica::stamps::SETTLE_POLL_INTERVAL;
 
 impl Replica {
     /// Returns once the machine shows everything that was acknowledged before the call.
@@ -15,7 +16,15 @@ impl Replica {
     /// Like [`Self::read_barrier`], for a read that began before these votes were taken. If they are enough, no message is sent.
     pub async fn read_barrier_with(&self, votes: Vec<FollowerVote>) -> Result<(), ReadError> {
         let leadership = *self.leadership.borrow();
-        self.reads.barrier(leadership, self.saved_vote(), votes).await
+        self.reads.barrier(leadership, self.saved_vote(), votes).await?;
+        // Keys that expired while the shard was down must not be seen.
+        while self.shard != ShardId::METADATA && !self.stamps.is_settled() {
+            if !self.is_leader() || !self.has_quorum_contact() || self.stopping.is_cancelled() {
+                return Err(ReadError::NotLeader { leader: None });
+            }
+            tokio::time::sleep(SETTLE_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// The nodes whose [`Self::saved_vote`] would complete these votes. Empty if no more are needed, or none would help.

@@ -1,0 +1,63 @@
+//! Real nodes whose clocks were all ahead.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rivermark_tests::cluster::expect_success;
+use rivermark_tests::{Cluster, Reply, keys};
+
+const HOUR_MS: i64 = 3_600_000;
+
+fn run(cluster: &Cluster, line: &str) -> Reply {
+    keys::run(&mut cluster.connect(0), line)
+}
+
+/// How far the id in a new stream is ahead of this machine's clock.
+fn lead_ms(cluster: &Cluster) -> i64 {
+    run(cluster, "DEL probe");
+    let id = run(cluster, "XADD probe * n 1").text().expect("an id");
+    let ms: i64 = id.split('-').next().and_then(|ms| ms.parse().ok()).expect("an id");
+    ms - SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64
+}
+
+pub(super) fn leave_time_ahead(cluster: &Cluster) {
+    for skew_ms in [HOUR_MS, 0] {
+        for node in 0..3 {
+            assert!(
+                !keys::run(&mut cluster.connect(node), &format!("DEBUG SET-CLOCK-SKEW {skew_ms}")).is_error()
+            );
+        }
+        cluster.wait_until("the time is ahead", |cluster| lead_ms(cluster) > HOUR_MS / 2);
+    }
+}
+
+pub(super) fn assert_time_is_reset(cluster: &Cluster) {
+    run(cluster, "SET brief token PX 200");
+    run(cluster, "SET long token PX 600000");
+    cluster.wait_until("a lock expires", |cluster| run(cluster, "EXISTS brief") == Reply::Integer(0));
+    cluster.wait_until("the status reports the time", |cluster| {
+        let status = cluster.status(0);
+        status["findings"].to_string().contains("reset-time")
+            && status["shards"][1]["time_ahead_ms"].as_i64() > Some(HOUR_MS / 2)
+    });
+    assert!(expect_success(&cluster.operate(&["reset-time"])).contains("went back"));
+    assert!(lead_ms(cluster) < 1_000);
+    assert!(matches!(run(cluster, "PTTL long"), Reply::Integer(400_000..=600_000)));
+    assert_eq!(run(cluster, "EXISTS brief"), Reply::Integer(0));
+    cluster.wait_until_healthy();
+}
+
+#[test]
+fn a_time_that_is_ahead_keeps_running_holds_up_resharding_and_is_reset_for_good() {
+    let mut cluster = Cluster::start_with(3, 1, "enable-debug-command = \"yes\"");
+    leave_time_ahead(&cluster);
+    cluster.wait_until("resharding would wait", |cluster| {
+        expect_success(&cluster.operate(&["reshard", "2", "--dry-run"]))
+            .contains("blocked: the time of shard 1")
+    });
+    assert_time_is_reset(&cluster);
+    expect_success(&cluster.operate(&["reshard", "2", "--wait-seconds", "60"]));
+    cluster.kill_all();
+    cluster.restart_all();
+    assert!(lead_ms(&cluster) < 1_000);
+    assert_eq!(run(&cluster, "EXISTS long"), Reply::Integer(1));
+}
