@@ -12,6 +12,7 @@ mod deaths;
 mod disks;
 mod false_alarm;
 mod goal;
+mod hidden_damage;
 mod history;
 mod lagging;
 mod migration;
@@ -70,6 +71,7 @@ pub enum Scenario {
     Recovery,
     FalseAlarm,
     WrongClocks,
+    HiddenDamage,
     /// From this version.
     Upgrade(u32),
 }
@@ -100,6 +102,7 @@ impl Scenario {
         let of_range = match seed % 1000 {
             620..636 => Some(Self::SlowDisks),
             800..815 => Some(Self::WrongClocks),
+            815..830 if !crate::goals::are_in_seed(seed) => Some(Self::HiddenDamage),
             830..840 => Some(Self::FalseAlarm),
             940..960 => Some(Self::DeadNodes),
             960.. => Some(Self::Recovery),
@@ -127,6 +130,9 @@ impl Scenario {
             Self::Rollback => ClusterSpec { nodes: 3, replication: 3, ..spec },
             Self::HistoryPowerCuts | Self::SlowDisks => ClusterSpec { history: spec.history.cold(), ..spec },
             Self::HistoryRot => ClusterSpec { history: spec.history.cold(), scrubs: true, ..spec },
+            Self::HiddenDamage => {
+                ClusterSpec { nodes: 3, replication: 3, history: spec.history.cold(), ..spec }
+            }
             Self::WithheldImage => ClusterSpec { nodes: 5, replication: 5, shards: 1, ..spec },
             Self::CutOffRouter => ClusterSpec { nodes: 4, replication: 3, shards: 2, ..spec },
             Self::DeadNodes => ClusterSpec { nodes: 5, replication: 3, shards: spec.shards.max(2), ..spec },
@@ -185,6 +191,7 @@ impl Scenario {
             Self::DeadNodes => deaths::kill_nodes_for_good(world, spec),
             Self::Recovery => recovery::recover_shards(world, spec),
             Self::WrongClocks => clocks::set_clocks_wrong(world),
+            Self::HiddenDamage => hidden_damage::drop_replicas(world, seed),
             Self::FalseAlarm => false_alarm::depose_live_leaders(world),
             Self::Upgrade(old) => upgrade::replace_each_node(world, old),
         }?;

@@ -5,6 +5,7 @@ mod erasure;
 mod hung_disk;
 mod lost;
 mod moves;
+mod removal;
 mod space;
 pub mod stream;
 

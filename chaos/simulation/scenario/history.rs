@@ -113,6 +113,20 @@ pub(super) fn rot_all_replicas(world: &mut World) -> ScenarioResult {
     Ok(())
 }
 
+/// Damages frames of each replica on these machines, each of which another replica has intact.
+pub(super) fn flip_frames(world: &mut World, machines: &[usize]) -> ScenarioResult {
+    const FRAMES_PER_REPLICA: usize = 8;
+    world.machines.iter().for_each(|machine| machine.history.lock().expects_damage = true);
+    let mut victims = victims(world);
+    let mut spent = BTreeSet::new();
+    for victim in (0..victims.len()).cycle().take(victims.len() * FRAMES_PER_REPLICA) {
+        if machines.contains(&victims[victim].machine) {
+            rot(world, &mut victims, victim, Rot::FlippedFrame, &mut spent);
+        }
+    }
+    if spent.is_empty() { Err("no blob is in the history files of two replicas".to_owned()) } else { Ok(()) }
+}
+
 fn victims(world: &World) -> Vec<Victim> {
     let victim = |(machine, status): (usize, ReplicaStatus)| {
         let files = HistoryFile::of_shard(&world.machines[machine].files(), status.shard);

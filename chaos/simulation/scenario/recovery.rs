@@ -77,7 +77,7 @@ pub(super) fn recover_shards(world: &mut World, spec: ClusterSpec) -> ScenarioRe
 }
 
 /// Shard 0 comes first, and its recovery may bring back others that the newest topology lacked.
-fn recover_all(world: &mut World) -> ScenarioResult<BTreeSet<ShardId>> {
+pub(super) fn recover_all(world: &mut World) -> ScenarioResult<BTreeSet<ShardId>> {
     let (mut recovered, mut shard) = (BTreeSet::new(), ShardId::METADATA);
     loop {
         let operator = operator(world);

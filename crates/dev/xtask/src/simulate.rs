@@ -24,8 +24,8 @@ const SEEDS: [&str; 2] = [
 const ACCOUNT_SEEDS: &str = "507,502,705,900";
 /// Disks that hang and crawl: in the scenario, and among random faults with work queues and with resharding.
 const SLOW_DISK_SEEDS: &str = "623,627,632,472,783";
-/// Nodes that stay dead, and recoveries of shards, one of them during a migration.
-const DEATH_SEEDS: &str = "941,962,965,986";
+/// Replicas that are dropped beside hidden damage, nodes that stay dead, and recoveries of shards, one of them during a migration.
+const DEATH_SEEDS: &str = "815,816,941,962,965,986";
 /// Values, locks and pub/sub, each time with backups: with migrations that faults interrupt, and in an upgrade.
 const VALUE_SEEDS: &str = "1000650,1000860";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
@@ -39,7 +39,7 @@ const SAME_SCENARIO: &str = "50";
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 48] = [
+const MUTANTS: [(&str, &str, &str); 49] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -78,6 +78,7 @@ const MUTANTS: [(&str, &str, &str); 48] = [
     ("overtake-own-ack", "373", EVERY_TENTH_SEED),
     ("trust-own-clock", "800", EVERY_SEED),
     ("ignore-heartbeat-delay", "800", EVERY_SEED),
+    ("drop-unverified", "816", EVERY_SEED),
     ("never-rebuild", "940", EVERY_SEED),
     ("recover-without-fence", "963", EVERY_SEED),
     ("recover-without-resuming", "960", EVERY_SEED),

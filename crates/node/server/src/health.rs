@@ -24,6 +24,7 @@ pub mod usage;
 pub mod values;
 pub mod workload;
 
+use rivermark_wire::peer as wire;
 use serde::{Deserialize, Serialize};
 
 /// A replica counts as caught up while it trails the commit by no more log entries than this.
@@ -85,5 +86,17 @@ impl Finding {
 
     pub(crate) fn of(self, shard: u32) -> Self {
         Self { shard: Some(shard), ..self }
+    }
+}
+
+impl From<wire::Finding> for Finding {
+    fn from(wire::Finding { kind, what, advice, shard }: wire::Finding) -> Self {
+        Self { kind, what, advice, shard, ..Self::default() }
+    }
+}
+
+impl From<Finding> for wire::Finding {
+    fn from(Finding { kind, what, advice, shard, .. }: Finding) -> Self {
+        Self { kind, what, advice, shard }
     }
 }

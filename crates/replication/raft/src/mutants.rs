@@ -105,6 +105,8 @@ pub enum Mutant {
     TrustOwnClock,
     /// The time in a response to a heartbeat counts as that of its arrival.
     IgnoreHeartbeatDelay,
+    /// Replicas are dropped without verifying those that stay.
+    DropUnverified,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

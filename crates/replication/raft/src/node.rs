@@ -52,7 +52,9 @@ use crate::node::lifetime::Lifetime;
 use crate::node::metadata::MetadataProposer;
 use crate::node::options::{InitialCluster, NodeOptions};
 use crate::node::repair::comparison::Comparer;
-use crate::node::repair::damage::ScrubCounters;
+use crate::node::repair::removal::RemovalGuard;
+use crate::node::repair::scrub::Scrubber;
+use crate::node::repair::verification::Verifier;
 use crate::node::rpc::caller::RpcCaller;
 use crate::offload::offload;
 use crate::replica::propose::linger::NodeLoad;
@@ -81,7 +83,7 @@ pub struct RaftNode {
     metadata: Arc<MetadataProposer>,
     comparer: Arc<Comparer>,
     discovery: Arc<Discovery>,
-    scrub_counters: Arc<ScrubCounters>,
+    removals: Arc<RemovalGuard>,
     /// Human-readable reasons why the cluster cannot be bootstrapped yet.
     bootstrap_blockers: Arc<Mutex<Vec<String>>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
@@ -126,8 +128,17 @@ impl RaftNode {
             lease_retry_max: timing.election_max() * 2,
             stopping: lifetime.stopping(),
         };
-        let comparer = Comparer { caller, view: Arc::clone(&view), hosted: Arc::clone(&hosted) };
+        let comparer =
+            Comparer { caller: caller.clone(), view: Arc::clone(&view), hosted: Arc::clone(&hosted) };
         let (initial, directory) = (Arc::new(options.initial.clone()), Arc::new(directory));
+        let scrubber = Arc::new(Scrubber {
+            settings: options.scrub,
+            directory: Arc::clone(&directory),
+            hosted: Arc::clone(&hosted),
+            counters: Arc::default(),
+            stopping: lifetime.stopping(),
+        });
+        let verifier = Verifier { caller, view: Arc::clone(&view), scrubber, passes: Default::default() };
         let discovery = Discovery {
             own: LocalIdentity {
                 node,
@@ -160,7 +171,7 @@ impl RaftNode {
             load: Arc::default(),
             stalled_ms: Arc::default(),
             move_throttle: Arc::default(),
-            scrub_counters: Arc::default(),
+            removals: Arc::new(RemovalGuard::new(verifier)),
             bootstrap_blockers: Arc::default(),
             tasks: Mutex::default(),
             options,

@@ -95,6 +95,25 @@ impl ShardHistory {
     pub fn scrub(&self, progress: &mut dyn FnMut(u64) -> bool) {
         let (fs, position_path) = (&*self.shared.fs, self.directory.join(POSITION_FILE));
         let position = words::read(fs, &position_path).unwrap_or_default().first().copied().unwrap_or(0);
+        let save_position = |sequence| drop(words::write(fs, &position_path, &[sequence]));
+        if self.verify_after(position, progress, save_position) {
+            let _ = fs.remove(&position_path);
+        }
+    }
+
+    /// Like [`Self::scrub`], for every file, however far the current pass is.
+    pub fn verify_all(&self, progress: &mut dyn FnMut(u64) -> bool) {
+        self.verify_after(0, progress, drop);
+    }
+
+    /// Returns false if it was interrupted.
+    fn verify_after(
+        &self,
+        position: u64,
+        progress: &mut dyn FnMut(u64) -> bool,
+        on_verified: impl Fn(u64),
+    ) -> bool {
+        let fs = &*self.shared.fs;
         // Later files are verified when they are written. The pass holds only keys, so that it keeps no file from being removed.
         let mut unverified: Vec<_> =
             self.files().iter().map(|file| (file.name.sequence, file.key())).collect();
@@ -110,10 +129,10 @@ impl ShardHistory {
                 file.with_path(|path| OpenFile::open_uncached(fs, path))?.verify(&mut read)
             });
             if !goes_on {
-                return;
+                return false;
             }
-            let _ = words::write(fs, &position_path, &[file.name.sequence]);
+            on_verified(file.name.sequence);
         }
-        let _ = fs.remove(&position_path);
+        true
     }
 }

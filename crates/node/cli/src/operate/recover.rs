@@ -86,6 +86,10 @@ fn describe(plan: &RecoveryPlan) -> Vec<String> {
         )
     };
     lines.extend(plan.silent.iter().map(silent));
+    lines.push(format!(
+"the lost nodes must stay stopped while they cannot reach node {node}: among themselves they would serve the old shard, and lose \
+         the writes that they take"
+));
     if shard == ShardId::METADATA {
         lines.push("shard 0 goes on from the latest users, settings and placement that any node knows. Later changes may be lost".to_owned());
         return lines;
@@ -100,6 +104,7 @@ fn describe(plan: &RecoveryPlan) -> Vec<String> {
         Some(at) => format!("it has every write until {} UTC: later ones may be lost", human::utc(at.get())),
         None => "it has every write until its last snapshot: later ones may be lost".to_owned(),
     });
+    lines.push("locks can be granted a second time, and counters and fencing tokens can repeat: stop the programs that rely on them".to_owned());
     lines.push("`*` reuses no id, but lost explicit ids can recur. Jobs whose acknowledgement is lost are delivered again".to_owned());
     lines.push(
         "other shards keep their part of a lost transaction or move. So what has come from them since then is lost whole: dead \

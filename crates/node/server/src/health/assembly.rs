@@ -87,6 +87,7 @@ fn node_status(
         other_clusters: (answer.iter().flat_map(|answer| answer.other_clusters.clone()))
             .map(|wire::OtherCluster { id, addresses }| OtherCluster { id, addresses })
             .collect(),
+        own_findings: answer.iter().flat_map(|answer| answer.findings.clone()).map(Into::into).collect(),
         lost_files: lost_files.map(|file| LostFile { shard: file.shard, path: file.path.clone() }).collect(),
     }
 }

@@ -140,6 +140,7 @@ fn check_node(status: &ClusterStatus, node: &NodeStatus) -> Vec<Finding> {
         let what = format!("node {id} is shutting down");
         findings.push(Finding::new("node-stopping", what, "restart it before you stop another node"));
     }
+    findings.extend(node.own_findings.iter().cloned());
     findings.extend(node.lost_files.iter().map(|file| lost_writes(id, file)));
     findings.extend(node.other_clusters.iter().map(|other| cluster_conflict(id, other)));
     findings.into_iter().map(|finding| finding.on(id)).collect()

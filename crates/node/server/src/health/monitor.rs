@@ -25,7 +25,7 @@ use crate::cluster::handle::ClusterHandle;
 use crate::health::Finding;
 use crate::health::absences::AbsenceTracker;
 use crate::health::assembly::{all_routers, assemble};
-use crate::health::checks::pressure_findings;
+use crate::health::checks::{copies, pressure_findings};
 use crate::health::events::Events;
 use crate::health::goal::{Leaderless, progress, statistics};
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
@@ -204,6 +204,7 @@ impl HealthMonitor {
             ignored_password: self.ignored_password().unwrap_or_default(),
             replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
             exceeds_maxmemory: (1..stored).contains(&self.config.maxmemory.get()),
+            findings: self.own_findings().into_iter().map(Into::into).collect(),
             lost_files: lost_files.collect(),
             disconnected_from: self.disconnected_from(),
             is_stopping: raft.is_stopping(),
@@ -220,6 +221,11 @@ impl HealthMonitor {
             workload: with_workloads.then(|| self.workload()),
             router_workloads: if with_workloads { self.routers.workloads() } else { Vec::new() },
         }
+    }
+
+    fn own_findings(&self) -> Vec<Finding> {
+        let unverified = self.cluster.raft.unverified_shards();
+        unverified.iter().map(|(shard, reason)| copies::unverified(*shard, reason)).collect()
     }
 
     fn disconnected_from(&self) -> Vec<u64> {

@@ -235,6 +235,9 @@ pub struct NodeStatus {
     /// Absent if there is no limit, or the node did not answer.
     #[serde(default)]
     pub move_bytes_per_second: Option<u64>,
+    /// The problems that only the node itself can see. They become findings of the cluster.
+    #[serde(skip)]
+    pub own_findings: Vec<Finding>,
 }
 
 /// Another cluster that has a node of this one as a member.

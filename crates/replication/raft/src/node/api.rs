@@ -146,6 +146,7 @@ impl RaftNode {
             view: Arc::clone(&self.view),
             discovery: Arc::clone(&self.discovery),
             dialer: Arc::clone(&self.options.dialer),
+            verifier: Arc::clone(&self.removals.verifier),
             survivor: Arc::new(Survivor {
                 view: Arc::clone(&self.view),
                 directory: Arc::clone(&self.directory),
@@ -209,7 +210,7 @@ impl RaftNode {
     }
 
     pub fn scrub_counters(&self) -> Arc<ScrubCounters> {
-        Arc::clone(&self.scrub_counters)
+        Arc::clone(&self.removals.verifier.scrubber.counters)
     }
 
     /// Returns human-readable reasons why this node has not bootstrapped or joined a cluster yet.
@@ -246,6 +247,11 @@ impl RaftNode {
     /// Returns the status of each replica, beginning with that of the metadata shard.
     pub fn statuses(&self) -> Vec<ReplicaStatus> {
         self.hosted.statuses()
+    }
+
+    /// The shards that keep a replica because those that would stay could not be verified, each with the reason.
+    pub fn unverified_shards(&self) -> Vec<(ShardId, String)> {
+        self.removals.failures()
     }
 
     /// Returns this node's files of acknowledged writes that their shards have lost.

@@ -23,7 +23,6 @@ use crate::node::options::Role;
 use crate::node::peers::watch::{PeerWatchTasks, PeerWatcher};
 use crate::node::reconcile::Reconciler;
 use crate::node::repair::rebuild::ReplicaRebuilder;
-use crate::node::repair::scrub::Scrubber;
 use crate::node::repair::{audit, failures, rollback_evidence};
 use crate::node::starter::ReplicaStarter;
 use crate::node::{RaftNode, disk_space, time};
@@ -72,6 +71,7 @@ impl RaftNode {
             directory: Arc::clone(&self.directory),
             hosted: Arc::clone(&self.hosted),
             bootstrapper,
+            removals: Arc::clone(&self.removals),
             founder: Founder::new(Arc::clone(&self.metadata)),
         })
     }
@@ -80,6 +80,7 @@ impl RaftNode {
         let (options, snapshots) = (&self.options, &self.directory.snapshots);
         let (view, leaders) = (Arc::clone(&self.view), Arc::clone(&self.view.leaders));
         let [placed, moving, versioned] = [(); 3].map(|()| Arc::clone(&view));
+        let peers_up = view.peers.up();
         let on_fatal = failures::on_fatal(&self.hosted, &self.lifetime, log, snapshots);
         ReplicaContext {
             node: options.node_id,
@@ -92,6 +93,7 @@ impl RaftNode {
             history: HistoryContext {
                 node: Arc::clone(&self.directory.history),
                 placement: Arc::new(move |shard| placed.placement(shard)),
+                peers_up: Arc::new(move || peers_up.borrow().clone()),
                 is_moving_here: Arc::new(move |shard| moving.is_moving_here(shard)),
                 move_throttle: Arc::clone(&self.move_throttle),
                 version: Arc::new(move || versioned.topology().version()),
@@ -157,7 +159,7 @@ impl RaftNode {
                 self.ticker,
                 stopping(),
             )),
-            spawn(Arc::new(self.scrubber()).run()),
+            spawn(Arc::clone(&self.removals.verifier.scrubber).run()),
             spawn(audit::run(
                 Arc::clone(&self.comparer),
                 self.options.protocol_version,
@@ -240,16 +242,6 @@ impl RaftNode {
         }
     }
 
-    fn scrubber(&self) -> Scrubber {
-        Scrubber {
-            settings: self.options.scrub,
-            directory: Arc::clone(&self.directory),
-            hosted: Arc::clone(&self.hosted),
-            counters: Arc::clone(&self.scrub_counters),
-            stopping: self.lifetime.stopping(),
-        }
-    }
-
     fn rebuilder(&self) -> ReplicaRebuilder {
         let joiner = Joiner {
             caller: self.comparer.caller.clone(),
@@ -263,7 +255,8 @@ impl RaftNode {
             directory: Arc::clone(&self.directory),
             hosted: Arc::clone(&self.hosted),
             joiner: Arc::new(joiner),
-            counters: Arc::clone(&self.scrub_counters),
+            counters: self.scrub_counters(),
+            removals: Arc::clone(&self.removals),
         }
     }
 }

@@ -22,6 +22,7 @@ use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::recovery::fence::{fenced_by, save_lost_writes};
 use crate::node::repair::rebuild::discard_replica;
+use crate::node::repair::removal::{Removal, RemovalGuard};
 use crate::replica::Replica;
 
 pub(crate) struct HostingController {
@@ -31,6 +32,7 @@ pub(crate) struct HostingController {
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) bootstrapper: Bootstrapper,
     pub(crate) founder: Founder,
+    pub(crate) removals: Arc<RemovalGuard>,
 }
 
 impl HostingController {
@@ -83,10 +85,11 @@ impl HostingController {
             let is_unwanted = !placed.contains(&self.node);
             if is_unwanted && self.hosted.is_removed(shard, self.directory.replica_id(shard)) {
                 if !self.has_needed_image(topology, shard) {
-                    self.retire(shard).await;
+                    self.retire(&replica).await;
                 }
             } else {
-                is_moving |= reconcile_placement(&self.view, &replica, placed, &legacy_nodes).await;
+                is_moving |=
+                    reconcile_placement(&self.view, &self.removals, &replica, placed, &legacy_nodes).await;
             }
         }
         Ok(is_moving)
@@ -136,8 +139,11 @@ impl HostingController {
         // An inconsistent replica is kept for the operator.
         let is_kept = |shard: &ShardId| damaged.get(shard).is_some_and(|damage| damage.successor.is_none());
         for shard in shards.into_iter().filter(|shard| topology.is_shard_removed(*shard) && !is_kept(shard)) {
-            tracing::info!(%shard, "removing the replica: its shard was removed from the cluster");
             self.hosted.stop(shard).await;
+            if self.removals.permit(shard, Removal::Own { voters: None }).is_err() {
+                continue;
+            }
+            tracing::info!(%shard, "removing the replica: its shard was removed from the cluster");
             self.hosted.forget_damage(shard);
             save_lost_writes(topology, &self.directory, shard).await;
             if let Err(error) = self.directory.remove_shard(shard).await {
@@ -148,15 +154,18 @@ impl HostingController {
 
     /// Stops a replica that was removed from its shard, and deletes its data. If the shard returns to this node, its
     /// next replica has another number.
-    async fn retire(&self, shard: ShardId) {
+    async fn retire(&self, replica: &Replica) {
         // The first release refuses a directory with replica numbers, and this node may have to be downgraded to that
         // release.
         if self.view.peers.check_replica_number_support().is_err() {
             return;
         }
+        let shard = replica.shard();
+        let voters = replica.members().0.voters.first().map_or(0, BTreeSet::len);
+        let Ok(permit) = self.removals.permit(shard, Removal::Own { voters: Some(voters) }) else { return };
         tracing::info!(%shard, "removing the replica: its shard has moved off this node");
         if let Err(error) =
-            discard_replica(&self.hosted, &self.directory, shard, ReplicaNumbers::draw()).await
+            discard_replica(&self.hosted, &self.directory, shard, ReplicaNumbers::draw(), permit).await
         {
             tracing::error!(%shard, %error, "cannot remove the replica's data");
         }
@@ -167,16 +176,19 @@ impl HostingController {
 /// start first. A later round finishes it. In a shard that is removed meanwhile, it never commits.
 async fn reconcile_placement(
     view: &ClusterView,
+    removals: &Arc<RemovalGuard>,
     replica: &Replica,
     placed: &[NodeId],
     legacy_nodes: &BTreeSet<NodeId>,
 ) -> bool {
     let (mut awaited_image, mut topology) =
         (replica.history.awaited_image.subscribe(), view.follow_topology());
+    let may_replace =
+        |before, after| removals.permit(replica.shard(), Removal::Voters { before, after }).is_ok();
     tokio::select! {
         biased;
         _ = awaited_image.wait_for(Option::is_some) => false,
         _ = topology.wait_for(|topology| topology.is_shard_removed(replica.shard())) => false,
-        is_moving = replica.reconcile_placement(placed, legacy_nodes) => is_moving,
+        is_moving = replica.reconcile_placement(placed, legacy_nodes, may_replace) => is_moving,
     }
 }

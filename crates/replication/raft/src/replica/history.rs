@@ -57,6 +57,8 @@ pub(crate) struct HistoryContext {
     pub(crate) node: Arc<NodeHistory>,
     /// The nodes that host a shard.
     pub(crate) placement: Arc<dyn Fn(ShardId) -> Vec<NodeId> + Send + Sync>,
+    /// The peers that respond. One that a shard is leaving may have the last intact copy of a blob.
+    pub(crate) peers_up: Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>,
     /// Whether a shard is moving to this node. A replica that is rebuilt is not throttled, because its shard lacks it meanwhile.
     pub(crate) is_moving_here: Arc<dyn Fn(ShardId) -> bool + Send + Sync>,
     pub(crate) move_throttle: Arc<MoveThrottle>,

@@ -124,11 +124,12 @@ impl Replica {
 
     /// Takes one step towards one voter on each of the nodes in `placed` if this replica leads. The nodes in `legacy_nodes`
     /// send no join requests, because they run the first release, whose replicas have no numbers. Returns whether there
-    /// may be more to do.
+    /// may be more to do. `may_replace` gets the number of voters and the nodes of the next ones.
     pub(crate) async fn reconcile_placement(
         &self,
         placed: &[NodeId],
         legacy_nodes: &BTreeSet<NodeId>,
+        may_replace: impl FnOnce(usize, BTreeSet<NodeId>) -> bool,
     ) -> bool {
         if !self.is_leader() {
             return false;
@@ -140,6 +141,11 @@ impl Replica {
         let caught_up =
             members.learners.iter().copied().filter(|learner| self.has_caught_up(*learner)).collect();
         let step = next_step(&members, &placed, &caught_up);
+        if let Some(Step::Replace(wanted)) = &step
+            && !may_replace(members.voters[0].len(), wanted.iter().map(|voter| voter.node()).collect())
+        {
+            return true;
+        }
         let done = match step.clone() {
             Some(Step::Finish) if mutants::is_on(Mutant::LeaveChangesHalfDone) => return true,
             Some(Step::Finish) => self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), at).await,

@@ -2,6 +2,7 @@
 
 use rivermark_cluster::planner::are_too_many_away;
 use rivermark_output::human;
+use rivermark_types::ShardId;
 
 use crate::health::Finding;
 use crate::health::resharding::ShardState;
@@ -30,6 +31,15 @@ pub(super) fn check_shard(status: &ClusterStatus, shard: &ShardStatus) -> Option
     let what = format!("shard {} has only {count} of {wanted} replicas", shard.id);
     let advice = "it gets the others once enough nodes respond and have room: start or add nodes";
     (count < wanted && !is_raised).then(|| Finding::new("replicas-missing", what, advice).of(shard.id))
+}
+
+pub fn unverified(shard: ShardId, reason: &str) -> Finding {
+    let what = format!(
+        "shard {shard} keeps a replica that it was to delete, because the others are not verified: {reason}"
+    );
+    let advice = "keep all its nodes running, so that they can repair each other. If entries stay damaged, copy the data directories, \
+                  and remove the entries with XDELDAMAGED";
+    Finding::new("replicas-unverified", what, advice).of(shard.get())
 }
 
 fn intact_replicas(shard: &ShardStatus) -> usize {

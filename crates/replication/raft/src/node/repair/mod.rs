@@ -6,5 +6,7 @@ pub(crate) mod damage;
 pub(crate) mod failures;
 pub(crate) mod image_wait;
 pub(crate) mod rebuild;
+pub(crate) mod removal;
 pub(crate) mod rollback_evidence;
 pub(crate) mod scrub;
+pub(crate) mod verification;

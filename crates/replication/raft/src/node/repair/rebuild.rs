@@ -46,6 +46,7 @@ use crate::node::leadership::transfer::transfer_one;
 use crate::node::recovery::fence;
 use crate::node::repair::damage::ScrubCounters;
 use crate::node::repair::image_wait;
+use crate::node::repair::removal::{Permit, Removal, RemovalGuard};
 use crate::replica::Replica;
 use crate::replica::divergence::history::Divergence;
 use crate::runtime::spawn;
@@ -67,6 +68,7 @@ pub(crate) struct ReplicaRebuilder {
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) joiner: Arc<Joiner>,
     pub(crate) counters: Arc<ScrubCounters>,
+    pub(crate) removals: Arc<RemovalGuard>,
 }
 
 impl ReplicaRebuilder {
@@ -147,6 +149,7 @@ impl ReplicaRebuilder {
             return Err("some of these entries exist only in its snapshot, so its data is kept".to_owned());
         }
         self.view.peers.check_replica_number_support()?;
+        let permit = self.removals.permit(shard, Removal::Own { voters: None })?;
         // With a new number, the leader has to commit an entry. Another diverged replica responds to its heartbeats
         // until it detects the divergence, but never accepts its entries.
         let successor = self.view.topology().tag_number(shard, ReplicaNumbers::draw());
@@ -164,7 +167,7 @@ impl ReplicaRebuilder {
                     "the shard has lost acknowledged writes; saved them for `rivermark lost-writes`"),
                 None => tracing::warn!(%shard, "the entries that the shard has lost contain no writes"),
             }
-            discard_replica(&self.hosted, &self.directory, shard, successor)
+            discard_replica(&self.hosted, &self.directory, shard, successor, permit)
                 .await
                 .map_err(|error| error.to_string())
         };
@@ -181,6 +184,7 @@ impl ReplicaRebuilder {
 
     async fn replace(&self, shard: ShardId, successor: u64) -> Result<(), String> {
         self.view.peers.check_replica_number_support()?;
+        let permit = self.removals.permit(shard, Removal::Own { voters: None })?;
         let is_placed_here = self.view.placement(shard).contains(&self.node);
         let may_count = is_placed_here || !self.hosted.is_removed(shard, self.directory.replica_id(shard));
         if may_count && !mutants::is_on(Mutant::SkipLeave) {
@@ -190,7 +194,7 @@ impl ReplicaRebuilder {
             return Err("its data must be kept".to_owned());
         }
         fence::save_lost_writes(&self.view.topology(), &self.directory, shard).await;
-        discard_replica(&self.hosted, &self.directory, shard, successor)
+        discard_replica(&self.hosted, &self.directory, shard, successor, permit)
             .await
             .map_err(|error| error.to_string())
     }
@@ -223,6 +227,7 @@ pub(crate) async fn discard_replica(
     directory: &Arc<DataDirectory>,
     shard: ShardId,
     successor: u64,
+    _: Permit,
 ) -> Result<(), ReplicaError> {
     hosted.stop(shard).await;
     if mutants::is_on(Mutant::RemoveLogFirst) {

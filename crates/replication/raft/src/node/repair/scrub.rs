@@ -23,6 +23,7 @@ use crate::node::hosted::HostedReplicas;
 use crate::node::options::ScrubOptions;
 use crate::node::repair::damage::ScrubCounters;
 use crate::offload::offload;
+use crate::replica::Replica;
 
 /// How long it may take to replace a damaged snapshot.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(120);
@@ -117,9 +118,13 @@ impl Scrubber {
             }
         }
         let snapshots = &self.directory.snapshots;
-        let shards = snapshots.shards().into_iter();
-        let damaged: Vec<_> =
-            shards.filter_map(|shard| verify_snapshot(snapshots, shard, &mut limiter)).collect();
+        let mut damaged = Vec::new();
+        for shard in snapshots.shards() {
+            match verify_snapshot(snapshots, shard, &mut |bytes| limiter.take(bytes)) {
+                Ok(found) => damaged.extend(found),
+                Err(error) => tracing::warn!(%shard, %error, "cannot scrub a snapshot"),
+            }
+        }
         counters.snapshot_damage.fetch_add(damaged.len() as u64, Ordering::Relaxed);
         for replica in self.hosted.all() {
             replica.history.files.scrub(&mut |bytes| limiter.take(bytes));
@@ -128,6 +133,29 @@ impl Scrubber {
         }
         counters.passes.fetch_add(1, Ordering::Relaxed);
         damaged
+    }
+
+    /// Reads all data of one replica at full speed, and deals with damage as a pass does.
+    ///
+    /// # Errors
+    /// Not everything could be read.
+    pub(crate) async fn scrub_now(self: &Arc<Self>, replica: &Replica) -> Result<(), String> {
+        let this = Arc::clone(self);
+        let files = Arc::clone(&replica.history.files);
+        let reading = offload(move || {
+            let mut goes_on = |_| !this.stopping.is_cancelled();
+            if let Some(log) = &this.directory.log {
+                this.record_log_damage(log.scrub(&mut goes_on).map_err(|error| error.to_string())?);
+            }
+            files.verify_all(&mut goes_on);
+            verify_snapshot(&this.directory.snapshots, files.shard(), &mut goes_on)
+                .map_err(|error| error.to_string())
+        });
+        if let Some(damaged) = reading.await.map_err(|error| error.to_string())?? {
+            self.counters.snapshot_damage.fetch_add(1, Ordering::Relaxed);
+            self.renew(damaged).await;
+        }
+        if self.stopping.is_cancelled() { Err("the node is shutting down".to_owned()) } else { Ok(()) }
     }
 
     fn record_log_damage(&self, scrubbed: ScrubReport) {
@@ -170,29 +198,26 @@ impl Scrubber {
 fn verify_snapshot(
     snapshots: &SnapshotStore,
     shard: ShardId,
-    limiter: &mut RateLimiter<'_>,
-) -> Option<DamagedSnapshot> {
+    progress: &mut dyn FnMut(u64) -> bool,
+) -> Result<Option<DamagedSnapshot>, StoreError> {
     let mut sequence = None;
     let mut verify = || -> Result<(), StoreError> {
         let Some(snapshot) = snapshots.latest(shard)? else { return Ok(()) };
         sequence = Some(snapshot.sequence());
         snapshot.drop_cached()?;
         for chunk in snapshot.chunks() {
-            if !limiter.take(chunk?.len() as u64) {
+            if !progress(chunk?.len() as u64) {
                 break;
             }
         }
         Ok(())
     };
     match verify() {
-        Ok(()) => None,
+        Ok(()) => Ok(None),
         Err(StoreError::Corruption(corruption)) => {
             tracing::error!(%shard, %corruption, "a snapshot is damaged");
-            Some(DamagedSnapshot { shard, what: corruption.to_string(), sequence })
+            Ok(Some(DamagedSnapshot { shard, what: corruption.to_string(), sequence }))
         }
-        Err(error) => {
-            tracing::warn!(%shard, %error, "cannot scrub a snapshot");
-            None
-        }
+        Err(error) => Err(error),
     }
 }

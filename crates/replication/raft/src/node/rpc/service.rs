@@ -22,8 +22,10 @@ use crate::node::bootstrap::join::{JoinArgs, handle_join};
 use crate::node::cluster_view::ClusterView;
 use crate::node::metadata::MetadataProposer;
 use crate::node::peers::updates::updates;
+use crate::node::recovery::fence::fenced_by;
 use crate::node::recovery::survivor::Survivor;
 use crate::node::repair::comparison::take_step;
+use crate::node::repair::verification::Verifier;
 use crate::node::rpc::append_handler::handle_appends;
 use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
 use crate::node::rpc::replica_lookup::{ReplicaLookup, engine_stopped};
@@ -58,6 +60,7 @@ pub(crate) struct Service {
     pub(crate) discovery: Arc<Discovery>,
     pub(crate) dialer: Arc<dyn Dialer>,
     pub(crate) survivor: Arc<Survivor>,
+    pub(crate) verifier: Arc<Verifier>,
 }
 
 impl Service {
@@ -154,9 +157,15 @@ impl RaftCalls for Service {
         let (replica, files) =
             (self.lookup.hosted.get(shard), self.lookup.directory.history.store.shard(shard));
         let (out, frames) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
+        let mut first = wire::FetchBlobsResponse::default();
+        // A replica from before a recovery will never have more than it has now.
+        if fenced_by(&self.view.topology(), &self.lookup.directory, shard).is_some() {
+            first.last_blob = u64::MAX;
+            first.last_attach = u64::MAX;
+        }
         // In a task, because a write-out must not be cancelled with the call.
         spawn(async move {
-            let (mut first, mut transfers) = Default::default();
+            let mut transfers = Arc::default();
             if let Some(replica) = replica {
                 first = replica.history.prepare_to_serve(caller, &blobs).await;
                 transfers = Arc::clone(&replica.network.snapshot_transfers);
@@ -245,6 +254,17 @@ impl RaftCalls for Service {
         let replica = self.lookup.hosted.get(shard).filter(|replica| replica.is_leader());
         let replica = replica.ok_or_else(|| Status::unavailable("not the shard's leader"))?;
         reset_time(&replica, &self.view.topology()).await.map(Response::new)
+    }
+
+    async fn verify(&self, request: Request<wire::VerifyRequest>) -> Reply<wire::VerifyResponse> {
+        let wire::VerifyRequest { target, other_voters } = request.into_inner();
+        let shard = self.lookup.shard(target)?;
+        let verified = if other_voters {
+            self.verifier.verify_voters(shard, sender(target.as_ref()).node()).await
+        } else {
+            self.verifier.verify_own(shard).await
+        };
+        verified.map(|()| Response::new(wire::VerifyResponse {})).map_err(Status::failed_precondition)
     }
 
     async fn checkpoint(&self, request: Request<wire::CheckpointRequest>) -> Reply<wire::CheckpointResponse> {

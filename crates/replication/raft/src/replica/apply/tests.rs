@@ -87,6 +87,7 @@ fn history_of(
     let context = HistoryContext {
         node,
         placement: Arc::new(|_| Vec::new()),
+        peers_up: Arc::new(Default::default),
         is_moving_here: Arc::new(|_| false),
         move_throttle: Arc::default(),
         version: Arc::new(|| 0),

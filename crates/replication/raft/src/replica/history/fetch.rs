@@ -143,6 +143,17 @@ impl ReplicaHistory {
         self.complete(roots, BlobId::default(), Purpose::Repair).await
     }
 
+    /// Checks that every blob of the machine is in an intact file, after fetching those that are not.
+    pub(crate) async fn check_complete(self: &Arc<Self>) -> Result<(), String> {
+        let gaps = self.repair_all().await.map_err(|status| status.message().to_owned())?;
+        if gaps.blobs.is_empty() {
+            return Ok(());
+        }
+        // The repair finds out which entries they are.
+        self.request_repair();
+        Err("entries are damaged, and no other replica has sent them".to_owned())
+    }
+
     /// Returns whether all blobs are here now.
     pub(super) async fn fetch_staged(&self, roots: Roots) -> bool {
         self.complete(roots, BlobId::default(), Purpose::Staged).await.is_ok_and(|gaps| gaps.blobs.is_empty())
@@ -195,7 +206,7 @@ impl ReplicaHistory {
         Ok(gaps)
     }
 
-    /// Asks each other replica in turn, and removes what it gets from `missing`.
+    /// Asks each other replica in turn, then the remaining nodes, and removes what it gets from `missing`.
     async fn fetch(&self, missing: &mut BTreeSet<BlobRef>, purpose: Purpose) -> Result<(), Unrepaired> {
         // Peers that are starting too would let each request time out, and the node's other shards would wait for that.
         if self.is_starting.load(Ordering::Relaxed) && !missing.is_empty() {
@@ -208,7 +219,9 @@ impl ReplicaHistory {
         // A node that is down would delay every repair.
         let first = self.last_source.load(Ordering::Relaxed);
         placed.sort_by_key(|node| node.get() != first);
-        for node in sender.into_iter().chain(placed) {
+        let mut others = (self.context.peers_up)();
+        others.retain(|node| !placed.contains(node) && Some(*node) != sender);
+        for node in sender.into_iter().chain(placed).chain(others.iter().copied()) {
             let mut asked = None;
             while let wanted = next_request(missing, asked)
                 && let Some(&last) = wanted.last()
@@ -218,19 +231,23 @@ impl ReplicaHistory {
                 let Ok(response) = response.inspect_err(
                     |status| tracing::debug!(shard = %self.shard, %node, %status, "cannot fetch blobs"),
                 ) else {
-                    unrepaired.is_certain = false;
+                    unrepaired.is_certain &= others.contains(&node);
                     break;
                 };
                 if missing.len() < before {
                     self.last_source.store(node.get(), Ordering::Relaxed);
+                }
+                asked = Some(last);
+                // Such a node gets no further blobs, and usually has none at all.
+                if others.contains(&node) {
+                    continue;
                 }
                 // Without its transfer, the sender may have collected the blobs.
                 let may_come = response.last_blob < last.id.get()
                     || response.last_attach < self.state.lock().files_attach
                     || (Some(node) == sender && !response.is_sending_snapshot);
                 unrepaired.is_certain &= !may_come || missing.range(..=last).next().is_none();
-                (unrepaired.applied_next, asked) =
-                    (unrepaired.applied_next.max(response.applied_next), Some(last));
+                unrepaired.applied_next = unrepaired.applied_next.max(response.applied_next);
             }
         }
         if missing.is_empty() { Ok(()) } else { Err(unrepaired) }
