@@ -108,8 +108,8 @@ scaling:
   hook: true
   # How long the Job waits for that. Give Helm a `--timeout` that is as long.
   waitSeconds: 3600
-  # Whether to split shards even if a command of the last day worked only because its keys shared one, and to remove the last
-  # nodes of a zone.
+  # Whether to split shards even if a command of the last day worked only because its keys shared one, to remove the last
+  # nodes of a zone, and to lower `replication` below 3.
   force: false
 
 backup:

@@ -82,7 +82,7 @@ def test_one_node_grows_to_three_copies_and_back(api: Api, directory: Path) -> N
         assert not release.jobs("scale")
         with pytest.raises(AssertionError, match="pre-upgrade hooks failed"):
             release.upgrade("nodes=1,replication=1")
-        assert "it removes all nodes of zone" in next(directory.glob(f"{release.name}-scale-*.log")).read_text()
+        assert "with a replication of 1" in next(directory.glob(f"{release.name}-scale-*.log")).read_text()
         release.upgrade("nodes=1,replication=1,scaling.force=true")
         release.settle(1)
     assert release.uids() == uids

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use rivermark_cluster::{Command, GoalChange};
+use rivermark_cluster::{Command, GoalChange, GoalRequest};
 use rivermark_fs::FileSystem;
 use rivermark_raft::AdminClient;
 use rivermark_tests::Reply;
@@ -65,7 +65,8 @@ pub(super) fn set_goal(world: &mut World, name: &str, change: GoalChange) -> Sce
     world.log(&format!("the goal changes: {change:?}"));
     run_client(world, name, async move {
         let operator = operator();
-        while operator.change(&Command::SetGoal(change)).await.is_err() {
+        let request = Command::RequestGoal(GoalRequest { change, is_forced: true, colocation: None });
+        while operator.change(&request).await.is_err() {
             sleep(RETRY_PAUSE).await;
         }
     })

@@ -33,7 +33,9 @@ fn one_node_grows_to_three_copies_and_shrinks_again_under_load() {
     assert!(refusal(&cluster.operate(&["set-replication", "1"])).contains("--force"));
     assert!(has_copies(&cluster, 3) && kinds(&cluster.status(0)["hints"]).is_empty());
     cluster.assert_replicas_agree();
-    expect_success(&cluster.operate(&["scale", "--nodes", "1", "--replication", "1"]));
+    let refusal = cluster.operate(&["scale", "--nodes", "1", "--replication", "1"]).stderr;
+    assert!(String::from_utf8_lossy(&refusal).contains("--force"));
+    expect_success(&cluster.operate(&["scale", "--nodes", "1", "--replication", "1", "--force"]));
     assert!(has_copies(&cluster, 1) && members(&cluster) == [1]);
     finish_without_errors(load, &cluster);
 }

@@ -10,7 +10,7 @@ use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis, versions};
 
 use crate::colocation::Colocation;
-use crate::goal::{ConfiguredGoal, GoalChange, Step};
+use crate::goal::{ConfiguredGoal, GoalChange, GoalRequest, Step};
 use crate::recovery::record::Recovery;
 use crate::settings::{Setting, SettingError};
 use crate::topology::{Node, NodeState, Topology};
@@ -70,7 +70,7 @@ pub enum Command {
     SetDefaultPolicy(DefaultPolicy),
     /// Removes the default policy with this pattern, if there is one. Needs `versions::QUEUES`.
     RemoveDefaultPolicy(Bytes),
-    /// Needs `versions::GOALS`, like the commands below.
+    /// It has no guards, because earlier releases have applied theirs before they send it. Needs `versions::GOALS`, like the commands below.
     SetGoal(GoalChange),
     /// Takes all of these steps, or none.
     TakeSteps {
@@ -109,6 +109,8 @@ pub enum Command {
     RecordColocation(Colocation),
     /// Sets the recorded times that are later than this one back to it. Needs `versions::TIME_RESET`.
     ResetTime(UnixMillis),
+    /// Like [`Command::SetGoal`], but a risky goal is rejected unless it is forced. Needs `versions::GUARDED_GOALS`.
+    RequestGoal(GoalRequest),
 }
 
 impl Command {
@@ -133,6 +135,7 @@ impl Command {
             Self::Recover(_) | Self::RecordConfiguredGoal(_) | Self::RecordColocation(_) => {
                 versions::ACCOUNTS
             }
+            Self::RequestGoal(_) => versions::GUARDED_GOALS,
             Self::ResetTime(_) => versions::TIME_RESET,
             Self::SetGoal(change) if change.version() >= versions::RESHARDING => change.version(),
             Self::TakeSteps { steps, .. } => steps.iter().map(Step::version).max().unwrap_or(versions::FIRST),

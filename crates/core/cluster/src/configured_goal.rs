@@ -1,15 +1,14 @@
 //! The goal that the nodes' configuration states. Each number is adopted once, when it changes, so that operators can still cancel
 //! it or set another one.
 
-use crate::goal::{ConfiguredGoal, GoalChange};
-use crate::planner::splits;
+use crate::goal::{ConfiguredGoal, GoalChange, GoalRequest};
 use crate::topology::Topology;
 
 /// What follows from a configured goal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Adoption {
     /// To be proposed in this order.
-    pub changes: Vec<GoalChange>,
+    pub changes: Vec<GoalRequest>,
     /// To be recorded afterwards; `None` if it is recorded already.
     pub record: Option<ConfiguredGoal>,
     /// Why the other numbers are not adopted, and how to fix that.
@@ -17,18 +16,21 @@ pub struct Adoption {
 }
 
 impl Topology {
-    /// `may_split` is false while clients rely on slots sharing a shard.
-    pub fn adopt(&self, configured: ConfiguredGoal, may_split: bool) -> Adoption {
+    /// The last two arguments are those of a [`GoalRequest`].
+    pub fn adopt(&self, configured: ConfiguredGoal, is_forced: bool, colocation: Option<&str>) -> Adoption {
         let (mut wanted, mut record, mut adoption) =
             (self.clone(), self.configured_goal, Adoption::default());
         let nodes = configured.nodes.filter(|it| Some(*it) != record.nodes).map(GoalChange::Scale);
         let shards = configured.shards.filter(|it| Some(*it) != record.shards).map(GoalChange::Reshard);
         let replication = configured.replication.filter(|it| Some(*it) != record.replication);
         for change in self.in_order(nodes, replication).into_iter().chain(shards) {
-            match wanted.try_configured(change, may_split) {
+            let request = GoalRequest { change, is_forced, colocation: colocation.map(str::to_owned) };
+            match wanted.try_configured(&request) {
                 Ok(changed) => {
-                    adoption.changes.extend(changed.is_some().then_some(change));
-                    wanted = changed.unwrap_or(wanted);
+                    if let Some(changed) = changed {
+                        adoption.changes.push(request);
+                        wanted = changed;
+                    }
                     match change {
                         GoalChange::Scale(_) => record.nodes = configured.nodes,
                         GoalChange::Reshard(_) => record.shards = configured.shards,
@@ -42,10 +44,10 @@ impl Topology {
     }
 
     /// `None` if the cluster has or pursues that number already.
-    fn try_configured(&self, change: GoalChange, may_split: bool) -> Result<Option<Self>, String> {
+    fn try_configured(&self, request: &GoalRequest) -> Result<Option<Self>, String> {
         let highest = self.nodes.keys().next_back().map_or(0, |node| node.get());
         let members = (highest == self.nodes.len() as u64).then_some(highest);
-        match change {
+        match request.change {
             GoalChange::Scale(count) if self.goal.nodes.or(members) == Some(count) => return Ok(None),
             // Only an operator can stop the nodes once they are removed.
             GoalChange::Scale(count) if highest > count => {
@@ -57,12 +59,6 @@ impl Topology {
             GoalChange::Replicate(count) if self.replication() == count as usize => return Ok(None),
             _ => {}
         }
-        let changed = self.with_goal(change).map_err(|rejection| rejection.to_string())?;
-        if matches!(change, GoalChange::Reshard(_)) && !may_split && splits(&changed) {
-            let reason = "its number of shards separates keys that a command of the last day needed in one shard: give those the \
-                same hash tag, or set `force = true`";
-            return Err(reason.to_owned());
-        }
-        Ok(Some(changed))
+        self.with_request(request).map(Some).map_err(|rejection| rejection.to_string())
     }
 }

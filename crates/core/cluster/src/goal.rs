@@ -67,6 +67,16 @@ pub enum GoalChange {
     Cancel,
 }
 
+/// A change of the goal, with what its guards need to know.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GoalRequest {
+    pub change: GoalChange,
+    pub is_forced: bool,
+    /// Describes a command of the last day that worked only because its keys shared a shard. The proposer looks for one, because
+    /// the machine has no clock, and nodes record such commands with a delay.
+    pub colocation: Option<String>,
+}
+
 impl GoalChange {
     /// The cluster version that it needs.
     pub fn version(self) -> u32 {

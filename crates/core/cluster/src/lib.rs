@@ -41,10 +41,11 @@ pub use colocation::Colocation;
 pub use command::Command;
 pub use configured_goal::Adoption;
 pub use fork::{fork_id, is_fork};
-pub use goal::{ConfiguredGoal, Departure, Goal, GoalChange, Step};
+pub use goal::{ConfiguredGoal, Departure, Goal, GoalChange, GoalRequest, Step};
+
 pub use leaders::leader_targets;
 pub use machine::Machine;
-pub use outcome::{Outcome, Rejection};
+pub use outcome::{Outcome, Rejection, Risk};
 pub use preferred_leader::prefer_leader;
 pub use recovery::record::Recovery;
 pub use replicated::METADATA;

@@ -6,6 +6,7 @@
 //!
 //! The machine does not know which nodes are alive or which ones lead: it holds decisions, not observations.
 
+mod guards;
 mod nodes;
 mod recovery;
 mod resharding;
@@ -24,7 +25,7 @@ use crate::codec::DecodeError;
 use crate::colocation::Colocation;
 use crate::command::{Bootstrap, Command};
 use crate::encoding;
-use crate::goal::{Departure, GoalChange, Step};
+use crate::goal::{Departure, GoalChange, GoalRequest, Step};
 use crate::outcome::{Outcome, Rejection};
 use crate::settings::Setting;
 use crate::topology::{FIRST_VERSION, Node, NodeState, Shard, Topology};
@@ -132,7 +133,10 @@ impl Machine {
             Command::SetDefaultPolicy(policy) => self.set_default_policy(&policy.pattern, Some(policy)),
             Command::RemoveDefaultPolicy(pattern) => self.set_default_policy(pattern, None),
             Command::SetZone { node, zone } => self.set_zone(*node, zone),
-            Command::SetGoal(change) => self.set_goal(*change),
+            Command::SetGoal(change) => {
+                self.set_goal(&GoalRequest { change: *change, is_forced: true, colocation: None })
+            }
+            Command::RequestGoal(request) => self.set_goal(request),
             Command::Join { node, zone } => self.all_or_nothing(|machine| machine.join(node, zone)),
             Command::CommitMigration(id) => self.commit_migration(*id),
             Command::AbortMigration(id) => self.abort_migration(*id),
@@ -159,13 +163,13 @@ impl Machine {
         Ok(Change::Made)
     }
 
-    fn set_goal(&mut self, change: GoalChange) -> Result<Change, Rejection> {
+    fn set_goal(&mut self, request: &GoalRequest) -> Result<Change, Rejection> {
         // A retry may arrive after the node is gone.
-        if matches!(change, GoalChange::Depart(node, departure) if departure != Departure::Drain && self.topology.is_removed(node))
+        if matches!(request.change, GoalChange::Depart(node, departure) if departure != Departure::Drain && self.topology.is_removed(node))
         {
             return Ok(Change::None);
         }
-        let changed = Arc::new(self.topology.with_goal(change)?);
+        let changed = Arc::new(self.topology.with_request(request)?);
         Ok(Change::made_if(std::mem::replace(&mut self.topology, changed) != self.topology))
     }
 

@@ -133,6 +133,25 @@ pub enum Rejection {
     /// Aborting a committed migration, switching one that is not committed, or ending one that has not switched.
     #[error("migration {id} is not in the phase that this step needs")]
     MigrationPhase { id: u64 },
+    #[error(
+        "the goal was refused, because {0}. To go ahead anyway, pass --force, or set `force = true` in the goal file (`scaling.force` in the chart)"
+    )]
+    NeedsForce(Risk),
+}
+
+/// Why a goal must be forced.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Risk {
+    #[error("with a replication of {0}, the loss of one node stops shards")]
+    FewReplicas(u32),
+    /// Names the zones, and what to do instead.
+    #[error("it removes all nodes of zone {0}")]
+    LostZones(String),
+    /// See [`crate::GoalRequest::colocation`].
+    #[error(
+        "it separates slots that share a shard: {0}. Such commands get CROSSSLOT once their keys are in different shards, so give the keys the same hash tag"
+    )]
+    Split(String),
 }
 
 impl Outcome {

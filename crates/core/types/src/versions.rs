@@ -63,3 +63,5 @@ pub const VALUES: u32 = 9;
 pub const SELECTION: u32 = 9;
 /// A shard's time can be reset.
 pub const TIME_RESET: u32 = 10;
+/// The metadata shard itself refuses a risky goal that is not forced.
+pub const GUARDED_GOALS: u32 = 10;

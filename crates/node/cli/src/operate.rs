@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use self::goal::Pursuit;
 use self::rpc::{POLL_INTERVAL, operator, status, try_connecting};
-use self::split::SplitGuard;
+use self::split::Requester;
 use crate::admin::{RESPONSE_TIMEOUT, ask, endpoint};
 use crate::args::{OperateArguments, OperateTarget, WaitFor};
 use crate::client::Client;
@@ -66,8 +66,7 @@ impl Operation {
 
     async fn perform(&self, arguments: &OperateArguments) -> anyhow::Result<()> {
         let depart = |node: &u64, departure| GoalChange::Depart(NodeId::new(*node), departure);
-        let mut replication = None;
-        let (change, goal) = match arguments {
+        let (change, goal, is_forced) = match arguments {
             OperateArguments::AddNode { node, target } => {
                 return self.add_node(node, &target.connection).await;
             }
@@ -81,37 +80,47 @@ impl Operation {
             OperateArguments::Recover { shard, accept_data_loss, .. } => {
                 return self.recover(ShardId::new(*shard), *accept_data_loss).await;
             }
-            OperateArguments::Scale { nodes, shards, replication: wanted, split, .. } => {
-                let mut guard = self.guard(split.force).await?;
-                // A chart passes the current number before every upgrade, which must not be completed by that.
-                replication = wanted.filter(|wanted| *wanted as usize != guard.topology.replication());
-                guard.lower_replication(replication)?;
-                (guard.scale((*nodes).into(), *shards, split.goal.dry_run).await?, &split.goal)
+            OperateArguments::Scale { nodes, split, .. } => {
+                (GoalChange::Scale((*nodes).into()), &split.goal, split.force)
             }
             OperateArguments::SetReplication { replicas, force, goal } => {
-                (self.guard(*force).await?.set_replication(*replicas)?, goal)
+                (GoalChange::Replicate(*replicas), goal, *force)
             }
             OperateArguments::Reshard { shards, split } => {
-                (self.guard(split.force).await?.admit(GoalChange::Reshard(*shards)).await?, &split.goal)
+                (GoalChange::Reshard(*shards), &split.goal, split.force)
             }
             OperateArguments::Isolate { key, undo, split } => {
                 let slot = Slot::of(key.as_encoded_bytes());
                 let change = if *undo { GoalChange::Unisolate(slot) } else { GoalChange::Isolate(slot) };
-                (self.guard(split.force).await?.admit(change).await?, &split.goal)
+                (change, &split.goal, split.force)
             }
-            OperateArguments::Rebalance { goal } => (GoalChange::Rebalance, goal),
-            OperateArguments::Drain { node, goal } => (depart(node, Departure::Drain), goal),
-            OperateArguments::RemoveNode { node, goal } => (depart(node, Departure::Remove), goal),
+            OperateArguments::Rebalance { goal } => (GoalChange::Rebalance, goal, false),
+            OperateArguments::Drain { node, goal } => (depart(node, Departure::Drain), goal, false),
+            OperateArguments::RemoveNode { node, goal } => (depart(node, Departure::Remove), goal, false),
             OperateArguments::ReplaceNode { old, new, goal } => {
-                (depart(old, Departure::ReplaceWith(NodeId::new(*new))), goal)
+                (depart(old, Departure::ReplaceWith(NodeId::new(*new))), goal, false)
             }
         };
+        let topology = self.operator.topology().await?;
+        let mut requester = Requester { operator: &self.operator, topology, is_forced, requests: Vec::new() };
+        let (change, replication) =
+            if let OperateArguments::Scale { nodes, shards, replication, .. } = arguments {
+                // A chart passes the current number before every upgrade, which must not be completed by that.
+                let replication =
+                    replication.filter(|wanted| *wanted as usize != requester.topology.replication());
+                (requester.add_scale((*nodes).into(), *shards, replication, goal.dry_run).await?, replication)
+            } else {
+                requester.add(change).await?;
+                (change, None)
+            };
         let ends_at_removal = matches!(arguments, OperateArguments::Scale { wait_for: WaitFor::Removal, .. });
         let Self { operator, client, wait_max } = self;
         if goal.dry_run {
             return preview::print(&operator.topology().await?, &status(client).await?, change, replication);
         }
-        Pursuit { operator, client, wait_max: *wait_max, change, replication, ends_at_removal }.run().await?;
+        Pursuit { operator, client, wait_max: *wait_max, change, replication, ends_at_removal }
+            .run(requester.requests)
+            .await?;
         self.mention_few_replicas().await;
         Ok(())
     }
@@ -123,10 +132,6 @@ impl Operation {
             .iter()
             .filter(|hint| hint.kind == "few-replicas")
             .for_each(|hint| say!("{}; {}", hint.what, hint.advice));
-    }
-
-    async fn guard(&self, is_forced: bool) -> anyhow::Result<SplitGuard<'_>> {
-        Ok(SplitGuard { operator: &self.operator, topology: self.operator.topology().await?, is_forced })
     }
 
     async fn add_node(&self, address: &str, connection: &ConnectionArguments) -> anyhow::Result<()> {

@@ -8,7 +8,7 @@ use toml_edit::{Document, Item};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GoalFile {
     pub goal: ConfiguredGoal,
-    /// Like `--force` of `rivermark cluster reshard`.
+    /// Like `--force` on the command line.
     pub is_forced: bool,
 }
 

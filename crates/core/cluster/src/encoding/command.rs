@@ -6,8 +6,9 @@ use bytes::Bytes;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 
 use super::goal::{
-    read_change, read_colocation, read_configured_goal, read_replicas, read_steps, read_zone, write_change,
-    write_colocation, write_configured_goal, write_replicas, write_steps, write_zone,
+    read_change, read_colocation, read_configured_goal, read_replicas, read_request, read_steps, read_zone,
+    write_change, write_colocation, write_configured_goal, write_replicas, write_request, write_steps,
+    write_zone,
 };
 use super::recovery::{read_recovery, write_recovery};
 use super::topology::{
@@ -83,6 +84,7 @@ impl Command {
             Self::RecordConfiguredGoal(goal) => writer.message(29, |w| write_configured_goal(w, *goal)),
             Self::RecordColocation(colocation) => writer.message(30, |w| write_colocation(w, colocation)),
             Self::ResetTime(now) => writer.message(31, |w| w.number(1, now.get())),
+            Self::RequestGoal(request) => writer.message(32, |w| write_request(w, request)),
         }
         writer.into_bytes()
     }
@@ -130,6 +132,7 @@ impl Command {
             29 => read_configured_goal(message).map(Self::RecordConfiguredGoal),
             30 => read_colocation(message).map(Self::RecordColocation),
             31 => read_number(message, "time").map(UnixMillis::new).map(Self::ResetTime),
+            32 => read_request(message).map(Self::RequestGoal),
             _ => Err(DecodeError::Unknown { what: "command", number: tag }),
         }
     }
@@ -388,7 +391,7 @@ mod tests {
             &[19, 20, 21, 22],
             &[23, 24, 25, 26, 27],
             &[28, 29, 30],
-            &[31],
+            &[31, 32],
         ];
         assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
         assert_eq!(Setting::ALL.map(|setting| setting.version(1)), [1, 1, 1, 1, 1, 3, 9]);

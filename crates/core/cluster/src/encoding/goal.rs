@@ -5,7 +5,7 @@ use rivermark_types::{NodeId, ShardId, UnixMillis};
 use super::migration::{read_slot, read_transfer, write_transfer};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::colocation::Colocation;
-use crate::goal::{ConfiguredGoal, Departure, Goal, GoalChange, Step};
+use crate::goal::{ConfiguredGoal, Departure, Goal, GoalChange, GoalRequest, Step};
 
 pub(super) fn write_goal(writer: &mut Writer, goal: &Goal) {
     goal.nodes.into_iter().for_each(|count| writer.number(1, count));
@@ -96,6 +96,27 @@ pub(super) fn read_change(mut reader: Reader<'_>) -> Result<GoalChange, DecodeEr
         9 => field.narrow().map(GoalChange::Replicate),
         _ => Err(DecodeError::Unknown { what: "goal change", number: tag }),
     }
+}
+
+pub(super) fn write_request(writer: &mut Writer, request: &GoalRequest) {
+    writer.message(1, |w| write_change(w, request.change));
+    writer.number(2, request.is_forced.into());
+    if let Some(colocation) = &request.colocation {
+        writer.text(3, colocation);
+    }
+}
+
+pub(super) fn read_request(mut reader: Reader<'_>) -> Result<GoalRequest, DecodeError> {
+    let (mut change, mut is_forced, mut colocation) = (None, false, None);
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => change = Some(read_change(field.message()?)?),
+            2 => is_forced = field.number()? != 0,
+            3 => colocation = Some(field.text()?),
+            _ => reader.unknown("goal request field", tag)?,
+        }
+    }
+    Ok(GoalRequest { change: change.ok_or(DecodeError::Missing("goal change"))?, is_forced, colocation })
 }
 
 fn read_scale_with_shards(mut reader: Reader<'_>) -> Result<GoalChange, DecodeError> {

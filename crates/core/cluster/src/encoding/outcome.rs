@@ -5,7 +5,7 @@ use bytes::Bytes;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::codec::{DecodeError, Reader, UnknownFields, Writer};
-use crate::outcome::{Outcome, Rejection};
+use crate::outcome::{Outcome, Rejection, Risk};
 
 impl Outcome {
     pub fn encode(&self) -> Bytes {
@@ -88,7 +88,15 @@ fn write_rejection(writer: &mut Writer, rejection: &Rejection) {
         Rejection::MigrationPhase { id } => of_value(writer, 37, *id),
         Rejection::ReplicationAboveNodes { nodes } => of_value(writer, 38, *nodes),
         Rejection::RecoveredMeanwhile => kind(39),
+        Rejection::NeedsForce(Risk::FewReplicas(count)) => of_value(writer, 40, u64::from(*count)),
+        Rejection::NeedsForce(Risk::LostZones(zones)) => of_text(writer, 41, zones),
+        Rejection::NeedsForce(Risk::Split(colocation)) => of_text(writer, 42, colocation),
     }
+}
+
+fn of_text(writer: &mut Writer, kind: u64, text: &str) {
+    writer.number(1, kind);
+    writer.text(5, text);
 }
 
 fn of_shard(writer: &mut Writer, kind: u64, shard: ShardId) {
@@ -173,6 +181,9 @@ fn read_rejection(mut reader: Reader<'_>) -> Result<Rejection, DecodeError> {
         37 => Rejection::MigrationPhase { id: id()? },
         38 => Rejection::ReplicationAboveNodes { nodes: id()? },
         39 => Rejection::RecoveredMeanwhile,
+        40 => Rejection::NeedsForce(Risk::FewReplicas(narrow()?)),
+        41 => Rejection::NeedsForce(Risk::LostZones(name.unwrap_or_default())),
+        42 => Rejection::NeedsForce(Risk::Split(name.unwrap_or_default())),
         number => return Err(DecodeError::Unknown { what: "rejection", number }),
     })
 }

@@ -41,7 +41,7 @@ pub struct GoalArguments {
 /// Options shared by the subcommands that may split shards.
 #[derive(Clone, Debug, Args)]
 pub struct SplitArguments {
-    /// Split shards even if a command of the last day worked only because its keys shared one; remove the last nodes of a zone
+    /// Split shards even if a command of the last day worked only because its keys shared one; remove the last nodes of a zone; go below 3 replicas
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]

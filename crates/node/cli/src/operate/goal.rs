@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::bail;
 use rivermark_cluster::planner::plan;
-use rivermark_cluster::{Command, Departure, GoalChange, NodeState, Shard, Step, Topology, versions};
+use rivermark_cluster::{
+    Command, Departure, GoalChange, GoalRequest, NodeState, Shard, Step, Topology, versions,
+};
 use rivermark_output::say;
 use rivermark_raft::{AdminClient, Need, complete_upgrade};
 use rivermark_server::health::goal::{describe_left, progress, statistics};
@@ -32,9 +34,9 @@ pub(super) struct Pursuit<'a> {
 }
 
 impl Pursuit<'_> {
-    pub(super) async fn run(&self) -> anyhow::Result<()> {
+    pub(super) async fn run(&self, requests: Vec<GoalRequest>) -> anyhow::Result<()> {
         let topology = self.operator.topology().await?;
-        let changes = topology.in_order(Some(self.change), self.replication);
+        let changes: Vec<GoalChange> = requests.iter().map(|request| request.change).collect();
         let wanted =
             changes.iter().try_fold(topology.clone(), |topology, change| topology.with_goal(*change))?;
         let (is_scale, version) =
@@ -45,8 +47,8 @@ impl Pursuit<'_> {
         }
         let mut set_at = None;
         if needs_version || topology.version() >= versions::GOALS {
-            for change in changes {
-                set_at = Some(self.operator.change(&Command::SetGoal(change)).await?);
+            for request in requests {
+                set_at = Some(self.operator.change(&topology.goal_command(request)).await?);
             }
         } else {
             self.mark_draining().await?;

@@ -1,74 +1,61 @@
-//! Decides whether a goal may split shards or give up a zone, and how many shards a `scale` asks for.
-//!
-//! A split is the one change that clients can notice: a command that needs a single shard gets CROSSSLOT once its keys are apart.
+//! Converts a command's arguments into requests for the cluster's guards, and decides how many shards a `scale` asks for.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use anyhow::bail;
-use rivermark_cluster::planner::splits;
-use rivermark_cluster::{GoalChange, Topology, versions};
+use rivermark_cluster::{GoalChange, GoalRequest, Topology, versions};
 use rivermark_output::{human, say, say_err};
 use rivermark_raft::{AdminClient, Need, complete_upgrade};
 use rivermark_server::health::workload::{ColocatedKeys, find_colocation};
 
-pub(super) struct SplitGuard<'a> {
+pub(super) struct Requester<'a> {
     pub(super) operator: &'a AdminClient,
+    /// With the goals that have been requested so far.
     pub(super) topology: Topology,
     pub(super) is_forced: bool,
+    pub(super) requests: Vec<GoalRequest>,
 }
 
-impl SplitGuard<'_> {
+impl Requester<'_> {
+    /// Tries the change first, so that a command with two changes makes both or none.
+    ///
     /// # Errors
-    /// The goal is invalid, or would split shards although clients rely on slots sharing one.
-    pub(super) async fn admit(&self, change: GoalChange) -> anyhow::Result<GoalChange> {
-        if let Some(keys) = self.objection(change).await? {
-            bail!(
-                "the goal was refused, because it separates slots that share a shard: {}. Such commands get CROSSSLOT once their keys are in \
-                 different shards. Give the keys the same hash tag, or pass --force",
-                describe(&keys)
-            );
-        }
-        Ok(change)
-    }
-
-    /// # Errors
-    /// A typo would delete the only redundancy.
-    pub(super) fn set_replication(&self, count: u32) -> anyhow::Result<GoalChange> {
-        if (count as usize) < self.topology.replication().min(3) && !self.is_forced {
-            bail!(
-                "with a replication of {count}, the loss of one node stops shards. If you want that, add --force"
-            );
-        }
-        Ok(GoalChange::Replicate(count))
-    }
-
-    /// Fewer replicas may be what makes fewer nodes possible.
-    pub(super) fn lower_replication(&mut self, replication: Option<u32>) -> anyhow::Result<()> {
-        if let Some(count) = replication.filter(|count| (*count as usize) < self.topology.replication()) {
-            self.topology = self.topology.with_goal(GoalChange::Replicate(count))?;
-        }
+    /// The cluster would refuse it.
+    pub(super) async fn add(&mut self, change: GoalChange) -> anyhow::Result<()> {
+        let request =
+            GoalRequest { change, is_forced: self.is_forced, colocation: self.colocation(change).await? };
+        self.topology = self.topology.with_request(&request)?;
+        self.requests.push(request);
         Ok(())
     }
 
-    /// Shards that were not asked for are added only if nothing stands in the way. Unless `is_dry_run`, that raises the version.
-    pub(super) async fn scale(
-        &self,
+    /// Adds the requests of a `scale`, and returns its change of nodes and shards.
+    pub(super) async fn add_scale(
+        &mut self,
         nodes: u64,
         shards: Option<u32>,
+        replication: Option<u32>,
         is_dry_run: bool,
     ) -> anyhow::Result<GoalChange> {
+        let mut scale = GoalChange::Scale(nodes);
+        for mut change in self.topology.in_order(Some(scale), replication) {
+            if change == scale {
+                scale = self.scale(nodes, shards, is_dry_run).await?;
+                change = scale;
+            }
+            self.add(change).await?;
+        }
+        Ok(scale)
+    }
+
+    /// Shards that were not asked for are added only if nothing stands in the way. Unless `is_dry_run`, that raises the version.
+    async fn scale(&self, nodes: u64, shards: Option<u32>, is_dry_run: bool) -> anyhow::Result<GoalChange> {
         let change = scale_change(&self.topology, nodes, shards);
-        if let Some(reason) =
-            lost_zones(&self.topology, &self.topology.with_goal(change)?).filter(|_| !self.is_forced)
-        {
-            bail!("the goal was refused, because {reason}");
-        }
         if shards.is_some() || change == GoalChange::Scale(nodes) {
-            return self.admit(change).await;
+            return Ok(change);
         }
-        let reason = match self.objection(change).await? {
-            Some(keys) => {
-                format!("{}. `rivermark cluster reshard {nodes} --force` adds them anyway", describe(&keys))
+        // A goal that is refused anyway must not raise the version.
+        self.topology.with_request(&GoalRequest { change, is_forced: self.is_forced, colocation: None })?;
+        let reason = match self.colocation(change).await? {
+            Some(colocation) => {
+                format!("{colocation}. `rivermark cluster reshard {nodes} --force` adds them anyway")
             }
             None if is_dry_run => return Ok(change),
             None => match complete_upgrade(self.operator, Need::Required(change.version())).await {
@@ -80,8 +67,9 @@ impl SplitGuard<'_> {
         Ok(GoalChange::Scale(nodes))
     }
 
-    async fn objection(&self, change: GoalChange) -> anyhow::Result<Option<ColocatedKeys>> {
-        if !begins_split(&self.topology, &self.topology.with_goal(change)?) || self.is_forced {
+    /// Asks the nodes only if the answer matters.
+    async fn colocation(&self, change: GoalChange) -> anyhow::Result<Option<String>> {
+        if !self.topology.begins_split(&self.topology.with_goal(change)?) || self.is_forced {
             return Ok(None);
         }
         let (keys, silent) = find_colocation(self.operator, &self.topology).await;
@@ -90,7 +78,7 @@ impl SplitGuard<'_> {
                 "node {node} did not respond, so it is unknown whether its clients rely on slots sharing a shard"
             );
         }
-        Ok(keys)
+        Ok(keys.as_ref().map(describe))
     }
 }
 
@@ -105,37 +93,6 @@ fn scale_change(topology: &Topology, nodes: u64, shards: Option<u32>) -> GoalCha
     topology.scale_change(nodes, Some(wanted).filter(|wanted| *wanted != current))
 }
 
-/// Names the zones that would have no node left, and nodes that could go instead. Those that have yet to join may be in any zone.
-fn lost_zones(before: &Topology, wanted: &Topology) -> Option<String> {
-    let mut zones = BTreeMap::<&str, Vec<_>>::new();
-    before
-        .active_nodes()
-        .filter(|node| !before.is_dead(*node))
-        .for_each(|node| zones.entry(before.zone(node)).or_default().push(node));
-    let kept: BTreeSet<&str> = wanted.active_nodes().map(|node| wanted.zone(node)).collect();
-    let lost: Vec<&str> =
-        zones.keys().copied().filter(|zone| !zone.is_empty() && !kept.contains(zone)).collect();
-    let surplus = before.active_nodes().count().saturating_sub(wanted.active_nodes().count());
-    let take_from_largest =
-        || zones.values_mut().filter(|nodes| nodes.len() > 1).max_by_key(|nodes| nodes.len())?.pop();
-    let instead: Vec<String> =
-        std::iter::from_fn(take_from_largest).take(surplus).map(|node| node.to_string()).collect();
-    let way = match instead.len() == surplus {
-        true => format!(
-            "Remove nodes {} with `rivermark cluster remove-node` instead, or pass --force",
-            instead.join(", ")
-        ),
-        false => "Keep more nodes, or pass --force".to_owned(),
-    };
-    (!lost.is_empty()).then(|| format!("it removes all nodes of zone {}. {way}", lost.join(" and of zone ")))
-}
-
-/// A command that only repeats the pending goal resumes waiting for it, and is not refused.
-fn begins_split(before: &Topology, wanted: &Topology) -> bool {
-    let (old, new) = (before.goal(), wanted.goal());
-    (old.shards != new.shards || !new.isolate.is_subset(&old.isolate)) && splits(wanted)
-}
-
 fn describe(ColocatedKeys { node, age_ms, names: [one, other] }: &ColocatedKeys) -> String {
     let age = human::duration((*age_ms).max(1000));
     format!(
@@ -145,6 +102,8 @@ fn describe(ColocatedKeys { node, age_ms, names: [one, other] }: &ColocatedKeys)
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::collections::BTreeSet;
+
     use rivermark_cluster::command::Bootstrap;
     use rivermark_cluster::{Command, Machine, Node, NodeState};
     use rivermark_types::{NodeId, Slot};
@@ -200,7 +159,7 @@ pub(super) mod tests {
     #[test]
     fn only_a_new_goal_that_separates_slots_needs_the_check() {
         let begins =
-            |before: &Topology, change| begins_split(before, &before.with_goal(change).expect("valid"));
+            |before: &Topology, change| before.begins_split(&before.with_goal(change).expect("valid"));
         let (idle, isolate) = (cluster(versions::RESHARDING), GoalChange::Isolate(Slot::of(b"orders")));
         assert!(begins(&idle, GoalChange::Reshard(8)) && begins(&idle, isolate));
         assert!(!begins(&idle, GoalChange::Reshard(3)) && !begins(&idle, GoalChange::Reshard(1)));

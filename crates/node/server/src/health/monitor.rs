@@ -276,8 +276,9 @@ impl HealthMonitor {
     /// What follows from `goal-file`, or why it cannot be read.
     pub fn adoption(&self) -> Option<Result<Adoption, String>> {
         let (read, topology) = (self.goal_file.lock().clone()?, self.cluster.topology());
-        let may_split = |file: &GoalFile| file.is_forced || self.workload().colocation.is_none();
-        topology.cluster_id().map(|_| read.map(|file| topology.adopt(file.goal, may_split(&file))))
+        let colocation =
+            self.workload().colocation.map(|_| "a command of the last day needed its keys in one shard");
+        topology.cluster_id().map(|_| read.map(|file| topology.adopt(file.goal, file.is_forced, colocation)))
     }
 
     fn goal_file_hints(&self) -> Vec<Finding> {

@@ -53,7 +53,9 @@ async fn adopt(
         return Err(format!("that of node {} is different", other.node));
     }
     complete_upgrade(&**health_monitor, Need::Required(versions::ACCOUNTS)).await?;
-    for command in changes.into_iter().map(Command::SetGoal).chain([Command::RecordConfiguredGoal(record)]) {
+    let topology = cluster.topology();
+    let commands: Vec<Command> = changes.into_iter().map(|request| topology.goal_command(request)).collect();
+    for command in commands.into_iter().chain([Command::RecordConfiguredGoal(record)]) {
         tracing::info!(?command, "adopting the goal file");
         let changed = cluster.change(command).await.map_err(|error| error.to_string())?;
         changed.map_err(|rejection| rejection.to_string())?;

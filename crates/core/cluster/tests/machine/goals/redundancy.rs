@@ -3,7 +3,7 @@
 use proptest::test_runner::RngSeed;
 use rivermark_cluster::command::Recover;
 use rivermark_cluster::planner::review_members;
-use rivermark_cluster::{ConfiguredGoal, NodeState, Recovery, Setting};
+use rivermark_cluster::{ConfiguredGoal, GoalRequest, NodeState, Recovery, Setting};
 use rivermark_types::ReplicaId;
 
 use super::*;
@@ -211,10 +211,10 @@ fn a_configured_goal_is_adopted_once_and_removes_no_node() {
     let mut model = Model::current(3, 3, 0);
     let adopt = |model: &mut Model, nodes, shards, may_split| {
         let configured = ConfiguredGoal { nodes: Some(nodes), shards: Some(shards), replication: Some(3) };
-        let adoption = model.machine.topology().adopt(configured, may_split);
-        adoption.changes.iter().for_each(|change| model.apply(&Command::SetGoal(*change)));
+        let adoption = model.machine.topology().adopt(configured, may_split, Some("a WATCH"));
+        adoption.changes.iter().for_each(|request| model.apply(&Command::RequestGoal(request.clone())));
         adoption.record.into_iter().for_each(|record| model.apply(&Command::RecordConfiguredGoal(record)));
-        (adoption.changes, adoption.refusals.len())
+        (Vec::from_iter(adoption.changes.iter().map(|request| request.change)), adoption.refusals.len())
     };
     assert_eq!(adopt(&mut model, 3, 3, true), (vec![], 0));
     assert_eq!(adopt(&mut model, 5, 5, false), (vec![GoalChange::Scale(5)], 1));
@@ -222,6 +222,39 @@ fn a_configured_goal_is_adopted_once_and_removes_no_node() {
     assert_eq!(adopt(&mut model, 5, 5, true), (vec![GoalChange::Reshard(5)], 0));
     model.reach(GoalChange::Scale(4));
     assert_eq!(adopt(&mut model, 3, 5, true), (vec![], 1));
+}
+
+#[test]
+fn the_machine_refuses_a_risky_goal_unless_it_is_forced_or_logged_by_an_earlier_release() {
+    for (change, reason) in [
+        (GoalChange::Replicate(2), "a replication of 2"),
+        (GoalChange::Scale(3), "all nodes of zone"),
+        (GoalChange::Reshard(8), "a WATCH"),
+    ] {
+        let apply = |command: Command| {
+            let command = Command::decode(&command.encode()).expect("it round-trips");
+            let outcome = Model::current(4, 3, 4).machine.apply(&command);
+            rivermark_cluster::Outcome::decode(&outcome.encode()).expect("it round-trips").into_result()
+        };
+        let request = |is_forced| {
+            Command::RequestGoal(GoalRequest { change, is_forced, colocation: Some("a WATCH".into()) })
+        };
+        assert!(apply(request(false)).expect_err(reason).to_string().contains(reason));
+        assert!(apply(request(true)).is_ok() && apply(Command::SetGoal(change)).is_ok(), "{change:?}");
+    }
+}
+
+#[test]
+fn a_goal_file_needs_force_for_few_replicas_unless_the_cluster_has_them_already() {
+    let mut model = Model::current(3, 3, 0);
+    let adopt = |model: &Model, is_forced| {
+        let configured = ConfiguredGoal { replication: Some(1), ..ConfiguredGoal::default() };
+        let adoption = model.machine.topology().adopt(configured, is_forced, None);
+        (adoption.changes.len(), adoption.refusals.len())
+    };
+    assert_eq!([adopt(&model, false), adopt(&model, true)], [(0, 1), (1, 0)]);
+    model.reach(GoalChange::Replicate(1));
+    assert_eq!(adopt(&model, false), (0, 0));
 }
 
 #[derive(Clone, Debug)]
