@@ -2,8 +2,10 @@
 
 import base64
 import hashlib
+import hmac
 import http.server
 import os
+import re
 import socket
 import ssl
 import subprocess
@@ -12,7 +14,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs, parse_qsl, quote, urlencode, urlsplit
 
 import pytest
 import redis
@@ -22,10 +24,43 @@ MIB = 1 << 20
 
 
 class StrictStore(http.server.BaseHTTPRequestHandler):
-    """One upload. Like a bucket with Object Lock it requires checksums, and like R2 parts of equal size."""
+    """One upload. It checks signatures like Amazon, checksums like Object Lock, and the sizes of parts like R2."""
 
     protocol_version = "HTTP/1.1"
     parts: dict[int, bytes]
+    body: bytes
+
+    def parse_request(self) -> bool:
+        if not super().parse_request():
+            return False
+        self.body = self.rfile.read(int(self.headers["Content-Length"] or 0))
+        if code := self.signature_error():
+            self.respond(403, f"<Error><Code>{code}</Code></Error>")
+        return not code
+
+    def signature_error(self) -> str | None:
+        """Verifies Signature Version 4."""
+        pattern = r"AWS4-HMAC-SHA256 Credential=id/(\S+), ?SignedHeaders=(\S+), ?Signature=(\w+)"
+        if not (match := re.fullmatch(pattern, self.headers["Authorization"] or "")):
+            return "AuthorizationHeaderMalformed"
+        scope, signed, signature = match.groups()
+        sent = {name.lower() for name in self.headers}
+        required = {name for name in sent if name in ("host", "content-md5") or name.startswith("x-amz-")}
+        if not required <= set(signed.split(";")):
+            return "AccessDenied"
+        digest = self.headers["x-amz-content-sha256"]
+        if digest not in (hashlib.sha256(self.body).hexdigest(), "UNSIGNED-PAYLOAD"):
+            return "XAmzContentSHA256Mismatch"
+        url = urlsplit(self.path)
+        query = urlencode(sorted(parse_qsl(url.query, keep_blank_values=True)), quote_via=quote)
+        headers = "".join(f"{name}:{self.headers[name]}\n" for name in signed.split(";"))
+        request = "\n".join([self.command, url.path, query, headers, signed, digest])
+        date = self.headers["x-amz-date"]
+        text = "\n".join(["AWS4-HMAC-SHA256", date, scope, hashlib.sha256(request.encode()).hexdigest()])
+        key = b"AWS4secret"
+        for part in (date[:8], "us-east-1", "s3", "aws4_request", text):
+            key = hmac.digest(key, part.encode(), "sha256")
+        return None if key.hex() == signature else "SignatureDoesNotMatch"
 
     def respond(self, status: int, body: str = "") -> None:
         self.send_response(status)
@@ -44,14 +79,12 @@ class StrictStore(http.server.BaseHTTPRequestHandler):
         self.respond(204)
 
     def do_PUT(self) -> None:
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        if self.headers["Content-MD5"] != base64.b64encode(hashlib.md5(body).digest()).decode():
+        if self.headers["Content-MD5"] != base64.b64encode(hashlib.md5(self.body).digest()).decode():
             return self.respond(400, "<Error><Code>InvalidRequest</Code></Error>")
-        self.parts[int(parse_qs(urlsplit(self.path).query)["partNumber"][0])] = body
+        self.parts[int(parse_qs(urlsplit(self.path).query)["partNumber"][0])] = self.body
         return self.respond(200)
 
     def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["Content-Length"] or 0))
         sizes = {len(part) for _, part in sorted(self.parts.items())[:-1]}
         if "uploadId" not in self.path:
             self.respond(200, "<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>")
@@ -103,6 +136,7 @@ def test_a_strict_store_with_a_self_signed_certificate(tmp_path: Path) -> None:
         trusting = environment | {"AWS_CA_BUNDLE": str(certificate)}
         for name, variables, status, message in [
             ("untrusted", environment, 1, "AWS_CA_BUNDLE"),
+            ("forged", trusting | {"AWS_SECRET_ACCESS_KEY": "wrong"}, 1, "SignatureDoesNotMatch"),
             ("refused", trusting, 1, "InvalidPart"),
             ("complete", trusting, 0, ""),
         ]:

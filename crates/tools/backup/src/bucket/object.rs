@@ -83,6 +83,7 @@ fn client(bucket: &str, settings: &Settings, may_replace: bool) -> anyhow::Resul
         Some(endpoint) => builder.with_endpoint(endpoint),
         None => builder.with_virtual_hosted_style_request(is_label),
     };
+    let transport = transport.signing_with(Arc::clone(&credentials), &settings.region);
     let builder = builder.with_credentials(credentials).with_http_connector(transport);
     Ok(builder.with_retry(retries(settings.attempts)).build()?)
 }

@@ -10,10 +10,11 @@ use async_trait::async_trait;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http_body_util::{BodyExt, Limited};
-use hyper::header::{HeaderValue, IF_NONE_MATCH, RANGE};
+use hyper::header::{HeaderName, HeaderValue, IF_NONE_MATCH, RANGE};
 use hyper::{Method, Response, StatusCode};
 use md5::{Digest, Md5};
 use object_store::ClientOptions;
+use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
     HttpResponseBody, HttpService,
@@ -40,6 +41,8 @@ const ERROR_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Transport {
     client: Client,
     may_replace: bool,
+    /// The credentials and the region of the bucket. `None` in a client that fetches credentials.
+    signer: Option<(AwsCredentialProvider, String)>,
 }
 
 impl Transport {
@@ -50,14 +53,38 @@ impl Transport {
                 .with_context(|| format!("cannot use {} (AWS_CA_BUNDLE)", path.display()))?,
             None => rustls_native_certs::load_native_certs().certs,
         };
-        Ok(Self { client: builder(trusted)?.connect_timeout(CONNECT_TIMEOUT).build()?, may_replace })
+        Ok(Self {
+            client: builder(trusted)?.connect_timeout(CONNECT_TIMEOUT).build()?,
+            may_replace,
+            signer: None,
+        })
     }
 
     /// A proxy would answer with the role of its own machine.
     pub fn for_metadata() -> anyhow::Result<Self> {
         let builder = builder(Vec::new())?.no_proxy();
         let client = builder.connect_timeout(METADATA_TIMEOUT).read_timeout(METADATA_TIMEOUT).build()?;
-        Ok(Self { client, may_replace: true })
+        Ok(Self { client, may_replace: true, signer: None })
+    }
+
+    pub fn signing_with(self, credentials: AwsCredentialProvider, region: &str) -> Self {
+        Self { signer: Some((credentials, region.to_owned())), ..self }
+    }
+
+    /// Adds a header to a request that `object_store` has signed, and signs it again. Amazon refuses an unsigned `Content-MD5`.
+    async fn add_header(
+        &self,
+        request: &mut HttpRequest,
+        name: HeaderName,
+        value: HeaderValue,
+    ) -> Result<(), HttpError> {
+        request.headers_mut().insert(name, value);
+        let Some((credentials, region)) = &self.signer else { return Ok(()) };
+        let failed = |error: object_store::Error| HttpError::new(HttpErrorKind::Unknown, error);
+        let credential = credentials.get_credential().await.map_err(failed)?;
+        let digest = signed_digest(request);
+        let authorizer = AwsAuthorizer::new(&credential, "s3", region).with_sign_payload(digest.is_some());
+        authorizer.try_authorize(request, digest.as_deref()).map_err(failed)
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
@@ -94,11 +121,11 @@ impl HttpService for Transport {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if request.method() == Method::PUT && request.body().content_length() > 0 {
             let checksum = content_md5(request.body().clone()).await?;
-            request.headers_mut().insert("content-md5", checksum);
+            self.add_header(&mut request, HeaderName::from_static("content-md5"), checksum).await?;
         }
         if is_completion(&request) && !self.may_replace {
             let mut conditional = request.clone();
-            conditional.headers_mut().insert(IF_NONE_MATCH, HeaderValue::from_static("*"));
+            self.add_header(&mut conditional, IF_NONE_MATCH, HeaderValue::from_static("*")).await?;
             match self.send(conditional).await {
                 // Such a store leaves only the check that the upload has just made.
                 Err(failure) if failure.has_status(StatusCode::NOT_IMPLEMENTED) => {}
@@ -129,6 +156,12 @@ fn builder(trusted: Vec<CertificateDer<'static>>) -> anyhow::Result<ClientBuilde
         // A redirect would take the session token to another host, for which the signature is not valid anyway.
         .redirect(reqwest::redirect::Policy::none())
         .user_agent(concat!("rivermark/", env!("CARGO_PKG_VERSION"))))
+}
+
+/// The SHA-256 of the body from the first signature, so that a part of up to a gigabyte is not hashed twice.
+fn signed_digest(request: &HttpRequest) -> Option<Vec<u8>> {
+    let hex = request.headers().get("x-amz-content-sha256")?.to_str().ok()?;
+    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok()).collect()
 }
 
 /// A bucket with Object Lock demands a checksum of each part. All stores know this one, unlike `x-amz-checksum-…`.
