@@ -17,6 +17,7 @@ mod membership;
 mod moves;
 mod order;
 mod overload;
+mod passwords;
 mod pubsub;
 mod quickstart;
 mod recovery;

@@ -176,3 +176,20 @@ fn a_scan_by_score_holds_up_no_other_large_read() {
     wait_for_finding(&cluster, "disk-stalled", 0, "a read of");
     other.assert_entries(&ok(&mut cluster.connect(0), "XRANGE other - +"), &other.live);
 }
+
+#[test]
+fn doctor_reports_a_shard_whose_followers_both_hang() {
+    let (cluster, leader) = cluster_with_history();
+    let mut followers = [1, 2].map(|next| cluster.connect((leader + next) % NODES));
+    for follower in &mut followers {
+        ok(follower, HANG);
+    }
+    let address = format!("--address=127.0.0.1:{}", cluster.http_port(leader));
+    let output = std::process::Command::new(binary()).args(["doctor", &address]).output().expect("it runs");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("could not be compared"), "{output:?}");
+    assert_eq!(output.status.code(), Some(1));
+    for follower in &mut followers {
+        ok(follower, "DEBUG SET-DISK-DELAY 0");
+    }
+    cluster.wait_until_healthy();
+}

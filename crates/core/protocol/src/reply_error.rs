@@ -217,6 +217,7 @@ reply_errors! {
     UserNameInvalid => "ERR Usernames can't contain spaces or null characters",
     UserTooLarge => "ERR The user's definition is larger than the server accepts",
     UsersTooLarge => "ERR The definitions of all users are larger than the server accepts",
+    DefaultUserConflict(reason) => "ERR The user default was not changed, because {}",
     UserContended => "TRYAGAIN The user is being changed by others at the same time, this change was not applied",
     CannotRemoveDefaultUser => "ERR The 'default' user cannot be removed",
     UnknownUser(name) => "ERR User '{}' not found",

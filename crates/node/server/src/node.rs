@@ -77,6 +77,7 @@ impl Node {
             Arc::clone(&cluster),
             Arc::clone(&clients),
             Arc::clone(&telemetry),
+            certificates.clone(),
             lifetime.started,
         ));
         let access = Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster)));

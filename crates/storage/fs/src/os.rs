@@ -64,14 +64,23 @@ impl FileSystem for OsFileSystem {
     }
 
     fn available_bytes(&self, path: &Path) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(path)?;
+        let stat = sizes(path)?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 
     fn total_bytes(&self, path: &Path) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(path)?;
+        let stat = sizes(path)?;
         Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
     }
+}
+
+/// FUSE by default, and tmpfs without a limit, report no blocks at all. That does not mean that they are full.
+fn sizes(path: &Path) -> io::Result<rustix::fs::StatVfs> {
+    let stat = rustix::fs::statvfs(path)?;
+    if stat.f_blocks == 0 {
+        return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system reports no size"));
+    }
+    Ok(stat)
 }
 
 impl File for OsFile {
@@ -118,5 +127,19 @@ impl File for OsFile {
 
     fn drop_cached(&self) -> io::Result<()> {
         Ok(rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_space_of_a_file_system_without_blocks_is_unknown() {
+        let without_blocks = Path::new("/proc");
+        for result in [OsFileSystem.available_bytes(without_blocks), OsFileSystem.total_bytes(without_blocks)]
+        {
+            assert_eq!(result.map_err(|error| error.kind()), Err(io::ErrorKind::Unsupported));
+        }
     }
 }

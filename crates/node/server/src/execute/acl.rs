@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rivermark_acl::password::hash_text;
 use rivermark_acl::{RuleError, describe, rules};
 use rivermark_cluster::command::SetUser;
-use rivermark_cluster::users::{DEFAULT_USER, Selector, User};
+use rivermark_cluster::users::{DEFAULT_USER, Passwords, Selector, User};
 use rivermark_cluster::{Command, Rejection, Topology};
 use rivermark_protocol::commands::parsed::{AclCommand, UserChange};
 use rivermark_protocol::commands::resolve;
@@ -83,6 +83,13 @@ pub async fn change_user(node: &Node, change: &UserChange) -> Result<(), ReplyEr
         let user = rules::apply(&current, &change.rules).map_err(rule_error)?;
         if !user.fits(&change.name) {
             return Err(ReplyError::UserTooLarge);
+        }
+        if change.name == DEFAULT_USER
+            && replaces == 0
+            && let Some(reason) =
+                Box::pin(node.health_monitor.password_conflict(user.passwords == Passwords::NoPass)).await
+        {
+            return Err(ReplyError::DefaultUserConflict(reason.into()));
         }
         let refused = |reason: String| ReplyError::AclModifier(Bytes::from_static(b"db="), reason.into());
         complete_upgrade(&*node.health_monitor, Need::Required(user.version())).await.map_err(refused)?;

@@ -2,6 +2,7 @@
 
 pub mod copies;
 mod goal;
+pub(super) mod passwords;
 mod redundancy;
 mod replicas;
 mod stalls;

@@ -92,7 +92,7 @@ fn check_comparison(comparison: &Comparison) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Err(reason) = &comparison.index {
         let what = format!("the replicas of shard {shard} could not be compared ({reason})");
-        findings.push(Finding::new("not-compared", what, "run doctor again when the shard has a leader"));
+        findings.push(Finding::new("not-compared", what, "run doctor again when the shard serves"));
     }
     if comparison.differs() {
         let what = format!("replicas of shard {shard} differ");

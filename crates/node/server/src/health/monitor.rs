@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rivermark_cluster::planner::{self, Absences, Plan};
-use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
 use rivermark_cluster::{Adoption, Topology};
 use rivermark_config::{Config, GoalFile, Role};
 use rivermark_raft::{ReplicaStatus, offload};
@@ -25,6 +24,7 @@ use crate::cluster::handle::ClusterHandle;
 use crate::health::Finding;
 use crate::health::absences::AbsenceTracker;
 use crate::health::assembly::{all_routers, assemble};
+use crate::health::checks::passwords::{ConfiguredPasswords, is_default_open};
 use crate::health::checks::{copies, pressure_findings};
 use crate::health::events::Events;
 use crate::health::goal::{Leaderless, progress, statistics};
@@ -36,6 +36,7 @@ use crate::health::status::{ClusterStatus, LocalNodeInfo, StorageStatus};
 use crate::health::usage::NodeUsage;
 use crate::health::workload::shard_loads;
 use crate::process::version::VERSION;
+use crate::security::tls::Certificates;
 use crate::telemetry::Telemetry;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -46,6 +47,8 @@ pub struct HealthMonitor {
     pub(crate) cluster: Arc<ClusterHandle>,
     clients: Arc<Clients>,
     telemetry: Arc<Telemetry>,
+    certificates: Option<Arc<Certificates>>,
+    passwords: Mutex<ConfiguredPasswords>,
     /// What this node's clients did between the last two checks.
     sampled: Mutex<wire::Workload>,
     leaderless: Mutex<Leaderless>,
@@ -70,6 +73,7 @@ impl HealthMonitor {
         cluster: Arc<ClusterHandle>,
         clients: Arc<Clients>,
         telemetry: Arc<Telemetry>,
+        certificates: Option<Arc<Certificates>>,
         started: Instant,
     ) -> Self {
         let (health, routers) = (HealthHistory::default(), Routers::default());
@@ -78,6 +82,8 @@ impl HealthMonitor {
             cluster,
             clients,
             telemetry,
+            certificates,
+            passwords: Mutex::default(),
             sampled: Mutex::default(),
             leaderless: Mutex::default(),
             absences: Mutex::default(),
@@ -117,11 +123,21 @@ impl HealthMonitor {
 
     /// ACL SETUSER may have set a password since the node started.
     pub(super) fn ignored_password(&self) -> Option<String> {
-        let topology = self.cluster.topology();
-        let default = topology.users().get(DEFAULT_USER).map(|record| &record.user);
-        let is_open =
-            default.is_none_or(|user| user.login == Login::Enabled && user.passwords == Passwords::NoPass);
-        is_open.then(|| self.config.ignored_password()).flatten()
+        self.config.ignored_password().filter(|_| is_default_open(&self.cluster.topology()))
+    }
+
+    fn has_password(&self) -> bool {
+        self.config.requirepass.get().reveal().is_some()
+            || !self.config.requirepass_file.as_os_str().is_empty()
+    }
+
+    /// See [`ConfiguredPasswords::conflict`].
+    pub async fn password_conflict(&self, is_open: bool) -> Option<String> {
+        if self.has_password() {
+            return None;
+        }
+        self.cluster_status().await;
+        self.passwords.lock().conflict(&self.cluster.topology(), is_open)
     }
 
     fn sample_load(&self, elapsed: Duration) {
@@ -204,6 +220,7 @@ impl HealthMonitor {
             ignored_password: self.ignored_password().unwrap_or_default(),
             replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
             exceeds_maxmemory: (1..stored).contains(&self.config.maxmemory.get()),
+            has_password: Some(self.has_password()),
             findings: self.own_findings().into_iter().map(Into::into).collect(),
             lost_files: lost_files.collect(),
             disconnected_from: self.disconnected_from(),
@@ -225,7 +242,17 @@ impl HealthMonitor {
 
     fn own_findings(&self) -> Vec<Finding> {
         let unverified = self.cluster.raft.unverified_shards();
-        unverified.iter().map(|(shard, reason)| copies::unverified(*shard, reason)).collect()
+        let mut findings: Vec<_> =
+            unverified.iter().map(|(shard, reason)| copies::unverified(*shard, reason)).collect();
+        if let Some(Err(error)) = self.certificates.as_ref().map(|certificates| certificates.check()) {
+            let what = format!("new TLS connections to node {} fail: {error}", self.cluster.id());
+            findings.push(Finding::new(
+                "certificate",
+                what,
+                "replace its certificate before you restart any node",
+            ));
+        }
+        findings
     }
 
     fn disconnected_from(&self) -> Vec<u64> {
@@ -260,6 +287,7 @@ impl HealthMonitor {
             status.goal = has_work.then(|| progress(&topology, &plan, &status.nodes));
         }
         status.hints.extend(self.goal_file_hints());
+        status.hints.extend(self.passwords.lock().update(&topology, responses));
         self.health.update(&mut status);
         self.events.observe(
             &status,
@@ -354,6 +382,7 @@ impl HealthMonitor {
             version: VERSION.to_owned(),
             resp_address: addresses.resp_address,
             http_address: addresses.http_address,
+            has_password: Some(self.has_password()),
             protocol_version: self.cluster.raft.protocol_version(self.cluster.id())?,
         })
     }

@@ -2,7 +2,6 @@
 //!
 //! Commands never wait for this code. It reads counters and tables that are kept elsewhere.
 
-mod certificate;
 mod exposition;
 mod series;
 mod streams;
@@ -64,11 +63,13 @@ fn resources(node: &Node, out: &mut Exposition) {
     }
     out.add("rivermark_stored_bytes", &[], node.memory.stored_bytes());
     out.add("rivermark_maxmemory_bytes", &[], node.config.maxmemory.get());
-    if let Ok(disk) = rustix::fs::statvfs(&node.config.data_dir) {
+    if let Ok(disk) = rustix::fs::statvfs(&node.config.data_dir)
+        && disk.f_blocks > 0
+    {
         out.add("rivermark_data_dir_free_bytes", &[], disk.f_bavail.saturating_mul(disk.f_frsize));
         out.add("rivermark_data_dir_size_bytes", &[], disk.f_blocks.saturating_mul(disk.f_frsize));
     }
-    if let Some(expiry) = node.certificates.as_ref().and_then(|tls| certificate::expiry(&tls.own())) {
+    if let Some(expiry) = node.certificates.as_ref().and_then(|tls| tls.expiry()) {
         out.add("rivermark_tls_certificate_expiry_timestamp_seconds", &[], expiry);
     }
 }

@@ -90,6 +90,7 @@ fn failure(error: ReplyError) -> Failure {
         | ReplyError::RedriveRefused(_)
         | ReplyError::AclModifier(..)
         | ReplyError::AclUnmatched(_)
+        | ReplyError::DefaultUserConflict(_)
         | ReplyError::UserNameInvalid
         | ReplyError::UserTooLarge
         | ReplyError::UsersTooLarge

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use rivermark_config::{AuthClients, Config};
 use rivermark_raft::offload;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::{TLS12, TLS13};
@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::error::TlsError;
 use super::node_verifier::NodeVerifier;
 use super::pem::{Contents, Files, Material};
+use super::validity;
 
 /// How often the files are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -42,7 +43,8 @@ pub struct Certificates {
 
 struct Current {
     contents: Contents,
-    own: CertificateDer<'static>,
+    /// This node's certificate comes first.
+    chain: Vec<CertificateDer<'static>>,
     clients: Arc<ServerConfig>,
     /// Asks for no certificate.
     browsers: Arc<ServerConfig>,
@@ -50,8 +52,22 @@ struct Current {
 }
 
 struct NodeConfigs {
+    verifier: Arc<NodeVerifier>,
     accepting: Arc<ServerConfig>,
     dialing: Arc<ClientConfig>,
+}
+
+impl Current {
+    fn check(&self, files: &Files) -> Result<(), TlsError> {
+        let now = UnixTime::now();
+        let path = files.certificate.clone();
+        if validity::expiry(&self.chain[0]).is_some_and(|end| end < now.as_secs().cast_signed()) {
+            return Err(TlsError::Expired { path });
+        }
+        let Some(nodes) = &self.nodes else { return Ok(()) };
+        let verified = nodes.verifier.verify_client_cert(&self.chain[0], &self.chain[1..], now);
+        verified.map(drop).map_err(|source| TlsError::Untrusted { path, source })
+    }
 }
 
 impl Certificates {
@@ -88,9 +104,17 @@ impl Certificates {
         if self.has_plain_port { Arc::clone(&self.current.read().browsers) } else { self.for_clients() }
     }
 
-    /// The certificate that this node presents.
-    pub fn own(&self) -> CertificateDer<'static> {
-        self.current.read().own.clone()
+    /// When this node's certificate expires, in seconds since 1970.
+    pub fn expiry(&self) -> Option<i64> {
+        validity::expiry(&self.current.read().chain[0])
+    }
+
+    /// Whether a new connection would accept this node's certificate. Open ones go on regardless.
+    ///
+    /// # Errors
+    /// It has expired or, with `tls-cluster`, the CA file does not trust it.
+    pub fn check(&self) -> Result<(), TlsError> {
+        self.current.read().check(&self.files)
     }
 
     /// For connections of other nodes. `None` without `tls-cluster`.
@@ -106,13 +130,14 @@ impl Certificates {
     /// Reloads the files. Returns whether they have changed, in which case the new certificates are active.
     ///
     /// # Errors
-    /// Those of [`Self::load`]. Everything stays as it was.
+    /// Those of [`Self::load`] and [`Self::check`]. Everything stays as it was.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let contents = self.files.read()?;
         if self.current.read().contents == contents {
             return Ok(false);
         }
         let renewed = make(&self.files, contents, self.auth_clients, self.between_nodes)?;
+        renewed.check(&self.files)?;
         *self.current.write() = renewed;
         Ok(true)
     }
@@ -167,19 +192,19 @@ fn make(
         accepting(files, &material, client_verifier(files, &material, auth_clients)?, &[&TLS13, &TLS12])?;
     let nodes = if between_nodes { Some(node_configs(files, &material)?) } else { None };
     let browsers = Arc::new(accepting(files, &material, None, &[&TLS13, &TLS12])?);
-    Ok(Current { contents, own: material.chain[0].clone(), browsers, clients: Arc::new(clients), nodes })
+    Ok(Current { contents, chain: material.chain, browsers, clients: Arc::new(clients), nodes })
 }
 
 fn node_configs(files: &Files, material: &Material) -> Result<NodeConfigs, TlsError> {
     let Some(clients) = client_verifier(files, material, AuthClients::Yes)? else {
         unreachable!("a verifier was asked for")
     };
-    let verifier = NodeVerifier {
+    let verifier = Arc::new(NodeVerifier {
         clients,
         roots: Arc::clone(&material.roots),
         algorithms: provider().signature_verification_algorithms,
-    };
-    let mut accepting = accepting(files, material, Some(Arc::new(verifier)), &[&TLS13])?;
+    });
+    let mut accepting = accepting(files, material, Some(Arc::clone(&verifier) as _), &[&TLS13])?;
     let mut dialing = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|source| pair(files, source))?
@@ -188,7 +213,7 @@ fn node_configs(files: &Files, material: &Material) -> Result<NodeConfigs, TlsEr
         .map_err(|source| pair(files, source))?;
     accepting.alpn_protocols = vec![HTTP2.to_vec()];
     dialing.alpn_protocols = vec![HTTP2.to_vec()];
-    Ok(NodeConfigs { accepting: Arc::new(accepting), dialing: Arc::new(dialing) })
+    Ok(NodeConfigs { verifier, accepting: Arc::new(accepting), dialing: Arc::new(dialing) })
 }
 
 fn accepting(

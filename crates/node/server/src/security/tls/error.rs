@@ -16,6 +16,11 @@ pub enum TlsError {
     /// The certificate and the key do not match, or their kind is not supported.
     #[error("tls-cert-file {} with tls-key-file {}: {source}", .certificate.display(), .key.display())]
     Pair { certificate: PathBuf, key: PathBuf, source: rustls::Error },
+    #[error("tls-cert-file {}: the certificate has expired", .path.display())]
+    Expired { path: PathBuf },
+    /// A node with the same CA file would refuse the certificate.
+    #[error("tls-cert-file {}: a node that trusts tls-ca-cert-file refuses it: {source}", .path.display())]
+    Untrusted { path: PathBuf, source: rustls::Error },
     /// The certificate of a CA is not acceptable.
     #[error("tls-ca-cert-file {}: {source}", .path.display())]
     Authority { path: PathBuf, source: rustls::Error },

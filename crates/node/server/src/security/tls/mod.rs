@@ -11,6 +11,7 @@ mod pem;
 mod refusal;
 #[cfg(test)]
 mod tests;
+mod validity;
 
 pub use certificates::Certificates;
 pub use dialer::TlsDialer;

@@ -252,3 +252,22 @@ async fn each_refused_certificate_has_its_reason() {
     }
     assert_eq!(Refusal::of(&std::io::ErrorKind::UnexpectedEof.into()), None);
 }
+
+#[test]
+fn a_certificate_that_new_connections_would_refuse_is_reported_and_not_reloaded() {
+    let ours = Authority::new();
+    let node = ours.node();
+    for (issuer, last_year, reason) in
+        [(&ours.issuer, 2020, "has expired"), (&Authority::new().issuer, 4000, "refuses it")]
+    {
+        let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a name");
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        let key = KeyPair::generate().expect("a key");
+        ours.put("node.crt", &params.signed_by(&key, issuer).expect("signed").pem());
+        ours.put("node.key", &key.serialize_pem());
+        assert!(node.reload().expect_err(reason).to_string().contains(reason));
+        assert!(node.check().is_ok(), "the previous certificate stays");
+        let started = Certificates::load(&ours.config("node")).expect("it starts").expect("TLS is on");
+        assert!(started.check().expect_err(reason).to_string().contains(reason));
+    }
+}

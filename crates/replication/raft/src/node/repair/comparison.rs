@@ -30,7 +30,9 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a node may take for one step. A digest reads the whole machine.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// For the other steps. A shard whose disks hang never commits its checkpoint.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of comparing the replicas of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +91,9 @@ impl Comparer {
         let nodes = self.view.placement(shard);
         let watching =
             join_all(nodes.iter().map(|node| self.step(*node, shard, Step::Watch(Watch {})))).await;
-        let index = self.propose_checkpoint(shard, &nodes).await;
+        let index = tokio::time::timeout(STEP_TIMEOUT, self.propose_checkpoint(shard, &nodes)).await;
+        let index = index
+            .unwrap_or_else(|_| Err(format!("it committed nothing within {} s", STEP_TIMEOUT.as_secs())));
         let Ok(proposed) = index else {
             let digests = nodes.into_iter().map(|node| (node, Err("not compared".to_owned()))).collect();
             return Comparison { shard, index: index.map(LogIndex::new), digests };
@@ -138,14 +142,21 @@ impl Comparer {
 
     /// Runs one step of a comparison on a node. The error is human-readable.
     pub(crate) async fn step(&self, node: NodeId, shard: ShardId, step: Step) -> Result<Answer, String> {
+        let limit = match step {
+            Step::Read(_) | Step::Stop(_) => DIGEST_TIMEOUT,
+            Step::Watch(_) | Step::Propose(_) => STEP_TIMEOUT,
+        };
+        let answer = tokio::time::timeout(limit, self.send_step(node, shard, step)).await;
+        answer.map_err(|_| format!("no answer within {} s", limit.as_secs()))?
+    }
+
+    async fn send_step(&self, node: NodeId, shard: ShardId, step: Step) -> Result<Answer, String> {
         if node == self.caller.node {
             return take_step(&self.hosted, shard, step).await;
         }
         let (channel, target) = self.caller.channel_to(shard, node).ok_or("address unknown")?;
         let request = wire::CheckpointRequest { target: Some(target), step: Some(step) };
-        let mut client = RaftClient::new(channel);
-        let call = tokio::time::timeout(STEP_TIMEOUT, client.checkpoint(request)).await;
-        let response = call.map_err(|_| "request timed out".to_owned())?;
+        let response = RaftClient::new(channel).checkpoint(request).await;
         match response.map_err(|status| status.message().to_owned())?.into_inner().result {
             Some(Answer::Refused(reason)) => Err(reason),
             Some(answer) => Ok(answer),
