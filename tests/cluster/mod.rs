@@ -1,5 +1,6 @@
 //! Real three-node clusters, killed and restarted under load.
 
+mod audit;
 mod blocking;
 mod clocks;
 mod corruption;

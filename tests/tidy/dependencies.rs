@@ -15,6 +15,7 @@ const MAP: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("fs", &[]),
     ("input", &["types"]),
+    ("audit", &[]),
     ("dial", &[]),
     ("rdb", &["types"]),
     ("commands", &["types"]),
@@ -28,7 +29,13 @@ const MAP: &[(&str, &[&str])] = &[
     ("raft-log", &["types", "fs"]),
     ("store", &["types", "fs"]),
     ("history", &["types", "fs", "store"]),
-    ("raft", &["types", "fs", "dial", "commands", "cluster", "wire", "mux", "raft-log", "store", "history"]),
+    (
+        "raft",
+        &[
+            "types", "audit", "fs", "dial", "commands", "cluster", "wire", "mux", "raft-log", "store",
+            "history",
+        ],
+    ),
     ("shards", &["types", "commands", "stream", "wire", "mux", "raft"]),
     ("config", &["types", "input", "cluster", "protocol"]),
     (
@@ -41,9 +48,9 @@ const MAP: &[(&str, &[&str])] = &[
     (
         "server",
         &[
-            "types", "fs", "dial", "input", "commands", "stream", "cluster", "router", "acl", "protocol",
-            "wire", "mux", "raft-log", "store", "raft", "shards", "config", "backup", "inspect", "console",
-            "output",
+            "types", "fs", "audit", "dial", "input", "commands", "stream", "cluster", "router", "acl",
+            "protocol", "wire", "mux", "raft-log", "store", "raft", "shards", "config", "backup", "inspect",
+            "console", "output",
         ],
     ),
     ("openraft-rt", &[]),
@@ -51,7 +58,10 @@ const MAP: &[(&str, &[&str])] = &[
     ("bench", &["output", "dial", "resp"]),
     (
         "backup",
-        &["output", "types", "commands", "stream", "cluster", "fs", "wire", "raft", "inspect", "input"],
+        &[
+            "audit", "output", "types", "commands", "stream", "cluster", "fs", "wire", "raft", "inspect",
+            "input",
+        ],
     ),
     ("import", &["output", "dial", "input", "rdb", "types"]),
     ("inspect", &["types", "commands", "stream", "input", "output"]),

@@ -205,3 +205,28 @@ pub struct ConfiguredGoal {
     pub shards: Option<u32>,
     pub replication: Option<u32>,
 }
+
+/// As the subcommand of `rivermark cluster` that asks for it.
+impl fmt::Display for GoalChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Scale(nodes) => write!(f, "scale --nodes {nodes}"),
+            Self::ScaleWithShards { nodes, shards } => write!(f, "scale --nodes {nodes} --shards {shards}"),
+            Self::Reshard(shards) => write!(f, "reshard {shards}"),
+            Self::Isolate(slot) => write!(f, "isolate (slot {})", slot.get()),
+            Self::Unisolate(slot) => write!(f, "isolate --undo (slot {})", slot.get()),
+            Self::Rebalance => write!(f, "rebalance"),
+            Self::Replicate(count) => write!(f, "set-replication {count}"),
+            Self::Depart(node, Departure::Drain) => write!(f, "drain {node}"),
+            Self::Depart(node, Departure::Remove) => write!(f, "remove-node {node}"),
+            Self::Depart(old, Departure::ReplaceWith(new)) => write!(f, "replace-node {old} {new}"),
+            Self::Cancel => write!(f, "cancel"),
+        }
+    }
+}
+
+impl fmt::Display for GoalRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.change, if self.is_forced { " --force" } else { "" })
+    }
+}

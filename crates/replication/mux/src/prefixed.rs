@@ -1,28 +1,33 @@
 //! A connection of which the first bytes may have been read already.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tonic::transport::server::Connected;
+use tonic::transport::server::{Connected, TcpConnectInfo};
 
 /// Reads `prefix` first, and then the stream.
 pub struct Prefixed<S> {
     prefix: Vec<u8>,
     stream: S,
+    /// For `tonic::Request::remote_addr`.
+    pub(crate) peer: Option<SocketAddr>,
 }
 
 impl<S> Prefixed<S> {
     pub fn new(prefix: Vec<u8>, stream: S) -> Self {
-        Self { prefix, stream }
+        Self { prefix, stream, peer: None }
     }
 }
 
 impl<S> Connected for Prefixed<S> {
-    type ConnectInfo = ();
+    type ConnectInfo = TcpConnectInfo;
 
-    fn connect_info(&self) {}
+    fn connect_info(&self) -> TcpConnectInfo {
+        TcpConnectInfo { local_addr: None, remote_addr: self.peer }
+    }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Prefixed<S> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::{poll_fn, ready};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,11 +88,15 @@ impl Server {
     /// delays no other.
     pub fn intercept(
         self: Arc<Self>,
-        incoming: impl Stream<Item = Connection> + Send + 'static,
+        incoming: impl Stream<Item = (Connection, Option<SocketAddr>)> + Send + 'static,
     ) -> impl Stream<Item = io::Result<Prefixed<Connection>>> + Send + 'static {
-        let admitted = incoming.map(move |connection| {
+        let admitted = incoming.map(move |(connection, peer)| {
             let admitting = tokio::time::timeout(PREFACE_TIMEOUT, Arc::clone(&self).admit(connection));
-            admitting.map(|admitted| admitted.ok()?.ok()?.map(Ok))
+            admitting.map(move |admitted| {
+                let mut other = admitted.ok()?.ok()??;
+                other.peer = peer;
+                Some(Ok(other))
+            })
         });
         admitted.buffer_unordered(usize::MAX).filter_map(ready)
     }

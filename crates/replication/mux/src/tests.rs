@@ -61,7 +61,7 @@ fn pair() -> Pair {
     let ((accept, incoming), (to_readers, readers)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
     let (to_grpc, for_grpc) = mpsc::unbounded_channel();
     let (server, dialed) = (Server::new(routes(to_readers), Silence::Closes), Arc::<AtomicUsize>::default());
-    let others = Arc::clone(&server).intercept(UnboundedReceiverStream::new(incoming));
+    let others = Arc::clone(&server).intercept(UnboundedReceiverStream::new(incoming).map(|it| (it, None)));
     let accepting = tokio::spawn(others.for_each(move |other| {
         drop(to_grpc.send(other.unwrap()));
         ready(())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use rivermark_audit::AuditEvent;
 use rivermark_cluster::{Topology, versions};
 use rivermark_commands::command::{Load, Merge, MergeRefusal, MergeResult};
 use rivermark_commands::query::{Direction, XRange};
@@ -70,6 +71,7 @@ impl Backup for Service {
     type ExportStream = ReceiverStream<ExportResult>;
 
     async fn export(&self, request: Request<Streaming<wire::ExportRequest>>) -> Reply<Self::ExportStream> {
+        let address = request.remote_addr();
         let mut requests = request.into_inner();
         let first = requests
             .message()
@@ -84,6 +86,7 @@ impl Backup for Service {
         let (out, responses) = mpsc::channel(PIECES_AHEAD);
         let (raft, shards) = (Arc::clone(&self.raft), Arc::clone(&self.shards));
         let export = Export { raft: Arc::clone(&raft), shards, replica, requests, out: out.clone() };
+        let event = AuditEvent::of_operator(address, "backup read", &format!("shard {shard}"));
         tokio::spawn(async move {
             let served = tokio::select! {
                 biased;
@@ -91,6 +94,7 @@ impl Backup for Service {
                 // The lease and the pause end at once.
                 () = out.closed() => Ok(()),
             };
+            event.finish(served.as_ref().err().map(Status::message));
             if let Err(status) = served {
                 // If this fails too, the caller is gone.
                 drop(out.send(Err(status)).await);
@@ -158,8 +162,11 @@ impl Backup for Service {
     }
 
     async fn merge(&self, request: Request<wire::MergeRequest>) -> Reply<wire::MergeResponse> {
+        let event = AuditEvent::of_operator(request.remote_addr(), "restore merge", "");
         let merges = self.accept_merges(request).await?;
-        let outcomes = self.propose(merges.into_iter().map(|merge| Command::Merge(merge.into()))).await?;
+        let event = event.with_details(merges.iter().map(|merge| &merge.to.name()[..]));
+        let outcomes = self.propose(merges.into_iter().map(|merge| Command::Merge(merge.into()))).await;
+        event.finish(outcomes.as_ref().err().map(Status::message));
         let result = |outcome| match outcome {
             Outcome::Bytes(result) => Ok(result),
             Outcome::Rejected(Rejection::EntriesDamaged(..)) => {
@@ -168,7 +175,7 @@ impl Backup for Service {
             other if other.is_deferred() => Err(Status::unavailable("a stream is moving between shards")),
             other => Err(unexpected(&other)),
         };
-        let results = outcomes.into_iter().map(result).collect::<Result<_, _>>()?;
+        let results = outcomes?.into_iter().map(result).collect::<Result<_, _>>()?;
         Ok(Response::new(wire::MergeResponse { results }))
     }
 }

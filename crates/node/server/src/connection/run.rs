@@ -314,6 +314,9 @@ impl FinishedRun {
                 }
             };
             tally.count(pending.context.spec, code);
+            if let Some(event) = pending.context.audit.take() {
+                event.finish(code);
+            }
         }
         tally.flush();
         self.bytes += out.len() - before;

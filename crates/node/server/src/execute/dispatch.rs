@@ -19,7 +19,7 @@ use rivermark_stream::Machine;
 use rivermark_types::{Slot, versions};
 
 use crate::clients::Client;
-use crate::clients::access::{Permit, UsersKnown, denied};
+use crate::clients::access::{Permit, UsersKnown, audit, denied};
 use crate::clients::connection_state::{ConnectionState, Queue};
 use crate::cluster::external::translate_redirect;
 use crate::cluster::handle::ClusterHandle;
@@ -51,6 +51,15 @@ pub fn dispatch(
     let admitted = resolved
         .and_then(|spec| admit(node, state, client, users, spec, &request))
         .and_then(|spec| debug::allow(node.config.enable_debug_command, client, spec).map(|()| spec));
+    // A command that is queued is logged with its EXEC. Clients without a login must not be able to fill the log.
+    let is_logged = |spec: &&CommandSpec| {
+        audit::is_audited(spec)
+            && state.may_run_commands()
+            && (admitted.is_err() || !transaction::queues(state, spec))
+    };
+    let audit = spec.filter(is_logged).map(|spec| {
+        Box::new(audit::of_command(&state.account, client.peer(), state.database, spec, &request))
+    });
     let (planned, executed) = match admitted {
         Err(error) => {
             count_rejected(&node.telemetry, spec, &error);
@@ -74,7 +83,7 @@ pub fn dispatch(
     let slow_log_args = slow_log_args.map(|(spec, request)| SlowLogArgs::keep(spec, request));
 
     DispatchedRequest {
-        context: ReplyContext { protocol: state.protocol, muted, spec, shape, slow_log_args },
+        context: ReplyContext { protocol: state.protocol, muted, spec, shape, slow_log_args, audit },
         next,
         topology,
     }

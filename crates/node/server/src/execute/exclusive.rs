@@ -65,7 +65,7 @@ impl FinishedTask {
             }
         };
         let mut discarded = Output::default();
-        let ReplyContext { protocol, muted, spec, shape, slow_log_args } = self.context;
+        let ReplyContext { protocol, muted, spec, shape, slow_log_args, audit } = self.context;
         let out = if muted { &mut discarded } else { out };
         let elapsed = self.started.elapsed().saturating_sub(client.take_waited());
         // The commands of a transaction are applied together, so each is counted with its share of the time.
@@ -79,6 +79,9 @@ impl FinishedTask {
         };
         let code = encode::write_answer(out, protocol, client.redis_version, shape, answer, &mut each);
         code.inspect(|code| telemetry.stats.error(code));
+        if let Some(event) = audit {
+            event.finish(code);
+        }
         let Some(spec) = spec else { return };
         telemetry.stats.command(spec, 1, u64::from(code.is_some()), elapsed);
         telemetry.record_commands(elapsed, [spec]);

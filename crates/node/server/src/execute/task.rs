@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rivermark_audit::AuditEvent;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{QueueCommand, Transaction, XTrim};
 use rivermark_commands::{Command, Query};
@@ -33,6 +34,7 @@ pub struct ReplyContext {
     pub shape: Shape,
     /// The arguments for the slow log.
     pub slow_log_args: Option<SlowLogArgs>,
+    pub audit: Option<Box<AuditEvent>>,
 }
 
 #[derive(Debug)]
@@ -117,8 +119,14 @@ impl DispatchedRequest {
 
     /// A request whose reply is known.
     pub fn frame(protocol: Protocol, frame: Frame, topology: Arc<Topology>) -> Self {
-        let context =
-            ReplyContext { protocol, muted: false, spec: None, shape: Shape::Plain, slow_log_args: None };
+        let context = ReplyContext {
+            protocol,
+            muted: false,
+            spec: None,
+            shape: Shape::Plain,
+            slow_log_args: None,
+            audit: None,
+        };
         Self { context, next: Next::Reply(frame), topology }
     }
 }
@@ -130,6 +138,8 @@ pub struct PreparedTransaction {
     pub(crate) replies: Vec<(&'static CommandSpec, Protocol, Shape, Source)>,
     /// The [restricted copies](is_restricted_copy), by the indexes of their steps.
     pub(crate) copies: BTreeMap<usize, Permit>,
+    /// Each with the index of its reply.
+    pub(crate) audits: Vec<(usize, AuditEvent)>,
 }
 
 /// Where the reply to a queued command comes from.

@@ -17,7 +17,7 @@ use rivermark_router::{colocated_keys, plan_transaction};
 use rivermark_types::{DatabaseIndex, ShardId, versions};
 
 use crate::clients::Client;
-use crate::clients::access::{Context, Permit, denied_by_exec};
+use crate::clients::access::{Context, Permit, audit, denied_by_exec};
 use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::{Answer, AnsweredStep, Shape, transaction_error, unroutable};
 use crate::execute::queue::close_wait::Marker;
@@ -93,7 +93,14 @@ pub fn prepare(
     }
     let (mut steps, mut copies, version) = (Vec::new(), BTreeMap::new(), node.shards.version());
     let mut replies = Vec::with_capacity(queue.commands.len());
+    let mut audits = Vec::new();
     for (spec, request) in queue.commands {
+        if audit::is_audited(spec) {
+            audits.push((
+                replies.len(),
+                audit::of_command(&state.account, client.peer(), state.database, spec, &request),
+            ));
+        }
         // If one of the commands is a login, the new user's permissions apply to the commands after it.
         let allowed =
             node.access.authorise(client, &state.account, spec, &request, state.database, Context::Multi);
@@ -115,7 +122,7 @@ pub fn prepare(
         };
         replies.push((spec, state.protocol, shape, source));
     }
-    Ok(PreparedTransaction { transaction: Transaction { watches, steps }, replies, copies })
+    Ok(PreparedTransaction { transaction: Transaction { watches, steps }, replies, copies, audits })
 }
 
 /// Adds the step that a shard must take for a command, if there is one, and returns where the reply will come
@@ -178,6 +185,26 @@ async fn apply(
 }
 
 pub async fn execute(node: &Node, client: &Client, mut prepared: PreparedTransaction) -> Answer {
+    let audits = std::mem::take(&mut prepared.audits);
+    let answer = run(node, client, prepared).await;
+    for (index, event) in audits {
+        event.finish(match &answer {
+            Answer::Transaction(steps) => error_code(&steps[index].answer),
+            refusal => error_code(refusal).or(Some("EXECABORT")),
+        });
+    }
+    answer
+}
+
+fn error_code(answer: &Answer) -> Option<&'static str> {
+    match answer {
+        Answer::Frame(Frame::Error(error)) => Some(error.code()),
+        Answer::Outcome(Outcome::Rejected(rejection)) => Some(ReplyError::from(rejection).code()),
+        _ => None,
+    }
+}
+
+async fn run(node: &Node, client: &Client, mut prepared: PreparedTransaction) -> Answer {
     if let Err(error) = moves::permissions::check_copies(node, client, &mut prepared).await {
         return error.into();
     }

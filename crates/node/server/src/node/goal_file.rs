@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rivermark_audit::AuditEvent;
 use rivermark_cluster::{Adoption, Command, versions};
 use rivermark_config::GoalFile;
 use rivermark_raft::{Need, complete_upgrade, offload};
 
+use crate::cluster::handle::ClusterHandle;
 use crate::node::Node;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -53,12 +55,16 @@ async fn adopt(
         return Err(format!("that of node {} is different", other.node));
     }
     complete_upgrade(&**health_monitor, Need::Required(versions::ACCOUNTS)).await?;
-    let topology = cluster.topology();
-    let commands: Vec<Command> = changes.into_iter().map(|request| topology.goal_command(request)).collect();
-    for command in commands.into_iter().chain([Command::RecordConfiguredGoal(record)]) {
-        tracing::info!(?command, "adopting the goal file");
-        let changed = cluster.change(command).await.map_err(|error| error.to_string())?;
-        changed.map_err(|rejection| rejection.to_string())?;
+    for request in changes {
+        let event = AuditEvent::new(b"goal file", None, "cluster goal", request.to_string().as_bytes());
+        let result = change(cluster, cluster.topology().goal_command(request)).await;
+        event.finish(result.as_ref().err().map(String::as_str));
+        result?;
     }
-    Ok(())
+    change(cluster, Command::RecordConfiguredGoal(record)).await
+}
+
+async fn change(cluster: &ClusterHandle, command: Command) -> Result<(), String> {
+    let changed = cluster.change(command).await.map_err(|error| error.to_string())?;
+    changed.map(drop).map_err(|rejection| rejection.to_string())
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rivermark_audit::AuditEvent;
 use rivermark_commands::command::Erase;
 use rivermark_commands::{Blobs, Command, Outcome, Rejection, StateMachine};
 use rivermark_raft::{EraseError, Need, ReadColdError, Replica, complete_upgrade, offload};
@@ -49,15 +50,19 @@ impl History for HistoryService {
         &self,
         request: Request<wire::EraseShardRequest>,
     ) -> Reply<wire::EraseShardResponse> {
+        let address = request.remote_addr();
         let wire::EraseShardRequest { hello, shard, timeout_ms } = request.into_inner();
         self.check(hello)?;
         let replica = self.replica(shard)?;
         let mut erasure = ShardErasure { replica: &replica, shards: &self.shards, awaited: "its log" };
         let upgrade = complete_upgrade(&*self.health_monitor, Need::Required(versions::ACCOUNTS));
         upgrade.await.map_err(Status::failed_precondition)?;
+        let event = AuditEvent::of_operator(address, "erase-deleted", &format!("shard {shard}"));
         let erased = timeout_at(deadline_after(timeout_ms), erasure.run()).await;
         let late = |_| Status::deadline_exceeded(format!("it still waits for {}", erasure.awaited));
-        erased.map_err(late)?.map(Response::new)
+        let erased = erased.map_err(late).flatten();
+        event.finish(erased.as_ref().err().map(Status::message));
+        erased.map(Response::new)
     }
 
     async fn erase_files(

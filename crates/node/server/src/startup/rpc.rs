@@ -1,6 +1,7 @@
 //! The RPC port: Raft's calls from other nodes, and the links to the shards that this node leads.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +45,9 @@ const CONNECTIONS_WAITING: usize = 16;
 /// On a slow link, a ping waits behind the megabytes of a backup. Callers notice a dead connection much sooner, by their own means.
 const PING_TIMEOUT: Duration = Duration::from_secs(120);
 const PING_TIMEOUT_WITHOUT_STALL_DETECTION: Duration = Duration::from_secs(2);
+
+/// A connection, and the address of its other end.
+type Accepted = (Connection, Option<SocketAddr>);
 
 /// The services behind the RPC port.
 pub struct PeerPort {
@@ -136,11 +140,11 @@ fn router(port: &PeerPort, peer: &Arc<PeerService>) -> Router {
         .add_service(SurveyServer::from_arc(Arc::clone(&port.responder)))
 }
 
-fn incoming(listener: AnyListener) -> impl Stream<Item = Connection> {
+fn incoming(listener: AnyListener) -> impl Stream<Item = Accepted> {
     stream::unfold(listener, async |listener| {
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => return Some((Box::new(stream) as Connection, listener)),
+                Ok((stream, peer)) => return Some(((Box::new(stream) as Connection, Some(peer)), listener)),
                 Err(error) => pause(&error).await,
             }
         }
@@ -149,12 +153,12 @@ fn incoming(listener: AnyListener) -> impl Stream<Item = Connection> {
 
 /// Yields the connections that authenticate with the secret. The handshakes run concurrently.
 fn authenticated(
-    incoming: impl Stream<Item = Connection>,
+    incoming: impl Stream<Item = Accepted>,
     secret: Arc<ClusterSecret>,
-) -> impl Stream<Item = Connection> {
-    let admitted = incoming.map(move |connection| {
+) -> impl Stream<Item = Accepted> {
+    let admitted = incoming.map(move |(connection, peer)| {
         let secret = Arc::clone(&secret);
-        async move { Some(Box::new(secret.admit(connection).await?) as Connection) }
+        async move { Some((Box::new(secret.admit(connection).await?) as Connection, peer)) }
     });
     admitted.buffer_unordered(AUTHENTICATIONS_MAX).filter_map(std::future::ready)
 }
@@ -170,7 +174,7 @@ fn tls_incoming(
     listener: AnyListener,
     certificates: Arc<Certificates>,
     closing: CancellationToken,
-) -> impl Stream<Item = Connection> {
+) -> impl Stream<Item = Accepted> {
     let (done, incoming) = mpsc::channel(CONNECTIONS_WAITING);
     let handshakes = Handshakes::default();
     tokio::spawn(async move {
@@ -192,7 +196,7 @@ fn tls_incoming(
             tokio::spawn(async move {
                 match perform(permit, stream, peer, config).await {
                     // If the receiver is gone, the node is stopping.
-                    Some(stream) => drop(done.send(Box::new(stream) as Connection).await),
+                    Some(stream) => drop(done.send((Box::new(stream) as Connection, Some(peer))).await),
                     None => telemetry.stats.failed_handshakes.increase(),
                 }
             });

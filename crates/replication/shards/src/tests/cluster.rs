@@ -154,7 +154,7 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> TestNode {
         let server = Server::builder().add_routes(raft.grpc_routes()).add_service(service.grpc());
         let mux = rivermark_mux::Server::new(service.add_to(raft.mux_routes()), Silence::Closes);
         let incoming = incoming.map(|accepted| Box::new(accepted.expect("accepted")) as Connection);
-        tokio::spawn(server.serve_with_incoming(mux.intercept(incoming)));
+        tokio::spawn(server.serve_with_incoming(mux.intercept(incoming.map(|it| (it, None)))));
         let clients = ShardClients::of_node(&raft, &host, ClientOptions::new(30_000), Arc::clone(&counters));
         (raft, clients)
     });

@@ -179,7 +179,7 @@ async fn peers_over(transport: Transport, to_node: u64, cluster_id: u128) -> Pee
         }
         let mux = mux::Server::new(service.add_to(mux::Routes::default()), Silence::Closes);
         let incoming = incoming.map(|accepted| Box::new(accepted.expect("accepted")) as Connection);
-        mux.intercept(incoming).for_each(async |_| panic!("no link uses gRPC")).await;
+        mux.intercept(incoming.map(|it| (it, None))).for_each(async |_| panic!("no link uses gRPC")).await;
     });
     let grpc = Endpoint::from_shared(format!("http://{address}")).expect("an address").connect_lazy();
     let dial = move || TcpStream::connect(address).map_ok(|stream| Box::new(stream) as Connection);

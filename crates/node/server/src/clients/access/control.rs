@@ -15,6 +15,7 @@ use rivermark_types::DatabaseIndex;
 use rivermark_types::limits::ACL_LOG_TEXT_BYTES_MAX;
 
 use super::accounts::{Account, Accounts};
+use super::audit::FailedLogins;
 use super::denied::log_subject;
 use super::log::{AclLog, Attempt, Context, Reason};
 use super::users_known::UsersKnown;
@@ -32,6 +33,7 @@ pub struct Access {
     accounts: RwLock<Arc<Accounts>>,
     /// ACL LOG.
     pub log: AclLog,
+    failed_logins: FailedLogins,
 }
 
 impl Access {
@@ -42,7 +44,14 @@ impl Access {
         }
         let accounts = Accounts::compile(&Users::default(), &initial_default, None);
         let accounts = RwLock::new(Arc::new(accounts));
-        Self { config, cluster, initial_default, accounts, log: AclLog::default() }
+        Self {
+            config,
+            cluster,
+            initial_default,
+            accounts,
+            log: AclLog::default(),
+            failed_logins: FailedLogins::default(),
+        }
     }
 
     /// The user `default` for as long as the cluster stores no definition of it.
@@ -120,12 +129,16 @@ impl Access {
 
     /// Records a failed login; `command` is the command name as the client sent it.
     pub fn record_failed_login(&self, client: &Client, username: &Bytes, command: &Bytes, context: Context) {
+        self.failed_logins.record(self.accounts().get(username).map(Arc::as_ref), client.peer());
         let (object, username) = (truncated(command), truncated(username));
         self.record(client, Attempt { reason: Reason::Auth, context, object, username });
     }
 
     /// Records a request that the console denied.
     pub fn record_console_denial(&self, address: SocketAddr, username: &[u8], reason: Reason, object: &[u8]) {
+        if reason == Reason::Auth {
+            self.failed_logins.record(self.accounts().get(username).map(Arc::as_ref), address);
+        }
         let attempt = Attempt {
             reason,
             context: Context::TopLevel,

@@ -1,6 +1,7 @@
 //! Access control on this node: the cluster's compiled users, authentication, permission checks and the ACL log.
 
 mod accounts;
+pub mod audit;
 mod control;
 mod denied;
 mod log;

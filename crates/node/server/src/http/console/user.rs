@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rivermark_acl::{Denial, describe};
+use rivermark_audit::AuditEvent;
 use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
 use rivermark_commands::Outcome;
 use rivermark_console::backend::{NodeLogs, Operation, User};
@@ -24,7 +25,7 @@ use rivermark_types::DatabaseIndex;
 
 use super::commands::{self, invalid};
 use super::operations;
-use crate::clients::access::{Account, log_subject};
+use crate::clients::access::{Account, audit, log_subject};
 use crate::inspect::ClusterQuery;
 use crate::node::Node;
 
@@ -38,6 +39,17 @@ impl ConsoleUser {
     pub fn boxed(node: &Arc<Node>, account: Arc<Account>, address: SocketAddr) -> Box<dyn User> {
         let query = ClusterQuery { responder: Arc::clone(&node.responder), account };
         Box::new(Self { node: Arc::clone(node), query, address })
+    }
+
+    /// `None` for words that are no command, and for a consumer that polls, which would flood the log.
+    fn command_event(&self, db: u8, words: &[Text]) -> Option<AuditEvent> {
+        let request = Request::from_arguments(words);
+        let spec = resolve(&request).ok().filter(|spec| spec.name != "xreadgroup")?;
+        Some(audit::of_command(&self.query.account, self.address, DatabaseIndex::new(db)?, spec, &request))
+    }
+
+    fn event(&self, action: &'static str, subject: &str) -> Option<AuditEvent> {
+        Some(AuditEvent::new(self.query.account.name(), Some(self.address), action, subject.as_bytes()))
     }
 
     fn parse(&self, db: u8, words: &[Text]) -> Result<(&'static CommandSpec, Parsed), Failure> {
@@ -151,9 +163,8 @@ impl User for ConsoleUser {
     }
 
     async fn close_client(&self, client: ClientRef) -> Result<bool, Failure> {
-        let was_open = self.query.close_client(client.clone()).await?;
-        tracing::info!(user = %self.name(), address = %self.address, command = "client|kill", ?client, "change from the console");
-        Ok(was_open)
+        let event = self.event("client|kill", &format!("client {} of node {}", client.id, client.node));
+        logged(event, self.query.close_client(client).await)
     }
 
     async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)> {
@@ -206,20 +217,37 @@ impl User for ConsoleUser {
     }
 
     async fn run(&self, db: u8, words: &[Text]) -> Result<CommandReply, Failure> {
-        let (spec, parsed) = self.parse(db, words)?;
-        // A consumer that polls would flood the log.
-        if !matches!(parsed, Parsed::ReadGroup(_)) {
-            let key = &words[spec.name_words()];
-            tracing::info!(user = %self.name(), address = %self.address, command = spec.name, db, %key, "change from the console");
-        }
-        commands::run(&self.node, spec, parsed).await
+        let event = self.command_event(db, words);
+        let running = async {
+            let (spec, parsed) = self.parse(db, words)?;
+            commands::run(&self.node, spec, parsed).await
+        };
+        logged(event, running.await)
     }
 
     async fn run_all(&self, db: u8, all: &[Vec<Text>]) -> Result<Vec<CommandReply>, Failure> {
-        let parsed = all.iter().map(|words| Ok(self.parse(db, words)?.1)).collect::<Result<_, Failure>>()?;
-        let (command, key) = (&all[0][0], &all[0][1]);
-        tracing::info!(user = %self.name(), address = %self.address, %command, count = all.len(), db, %key, "change from the console");
-        commands::run_all(&self.node, parsed).await
+        // A file is loaded in batches of XADDs for one stream, and each batch is one event.
+        let is_repeat = |index: usize| {
+            index > 0
+                && all[index].get(..2) == all[index - 1].get(..2)
+                && all[index].first() == Some(&Text::of("XADD"))
+        };
+        let distinct = (0..all.len()).filter(|index| !is_repeat(*index));
+        let events: Vec<_> =
+            distinct.filter_map(|index| Some((index, self.command_event(db, &all[index])?))).collect();
+        let running = async {
+            let parsed =
+                all.iter().map(|words| Ok(self.parse(db, words)?.1)).collect::<Result<_, Failure>>()?;
+            commands::run_all(&self.node, parsed).await
+        };
+        let result = running.await;
+        for (index, event) in events {
+            event.finish(match &result {
+                Ok(replies) => matches!(replies.get(index), Some(CommandReply::Error(_))).then_some("ERR"),
+                Err(failure) => Some(error_code(failure)),
+            });
+        }
+        result
     }
 
     async fn plan(&self, operation: Operation) -> Result<Vec<(u32, Vec<u64>)>, Failure> {
@@ -234,8 +262,33 @@ impl User for ConsoleUser {
     }
 
     async fn operate(&self, operation: Operation) -> Result<(), Failure> {
-        self.plan(operation).await?;
-        tracing::info!(user = %self.name(), address = %self.address, ?operation, "change from the console");
-        operations::start(&self.node, operation).await
+        let event = match operation {
+            Operation::Lead { shard, node } => {
+                self.event("cluster transfer-leader", &format!("shard {shard} to node {node}"))
+            }
+            Operation::Drain { node } => self.event("cluster goal", &format!("drain {node}")),
+        };
+        let running = async {
+            self.plan(operation).await?;
+            operations::start(&self.node, operation).await
+        };
+        logged(event, running.await)
+    }
+}
+
+fn logged<T>(event: Option<AuditEvent>, result: Result<T, Failure>) -> Result<T, Failure> {
+    if let Some(event) = event {
+        event.finish(result.as_ref().err().map(error_code));
+    }
+    result
+}
+
+/// The message may quote a password.
+fn error_code(failure: &Failure) -> &'static str {
+    match failure {
+        Failure::NotLoggedIn(_) => "NOAUTH",
+        Failure::Forbidden(_) => "NOPERM",
+        Failure::Invalid(_) | Failure::Missing(_) => "ERR",
+        Failure::Unavailable(_) => "unknown",
     }
 }

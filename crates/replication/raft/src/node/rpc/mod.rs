@@ -1,6 +1,7 @@
 //! The calls between nodes: their senders and their handlers.
 
 pub(crate) mod append_handler;
+mod audited;
 pub(crate) mod caller;
 pub(crate) mod heartbeat_handler;
 pub(crate) mod replica_lookup;

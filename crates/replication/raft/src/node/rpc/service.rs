@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
 use openraft::raft::TransferLeaderRequest;
+use rivermark_audit::AuditEvent;
 use rivermark_cluster::{Command, Topology};
 use rivermark_store::SnapshotStore;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
-use rivermark_types::{BlobId, BlobRef, NodeId, ReplicaId};
+use rivermark_types::{BlobId, BlobRef, NodeId, ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_server::{Raft as RaftCalls, RaftServer};
 use tokio::sync::mpsc;
@@ -27,6 +28,7 @@ use crate::node::recovery::survivor::Survivor;
 use crate::node::repair::comparison::take_step;
 use crate::node::repair::verification::Verifier;
 use crate::node::rpc::append_handler::handle_appends;
+use crate::node::rpc::audited;
 use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
 use crate::node::rpc::replica_lookup::{ReplicaLookup, engine_stopped};
 use crate::node::time::reset_time;
@@ -192,11 +194,20 @@ impl RaftCalls for Service {
         request: Request<wire::ProposeMetadataRequest>,
     ) -> Reply<wire::ProposeMetadataResponse> {
         use wire::propose_metadata_response::{NotLeader, OutcomeUnknown, Overloaded, Result as R};
+        let address = request.remote_addr();
         let request = request.into_inner();
         self.lookup.shard(request.target)?;
         let command = Command::decode(&request.command);
         let command = command.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let result = match self.metadata.propose_here(&command).await {
+        // A node logs the commands of its own clients, and an operator's program tries each node until it finds the leader.
+        let is_operator = sender(request.target.as_ref()).node() == NodeId::default();
+        let leads = self.lookup.hosted.get(ShardId::METADATA).is_some_and(|replica| replica.is_leader());
+        let event = if is_operator && leads { audited::begin(address, &command) } else { None };
+        let result = self.metadata.propose_here(&command).await;
+        if let Some(event) = event {
+            audited::finish(event, &result);
+        }
+        let result = match result {
             Ok(outcome) => R::Outcome(outcome.encode()),
             Err(ProposeError::NotLeader { leader }) => {
                 R::NotLeader(NotLeader { leader: leader.map_or(0, NodeId::get) })
@@ -241,19 +252,31 @@ impl RaftCalls for Service {
     }
 
     async fn recover(&self, request: Request<wire::RecoverRequest>) -> Reply<wire::RecoverResponse> {
-        let (wire::RecoverRequest { target, replica, command }, survivor) =
-            (request.into_inner(), Arc::clone(&self.survivor));
-        self.lookup.shard(target)?;
-        let taken_over = spawn(async move { survivor.take_over(replica.into(), command).await }).await;
-        taken_over.map_err(engine_stopped)?.map_err(Status::failed_precondition)?;
+        let address = request.remote_addr();
+        let wire::RecoverRequest { target, replica, command } = request.into_inner();
+        let event = AuditEvent::of_operator(
+            address,
+            "cluster recover",
+            &format!("shard {}", self.lookup.shard(target)?),
+        );
+        let survivor = Arc::clone(&self.survivor);
+        let taken_over = spawn(async move { survivor.take_over(replica.into(), command).await })
+            .await
+            .map_err(engine_stopped)?;
+        event.finish(taken_over.as_ref().err().map(String::as_str));
+        taken_over.map_err(Status::failed_precondition)?;
         Ok(Response::new(wire::RecoverResponse {}))
     }
 
     async fn reset_time(&self, request: Request<wire::ResetTimeRequest>) -> Reply<wire::ResetTimeResponse> {
-        let shard = self.lookup.shard(request.into_inner().target)?;
+        let shard = self.lookup.shard(request.get_ref().target)?;
         let replica = self.lookup.hosted.get(shard).filter(|replica| replica.is_leader());
         let replica = replica.ok_or_else(|| Status::unavailable("not the shard's leader"))?;
-        reset_time(&replica, &self.view.topology()).await.map(Response::new)
+        let event =
+            AuditEvent::of_operator(request.remote_addr(), "cluster reset-time", &format!("shard {shard}"));
+        let result = reset_time(&replica, &self.view.topology()).await;
+        event.finish(result.as_ref().err().map(Status::message));
+        result.map(Response::new)
     }
 
     async fn verify(&self, request: Request<wire::VerifyRequest>) -> Reply<wire::VerifyResponse> {

@@ -211,7 +211,7 @@ impl Cluster {
                 let server = Server::builder().add_routes(node.grpc_routes());
                 let mux = rivermark_mux::Server::new(node.mux_routes(), Silence::IsTolerated);
                 let incoming = incoming.map(|accepted| Box::new(accepted.unwrap()) as Connection);
-                tokio::spawn(server.serve_with_incoming(mux.intercept(incoming)));
+                tokio::spawn(server.serve_with_incoming(mux.intercept(incoming.map(|it| (it, None)))));
             }
             node
         });
