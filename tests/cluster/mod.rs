@@ -22,6 +22,7 @@ mod passwords;
 mod pubsub;
 mod quickstart;
 mod recovery;
+mod refusals;
 mod reshard;
 mod secret;
 mod shortcuts;

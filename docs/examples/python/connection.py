@@ -8,7 +8,7 @@ import threading
 import time
 
 import redis
-from redis.exceptions import AuthenticationError, ClusterDownError, TryAgainError
+from redis.exceptions import AuthenticationError, ClusterDownError, OutOfMemoryError, TryAgainError
 
 URLS = (os.getenv("RIVERMARK_URLS") or os.getenv("REDIS_URL") or "redis://127.0.0.1:6379").split(",")
 STREAM = os.getenv("STREAM", "orders")
@@ -22,8 +22,8 @@ def is_transient(error: redis.RedisError) -> bool:
     # redis-py makes LOADING a ConnectionError, but a wrong password too.
     if isinstance(error, AuthenticationError):
         return False
-    unavailable = (redis.ConnectionError, redis.TimeoutError, ClusterDownError, TryAgainError)
-    return isinstance(error, unavailable) or str(error).startswith(("TIMEOUT", "UNBLOCKED"))
+    unavailable = (redis.ConnectionError, redis.TimeoutError, ClusterDownError, TryAgainError, OutOfMemoryError)
+    return isinstance(error, unavailable) or str(error).startswith(("TIMEOUT", "UNBLOCKED", "FULL"))
 
 
 class FailoverRedis(redis.Redis):

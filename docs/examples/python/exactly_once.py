@@ -3,6 +3,7 @@
 The invoice, the count of invoices, a key that marks the order as done, and the XACK are one transaction:
 
 - If its reply is lost, it was applied with the XACK, or the order stays pending and is claimed again.
+- If the stream of invoices is full, nothing is applied, and the order is claimed again too.
 - If two workers have the order, both watch the mark. The first sets it, and so the other's transaction fails.
 - If the order comes again, even in another entry, the mark is there and the worker only acknowledges.
 

@@ -150,6 +150,12 @@ impl Outcome {
         matches!(self, Self::Rejected(Rejection::Reserved(_) | Rejection::Skipped))
     }
 
+    /// See [`Rejection::depends_on_load`].
+    #[inline]
+    pub fn is_refused_for_load(&self) -> bool {
+        matches!(self, Self::Rejected(rejection) if rejection.depends_on_load())
+    }
+
     /// Whether the shard skips the later commands of the session.
     #[inline]
     pub fn suspends_session(&self) -> bool {

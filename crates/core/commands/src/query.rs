@@ -9,6 +9,7 @@ mod properties;
 mod reading;
 mod value;
 
+use bytes::Bytes;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, ShardId, Slot, StreamKey};
 
 use crate::codec::wire_enum;
@@ -89,6 +90,12 @@ pub enum Query {
         keys: Vec<StreamKey>,
         memory: MemoryCheck,
     },
+    /// The same for a packed part of a transaction that adds entries, for which a stream may be too full.
+    PartAdmission {
+        shard: ShardId,
+        keys: Vec<StreamKey>,
+        part: Bytes,
+    },
     /// For the receiver of a move: `Waiting` while it has a reservation, and `Done` after that.
     Reservation(MessageId),
     /// After all other queries: the progress of the shard's moves while it answered them.
@@ -142,5 +149,6 @@ wire_enum! {
         68 => MoveWatermarks,
         69 => Drained { epoch },
         70 => SlotEpoch(epoch),
+        71 => PartAdmission { shard, keys, part },
     }
 }

@@ -66,6 +66,8 @@ pub(crate) struct Change<'a> {
     pub stamp: UnixMillis,
     pub time_epoch: &'a mut u32,
     pub trim_budget: TrimBudget,
+    /// Set within a transaction that can no longer be refused.
+    pub is_admitted: bool,
     /// Sessions that are to forget their outcomes below a sequence, once the current part no longer uses its own.
     pub forgotten: Vec<(SessionId, u64)>,
     /// Whether all sessions are to end then.

@@ -263,6 +263,7 @@ impl Machine {
                 context,
                 stamp,
                 trim_budget: TrimBudget::FULL,
+                is_admitted: false,
                 forgotten: Vec::new(),
                 forgets_sessions: false,
             },

@@ -65,3 +65,5 @@ pub const SELECTION: u32 = 9;
 pub const TIME_RESET: u32 = 10;
 /// The metadata shard itself refuses a risky goal that is not forced.
 pub const GUARDED_GOALS: u32 = 10;
+/// A stream that is full refuses the whole transaction.
+pub const WHOLE_REFUSALS: u32 = 10;

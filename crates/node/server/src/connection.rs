@@ -11,6 +11,7 @@ pub(crate) mod order;
 pub(crate) mod pipeline;
 pub(crate) mod read_batch;
 pub(crate) mod read_pace;
+mod refused_adds;
 mod replan;
 mod requests;
 pub(crate) mod run;
@@ -34,6 +35,7 @@ use tokio::io::Interest;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
+use self::refused_adds::RefusedAdds;
 use crate::clients::ClientRegistration;
 use crate::clients::connection_state::ConnectionState;
 use crate::clients::connection_state::Subscriber;
@@ -84,6 +86,8 @@ pub struct Connection {
     run: Run,
     /// The origin of the writes since the last one that failed.
     origin: Origin,
+    /// Kept for as long as requests wait that were received behind them.
+    refused_adds: RefusedAdds,
     /// The request that was dispatched and must wait.
     held: Option<DispatchedRequest>,
     /// Resolves when the shards have capacity, or when a CLIENT PAUSE ends.
@@ -123,6 +127,7 @@ impl Connection {
             work: 0,
             run: Run::default(),
             origin: Origin::default(),
+            refused_adds: RefusedAdds::default(),
             held: None,
             gate: None,
             in_flight: FuturesOrdered::new(),
@@ -184,6 +189,9 @@ impl Connection {
                     self.write();
                 }
                 Action::Wait => {
+                    if !self.refused_adds.is_empty() && self.held.is_none() && self.input.is_empty() {
+                        self.refused_adds = RefusedAdds::default();
+                    }
                     self.publish_state();
                     self.publish_io_stats();
                     if self.is_too_slow() {

@@ -107,6 +107,10 @@ pub enum Mutant {
     IgnoreHeartbeatDelay,
     /// Replicas are dropped without verifying those that stay.
     DropUnverified,
+    /// A transaction over several shards does not ask its receivers whether their streams are full.
+    AdmitFullReceiver,
+    /// A pipelined XACK runs although an XADD before it was refused.
+    AckBehindRefusal,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

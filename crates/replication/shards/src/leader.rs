@@ -13,7 +13,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 use rivermark_commands::codec::Reader;
-use rivermark_commands::command::MemoryCheck;
 use rivermark_commands::{Command, Effect, Outcome, Part, Query, Rejection, Tally};
 use rivermark_raft::{
     EffectSink, EncodedPart, FollowerVote, LostEntries, ProposeError, RaftNode, ReadError, Replica,
@@ -88,7 +87,7 @@ impl ShardHost {
     /// that time. So the node recounts before it admits work from another shard.
     fn lacks_memory_for(&self, queries: &[Query]) -> bool {
         let max = self.memory_max.load(Ordering::Relaxed);
-        if max == 0 || !matches!(queries, [Query::Admission { memory: MemoryCheck::Enforce, .. }, ..]) {
+        if max == 0 || !queries.first().is_some_and(Query::needs_memory) {
             return false;
         }
         let replicas =

@@ -116,3 +116,70 @@ pub enum Rejection {
     /// A read or a claim, in a group whose ORDERFIELD or FILTER an import has suspended.
     SelectionSuspended,
 }
+
+impl Rejection {
+    /// Whether a correct command is refused until others have caught up or made room. Programs do not expect that from one command
+    /// among several, so it refuses a whole transaction, and keeps a pipeline from acknowledging its jobs.
+    pub fn depends_on_load(&self) -> bool {
+        match self {
+            Self::OutboxFull(..)
+            | Self::OutOfMemory
+            | Self::MemoryShort
+            | Self::DiskShort
+            | Self::NoDiskSpace { .. }
+            | Self::QueueFull => true,
+            Self::NoSuchKey
+            | Self::KeyRequiredByXGroup
+            | Self::GroupExists
+            | Self::NoKeyOrGroup(..)
+            | Self::NoKeyOrGroupToRead(..)
+            | Self::NoGroup(..)
+            | Self::IdTooSmall
+            | Self::IdsExhausted
+            | Self::SetIdBelowGivenMaxDeleted
+            | Self::SetIdBelowMaxDeleted
+            | Self::SetIdBelowLastEntry
+            | Self::EntriesAddedBelowLength
+            | Self::NoSuchEntry
+            | Self::IdempotentIdTaken
+            | Self::KeyExists
+            | Self::PayloadInvalid
+            | Self::DumpTooLarge
+            | Self::RangeTooLarge
+            | Self::IdleTimeNotTracked
+            | Self::AccessFrequencyNotTracked
+            | Self::Displaced(..)
+            | Self::ForeignSlot
+            | Self::Reserved(..)
+            | Self::Skipped
+            | Self::MoveContended
+            | Self::EntriesDamaged(..)
+            | Self::PolicyNeedsAckWait
+            | Self::MaxDeliverNeedsDeadLetter
+            | Self::DeadLetterIsSource
+            | Self::InvalidDueTime(..)
+            | Self::DelayedIdTaken
+            | Self::DelayWithPastId
+            | Self::AmbiguousDueId
+            | Self::NackNeedsPolicy
+            | Self::NotImporting
+            | Self::InvalidRow
+            | Self::Trimmed(..)
+            | Self::Resharded
+            | Self::Fenced
+            | Self::WrongType(..)
+            | Self::ComparedNoString
+            | Self::NotAnInteger
+            | Self::FieldNotAnInteger
+            | Self::IncrementOverflow
+            | Self::ScoreNotANumber
+            | Self::IndexOutOfRange
+            | Self::ReplyTooLarge
+            | Self::HoldsDeadLetters
+            | Self::OrderNeedsAck
+            | Self::EntriesQueued(..)
+            | Self::TooManyToOrder(..)
+            | Self::SelectionSuspended => false,
+        }
+    }
+}

@@ -1,13 +1,14 @@
 //! What routers, leaders and machines must know about each query, besides its answer.
 
 use rivermark_types::versions::{
-    ACCOUNTS, BOUNDS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SELECTION, VALUES,
+    ACCOUNTS, BOUNDS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SELECTION, VALUES, WHOLE_REFUSALS,
 };
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey};
 
 use self::QuerySpread::{Everywhere, OfSlot, Owner, Shard};
 use super::{GroupsExist, Property, Query, XRead};
 use crate::command::Fence::{self, Exempt, Planned};
+use crate::command::MemoryCheck;
 use crate::request_keys::Reach::{Database, InSlot, Matching, Named};
 use crate::request_keys::RequestKeys::{Keyless, List};
 use crate::request_keys::{Reach, RequestKeys, one};
@@ -101,11 +102,18 @@ impl Query {
             Self::Reservation(id) => Keyless, Named, Shard(id.shard_pair.to), ORDERED_OUTBOX, Exempt, UNCOUNTED;
             Self::Admission { shard, keys, .. } =>
                 List(keys.iter()), Named, Shard(*shard), ORDERED_OUTBOX, Fence::CrossShard(Vec::new()), UNCOUNTED;
+            Self::PartAdmission { shard, keys, .. } =>
+                List(keys.iter()), Named, Shard(*shard), WHOLE_REFUSALS, Fence::CrossShard(Vec::new()), UNCOUNTED;
             Self::ReadBatch(_) => Keyless, Named, Everywhere(Total::Sum), BOUNDS, Planned, UNCOUNTED;
             Self::MoveWatermarks => Keyless, Named, Everywhere(Total::Sum), ORDERED_OUTBOX, Planned, UNCOUNTED;
             Self::Drained { .. } => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Exempt, UNCOUNTED;
             Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED;
         }
+    }
+
+    /// Whether it asks for the admission of something that a shard without memory or disk space refuses.
+    pub fn needs_memory(&self) -> bool {
+        matches!(self, Self::Admission { memory: MemoryCheck::Enforce, .. } | Self::PartAdmission { .. })
     }
 
     /// Whether it is refused if one of its keys holds a value.
@@ -121,6 +129,7 @@ impl Query {
                 | Self::Dump(_)
                 | Self::KeyProperty(_)
                 | Self::Admission { .. }
+                | Self::PartAdmission { .. }
         )
     }
 }

@@ -1,8 +1,11 @@
 //! EXEC: all steps are applied at once, or none.
 
+pub(crate) mod admission;
+
 use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::{BlobResult, Outcome, Query, Rejection};
 use rivermark_types::limits::RANGE_BYTES_MAX;
+use rivermark_types::versions;
 
 use super::Change;
 use crate::cost;
@@ -10,14 +13,24 @@ use crate::keyspace::object::ObjectRef;
 use crate::needs::demand::Demands;
 use crate::queries::{self, QuerySource, View};
 
-/// Runs the steps in order, unless a watched key has changed. As in Redis, a step that is refused does not
-/// stop the ones after it.
+/// Runs the steps, unless a watched key has changed or a stream is too full for them.
 pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobResult<Outcome> {
     let unchanged =
         |(key, version): &(_, u64)| change.keyspace.object(key).map_or(0, ObjectRef::version) == *version;
     if !transaction.watches.iter().all(unchanged) {
         return Ok(Outcome::WatchFailed);
     }
+    if change.version() >= versions::WHOLE_REFUSALS
+        && let Some(refusal) = admission::refusal(change, &transaction.steps)?
+    {
+        return Ok(refusal);
+    }
+    apply_admitted(change, transaction)
+}
+
+/// Runs the steps in order. As in Redis, one that is refused for a mistake does not stop the ones after it.
+pub(super) fn apply_admitted(change: &mut Change<'_>, transaction: &Transaction) -> BlobResult<Outcome> {
+    change.is_admitted = change.version() >= versions::WHOLE_REFUSALS;
     let (context, mut returned) = (change.context, 0);
     let run = |step: &Step| match step {
         Step::Command(command) => super::apply(change, command),
@@ -47,7 +60,13 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
     let outcomes = transaction.steps.iter().map(run).enumerate();
     let outcomes =
         outcomes.map(|(step, outcome)| outcome.inspect_err(|_| context.note_failed_step(Some(step))));
-    outcomes.collect::<BlobResult<_>>().map(Outcome::Transaction)
+    let outcomes: Vec<_> = outcomes.collect::<BlobResult<_>>()?;
+    debug_assert!(
+        !change.is_admitted || !outcomes.iter().any(Outcome::is_refused_for_load),
+        "the admission must foresee this: {outcomes:?}"
+    );
+    change.is_admitted = false;
+    Ok(Outcome::Transaction(outcomes))
 }
 
 pub(super) fn steps(view: &View<'_>, transaction: &Transaction) -> u64 {

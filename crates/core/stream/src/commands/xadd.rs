@@ -16,7 +16,7 @@ use crate::stream::trim::Trimmer;
 pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outcome> {
     let (version, copy_limits) = (change.version(), change.copy_limits());
     let is_created = command.missing_key == MissingKey::Create && create_with_default(change, &command.key);
-    let Change { keyspace, settings, effects, context, stamp, trim_budget, .. } = change;
+    let Change { keyspace, settings, effects, context, stamp, trim_budget, is_admitted, .. } = change;
     let added = keyspace.change(&command.key, command.missing_key, |mut stream: StreamMut<'_>| {
         let pair = match &command.id {
             NewEntryId::Idempotent(pair) => Some(pair),
@@ -41,13 +41,17 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
             Ok(id) => stream.skip_cancelled(id),
             Err(rejection) => return Ok(Outcome::Rejected(rejection)),
         };
-        let trimmer =
+        let mut trimmer =
             command.trim.as_ref().map(|trim| Trimmer { trim, settings, version, copy_limits, context });
         let appended = delayed.is_none().then_some(id);
         if stream.has_full_error()
             && stream.is_full(appended, &command.fields, trimmer.as_ref(), context.blobs)?
         {
-            return Ok(Outcome::Rejected(Rejection::QueueFull));
+            if !*is_admitted {
+                return Ok(Outcome::Rejected(Rejection::QueueFull));
+            }
+            // The stream has filled up since the admission. It exceeds its limit rather than lose a job.
+            trimmer = None;
         }
         match delayed {
             Some(id) => delay(&mut stream, id, &command.fields, *stamp, version),

@@ -6,6 +6,18 @@ use super::{Keyspace, Totals};
 use crate::usage::Usage;
 
 impl Keyspace {
+    /// A copy with only these keys.
+    pub fn excerpt<'a>(&self, keys: impl Iterator<Item = &'a StreamKey>) -> Self {
+        let mut excerpt = Self::default();
+        excerpt.restore_version(self.version());
+        for key in keys {
+            if let Some(object) = self.object(key).filter(|_| !excerpt.contains(key)) {
+                excerpt.restore(key.clone(), object.to_object());
+            }
+        }
+        excerpt
+    }
+
     /// Removes the keys that match the predicate. The result continues with the same version.
     pub fn extract(&mut self, predicate: impl Fn(&StreamKey) -> bool) -> Self {
         let alarms = self.totals.alarms.extract(&predicate);

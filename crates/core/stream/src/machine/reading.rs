@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use rivermark_commands::command::{Fence, MemoryCheck};
+use rivermark_commands::command::{Fence, Transaction};
 use rivermark_commands::{BlobResult, Blobs, CachedOnly, NoBlobs, Outcome, Query, Rejection, Tally};
 use rivermark_types::{StreamKey, UnixMillis};
 
 use super::Machine;
-use crate::keyspace::Keyspace;
+use crate::commands::transaction::admission;
 use crate::migration::MigrationState;
 use crate::outbox::CrossShardState;
 use crate::outbox::sharing::Sharing;
@@ -33,15 +33,25 @@ impl Machine {
         if self.migration.is_fenced() && matches!(query.fence(), Fence::CrossShard(_)) {
             return Ok(Outcome::Rejected(Rejection::Fenced));
         }
-        if let Query::Admission { memory: MemoryCheck::Enforce, .. } = query
+        if query.needs_memory()
             && let Some(shortage) = self.bounds.shortage(self.memory_bytes() as u64, now.max(self.last_stamp))
         {
             return Ok(Outcome::Rejected(shortage));
         }
-        match self.cross_shard.reservations.blocking_query(query) {
-            Some(message_id) => Ok(Outcome::Rejected(Rejection::Reserved(message_id))),
-            None => queries::answer(&self.view(now, blobs), query),
+        if let Some(message_id) = self.cross_shard.reservations.blocking_query(query) {
+            return Ok(Outcome::Rejected(Rejection::Reserved(message_id)));
         }
+        if let Query::PartAdmission { keys, part, .. } = query
+            && keys.iter().any(|key| admission::has_limit(&self.keyspace, &self.queues, key))
+            && let Ok(part) = Transaction::unpack(part)
+        {
+            let (refusal, ..) =
+                self.excerpt(keys.iter()).change(now.max(self.last_stamp), blobs, |change, _| {
+                    admission::refusal(change, &part.steps)
+                })?;
+            return Ok(refusal.unwrap_or(Outcome::Done));
+        }
+        queries::answer(&self.view(now, blobs), query)
     }
 
     /// A clone that gives the same answer to a query. If the query names its keys, it has only those.
@@ -53,13 +63,9 @@ impl Machine {
 
     /// A clone for reading, with only these keys. Its cost does not depend on how many others there are.
     pub fn excerpt<'a>(&self, keys: impl Iterator<Item = &'a StreamKey>) -> Self {
-        let mut keyspace = Keyspace::default();
-        for (key, object) in keys.filter_map(|key| Some((key, self.keyspace.object(key)?))) {
-            keyspace.restore(key.clone(), object.to_object());
-        }
         let reservations = self.cross_shard.reservations.clone();
         Self {
-            keyspace,
+            keyspace: self.keyspace.excerpt(keys),
             sessions: Sessions::default(),
             cross_shard: CrossShardState { reservations, ..CrossShardState::default() },
             bounds: self.bounds.clone(),

@@ -146,6 +146,7 @@ table! {
         Query::ReadBatch(_) => Ok(integer(0)), 0, ();
         // The machine has found nothing to refuse.
         Query::Admission { .. } => Ok(Outcome::Done), 0, ();
+        Query::PartAdmission { part, .. } => Ok(Outcome::Done), part.len(), ();
         // The host has compared it.
         Query::SlotEpoch(_) => Ok(Outcome::Done), 0, ();
         Query::Drained { epoch } => Ok(drained(view, *epoch)), 0, ();

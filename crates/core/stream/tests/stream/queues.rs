@@ -17,4 +17,5 @@ mod reset_time;
 mod retention;
 mod scale;
 mod shards;
+mod transactions;
 mod values;

@@ -7,7 +7,10 @@
 //! requests for different shards never overlap. With `relaxed`, the trims and expiries that go with XADDs count as XADDs, and
 //! writes of values overlap with each other.
 //!
-//! Nor do requests that were planned for different slot maps: a migration may have refused the earlier one, which is then planned
+//! An XADD may be refused for load, so even within a shard no XACK is sent behind one whose outcome is open. Where that would take a
+//! commit for each XACK, the commands are sent as a transaction, which is refused as a whole.
+//!
+//! Requests that were planned for different slot maps never overlap: a migration may have refused the earlier one, which is then planned
 //! again, while the later one is already at the new owner of their key.
 
 use rivermark_cluster::settings::PipelineOrder;
@@ -15,6 +18,8 @@ use rivermark_commands::Command;
 use rivermark_commands::command::{Deadline, References};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_types::{ShardId, StreamKey};
+
+use super::refused_adds::acknowledged_stream;
 
 /// The class of a set of requests, and the shard that they go to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +34,11 @@ pub struct Footprint {
     /// Bloom filters of the streams of XACKs and XADDs. A false match only costs a commit.
     acked: u128,
     added: u128,
+    /// These cover every form of XADD and XACK, in any class.
+    has_add: bool,
+    has_ack: bool,
+    pub has_ack_behind_add: bool,
+    may_be_transaction: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +68,18 @@ impl Footprint {
         let is_relaxable = order != PipelineOrder::Strict && (is_add || is_ack || is_upkeep);
         let stream = |own| command.keys().next().filter(|_| class == own).map_or(0, bloom_bits);
         let (acked, added) = (stream(Class::Acks), stream(Class::Adds));
-        Self { class, shard: Some(shard), slot_map: 0, is_relaxable, acked, added }
+        Self {
+            class,
+            shard: Some(shard),
+            slot_map: 0,
+            is_relaxable,
+            acked,
+            added,
+            has_add: matches!(command, Command::XAdd(_)),
+            has_ack: acknowledged_stream(command).is_some(),
+            has_ack_behind_add: false,
+            may_be_transaction: false,
+        }
     }
 
     pub fn of_read(mut shards: impl Iterator<Item = ShardId>, order: PipelineOrder) -> Self {
@@ -70,11 +91,24 @@ impl Footprint {
             is_relaxable: false,
             acked: 0,
             added: 0,
+            has_add: false,
+            has_ack: false,
+            has_ack_behind_add: false,
+            may_be_transaction: false,
         }
     }
 
     pub fn under(self, slot_map: u64) -> Self {
         if mutants::is_on(Mutant::OvertakeRefused) { self } else { Self { slot_map, ..self } }
+    }
+
+    pub fn as_transaction_if(self, may_be_transaction: bool) -> Self {
+        Self { may_be_transaction, ..self }
+    }
+
+    /// Whether a later request depends on the outcomes of these.
+    pub fn decides(self, later: Self) -> bool {
+        self.has_add && later.has_ack
     }
 
     /// `other` comes later.
@@ -102,13 +136,17 @@ impl Footprint {
             is_relaxable,
             acked,
             added,
+            has_add: self.has_add || other.has_add,
+            has_ack: self.has_ack || other.has_ack,
+            has_ack_behind_add: self.has_ack_behind_add || other.has_ack_behind_add || self.decides(other),
             ..self
         }
     }
 
     /// Whether these requests can form a run, which holds its XACKs back.
     pub fn fits_one_run(self) -> bool {
-        self.shard.is_some() || self.class != Class::Ordered
+        self.class != Class::Ordered
+            || self.shard.is_some() && (self.may_be_transaction || !self.has_ack_behind_add)
     }
 
     /// Whether only the setting keeps them from it.
@@ -118,7 +156,8 @@ impl Footprint {
 
     /// Whether these requests can be submitted without waiting for each other.
     pub fn may_overlap(self) -> bool {
-        self.shard.is_some() || !matches!(self.class, Class::Ordered | Class::AddsAndAcks)
+        !self.has_ack_behind_add
+            && (self.shard.is_some() || !matches!(self.class, Class::Ordered | Class::AddsAndAcks))
     }
 }
 

@@ -316,6 +316,9 @@ impl Pipeline {
             (Kind::Known, _) => true,
             (Kind::Exclusive, _) => self.collected == 0 && self.in_flight == 0,
             _ if self.running.and(kind).is_none() => false,
+            (Kind::Propose(write), _) if matches!(self.running, Kind::Propose(all) if all.decides(write)) => {
+                false
+            }
             _ if self.collecting == Kind::Known => true,
             (_, Some(Kind::Propose(all) | Kind::Query(all))) => all.fits_one_run(),
             (_, joined) => joined == Some(Kind::Publish),

@@ -7,17 +7,27 @@ use std::sync::Arc;
 
 use rivermark_cluster::Topology;
 use rivermark_commands::command::FirstEntry;
-use rivermark_commands::{Command, Outcome, Query};
+use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_shards::Unavailable;
 use rivermark_types::{ShardId, versions};
 
 use crate::cluster::shards::Shards;
 use crate::cluster::shards::reads::{Answers, Reads, is_outdated};
 
+/// Stands for the outcome of a command that was held back.
+const UNSENT: Outcome = Outcome::Waiting { progress: 0 };
+
+/// A write that has not been applied, and that matters to the writes behind it.
+pub struct RefusedWrite {
+    pub command: Command,
+    /// `None` if it was held back.
+    pub rejection: Option<Rejection>,
+}
+
 pub struct ReadBatch {
     outcomes: Result<std::vec::IntoIter<Outcome>, Unavailable>,
     request: Option<BatchRequest>,
-    /// Set if a migration has refused requests. For writes, it has the command of each such outcome.
+    /// Set if requests were refused by a migration or for load. For writes, it has the command of each such outcome.
     refused: Option<std::vec::IntoIter<Command>>,
 }
 
@@ -37,19 +47,31 @@ impl ReadBatch {
         Self { outcomes: outcomes.map(Vec::into_iter), request: None, refused: None }
     }
 
-    /// `resharded` has the commands that were planned for another slot epoch.
-    pub fn of_writes(outcomes: Answers, resharded: Vec<Command>) -> Self {
-        let is_refused = outcomes.is_ok() && !resharded.is_empty();
-        Self { refused: is_refused.then(|| resharded.into_iter()), ..Self::whole(outcomes) }
+    /// `refused` has the commands that were refused for their slot epoch or for load.
+    pub fn of_writes(outcomes: Answers, refused: Vec<Command>) -> Self {
+        let is_refused = outcomes.is_ok() && !refused.is_empty();
+        Self { refused: is_refused.then(|| refused.into_iter()), ..Self::whole(outcomes) }
+    }
+
+    pub fn of_unsent(commands: Vec<Command>) -> Self {
+        Self::of_writes(Ok(vec![UNSENT; commands.len()]), commands)
     }
 
     pub fn is_refused(&self) -> bool {
         self.refused.is_some()
     }
 
-    /// The command whose outcome, just taken, was a refusal.
-    pub fn take_refused(&mut self) -> Command {
-        self.refused.as_mut().and_then(Iterator::next).expect("the session returns each refused command")
+    /// Takes the next outcome if it is that of a refused write.
+    pub fn take_refused(&mut self) -> Option<RefusedWrite> {
+        let outcomes = self.outcomes.as_mut().ok()?;
+        let rejection = match outcomes.as_slice().first()? {
+            Outcome::Rejected(it) if *it == Rejection::Resharded || it.depends_on_load() => Some(it.clone()),
+            outcome if *outcome == UNSENT => None,
+            _ => return None,
+        };
+        let command = self.refused.as_mut()?.next().expect("the session returns each refused command");
+        outcomes.next();
+        Some(RefusedWrite { command, rejection })
     }
 
     /// Returns one read batch per part.

@@ -2,16 +2,19 @@
 //!
 //! A shard that refuses one command of a run refuses all later ones that were planned with it, so none has overtaken it. Keys that
 //! shared a shard may be apart now, so the writes may need several runs, or a task.
+//!
+//! The writes that were held back behind a refusal for load come here too, and run unless they acknowledge a job.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use rivermark_cluster::Topology;
-use rivermark_commands::{Command, Outcome, Rejection};
+use rivermark_commands::{Command, Rejection};
 use rivermark_protocol::ReplyError;
 use rivermark_shards::Origin;
 
 use super::order::Footprint;
+use super::read_batch::RefusedWrite;
 use super::run::FinishedRun;
 use super::writes::Writes;
 use crate::clients::Client;
@@ -22,7 +25,7 @@ use crate::execute::task::Next;
 use crate::node::Node;
 
 /// Commands, each with the position of its reply in the run.
-type Pending = VecDeque<(usize, Command)>;
+type Pending = VecDeque<(usize, RefusedWrite)>;
 
 pub struct Replanner {
     pub node: Arc<Node>,
@@ -33,32 +36,52 @@ pub struct Replanner {
 
 impl Replanner {
     pub async fn complete(self, run: &mut FinishedRun) {
-        let (writes, planned) = run.take_refused();
-        let (mut pending, mut outdated) = (Pending::from(writes), Some(planned));
-        while let Some(&(position, _)) = pending.front() {
-            let failure = match outdated.take() {
-                _ if self.origin.has_failed() => Some(ReplyError::Skipped),
-                Some(planned) if !self.node.shards.slot_map_changed(&planned).await => {
-                    Some(ReplyError::Resharded)
+        let (writes, mut planned) = run.take_refused();
+        let mut pending = Pending::from(writes);
+        while let Some((position, RefusedWrite { command, rejection })) = pending.front() {
+            let is_outdated = *rejection == Some(Rejection::Resharded);
+            let error = match rejection {
+                Some(rejection) if rejection.depends_on_load() => {
+                    if let Command::XAdd(add) = command {
+                        run.refused_adds.insert(add.key.clone());
+                    }
+                    rejection.into()
                 }
-                _ => None,
+                _ if self.origin.has_failed() || run.refused_adds.forbids(command) => ReplyError::Skipped,
+                _ if is_outdated && !self.node.shards.slot_map_changed(&planned).await => {
+                    self.origin.fail();
+                    ReplyError::Resharded
+                }
+                _ => {
+                    let latest = self.node.shards.topology();
+                    if latest.slot_map_epoch() != planned.slot_map_epoch() {
+                        for (_, write) in &mut pending {
+                            write.rejection.take_if(|it| *it == Rejection::Resharded);
+                        }
+                    }
+                    planned = latest;
+                    self.execute_first(&planned, &mut pending, run).await;
+                    continue;
+                }
             };
-            if let Some(error) = failure {
-                self.origin.fail();
-                pending.pop_front();
-                run.answer(position, error.into());
-                continue;
-            }
-            let topology = self.node.shards.topology();
-            outdated = self.execute_first(&topology, &mut pending, run).await.then_some(topology);
+            run.answer(*position, error.into());
+            pending.pop_front();
         }
     }
 
-    /// Executes the first command, and as many behind it as fit into one run. Returns whether some were refused again.
-    async fn execute_first(&self, topology: &Topology, pending: &mut Pending, run: &mut FinishedRun) -> bool {
+    /// Executes the first command, and as many behind it as fit into one run. Those that are refused stay pending.
+    async fn execute_first(&self, topology: &Topology, pending: &mut Pending, run: &mut FinishedRun) {
         let mut collected: Option<(Writes, Footprint)> = None;
         let mut parts = Vec::new();
-        while let Some((position, command)) = pending.front() {
+        while let Some((position, RefusedWrite { command, rejection })) = pending.front() {
+            if rejection.as_ref().is_some_and(Rejection::depends_on_load) {
+                break;
+            }
+            if run.refused_adds.forbids(command) {
+                run.answer(*position, ReplyError::Skipped.into());
+                pending.pop_front();
+                continue;
+            }
             match route_command(&self.node, command.clone(), topology) {
                 Next::Propose(shard, command) => {
                     let own = Footprint::of_write(shard, &command, topology.settings().pipeline_order());
@@ -84,7 +107,7 @@ impl Replanner {
                     }
                     run.answer(*position, answer);
                     pending.pop_front();
-                    return false;
+                    return;
                 }
                 _ => break,
             }
@@ -94,16 +117,11 @@ impl Replanner {
         let mut batches = writes.start(&self.node.shards.clients).await;
         let mut refused = Pending::new();
         for (position, part) in parts {
-            match batches[part].take() {
-                Ok(Outcome::Rejected(Rejection::Resharded)) => {
-                    refused.push_back((position, batches[part].take_refused()))
-                }
-                outcome => run.answer(position, Answer::from(outcome)),
+            match batches[part].take_refused() {
+                Some(write) => refused.push_back((position, write)),
+                None => run.answer(position, Answer::from(batches[part].take())),
             }
         }
-        let is_refused = !refused.is_empty();
-        refused.append(pending);
-        *pending = refused;
-        is_refused
+        refused.into_iter().rev().for_each(|write| pending.push_front(write));
     }
 }

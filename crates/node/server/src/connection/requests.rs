@@ -8,6 +8,7 @@ use rivermark_commands::command::{ClaimReply, GroupReadFrom, XAutoClaim, XClaim}
 use rivermark_protocol::{Authentication, Frame, ReplyError};
 use rivermark_shards::Origin;
 use rivermark_types::limits::{CONNECTION_OUTPUT_BYTES_MAX, LIGHT_ANSWERS_BYTES_MAX};
+use rivermark_types::versions;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -83,7 +84,8 @@ impl Connection {
     /// Puts a request into the run, begins it if it is a task, or holds it back.
     fn place(&mut self, mut dispatched: DispatchedRequest) {
         let is_write = dispatched.is_write();
-        if is_write && (self.origin.has_failed() || self.pipeline.is_behind_failure()) {
+        let is_forbidden = matches!(&dispatched.next, Next::Propose(_, command) | Next::Exclusive(Task::Write(command)) if self.refused_adds.forbids(command));
+        if is_forbidden || is_write && (self.origin.has_failed() || self.pipeline.is_behind_failure()) {
             dispatched.next = Next::Reply(Frame::Error(ReplyError::Skipped));
         }
         let pause = self.node.clients.pauses.holds(is_write);
@@ -103,6 +105,10 @@ impl Connection {
             Next::Reply(frame) => {
                 self.pipeline.observe(Event::Promised(frame.memory_bytes()));
                 self.run.replies.push(PendingReply { context, source: Source::Frame(frame) })
+            }
+            Next::RefusedAdd(key, error) => {
+                self.refused_adds.insert(key);
+                self.run.replies.push(PendingReply { context, source: Source::Frame(Frame::Error(error)) })
             }
             Next::Propose(shard, command) => {
                 let Kind::Propose(footprint) = kind else { unreachable!("it is a write") };
@@ -191,6 +197,7 @@ impl Connection {
         match answered {
             Completion::Run(run, _) if run.is_refused() => return self.replan(run),
             Completion::Run(mut run, _reserved) => {
+                self.refused_adds.append(&mut run.refused_adds);
                 run.write(telemetry, &self.client, &mut self.output);
                 self.count_output();
                 match run.missing_bytes() {
@@ -252,9 +259,10 @@ fn redelivers(command: &Command) -> bool {
 fn kind(DispatchedRequest { next, topology, .. }: &DispatchedRequest) -> Kind {
     let (order, slot_map) = (topology.settings().pipeline_order(), topology.slot_map_epoch());
     match next {
-        Next::Reply(_) => Kind::Known,
+        Next::Reply(_) | Next::RefusedAdd(..) => Kind::Known,
         Next::Propose(shard, command) => {
-            Kind::Propose(Footprint::of_write(*shard, command, order).under(slot_map))
+            let footprint = Footprint::of_write(*shard, command, order).under(slot_map);
+            Kind::Propose(footprint.as_transaction_if(topology.version() >= versions::WHOLE_REFUSALS))
         }
         Next::Query(plan, _) => {
             Kind::Query(Footprint::of_read(plan.parts.iter().map(|(shard, _)| *shard), order).under(slot_map))

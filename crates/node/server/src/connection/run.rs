@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::FirstEntry;
-use rivermark_commands::{Command, Outcome, Query, Rejection};
+use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::commands::parsed::Publish;
 use rivermark_protocol::{Frame, Output};
@@ -19,6 +19,8 @@ use rivermark_shards::{Origin, Unavailable};
 use rivermark_types::ShardId;
 use tokio::time::Instant;
 
+use super::read_batch::RefusedWrite;
+use super::refused_adds::RefusedAdds;
 use crate::clients::Client;
 use crate::cluster::reply::{self, Answer};
 
@@ -191,7 +193,15 @@ impl Run {
                 (_, Some(reading)) => reading.await,
                 _ => Vec::new(),
             };
-            FinishedRun { replies, parts, topology, started, written: 0, bytes: 0 }
+            FinishedRun {
+                replies,
+                parts,
+                topology,
+                started,
+                written: 0,
+                bytes: 0,
+                refused_adds: RefusedAdds::default(),
+            }
         }
     }
 }
@@ -206,6 +216,7 @@ pub struct FinishedRun {
     pub written: usize,
     /// Their size.
     pub bytes: usize,
+    pub refused_adds: RefusedAdds,
 }
 
 impl FinishedRun {
@@ -242,14 +253,14 @@ impl FinishedRun {
         }
     }
 
-    /// Whether a migration has refused requests. [`Self::take_refused`] must then be called before [`Self::write`].
+    /// Whether requests were refused by a migration or for load. [`Self::take_refused`] must then be called before [`Self::write`].
     pub fn is_refused(&self) -> bool {
         self.parts.iter().any(ReadBatch::is_refused)
     }
 
     /// Returns the refused writes, in order, each with the position for [`Self::answer`], and the topology that they were planned
     /// with. All reads that are left run again, one by one, because an earlier one must not see a later state.
-    pub fn take_refused(&mut self) -> (Vec<(usize, Command)>, Arc<Topology>) {
+    pub fn take_refused(&mut self) -> (Vec<(usize, RefusedWrite)>, Arc<Topology>) {
         let mut parts = std::mem::take(&mut self.parts);
         let mut queries: Vec<_> =
             parts.iter().map(|part| part.remaining().map(|(_, queries)| queries.into_iter())).collect();
@@ -263,13 +274,11 @@ impl FinishedRun {
                 }
                 Source::Part(part) => match next_query(part) {
                     Some(query) => Source::Again(Box::new(query)),
-                    None => {
-                        let outcome = parts[part].take();
-                        if outcome == Ok(Outcome::Rejected(Rejection::Resharded)) {
-                            writes.push((position, parts[part].take_refused()));
-                        }
-                        Answer::from(outcome).into()
+                    None if let Some(write) = parts[part].take_refused() => {
+                        writes.push((position, write));
+                        Source::Written
                     }
+                    None => Answer::from(parts[part].take()).into(),
                 },
                 known => known,
             };

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rivermark_cluster::Topology;
-use rivermark_commands::command::Route;
-use rivermark_commands::{Command, Outcome, Rejection};
+use rivermark_commands::command::{Route, Step, Transaction};
+use rivermark_commands::{Command, Outcome};
 use rivermark_shards::{EncodedCommands, Origin, ShardClients, SubmitFuture, Unavailable};
 use rivermark_types::ShardId;
 
@@ -22,6 +22,8 @@ pub struct Writes {
 struct Part {
     stage: Stage,
     shard: ShardId,
+    slot_epoch: u64,
+    footprint: Footprint,
     commands: EncodedCommands,
     submitted: Option<SubmitFuture>,
 }
@@ -64,13 +66,19 @@ impl Writes {
                     self.parts.push(Part {
                         stage,
                         shard,
+                        slot_epoch: route.slot_epoch,
+                        footprint,
                         commands: EncodedCommands::routed(route),
                         submitted: None,
                     });
                     self.parts.len() - 1
                 },
             );
-        self.parts[index].commands.try_push(command).map(|()| index)
+        let part = &mut self.parts[index];
+        if stage == Stage::Second {
+            part.footprint = part.footprint.and(footprint);
+        }
+        part.commands.try_push(command).map(|()| index)
     }
 
     /// Immediately submits the writes that need not wait. The future submits the rest, and returns the outcomes of each
@@ -92,6 +100,12 @@ impl Writes {
                 Some(_) if batches.iter().any(ReadBatch::is_refused) => {
                     self.refuse(Stage::Second, &mut batches)
                 }
+                Some(clients)
+                    if let Some(index) =
+                        self.parts.iter().position(|part| part.footprint.has_ack_behind_add) =>
+                {
+                    batches[index] = Box::pin(self.parts[index].transact(&self.origin, &clients)).await;
+                }
                 Some(clients) => {
                     self.submit(Stage::Second, &clients);
                     self.collect(&mut batches).await;
@@ -111,11 +125,7 @@ impl Writes {
     /// Has a stage planned again together with the refused commands that it must not overtake.
     fn refuse(&mut self, stage: Stage, batches: &mut [ReadBatch]) {
         for (part, batch) in self.parts.iter_mut().zip(batches).filter(|(part, _)| part.stage == stage) {
-            let commands = std::mem::take(&mut part.commands).into_commands();
-            *batch = ReadBatch::of_writes(
-                Ok(vec![Outcome::Rejected(Rejection::Resharded); commands.len()]),
-                commands,
-            );
+            *batch = ReadBatch::of_unsent(std::mem::take(&mut part.commands).into_commands());
         }
     }
 
@@ -123,9 +133,27 @@ impl Writes {
     async fn collect(&mut self, batches: &mut [ReadBatch]) {
         for (part, batch) in self.parts.iter_mut().zip(batches) {
             if let Some(submitted) = &mut part.submitted {
-                *batch = ReadBatch::of_writes((&mut *submitted).await, submitted.take_resharded());
+                *batch = ReadBatch::of_writes((&mut *submitted).await, submitted.take_refused());
                 part.submitted = None;
             }
+        }
+    }
+}
+
+impl Part {
+    /// Applies all commands or none. In that case they are planned again, in smaller runs.
+    async fn transact(&mut self, origin: &Origin, clients: &ShardClients) -> ReadBatch {
+        let commands = std::mem::take(&mut self.commands).into_commands();
+        let steps = commands.iter().cloned().map(Step::Command).collect();
+        let mut encoded =
+            EncodedCommands::routed(Route { slot_epoch: self.slot_epoch, receivers: Vec::new() });
+        if encoded.try_push(&Command::Transaction(Transaction { watches: Vec::new(), steps })).is_err() {
+            return ReadBatch::of_unsent(commands);
+        }
+        match clients.submit_from(origin, self.shard, encoded).await.map(|mut outcomes| outcomes.pop()) {
+            Ok(Some(Outcome::Transaction(outcomes))) => ReadBatch::whole(Ok(outcomes)),
+            Ok(_) => ReadBatch::of_unsent(commands),
+            Err(error) => ReadBatch::whole(Err(error)),
         }
     }
 }

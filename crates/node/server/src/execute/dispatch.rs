@@ -16,7 +16,7 @@ use rivermark_router as router;
 use rivermark_router::slices::needs_slices;
 use rivermark_router::{plan_move, plan_query, sole_owner};
 use rivermark_stream::Machine;
-use rivermark_types::{Slot, versions};
+use rivermark_types::{Slot, StreamKey, versions};
 
 use crate::clients::Client;
 use crate::clients::access::{Permit, UsersKnown, audit, denied};
@@ -63,7 +63,8 @@ pub fn dispatch(
     let (planned, executed) = match admitted {
         Err(error) => {
             count_rejected(&node.telemetry, spec, &error);
-            (Err(transaction::refused(state, client, spec, error)), None)
+            let error = transaction::refused(state, client, spec, error);
+            (Ok((Shape::Plain, refusal(state, spec, &request, error))), None)
         }
         Ok(spec) if transaction::queues(state, spec) => (transaction::queue(state, spec, request), None),
         Ok(spec) => {
@@ -86,6 +87,19 @@ pub fn dispatch(
         context: ReplyContext { protocol: state.protocol, muted, spec, shape, slow_log_args, audit },
         next,
         topology,
+    }
+}
+
+fn refusal(
+    state: &ConnectionState,
+    spec: Option<&CommandSpec>,
+    request: &Request,
+    error: ReplyError,
+) -> Next {
+    let is_refused_add = error.code() == "OOM" && spec.is_some_and(|spec| spec.name == "xadd");
+    match request.bytes(1).filter(|_| is_refused_add) {
+        Some(name) => Next::RefusedAdd(StreamKey::new(state.database, name), error),
+        None => Next::Reply(Frame::Error(error)),
     }
 }
 

@@ -9,8 +9,9 @@ use rivermark_cluster::Topology;
 use rivermark_commands::command::{
     DeliveryPath, MemoryCheck, MessageId, OutboxCommand, ShardPair, Step, Transaction,
 };
-use rivermark_commands::{Outcome, Query};
+use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
+use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{Need, complete_upgrade};
 use rivermark_router::ApplyReport;
 use rivermark_shards::poll;
@@ -44,7 +45,16 @@ pub async fn admit(
     keys: Vec<StreamKey>,
     memory: MemoryCheck,
 ) -> Result<(), Answer> {
-    match shards.query_shard(topology, shard, Query::Admission { shard, keys, memory }).await? {
+    ask_admission(shards, topology, shard, Query::Admission { shard, keys, memory }).await
+}
+
+async fn ask_admission(
+    shards: &Shards,
+    topology: &Topology,
+    shard: ShardId,
+    admission: Query,
+) -> Result<(), Answer> {
+    match shards.query_shard(topology, shard, admission).await? {
         Outcome::Done => Ok(()),
         refusal => Err(Answer::Outcome(refusal)),
     }
@@ -66,7 +76,10 @@ pub async fn transact(
         return Err(ReplyError::TransactionTooLarge.into());
     }
     if is_ordered {
-        try_join_all(parts.into_iter().map(|(to, part)| admit_part(shards, topology, to, part))).await?;
+        let admissions = parts.into_iter().zip(&others).map(|((to, part), (_, packed))| {
+            ask_admission(shards, topology, to, admission_of(to, &part, packed, topology.version()))
+        });
+        try_join_all(admissions).await?;
     }
     let post = OutboxCommand::Post { from, own, others: others.clone() };
     let (numbers, own) =
@@ -87,23 +100,16 @@ pub async fn transact(
     outcomes.ok_or_else(|| partly_applied(&reached).into())
 }
 
-async fn admit_part(
-    shards: &Shards,
-    topology: &Topology,
-    shard: ShardId,
-    part: Transaction,
-) -> Result<(), Answer> {
+fn admission_of(shard: ShardId, part: &Transaction, packed: &Bytes, version: u32) -> Query {
     let mut keys: Vec<_> = part.steps.iter().flat_map(Step::keys).cloned().collect();
     keys.sort_unstable();
     keys.dedup();
-    admit(
-        shards,
-        topology,
-        shard,
-        keys,
-        if part.needs_memory() { MemoryCheck::Enforce } else { MemoryCheck::Skip },
-    )
-    .await
+    let adds = part.steps.iter().any(|step| matches!(step, Step::Command(Command::XAdd(_))));
+    if adds && version >= versions::WHOLE_REFUSALS && !mutants::is_on(Mutant::AdmitFullReceiver) {
+        return Query::PartAdmission { shard, keys, part: packed.clone() };
+    }
+    let memory = if part.needs_memory() { MemoryCheck::Enforce } else { MemoryCheck::Skip };
+    Query::Admission { shard, keys, memory }
 }
 
 async fn deliver(shards: &Shards, message_id: MessageId, part: Bytes) -> Option<Vec<Outcome>> {

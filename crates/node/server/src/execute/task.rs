@@ -49,6 +49,8 @@ pub struct DispatchedRequest {
 pub enum Next {
     /// Write this reply.
     Reply(Frame),
+    /// Write this error: the node has no room for an XADD to this stream.
+    RefusedAdd(StreamKey, ReplyError),
     /// Propose this. Other proposals may be in flight together with it.
     Propose(ShardId, Command),
     /// Run this query. Other queries may be in flight together with it. If it has several parts, the whole is kept for a new

@@ -25,7 +25,7 @@ use super::encoded::{decode, skip};
 use super::intake::Intake;
 use super::origin::Origin;
 use super::submitted::{Reply, Unavailable};
-use super::window::{Caller, Submission, is_resharded};
+use super::window::{Caller, Submission, returns_command};
 
 /// Resolves when a move has no reservation any more, or with false if it makes no progress.
 pub(super) type WatchReservation = Box<dyn Fn(MessageId) -> BoxFuture<'static, bool> + Send>;
@@ -124,10 +124,10 @@ impl Backlog {
         for mut submission in submissions {
             let mut own: Vec<_> = outcomes.by_ref().take(submission.count as usize).collect();
             sequence += u64::from(submission.count);
-            if own.iter().any(is_resharded) {
+            if own.iter().any(returns_command) {
                 let commands = decode(Bytes::copy_from_slice(&submission.commands), submission.count);
-                let refused = commands.into_iter().zip(&own).filter(|(_, outcome)| is_resharded(outcome));
-                submission.caller.resharded.extend(refused.map(|(command, _)| command));
+                let refused = commands.into_iter().zip(&own).filter(|(_, outcome)| returns_command(outcome));
+                submission.caller.refused.extend(refused.map(|(command, _)| command));
             }
             let Some(applied) = own.iter().position(Outcome::suspends_session) else {
                 submission.caller.succeed(own);

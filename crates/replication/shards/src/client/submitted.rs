@@ -70,10 +70,10 @@ impl ClientOptions {
 pub struct SubmitFuture {
     state: SubmitState,
     outcomes: Vec<Outcome>,
-    resharded: Vec<Command>,
+    refused: Vec<Command>,
 }
 
-/// The outcomes of a submission, and those of its commands that were planned for another slot epoch.
+/// The outcomes of a submission, and those of its commands that were refused for their slot epoch or for load.
 type Answered = (Vec<Outcome>, Vec<Command>);
 
 /// The reply channel to the caller of a submission.
@@ -83,13 +83,13 @@ pub(super) struct Reply {
     pub(super) origin: Origin,
     /// The outcomes of the first commands, if the shard has deferred the others.
     pub(super) applied: Vec<Outcome>,
-    pub(super) resharded: Vec<Command>,
+    pub(super) refused: Vec<Command>,
 }
 
 impl Reply {
     pub(super) fn new(origin: &Origin) -> (Self, ReplyReceiver) {
         let (sender, replied) = oneshot::channel();
-        (Self { sender, origin: origin.clone(), applied: Vec::new(), resharded: Vec::new() }, replied)
+        (Self { sender, origin: origin.clone(), applied: Vec::new(), refused: Vec::new() }, replied)
     }
 
     pub(super) fn succeed(mut self, mut outcomes: Vec<Outcome>) {
@@ -97,7 +97,7 @@ impl Reply {
             self.applied.append(&mut outcomes);
             outcomes = self.applied;
         }
-        let _ = self.sender.send(Ok((outcomes, self.resharded)));
+        let _ = self.sender.send(Ok((outcomes, self.refused)));
     }
 
     /// Fails the `count` remaining commands. An error applies to all commands, so once some were applied it must not
@@ -133,7 +133,7 @@ enum SubmitState {
 
 impl SubmitFuture {
     fn new(state: SubmitState) -> Self {
-        Self { state, outcomes: Vec::new(), resharded: Vec::new() }
+        Self { state, outcomes: Vec::new(), refused: Vec::new() }
     }
 
     pub(super) fn queued(first: ReplyReceiver, rest: Vec<ReplyReceiver>) -> Self {
@@ -148,10 +148,10 @@ impl SubmitFuture {
         Self::new(SubmitState::Failed(error))
     }
 
-    /// Once the outcomes are there: the command of each that is [`Rejection::Resharded`], in order. So callers need not keep
+    /// Once the outcomes are there: the command of each that is [`Rejection::Resharded`] or depends on load, in order. So callers need not keep
     /// their commands in order to plan them again.
-    pub fn take_resharded(&mut self) -> Vec<Command> {
-        std::mem::take(&mut self.resharded)
+    pub fn take_refused(&mut self) -> Vec<Command> {
+        std::mem::take(&mut self.refused)
     }
 }
 
@@ -169,9 +169,9 @@ impl Future for SubmitFuture {
             // If the client ended without an answer, it may have sent the command.
             let answer = ready!(Pin::new(&mut *first).poll(context));
             let outcomes = match answer {
-                Ok(Ok((outcomes, resharded))) => {
-                    if !resharded.is_empty() {
-                        this.resharded.extend(resharded);
+                Ok(Ok((outcomes, refused))) => {
+                    if !refused.is_empty() {
+                        this.refused.extend(refused);
                     }
                     outcomes
                 }

@@ -226,7 +226,7 @@ impl<R> Window<R> {
                 let first = part.first_sequence;
                 if outcomes.last().is_some_and(Outcome::suspends_session) {
                     self.suspended_at = Some(self.suspended_at.map_or(first, |at| at.min(first)));
-                } else if !outcomes.iter().any(is_resharded) {
+                } else if !outcomes.iter().any(returns_command) {
                     return Step::Deliver(part.callers, outcomes);
                 }
                 Step::Deferred(first, part.into_submissions().collect(), outcomes)
@@ -343,8 +343,9 @@ impl<R> Window<R> {
     }
 }
 
-pub(super) fn is_resharded(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Rejected(Rejection::Resharded))
+/// Whether the caller gets the command back with this outcome.
+pub(super) fn returns_command(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Rejected(Rejection::Resharded)) || outcome.is_refused_for_load()
 }
 
 impl<R> Pending<R> {

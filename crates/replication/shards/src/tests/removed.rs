@@ -31,7 +31,7 @@ fn commands_that_no_leader_took_are_handed_back_for_a_new_plan() {
         clients.retain(|_| false);
         for (number, mut submitted) in submitted {
             assert_eq!((&mut submitted).await, Ok(vec![RESHARDED]));
-            assert_eq!(submitted.take_resharded(), [add(number)]);
+            assert_eq!(submitted.take_refused(), [add(number)]);
         }
         assert!(matches!(housekeeping.await, Err(Unavailable::NoLeader { .. })));
         assert!(began.elapsed() < Duration::from_secs(1));

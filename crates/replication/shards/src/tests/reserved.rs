@@ -114,10 +114,10 @@ fn commands_of_an_earlier_slot_epoch_are_handed_back_and_parked_ones_keep_their_
             .for_each(|command| routed.try_push(command).expect("it is small"));
         let mut current = clients.submit(SHARD, routed);
         assert_eq!((&mut outdated).await, Ok(vec![Outcome::Rejected(Rejection::Resharded); 2]));
-        assert_eq!(outdated.take_resharded(), [add(1), add(2)]);
+        assert_eq!(outdated.take_refused(), [add(1), add(2)]);
         deliver(&clients, 0, InboxMessage::Cancel).await;
         assert_eq!((&mut current).await.map(|outcomes| outcomes.len()), Ok(3));
-        assert_eq!((current.take_resharded(), cluster.values()), (Vec::new(), vec![3, 4]));
+        assert_eq!((current.take_refused(), cluster.values()), (Vec::new(), vec![3, 4]));
     });
 }
 

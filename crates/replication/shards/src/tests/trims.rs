@@ -90,6 +90,6 @@ fn a_trim_outlives_its_shard() {
         cluster.remove_shard();
         clients.retain(|_| false);
         assert_eq!((&mut submitted).await, Ok(vec![TRIMMED, Outcome::Rejected(Rejection::Resharded)]));
-        assert_eq!(submitted.take_resharded(), [add(1)]);
+        assert_eq!(submitted.take_refused(), [add(1)]);
     });
 }

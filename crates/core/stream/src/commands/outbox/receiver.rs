@@ -139,7 +139,7 @@ fn apply(
             Ok(part) if change.cross_shard.reservations.blocking_transaction(&part).is_some() => {
                 return Ok(None);
             }
-            Ok(part) => transaction::apply(change, &part)?,
+            Ok(part) => transaction::apply_admitted(change, &part)?,
             Err(_) => Outcome::Rejected(Rejection::PayloadInvalid),
         },
         InboxMessage::Reserve(reservation) if !change.cross_shard.inbox.has_barrier_after(message_id) => {

@@ -34,7 +34,7 @@ fn kind(request: char, order: PipelineOrder) -> Kind {
         let request = Request::from_arguments(line.split(' ').map(str::as_bytes));
         let parsed = resolve(&request).and_then(|spec| spec.parse(&request, DatabaseIndex::default()));
         let Ok(Parsed::Command(command)) = parsed else { panic!("no command: {line}") };
-        Kind::Propose(Footprint::of_write(shard, &command, order).under(slot_map))
+        Kind::Propose(Footprint::of_write(shard, &command, order).under(slot_map).as_transaction_if(true))
     };
     match request.to_ascii_lowercase() {
         'k' => Kind::Known,
@@ -257,7 +257,10 @@ fn requests_for_different_shards_overlap_only_if_their_order_does_not_matter() {
         ("cC c", "cC? c?"),
         ("rR r answered", "rR? r? >2"),
         // One shard keeps the order by itself.
-        ("wcd dw", "wcd? dw?"),
+        ("cwd dw", "cwd? dw?"),
+        // But an XACK depends on whether an XADD before it is refused.
+        ("w c answered", "w? c? >1"),
+        ("wcdwc dw answered", "wcdwc? dw? >5"),
         // A run holds its XACKs back, so it takes any number of pairs. The next one collects meanwhile.
         ("wCwCWc wC wC answered", "wCwCWc? wCwC? >6"),
         // No XADD overtakes an XACK of its own stream.
@@ -270,7 +273,7 @@ fn requests_for_different_shards_overlap_only_if_their_order_does_not_matter() {
         ("wW d answered", "wW? d? >2"),
         ("Ct answered", "C? t? >1"),
         ("strict wwW answered", "ww? W? >2"),
-        ("strict wc w cC answered answered answered", "wc? w? c? >2 >1 C? >1"),
+        ("strict wc w cC answered answered answered", "wc? wc? >2 C? >2 >1"),
         ("strict rrR answered", "rr? R? >2"),
     ] {
         assert_eq!(play(script, 1), expected, "{script}");

@@ -1,0 +1,71 @@
+//! Finds out whether FULL-ERROR refuses a transaction, before any of its steps is applied.
+//!
+//! Earlier steps may fill a stream or make room in it, so those that concern it are tried on a copy.
+
+use std::collections::BTreeSet;
+
+use rivermark_commands::command::Step;
+use rivermark_commands::{BlobResult, Command, Outcome};
+use rivermark_types::{StreamKey, versions};
+
+use crate::commands::{self, Change};
+use crate::keyspace::Keyspace;
+use crate::machine::Machine;
+use crate::queues::QueueState;
+
+/// Whether the stream has FULL-ERROR, or would be created with it.
+pub(crate) fn has_limit(keyspace: &Keyspace, queues: &QueueState, key: &StreamKey) -> bool {
+    match keyspace.get(key) {
+        Some(stream) => stream.has_full_error(),
+        None => {
+            queues.default_for(key, versions::WHOLE_REFUSALS).is_some_and(|default| default.stream.full_error)
+        }
+    }
+}
+
+/// The outcome of the first step that would be refused for load.
+pub(crate) fn refusal(change: &Change<'_>, steps: &[Step]) -> BlobResult<Option<Outcome>> {
+    let deciding = deciding_commands(change, steps);
+    if deciding.is_empty() {
+        return Ok(None);
+    }
+    let mut copy = Machine {
+        keyspace: change.keyspace.excerpt(deciding.iter().flat_map(|(_, command)| command.keys())),
+        queues: change.queues.clone(),
+        bounds: change.bounds.clone(),
+        version: *change.version,
+        last_blob: change.context.last_id.get(),
+        section_blocks_max: change.context.section_blocks_max,
+        ..Machine::new(*change.settings)
+    };
+    let (refusal, ..) = copy.change(change.stamp, change.context.blobs, |trial, _| {
+        for (step, command) in deciding {
+            let outcome = commands::apply(trial, command)
+                .inspect_err(|_| change.context.note_failed_step(Some(step)))?;
+            if outcome.is_refused_for_load() {
+                return Ok(Some(outcome));
+            }
+        }
+        Ok(None)
+    })?;
+    Ok(refusal)
+}
+
+/// Each XADD to a stream with a limit, and the commands before it that may change that stream, with the numbers of their steps.
+fn deciding_commands<'a>(change: &Change<'_>, steps: &'a [Step]) -> Vec<(usize, &'a Command)> {
+    let (mut keys, mut deciding) = (BTreeSet::new(), Vec::new());
+    for (number, step) in steps.iter().enumerate().rev() {
+        let Step::Command(command) = step else { continue };
+        let is_deciding = match command {
+            Command::XAdd(add) if has_limit(change.keyspace, change.queues, &add.key) => true,
+            Command::FlushAll | Command::FlushDatabase(_) => !keys.is_empty(),
+            _ => command.keys().any(|key| keys.contains(key)),
+        };
+        if is_deciding {
+            keys.extend(command.keys());
+            deciding.push((number, command));
+        }
+    }
+    deciding.reverse();
+    deciding
+}
