@@ -46,7 +46,6 @@ async fn round(nodes: u64, number: u64, listed_within: Option<Duration>) -> Find
     let mut reader = network.connect_any(number / nodes).await.context("no node is up")?;
     let mut finding = trim_after_each_add(&mut writer, &key).await?;
     ask(&mut writer, &["XGROUP", "CREATE", &key, "g", "$"]).await?;
-    // The second read may skip its first attempt. The third must make it, to create its consumer.
     for consumer in ["first", "first", "second"] {
         if finding.is_none() {
             finding = wait_for_entry(&mut reader, &mut writer, (&key, consumer), listed_within).await?;

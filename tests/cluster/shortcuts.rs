@@ -4,7 +4,7 @@ use std::net::Shutdown;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use rivermark_tests::keys::{is_error, pipeline, run, words};
+use rivermark_tests::keys::{exec, is_error, pipeline, run, words};
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Reply};
 use rustix::process::Signal;
@@ -124,7 +124,7 @@ fn an_add_that_is_refused_or_a_duplicate_wakes_no_consumer() {
 }
 
 #[test]
-fn a_read_that_skips_its_first_attempt_is_answered_after_the_end_of_input() {
+fn a_read_that_need_not_wait_is_answered_after_the_end_of_input() {
     let cluster = Cluster::start(NODES, 1);
     let (mut producer, mut consumer) = (cluster.connect(0), cluster.connect(0));
     run(&mut producer, "XGROUP CREATE s g 0 MKSTREAM");
@@ -137,4 +137,34 @@ fn a_read_that_skips_its_first_attempt_is_answered_after_the_end_of_input() {
     consumer.stream().shutdown(Shutdown::Write).expect("it is open");
     assert_eq!(consumer.reply().expect("a reply").items()[0].items()[1].items()[0].items()[0], id);
     assert_eq!(consumer.reply().expect("a reply"), Reply::Integer(2));
+}
+
+#[test]
+fn nothing_runs_behind_the_blocking_read_of_a_client_that_is_gone() {
+    let cluster = Cluster::start(1, 1);
+    run(&mut cluster.connect(0), "XGROUP CREATE s g 0 MKSTREAM");
+    for read in ["XREAD BLOCK 0 STREAMS s $", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"].repeat(5) {
+        let mut client = cluster.connect(0);
+        client.send(format!("{read}\r\nSET behind 1\r\n").as_bytes()).expect("sent");
+        client.stream().shutdown(Shutdown::Write).expect("it is open");
+        assert!(client.reply().is_err(), "{read}");
+    }
+    assert!(run(&mut cluster.connect(0), "GET behind").is_null());
+}
+
+#[test]
+fn a_blocked_consumer_notices_a_group_that_was_created_again_except_in_a_transaction() {
+    let cluster = Cluster::start(NODES, 1);
+    let (mut operator, create) = (cluster.connect(0), "XGROUP CREATE s g $ MKSTREAM");
+    run(&mut operator, create);
+    for (node, removal) in (0..NODES).zip(["XGROUP DESTROY s g", "DEL s", "FLUSHALL"]) {
+        let (mut consumer, lines) = (cluster.connect(node), [removal, create].map(String::from));
+        block(&cluster, &mut consumer, "s");
+        pipeline(&mut operator, &lines);
+        assert!(is_error(&consumer.reply().expect("a reply"), "NOGROUP"), "{removal}");
+        block(&cluster, &mut consumer, "s");
+        exec(&mut operator, &lines);
+        run(&mut operator, "XADD s * a 1");
+        assert!(!consumer.reply().expect("a reply").is_error(), "{removal}");
+    }
 }

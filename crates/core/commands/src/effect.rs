@@ -18,6 +18,8 @@ pub enum Effect {
     QueueChanged(StreamKey),
     /// A database was flushed; `None` means all of them.
     Flushed(Option<DatabaseIndex>),
+    /// The same, but some of its keys may exist: the flush takes several slices, or its transaction has created them again.
+    PartlyFlushed(Option<DatabaseIndex>),
     /// A move or a dead letter is pending in the outbox, for the outbox relay to deliver.
     StreamPosted,
     /// A receiver waits for a part of a transaction whose router may have died.

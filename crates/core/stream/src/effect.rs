@@ -3,6 +3,8 @@
 use rivermark_commands::Effect;
 use rivermark_types::StreamKey;
 
+use crate::keyspace::Keyspace;
+
 /// Collects a batch's effects. Waiting readers look at the state after the batch, so a key that received a
 /// thousand entries is reported once, and a key that is gone again is not reported at all.
 #[derive(Debug, Default)]
@@ -35,6 +37,27 @@ impl Effects {
     pub fn push(&mut self, effect: Effect) {
         if self.others.last() != Some(&effect) {
             self.others.push(effect);
+        }
+    }
+
+    /// Where the effects of the next command begin.
+    pub fn position(&self) -> usize {
+        self.others.len()
+    }
+
+    /// As in Redis, blocked readers do not notice that a transaction has removed what it then created again.
+    pub fn end_transaction(&mut self, began_at: usize, keyspace: &Keyspace) {
+        for effect in &mut self.others[began_at..] {
+            *effect = match effect {
+                Effect::KeyRemoved(key) if keyspace.get(key).is_some() => Effect::EntriesAdded(key.clone()),
+                Effect::GroupRemoved(key, group)
+                    if keyspace.get(key).is_some_and(|stream| stream.group(group).is_some()) =>
+                {
+                    Effect::GroupMoved(key.clone(), group.clone())
+                }
+                Effect::Flushed(database) => Effect::PartlyFlushed(*database),
+                _ => continue,
+            };
         }
     }
 

@@ -70,8 +70,6 @@ pub const LINK_CHUNK_BYTES_MAX: usize = MIB;
 
 /// How long a group's entries are reserved for the blocked reader that they woke, unless it finishes earlier.
 pub const GRANT_MS_MAX: u64 = 1000;
-/// A consumer that was seen this recently blocks again without a log entry, so its idle time may be too high by this much.
-pub const CONSUMER_IDLE_ERROR_MS_MAX: u64 = 20;
 
 /// The most entries in a block, unless `stream-node-max-entries` says otherwise.
 pub const BLOCK_ENTRIES_DEFAULT: u32 = 100;

@@ -39,7 +39,7 @@ const SAME_SCENARIO: &str = "50";
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 49] = [
+const MUTANTS: [(&str, &str, &str); 48] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -70,7 +70,6 @@ const MUTANTS: [(&str, &str, &str); 49] = [
     ("relax-every-pipeline", "86", EVERY_SEED),
     ("trust-stale-vote", "830", EVERY_SEED),
     ("trust-local-trim", "2", EVERY_SEED),
-    ("skip-every-first-attempt", "2", EVERY_SEED),
     ("trust-early-wakeup", "2", EVERY_SEED),
     ("join-sent-read", "6", EVERY_SEED),
     ("hide-missed-messages", "1000653", EVERY_SEED),

@@ -55,10 +55,6 @@ pub struct Client {
     /// Set when the client has closed its sending side. From then on, nothing may block on its behalf.
     gone: AtomicBool,
     blocked: AtomicBool,
-    /// Whether its last XREADGROUP had to wait for its entries.
-    pub was_woken: AtomicBool,
-    /// When it last began to wait without a first attempt.
-    pub skipped_attempt_at: Mutex<Option<Instant>>,
     unblock: Mutex<Option<UnblockReason>>,
     unblocked: Notify,
     /// How long the current command has been blocked, in microseconds.
@@ -195,13 +191,6 @@ impl Client {
         *self.unblock.lock() = None;
         self.blocked.store(true, Ordering::Release);
         BlockedGuard { client: self, since: Instant::now() }
-    }
-
-    /// Until when the leader may still decline a wait that has skipped its first attempt, if that is in the future.
-    pub fn decline_deadline(&self) -> Option<Instant> {
-        /// A round trip to a busy leader.
-        const DECLINED_WITHIN: Duration = Duration::from_millis(100);
-        self.skipped_attempt_at.lock().map(|at| at + DECLINED_WITHIN).filter(|until| Instant::now() < *until)
     }
 
     /// Whether the connection is blocked waiting for data.

@@ -89,8 +89,8 @@ pub enum Mutant {
     TrustStaleVote,
     /// A trim that would remove nothing from the local replica is answered without the leader.
     TrustLocalTrim,
-    /// A reader may wait without its first attempt, even if its consumer is missing or has been idle.
-    SkipEveryFirstAttempt,
+    /// A reader with NOACK is woken before the XADD is committed.
+    WakeNoackEarly,
     /// A reader that was woken for an XADD gets an empty reply if that XADD leaves no entry.
     TrustEarlyWakeup,
     /// An XREAD shares the query of another one that has been sent already.

@@ -112,8 +112,6 @@ pub struct GroupWait {
     /// A policy limits what one consumer may hold, and gives NOACK readers only new entries.
     pub consumer: ConsumerName,
     pub acknowledgement: Acknowledgement,
-    /// The reader has not run its command yet, because it expects to find nothing. The leader may [decline](WaitEvent::Declined).
-    pub skips_first_attempt: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,8 +119,8 @@ pub enum WaitEvent {
     /// The condition holds. The reader keeps its queue position until it is rearmed or dropped. A group's entries are
     /// reserved for it during that time, but only briefly.
     Woken,
-    /// The wait has not begun, because the attempt that the reader has skipped would have an effect.
-    Declined,
+    /// Like `Woken`: the group of the stream with this index in the wait was removed. It may have been created again.
+    GroupRemoved(u32),
     /// The wait has ended, because the node no longer leads the shard.
     Moved {
         /// The new leader, if the node knows it.

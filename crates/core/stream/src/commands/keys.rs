@@ -24,7 +24,12 @@ pub(super) fn flush_slice(change: &mut Change<'_>, database: DatabaseIndex, from
         change.cross_shard.leases.renew_for(database, change.stamp);
     }
     let next = change.keyspace.flush_slice(database, from);
-    change.effects.push(Effect::Flushed(Some(database)));
+    let is_whole = from == KeyPosition::START && next.is_none();
+    change.effects.push(if is_whole {
+        Effect::Flushed(Some(database))
+    } else {
+        Effect::PartlyFlushed(Some(database))
+    });
     next.map_or(Outcome::Done, |from| unfinished(0, Slice::Flush { database, from }))
 }
 

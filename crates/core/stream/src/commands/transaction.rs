@@ -31,6 +31,7 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
 /// Runs the steps in order. As in Redis, one that is refused for a mistake does not stop the ones after it.
 pub(super) fn apply_admitted(change: &mut Change<'_>, transaction: &Transaction) -> BlobResult<Outcome> {
     change.is_admitted = change.version() >= versions::WHOLE_REFUSALS;
+    let first_effect = change.effects.position();
     let (context, mut returned) = (change.context, 0);
     let run = |step: &Step| match step {
         Step::Command(command) => super::apply(change, command),
@@ -66,6 +67,7 @@ pub(super) fn apply_admitted(change: &mut Change<'_>, transaction: &Transaction)
         "the admission must foresee this: {outcomes:?}"
     );
     change.is_admitted = false;
+    change.effects.end_transaction(first_effect, change.keyspace);
     Ok(Outcome::Transaction(outcomes))
 }
 

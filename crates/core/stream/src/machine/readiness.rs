@@ -91,16 +91,6 @@ impl Machine {
         if available > 0 || refused { Readiness::Ready { available } } else { Readiness::Wait }
     }
 
-    /// When a consumer last tried to read or claim. `None` if it does not exist.
-    pub fn consumer_seen_at(
-        &self,
-        (key, group): (&StreamKey, &GroupName),
-        consumer: &ConsumerName,
-    ) -> Option<UnixMillis> {
-        let consumers = &self.keyspace.get(key)?.group(group)?.consumers;
-        Some(consumers.get(consumers.id(consumer)?).seen_time)
-    }
-
     /// How many of a group's available entries its policy lets one reader take.
     pub fn reader_quota(
         &self,

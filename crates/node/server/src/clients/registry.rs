@@ -84,8 +84,6 @@ impl Clients {
             retired: AtomicBool::new(false),
             gone: AtomicBool::new(false),
             blocked: AtomicBool::new(false),
-            was_woken: AtomicBool::new(false),
-            skipped_attempt_at: Mutex::default(),
             unblock: Mutex::new(None),
             unblocked: Notify::new(),
             waited_us: AtomicU64::new(0),

@@ -3,7 +3,6 @@
 use std::io::{self, ErrorKind};
 
 use bytes::BytesMut;
-use rivermark_protocol::commands::parsed::UnblockReason;
 use rivermark_types::limits::CONNECTION_INPUT_BYTES_MAX;
 use tokio::io::{Interest, Ready};
 use tokio::time::Instant;
@@ -79,10 +78,6 @@ impl Connection {
     /// Handles the end of input. Earlier requests are still answered, but nothing blocks on the client's behalf.
     fn input_closed(&self) -> Event {
         self.client.set_gone();
-        // Its read may turn out to have an answer.
-        if self.client.decline_deadline().is_some() && self.client.unblock(UnblockReason::Timeout) {
-            return Event::InputClosed;
-        }
         if self.client.is_blocked() { Event::End(CloseMode::Now) } else { Event::InputClosed }
     }
 

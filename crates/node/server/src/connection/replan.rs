@@ -100,7 +100,7 @@ impl Replanner {
                     let TaskResult::Answer(answer) =
                         perform(Arc::clone(&self.node), Arc::clone(&self.client), task).await
                     else {
-                        unreachable!("only WATCH has no answer")
+                        unreachable!("every write has an answer")
                     };
                     if answer.is_unavailable() {
                         self.origin.fail();

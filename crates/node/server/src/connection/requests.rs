@@ -208,6 +208,9 @@ impl Connection {
                 }
             }
             Completion::Exclusive(done) => {
+                if matches!(done.answer, TaskResult::Abandoned) {
+                    self.pipeline.observe(Event::End(CloseMode::Drain));
+                }
                 done.write(telemetry, &mut self.state, &self.client, &mut self.output);
                 self.count_output();
                 self.is_state_dirty = true;

@@ -2,8 +2,7 @@
 //!
 //! When a blocked read is woken, the whole command runs again with the deadline of the first attempt. All checks are
 //! repeated, so a read of a deleted group returns NOGROUP. The first attempt resolves `$`. Every attempt of XREADGROUP
-//! is a proposal, because one that finds nothing still creates the consumer. A client that had to wait for its last entries skips the
-//! first attempt, unless the leader finds that it would have an effect.
+//! is a proposal, because one that finds nothing still creates the consumer.
 //!
 //! While several readers on this node wait for a group, each takes one entry at a time, so that a burst is spread
 //! over all of them.
@@ -15,7 +14,6 @@ mod conditions;
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -23,14 +21,14 @@ use rivermark_cluster::Topology;
 use rivermark_commands::command::{Acknowledgement, GroupReadFrom, ReadBudget, XReadGroup};
 use rivermark_commands::outcome::StreamsRead;
 use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
-use rivermark_commands::{Command, Outcome, Query};
+use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Block, BlockingRead, BlockingReadGroup, UnblockReason};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_router::{ApplyReport, GroupReadSequence, by_shard};
 use rivermark_shards::{LocalWaiter, Unavailable, Wait, Wake};
-use rivermark_types::{EntryId, StreamKey, versions};
-use tokio::time::{Instant, timeout_at};
+use rivermark_types::{EntryId, GroupName, StreamKey, versions};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::conditions::{Conditions, group_conditions, read_conditions};
@@ -47,71 +45,55 @@ pub struct Reader<'a> {
     pub stopping: &'a CancellationToken,
 }
 
-/// XREAD with BLOCK.
-pub async fn read(shards: &Arc<Shards>, mut reader: Reader<'_>, request: BlockingRead) -> Answer {
+/// XREAD with BLOCK. `None` if the client is gone and would have to wait.
+pub async fn read(shards: &Arc<Shards>, mut reader: Reader<'_>, request: BlockingRead) -> Option<Answer> {
     let BlockingRead { mut read, block } = request;
     let deadline = deadline_of(block);
     let first = match shards.shared_read(&read).await {
         Ok(Outcome::Streams(first)) if first.streams.is_empty() => first,
-        Ok(outcome) => return Answer::Outcome(outcome),
-        Err(error) => return error.into(),
+        result => return Some(result.map_or_else(Answer::from, Answer::Outcome)),
     };
     pin_last_id(&mut read, &first.resolved);
-    if block.is_none() || reader.client.is_gone() {
-        return empty_answer();
+    if block.is_none() {
+        return Some(empty_answer());
     }
     let conditions = |topology: &Topology| read_conditions(topology, &read, &first.resolved);
-    let waiting = BlockedRead { shards, reader: &mut reader, deadline, waiter: None, has_attempted: true };
-    waiting
-        .until_answered(conditions, || shards.shared_read(&read))
-        .await
-        .expect("only a skipped attempt is declined")
+    let waiting = BlockedRead { shards, reader: &mut reader, deadline, waiter: None };
+    waiting.until_answered(conditions, || shards.shared_read(&read)).await
 }
 
 /// XREADGROUP with BLOCK, or over several shards, or while others wait for the same entries.
-pub async fn read_group(shards: &Shards, mut reader: Reader<'_>, request: BlockingReadGroup) -> Answer {
+pub async fn read_group(
+    shards: &Shards,
+    mut reader: Reader<'_>,
+    request: BlockingReadGroup,
+) -> Option<Answer> {
     let BlockingReadGroup { read, block } = request;
     let deadline = deadline_of(block);
     let history = read.streams.iter().any(|(_, from)| matches!(from, GroupReadFrom::Pending(_)));
-    let may_wait = |client: &Client| block.is_some() && !history && !client.is_gone();
-    let mut skips = reader.client.was_woken.swap(false, Ordering::Relaxed)
-        && may_wait(reader.client)
-        && read.streams.len() == 1
-        && shards.version() >= versions::ACCOUNTS;
-    loop {
-        *reader.client.skipped_attempt_at.lock() = skips.then(Instant::now);
-        if !skips {
-            shards.local_waiters.yield_to_oldest(&read).await;
-            // There may be much to claim although others wait for new entries.
-            let is_shared = read.claim_min_idle_ms.is_none() && shards.local_waiters.has_waiter_for(&read);
-            match attempt_read_group(shards, fair_share(&read, is_shared)).await {
-                Ok(outcome) if is_empty(&outcome) && may_wait(reader.client) => {}
-                Ok(outcome) => return Answer::Outcome(outcome),
-                Err(error) => return error.into(),
-            }
-        }
-        let waiter = shards.local_waiters.join(&read);
-        // The leader reserves this many entries for the reader when it wakes, so the reader must never take more.
-        let share = fair_share(&read, waiter.is_shared());
-        let attempt = || attempt_read_group(shards, fair_share(&share, waiter.is_shared()));
-        let waiting = BlockedRead {
-            shards,
-            reader: &mut reader,
-            deadline,
-            waiter: Some(&waiter),
-            has_attempted: !skips,
-        };
-        if let Some(answer) =
-            waiting.until_answered(|topology| group_conditions(topology, &share, skips), attempt).await
-        {
-            reader
-                .client
-                .was_woken
-                .store(answer.outcome().is_some_and(|it| !is_empty(it)), Ordering::Relaxed);
-            return answer;
-        }
-        skips = false;
+    shards.local_waiters.yield_to_oldest(&read).await;
+    // There may be much to claim although others wait for new entries.
+    let is_shared = read.claim_min_idle_ms.is_none() && shards.local_waiters.has_waiter_for(&read);
+    match attempt_read_group(shards, fair_share(&read, is_shared)).await {
+        Ok(outcome) if is_empty(&outcome) && block.is_some() && !history => {}
+        result => return Some(result.map_or_else(Answer::from, Answer::Outcome)),
     }
+    let waiter = shards.local_waiters.join(&read);
+    // The leader reserves this many entries for the reader when it wakes, so the reader must never take more.
+    let share = fair_share(&read, waiter.is_shared());
+    let attempt = || attempt_read_group(shards, fair_share(&share, waiter.is_shared()));
+    let waiting = BlockedRead { shards, reader: &mut reader, deadline, waiter: Some(&waiter) };
+    waiting.until_answered(|topology| group_conditions(topology, &share), attempt).await
+}
+
+/// The reply that the read would have got right after its group was removed.
+async fn group_removed(shards: &Shards, key: StreamKey, group: GroupName) -> Answer {
+    // A value may have replaced the stream.
+    let check = Query::GroupsExist(GroupsExist { group: group.clone(), keys: vec![key.clone()] });
+    Answer::Outcome(match shards.query(check).await {
+        Ok(refusal @ Outcome::Rejected(Rejection::WrongType(_))) => refusal,
+        _ => Outcome::Rejected(Rejection::NoKeyOrGroupToRead(key, group)),
+    })
 }
 
 /// The read to submit. If other readers wait for the same entries, it is limited to one entry per stream: in Redis,
@@ -213,13 +195,10 @@ enum WaitResult {
     Woken,
     /// A new reader yields to this one: retry, and keep waiting if there is nothing or no leader.
     YieldedTo,
-    /// The deadline passed while a shard elected its leader, or before any attempt, at a leader that may be deposed. So it is not known
+    /// The deadline passed while a shard elected its leader, so it is not known
     /// whether there is anything to read. One more attempt waits for the leader, and its result is the answer.
     FinalAttempt,
-    /// The reader must make the attempt that it has skipped, and then wait again.
-    Declined,
-    /// The same, but the reader was unblocked meanwhile. This is its answer if the attempt finds nothing.
-    DeclinedAndUnblocked(Answer),
+    GroupRemoved(StreamKey, GroupName),
     /// Slots have other owners, which may include those of the reader's keys.
     Resharded,
     Ended(Answer),
@@ -232,11 +211,10 @@ struct BlockedRead<'a, 'r> {
     deadline: Option<Instant>,
     /// The reader's position among this node's waiters, if it reads a group.
     waiter: Option<&'a LocalWaiter<'a>>,
-    has_attempted: bool,
 }
 
 impl BlockedRead<'_, '_> {
-    /// Repeats the read whenever it may find something, until it does or the wait is over. `None` if the leader declines.
+    /// Repeats the read whenever it may find something, until it does or the wait is over. `None` if the client is gone.
     async fn until_answered<F>(
         mut self,
         conditions: impl Fn(&Topology) -> Conditions,
@@ -250,24 +228,22 @@ impl BlockedRead<'_, '_> {
             |topology: &Topology| conditions(topology).map(|all| shards.clients.wait(all, deadline));
         let mut planned = shards.topology();
         let mut wait = register(&planned);
-        loop {
+        // The connection cancels a wait when its client disconnects, but not an attempt. If the client disconnected during one,
+        // nothing else would end the wait.
+        while !self.reader.client.is_gone() {
             let waited = match &mut wait {
                 Ok(wait) => self.wait_once(wait, &planned).await,
                 Err(error) => return Some(error.clone().into()),
             };
             match waited {
                 WaitResult::Ended(answer) => return Some(answer),
-                WaitResult::Declined => return None,
-                WaitResult::DeclinedAndUnblocked(answer) => {
-                    return Some(match self.submit(attempt()).await {
-                        Ok(outcome) if is_empty(&outcome) => answer,
-                        result => result.map_or_else(Answer::from, Answer::Outcome),
-                    });
+                WaitResult::GroupRemoved(key, group) => {
+                    return Some(Box::pin(group_removed(shards, key, group)).await);
                 }
                 WaitResult::Resharded => {}
                 WaitResult::Woken | WaitResult::YieldedTo | WaitResult::FinalAttempt => {
                     let result = self.submit(attempt()).await;
-                    self.has_attempted |= result.is_ok();
+
                     if let Some(answer) = answer_after(&waited, result) {
                         return Some(answer);
                     }
@@ -281,13 +257,9 @@ impl BlockedRead<'_, '_> {
                 wait = register(&latest);
             }
             planned = latest;
-            // The connection cancels a wait when its client disconnects, but not an attempt. If the client disconnected
-            // during this attempt, nothing else would end the wait.
-            if self.reader.client.is_gone() {
-                return Some(empty_answer());
-            }
             self.waiter.inspect(|waiter| waiter.rearm());
         }
+        None
     }
 
     /// Runs an attempt. New readers proceed as soon as its command is submitted.
@@ -303,9 +275,7 @@ impl BlockedRead<'_, '_> {
     }
 
     async fn wait_once(&mut self, wait: &mut Wait, planned: &Topology) -> WaitResult {
-        let Self {
-            shards, reader: Reader { client, permit, access, stopping }, waiter, has_attempted, ..
-        } = self;
+        let Self { shards, reader: Reader { client, permit, access, stopping }, waiter, .. } = self;
         let blocked = client.block();
         let ready = async {
             let wake = tokio::select! {
@@ -319,26 +289,18 @@ impl BlockedRead<'_, '_> {
             wake = ready => match wake {
                 None => WaitResult::YieldedTo,
                 Some(Wake::Woken) => WaitResult::Woken,
-                Some(Wake::Declined) => WaitResult::Declined,
-                Some(Wake::TimedOut) if *has_attempted => return WaitResult::Ended(empty_answer()),
-                Some(Wake::TimedOut | Wake::NoLeader) => WaitResult::FinalAttempt,
+                Some(Wake::GroupRemoved(key, group)) => WaitResult::GroupRemoved(key, group),
+                Some(Wake::TimedOut) => return WaitResult::Ended(empty_answer()),
+                Some(Wake::NoLeader) => WaitResult::FinalAttempt,
                 Some(Wake::NotUnderstood(shard)) => {
                     return WaitResult::Ended(Unavailable::NotUnderstood(shard).into());
                 }
             },
             () = shards.next_slot_map(planned) => WaitResult::Resharded,
-            reason = blocked.unblocked() => {
-                let answer = match reason {
-                    UnblockReason::Timeout => empty_answer(),
-                    UnblockReason::Error => ReplyError::Unblocked.into(),
-                };
-                match client.decline_deadline().filter(|_| !*has_attempted) {
-                    Some(until) if timeout_at(until, wait.woken()).await == Ok(Wake::Declined) => {
-                        WaitResult::DeclinedAndUnblocked(answer)
-                    }
-                    _ => return WaitResult::Ended(answer),
-                }
-            }
+            reason = blocked.unblocked() => return WaitResult::Ended(match reason {
+                UnblockReason::Timeout => empty_answer(),
+                UnblockReason::Error => ReplyError::Unblocked.into(),
+            }),
             // The user was deleted, and the connection ends after this reply.
             () = client.killed() => return WaitResult::Ended(ReplyError::AuthenticationRequired.into()),
             () = stopping.cancelled() => return WaitResult::Ended(ReplyError::UnblockedByFailover.into()),
@@ -380,7 +342,7 @@ async fn detect_disconnect() {
 mod tests {
     use bytes::Bytes;
     use rivermark_commands::command::Acknowledgement;
-    use rivermark_types::{ConsumerName, DatabaseIndex, GroupName};
+    use rivermark_types::{ConsumerName, DatabaseIndex};
 
     use super::conditions::group_wait;
     use super::*;

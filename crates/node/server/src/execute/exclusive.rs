@@ -32,6 +32,8 @@ pub enum TaskResult {
     Answer(Answer),
     /// WATCH: the reply is `+OK`, and the connection state stores these versions.
     Watched(Vec<(StreamKey, u64)>),
+    /// The client of a blocking read is gone. There is no reply, and nothing behind the read may run.
+    Abandoned,
 }
 
 impl<T: Into<Answer>> From<T> for TaskResult {
@@ -59,6 +61,7 @@ impl FinishedTask {
     ) {
         let answer = match self.answer {
             TaskResult::Answer(answer) => answer,
+            TaskResult::Abandoned => return,
             TaskResult::Watched(watches) => {
                 add_watches(&mut state.watches, watches);
                 Answer::Frame(Frame::OK)
@@ -106,9 +109,12 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> TaskRe
     let (node, client, shards) = (&*node, &*client, &node.shards);
     let reader = |permit| Reader { client, permit, access: &node.access, stopping: &node.lifetime.stopping };
     let answer = |result: Result<_, ReplyError>| result.map_or_else(Answer::from, Answer::Outcome);
+    let unless_gone = |answer: Option<Answer>| answer.map_or(TaskResult::Abandoned, TaskResult::Answer);
     TaskResult::Answer(match task {
-        Task::Read(read, permit) => blocking::read(shards, reader(permit), read).await,
-        Task::ReadGroup(read, permit) => Box::pin(blocking::read_group(shards, reader(permit), read)).await,
+        Task::Read(read, permit) => return unless_gone(blocking::read(shards, reader(permit), read).await),
+        Task::ReadGroup(read, permit) => {
+            return unless_gone(Box::pin(blocking::read_group(shards, reader(permit), read)).await);
+        }
         Task::KeyspaceScan(command) => Box::pin(scan::execute(shards, command)).await,
         Task::Node(command) => Box::pin(node_command::execute(node, client, command)).await,
         Task::Watch(keys) => return Box::pin(watch(node, keys)).await,

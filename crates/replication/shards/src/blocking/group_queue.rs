@@ -8,11 +8,12 @@
 //! Woken readers run their commands concurrently, in any order. So a reader that could take entries reserved for an
 //! earlier reader must not wake until that one is served.
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 
+use rivermark_commands::command::Acknowledgement;
 use rivermark_types::UnixMillis;
 
-use crate::endpoint::WaiterId;
+use crate::endpoint::{GroupWait, WaiterId};
 
 /// CLAIM in milliseconds. `None` for a reader that takes only new entries.
 pub(super) type Claim = Option<u64>;
@@ -25,6 +26,8 @@ pub(super) type Quota<'a> = &'a dyn Fn(WaiterId) -> u64;
 pub(super) struct GroupQueue {
     /// The readers by CLAIM, and how many entries each may take. Without a bound that is `u64::MAX`.
     waiting: BTreeMap<Claim, BTreeMap<WaiterId, u64>>,
+    /// Those of them that have NOACK.
+    noack: BTreeSet<WaiterId>,
     granted: BTreeMap<WaiterId, Grant>,
     /// When the passing of time may let one of the readers claim an entry.
     pub recheck_at: Option<UnixMillis>,
@@ -70,11 +73,24 @@ impl GroupQueue {
         self.waiting.is_empty() && self.granted.is_empty()
     }
 
-    pub fn insert(&mut self, id: WaiterId, claim: Claim, count: u64) {
-        self.waiting.entry(claim).or_default().insert(id, count);
+    pub fn has_noack_reader(&self) -> bool {
+        !self.noack.is_empty()
+    }
+
+    /// Those that have not been woken.
+    pub fn readers(&self) -> Vec<WaiterId> {
+        self.waiting.values().flat_map(BTreeMap::keys).copied().collect()
+    }
+
+    pub fn insert(&mut self, id: WaiterId, wait: &GroupWait) {
+        self.waiting.entry(wait.claim_min_idle_ms).or_default().insert(id, wait.count.unwrap_or(u64::MAX));
+        if wait.acknowledgement == Acknowledgement::Implicit {
+            self.noack.insert(id);
+        }
     }
 
     pub fn remove(&mut self, id: WaiterId, claim: Claim) {
+        self.noack.remove(&id);
         let Some(line) = self.waiting.get_mut(&claim) else { return };
         line.remove(&id);
         if line.is_empty() {
@@ -102,7 +118,7 @@ impl GroupQueue {
             return WakeSet::Granted(Vec::new());
         }
         let Some(new) = available(None) else {
-            return WakeSet::Everyone(self.waiting.values().flat_map(BTreeMap::keys).copied().collect());
+            return WakeSet::Everyone(self.readers());
         };
         let mut lines: Vec<Line<'_>> = self
             .waiting

@@ -84,13 +84,6 @@ impl LeaderWaiters {
             let _ = events.send((tag, WaitEvent::Moved { leader: leadership.leader }));
             return WaitGuard::none();
         }
-        if let WaitCondition::Group(wait) = &condition
-            && wait.skips_first_attempt
-            && self.with_view(replica, |_, view| (view.needs_attempt(wait), Vec::new()))
-        {
-            let _ = events.send((tag, WaitEvent::Declined));
-            return WaitGuard::none();
-        }
         self.counters.waiters.increase();
         let waiter = self.with_view(replica, |state, view| {
             let (waiter, woken) = state.waiters.register(condition, view, grant_until());
@@ -129,7 +122,12 @@ impl LeaderWaiters {
         if state.waiters.is_empty() {
             return;
         }
-        effects.iter().for_each(|effect| state.waiters.affected_by(effect));
+        for effect in effects {
+            for (waiter, index) in state.waiters.wake_readers_of_removed(effect) {
+                self.send_wakeups(&state, &[waiter], WaitEvent::GroupRemoved(index));
+            }
+            state.waiters.affected_by(effect);
+        }
         if state.waiters.is_dirty() {
             self.wanted.notify_one();
         }
@@ -206,16 +204,16 @@ impl LeaderWaiters {
             if !woken.is_empty() && view.has_upcoming() {
                 replica.announce_commands(woken.len());
             }
-            self.send_wakeups(&state, &woken);
+            self.send_wakeups(&state, &woken, WaitEvent::Woken);
             result
         })
     }
 
-    fn send_wakeups(&self, state: &State, woken: &[WaiterId]) {
+    fn send_wakeups(&self, state: &State, woken: &[WaiterId], event: WaitEvent) {
         for waiter in woken {
             if let Some((tag, events)) = state.listeners.get(waiter) {
                 self.counters.wakes.increase();
-                let _ = events.send((*tag, WaitEvent::Woken));
+                let _ = events.send((*tag, event));
             }
         }
     }

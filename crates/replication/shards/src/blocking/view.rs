@@ -9,7 +9,6 @@ use rivermark_commands::{Blobs, Command, Part};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{EncodedPart, Replica};
 use rivermark_stream::{Machine, Readiness};
-use rivermark_types::limits::CONSUMER_IDLE_ERROR_MS_MAX;
 use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 
 use super::waiters::MachineView;
@@ -55,20 +54,6 @@ impl<'a> View<'a> {
         self.upcoming.get().is_some_and(|keys| !keys.is_empty())
     }
 
-    /// Whether the reader's command would deliver entries, be refused, create its consumer, or change its idle time noticeably.
-    pub fn needs_attempt(
-        &self,
-        GroupWait { keys, group, consumer, claim_min_idle_ms, .. }: &GroupWait,
-    ) -> bool {
-        keys.iter().any(|key| {
-            let seen = self.machine.consumer_seen_at((key, group), consumer);
-            let is_recent = seen.is_some_and(|seen| self.now.since_ms(seen) <= CONSUMER_IDLE_ERROR_MS_MAX);
-            let condition = condition_of(key, group, *claim_min_idle_ms);
-            !(is_recent || mutants::is_on(Mutant::SkipEveryFirstAttempt))
-                || self.machine.readiness(self.now, &condition, self.blobs) != Readiness::Wait
-        })
-    }
-
     fn upcoming(&self, key: &StreamKey) -> u64 {
         let keys = self.upcoming.get_or_init(|| {
             let mut parts = self.replica.unanswered_parts(UPCOMING_COMMANDS_MAX, UPCOMING_BYTES_MAX);
@@ -87,9 +72,17 @@ impl MachineView for View<'_> {
         self.machine.readiness(self.now, &condition, self.blobs) != Readiness::Wait
     }
 
-    fn deliverable(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: Option<u64>) -> Option<u64> {
+    fn deliverable(
+        &self,
+        key: &StreamKey,
+        group: &GroupName,
+        claim_min_idle_ms: Option<u64>,
+        counts_submitted: bool,
+    ) -> Option<u64> {
+        let adds =
+            if counts_submitted || mutants::is_on(Mutant::WakeNoackEarly) { self.upcoming(key) } else { 0 };
         let condition = condition_of(key, group, claim_min_idle_ms);
-        match self.machine.readiness_after(self.upcoming(key), self.now, &condition, self.blobs) {
+        match self.machine.readiness_after(adds, self.now, &condition, self.blobs) {
             Readiness::Wait => Some(0),
             // Ready without any entries means that the key or the group is gone.
             Readiness::Ready { available: 0 } => None,

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rivermark_commands::Effect;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
 
 use super::group_queue::{Grant, GroupQueue};
@@ -36,9 +37,8 @@ impl Queues {
                 }
             }
             WaitCondition::Group(wait) => {
-                let count = wait.count.unwrap_or(u64::MAX);
                 for key in &wait.keys {
-                    self.group_mut(key, &wait.group).insert(id, wait.claim_min_idle_ms, count);
+                    self.group_mut(key, &wait.group).insert(id, wait);
                 }
             }
         }
@@ -99,6 +99,22 @@ impl Queues {
     /// The groups of the key that have readers.
     pub fn groups_of(&self, key: &StreamKey) -> Vec<GroupName> {
         self.by_key.get(key).map(|queues| queues.groups.keys().cloned().collect()).unwrap_or_default()
+    }
+
+    pub fn groups_removed_by(&self, effect: &Effect) -> Vec<(StreamKey, GroupName)> {
+        let all_of = |key: &StreamKey| {
+            self.groups_of(key).into_iter().map(|group| (key.clone(), group)).collect::<Vec<_>>()
+        };
+        match effect {
+            Effect::GroupRemoved(key, group) => vec![(key.clone(), group.clone())],
+            Effect::KeyRemoved(key) => all_of(key),
+            Effect::Flushed(database) => self
+                .keys()
+                .filter(|key| database.is_none_or(|it| key.database() == it))
+                .flat_map(all_of)
+                .collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// The readers that wait for entries of the key after an id for which `is_available` holds.

@@ -6,10 +6,11 @@
 //!   A reader that wakes holds a *grant* of as many entries as it may take, until it was served
 //!   ([`Waiters::cancel`]), found nothing ([`Waiters::rearm`]), or took too long ([`Waiters::expire`]). Other
 //!   readers do not wake for granted entries.
-//! - They wake as soon as an XADD is submitted ([`Waiters::offer`]), because their reads will follow it in the log.
+//! - They wake as soon as an XADD is submitted ([`Waiters::offer`]), because their reads will follow it in the log. But if the
+//!   quorum is lost, such a read has an unknown outcome. So a group waits for the commit while one of its readers has NOACK.
 //! - Readers with CLAIM also wake when pending entries have been idle for long enough
 //!   ([`Waiters::recheck`]). Only the clock can tell.
-//! - When a group is deleted, all its readers wake and learn it by running their commands again.
+//! - When a group is deleted, all its readers wake.
 //!
 //! Invariant after each call: if the condition of a waiting reader holds and the grants leave something for it,
 //! then it or a reader before it could take what is granted to another.
@@ -23,7 +24,7 @@ use rivermark_commands::Effect;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
 use tokio::time::Instant;
 
-use super::group_queue::WakeSet;
+use super::group_queue::{GroupQueue, WakeSet};
 use super::wait_queues::Queues;
 pub use crate::endpoint::WaiterId;
 use crate::endpoint::{GroupWait, WaitCondition};
@@ -33,10 +34,16 @@ pub trait MachineView {
     /// Whether the stream has a live entry with a greater id.
     fn has_entries_after(&self, key: &StreamKey, after: EntryId) -> bool;
 
-    /// How many live entries were never delivered to the group, including those that submitted XADDs may add. With
+    /// How many live entries were never delivered to the group, optionally with those that submitted XADDs may add. With
     /// `claim_min_idle_ms`, pending entries that have been idle for that long count too. `None` if the key or the group is missing.
     /// Counting may stop at a bound.
-    fn deliverable(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: Option<u64>) -> Option<u64>;
+    fn deliverable(
+        &self,
+        key: &StreamKey,
+        group: &GroupName,
+        claim_min_idle_ms: Option<u64>,
+        counts_submitted: bool,
+    ) -> Option<u64>;
 
     /// How many of the deliverable entries the group's policy lets this reader take.
     fn quota(&self, key: &StreamKey, reader: &GroupWait) -> u64;
@@ -115,6 +122,22 @@ impl Waiters {
         self.check_group(&wait, machine, grant_until)
     }
 
+    /// Returns the readers whose group is removed by an effect, each with the index of the stream in its wait. The machine would not
+    /// show that if the group has been created again.
+    pub fn wake_readers_of_removed(&mut self, effect: &Effect) -> Vec<(WaiterId, u32)> {
+        let mut woken = Vec::new();
+        for (key, group) in self.queues.groups_removed_by(effect) {
+            for id in self.queues.group(&key, &group).map(GroupQueue::readers).unwrap_or_default() {
+                if let WaitCondition::Group(wait) = &self.waiters[&id].condition {
+                    woken
+                        .extend(wait.keys.iter().position(|own| *own == key).map(|index| (id, index as u32)));
+                }
+                self.wake(id, State::Woken);
+            }
+        }
+        woken
+    }
+
     /// Records an effect of a command. Cheap for keys without readers.
     pub fn affected_by(&mut self, effect: &Effect) {
         match effect {
@@ -129,7 +152,7 @@ impl Waiters {
             }
             Effect::StreamPosted | Effect::PartsOverdue => {}
             Effect::SlotsChanged => self.dirty.extend(self.queues.keys().cloned()),
-            Effect::Flushed(database) => {
+            Effect::Flushed(database) | Effect::PartlyFlushed(database) => {
                 let flushed = |key: &&StreamKey| database.is_none_or(|database| key.database() == database);
                 self.dirty.extend(self.queues.keys().filter(flushed).cloned());
             }
@@ -283,7 +306,8 @@ impl Waiters {
             Some(Waiter { condition: WaitCondition::Group(reader), .. }) => machine.quota(key, reader),
             _ => 0,
         };
-        match queue.choose(|claim| machine.deliverable(key, group, claim), &quota) {
+        match queue.choose(|claim| machine.deliverable(key, group, claim, !queue.has_noack_reader()), &quota)
+        {
             WakeSet::Everyone(ids) => {
                 for id in ids {
                     self.wake(id, State::Woken);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{GroupName, NodeId, ShardId, StreamKey};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -14,13 +14,13 @@ use crate::counters::Counters;
 use crate::endpoint::{Registration, WaitCondition, WaitEvent};
 
 /// Why a wait returned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wake {
     /// A condition held a moment ago, so the whole command must run again. If it finds nothing, call [`Wait::woken`]
     /// again. If it is served, drop the [`Wait`] soon, because entries of a group are reserved for it.
     Woken,
-    /// The reader has skipped its first attempt, and must make it after all. The wait has ended.
-    Declined,
+    /// The reader's group was removed from this stream. It may have been created again.
+    GroupRemoved(StreamKey, GroupName),
     TimedOut,
     /// The deadline passed while a shard had no leader.
     NoLeader,
@@ -135,14 +135,16 @@ impl ShardWait {
                 }
             };
             match event {
-                WaitEvent::Woken => {
+                WaitEvent::GroupRemoved(index)
+                    if let WaitCondition::Group(wait) = &self.condition
+                        && let Some(key) = wait.keys.get(index as usize) =>
+                {
+                    return Wake::GroupRemoved(key.clone(), wait.group.clone());
+                }
+                WaitEvent::Woken | WaitEvent::GroupRemoved(_) => {
                     self.woken = true;
                     self.search.succeeded(&self.tracker);
                     return Wake::Woken;
-                }
-                WaitEvent::Declined => {
-                    self.registration = None;
-                    return Wake::Declined;
                 }
                 WaitEvent::Moved { leader } => {
                     self.registration = None;

@@ -198,9 +198,10 @@ impl Exchange {
                 FinalAnswer::Payload(piece.bytes)
             }
             Some(Answer::Refusal(refusal)) => FinalAnswer::Refused(messages::refusal_from_wire(&refusal)),
-            Some(Answer::Woken(_)) => {
+            Some(Answer::Woken(woken)) => {
                 if let ReplyTarget::Wait { tag, events } = &pending.target {
-                    let _ = events.send((*tag, WaitEvent::Woken));
+                    let _ = events
+                        .send((*tag, woken.removed_group.map_or(WaitEvent::Woken, WaitEvent::GroupRemoved)));
                 }
                 return;
             }
@@ -209,8 +210,7 @@ impl Exchange {
             }
             Some(Answer::Leader(leader)) => FinalAnswer::Leader(messages::leader_from_wire(leader.leader)),
             Some(Answer::Vote(vote)) => FinalAnswer::Vote(messages::vote_from_wire(vote)),
-            Some(Answer::Declined(_)) => FinalAnswer::Declined,
-            None => return,
+            Some(Answer::Declined(_)) | None => return,
         };
         let pending = state.pending.remove(&answer.tag);
         drop(state);
@@ -231,7 +231,6 @@ enum FinalAnswer {
     Refused(Refusal),
     Leader(Option<NodeId>),
     Vote(FollowerVote),
-    Declined,
 }
 
 impl ReplyTarget {
@@ -261,9 +260,6 @@ impl ReplyTarget {
             }
             (Self::Vote { replies }, FinalAnswer::Vote(vote)) => {
                 replies.into_iter().for_each(|reply| _ = reply.send(vote))
-            }
-            (Self::Wait { tag, events }, FinalAnswer::Declined) => {
-                _ = events.send((tag, WaitEvent::Declined))
             }
             (target, FinalAnswer::Refused(refusal)) => target.fail(refusal),
             // The answer does not fit the request, so the peer cannot be understood.

@@ -85,7 +85,7 @@ pub(crate) fn condition_to_wire(condition: &WaitCondition) -> wire::Wait {
             claim_min_idle_ms: wait.claim_min_idle_ms,
             consumer: wait.consumer.as_bytes().clone(),
             is_noack: wait.acknowledgement == Acknowledgement::Implicit,
-            skips_first_attempt: wait.skips_first_attempt,
+            skips_first_attempt: false,
         }),
     };
     wire::Wait { condition: Some(condition) }
@@ -112,7 +112,6 @@ pub(crate) fn condition_from_wire(wait: wire::Wait) -> Result<WaitCondition, Mal
             } else {
                 Acknowledgement::Explicit
             },
-            skips_first_attempt: wait.skips_first_attempt,
         })),
     }
 }
@@ -188,7 +187,6 @@ mod tests {
                 claim_min_idle_ms: bound.map(|bound| bound / 2),
                 consumer: ConsumerName::new("c".into()),
                 acknowledgement: bound.map_or(Acknowledgement::Explicit, |_| Acknowledgement::Implicit),
-                skips_first_attempt: bound == Some(0),
             })
         };
         let entries = WaitCondition::Entries(vec![(key(3, "s"), EntryId::MAX), (key(0, "t"), EntryId::MIN)]);

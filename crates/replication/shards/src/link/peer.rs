@@ -156,6 +156,11 @@ impl LinkHandler {
         match request.verb {
             Some(Verb::Propose(propose)) => self.propose(tag, shard, propose).await,
             Some(Verb::Query(query)) => self.query(tag, shard, &query),
+            Some(Verb::Wait(wire::Wait { condition: Some(wire::wait::Condition::Group(wait)) }))
+                if wait.skips_first_attempt =>
+            {
+                self.queue.push(tag, wire::answer::Answer::Declined(wire::Declined {}));
+            }
             Some(Verb::Wait(wait)) => match messages::condition_from_wire(wait) {
                 Ok(condition) => {
                     let guard = self.host.park(shard, condition, tag, self.events.clone());
@@ -224,11 +229,10 @@ impl LinkHandler {
 
     fn forward_wait_event(&mut self, tag: u64, event: WaitEvent) {
         let answer = match event {
-            WaitEvent::Woken if !self.guards.contains_key(&tag) => return,
-            WaitEvent::Woken => wire::answer::Answer::Woken(wire::Woken {}),
-            WaitEvent::Declined => {
-                self.guards.remove(&tag);
-                wire::answer::Answer::Declined(wire::Declined {})
+            WaitEvent::Woken | WaitEvent::GroupRemoved(_) if !self.guards.contains_key(&tag) => return,
+            WaitEvent::Woken => wire::answer::Answer::Woken(wire::Woken { removed_group: None }),
+            WaitEvent::GroupRemoved(index) => {
+                wire::answer::Answer::Woken(wire::Woken { removed_group: Some(index) })
             }
             WaitEvent::Moved { leader } => {
                 self.guards.remove(&tag);

@@ -261,7 +261,6 @@ fn group_wait(consumer: u64) -> GroupWait {
         claim_min_idle_ms: None,
         consumer: ConsumerName::new(Bytes::from(consumer.to_string())),
         acknowledgement: Acknowledgement::Explicit,
-        skips_first_attempt: false,
     }
 }
 
@@ -375,30 +374,4 @@ fn a_reader_is_woken_when_an_add_is_submitted() {
             () = adding => {}
         }
     });
-}
-
-#[test]
-fn only_a_consumer_that_was_just_seen_may_wait_without_an_attempt() {
-    let cluster = Cluster::start();
-    let running = cluster.node(cluster.wait("leader", || cluster.leader()) % NODES + 1);
-    let wait_after = |commands: Vec<Command>, pause_ms, consumer| {
-        running.runtime.block_on(async {
-            running.clients.submit(SHARD, commands).await.expect("a leader");
-            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-            let condition =
-                WaitCondition::Group(GroupWait { skips_first_attempt: true, ..group_wait(consumer) });
-            let deadline = tokio::time::Instant::now() + Duration::from_millis(300);
-            running.clients.wait(vec![(SHARD, condition)], Some(deadline)).woken().await
-        })
-    };
-    let attempt = || read_group(1, None);
-    // On a busy machine, any step may take longer than the limit.
-    let eventually = |what, wake, commands: &[Command], pause_ms, consumer| {
-        cluster.wait(what, || (wait_after(commands.to_vec(), pause_ms, consumer) == wake).then_some(()));
-    };
-    eventually("decline without a group", Wake::Declined, &[add(0)], 0, 1);
-    eventually("wait", Wake::TimedOut, &[create_group(), attempt()], 0, 1);
-    eventually("decline for a new consumer", Wake::Declined, &[attempt()], 0, 2);
-    eventually("decline for an idle one", Wake::Declined, &[attempt()], 50, 1);
-    eventually("decline for entries", Wake::Declined, &[attempt(), add(1), add(2)], 0, 1);
 }

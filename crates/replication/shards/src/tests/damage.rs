@@ -33,7 +33,7 @@ fn verbs() -> Vec<Verb> {
     let group = WaitCondition::Group(GroupWait {
         consumer: ConsumerName::new("c".into()),
         acknowledgement: Acknowledgement::Explicit,
-        skips_first_attempt: false,
+
         group: GroupName::new(Bytes::from_static(b"g")),
         keys: vec![key(), key()],
         count: Some(3),

@@ -151,8 +151,10 @@ impl Readers {
                 streams.iter().any(|(key, after)| self.streams.has_entries_after(key, *after))
             }
             WaitCondition::Group(wait) => {
-                let is_refused =
-                    wait.keys.iter().any(|key| self.streams.deliverable(key, &wait.group, None).is_none());
+                let is_refused = wait
+                    .keys
+                    .iter()
+                    .any(|key| self.streams.deliverable(key, &wait.group, None, true).is_none());
                 is_refused || self.streams.take(wait) > 0
             }
         };
@@ -171,7 +173,7 @@ impl Readers {
             if let WaitCondition::Group(wait) = &condition
                 && let [key] = &wait.keys[..]
                 && let claim = wait.claim_min_idle_ms
-                && let Some(deliverable) = self.streams.deliverable(key, &wait.group, claim)
+                && let Some(deliverable) = self.streams.deliverable(key, &wait.group, claim, true)
             {
                 let promised = self.held(key, claim, |other| other.keys == wait.keys);
                 assert!(deliverable > promised, "{id:?} wakes for {deliverable}, {promised} promised");
@@ -188,9 +190,10 @@ impl Readers {
             // Nothing is held for a reader that wakes because the group is gone.
             let is_granted = match &condition {
                 WaitCondition::Entries(_) => false,
-                WaitCondition::Group(wait) => {
-                    wait.keys.iter().any(|key| self.streams.deliverable(key, &wait.group, None).is_some())
-                }
+                WaitCondition::Group(wait) => wait
+                    .keys
+                    .iter()
+                    .any(|key| self.streams.deliverable(key, &wait.group, None, true).is_some()),
             };
             let until = if is_granted { self.now + GRANT } else { self.now };
             self.woken.insert(*id, (condition, until));
@@ -210,7 +213,7 @@ impl Readers {
                     for key in &wait.keys {
                         let claim = wait.claim_min_idle_ms;
                         let held = self.held(key, claim, |other| other.keys.contains(key));
-                        let deliverable = self.streams.deliverable(key, &wait.group, claim);
+                        let deliverable = self.streams.deliverable(key, &wait.group, claim, true);
                         let deliverable = deliverable.expect("a group that is gone wakes its readers");
                         let free = deliverable.saturating_sub(held);
                         let is_behind = held > 0 && self.first_in_line(*id, key, claim) > free;
@@ -254,7 +257,7 @@ impl Readers {
             }
         }
         // Readers without CLAIM can only hold new entries back from a reader with CLAIM.
-        let new = self.streams.deliverable(key, &group(0), None).unwrap_or(0);
+        let new = self.streams.deliverable(key, &group(0), None, true).unwrap_or(0);
         let of_new = if claim.is_some() { of_new.min(new) } else { of_new };
         of_new.saturating_add(of_any)
     }

@@ -22,6 +22,7 @@ pub(super) struct Streams {
 #[derive(Debug, Default)]
 pub(super) struct Stream {
     pub(super) last: u64,
+    submitted: u64,
     pub(super) groups: BTreeMap<GroupName, Group>,
 }
 
@@ -41,11 +42,18 @@ impl MachineView for Streams {
         self.all.get(key).is_some_and(|stream| stream.last > after.ms)
     }
 
-    fn deliverable(&self, key: &StreamKey, group: &GroupName, claim: Option<u64>) -> Option<u64> {
+    fn deliverable(
+        &self,
+        key: &StreamKey,
+        group: &GroupName,
+        claim: Option<u64>,
+        counts_submitted: bool,
+    ) -> Option<u64> {
         let stream = self.all.get(key)?;
         let group = stream.groups.get(group)?;
         let claimable = claim.map_or(0, |idle| group.claimable(idle, self.now).count());
-        Some(stream.last - group.cursor + claimable as u64)
+        let submitted = if counts_submitted { stream.submitted } else { 0 };
+        Some(stream.last + submitted - group.cursor + claimable as u64)
     }
 
     fn recheck_at(&self, key: &StreamKey, group: &GroupName, claim: u64) -> Option<UnixMillis> {
@@ -116,12 +124,11 @@ pub(super) fn claiming(streams: &[usize], count: Option<u64>, claim: Option<u64>
         claim_min_idle_ms: claim,
         consumer: ConsumerName::new("c".into()),
         acknowledgement: Acknowledgement::Explicit,
-        skips_first_attempt: false,
     })
 }
 
 pub(super) fn grouped(streams: usize) -> Streams {
-    let stream = || Stream { last: 0, groups: [(group(0), Group::default())].into() };
+    let stream = || Stream { last: 0, submitted: 0, groups: [(group(0), Group::default())].into() };
     Streams { all: (0..streams).map(|number| (key(number), stream())).collect(), now: 1000 }
 }
 
@@ -289,4 +296,16 @@ fn cancelled_waiters_leave_no_state() {
     assert_eq!(waiters.clear(), [kept]);
     assert_eq!(waiters.blocking_keys(None), (0, 0));
     assert!(waiters.register(after(0, 0), &streams, soon()).0 > kept, "names are not used again");
+}
+
+#[test]
+fn an_add_that_is_not_committed_wakes_nobody_while_a_reader_has_noack() {
+    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let WaitCondition::Group(wait) = of_group(&[0], Some(1)) else { unreachable!() };
+    let noack = GroupWait { acknowledgement: Acknowledgement::Implicit, ..wait.clone() };
+    let (first, _) = waiters.register(WaitCondition::Group(noack), &streams, soon());
+    let (second, _) = waiters.register(WaitCondition::Group(wait), &streams, soon());
+    streams.all.get_mut(&key(0)).expect("it exists").submitted = 2;
+    assert_eq!(waiters.offer(&key(0), &streams, soon()), []);
+    assert_eq!(waiters.cancel(first, &streams, soon()), [second]);
 }

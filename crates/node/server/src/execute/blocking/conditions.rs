@@ -18,14 +18,10 @@ pub(super) fn read_conditions(topology: &Topology, read: &XRead, resolved: &[Ent
     Ok(shares.into_iter().map(|share| (share.shard, WaitCondition::Entries(share.items))).collect())
 }
 
-pub(super) fn group_conditions(
-    topology: &Topology,
-    read: &XReadGroup,
-    skips_first_attempt: bool,
-) -> Conditions {
+pub(super) fn group_conditions(topology: &Topology, read: &XReadGroup) -> Conditions {
     let keys = read.streams.iter().map(|(key, _)| key.clone());
     let shares = by_shard(keys, topology).map_err(unroutable)?;
-    let condition = |keys| WaitCondition::Group(GroupWait { skips_first_attempt, ..group_wait(read, keys) });
+    let condition = |keys| WaitCondition::Group(group_wait(read, keys));
     Ok(shares.into_iter().map(|share| (share.shard, condition(share.items))).collect())
 }
 
@@ -40,6 +36,5 @@ pub(super) fn group_wait(read: &XReadGroup, keys: Vec<StreamKey>) -> GroupWait {
         claim_min_idle_ms,
         consumer: read.consumer.clone(),
         acknowledgement,
-        skips_first_attempt: false,
     }
 }
