@@ -3,8 +3,10 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use rivermark_tests::keys::{is_error, run};
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Reply};
+use rustix::process::Signal;
 
 const NODES: u16 = 3;
 
@@ -268,4 +270,21 @@ fn a_budget_is_spent_once_though_leaders_die() {
         cluster.restart(victim);
         cluster.wait_until_healthy();
     }
+}
+
+#[test]
+fn a_long_outage_ends_without_noauth_and_a_router_keeps_its_clients() {
+    let mut cluster = Cluster::start_with(3, 1, "retry-ms-max = 60000");
+    let mut of_router = Connection::open(cluster.start_router()).expect("it listens");
+    run(&mut of_router, "XGROUP CREATE s g 0 MKSTREAM");
+    let (mut idle, mut consumer) = (cluster.connect(0), cluster.connect(0));
+    (1..3).for_each(|node| cluster.signal(node, Signal::STOP));
+    consumer.send(b"XREADGROUP GROUP g c BLOCK 0 STREAMS s >\r\n").expect("sent");
+    cluster.wait_until("the node closes its connections", |_| idle.command(&["PING"]).is_err());
+    // The router may notice the outage a little later.
+    std::thread::sleep(Duration::from_secs(2));
+    (1..3).for_each(|node| cluster.signal(node, Signal::CONT));
+    let reply = consumer.reply().expect("a reply");
+    assert!(is_error(&reply, "UNBLOCKED"), "{reply:?}");
+    assert_eq!(run(&mut of_router, "XLEN s"), Reply::Integer(0));
 }

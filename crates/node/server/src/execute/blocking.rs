@@ -301,8 +301,11 @@ impl BlockedRead<'_, '_> {
                 UnblockReason::Timeout => empty_answer(),
                 UnblockReason::Error => ReplyError::Unblocked.into(),
             }),
-            // The user was deleted, and the connection ends after this reply.
-            () = client.killed() => return WaitResult::Ended(ReplyError::AuthenticationRequired.into()),
+            // The connection ends after this reply, because the user was deleted or the node is cut off.
+            () = client.killed() => return WaitResult::Ended(match access.accounts().current(&client.account()) {
+                Some(_) => ReplyError::UnblockedByFailover.into(),
+                None => ReplyError::AuthenticationRequired.into(),
+            }),
             () = stopping.cancelled() => return WaitResult::Ended(ReplyError::UnblockedByFailover.into()),
         };
         permit.renew(access, client).map_or_else(|error| WaitResult::Ended(error.into()), |()| next)

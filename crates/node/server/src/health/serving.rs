@@ -4,13 +4,14 @@
 //! have caught up, which makes rolling restarts safe. From then on, only its own state counts.
 //!
 //! A node that is isolated also closes its client connections. Balancers and Sentinel clients choose a node only when they connect.
+//! A router keeps them, because its clients may know no other address, and may not reconnect.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_cluster::{Shard, Topology};
-use rivermark_config::Config;
+use rivermark_config::{Config, Role};
 use rivermark_raft::ReplicaError;
 use rivermark_router::Observation;
 use tokio::time::Instant;
@@ -137,7 +138,10 @@ pub async fn follow(
     let mut ticks = cluster.raft.ticks(CHECK_INTERVAL);
     while lifetime.stopping.run_until_cancelled(ticks.tick()).await.is_some() {
         let reason = serving.check(&config, &lifetime, &cluster);
-        if serving.0.lock().should_close_clients(Instant::now()) && clients.count() > 0 {
+        if config.role == Role::Replica
+            && serving.0.lock().should_close_clients(Instant::now())
+            && clients.count() > 0
+        {
             tracing::warn!(reason, "closing all client connections, so that the clients turn to other nodes");
             clients
                 .all()
