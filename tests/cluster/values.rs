@@ -97,3 +97,35 @@ fn the_status_and_the_console_count_values_and_name_a_key_that_keeps_dead_letter
     cluster.wait_until("the dead letter arrives", |_| run(&mut connection, "XLEN dead") == Reply::Integer(1));
     cluster.wait_until_healthy();
 }
+
+/// Returns all items, sorted. `each_page` runs between the pages.
+fn scan_all(connection: &mut Connection, command: &str, each_page: fn(&mut Connection, &str)) -> Vec<String> {
+    let (mut cursor, mut all) = (0u64, Vec::new());
+    for _ in 0..100 {
+        let page = run(connection, &format!("{command} {cursor}"));
+        let items: Vec<String> = page.items()[1].items().iter().filter_map(Reply::text).collect();
+        each_page(connection, &items.join(" "));
+        all.extend(items);
+        cursor = page.items()[0].text().and_then(|text| text.parse().ok()).expect("a cursor");
+        assert!(cursor < 1 << 53);
+        if cursor == 0 {
+            all.sort();
+            return all;
+        }
+    }
+    panic!("{command} does not end");
+}
+
+#[test]
+fn cursors_fit_a_double_and_do_not_follow_new_members() {
+    let cluster = Cluster::start(1, 3);
+    let connection = &mut cluster.connect(0);
+    let names: Vec<String> = (100..400).map(|number| format!("n{number}")).collect();
+    pipeline(connection, &names.iter().map(|name| format!("XADD {name} * a 1")).collect::<Vec<_>>());
+    assert_eq!(scan_all(connection, "SCAN", |_, _| {}), names);
+    run(connection, &format!("SADD s {}", names.join(" ")));
+    let add_again = |connection: &mut Connection, page: &str| {
+        pipeline(connection, &[format!("SREM s {page}"), format!("SADD s {page}")]);
+    };
+    assert_eq!(scan_all(connection, "SSCAN s", add_again), names);
+}

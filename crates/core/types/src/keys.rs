@@ -33,7 +33,7 @@ impl DatabaseIndex {
 }
 
 /// A key's place in the order of the keyspace: its slot (14 bits), then 50 bits of its hash. Several keys may
-/// share a position. SCAN cursors are positions.
+/// share a position. SCAN cursors are the upper bits of positions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyPosition(u64);
 

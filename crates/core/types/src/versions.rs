@@ -67,3 +67,6 @@ pub const TIME_RESET: u32 = 10;
 pub const GUARDED_GOALS: u32 = 10;
 /// A stream that is full refuses the whole transaction.
 pub const WHOLE_REFUSALS: u32 = 10;
+
+/// Cursors are below 2^53, and scans of members go from the newest to the oldest.
+pub const SHORT_CURSORS: u32 = 10;

@@ -75,7 +75,21 @@ pub enum ListRead {
     Range(IndexRange),
 }
 
+impl MemberScan {
+    /// Marks a cursor that goes from newer members to older ones, so that it does not follow those that are added.
+    pub const DESCENDING: u64 = 1 << 52;
+}
+
 impl ValueRead {
+    /// Makes a scan that has not begun a descending one.
+    pub fn scan_from_newest(&mut self) {
+        if let Self::Hash(HashRead::Scan { scan, .. }) | Self::Set(SetRead::Scan(scan)) = self
+            && scan.cursor == 0
+        {
+            scan.cursor = 2 * MemberScan::DESCENDING - 1;
+        }
+    }
+
     pub fn value_type(&self) -> ValueType {
         match self {
             Self::String => ValueType::String,

@@ -58,7 +58,23 @@ impl Table {
 
     /// The next cursor, and the matching members of a page.
     pub(super) fn scan(&self, scan: &MemberScan) -> (u64, Vec<&(Text, Text)>) {
-        let (mut rest, mut page, mut steps) = (self.in_order.iter_from(scan.cursor), Vec::new(), 0);
+        if scan.cursor / MemberScan::DESCENDING != 1 {
+            let (next, page) = self.page_of(self.in_order.iter_from(scan.cursor), scan);
+            return (next.unwrap_or(0), page);
+        }
+        let older = self.in_order.between(0, Some(scan.cursor - MemberScan::DESCENDING + 1));
+        let (next, mut page) = self.page_of(older.rev(), scan);
+        page.reverse();
+        (next.map_or(0, |number| MemberScan::DESCENDING + number), page)
+    }
+
+    /// Also returns the number of the member after the page.
+    fn page_of<'a>(
+        &self,
+        mut rest: impl Iterator<Item = &'a (u64, (Text, Text))>,
+        scan: &MemberScan,
+    ) -> (Option<u64>, Vec<&'a (Text, Text)>) {
+        let (mut page, mut steps) = (Vec::new(), 0);
         for (_, pair @ (name, _)) in rest.by_ref().take(self.page_size(scan)) {
             page.extend(scan.pattern.as_ref().is_none_or(|it| glob_matches(it, name)).then_some(pair));
             steps += scan.pattern.as_ref().map_or(0, |it| glob_steps(it, name));
@@ -66,7 +82,7 @@ impl Table {
                 break;
             }
         }
-        (rest.next().map_or(0, |(number, _)| *number), page)
+        (rest.next().map(|(number, _)| *number), page)
     }
 
     pub(super) fn page_size(&self, scan: &MemberScan) -> usize {

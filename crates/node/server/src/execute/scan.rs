@@ -23,6 +23,10 @@ use crate::cluster::shards::Shards;
 /// How many keys RANDOMKEY reads in one step. It takes the first of its database.
 const RANDOM_KEY_SCAN_COUNT: u64 = 100;
 
+/// A cursor lacks these bits of its position, because some clients keep it in a double or a signed integer. So many are left out
+/// that a whole position, which is a cursor from before the upgrade, is all but certain to be greater than any cursor.
+const OMITTED_BITS: u32 = 18;
+
 pub async fn execute(shards: &Shards, command: KeyspaceScan) -> Answer {
     match command {
         KeyspaceScan::Scan(request) => scan(shards, request).await.unwrap_or_else(Answer::from),
@@ -41,14 +45,17 @@ async fn scan(shards: &Shards, mut request: ScanRequest) -> Result<Answer, Unava
     let has_values = shards.version() >= versions::VALUES;
     match request.key_type {
         Some(KeyType::Stream) if !has_values => request.key_type = None,
-        Some(kind) if kind == KeyType::None || !has_values => return Ok(scan_page(None, Vec::new())),
+        Some(kind) if kind == KeyType::None || !has_values => return Ok(scan_page(None, 0, Vec::new())),
         _ => {}
     }
-    let mut at = request.cursor;
+    let omitted = if shards.version() >= versions::SHORT_CURSORS { OMITTED_BITS } else { 0 };
+    let cursor = request.cursor.get();
+    let start = if cursor.leading_zeros() >= omitted { cursor << omitted } else { cursor };
+    let mut at = KeyPosition::new(start);
     let mut keys = Vec::new();
     loop {
         let Some((outcome, shard_end)) = read_page(shards, &request, at).await? else {
-            return Ok(scan_page(None, keys));
+            return Ok(scan_page(None, omitted, keys));
         };
         let Outcome::ScanPage(page) = outcome else { return Ok(Answer::Outcome(outcome)) };
         // A shard may own several ranges of slots. Its keys beyond this range come when the cursor reaches theirs.
@@ -56,8 +63,10 @@ async fn scan(shards: &Shards, mut request: ScanRequest) -> Result<Answer, Unava
         keys.extend(page.keys.into_iter().filter(|key| inside(key.position())));
         match (page.next.filter(|next| inside(*next)), shard_end) {
             (None, Some(end)) if (keys.len() as u64) < request.count => at = end,
-            (None, end) => return Ok(scan_page(end, keys)),
-            (next, _) => return Ok(scan_page(next, keys)),
+            (None, end) => return Ok(scan_page(end, omitted, keys)),
+            // The cursor must advance.
+            (Some(next), _) if next.get() >> omitted == start >> omitted => at = next,
+            (next, _) => return Ok(scan_page(next, omitted, keys)),
         }
     }
 }
@@ -97,9 +106,11 @@ fn scan_part(
     Some(((shard, Query::Scan(scan)), end))
 }
 
-fn scan_page(next: Option<KeyPosition>, keys: Vec<StreamKey>) -> Answer {
-    let cursor = next.map_or(0, KeyPosition::get).to_string();
-    Frame::Array(vec![Frame::text(cursor), names(keys)]).into()
+fn scan_page(next: Option<KeyPosition>, omitted_bits: u32, mut keys: Vec<StreamKey>) -> Answer {
+    let cursor = next.map(|next| next.get() >> omitted_bits);
+    // The next page has the others.
+    keys.retain(|key| cursor.is_none_or(|cursor| key.position().get() >> omitted_bits < cursor));
+    Frame::Array(vec![Frame::text(cursor.unwrap_or(0).to_string()), names(keys)]).into()
 }
 
 /// Takes the first key at or after a random position, so that every shard with keys has a chance.

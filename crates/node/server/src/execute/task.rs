@@ -14,7 +14,7 @@ use rivermark_protocol::commands::{CommandSpec, table};
 use rivermark_protocol::{Frame, Parsed, Protocol, ReplyError};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_router::Plan;
-use rivermark_types::{ShardId, StreamKey};
+use rivermark_types::{ShardId, StreamKey, versions};
 
 use crate::clients::access::{Account, Permit};
 use crate::cluster::reply::Shape;
@@ -175,6 +175,9 @@ pub fn complete(parsed: &mut Parsed, marker: Marker<'_>) -> Result<(), ReplyErro
             {
                 change.selection.order_field = None;
             }
+        }
+        Parsed::Query(Query::Value(query)) if marker.version >= versions::SHORT_CURSORS => {
+            query.read.scan_from_newest()
         }
         Parsed::ReadGroup(read) => marker.mark_read(&mut read.read),
         _ => {}
