@@ -20,8 +20,7 @@ from worker import CLAIM_IDLE_MS, CONSUMER, GROUP, create_group
 PREFIX = STREAM if "{" in STREAM else f"{{{STREAM}}}"
 INVOICES = f"{PREFIX}:invoices"
 COUNT = f"{PREFIX}:count"
-# Longer than a worker can hang with an order, and than a producer can repeat one. Never delete a mark earlier:
-# WATCH does not notice a key that is created and removed again.
+# Longer than a worker can hang with an order, and than a producer can repeat one.
 DONE_SECONDS = 7 * 24 * 3600
 
 

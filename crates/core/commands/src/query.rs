@@ -21,6 +21,10 @@ pub use properties::{QuerySpread, Total};
 pub use reading::{Direction, GroupsExist, ReadFrom, XRange, XRangeByScore, XRead};
 pub use value::{HashRead, ListRead, MemberScan, Selection, SetRead, SortedSetRead, ValueQuery, ValueRead};
 
+/// The version of a missing key is this plus the version that its shard has issued last. It is 0 while the shard does not remember
+/// removed keys.
+pub const MISSING_SINCE: u64 = 1 << 63;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
     XLen(StreamKey),
@@ -75,7 +79,7 @@ pub enum Query {
     Dump(StreamKey),
     /// OBJECT REFCOUNT, IDLETIME, FREQ and MEMORY USAGE: a number, or null if the key is missing.
     KeyProperty(KeyProperty),
-    /// WATCH: for each key a number that changes whenever the key does; 0 while the key does not exist.
+    /// WATCH: for each key a number that changes whenever the key does; see [`MISSING_SINCE`].
     KeyVersions(Vec<StreamKey>),
     /// The outcome of a stream that this shard posted: `Nil` while it is pending in the outbox, then `Done` or a
     /// rejection.

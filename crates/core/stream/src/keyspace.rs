@@ -7,6 +7,7 @@
 mod flushing;
 pub(crate) mod object;
 mod objects;
+mod removed;
 mod splitting;
 mod stream_mut;
 mod values;
@@ -18,6 +19,7 @@ use rivermark_commands::command::MissingKey;
 use rivermark_types::limits::DATABASES;
 use rivermark_types::{BlobId, DatabaseIndex, StreamKey, UnixMillis};
 
+pub(crate) use self::removed::RemovedKeys;
 pub(crate) use self::stream_mut::{StreamMut, Watchers};
 pub use self::values::ValueTotals;
 use self::values::Values;
@@ -54,6 +56,8 @@ pub(crate) struct Keyspace {
     deadlines: ChunkMap<(UnixMillis, StreamKey), ()>,
     counts: [Counts; DATABASES as usize],
     totals: Totals,
+    /// `None` before the cluster has the version for it.
+    pub removed_keys: Option<RemovedKeys>,
     /// How many keys this replica has removed. Not part of the replicated state.
     removed: u64,
     /// What the last batch removed and is expensive to drop.

@@ -206,6 +206,8 @@ pub const ACL_LOG_TEXT_BYTES_MAX: usize = KIB;
 /// EXEC, and for their encoding at EXEC, because a transaction is one command of a log entry.
 pub const TRANSACTION_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 
+/// How many removed keys a shard remembers. If more are written and removed while a missing key is watched, EXEC aborts.
+pub const REMOVED_KEYS_MAX: usize = 65_536;
 /// The largest part of a transaction in an outbox message. It must fit into a command together with the message's id.
 pub const OUTBOX_MESSAGE_BYTES_MAX: usize = COMMAND_BYTES_MAX - 64;
 /// A shard with this many bytes of transactions in its outbox for another one refuses further transactions with it.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rivermark_commands::command::{MigrationCommand, Settings, SlotMap};
 use rivermark_commands::{BlobResult, Effect, Outcome};
 use rivermark_types::limits::LEASE_HOLD_MS;
-use rivermark_types::{BlobId, Slot, StreamKey, versions};
+use rivermark_types::{BlobId, Slot, versions};
 
 use super::Change;
 use super::queue::{letters, set_cluster_info};
@@ -41,7 +41,7 @@ fn set_map(change: &mut Change<'_>, map: &SlotMap) -> BlobResult<()> {
 fn detach(change: &mut Change<'_>, id: u64, kept: &[(Slot, Slot)]) -> BlobResult<()> {
     let leaving = change.bounds.slot_set().without(kept);
     change_slots(change, id, kept)?;
-    let leaves = |key: &StreamKey| leaving.contains(key.slot());
+    let leaves = |slot| leaving.contains(slot);
     let image = DetachedSlots {
         head: ImageHead {
             id,
@@ -55,7 +55,7 @@ fn detach(change: &mut Change<'_>, id: u64, kept: &[(Slot, Slot)]) -> BlobResult
         },
         keyspace: change.keyspace.extract(leaves),
         // They stay with their group, whose later dead letters would otherwise overtake them.
-        letters: change.cross_shard.held.extract(|letter| leaves(&letter.source.key)),
+        letters: change.cross_shard.held.extract(|letter| leaves(letter.source.key.slot())),
     };
     // The memory limit moves with the keys, so that each shard keeps its free memory until the limits are set again.
     change.bounds.bytes_max =
@@ -101,7 +101,7 @@ fn attach(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) -> BlobResul
 pub(super) fn skip_to(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) -> BlobResult<()> {
     let gone = change.bounds.slot_set().without(owned);
     change_slots(change, id, owned)?;
-    let extracted = change.keyspace.extract(|key: &StreamKey| gone.contains(key.slot()));
+    let extracted = change.keyspace.extract(|slot| gone.contains(slot));
     change.keyspace.count_as_garbage(&extracted);
     Ok(())
 }

@@ -94,6 +94,7 @@ pub(crate) fn put(change: &mut Change<'_>, key: &StreamKey, object: impl Into<Ob
             remove(change, key);
             change.keyspace.freed_letters.extend(value.take_letters().map(|it| (key.detached(), it)));
         }
+        Object::Value(_) if change.keyspace.get(key).is_none() => {}
         _ => _ = remove(change, key),
     }
     if is_alive {

@@ -9,15 +9,12 @@ use rivermark_types::versions;
 
 use super::Change;
 use crate::cost;
-use crate::keyspace::object::ObjectRef;
 use crate::needs::demand::Demands;
 use crate::queries::{self, QuerySource, View};
 
 /// Runs the steps, unless a watched key has changed or a stream is too full for them.
 pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobResult<Outcome> {
-    let unchanged =
-        |(key, version): &(_, u64)| change.keyspace.object(key).map_or(0, ObjectRef::version) == *version;
-    if !transaction.watches.iter().all(unchanged) {
+    if !transaction.watches.iter().all(|(key, version)| change.keyspace.is_unchanged(key, *version)) {
         return Ok(Outcome::WatchFailed);
     }
     if change.version() >= versions::WHOLE_REFUSALS

@@ -17,6 +17,9 @@ pub(super) fn raise_version(change: &mut Change<'_>, version: u32) -> BlobResult
     if begins_accounts {
         open_all_accounts(change);
     }
+    if version >= versions::REMOVED_KEYS {
+        change.keyspace.removed_keys.get_or_insert_default();
+    }
     change.version.raise(version);
     let mut result = Ok(Outcome::Done);
     if change.version.has_history() && !had_history {

@@ -78,7 +78,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
     });
     // Only a default policy makes a new stream refuse an entry.
     if is_created && matches!(added, Some(Ok(Outcome::Rejected(_)))) {
-        keyspace.remove(&command.key);
+        keyspace.remove_unrecorded(&command.key);
     }
     added.unwrap_or(Ok(Outcome::Nil))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey};
 
-use super::{Keyspace, Totals};
+use super::{Keyspace, RemovedKeys, Totals};
 
 /// How many keys a slice of FLUSHDB looks at. Skipping a key costs much less than removing it.
 const FLUSH_SEEN_MAX: u64 = 16 * SLICE_ENTRIES;
@@ -51,7 +51,16 @@ impl Keyspace {
     /// again.
     pub fn flush_all(&mut self) {
         let Totals { version, usage, garbage, .. } = self.totals;
+        let mut removed_keys = self.removed_keys.take();
+        if let Some(removed) = &mut removed_keys {
+            if self.len() as u64 > SLICE_ENTRIES {
+                *removed = RemovedKeys::all_up_to(version);
+            } else {
+                self.objects().for_each(|(key, object)| removed.record(key, object.version()));
+            }
+        }
         let empty = Self {
+            removed_keys,
             totals: Totals { version, garbage: garbage + usage.cold_bytes, ..Totals::default() },
             removed: self.removed + self.len() as u64,
             discarded: std::mem::take(&mut self.discarded),

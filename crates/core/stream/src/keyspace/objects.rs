@@ -61,12 +61,18 @@ impl Keyspace {
 
     /// Stores an object under a key and gives it a new version. Whatever else is there is replaced.
     pub fn put(&mut self, key: &StreamKey, mut object: Object) {
-        self.remove(key);
+        self.remove_unrecorded(key);
         object.set_version(self.totals.version + 1);
         self.restore(key.detached(), object);
     }
 
     pub fn remove(&mut self, key: &StreamKey) -> bool {
+        self.record_removal(key);
+        self.remove_unrecorded(key)
+    }
+
+    /// For a key that is replaced, or that no client can have seen.
+    pub fn remove_unrecorded(&mut self, key: &StreamKey) -> bool {
         if let Some(stream) = self.detach_stream(key) {
             self.discard(stream.memory_bytes(), stream);
             return true;
@@ -86,6 +92,7 @@ impl Keyspace {
     }
 
     pub fn take(&mut self, key: &StreamKey) -> Option<Object> {
+        self.record_removal(key);
         let stream = self.detach_stream(key).map(|stream| Arc::unwrap_or_clone(stream).into());
         stream.or_else(|| self.detach_value(key).map(Object::Value))
     }
@@ -148,6 +155,14 @@ impl Keyspace {
         self.freed_letters.extend(value.take_letters().map(|letters| (key.detached(), letters)));
         self.count_removal(key, value.deadline());
         Some(value)
+    }
+
+    fn record_removal(&mut self, key: &StreamKey) {
+        if let (Some(version), Some(removed)) =
+            (self.object(key).map(ObjectRef::version), &mut self.removed_keys)
+        {
+            removed.record(key, version);
+        }
     }
 
     fn count_removal(&mut self, key: &StreamKey, deadline: Option<UnixMillis>) {

@@ -1,14 +1,15 @@
 //! Splits a keyspace and merges two. The streams and values are shared, and keep their versions, deadlines and alarms.
 
-use rivermark_types::StreamKey;
+use rivermark_types::{Slot, StreamKey};
 
-use super::{Keyspace, Totals};
+use super::{Keyspace, RemovedKeys, Totals};
 use crate::usage::Usage;
 
 impl Keyspace {
     /// A copy with only these keys.
     pub fn excerpt<'a>(&self, keys: impl Iterator<Item = &'a StreamKey>) -> Self {
-        let mut excerpt = Self::default();
+        let removed_keys = self.removed_keys.as_ref().map(|_| RemovedKeys::all_up_to(self.version()));
+        let mut excerpt = Self { removed_keys, ..Self::default() };
         excerpt.restore_version(self.version());
         for key in keys {
             if let Some(object) = self.object(key).filter(|_| !excerpt.contains(key)) {
@@ -18,16 +19,18 @@ impl Keyspace {
         excerpt
     }
 
-    /// Removes the keys that match the predicate. The result continues with the same version.
-    pub fn extract(&mut self, predicate: impl Fn(&StreamKey) -> bool) -> Self {
-        let alarms = self.totals.alarms.extract(&predicate);
+    /// Removes the keys of some slots. The result continues with the same version.
+    pub fn extract(&mut self, leaves: impl Fn(Slot) -> bool) -> Self {
+        let predicate = |key: &StreamKey| leaves(key.slot());
+        let alarms = self.totals.alarms.extract(predicate);
         let mut extracted = Self {
-            streams: self.streams.extract(&predicate),
-            values: self.values.extract(&predicate),
+            removed_keys: self.removed_keys.as_mut().map(|removed| removed.extract(&leaves)),
+            streams: self.streams.extract(predicate),
+            values: self.values.extract(predicate),
             deadlines: self.deadlines.extract(|(_, key)| predicate(key)),
             totals: Totals {
                 version: self.totals.version,
-                fresh: self.totals.fresh.extract(&predicate),
+                fresh: self.totals.fresh.extract(predicate),
                 alarms,
                 ..Totals::default()
             },
@@ -49,6 +52,9 @@ impl Keyspace {
     /// WATCH notices every change.
     pub fn merge(&mut self, other: &Self) {
         other.objects().for_each(|(key, _)| self.remove_with_letters(key));
+        if let Some(removed) = &other.removed_keys {
+            self.removed_keys.get_or_insert_default().merge(removed);
+        }
         self.values.merge(&other.values);
         self.streams.merge(&other.streams);
         self.deadlines.merge(&other.deadlines);

@@ -47,7 +47,9 @@ pub(crate) fn migration_records(
         let letters = image.letters.iter().map(|letter| Record::of(tag::IMAGE_LETTER, &letter.part));
         let streams =
             image.keyspace.objects().flat_map(move |(key, object)| snapshot_records(key, object, version));
-        once(head).chain(letters).chain(streams)
+        let removed =
+            image.keyspace.removed_keys.iter().map(|removed| Record::of(tag::IMAGE_REMOVED_KEYS, removed));
+        once(head).chain(removed).chain(letters).chain(streams)
     }))
 }
 
@@ -83,6 +85,9 @@ impl MigrationRestore {
                 let mut keyspace = Keyspace::default();
                 keyspace.restore_version(key_version);
                 self.image = Some(DetachedSlots { head, keyspace, letters: HeldLetters::default() });
+            }
+            (tag::IMAGE_REMOVED_KEYS, Some(image)) => {
+                image.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?)
             }
             (tag::IMAGE_LETTER, Some(image)) => {
                 let letter = HeldLetter::new(Bytes::decode(&mut reader)?);

@@ -128,7 +128,10 @@ pub(super) fn property(view: &View<'_>, query: &KeyProperty) -> Outcome {
 
 /// WATCH.
 pub(super) fn versions(view: &View<'_>, keys: &[StreamKey]) -> Outcome {
-    Outcome::KeyVersions(keys.iter().map(|key| view.object(key).map_or(0, ObjectRef::version)).collect())
+    let missing = view.keyspace.version_of_missing();
+    Outcome::KeyVersions(
+        keys.iter().map(|key| view.object(key).map_or(missing, ObjectRef::version)).collect(),
+    )
 }
 
 fn visit_slot(view: &View<'_>, slot: Slot, mut visit: impl FnMut(&StreamKey) -> bool) {

@@ -11,6 +11,7 @@ use super::stream_records::snapshot_records;
 use crate::bounds::Bounds;
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;
+use crate::keyspace::RemovedKeys;
 use crate::keyspace::object::{ObjectRef, in_key_order};
 use crate::machine::Machine;
 use crate::migration::MigrationState;
@@ -39,6 +40,7 @@ pub struct Snapshot {
     version: Version,
     last_blob: BlobId,
     time_epoch: u32,
+    removed_keys: Option<RemovedKeys>,
 }
 
 impl Machine {
@@ -61,6 +63,7 @@ impl Machine {
             version: self.version,
             last_blob: self.last_shared_blob(),
             time_epoch: self.time_epoch,
+            removed_keys: self.keyspace.removed_keys.clone(),
         }
     }
 
@@ -126,6 +129,7 @@ impl Snapshot {
             .chain((self.queues != QueueState::default()).then(|| Record::of(tag::QUEUES, &self.queues)))
             .chain((self.version.0 >= versions::ACCOUNTS).then(|| Record::of(tag::SHARING, &self.sharing)))
             .chain((self.time_epoch > 0).then(|| Record::of(tag::TIME_EPOCH, &self.time_epoch)))
+            .chain(self.removed_keys.iter().map(|removed| Record::of(tag::REMOVED_KEYS, removed)))
             .chain(keys)
             .chain(migration_records(&self.migration, self.bounds.slot_epoch, self.version))
             .chain(sessions)

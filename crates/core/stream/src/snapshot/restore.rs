@@ -130,6 +130,7 @@ impl SnapshotRestore {
             tag::SETTINGS => self.take_settings(&SettingsTail::decode(&mut reader)?)?,
             tag::BOUNDS => self.bounds = Bounds::decode(&mut reader)?,
             tag::TIME_EPOCH => self.time_epoch = u32::decode(&mut reader)?,
+            tag::REMOVED_KEYS => self.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?),
             tag::QUEUES => self.queues = QueueState::decode(&mut reader)?,
             tag::SHARING => self.sharing = Some(Sharing::decode(&mut reader)?),
             tag::SUSPENDED => {
@@ -170,7 +171,7 @@ impl SnapshotRestore {
                 self.close_object()?;
                 return self.cross_shard.take(record);
             }
-            tag::MIGRATION..=tag::IMAGE_LETTER => {
+            tag::MIGRATION..=tag::IMAGE_LETTER | tag::IMAGE_REMOVED_KEYS => {
                 self.close_object()?;
                 return self.migration.take(record);
             }

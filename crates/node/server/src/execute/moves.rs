@@ -13,6 +13,7 @@ use rivermark_cluster::Topology;
 use rivermark_commands::command::{
     IfExists, MemoryCheck, MessageId, Move, MoveKind, MoveTarget, OutboxCommand, ShardPair,
 };
+use rivermark_commands::query::MISSING_SINCE;
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
 use rivermark_raft::Need;
@@ -156,7 +157,8 @@ async fn move_without_reservation(
 
 async fn exists(shards: &Shards, key: &StreamKey) -> Result<bool, ReplyError> {
     // Unlike EXISTS, this counts no hit or miss.
-    Ok(shards.query(Query::KeyVersions(vec![key.clone()])).await? != Outcome::KeyVersions(vec![0]))
+    let outcome = shards.query(Query::KeyVersions(vec![key.clone()])).await?;
+    Ok(!matches!(outcome, Outcome::KeyVersions(versions) if matches!(versions[..], [0 | MISSING_SINCE..])))
 }
 
 fn unknown(shard_pair: ShardPair) -> Answer {

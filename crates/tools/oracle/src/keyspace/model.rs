@@ -63,7 +63,7 @@ impl Keyspace {
         self.watches.insert(number, Watch { key, was_missing, is_changed: false });
     }
 
-    /// Whether EXEC is aborted. `None` if both are valid: a missing key that was created and removed leaves no trace.
+    /// Whether EXEC is aborted. `None` if both are valid: before cluster version 10, a missing key that was created and removed leaves no trace.
     pub fn end_watch(&mut self, number: u32) -> Option<bool> {
         let Watch { key, was_missing, is_changed } = self.watches.remove(&number)?;
         let left_no_trace = is_changed && was_missing && !self.streams.contains_key(&key);

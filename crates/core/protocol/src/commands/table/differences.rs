@@ -191,7 +191,10 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("readonly", "Has no effect: any node answers for any key, and reads see every acknowledged write."),
     ("readwrite", "Like READONLY."),
     ("select", "Is allowed in a cluster, because the number of the database is part of a key's identity."),
-    ("watch", "Does not notice a missing key that is created and removed again before EXEC."),
+    (
+        "watch",
+        "If the key is missing, EXEC also aborts after over 65,536 other keys of its shard were written and removed, or over 1,024 were flushed.",
+    ),
     // Users.
     (
         "acl|deluser",

@@ -59,3 +59,5 @@ pub const QUEUED_JOB: u8 = 53;
 // The tags from here on need `versions::TIME_RESET`.
 pub const TIME_EPOCH: u8 = 54;
 pub const STREAM_POLICY_WITH_OFFSET: u8 = 55;
+pub const REMOVED_KEYS: u8 = 56;
+pub const IMAGE_REMOVED_KEYS: u8 = 57;

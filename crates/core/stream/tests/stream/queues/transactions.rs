@@ -61,3 +61,33 @@ fn a_part_that_was_admitted_exceeds_the_limit_and_trims_no_job() {
     assert_eq!((shards.integer("XLEN j"), shards.account("j g")), (9, (9, [0, 9, 0, 0, 0])));
     assert_eq!(shards.run(ADD), FULL);
 }
+
+#[test]
+fn watch_notices_a_key_that_came_and_went() {
+    for (lines, is_noticed) in [
+        (["SET {j}lock a", "DELEX {j}lock IFEQ a"], true),
+        (["SET {j}lock a PX 5", "SET {j}other a"], true),
+        (["SADD {j}lock a", "SREM {j}lock a"], true),
+        (["XADD {j}lock * a 1", "RENAME {j}lock {j}other"], true),
+        (["SET {j}lock a", "FLUSHALL"], true),
+        (["SET {j}other a", "FLUSHALL"], false),
+        (["SET {j}other a", "DEL {j}other {j}lock"], false),
+    ] {
+        let mut shards = Shards::at_version(versions::REMOVED_KEYS);
+        exec(&mut shards, &["SET {j}lock earlier", "DEL {j}lock"]);
+        let watch = Query::KeyVersions(vec![key("{j}lock")]);
+        let Ok(Outcome::KeyVersions(watched)) =
+            shards.both[0].fresh.try_query(UnixMillis::new(shards.now), &watch, &NoBlobs)
+        else {
+            panic!("no versions")
+        };
+        shards.apply_at(0, &lines.map(command));
+        shards.wait(10);
+        let guarded = Transaction { watches: vec![(key("{j}lock"), watched[0])], steps: Vec::new() };
+        assert_eq!(
+            shards.apply(&Command::Transaction(guarded)) == Outcome::WatchFailed,
+            is_noticed,
+            "{lines:?}"
+        );
+    }
+}
