@@ -3,9 +3,10 @@
 use std::fs;
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use rivermark_tests::Cluster;
+use rivermark_tests::keys::run;
+use rivermark_tests::{Cluster, Reply};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -70,4 +71,27 @@ fn sync_ends(directory: &TempDir, node: u16) -> Vec<f64> {
         ends.push(if line.contains("resumed>") { start } else { start + took });
     }
     ends
+}
+
+#[test]
+fn wait_counts_the_followers_that_have_the_write_and_waits_for_no_other() {
+    let cluster = Cluster::start(3, 1);
+    cluster.wait_until_healthy();
+    let leader = cluster.status(0)["shards"][1]["leader"].as_u64().expect("a leader") as u16 - 1;
+    let mut connection = cluster.connect((leader + 1) % 3);
+    let mut write_and = |wait| {
+        run(&mut connection, "XADD s * n 1");
+        run(&mut connection, wait)
+    };
+    cluster.wait_until("both are counted", |_| write_and("WAIT 2 0") == Reply::Integer(2));
+    cluster.wait_until("WAITAOF counts them", |_| {
+        write_and("WAITAOF 1 9 0").items() == [1, 2].map(Reply::Integer)
+    });
+    cluster.signal((leader + 2) % 3, Signal::STOP);
+    let began = Instant::now();
+    for _ in 0..20 {
+        assert_eq!(write_and("WAIT 2 0"), Reply::Integer(1));
+    }
+    assert!(began.elapsed() < Duration::from_secs(10));
+    cluster.signal((leader + 2) % 3, Signal::CONT);
 }

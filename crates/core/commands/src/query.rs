@@ -111,6 +111,11 @@ pub enum Query {
     },
     /// A marker: the slot epoch for which the queries of a request were planned. The host checks it.
     SlotEpoch(u64),
+    /// WAIT: how many followers have all committed writes. The host answers it, and waits for `wanted` of them.
+    Followers {
+        wanted: u64,
+        timeout_ms: u64,
+    },
 }
 
 wire_enum! {
@@ -154,5 +159,6 @@ wire_enum! {
         69 => Drained { epoch },
         70 => SlotEpoch(epoch),
         71 => PartAdmission { shard, keys, part },
+        72 => Followers { wanted, timeout_ms },
     }
 }

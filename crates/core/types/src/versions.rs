@@ -73,3 +73,6 @@ pub const SHORT_CURSORS: u32 = 10;
 
 /// Shards remember the keys that they have removed last, for WATCH.
 pub const REMOVED_KEYS: u32 = 10;
+
+/// Leaders count their followers for WAIT.
+pub const COUNTED_FOLLOWERS: u32 = 10;

@@ -14,6 +14,7 @@ pub(crate) mod pubsub;
 mod registry;
 pub(crate) mod reply_budget;
 pub(crate) mod sentinel;
+mod written;
 
 pub use io_stats::{BufferUsage, IoStats};
 pub use registry::{ClientRegistration, Clients};
@@ -48,6 +49,7 @@ pub struct Client {
     connection_bytes: usize,
     /// Buffer usage and bytes transferred.
     pub io_stats: IoStats,
+    pub written: written::WrittenShards,
     info: Mutex<ClientInfo>,
     killed: CancellationToken,
     /// Set if the connection may answer its in-flight requests before it closes.

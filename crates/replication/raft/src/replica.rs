@@ -90,6 +90,7 @@ pub struct Replica {
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// Describes the loss if a majority of the replicas is permanently lost. Cleared once there is a leader again.
     pub(crate) lost_majority: Mutex<Option<String>>,
+    follower_lags: Mutex<status::followers::Lags>,
     /// When the current joint configuration began; `None` if there is a single set of voters.
     pub(crate) changing_since: Mutex<Option<Instant>>,
     /// The last leader whose log was found to lack entries that are committed here.
@@ -150,6 +151,7 @@ impl Replica {
             log: context.log.clone(),
             changing: tokio::sync::Mutex::default(),
             lost_majority: Mutex::default(),
+            follower_lags: Mutex::default(),
             changing_since: Mutex::default(),
             divergence: Mutex::default(),
             proposals: Arc::new(ProposeQueue::new(Arc::clone(&context.load))),

@@ -8,6 +8,7 @@ pub(crate) mod queries;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -20,6 +21,7 @@ use rivermark_raft::{
 use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
 
 use super::counters::Counters;
 use super::endpoint::{
@@ -171,12 +173,20 @@ impl LeaderEndpoint for ShardHost {
     ) -> BoxFuture<'static, QueryAnswer> {
         let (counters, links) = (Arc::clone(&self.counters), self.links.get().and_then(Weak::upgrade));
         let lacks_memory = self.lacks_memory_for(&queries);
+        let node =
+            self.node.get().filter(|_| matches!(*queries, [Query::Followers { .. }])).and_then(Weak::upgrade);
+        let up = node.map(|node| (node.peers_up().borrow().clone(), Instant::now()));
         let begun = self
             .replica(shard)
             .map(|replica| (read_barrier(Arc::clone(&replica), links.as_deref(), vote), replica));
         Box::pin(async move {
             let (barrier, replica) = begun?;
             barrier.await?;
+            if let ([Query::Followers { wanted, timeout_ms }], Some((up, asked_at))) = (&*queries, up) {
+                let count =
+                    replica.wait_for_followers(*wanted, &up, asked_at + Duration::from_millis(*timeout_ms));
+                return Ok(vec![Outcome::Integer(Box::pin(count).await.cast_signed())]);
+            }
             if lacks_memory {
                 return Ok(vec![Outcome::Rejected(Rejection::OutOfMemory)]);
             }

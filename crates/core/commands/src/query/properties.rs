@@ -1,7 +1,8 @@
 //! What routers, leaders and machines must know about each query, besides its answer.
 
 use rivermark_types::versions::{
-    ACCOUNTS, BOUNDS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SELECTION, VALUES, WHOLE_REFUSALS,
+    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SELECTION,
+    VALUES, WHOLE_REFUSALS,
 };
 use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey};
 
@@ -107,6 +108,7 @@ impl Query {
             Self::ReadBatch(_) => Keyless, Named, Everywhere(Total::Sum), BOUNDS, Planned, UNCOUNTED;
             Self::MoveWatermarks => Keyless, Named, Everywhere(Total::Sum), ORDERED_OUTBOX, Planned, UNCOUNTED;
             Self::Drained { .. } => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Exempt, UNCOUNTED;
+            Self::Followers { .. } => Keyless, Named, Everywhere(Total::Sum), COUNTED_FOLLOWERS, Exempt, UNCOUNTED;
             Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED;
         }
     }

@@ -149,6 +149,8 @@ table! {
         Query::PartAdmission { part, .. } => Ok(Outcome::Done), part.len(), ();
         // The host has compared it.
         Query::SlotEpoch(_) => Ok(Outcome::Done), 0, ();
+        // Only the host knows.
+        Query::Followers { .. } => Ok(Outcome::Nil), 0, ();
         Query::Drained { epoch } => Ok(drained(view, *epoch)), 0, ();
         Query::Reservation(id) =>
             Ok(view.cross_shard.reservations.key_of(*id).map_or(Outcome::Done, |_| view.cross_shard.waiting_for(*id))), 0, ();

@@ -62,6 +62,7 @@ impl Clients {
             connected: Instant::now(),
             connection_bytes,
             io_stats: IoStats::default(),
+            written: Default::default(),
             info: Mutex::new(ClientInfo {
                 name: Bytes::new(),
                 library_name: Bytes::new(),

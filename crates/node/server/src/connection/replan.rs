@@ -91,12 +91,14 @@ impl Replanner {
                     if !all.fits_one_run() {
                         break;
                     }
+                    self.client.written.add(shard);
                     match writes.push(topology, shard, &command, own) {
                         Ok(part) => parts.push((*position, part)),
                         Err(error) => run.answer(*position, error.into()),
                     }
                 }
                 Next::Exclusive(task) if collected.is_none() => {
+                    self.client.written.add_all();
                     let TaskResult::Answer(answer) =
                         perform(Arc::clone(&self.node), Arc::clone(&self.client), task).await
                     else {

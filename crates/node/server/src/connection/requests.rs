@@ -115,6 +115,7 @@ impl Connection {
                 if redelivers(&command) {
                     self.pipeline.observe(Event::Promised(REDELIVERY_BYTES));
                 }
+                self.client.written.add(shard);
                 let source = self.run.propose(&self.origin, topology, shard, &command, footprint);
                 self.run.replies.push(PendingReply { context, source });
             }
@@ -137,6 +138,9 @@ impl Connection {
     fn begin(&mut self, context: ReplyContext, task: Task, is_write: bool) {
         // A transaction behind a WATCH that failed would run unguarded.
         let guards_writes = is_write || matches!(task, Task::Watch(_));
+        if is_write {
+            self.client.written.add_all();
+        }
         self.is_blocking = matches!(task, Task::Read(..) | Task::ReadGroup(..));
         let execution = perform(Arc::clone(&self.node), Arc::clone(&self.client), task);
         let (started, origin) = (Instant::now(), guards_writes.then(|| self.origin.clone()));

@@ -1,9 +1,10 @@
 //! Commands about the node: TIME, WAIT, ROLE, SLOWLOG, SHUTDOWN and the like. The larger ones have files of their own.
 
+mod wait;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_cluster::Topology;
 use rivermark_protocol::commands::parsed::{NodeCommand, Save, Shutdown, ShutdownSave};
 use rivermark_protocol::{Frame, RedisVersion, ReplyError};
 
@@ -53,11 +54,12 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::Info(sections) => Ok(info::execute(node, &sections).await),
         NodeCommand::Queue(request) => queue::execute(node, request).await,
         NodeCommand::Time => Ok(time()),
-        NodeCommand::Wait(_) => Ok(Frame::Integer(durable_followers(&cluster.topology()))),
+        NodeCommand::Wait(wanted) => Ok(Frame::Integer(wait::followers(shards, client, wanted).await)),
         // Every acknowledged write is on the leader's disk, so the local count is always one.
-        NodeCommand::WaitDurable(_) => {
-            Ok(Frame::Array(vec![Frame::Integer(1), Frame::Integer(durable_followers(&cluster.topology()))]))
-        }
+        NodeCommand::WaitDurable(wanted) => Ok(Frame::Array(vec![
+            Frame::Integer(1),
+            Frame::Integer(wait::followers(shards, client, wanted).await),
+        ])),
         NodeCommand::Role => Ok(role(cluster)),
         NodeCommand::LastSave => Ok(Frame::Integer(saves.status().last_unix_s.cast_signed())),
         NodeCommand::Save(kind) => execute_save(saves, cluster, kind).await,
@@ -90,13 +92,6 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::Acl(command) => acl::execute(node, client, command).await,
     };
     result.unwrap_or_else(Frame::Error).into()
-}
-
-/// How many replicas besides the leader are guaranteed to have persisted every write that was acknowledged to this
-/// connection: a quorum minus one. Waiting longer would not increase it.
-fn durable_followers(topology: &Topology) -> i64 {
-    let least = topology.stream_shards().map(|shard| shard.replicas.len() / 2).min();
-    i64::try_from(least.unwrap_or(0)).unwrap_or(i64::MAX)
 }
 
 /// Every node accepts writes forevery key, which is what clients want to know when they check the role.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::{Command, Outcome, Query};
+use rivermark_protocol::commands::parsed::{Block, NodeCommand};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_raft::Need;
@@ -131,7 +132,12 @@ fn add(steps: &mut Vec<Step>, parsed: Parsed) -> Result<(Shape, Source), ReplyEr
     let mut shape = Shape::Plain;
     steps.push(match parsed {
         Parsed::Reply(frame) => return Ok((shape, Source::Known(frame))),
-        Parsed::Node(command) => return Ok((shape, Source::Node(command))),
+        Parsed::Node(mut command) => {
+            if let NodeCommand::Wait(wait) | NodeCommand::WaitDurable(wait) = &mut command {
+                wait.block = Block::Ms(0);
+            }
+            return Ok((shape, Source::Node(command)));
+        }
         Parsed::Connection(_) => unreachable!("connection commands are run, not added"),
         Parsed::KeyspaceScan(_) => return Err(ReplyError::NotAllowedInMulti),
         Parsed::Command(command) => Step::Command(command),

@@ -1,5 +1,6 @@
 //! The status of a replica, for metrics, health and the console.
 
+pub(crate) mod followers;
 pub(crate) mod stall;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -355,8 +355,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("time", "Returns the time of this node. Ids and deadlines follow the clock of their shard's leader."),
     (
         "wait",
-        "Replies at once: a quorum already has every acknowledged write, and waiting would not make it \
-         safer.",
+        "A quorum already has every acknowledged write. So it waits for further replicas only if they are following, and for a second at most.",
     ),
     (
         "waitaof",
