@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::thread::{self, sleep};
 use std::time::Duration;
 
-use rivermark_tests::keys::{is_error, pipeline, run};
+use rivermark_tests::keys::{exec, is_error, pipeline, run};
 use rivermark_tests::{Cluster, Connection, Reply};
 use rustix::process::Signal;
 
@@ -112,4 +112,55 @@ fn a_connection_has_at_most_65536_subscriptions() {
     assert!(is_error(&run(&mut subscriber, "SUBSCRIBE more"), "ERR A connection may have at most 65536"));
     assert_eq!(run(&mut cluster.connect(0), "PUBLISH c65535 hello"), Reply::Integer(1));
     assert_eq!(subscriber.reply().expect("a message").items()[2].text().as_deref(), Some("hello"));
+}
+
+fn next_kind(subscriber: &mut Connection) -> String {
+    subscriber.reply().expect("a message").items()[0].text().expect("its kind")
+}
+
+#[test]
+fn a_message_does_not_wait_for_a_write_of_its_subscriber() {
+    let cluster = Cluster::start(1, 1);
+    let mut subscriber = cluster.connect(0);
+    pipeline(&mut subscriber, &["HELLO 3", "SUBSCRIBE news"].map(String::from));
+    let mut publisher = cluster.connect(0);
+    subscriber.send(&b"INCR writes\r\nGET writes\r\n".repeat(5000)).expect("sent");
+    subscriber.reply().expect("a reply");
+    run(&mut publisher, "PUBLISH news hello");
+    let is_message = |_| matches!(subscriber.reply().expect("a reply"), Reply::Push(_));
+    assert!((0..9000).any(is_message));
+}
+
+#[test]
+fn subscriptions_work_without_replies_in_transactions_and_once_permitted() {
+    let cluster = Cluster::start(1, 1);
+    let (mut operator, mut subscriber) = (cluster.connect(0), cluster.connect(0));
+    run(&mut operator, "ACL SETUSER app on >secret +@all ~*");
+    run(&mut subscriber, "HELLO 3 AUTH app secret");
+    subscriber.send(b"CLIENT REPLY OFF\r\nPSUBSCRIBE *\r\n").expect("sent");
+    assert_eq!(next_kind(&mut subscriber), "psubscribe");
+    assert_eq!(run(&mut operator, "PUBLISH news 1"), Reply::Integer(0));
+    run(&mut operator, "ACL SETUSER app allchannels");
+    cluster.wait_until("it receives", |_| run(&mut operator, "PUBLISH news 2") == Reply::Integer(1));
+    assert_eq!(next_kind(&mut subscriber), "pmessage");
+    pipeline(&mut subscriber, &["CLIENT REPLY ON", "WATCH k", "SET k 1"].map(String::from));
+    assert!(exec(&mut subscriber, &["PUNSUBSCRIBE".into()]).is_null());
+    assert_eq!(run(&mut operator, "PUBSUB NUMPAT"), Reply::Integer(1));
+    assert_eq!(exec(&mut subscriber, &["PUNSUBSCRIBE".into()]).items()[0].items()[2], Reply::Integer(0));
+    assert_eq!(run(&mut operator, "PUBSUB NUMPAT"), Reply::Integer(0));
+}
+
+#[test]
+fn with_redirects_only_the_leader_keeps_a_shard_subscription() {
+    let cluster = Cluster::start(3, 1);
+    cluster.wait_until_healthy();
+    let mut subscribers = [0, 1, 2].map(|node| subscribe(cluster.port(node), "SSUBSCRIBE room"));
+    assert_eq!(run(&mut cluster.connect(0), "SPUBLISH room 1"), Reply::Integer(3));
+    run(&mut cluster.connect(0), "CONFIG SET cluster-redirects yes");
+    let leader = cluster.status(0)["shards"][1]["leader"].as_u64().expect("a leader");
+    cluster.run(&["cluster", "transfer-leader", "1", &(leader % 3 + 1).to_string()]);
+    for subscriber in &mut subscribers {
+        assert_eq!([next_kind(subscriber), next_kind(subscriber)], ["smessage", "sunsubscribe"]);
+        assert_eq!(run(subscriber, "ECHO free").text().as_deref(), Some("free"));
+    }
 }

@@ -6,6 +6,7 @@
 mod close_signals;
 mod io;
 pub(crate) mod listener;
+mod messages;
 pub(crate) mod offload;
 pub(crate) mod order;
 pub(crate) mod pipeline;
@@ -28,18 +29,15 @@ use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use rivermark_protocol::{Authentication, Output, RequestDecoder};
 use rivermark_shards::Origin;
-use rivermark_types::limits::{
-    CONNECTION_OUTPUT_BYTES_MAX, LIGHT_TRANSACTION_COMMANDS_MAX, SENTINEL_ARGUMENTS_MAX,
-};
+use rivermark_types::limits::{LIGHT_TRANSACTION_COMMANDS_MAX, SENTINEL_ARGUMENTS_MAX};
 use tokio::io::Interest;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
+use self::messages::{MESSAGE_CHUNK_BYTES, has_messages, monitored};
 use self::refused_adds::RefusedAdds;
 use crate::clients::ClientRegistration;
 use crate::clients::connection_state::ConnectionState;
-use crate::clients::connection_state::Subscriber;
-use crate::clients::monitors::MonitorHandle;
 use crate::clients::reply_budget::Share;
 use crate::connection::close_signals::CloseSignals;
 use crate::connection::offload::poll_offloaded;
@@ -93,8 +91,6 @@ pub struct Connection {
     /// Resolves when the shards have capacity, or when a CLIENT PAUSE ends.
     gate: Option<BoxFuture<'static, ()>>,
     in_flight: FuturesOrdered<BoxFuture<'static, Completion>>,
-    /// Whether the last task was a read that may block.
-    is_blocking: bool,
     last_active: Instant,
     /// Since when the client's unread replies have exceeded the soft output buffer limit.
     above_soft_since: Option<Instant>,
@@ -131,7 +127,7 @@ impl Connection {
             held: None,
             gate: None,
             in_flight: FuturesOrdered::new(),
-            is_blocking: false,
+
             last_active: Instant::now(),
             above_soft_since: None,
         }
@@ -209,8 +205,9 @@ impl Connection {
     async fn wait(&mut self) {
         let wanted = self.interest();
         let wake_at = self.idle_deadline().into_iter().chain(self.slow_deadline()).min();
-        let takes_lines = self.state.monitor.is_some() && self.takes_messages();
-        let takes_events = self.state.subscriber.is_some() && self.takes_messages();
+        let takes_messages = self.pipeline.takes_messages() && self.output.len() < MESSAGE_CHUNK_BYTES;
+        let takes_lines = self.state.monitor.is_some() && takes_messages;
+        let takes_events = self.state.subscriber.is_some() && takes_messages;
         let close_mode = self.pipeline.close_mode();
         let Self { stream, in_flight, gate, client, close_signals, state, .. } = self;
         tokio::select! {
@@ -231,44 +228,15 @@ impl Connection {
             }
             () = has_messages(&mut state.subscriber), if takes_events => {
                 self.write_events();
-                self.write_messages();
+                self.write_messages(MESSAGE_CHUNK_BYTES);
             }
-            () = monitored(state.monitor.as_ref()), if takes_lines => {
-                let lines = self.state.monitor.as_ref().map(MonitorHandle::take).unwrap_or_default();
-                self.output.push_encoded(&lines);
-            }
+            () = monitored(state.monitor.as_ref()), if takes_lines => self.write_messages(MESSAGE_CHUNK_BYTES),
             () = async { sleep_until(wake_at.unwrap_or_else(Instant::now)).await }, if wake_at.is_some() => {
                 if self.idle_deadline().is_some_and(|deadline| Instant::now() >= deadline) {
                     self.pipeline.observe(Event::End(CloseMode::Now));
                 }
             }
         }
-    }
-
-    fn write_events(&mut self) {
-        let Some(subscriber) = &mut self.state.subscriber else { return };
-        let view = self.node.config.address_view_at(self.client.local().port());
-        let Subscriber { subscriptions, events } = &mut **subscriber;
-        for message in self.node.sentinel.take_messages(events, subscriptions, &self.client, view) {
-            self.output.writer(self.state.protocol).frame(&message);
-        }
-    }
-
-    /// The rest stays in the mailbox, where subscribers share it and where it counts against their limit.
-    fn write_messages(&mut self) {
-        let Some(subscriber) = &self.state.subscriber else { return };
-        for message in subscriber.subscriptions.take_messages(CONNECTION_OUTPUT_BYTES_MAX) {
-            self.output.writer(self.state.protocol).frame(&message);
-            self.work += 1;
-        }
-        self.count_output();
-    }
-
-    /// MONITOR lines and messages are written between replies, and only when every request is answered or blocked.
-    fn takes_messages(&self) -> bool {
-        self.pipeline.close_mode() == CloseMode::No
-            && (self.pipeline.is_idle() || self.is_blocking && self.pipeline.runs_only_task())
-            && self.output.len() < CONNECTION_OUTPUT_BYTES_MAX
     }
 
     fn idle_deadline(&self) -> Option<Instant> {
@@ -300,25 +268,5 @@ impl Connection {
             tracing::warn!(client = %self.client.peer(), waiting, "closing client: output buffer limit exceeded");
         }
         is_too_slow
-    }
-}
-
-/// Resolves when there are MONITOR lines.
-async fn monitored(monitor: Option<&MonitorHandle>) {
-    match monitor {
-        Some(watching) => watching.ready().await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Resolves when there are published messages or events of Sentinel.
-async fn has_messages(subscriber: &mut Option<Box<Subscriber>>) {
-    let Some(Subscriber { subscriptions, events }) = subscriber.as_deref_mut() else {
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        biased;
-        () = events.changed() => {}
-        () = subscriptions.ready() => {}
     }
 }

@@ -15,7 +15,7 @@ mod service;
 mod subscribers;
 mod subscriptions;
 
-pub use subscribers::Subscribers;
+pub use subscribers::{Receives, Subscribers};
 pub use subscriptions::Subscriptions;
 
 pub use self::service::PubSub;

@@ -64,6 +64,8 @@ pub enum Event {
     Decoded(usize),
     /// A request has been collected whose reply takes about this much memory until it is written.
     Promised(usize),
+    /// No message may be written before the reply to the request that was just decoded.
+    PrecedesMessages,
     /// The input holds no complete request.
     NeedsInput,
     /// The client will send nothing more.
@@ -147,6 +149,8 @@ pub struct Pipeline {
     skipped_below: u64,
     /// The sum of [`Event::Promised`] since all requests were last answered.
     promised: usize,
+    /// How many requests must be answered before messages may be written.
+    before_messages: usize,
     /// A request that was dispatched and must wait.
     held: Option<Kind>,
     gate: Gate,
@@ -172,6 +176,7 @@ impl Pipeline {
             last_request: 0,
             skipped_below: 0,
             promised: 0,
+            before_messages: 0,
             held: None,
             gate: Gate::Open,
             read_pace: ReadPace::default(),
@@ -190,6 +195,7 @@ impl Pipeline {
                 (self.last_request, self.decoded) = (self.decoded, self.decoded + bytes as u64)
             }
             Event::Promised(bytes) => self.promised += bytes,
+            Event::PrecedesMessages => self.before_messages = self.requests_in_flight + self.collected + 1,
             Event::NeedsInput => self.needs_input = true,
             // Its last requests may have arrived together with the end of the input.
             Event::InputClosed => (self.is_input_closed, self.needs_input) = (true, false),
@@ -272,9 +278,9 @@ impl Pipeline {
         [self.running, self.collecting].iter().any(|kind| matches!(kind, Kind::Propose(_)))
     }
 
-    /// Whether a task is running, and no request has been dispatched behind it.
-    pub fn runs_only_task(&self) -> bool {
-        self.running == Kind::Exclusive && self.held.is_none()
+    /// Whether messages and MONITOR lines may be written between the replies.
+    pub fn takes_messages(&self) -> bool {
+        self.before_messages == 0 && self.close_mode == CloseMode::No
     }
 
     /// Whether a task is running or waiting to run.
@@ -298,7 +304,13 @@ impl Pipeline {
         let is_full = self.requests_in_flight + self.collected >= self.requests_at_once()
             || (self.decoded - self.answered >= CONNECTION_BYTES_IN_FLIGHT_MAX as u64 && !self.is_idle())
             || unsent.max(self.promised) >= CONNECTION_OUTPUT_BYTES_MAX;
-        !self.needs_input && !is_full && self.running != Kind::Exclusive && self.close_mode == CloseMode::No
+        // Otherwise the next such request could always arrive before the last one is answered.
+        let holds_messages = self.before_messages > 0 && self.in_flight > 0;
+        !self.needs_input
+            && !is_full
+            && !holds_messages
+            && self.running != Kind::Exclusive
+            && self.close_mode == CloseMode::No
     }
 
     /// How many requests may be in flight. Reads are paced, because their answers are held in memory until they are written.
@@ -347,6 +359,7 @@ impl Pipeline {
         self.in_flight -= 1;
         self.answered = self.run_ends.pop_front().unwrap_or(self.decoded);
         self.requests_in_flight -= requests;
+        self.before_messages = self.before_messages.saturating_sub(requests);
         if self.running.is_query() {
             self.read_pace.learn(requests, bytes);
         }

@@ -29,9 +29,7 @@ impl Connection {
     /// Decodes and dispatches the next request.
     pub(super) fn decode(&mut self) {
         // A subscriber that sends a PING expects the earlier messages before its reply.
-        if self.state.subscriber.is_some() && self.takes_messages() {
-            self.write_messages();
-        }
+        self.write_messages(CONNECTION_OUTPUT_BYTES_MAX);
         let before = self.input.len();
         let decoded = self.decoder.decode(&mut self.input);
         self.pipeline.observe(Event::Decoded(before - self.input.len()));
@@ -39,6 +37,7 @@ impl Connection {
             Ok(Some(request)) => {
                 let mut dispatched = dispatch(&self.node, &mut self.state, &self.client, request);
                 self.plan_lone_trim(&mut dispatched);
+                self.order_messages(&dispatched);
                 self.is_state_dirty = true;
                 self.work += 1;
                 if self.state.may_run_commands() {
@@ -135,13 +134,16 @@ impl Connection {
     }
 
     /// Starts a task that has exclusive use of the connection.
-    fn begin(&mut self, context: ReplyContext, task: Task, is_write: bool) {
+    fn begin(&mut self, context: ReplyContext, mut task: Task, is_write: bool) {
         // A transaction behind a WATCH that failed would run unguarded.
         let guards_writes = is_write || matches!(task, Task::Watch(_));
         if is_write {
             self.client.written.add_all();
         }
-        self.is_blocking = matches!(task, Task::Read(..) | Task::ReadGroup(..));
+        let unsubscribes = match &mut task {
+            Task::Exec(prepared) => std::mem::take(&mut prepared.unsubscribes),
+            _ => Vec::new(),
+        };
         let execution = perform(Arc::clone(&self.node), Arc::clone(&self.client), task);
         let (started, origin) = (Instant::now(), guards_writes.then(|| self.origin.clone()));
         self.in_flight.push_back(Box::pin(async move {
@@ -151,7 +153,7 @@ impl Connection {
             {
                 origin.fail();
             }
-            Completion::Exclusive(Box::new(FinishedTask { context, started, answer }))
+            Completion::Exclusive(Box::new(FinishedTask { context, started, answer, unsubscribes }))
         }));
     }
 
@@ -211,16 +213,18 @@ impl Connection {
                     }
                 }
             }
-            Completion::Exclusive(done) => {
+            Completion::Exclusive(mut done) => {
                 if matches!(done.answer, TaskResult::Abandoned) {
                     self.pipeline.observe(Event::End(CloseMode::Drain));
                 }
+                done.unsubscribe(&self.node, &mut self.state, &self.client, &mut self.output);
                 done.write(telemetry, &mut self.state, &self.client, &mut self.output);
                 self.count_output();
                 self.is_state_dirty = true;
                 self.pipeline.observe(Event::Completion { requests: 1, bytes: self.output.len() - before });
             }
         }
+        self.write_messages(CONNECTION_OUTPUT_BYTES_MAX);
         if self.origin.has_failed() {
             self.pipeline.observe(Event::WriteFailed { unread: self.input.len() });
             if !self.pipeline.has_writes() {

@@ -78,7 +78,9 @@ pub fn dispatch(
         queue.poisoned = true;
     }
     let (shape, next) = planned.unwrap_or_else(|error| (Shape::Plain, Next::Reply(Frame::Error(error))));
-    let muted = connection::is_muted(muted, state, spec);
+    // As in Redis, the confirmations of subscriptions are messages, and no replies.
+    let muted = connection::is_muted(muted, state, spec)
+        && !matches!(next, Next::Reply(Frame::Several(_)) | Next::Exclusive(Task::Confirm(_)));
     let spec = executed.as_ref().map(|(spec, _)| *spec);
     let slow_log_args = executed.filter(|_| node.telemetry.logs_slow_commands());
     let slow_log_args = slow_log_args.map(|(spec, request)| SlowLogArgs::keep(spec, request));
@@ -310,7 +312,7 @@ fn execute_connection_command(
             return pubsub::subscribe(node, state, client, topic, &names);
         }
         ConnectionCommand::Unsubscribe(topic, names) => {
-            pubsub::unsubscribe(node, state, client, topic, names)
+            Frame::Several(pubsub::unsubscribe(node, state, client, topic, names).concat())
         }
         ConnectionCommand::Watch(keys) => return Ok(Next::Exclusive(Task::Watch(keys))),
         other => connection::execute_immediately(&node.access, &node.clients, state, client, other)?,

@@ -22,7 +22,7 @@ use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::Answer;
 use crate::execute::blocking::{self, Reader};
 use crate::execute::pubsub;
-use crate::execute::task::{ReplyContext, Task};
+use crate::execute::task::{QueuedUnsubscribe, ReplyContext, Task};
 use crate::execute::{encode, moves, node_command, queue, scan, transaction};
 use crate::node::{Node, upgrade};
 use crate::telemetry::Telemetry;
@@ -48,9 +48,26 @@ pub struct FinishedTask {
     pub context: ReplyContext,
     pub started: Instant,
     pub answer: TaskResult,
+    pub unsubscribes: Vec<QueuedUnsubscribe>,
 }
 
 impl FinishedTask {
+    /// Completes a transaction that was applied. The messages that have been waiting go before its reply.
+    pub fn unsubscribe(
+        &mut self,
+        node: &Node,
+        state: &mut ConnectionState,
+        client: &Arc<Client>,
+        out: &mut Output,
+    ) {
+        let TaskResult::Answer(Answer::Transaction(steps)) = &mut self.answer else { return };
+        for QueuedUnsubscribe { reply, topic, names } in self.unsubscribes.drain(..) {
+            let [messages, confirmations] = pubsub::unsubscribe(node, state, client, topic, names);
+            out.writer(state.protocol).frame(&Frame::Several(messages));
+            steps[reply].answer = Frame::Several(confirmations).into();
+        }
+    }
+
     /// Writes the reply, and updates the connection state.
     pub fn write(
         self,

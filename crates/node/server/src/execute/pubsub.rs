@@ -11,7 +11,7 @@ use rivermark_protocol::{Frame, ReplyError, Request};
 
 use crate::clients::Client;
 use crate::clients::connection_state::{ConnectionState, Subscriber};
-use crate::clients::pubsub::{PubSub, Subscriptions};
+use crate::clients::pubsub::{PubSub, Receives, Subscriptions};
 use crate::execute::task::{Next, Task};
 use crate::node::{Node, upgrade};
 
@@ -26,14 +26,15 @@ pub fn subscribe(
 ) -> Result<Next, ReplyError> {
     // With `sentinel-open`, a client that has not logged in gets here too.
     let account = state.may_run_commands().then(|| Arc::clone(&state.account));
-    let receives = |name: &[u8]| {
-        !is_for_events_only(topic, name)
-            && account.as_ref().is_some_and(|it| it.permissions().may_receive(topic, name))
+    let receives = |name: &[u8]| match account.as_ref().filter(|_| !is_for_events_only(topic, name)) {
+        Some(account) if account.permissions().may_receive(topic, name) => Receives::Yes,
+        Some(_) => Receives::OncePermitted,
+        None => Receives::Never,
     };
-    let (confirmations, has_mailbox) =
-        change(node, state, client, |all| (all.add(topic, names, receives), all.has_mailbox()));
+    let (confirmations, any_receives) =
+        change(node, state, client, |all| (all.add(topic, names, receives), all.receives()));
     let reply = Frame::Several(confirmations?);
-    Ok(if has_mailbox && !node.pubsub.is_ready() {
+    Ok(if any_receives && !node.pubsub.is_ready() {
         Next::Exclusive(Task::Confirm(reply))
     } else {
         Next::Reply(reply)
@@ -48,14 +49,15 @@ pub async fn confirm(pubsub: &PubSub, client: &Client, confirmation: Frame) -> F
     confirmation
 }
 
+/// Returns the messages that have been waiting, and the confirmations.
 pub fn unsubscribe(
     node: &Node,
     state: &mut ConnectionState,
     client: &Arc<Client>,
     topic: Topic,
     names: Vec<Bytes>,
-) -> Frame {
-    Frame::Several(change(node, state, client, |all| all.remove(topic, names)))
+) -> [Vec<Frame>; 2] {
+    change(node, state, client, |all| all.remove(topic, names))
 }
 
 /// A connection is a subscriber for as long as it has subscriptions.

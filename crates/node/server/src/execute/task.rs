@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use rivermark_audit::AuditEvent;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{QueueCommand, Transaction, XTrim};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::parsed::{
-    BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, Publish, QueueRequest,
+    BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, Publish, QueueRequest, Topic,
 };
-use rivermark_protocol::commands::{CommandSpec, table};
+use rivermark_protocol::commands::{CommandGroup, CommandSpec, table};
 use rivermark_protocol::{Frame, Parsed, Protocol, ReplyError};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_router::Plan;
@@ -112,10 +113,20 @@ impl DispatchedRequest {
     /// Whether the request is a CLIENT PAUSE, or a transaction with one. Such a pause is in force since the
     /// request was dispatched.
     pub fn begins_pause(&self) -> bool {
-        let is_pause = |spec: &CommandSpec| spec.name == "client|pause";
+        self.has_command(|spec| spec.name == "client|pause")
+    }
+
+    /// Whether messages must not overtake its reply, because it causes them, or changes which ones come and in which form.
+    pub fn precedes_messages(&self) -> bool {
+        self.has_command(|spec| spec.group == CommandGroup::PubSub || spec.name == "hello")
+    }
+
+    fn has_command(&self, is_wanted: fn(&CommandSpec) -> bool) -> bool {
         match &self.next {
-            Next::Exclusive(Task::Exec(prepared)) => prepared.replies.iter().any(|(spec, ..)| is_pause(spec)),
-            _ => self.context.spec.is_some_and(is_pause),
+            Next::Exclusive(Task::Exec(prepared)) => {
+                prepared.replies.iter().any(|(spec, ..)| is_wanted(spec))
+            }
+            _ => self.context.spec.is_some_and(is_wanted),
         }
     }
 
@@ -142,6 +153,16 @@ pub struct PreparedTransaction {
     pub(crate) copies: BTreeMap<usize, Permit>,
     /// Each with the index of its reply.
     pub(crate) audits: Vec<(usize, AuditEvent)>,
+    pub(crate) unsubscribes: Vec<QueuedUnsubscribe>,
+}
+
+/// It takes effect only once its transaction has been applied.
+#[derive(Debug)]
+pub struct QueuedUnsubscribe {
+    /// The index of its reply.
+    pub reply: usize,
+    pub topic: Topic,
+    pub names: Vec<Bytes>,
 }
 
 /// Where the reply to a queued command comes from.

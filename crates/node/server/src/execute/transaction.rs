@@ -10,7 +10,7 @@ use std::sync::Arc;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::{Command, Outcome, Query};
-use rivermark_protocol::commands::parsed::{Block, NodeCommand};
+use rivermark_protocol::commands::parsed::{Block, ConnectionCommand, NodeCommand};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_raft::Need;
@@ -22,7 +22,9 @@ use crate::clients::access::{Context, Permit, audit, denied_by_exec};
 use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::{Answer, AnsweredStep, Shape, transaction_error, unroutable};
 use crate::execute::queue::close_wait::Marker;
-use crate::execute::task::{Next, PreparedTransaction, Source, complete, is_restricted_copy};
+use crate::execute::task::{
+    Next, PreparedTransaction, QueuedUnsubscribe, Source, complete, is_restricted_copy,
+};
 use crate::execute::{connection, moves, node_command, outbox};
 use crate::node::{Node, upgrade};
 
@@ -94,7 +96,7 @@ pub fn prepare(
     }
     let (mut steps, mut copies, version) = (Vec::new(), BTreeMap::new(), node.shards.version());
     let mut replies = Vec::with_capacity(queue.commands.len());
-    let mut audits = Vec::new();
+    let (mut audits, mut unsubscribes) = (Vec::new(), Vec::new());
     for (spec, request) in queue.commands {
         if audit::is_audited(spec) {
             audits.push((
@@ -114,6 +116,10 @@ pub fn prepare(
         }
         let (shape, source) = match parsed {
             Err(error) => (Shape::Plain, Source::Known(Frame::Error(error))),
+            Ok(Parsed::Connection(ConnectionCommand::Unsubscribe(topic, names))) => {
+                unsubscribes.push(QueuedUnsubscribe { reply: replies.len(), topic, names });
+                (Shape::Plain, Source::Known(Frame::Null))
+            }
             Ok(Parsed::Connection(command)) => {
                 let frame =
                     connection::execute_immediately(&node.access, &node.clients, state, client, command);
@@ -123,7 +129,13 @@ pub fn prepare(
         };
         replies.push((spec, state.protocol, shape, source));
     }
-    Ok(PreparedTransaction { transaction: Transaction { watches, steps }, replies, copies, audits })
+    Ok(PreparedTransaction {
+        transaction: Transaction { watches, steps },
+        replies,
+        copies,
+        audits,
+        unsubscribes,
+    })
 }
 
 /// Adds the step that a shard must take for a command, if there is one, and returns where the reply will come

@@ -29,7 +29,7 @@ pub async fn retire_connections_of_deleted_users(
                     client.retire();
                 }
             }
-            subscribers.close_forbidden(|client, topic, name| {
+            subscribers.apply_permissions(|client, topic, name| {
                 accounts
                     .current(&client.account())
                     .is_some_and(|it| it.permissions().may_receive(topic, name))

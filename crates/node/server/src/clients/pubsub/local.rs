@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
+use rivermark_cluster::settings::Redirects;
 use rivermark_config::Config;
 use rivermark_mux::{Calls, Method};
+use rivermark_protocol::commands::parsed::Topic;
+use rivermark_router::redirect::{Redirect, redirect};
 use rivermark_types::{NodeId, versions};
 use rivermark_wire::peer::{Hello, PubSubRequest, PubSubResponse};
 use tonic::Status;
@@ -59,6 +62,32 @@ impl Local {
             }
         }
         response
+    }
+
+    /// A cluster client subscribes at a slot's new leader, and expects the former one to end the subscription, as Redis Cluster does.
+    pub async fn follow_slots(&self) {
+        let (mut topologies, mut leaders) = (self.cluster.watch_topology(), self.cluster.raft.leaders());
+        loop {
+            let topology = self.cluster.topology();
+            let redirects = topology.settings().redirects() != Redirects::Forward;
+            if redirects && self.subscribers.name_count(Topic::ShardChannel) > 0 {
+                let observation = self.cluster.observation();
+                self.subscribers.end_moved(|client, slot| {
+                    matches!(
+                        redirect(&topology, &observation, client.transport, [slot]),
+                        Some(Redirect::Moved(_))
+                    )
+                });
+            }
+            tokio::select! {
+                biased;
+                Ok(()) = topologies.changed() => {}
+                Ok(()) = leaders.changed(), if redirects => {}
+                // A subscription may have been accepted just before a change, and added just after it.
+                () = tokio::time::sleep(Duration::from_secs(1)), if redirects => {}
+                else => return,
+            }
+        }
     }
 
     /// Resolves once the cluster has pub/sub. Before that, nothing is published.

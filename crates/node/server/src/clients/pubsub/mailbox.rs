@@ -1,6 +1,6 @@
 //! The messages that wait for one subscriber. A publisher never waits for it: beyond its limit, it is disconnected.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,8 +19,6 @@ const MESSAGE_BYTES: usize = 64;
 #[derive(Debug)]
 pub(super) struct Mailbox {
     pub client: Arc<Client>,
-    /// A gap before this does not concern the subscriber.
-    pub since: Instant,
     queue: Mutex<Queue>,
     ready: Notify,
 }
@@ -31,6 +29,8 @@ struct Queue {
     messages: VecDeque<(Option<Bytes>, Arc<Publication>)>,
     bytes: usize,
     above_soft_since: Option<Instant>,
+    /// The shard channels whose slots another node leads now.
+    moved: BTreeSet<Bytes>,
     is_closed: bool,
 }
 
@@ -44,7 +44,7 @@ pub(super) enum Delivery {
 
 impl Mailbox {
     pub fn new(client: Arc<Client>) -> Self {
-        Self { client, since: Instant::now(), queue: Mutex::default(), ready: Notify::new() }
+        Self { client, queue: Mutex::default(), ready: Notify::new() }
     }
 
     pub fn push(&self, pattern: Option<&Bytes>, message: &Arc<Publication>, limit: &OutputLimit) -> Delivery {
@@ -70,9 +70,19 @@ impl Mailbox {
         self.close_locked(&mut self.queue.lock())
     }
 
-    /// Resolves when there are messages to take.
+    pub fn note_moved(&self, channel: &Bytes) {
+        self.queue.lock().moved.insert(channel.clone());
+        self.ready.notify_one();
+    }
+
+    pub fn take_moved(&self) -> BTreeSet<Bytes> {
+        std::mem::take(&mut self.queue.lock().moved)
+    }
+
+    /// Resolves when there is something to take.
     pub async fn ready(&self) {
-        while self.queue.lock().messages.is_empty() {
+        let is_empty = |queue: &Queue| queue.messages.is_empty() && queue.moved.is_empty();
+        while is_empty(&self.queue.lock()) {
             self.ready.notified().await;
         }
     }

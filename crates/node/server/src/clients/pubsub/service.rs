@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join;
 use rivermark_cluster::settings::Redirects;
 use rivermark_config::{Config, Role};
 use rivermark_mux::Routes;
@@ -121,10 +122,13 @@ impl PubSub {
 
     /// Runs until the node stops.
     pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
-        match &self.part {
-            Part::Node(node) => stopping.run_until_cancelled(node.watch_for_gaps()).await,
-            Part::Router(router) => stopping.run_until_cancelled(router.listen()).await,
+        let own_part = async {
+            match &self.part {
+                Part::Node(node) => node.watch_for_gaps().await,
+                Part::Router(router) => router.listen().await,
+            }
         };
+        stopping.run_until_cancelled(join(own_part, self.local.follow_slots())).await;
     }
 
     fn is_listening(&self) -> bool {

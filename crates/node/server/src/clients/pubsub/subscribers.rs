@@ -9,8 +9,8 @@ use parking_lot::RwLock;
 use rivermark_config::OutputLimit;
 use rivermark_protocol::commands::parsed::Topic;
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_types::ConnectionId;
 use rivermark_types::glob::{GLOB_SPECIAL_BYTES, glob_matches, glob_steps};
+use rivermark_types::{ConnectionId, Slot};
 use rivermark_wire::peer::{Publication, SubscriberCount, SubscriptionQuery};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -21,13 +21,21 @@ use crate::clients::Client;
 /// Matching lets other tasks run after so many [steps](glob_steps), which take about a millisecond.
 const YIELD_STEPS: usize = 1 << 20;
 
-/// A subscriber without a mailbox gets only Sentinel's events.
-type ByName = BTreeMap<Bytes, BTreeMap<ConnectionId, Option<Arc<Mailbox>>>>;
+type ByName = BTreeMap<Bytes, BTreeMap<ConnectionId, (Receives, Arc<Mailbox>)>>;
+
+/// Whether a subscription gets published messages, besides Sentinel's events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Receives {
+    Yes,
+    OncePermitted,
+    Never,
+}
 
 #[derive(Debug, Default)]
 pub struct Subscribers {
     by_topic: RwLock<[ByName; Topic::ALL.len()]>,
-    mailboxes: watch::Sender<BTreeMap<ConnectionId, Arc<Mailbox>>>,
+    /// Those that get published messages, and since when. An earlier gap does not concern them.
+    mailboxes: watch::Sender<BTreeMap<ConnectionId, (Instant, Arc<Mailbox>)>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,13 +52,30 @@ impl Subscribers {
         self.by_topic.read()[topic as usize].len()
     }
 
-    /// Disconnects the clients that have a subscription which `is_allowed` denies.
-    pub fn close_forbidden(&self, is_allowed: impl Fn(&Client, Topic, &[u8]) -> bool) {
-        for (topic, by_name) in Topic::ALL.into_iter().zip(&*self.by_topic.read()) {
+    /// Disconnects the clients that have lost the permission for a subscription, and begins those that have gained it.
+    pub fn apply_permissions(&self, is_allowed: impl Fn(&Client, Topic, &[u8]) -> bool) {
+        for (topic, by_name) in Topic::ALL.into_iter().zip(&mut *self.by_topic.write()) {
             for (name, subscribers) in by_name {
-                let forbidden =
-                    subscribers.values().flatten().filter(|it| !is_allowed(&it.client, topic, name));
-                forbidden.for_each(|mailbox| _ = mailbox.close());
+                for (receives, mailbox) in subscribers.values_mut() {
+                    match (*receives, is_allowed(&mailbox.client, topic, name)) {
+                        (Receives::Yes, false) => _ = mailbox.close(),
+                        (Receives::OncePermitted, true) => {
+                            *receives = Receives::Yes;
+                            self.open(mailbox);
+                        }
+                        _ => {}
+                    }
+                }
+            }
+        }
+    }
+
+    /// Has the subscribers end their subscriptions to the shard channels that have moved.
+    pub(super) fn end_moved(&self, has_moved: impl Fn(&Client, Slot) -> bool) {
+        for (name, subscribers) in &self.by_topic.read()[Topic::ShardChannel as usize] {
+            let slot = Slot::of(name);
+            for (_, mailbox) in subscribers.values().filter(|(_, it)| has_moved(&it.client, slot)) {
+                mailbox.note_moved(name);
             }
         }
     }
@@ -58,9 +83,10 @@ impl Subscribers {
     /// Disconnects those who have subscribed by the time of a gap.
     pub(super) fn close_at_gap(&self, at: Instant) {
         let mailboxes = self.mailboxes.borrow();
-        let affected =
-            mailboxes.values().filter(|it| it.since <= at && !mutants::is_on(Mutant::HideMissedMessages));
-        if let subscribers @ 1.. = affected.filter(|mailbox| mailbox.close()).count() {
+        let affected = mailboxes
+            .values()
+            .filter(|(since, _)| *since <= at && !mutants::is_on(Mutant::HideMissedMessages));
+        if let subscribers @ 1.. = affected.filter(|(_, mailbox)| mailbox.close()).count() {
             tracing::warn!(subscribers, "closing subscribers that may have missed a message");
         }
     }
@@ -85,7 +111,7 @@ impl Subscribers {
             patterns.iter().filter_map(|it| Some((Some(it), by_topic[Topic::Pattern as usize].get(it)?)));
         for (pattern, subscribers) in direct.into_iter().chain(by_pattern) {
             delivered.steps += subscribers.len();
-            for mailbox in subscribers.values().flatten() {
+            for (_, mailbox) in subscribers.values().filter(|(receives, _)| *receives == Receives::Yes) {
                 match mailbox.push(pattern, shared.get_or_insert_with(|| detached(message)), limit) {
                     Delivery::Queued => delivered.receivers += 1,
                     Delivery::TooSlow => {
@@ -114,18 +140,30 @@ impl Subscribers {
             .collect()
     }
 
-    pub(super) fn open(&self, client: &Arc<Client>) -> Arc<Mailbox> {
-        let mailbox = Arc::new(Mailbox::new(Arc::clone(client)));
-        self.mailboxes.send_modify(|all| _ = all.insert(client.id, Arc::clone(&mailbox)));
-        mailbox
+    fn open(&self, mailbox: &Arc<Mailbox>) {
+        if !self.is_open(mailbox.client.id) {
+            self.mailboxes
+                .send_modify(|all| _ = all.insert(mailbox.client.id, (Instant::now(), Arc::clone(mailbox))));
+        }
+    }
+
+    pub(super) fn is_open(&self, client: ConnectionId) -> bool {
+        self.mailboxes.borrow().contains_key(&client)
     }
 
     pub(super) fn forget(&self, client: ConnectionId) {
         self.mailboxes.send_if_modified(|all| all.remove(&client).is_some());
     }
 
-    pub(super) fn add(&self, topic: Topic, name: Bytes, client: ConnectionId, mailbox: Option<Arc<Mailbox>>) {
-        self.by_topic.write()[topic as usize].entry(name).or_default().insert(client, mailbox);
+    pub(super) fn add(&self, topic: Topic, name: Bytes, receives: Receives, mailbox: &Arc<Mailbox>) {
+        if receives == Receives::Yes {
+            self.open(mailbox);
+        }
+
+        self.by_topic.write()[topic as usize]
+            .entry(name)
+            .or_default()
+            .insert(mailbox.client.id, (receives, Arc::clone(mailbox)));
     }
 
     pub(super) fn remove(&self, topic: Topic, name: &Bytes, client: ConnectionId) {

@@ -11,7 +11,7 @@ use rivermark_types::limits::SUBSCRIPTIONS_MAX;
 use rivermark_wire::peer::Publication;
 
 use super::mailbox::{self, Mailbox};
-use super::subscribers::Subscribers;
+use super::subscribers::{Receives, Subscribers};
 use crate::clients::Client;
 
 /// They end when this is dropped.
@@ -20,25 +20,26 @@ pub struct Subscriptions {
     subscribers: Arc<Subscribers>,
     client: Arc<Client>,
     names: [BTreeSet<Bytes>; Topic::ALL.len()],
-    /// Absent as long as all are only for Sentinel's events.
-    mailbox: Option<Arc<Mailbox>>,
+    mailbox: Arc<Mailbox>,
 }
 
 impl Subscriptions {
     pub fn new(subscribers: &Arc<Subscribers>, client: &Arc<Client>) -> Self {
         let (subscribers, client) = (Arc::clone(subscribers), Arc::clone(client));
-        Self { subscribers, client, names: Default::default(), mailbox: None }
+        let mailbox = Arc::new(Mailbox::new(Arc::clone(&client)));
+        Self { subscribers, client, names: Default::default(), mailbox }
     }
 
     pub fn is_empty(&self) -> bool {
         self.names.iter().all(BTreeSet::is_empty)
     }
 
-    pub fn has_mailbox(&self) -> bool {
-        self.mailbox.is_some()
+    /// Whether any of them gets published messages, besides Sentinel's events.
+    pub fn receives(&self) -> bool {
+        self.subscribers.is_open(self.client.id)
     }
 
-    /// Returns a confirmation for each name. `receives` says whether a name gets published messages, besides Sentinel's events.
+    /// Returns a confirmation for each name.
     ///
     /// # Errors
     /// There would be too many subscriptions. None is added.
@@ -46,7 +47,7 @@ impl Subscriptions {
         &mut self,
         topic: Topic,
         names: &[Bytes],
-        receives: impl Fn(&[u8]) -> bool,
+        receives: impl Fn(&[u8]) -> Receives,
     ) -> Result<Vec<Frame>, ReplyError> {
         let new: BTreeSet<&Bytes> =
             names.iter().filter(|name| !self.names[topic as usize].contains(*name)).collect();
@@ -56,9 +57,7 @@ impl Subscriptions {
         let add = |name: &Bytes| {
             // A copy, because the name would keep the whole input buffer alive.
             let name = Bytes::copy_from_slice(name);
-            let open = || self.subscribers.open(&self.client);
-            let mailbox = receives(&name).then(|| Arc::clone(self.mailbox.get_or_insert_with(open)));
-            self.subscribers.add(topic, name.clone(), self.client.id, mailbox);
+            self.subscribers.add(topic, name.clone(), receives(&name), &self.mailbox);
             self.names[topic as usize].insert(name.clone());
             self.confirm(topic, ["subscribe", "psubscribe", "ssubscribe"], Frame::Bulk(name))
         };
@@ -67,32 +66,39 @@ impl Subscriptions {
 
     /// Removes these names, or all of the topic if there are none. Returns the messages that have been waiting, which must not
     /// come after the confirmations, and then at least one confirmation.
-    pub fn remove(&mut self, topic: Topic, mut names: Vec<Bytes>) -> Vec<Frame> {
+    pub fn remove(&mut self, topic: Topic, mut names: Vec<Bytes>) -> [Vec<Frame>; 2] {
         const KINDS: [&str; 3] = ["unsubscribe", "punsubscribe", "sunsubscribe"];
         if names.is_empty() {
             names.extend(self.names[topic as usize].iter().cloned());
         }
         names.iter().for_each(|name| self.subscribers.remove(topic, name, self.client.id));
-        let mut frames = self.take_messages(usize::MAX);
-        frames.extend(names.is_empty().then(|| self.confirm(topic, KINDS, Frame::Null)));
+        let mut frames = Vec::from_iter(names.is_empty().then(|| self.confirm(topic, KINDS, Frame::Null)));
         for name in names {
             self.names[topic as usize].remove(&name);
             frames.push(self.confirm(topic, KINDS, Frame::Bulk(name)));
         }
-        frames
+        [self.take_messages(usize::MAX), frames]
     }
 
-    /// Resolves when there are messages to take.
+    /// Removes the shard channels that have moved to another node, as if the client had asked for that.
+    pub fn remove_moved(&mut self) -> Vec<Frame> {
+        let moved: Vec<_> = self
+            .mailbox
+            .take_moved()
+            .intersection(&self.names[Topic::ShardChannel as usize])
+            .cloned()
+            .collect();
+        if moved.is_empty() { Vec::new() } else { self.remove(Topic::ShardChannel, moved).concat() }
+    }
+
+    /// Resolves when there are messages to take, or channels have moved.
     pub async fn ready(&self) {
-        match &self.mailbox {
-            Some(mailbox) => mailbox.ready().await,
-            None => std::future::pending().await,
-        }
+        self.mailbox.ready().await;
     }
 
     /// Takes the oldest published messages, until they have this many bytes.
     pub fn take_messages(&self, bytes_max: usize) -> Vec<Frame> {
-        self.mailbox.as_ref().map(|mailbox| mailbox.take(bytes_max)).unwrap_or_default()
+        self.mailbox.take(bytes_max)
     }
 
     /// One message for each subscription that matches an event of Sentinel.
@@ -154,11 +160,15 @@ mod tests {
         let names: Vec<Bytes> = (0..SUBSCRIPTIONS_MAX).map(|number| format!("{number}").into()).collect();
         let subscribers = Arc::default();
         let mut subscriptions = connect(&Arc::default(), &subscribers);
-        subscriptions.add(Topic::Channel, &names[1..], |_| true).expect("there is room");
-        let refused = subscriptions.add(Topic::Pattern, &names[..2], |_| true).expect_err("one too many");
+        subscriptions.add(Topic::Channel, &names[1..], |_| Receives::Yes).expect("there is room");
+        let refused =
+            subscriptions.add(Topic::Pattern, &names[..2], |_| Receives::Yes).expect_err("one too many");
         assert!(refused.to_string().contains(&SUBSCRIPTIONS_MAX.to_string()));
         assert_eq!(subscribers.name_count(Topic::Pattern), 0);
-        assert!(subscriptions.add(Topic::Channel, &names, |_| true).is_ok(), "a repeated name takes no room");
+        assert!(
+            subscriptions.add(Topic::Channel, &names, |_| Receives::Yes).is_ok(),
+            "a repeated name takes no room"
+        );
         drop(subscriptions);
         assert_eq!(subscribers.name_count(Topic::Channel), 0);
     }
@@ -168,7 +178,7 @@ mod tests {
         let (clients, subscribers) = Default::default();
         let [slow, quick] = [(); 2].map(|()| {
             let mut subscriptions = connect(&clients, &subscribers);
-            subscriptions.add(Topic::Channel, &["news".into()], |_| true).expect("there is room");
+            subscriptions.add(Topic::Channel, &["news".into()], |_| Receives::Yes).expect("there is room");
             subscriptions
         });
         let limit = OutputLimit { hard_bytes: 2500, ..OutputLimit::default() };
@@ -184,14 +194,14 @@ mod tests {
     #[tokio::test]
     async fn a_gap_disconnects_only_those_who_may_have_missed_a_message() {
         let (clients, subscribers) = Default::default();
-        let subscribe = |receives: bool| {
+        let subscribe = |receives: Receives| {
             let mut subscriptions = connect(&clients, &subscribers);
             subscriptions.add(Topic::Pattern, &["*".into()], |_| receives).expect("there is room");
             subscriptions
         };
-        let (early, for_events, gap) = (subscribe(true), subscribe(false), Instant::now());
+        let (early, for_events, gap) = (subscribe(Receives::Yes), subscribe(Receives::Never), Instant::now());
         std::thread::sleep(std::time::Duration::from_millis(1));
-        let late = subscribe(true);
+        let late = subscribe(Receives::Yes);
         subscribers.close_at_gap(gap);
         assert_eq!([&early, &for_events, &late].map(|it| it.client.is_killed()), [true, false, false]);
         assert_eq!(subscribers.deliver(&message(1), &OutputLimit::default()).await.receivers, 1);
