@@ -32,6 +32,7 @@ def blocks(page: str) -> list[str]:
     FIRST_RUN,
     CHAOS_RUN,
     DELAYED_JOB,
+    GAP,
     SENTINEL_CLIENT,
 ) = blocks(GUIDE)
 
@@ -53,8 +54,8 @@ def client(shared_cluster: Cluster) -> Iterator[redis.Redis]:
 
 @pytest.mark.parametrize(
     ("block", "program"),
-    [(RETRY_LOOP, "connection.py"), (IDMP_CALL, "producer.py"), (WORKER_LOOP, "worker.py")],
-    ids=["retries", "idmp", "worker"],
+    [(RETRY_LOOP, "connection.py"), (IDMP_CALL, "producer.py"), (WORKER_LOOP, "worker.py"), (GAP, "subscriber.py")],
+    ids=["retries", "idmp", "worker", "gap"],
 )
 def test_excerpts_match_their_programs(block: str, program: str) -> None:
     source = (PYTHON / program).read_text()

@@ -158,9 +158,23 @@ fn with_redirects_only_the_leader_keeps_a_shard_subscription() {
     assert_eq!(run(&mut cluster.connect(0), "SPUBLISH room 1"), Reply::Integer(3));
     run(&mut cluster.connect(0), "CONFIG SET cluster-redirects yes");
     let leader = cluster.status(0)["shards"][1]["leader"].as_u64().expect("a leader");
-    cluster.run(&["cluster", "transfer-leader", "1", &(leader % 3 + 1).to_string()]);
+    cluster.operate(&["cluster", "transfer-leader", "1", &(leader % 3 + 1).to_string()]);
     for subscriber in &mut subscribers {
         assert_eq!([next_kind(subscriber), next_kind(subscriber)], ["smessage", "sunsubscribe"]);
         assert_eq!(run(subscriber, "ECHO free").text().as_deref(), Some("free"));
+    }
+}
+
+#[test]
+fn what_can_never_work_is_a_hint() {
+    let mut cluster = Cluster::start(1, 1);
+    let has_hint = |cluster: &Cluster, kind| cluster.status(0)["hints"].to_string().contains(kind);
+    let subscriber = subscribe(cluster.start_router(), "PSUBSCRIBE __keyevent@*__:expired");
+    cluster.wait_until("the hint comes", |it| has_hint(it, "keyspace-notifications"));
+    drop(subscriber);
+    cluster.wait_until("the hint goes", |it| !has_hint(it, "keyspace-notifications"));
+    for (name, is_hint) in [("cache", false), ("cache", false), ("mymaster", true)] {
+        run(&mut cluster.connect(0), &format!("SENTINEL GET-MASTER-ADDR-BY-NAME {name}"));
+        assert_eq!(has_hint(&cluster, "sentinel-names"), is_hint);
     }
 }

@@ -28,6 +28,7 @@ use crate::clients::pubsub::PubSub;
 use crate::clients::sentinel::Sentinel;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
+use crate::health::checks::clients::ClientHints;
 use crate::health::monitor::HealthMonitor;
 use crate::health::serving::Serving;
 use crate::inspect::{Responder, SearchSlots, StatsScanner};
@@ -72,12 +73,17 @@ impl Node {
         let clients = Arc::new(Clients::new(config.redis_version.0));
         let lifetime: Arc<ShutdownSignals> = Arc::default();
         let telemetry = Arc::new(Telemetry::new(Arc::clone(&config)));
+        let counted = Arc::clone(&telemetry);
+        let count_slow = Box::new(move |count| counted.stats.slow_client_disconnects.add(count));
+        let pubsub = Arc::new(PubSub::new(Arc::clone(&config), Arc::clone(&cluster), count_slow));
+        let sentinel = Arc::new(Sentinel::new(Arc::clone(&cluster), &config.sentinel_names.0));
         let health_monitor = Arc::new(HealthMonitor::new(
             Arc::clone(&config),
             Arc::clone(&cluster),
             Arc::clone(&clients),
             Arc::clone(&telemetry),
             certificates.clone(),
+            ClientHints::new(Arc::clone(&sentinel), Arc::clone(pubsub.subscribers())),
             lifetime.started,
         ));
         let access = Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster)));
@@ -91,15 +97,13 @@ impl Node {
             telemetry: Arc::clone(&telemetry),
             scanner: Arc::clone(&scanner),
         });
-        let counted = Arc::clone(&telemetry);
-        let count_slow = Box::new(move |count| counted.stats.slow_client_disconnects.add(count));
         Arc::new(Self {
-            pubsub: Arc::new(PubSub::new(Arc::clone(&config), Arc::clone(&cluster), count_slow)),
+            pubsub,
             shards: Shards::new(shard_clients, host, cluster.watch_topology()),
             memory: Arc::new(MemoryLimit::new(Arc::clone(&config), default_history_memory)),
             disk: Arc::new(DiskLimit::new(Arc::clone(&config))),
             saves: Arc::new(Saves::new(unix_time().0)),
-            sentinel: Arc::new(Sentinel::new(Arc::clone(&cluster), &config.sentinel_names.0)),
+            sentinel,
             serving: Arc::default(),
             access,
             telemetry,

@@ -34,6 +34,10 @@ pub fn subscribe(
     let (confirmations, any_receives) =
         change(node, state, client, |all| (all.add(topic, names, receives), all.receives()));
     let reply = Frame::Several(confirmations?);
+    // The subscription may end before the next periodic check.
+    if names.iter().any(|name| name.starts_with(b"__key")) {
+        node.health_monitor.client_hints.check();
+    }
     Ok(if any_receives && !node.pubsub.is_ready() {
         Next::Exclusive(Task::Confirm(reply))
     } else {

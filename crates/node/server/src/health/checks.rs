@@ -1,5 +1,6 @@
 //! Health checks: derives the cluster's health and findings from the status of its nodes.
 
+pub(crate) mod clients;
 pub mod copies;
 mod goal;
 pub(super) mod passwords;

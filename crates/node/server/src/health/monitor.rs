@@ -24,6 +24,7 @@ use crate::cluster::handle::ClusterHandle;
 use crate::health::Finding;
 use crate::health::absences::AbsenceTracker;
 use crate::health::assembly::{all_routers, assemble};
+use crate::health::checks::clients::{self, ClientHints};
 use crate::health::checks::passwords::{ConfiguredPasswords, is_default_open};
 use crate::health::checks::{copies, pressure_findings};
 use crate::health::events::Events;
@@ -49,6 +50,7 @@ pub struct HealthMonitor {
     telemetry: Arc<Telemetry>,
     certificates: Option<Arc<Certificates>>,
     passwords: Mutex<ConfiguredPasswords>,
+    pub client_hints: ClientHints,
     /// What this node's clients did between the last two checks.
     sampled: Mutex<wire::Workload>,
     leaderless: Mutex<Leaderless>,
@@ -74,6 +76,7 @@ impl HealthMonitor {
         clients: Arc<Clients>,
         telemetry: Arc<Telemetry>,
         certificates: Option<Arc<Certificates>>,
+        client_hints: ClientHints,
         started: Instant,
     ) -> Self {
         let (health, routers) = (HealthHistory::default(), Routers::default());
@@ -84,6 +87,7 @@ impl HealthMonitor {
             telemetry,
             certificates,
             passwords: Mutex::default(),
+            client_hints,
             sampled: Mutex::default(),
             leaderless: Mutex::default(),
             absences: Mutex::default(),
@@ -221,6 +225,7 @@ impl HealthMonitor {
             replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
             exceeds_maxmemory: (1..stored).contains(&self.config.maxmemory.get()),
             has_password: Some(self.has_password()),
+            hints: self.client_hints.check().into_iter().map(Into::into).collect(),
             findings: self.own_findings().into_iter().map(Into::into).collect(),
             lost_files: lost_files.collect(),
             disconnected_from: self.disconnected_from(),
@@ -287,6 +292,7 @@ impl HealthMonitor {
             status.goal = has_work.then(|| progress(&topology, &plan, &status.nodes));
         }
         status.hints.extend(self.goal_file_hints());
+        status.hints.extend(clients::reported(responses.values().flatten()));
         status.hints.extend(self.passwords.lock().update(&topology, responses));
         self.health.update(&mut status);
         self.events.observe(
@@ -383,6 +389,7 @@ impl HealthMonitor {
             resp_address: addresses.resp_address,
             http_address: addresses.http_address,
             has_password: Some(self.has_password()),
+            hints: self.client_hints.check().into_iter().map(Into::into).collect(),
             protocol_version: self.cluster.raft.protocol_version(self.cluster.id())?,
         })
     }

@@ -52,6 +52,15 @@ impl Subscribers {
         self.by_topic.read()[topic as usize].len()
     }
 
+    /// A channel or pattern with subscribers that begins in this way.
+    pub fn name_with_prefix(&self, prefix: &[u8]) -> Option<Bytes> {
+        let first = |by_name: &ByName| {
+            let (name, _) = by_name.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded)).next()?;
+            name.starts_with(prefix).then(|| name.clone())
+        };
+        self.by_topic.read().iter().find_map(first)
+    }
+
     /// Disconnects the clients that have lost the permission for a subscription, and begins those that have gained it.
     pub fn apply_permissions(&self, is_allowed: impl Fn(&Client, Topic, &[u8]) -> bool) {
         for (topic, by_name) in Topic::ALL.into_iter().zip(&mut *self.by_topic.write()) {

@@ -1,14 +1,19 @@
 //! The master names for which a node publishes events. Clients ignore events that do not have their name.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use rivermark_types::limits::SENTINEL_NAMES_MAX;
+use tokio::time::Instant;
+
+/// Clients ask only when they connect.
+const IN_USE_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Debug)]
 pub struct MasterNames {
     configured: Vec<String>,
-    /// The others that clients have asked for, the most recent one last.
-    requested: VecDeque<String>,
+    /// Those that clients have asked for, and when. The most recent one is last.
+    requested: VecDeque<(String, Instant)>,
 }
 
 impl MasterNames {
@@ -21,18 +26,29 @@ impl MasterNames {
     }
 
     pub fn remember(&mut self, name: &str) {
-        if self.configured.iter().any(|known| known == name) {
-            return;
+        self.requested.retain(|(known, _)| known != name);
+        if !self.configured.iter().any(|known| known == name) && self.others().count() == SENTINEL_NAMES_MAX {
+            let oldest = self.others().next().cloned();
+            self.requested.retain(|(known, _)| Some(known) != oldest.as_ref());
         }
-        self.requested.retain(|known| known != name);
-        if self.requested.len() == SENTINEL_NAMES_MAX {
-            self.requested.pop_front();
-        }
-        self.requested.push_back(name.to_owned());
+        self.requested.push_back((name.to_owned(), Instant::now()));
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &String> {
-        self.configured.iter().chain(&self.requested)
+        self.configured.iter().chain(self.others())
+    }
+
+    /// A single configured name may be only the default, so it counts once a client has asked for it.
+    pub fn in_use(&self) -> BTreeSet<&str> {
+        let recent = self.requested.iter().filter(|(_, at)| at.elapsed() < IN_USE_FOR).map(|(name, _)| name);
+        recent
+            .chain(self.configured.iter().filter(|_| self.configured.len() > 1))
+            .map(String::as_str)
+            .collect()
+    }
+
+    fn others(&self) -> impl Iterator<Item = &String> {
+        self.requested.iter().map(|(name, _)| name).filter(|name| !self.configured.contains(name))
     }
 }
 

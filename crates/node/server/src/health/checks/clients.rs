@@ -1,0 +1,88 @@
+//! Hints about what clients ask for, get no error for, and can never have.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rivermark_wire::peer::StatusResponse;
+
+use crate::clients::pubsub::Subscribers;
+use crate::clients::sentinel::Sentinel;
+use crate::health::Finding;
+
+const NOTIFICATION_PREFIXES: [&str; 5] =
+    ["__keyspace@", "__keyevent@", "__keyspace*", "__keyevent*", "__key*"];
+/// How many master names a hint lists.
+const NAMES_MAX: usize = 4;
+
+pub struct ClientHints {
+    sentinel: Arc<Sentinel>,
+    subscribers: Arc<Subscribers>,
+    /// The kinds that have been logged.
+    logged: Mutex<BTreeSet<String>>,
+}
+
+impl ClientHints {
+    pub fn new(sentinel: Arc<Sentinel>, subscribers: Arc<Subscribers>) -> Self {
+        let hints = Self { sentinel, subscribers, logged: Mutex::default() };
+        hints.check();
+        hints
+    }
+
+    /// Returns the hints that apply now, and logs the first of each kind.
+    pub fn check(&self) -> Vec<Finding> {
+        let hints: Vec<_> = self.master_names().into_iter().chain(self.notifications()).collect();
+        for Finding { kind, what, advice, .. } in &hints {
+            if self.logged.lock().insert(kind.clone()) {
+                tracing::warn!(advice, "{what}");
+            }
+        }
+        hints
+    }
+
+    fn master_names(&self) -> Option<Finding> {
+        let names: Vec<_> = self
+            .sentinel
+            .names
+            .lock()
+            .in_use()
+            .iter()
+            .take(NAMES_MAX)
+            .map(|name| format!("{name:?}"))
+            .collect();
+        let what = format!(
+            "the Sentinel masters {} share their keys, so FLUSHDB through one deletes those of all",
+            names.join(", ")
+        );
+        let advice =
+            "give each program its own database with SELECT and deny it FLUSHALL, or give it its own cluster";
+        (names.len() > 1).then(|| Finding::new("sentinel-names", what, advice))
+    }
+
+    fn notifications(&self) -> Option<Finding> {
+        let name = NOTIFICATION_PREFIXES
+            .iter()
+            .find_map(|prefix| self.subscribers.name_with_prefix(prefix.as_bytes()))?;
+        let what = format!(
+            "a client has subscribed to \"{}\", but there are no keyspace notifications",
+            name.escape_ascii()
+        );
+        let advice =
+            "find it with CLIENT LIST TYPE pubsub. To act at a deadline, add a delayed entry to a stream";
+        Some(Finding::new("keyspace-notifications", what, advice))
+    }
+}
+
+/// One hint of each kind, from the first node or router that has it.
+pub(crate) fn reported<'a>(responses: impl Iterator<Item = &'a StatusResponse>) -> Vec<Finding> {
+    let mut by_kind = BTreeMap::new();
+    for response in responses {
+        let of_routers = response.routers.iter().map(|router| (router.node, &router.hints));
+        for (node, hints) in [(response.node, &response.hints)].into_iter().chain(of_routers) {
+            for hint in hints {
+                by_kind.entry(&hint.kind).or_insert_with(|| Finding::from(hint.clone()).on(node));
+            }
+        }
+    }
+    by_kind.into_values().collect()
+}
