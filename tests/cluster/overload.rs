@@ -1,5 +1,7 @@
 //! Overload: clients wait, are refused or are disconnected, and memory stays bounded.
 
+mod budget;
+
 use std::io::{ErrorKind, Read};
 use std::time::{Duration, Instant};
 

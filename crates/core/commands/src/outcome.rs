@@ -3,6 +3,7 @@
 
 mod policy;
 mod rejection;
+mod size;
 
 use bytes::Bytes;
 use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, StreamKey};

@@ -78,6 +78,19 @@ pub enum ValueOutcome {
     },
 }
 
+impl ValueOutcome {
+    pub fn text_bytes(&self) -> usize {
+        match self {
+            Self::Array(items) => items.iter().flatten().map(Bytes::len).sum(),
+            Self::Set(items) | Self::Page { items, .. } => items.iter().map(Bytes::len).sum(),
+            Self::Map(pairs) => pairs.iter().map(|(field, value)| field.len() + value.len()).sum(),
+            Self::Scored(members) => members.iter().map(|(name, _)| name.len()).sum(),
+            Self::Popped(member) => member.as_ref().map_or(0, |(name, _)| name.len()),
+            Self::Score(_) => 0,
+        }
+    }
+}
+
 wire_enum! {
     ValueType { 0 => String, 1 => Hash, 2 => Set, 3 => SortedSet, 4 => List }
     ValueOutcome {

@@ -83,7 +83,9 @@ fn scan_page(page: ScanPage, writer: &mut ReplyWriter<'_>) {
 }
 
 fn write_keys(keys: Vec<StreamKey>, writer: &mut ReplyWriter<'_>) {
-    writer.list(keys, |key, writer| writer.bulk(key.name()));
+    let bytes = keys.iter().map(|key| key.name().len()).sum();
+    writer.array(keys.len());
+    writer.items(keys.into_iter(), bytes, |key, writer| writer.bulk(key.name()));
 }
 
 /// Writes the entries read from several streams, or the null array if there are none.

@@ -18,6 +18,7 @@ pub(crate) mod decoded;
 mod erasure;
 pub(crate) mod readiness;
 mod reading;
+mod reply_size;
 mod slicing;
 mod slots;
 

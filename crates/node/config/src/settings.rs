@@ -193,7 +193,7 @@ settings! {
     /// How many bytes of streams and values this node may hold. Above that, commands that need more are refused; 0: no limit.
     /// It counts entries on the disk too. To limit only the memory for entries, set `history-memory`.
     "maxmemory" maxmemory: Live<u64> = Live::new(0), unit(Unit::Bytes);
-    /// How many bytes of replies all clients together may leave unread; 0: no limit.
+    /// How many bytes of replies and messages all clients together may leave unread; 0: no limit.
     /// Above that, large reads wait for their turn, and clients that have stopped reading are disconnected.
     "maxmemory-clients" maxmemory_clients: Live<u64> = Live::new(64 << 20), unit(Unit::Bytes);
     /// The longest bulk string in a request, in bytes.

@@ -49,6 +49,8 @@ pub struct Client {
     connection_bytes: usize,
     /// Buffer usage and bytes transferred.
     pub io_stats: IoStats,
+    /// That of the node.
+    pub budget: Arc<reply_budget::ReplyBudget>,
     pub written: written::WrittenShards,
     info: Mutex<ClientInfo>,
     killed: CancellationToken,
@@ -59,6 +61,8 @@ pub struct Client {
     blocked: AtomicBool,
     unblock: Mutex<Option<UnblockReason>>,
     unblocked: Notify,
+    /// What its task has reserved for a reply. It is released if the task blocks.
+    pub reserved: Mutex<Option<reply_budget::Share>>,
     /// How long the current command has been blocked, in microseconds.
     waited_us: AtomicU64,
 }
@@ -191,6 +195,7 @@ impl Client {
     /// Marks the connection as blocked until the guard is dropped.
     pub fn block(&self) -> BlockedGuard<'_> {
         *self.unblock.lock() = None;
+        self.reserved.lock().take();
         self.blocked.store(true, Ordering::Release);
         BlockedGuard { client: self, since: Instant::now() }
     }

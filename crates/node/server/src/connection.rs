@@ -3,6 +3,7 @@
 //! `requests` takes requests from the input to the shards and back, `io` moves bytes between the buffers and the
 //! socket, and [`CloseSignals`] reports when another task wants the connection closed. An idle connection holds no buffer.
 
+mod budget;
 mod close_signals;
 mod io;
 pub(crate) mod listener;
@@ -34,6 +35,7 @@ use tokio::io::Interest;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
+use self::budget::Gate;
 use self::messages::{MESSAGE_CHUNK_BYTES, has_messages, monitored};
 use self::refused_adds::RefusedAdds;
 use crate::clients::ClientRegistration;
@@ -74,7 +76,11 @@ pub struct Connection {
     last_read_bytes: usize,
     output: Output,
     /// The output's share of `maxmemory-clients`.
-    share: Option<Share>,
+    share: Share,
+    /// For the replies of the run that has not started.
+    reserved: Option<Share>,
+    /// Since when the socket has accepted nothing.
+    full_since: Option<Instant>,
     /// Dropped when the output is empty, which lets the first run fetch its next read batch.
     until_drained: Option<oneshot::Sender<()>>,
     /// How much of its [`YIELD_BUDGET`] the connection has used.
@@ -88,8 +94,8 @@ pub struct Connection {
     refused_adds: RefusedAdds,
     /// The request that was dispatched and must wait.
     held: Option<DispatchedRequest>,
-    /// Resolves when the shards have capacity, or when a CLIENT PAUSE ends.
-    gate: Option<BoxFuture<'static, ()>>,
+    /// Resolves when the shards and the budget have capacity, or when a pause ends.
+    gate: Option<Gate>,
     in_flight: FuturesOrdered<BoxFuture<'static, Completion>>,
     last_active: Instant,
     /// Since when the client's unread replies have exceeded the soft output buffer limit.
@@ -107,6 +113,7 @@ impl Connection {
             decoder.set_unauthenticated_arguments_max(SENTINEL_ARGUMENTS_MAX);
         }
         Self {
+            share: client.budget.hold(0),
             close_signals: CloseSignals::new(&client, &node.lifetime.stopping),
             node,
             client,
@@ -118,7 +125,8 @@ impl Connection {
             input,
             last_read_bytes: 0,
             output: Output::default(),
-            share: None,
+            reserved: None,
+            full_since: None,
             until_drained: None,
             work: 0,
             run: Run::default(),
@@ -174,6 +182,7 @@ impl Connection {
                 self.work = 0;
                 tokio::task::yield_now().await;
             }
+            self.pipeline.set_budget_exhausted(self.client.budget.is_exhausted());
             match self.pipeline.next(self.output.len(), self.is_written()) {
                 Action::Decode => self.decode(),
                 Action::Retry => self.retry(),
@@ -204,7 +213,8 @@ impl Connection {
     /// Waits for the next event, and reports it to the pipeline.
     async fn wait(&mut self) {
         let wanted = self.interest();
-        let wake_at = self.idle_deadline().into_iter().chain(self.slow_deadline()).min();
+        let wake_at =
+            self.idle_deadline().into_iter().chain(self.slow_deadline()).chain(self.probe_deadline()).min();
         let takes_messages = self.pipeline.takes_messages() && self.output.len() < MESSAGE_CHUNK_BYTES;
         let takes_lines = self.state.monitor.is_some() && takes_messages;
         let takes_events = self.state.subscriber.is_some() && takes_messages;
@@ -219,8 +229,8 @@ impl Connection {
                     self.finish(answered);
                 }
             }
-            () = async { gate.as_mut().expect("polled only when there is one").await }, if gate.is_some() => {
-                self.gate = None;
+            reserved = async { gate.as_mut().expect("polled only when there is one").await }, if gate.is_some() => {
+                (self.gate, self.reserved) = (None, reserved);
                 self.pipeline.observe(Event::GateOpened);
             }
             ready = stream.ready(wanted.unwrap_or(Interest::READABLE)), if wanted.is_some() => {
@@ -232,6 +242,7 @@ impl Connection {
             }
             () = monitored(state.monitor.as_ref()), if takes_lines => self.write_messages(MESSAGE_CHUNK_BYTES),
             () = async { sleep_until(wake_at.unwrap_or_else(Instant::now)).await }, if wake_at.is_some() => {
+                self.pipeline.observe(Event::SocketWritable);
                 if self.idle_deadline().is_some_and(|deadline| Instant::now() >= deadline) {
                     self.pipeline.observe(Event::End(CloseMode::Now));
                 }

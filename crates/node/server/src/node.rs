@@ -75,7 +75,12 @@ impl Node {
         let telemetry = Arc::new(Telemetry::new(Arc::clone(&config)));
         let counted = Arc::clone(&telemetry);
         let count_slow = Box::new(move |count| counted.stats.slow_client_disconnects.add(count));
-        let pubsub = Arc::new(PubSub::new(Arc::clone(&config), Arc::clone(&cluster), count_slow));
+        let pubsub = Arc::new(PubSub::new(
+            Arc::clone(&config),
+            Arc::clone(&cluster),
+            Arc::clone(&clients.reply_budget),
+            count_slow,
+        ));
         let sentinel = Arc::new(Sentinel::new(Arc::clone(&cluster), &config.sentinel_names.0));
         let health_monitor = Arc::new(HealthMonitor::new(
             Arc::clone(&config),

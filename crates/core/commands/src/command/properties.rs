@@ -14,8 +14,9 @@ use self::CommandSpread::{Everywhere, Owner, Shard};
 use self::Fence::{Exempt, Planned};
 use self::Slicing::{Removal, Whole};
 use super::{
-    Command, InboxMessage, LockAction, MoveKind, NewEntryId, OutboxCommand, QueueCommand, References, Slice,
-    Step, Transaction, XAdd, XAutoClaim, XReadGroup, XTrim,
+    ClaimReply, Command, InboxMessage, LockAction, MoveKind, NewEntryId, OutboxCommand, QueueCommand,
+    References, SetReply, Slice, SortedSetWrite, Step, StringWrite, Transaction, ValueWrite, XAdd,
+    XAutoClaim, XReadGroup, XTrim,
 };
 use crate::request_keys::Reach::{Database, Named, Steps};
 use crate::request_keys::RequestKeys::Keyless;
@@ -153,6 +154,23 @@ impl Command {
             | Self::Outbox(_) => false,
             Self::Queue(command) => !command.carries_letter(),
             _ => true,
+        }
+    }
+
+    /// Whether its reply may have entries or values, and so be far larger than the command.
+    pub fn returns_data(&self) -> bool {
+        match self {
+            Self::XReadGroup(_) => true,
+            Self::XClaim(claim) => claim.reply == ClaimReply::Entries,
+            Self::XAutoClaim(claim) => claim.reply == ClaimReply::Entries,
+            Self::Value(command) => match &command.write {
+                ValueWrite::String(StringWrite::Set(set)) => set.reply == SetReply::Previous,
+                write => matches!(
+                    write,
+                    ValueWrite::String(StringWrite::Take) | ValueWrite::SortedSet(SortedSetWrite::PopMin(_))
+                ),
+            },
+            _ => false,
         }
     }
 

@@ -8,39 +8,45 @@ use crate::resp::{Protocol, ReplyWriter};
 
 pub(super) fn write(outcome: ValueOutcome, writer: &mut ReplyWriter<'_>) {
     let bulk: fn(Bytes, &mut ReplyWriter<'_>) = |text, writer| writer.bulk(&text);
+    let bytes = outcome.text_bytes();
     match outcome {
-        ValueOutcome::Array(items) => writer.list(items, |item, writer| match item {
-            Some(text) => writer.bulk(&text),
-            None => writer.null(),
-        }),
+        ValueOutcome::Array(items) => {
+            writer.array(items.len());
+            writer.items(items.into_iter(), bytes, |item, writer| match item {
+                Some(text) => writer.bulk(&text),
+                None => writer.null(),
+            });
+        }
         ValueOutcome::Set(members) => {
             writer.set(members.len());
-            writer.items(members.into_iter(), bulk);
+            writer.items(members.into_iter(), bytes, bulk);
         }
         ValueOutcome::Map(pairs) => {
             writer.map(pairs.len());
-            writer.items(pairs.into_iter(), |(field, value), writer| {
+            writer.items(pairs.into_iter(), bytes, |(field, value), writer| {
                 writer.bulk(&field);
                 writer.bulk(&value);
             });
         }
         ValueOutcome::Score(score) => writer.double_text(&score_text(score)),
         ValueOutcome::Scored(members) if writer.protocol() == Protocol::Resp3 => {
-            writer.list(members, |member, writer| flat(vec![member], writer));
+            writer.array(members.len());
+            writer.items(members.into_iter(), bytes, |member, writer| flat(vec![member], 0, writer));
         }
-        ValueOutcome::Scored(members) => flat(members, writer),
-        ValueOutcome::Popped(member) => flat(Vec::from_iter(member), writer),
+        ValueOutcome::Scored(members) => flat(members, bytes, writer),
+        ValueOutcome::Popped(member) => flat(Vec::from_iter(member), bytes, writer),
         ValueOutcome::Page { cursor, items } => {
             writer.array(2);
             writer.bulk_integer(cursor);
-            writer.list(items, bulk);
+            writer.array(items.len());
+            writer.items(items.into_iter(), bytes, bulk);
         }
     }
 }
 
-fn flat(members: Vec<(Bytes, Score)>, writer: &mut ReplyWriter<'_>) {
+fn flat(members: Vec<(Bytes, Score)>, bytes: usize, writer: &mut ReplyWriter<'_>) {
     writer.array(2 * members.len());
-    writer.items(members.into_iter(), |(name, score), writer| {
+    writer.items(members.into_iter(), bytes, |(name, score), writer| {
         writer.bulk(&name);
         writer.double_text(&score_text(score));
     });

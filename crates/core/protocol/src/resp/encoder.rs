@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use rivermark_types::EntryId;
 
 use super::frame::Frame;
@@ -24,10 +24,13 @@ pub enum Protocol {
 
 /// Once this much is encoded, the rest of a list may be deferred.
 pub(super) const CHUNK_BYTES: usize = 128 * 1024;
+/// A larger payload of a message is sent from the memory that its receivers share.
+const COPIED_PAYLOAD_BYTES_MAX: usize = 16 * 1024;
 
 /// A section of the output: encoded bytes, or a function that encodes them later.
 pub(super) enum Segment {
     Encoded(BytesMut),
+    Shared(Bytes),
     Deferred { write: Box<dyn FnOnce(&mut ReplyWriter<'_>) + Send + Sync>, protocol: Protocol, bytes: usize },
 }
 
@@ -36,6 +39,8 @@ pub(super) enum Segment {
 pub(super) struct Backlog {
     pub segments: VecDeque<Segment>,
     pub bytes: usize,
+    /// Those of them in [`Segment::Shared`].
+    pub shared_bytes: usize,
 }
 
 impl Backlog {
@@ -93,19 +98,24 @@ impl<'a> ReplyWriter<'a> {
         write: fn(T, &mut ReplyWriter<'_>),
     ) {
         self.array(items.len());
-        self.items(items.into_iter(), write);
+        self.items(items.into_iter(), 0, write);
     }
 
-    /// Writes the items of an aggregate that has been started.
+    /// Writes the items of an aggregate that has been started. `text_bytes` is the size of the texts that they refer to.
     pub(crate) fn items<T: Send + Sync + 'static>(
         &mut self,
         mut items: std::vec::IntoIter<T>,
+        text_bytes: usize,
         write: fn(T, &mut ReplyWriter<'_>),
     ) {
+        let start = self.out.len();
         while let Some(item) = items.next() {
             write(item, self);
             if self.is_chunk_full() && items.len() > 0 {
-                return self.defer(size_of_val(items.as_slice()), move |writer| writer.items(items, write));
+                let left = text_bytes.saturating_sub(self.out.len().saturating_sub(start));
+                return self.defer(size_of_val(items.as_slice()) + left, move |writer| {
+                    writer.items(items, left, write)
+                });
             }
         }
     }
@@ -248,6 +258,11 @@ impl<'a> ReplyWriter<'a> {
             Frame::NullArray => self.null_array(),
             Frame::Array(items) => self.sequence(b'*', items),
             Frame::Set(items) => self.sequence(self.mark(b'~'), items),
+            Frame::Push(items) if let [others @ .., Frame::Bulk(payload)] = &items[..] => {
+                self.push(items.len());
+                others.iter().for_each(|item| self.frame(item));
+                self.payload(payload);
+            }
             Frame::Push(items) => self.sequence(self.mark(b'>'), items),
             Frame::Several(frames) => frames.iter().for_each(|frame| self.frame(frame)),
             Frame::Map(pairs) => {
@@ -261,6 +276,20 @@ impl<'a> ReplyWriter<'a> {
             Frame::Boolean(value) => self.boolean(*value),
             Frame::Verbatim(text) => self.verbatim(text),
         }
+    }
+
+    fn payload(&mut self, payload: &Bytes) {
+        self.header(b'$', payload.len());
+        match &mut self.backlog {
+            Some(backlog) if payload.len() > COPIED_PAYLOAD_BYTES_MAX => {
+                backlog.push_encoded(self.out.split());
+                backlog.bytes += payload.len();
+                backlog.shared_bytes += payload.len();
+                backlog.segments.push_back(Segment::Shared(payload.clone()));
+            }
+            _ => self.out.extend_from_slice(payload),
+        }
+        self.end();
     }
 
     fn sequence(&mut self, mark: u8, items: &[Frame]) {

@@ -65,7 +65,9 @@ impl Frame {
         let whole = |frame: &Self| size_of::<Self>() + frame.memory_bytes();
         match self {
             Self::Bulk(bytes) | Self::Verbatim(bytes) => bytes.len(),
-            Self::Array(items) | Self::Set(items) | Self::Push(items) => items.iter().map(whole).sum(),
+            Self::Array(items) | Self::Set(items) | Self::Push(items) | Self::Several(items) => {
+                items.iter().map(whole).sum()
+            }
             Self::Map(pairs) => pairs.iter().map(|(name, value)| whole(name) + whole(value)).sum(),
             _ => 0,
         }

@@ -31,6 +31,11 @@ impl Output {
         self.backlog.bytes + self.tail.len()
     }
 
+    /// The part of [`Self::len`] that other clients may have too.
+    pub fn shared_len(&self) -> usize {
+        self.backlog.shared_bytes
+    }
+
     pub fn is_empty(&self) -> bool {
         self.backlog.segments.is_empty() && self.tail.is_empty()
     }
@@ -42,6 +47,7 @@ impl Output {
         }
         match self.backlog.segments.front() {
             Some(Segment::Encoded(encoded)) => encoded,
+            Some(Segment::Shared(shared)) => shared,
             _ => &self.tail,
         }
     }
@@ -53,6 +59,14 @@ impl Output {
                 self.backlog.bytes -= sent;
                 encoded.advance(sent);
                 if encoded.is_empty() {
+                    self.backlog.segments.pop_front();
+                }
+            }
+            Some(Segment::Shared(shared)) => {
+                self.backlog.bytes -= sent;
+                self.backlog.shared_bytes -= sent;
+                shared.advance(sent);
+                if shared.is_empty() {
                     self.backlog.segments.pop_front();
                 }
             }
@@ -75,6 +89,10 @@ impl Output {
                 Some(Segment::Deferred { write, protocol, bytes }) => {
                     self.backlog.bytes -= bytes;
                     write(&mut chunk.writer(protocol));
+                }
+                Some(shared @ Segment::Shared(_)) => {
+                    self.backlog.segments.push_front(shared);
+                    break;
                 }
                 None => break,
             }

@@ -12,6 +12,12 @@ pub struct IoStats {
     input_capacity: AtomicUsize,
     output_bytes: AtomicUsize,
     output_capacity: AtomicUsize,
+    /// The messages in its mailbox: their sizes, and those sizes divided among their receivers.
+    message_bytes: AtomicUsize,
+    apportioned_message_bytes: AtomicUsize,
+    monitor_bytes: AtomicUsize,
+    /// How long the socket had accepted nothing when it was last tried.
+    stalled_ms: AtomicU64,
     /// Bit 0 is set while the connection waits to read, bit 1 while it waits to write.
     interest: AtomicUsize,
     total_input: AtomicU64,
@@ -64,6 +70,37 @@ impl IoStats {
             bytes: self.output_bytes.load(Ordering::Relaxed),
             capacity: self.output_capacity.load(Ordering::Relaxed),
         }
+    }
+
+    pub fn set_messages(&self, bytes: usize, apportioned: usize) {
+        self.message_bytes.store(bytes, Ordering::Relaxed);
+        self.apportioned_message_bytes.store(apportioned, Ordering::Relaxed);
+    }
+
+    pub fn set_monitor_bytes(&self, bytes: usize) {
+        self.monitor_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The memory of everything that waits for the client.
+    pub fn waiting_bytes(&self) -> usize {
+        self.output().capacity
+            + self.monitor_bytes.load(Ordering::Relaxed)
+            + self.message_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The same with only its part of shared messages.
+    pub fn apportioned_bytes(&self) -> usize {
+        self.output().capacity
+            + self.monitor_bytes.load(Ordering::Relaxed)
+            + self.apportioned_message_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn set_stalled_for(&self, time: Duration) {
+        self.stalled_ms.store(u64::try_from(time.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub fn stalled_for(&self) -> Duration {
+        Duration::from_millis(self.stalled_ms.load(Ordering::Relaxed))
     }
 
     pub fn set_interest(&self, reads: bool, writes: bool) {

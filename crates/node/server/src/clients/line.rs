@@ -47,7 +47,7 @@ impl Client {
             input.capacity.saturating_sub(input.bytes),
             info.queued_bytes,
             output.bytes,
-            output.capacity,
+            self.io_stats.waiting_bytes(),
             self.memory_bytes(),
             self.io_stats.events(),
             info.command,
@@ -65,9 +65,13 @@ impl Client {
 
     /// The memory of the connection: its buffers, its queued commands and the connection itself.
     pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes_without_output() + self.io_stats.waiting_bytes()
+    }
+
+    pub(super) fn memory_bytes_without_output(&self) -> usize {
         let own = size_of::<Self>() + self.connection_bytes;
         let queued = self.info.lock().queued_bytes;
-        own + self.io_stats.input().capacity + self.io_stats.output().capacity + queued
+        own + self.io_stats.input().capacity + queued
     }
 
     fn flags(&self, info: &ClientInfo) -> String {

@@ -15,6 +15,7 @@ use rivermark_protocol::commands::CommandSpec;
 use rivermark_types::limits::{MONITOR_ARGUMENT_BYTES_MAX, MONITOR_ARGUMENTS_MAX, MONITOR_BYTES_MAX};
 use tokio::sync::Notify;
 
+use super::reply_budget::Share;
 use crate::clients::Client;
 use crate::process::clock::unix_time;
 
@@ -29,6 +30,7 @@ pub struct Monitors {
 struct Feed {
     client: Arc<Client>,
     lines: Mutex<BytesMut>,
+    share: Mutex<Share>,
     ready: Notify,
 }
 
@@ -45,8 +47,12 @@ impl Monitors {
     }
 
     pub fn watch(self: &Arc<Self>, client: &Arc<Client>) -> MonitorHandle {
-        let feed =
-            Arc::new(Feed { client: Arc::clone(client), lines: Mutex::default(), ready: Notify::new() });
+        let feed = Arc::new(Feed {
+            client: Arc::clone(client),
+            lines: Mutex::default(),
+            share: Mutex::new(client.budget.hold(0)),
+            ready: Notify::new(),
+        });
         let mut feeds = self.feeds.lock();
         feeds.push(Arc::clone(&feed));
         self.watching.store(feeds.len(), Ordering::Relaxed);
@@ -84,6 +90,11 @@ impl Monitors {
 }
 
 impl Feed {
+    fn count(&self, bytes: usize) {
+        self.share.lock().resize(bytes);
+        self.client.io_stats.set_monitor_bytes(bytes);
+    }
+
     fn push(&self, line: &str) -> bool {
         let mut lines = self.lines.lock();
         if lines.len() + line.len() > MONITOR_BYTES_MAX {
@@ -91,6 +102,7 @@ impl Feed {
             return false;
         }
         lines.extend_from_slice(line.as_bytes());
+        self.count(lines.len());
         self.ready.notify_one();
         true
     }
@@ -113,13 +125,16 @@ impl MonitorHandle {
 
     /// Takes all buffered lines.
     pub fn take(&self) -> BytesMut {
-        std::mem::take(&mut *self.feed.lines.lock())
+        let mut lines = self.feed.lines.lock();
+        self.feed.count(0);
+        std::mem::take(&mut *lines)
     }
 }
 
 impl Drop for MonitorHandle {
     fn drop(&mut self) {
         self.monitors.unregister(&self.feed);
+        self.feed.count(0);
     }
 }
 

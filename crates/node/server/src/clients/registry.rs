@@ -62,6 +62,7 @@ impl Clients {
             connected: Instant::now(),
             connection_bytes,
             io_stats: IoStats::default(),
+            budget: Arc::clone(&self.reply_budget),
             written: Default::default(),
             info: Mutex::new(ClientInfo {
                 name: Bytes::new(),
@@ -87,6 +88,7 @@ impl Clients {
             blocked: AtomicBool::new(false),
             unblock: Mutex::new(None),
             unblocked: Notify::new(),
+            reserved: Mutex::default(),
             waited_us: AtomicU64::new(0),
         });
         connected.insert(id, Arc::clone(&client));
@@ -126,13 +128,21 @@ impl Clients {
         self.connected.read().values().filter(|client| client.is_blocked()).count()
     }
 
+    /// The memory of all connections, with a shared message counted once.
+    pub fn memory_bytes(&self) -> usize {
+        self.all().iter().map(|client| client.memory_bytes_without_output()).sum::<usize>()
+            + self.reply_budget.held_bytes()
+    }
+
     /// Evicts clients whose unread replies use memory that other clients need. Returns how many were evicted.
     pub fn enforce_reply_budget(&self, max: u64) -> u64 {
         self.reply_budget.set_max(usize::try_from(max).unwrap_or(usize::MAX));
         let evicted = self.reply_budget.select_evictions(|| {
             let evictable = self.all().into_iter().filter(|client| !client.info.lock().no_evict);
             evictable
-                .map(|client| (Arc::clone(&client), client.io_stats.output().capacity, client.idle()))
+                .map(|client| {
+                    (Arc::clone(&client), client.io_stats.apportioned_bytes(), client.io_stats.stalled_for())
+                })
                 .collect()
         });
         for client in &evicted {

@@ -1,68 +1,137 @@
-//! `maxmemory-clients`: the total memory that the unread replies of all clients may use.
+//! `maxmemory-clients`: the total memory of the replies, messages and MONITOR lines that wait for clients.
 //!
-//! While the budget is exhausted, heavy reads queue for it. Only clients that have stopped reading are disconnected,
-//! and only if another client needs their memory.
+//! While the budget is exhausted, requests that are known to have large replies queue for it. Other replies and messages can overrun
+//! it, and then pause for as long as it takes to find the clients that have stopped reading. Only those are disconnected.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rivermark_types::limits::RANGE_BYTES_MAX;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-/// A connection that holds less than this is not counted.
-pub const COUNTED_BYTES_MIN: usize = 64 * 1024;
+/// Replies that are expected to be smaller do not queue for the budget.
+pub const RESERVED_BYTES_MIN: usize = 256 * 1024;
 /// A client that reads nothing for this long is considered stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The stall timeout while replies that could not be delayed, such as those to XREADGROUP, use [`OVERRUN_FACTOR`] times
-/// the budget.
+/// The same while the budget is overrun.
 const OVERRUN_STALL_TIMEOUT: Duration = Duration::from_millis(200);
-const OVERRUN_FACTOR: usize = 3;
+/// Long enough to disconnect a stalled client, and shorter than the time that a node has to deliver a message.
+const OVERRUN_PAUSE: Duration = Duration::from_millis(400);
 
 #[derive(Debug, Default)]
-pub struct ReplyBudget(Mutex<State>);
+pub struct ReplyBudget {
+    state: Mutex<State>,
+    /// Lets each request check the budget without the lock.
+    is_exhausted: AtomicBool,
+}
 
 #[derive(Debug, Default)]
 struct State {
     /// Zero if there is no limit.
     max: usize,
-    held: usize,
+    /// The bytes of each [`Purpose`].
+    bytes: [usize; 2],
+    /// How many shares there are of each size, from [`RESERVED_BYTES_MIN`] on.
+    large: BTreeMap<usize, usize>,
     waiting: VecDeque<(usize, oneshot::Sender<Share>)>,
     take_newest: bool,
+    /// While the budget is overrun: when the last pause began, and the bytes then.
+    pause: Option<(Instant, usize)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    Held,
+    Reserved,
 }
 
 impl State {
-    /// No client counts for more than half of the budget, so that a single client never blocks the others.
-    fn counted(&self, bytes: usize) -> usize {
-        bytes.min(self.max / 2)
+    /// The total with one more share. The largest counts for half of the budget at most, so that one reply never blocks the others.
+    fn counted_with(&self, added: usize) -> usize {
+        let largest = self.large.last_key_value().map_or(0, |(bytes, _)| *bytes).max(added);
+        self.bytes.iter().sum::<usize>() + added - largest.saturating_sub(self.max / 2)
     }
 
-    fn has_room(&self) -> bool {
-        self.max == 0 || self.held < self.max
+    fn is_exhausted(&self) -> bool {
+        self.max > 0 && self.counted_with(0) >= self.max
     }
 
-    /// Alternates between the oldest and the newest waiter. No waiter starves, and one that arrives after a burst does
-    /// not wait for the whole burst.
+    fn is_overrun_with(&self, added: usize) -> bool {
+        self.max > 0 && self.counted_with(added).saturating_sub(self.max) > self.max / 4
+    }
+
+    fn resize(&mut self, purpose: Purpose, from: usize, to: usize) {
+        self.bytes[purpose as usize] = self.bytes[purpose as usize] - from + to;
+        if let Some(count @ 2..) = self.large.remove(&from) {
+            self.large.insert(from, count - 1);
+        }
+        if to >= RESERVED_BYTES_MIN {
+            *self.large.entry(to).or_default() += 1;
+        }
+    }
+
+    /// Alternates between the oldest and the newest waiter that fits, so that one that arrives after a burst does not wait for the
+    /// whole burst.
     fn next_waiting(&mut self) -> Option<(usize, oneshot::Sender<Share>)> {
+        let fits = |(bytes, waiter): &(usize, oneshot::Sender<Share>)| {
+            !self.is_overrun_with(*bytes) || waiter.is_closed()
+        };
+        let mut waiting = self.waiting.iter();
+        let position = if self.take_newest { waiting.rposition(fits) } else { waiting.position(fits) }?;
         self.take_newest = !self.take_newest;
-        if self.take_newest { self.waiting.pop_back() } else { self.waiting.pop_front() }
+        self.waiting.remove(position)
+    }
+
+    /// Clients that read slowly are not disconnected, so a pause must end by itself. Further growth begins another one.
+    fn update_pause(&mut self) {
+        let counted = self.counted_with(0);
+        if !self.is_overrun_with(0) {
+            self.pause = None;
+        } else if self.pause.is_none_or(|(_, then)| counted > then + self.max / 8) {
+            self.pause = Some((Instant::now(), counted));
+        }
     }
 }
 
-/// A reservation of bytes from the budget, which is released on drop.
+/// Bytes that count against the budget until this is dropped.
 #[derive(Debug)]
 pub struct Share {
     budget: Arc<ReplyBudget>,
-    counted: usize,
-    pub bytes: usize,
+    purpose: Purpose,
+    bytes: usize,
+}
+
+impl Share {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Resizes it and ends a reservation in one step, so that the budget sees neither both nor none.
+    pub fn replace(&mut self, mut reserved: Self, bytes: usize) {
+        self.budget.change(|state| {
+            state.resize(reserved.purpose, std::mem::take(&mut reserved.bytes), 0);
+            state.resize(self.purpose, self.bytes, bytes);
+        });
+        self.bytes = bytes;
+    }
+
+    #[inline]
+    pub fn resize(&mut self, bytes: usize) {
+        if bytes != self.bytes {
+            self.budget.change(|state| state.resize(self.purpose, self.bytes, bytes));
+            self.bytes = bytes;
+        }
+    }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        if self.counted > 0 {
-            self.budget.change(|state| state.held -= self.counted);
-        }
+        self.resize(0);
     }
 }
 
@@ -71,57 +140,74 @@ impl ReplyBudget {
         self.change(|state| state.max = max);
     }
 
-    /// Accounts for replies that already exist.
+    /// What waits for clients, with a shared message counted once.
+    pub fn held_bytes(&self) -> usize {
+        self.state.lock().bytes[Purpose::Held as usize]
+    }
+
+    pub fn is_exhausted(&self) -> bool {
+        self.is_exhausted.load(Ordering::Relaxed)
+    }
+
+    /// Until when messages and replies of unknown size must wait.
+    pub fn paused_until(&self) -> Option<Instant> {
+        let (since, _) = self.is_exhausted().then(|| self.state.lock().pause)??;
+        Some(since + OVERRUN_PAUSE).filter(|until| Instant::now() < *until)
+    }
+
+    /// Accounts for bytes that already exist.
     pub fn hold(self: &Arc<Self>, bytes: usize) -> Share {
-        self.share(&mut self.0.lock(), bytes)
+        let mut share = Share { budget: Arc::clone(self), purpose: Purpose::Held, bytes: 0 };
+        share.resize(bytes);
+        share
     }
 
-    /// Waits until the budget has capacity for a reply that has not been requested yet.
-    pub async fn reserve(self: &Arc<Self>, bytes: usize) -> Share {
+    /// Waits until the budget has capacity for a reply that has not been requested yet. A small one needs no share.
+    pub async fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Share> {
+        if bytes < RESERVED_BYTES_MIN {
+            return None;
+        }
         let (sender, share) = oneshot::channel();
-        self.change(|state| state.waiting.push_back((bytes, sender)));
-        share.await.expect("the budget grants every waiter a share")
-    }
-
-    fn share(self: &Arc<Self>, state: &mut State, bytes: usize) -> Share {
-        let counted = state.counted(bytes);
-        state.held += counted;
-        Share { budget: Arc::clone(self), counted, bytes }
+        // An estimate may have any size, and the sums must not overflow.
+        self.change(|state| state.waiting.push_back((bytes.min(RANGE_BYTES_MAX), sender)));
+        share.await.ok()
     }
 
     /// Changes the state, then admits waiters for as long as there is capacity.
     fn change(self: &Arc<Self>, change: impl FnOnce(&mut State)) {
-        let mut state = self.0.lock();
+        let (mut state, purpose) = (self.state.lock(), Purpose::Reserved);
         change(&mut state);
-        while state.has_room()
+        while !state.is_exhausted()
             && let Some((bytes, waiter)) = state.next_waiting()
         {
-            if let Err(mut unwanted) = waiter.send(self.share(&mut state, bytes)) {
+            match waiter.send(Share { budget: Arc::clone(self), purpose, bytes }) {
+                Ok(()) => state.resize(purpose, 0, bytes),
                 // Dropping it with a nonzero count would need the lock.
-                state.held -= std::mem::take(&mut unwanted.counted);
+                Err(mut unwanted) => _ = std::mem::take(&mut unwanted.bytes),
             }
         }
+        state.update_pause();
+        self.is_exhausted.store(state.is_exhausted(), Ordering::Relaxed);
     }
 
-    /// Chooses the clients to disconnect, the largest first. `holders` lists each with its bytes and how long it has been idle.
+    /// Chooses the clients to disconnect, the largest first. `holders` lists each with its bytes and how long it has read nothing.
     pub fn select_evictions<T>(&self, holders: impl FnOnce() -> Vec<(T, usize, Duration)>) -> Vec<T> {
-        let (max, held, has_waiters) = {
-            let state = self.0.lock();
-            (state.max, state.held, !state.waiting.is_empty())
-        };
-        let stall_timeout = match held.checked_div(max) {
-            Some(OVERRUN_FACTOR..) => OVERRUN_STALL_TIMEOUT,
-            Some(2) => STALL_TIMEOUT,
-            Some(1) if has_waiters => STALL_TIMEOUT,
-            _ => return Vec::new(),
+        let (excess, stall_timeout) = {
+            let state = self.state.lock();
+            let wanted = state.waiting.iter().fold(0, |sum, (bytes, _)| sum + bytes);
+            if state.max == 0 || wanted == 0 && state.counted_with(0) <= state.max {
+                return Vec::new();
+            }
+            let timeout = if state.is_overrun_with(0) { OVERRUN_STALL_TIMEOUT } else { STALL_TIMEOUT };
+            ((state.counted_with(0) + wanted).saturating_sub(state.max), timeout)
         };
         let mut holders = holders();
-        holders.retain(|(_, bytes, idle)| *bytes >= COUNTED_BYTES_MIN && *idle >= stall_timeout);
-        holders.sort_by_key(|(_, bytes, idle)| Reverse((*bytes, *idle)));
+        holders.retain(|(_, bytes, stalled)| *bytes > 0 && *stalled >= stall_timeout);
+        holders.sort_by_key(|(_, bytes, stalled)| Reverse((*bytes, *stalled)));
         let mut freed = 0;
         let needed = holders.into_iter().take_while(|(_, bytes, _)| {
-            let is_needed = freed <= held - max;
-            freed += (*bytes).min(max / 2);
+            let is_needed = freed <= excess;
+            freed += bytes;
             is_needed
         });
         needed.map(|(holder, ..)| holder).collect()
@@ -155,7 +241,8 @@ mod tests {
         served.sort_unstable();
         assert_eq!(served, [Some(0), Some(99)]);
         drop(burst);
-        assert_eq!(budget.0.lock().held, 32 * MIB);
+        assert_eq!(budget.state.lock().counted_with(0), 32 * MIB);
+        assert!(budget.reserve(200 * MIB).now_or_never().is_none(), "only one reply may exceed the budget");
     }
 
     #[test]
@@ -175,5 +262,19 @@ mod tests {
         assert_eq!(budget.select_evictions(holders), ["large"]);
         budget.set_max(0);
         assert!(budget.select_evictions(holders).is_empty() && waiter.now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overrun_pauses_once_for_each_step_of_growth() {
+        let budget = budget();
+        let mut shares: Vec<_> = (0..80).map(|_| budget.hold(MIB)).collect();
+        assert_eq!(budget.paused_until(), None);
+        for growth in [MIB, 9 * MIB] {
+            shares.push(budget.hold(growth));
+            tokio::time::sleep_until(budget.paused_until().expect("a pause")).await;
+            assert_eq!(budget.paused_until(), None);
+        }
+        drop(shares);
+        assert!(budget.held_bytes() == 0 && !budget.is_exhausted());
     }
 }

@@ -9,7 +9,6 @@ use tokio::time::Instant;
 
 use super::{Connection, YIELD_BUDGET};
 use crate::clients::BufferUsage;
-use crate::clients::reply_budget::COUNTED_BYTES_MIN;
 use crate::connection::pipeline::{CloseMode, Event};
 
 /// A read reserves twice the size of the last one, within these bounds, because a request keeps its whole buffer alive
@@ -90,14 +89,17 @@ impl Connection {
     /// Writes as much as the socket accepts.
     pub(super) fn write(&mut self) {
         let written = self.push();
-        self.count_output();
         self.shrink();
         match written {
             Err(_) => self.pipeline.observe(self.socket_failed()),
             Ok(()) if self.work >= YIELD_BUDGET => {}
-            Ok(()) if !self.is_written() => self.pipeline.observe(Event::SocketFull),
-            Ok(()) => {}
+            Ok(()) if !self.is_written() => {
+                self.note_full();
+                self.pipeline.observe(Event::SocketFull);
+            }
+            Ok(()) => self.note_progress(),
         }
+        self.count_output();
     }
 
     fn push(&mut self) -> io::Result<()> {
@@ -109,6 +111,7 @@ impl Connection {
                     stats.writes.increase();
                     self.client.io_stats.add_output(written as u64);
                     self.output.advance(written);
+                    self.note_progress();
                     self.work += written / BYTES_PER_WORK_UNIT;
                     self.touch();
                 }
@@ -117,16 +120,6 @@ impl Connection {
             }
         }
         self.stream.try_flush()
-    }
-
-    /// Keeps the connection's share of the budget in step with its output. A long reply is freed only when all of it is sent.
-    pub(super) fn count_output(&mut self) {
-        let bytes = self.output.len();
-        if self.output.is_empty() {
-            (self.share, self.until_drained) = (None, None);
-        } else if bytes > self.share.as_ref().map_or(COUNTED_BYTES_MIN, |share| share.bytes) {
-            self.share = Some(self.node.clients.reply_budget.hold(bytes));
-        }
     }
 
     /// Frees an empty input buffer. In-flight requests keep the parts that they need alive.
@@ -149,7 +142,7 @@ impl Connection {
         let io_stats = &self.client.io_stats;
         io_stats.set_interest(waits_to(Interest::is_readable), waits_to(Interest::is_writable));
         let bytes = self.output.len();
-        let capacity = self.share.as_ref().map_or(bytes, |share| share.bytes);
+        let capacity = self.share.bytes() + self.output.shared_len();
         io_stats.set_buffers(BufferUsage::of(&self.input), BufferUsage { bytes, capacity });
     }
 

@@ -17,11 +17,14 @@ use std::collections::VecDeque;
 
 use rivermark_types::limits::{
     CONNECTION_BYTES_IN_FLIGHT_MAX, CONNECTION_INPUT_BYTES_MAX, CONNECTION_OUTPUT_BYTES_MAX,
-    CONNECTION_REQUESTS_IN_FLIGHT_MAX,
+    CONNECTION_REQUESTS_IN_FLIGHT_MAX, LIGHT_ANSWERS_BYTES_MAX,
 };
 
 use super::order::Footprint;
-use super::read_pace::ReadPace;
+use super::read_pace::{DataWritePace, ReadPace};
+
+/// Replaces [`CONNECTION_OUTPUT_BYTES_MAX`] while `maxmemory-clients` is exhausted.
+const SCARCE_OUTPUT_BYTES_MAX: usize = 64 * 1024;
 
 /// The kind of work that answering a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +67,8 @@ pub enum Event {
     Decoded(usize),
     /// A request has been collected whose reply takes about this much memory until it is written.
     Promised(usize),
+    /// A write has been collected that returns data. The estimate of its size may be too low.
+    DataWrite(usize),
     /// No message may be written before the reply to the request that was just decoded.
     PrecedesMessages,
     /// The input holds no complete request.
@@ -72,7 +77,7 @@ pub enum Event {
     InputClosed,
     /// The collected requests are in flight.
     Started,
-    /// The shards have no capacity for the collected requests.
+    /// The shards or the budget have no capacity for the collected requests.
     Backpressure,
     /// The shards have capacity again, or the pause is over.
     GateOpened,
@@ -155,6 +160,10 @@ pub struct Pipeline {
     held: Option<Kind>,
     gate: Gate,
     read_pace: ReadPace,
+    data_write_pace: DataWritePace,
+    /// The sizes of the collected writes that return data.
+    collected_data_bytes: usize,
+    pub output_max: usize,
     needs_input: bool,
     is_input_closed: bool,
     is_writable: bool,
@@ -180,6 +189,9 @@ impl Pipeline {
             held: None,
             gate: Gate::Open,
             read_pace: ReadPace::default(),
+            data_write_pace: DataWritePace::default(),
+            collected_data_bytes: 0,
+            output_max: CONNECTION_OUTPUT_BYTES_MAX,
             needs_input: !has_input,
             is_input_closed: false,
             is_writable: true,
@@ -196,6 +208,11 @@ impl Pipeline {
             }
             Event::Promised(bytes) => self.promised += bytes,
             Event::PrecedesMessages => self.before_messages = self.requests_in_flight + self.collected + 1,
+            Event::DataWrite(estimate) => {
+                self.data_write_pace.note_write();
+                self.promised += estimate;
+                self.collected_data_bytes += estimate.max(self.data_write_pace.bytes_each);
+            }
             Event::NeedsInput => self.needs_input = true,
             // Its last requests may have arrived together with the end of the input.
             Event::InputClosed => (self.is_input_closed, self.needs_input) = (true, false),
@@ -215,6 +232,19 @@ impl Pipeline {
             Event::SocketFull => self.is_writable = false,
             Event::SocketWritable => self.is_writable = true,
             Event::End(close_mode) => self.close_mode = self.close_mode.max(close_mode),
+        }
+    }
+
+    pub fn set_budget_exhausted(&mut self, is_exhausted: bool) {
+        self.output_max = if is_exhausted { SCARCE_OUTPUT_BYTES_MAX } else { CONNECTION_OUTPUT_BYTES_MAX };
+    }
+
+    /// About how much the shards will return at once for the collected requests.
+    pub fn expected_bytes(&self) -> usize {
+        if self.collecting.is_query() {
+            (self.collected * self.read_pace.bytes_each).min(LIGHT_ANSWERS_BYTES_MAX)
+        } else {
+            self.collected_data_bytes
         }
     }
 
@@ -303,7 +333,8 @@ impl Pipeline {
     fn takes_requests(&self, unsent: usize) -> bool {
         let is_full = self.requests_in_flight + self.collected >= self.requests_at_once()
             || (self.decoded - self.answered >= CONNECTION_BYTES_IN_FLIGHT_MAX as u64 && !self.is_idle())
-            || unsent.max(self.promised) >= CONNECTION_OUTPUT_BYTES_MAX;
+            || unsent.max(self.promised) >= self.output_max
+            || self.data_write_pace.is_reached();
         // Otherwise the next such request could always arrive before the last one is answered.
         let holds_messages = self.before_messages > 0 && self.in_flight > 0;
         !self.needs_input
@@ -349,6 +380,7 @@ impl Pipeline {
 
     fn start(&mut self) {
         self.in_flight += 1;
+        self.collected_data_bytes = 0;
         self.run_ends.push_back(self.decoded);
         self.requests_in_flight += std::mem::take(&mut self.collected);
         let started = std::mem::replace(&mut self.collecting, Kind::Known);
@@ -357,6 +389,7 @@ impl Pipeline {
 
     fn answer(&mut self, requests: usize, bytes: usize) {
         self.in_flight -= 1;
+        self.data_write_pace.note_replies(bytes);
         self.answered = self.run_ends.pop_front().unwrap_or(self.decoded);
         self.requests_in_flight -= requests;
         self.before_messages = self.before_messages.saturating_sub(requests);
@@ -368,6 +401,7 @@ impl Pipeline {
         }
         if self.in_flight == 0 && self.collected == 0 {
             self.promised = 0;
+            self.data_write_pace.learn();
         }
     }
 }

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use futures_util::{FutureExt, StreamExt};
 use rivermark_commands::Command;
-use rivermark_commands::command::{ClaimReply, GroupReadFrom, XAutoClaim, XClaim};
 use rivermark_protocol::{Authentication, Frame, ReplyError};
 use rivermark_shards::Origin;
-use rivermark_types::limits::{CONNECTION_OUTPUT_BYTES_MAX, LIGHT_ANSWERS_BYTES_MAX};
+use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
 use rivermark_types::versions;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -22,14 +21,11 @@ use crate::execute::dispatch::dispatch;
 use crate::execute::exclusive::{FinishedTask, TaskResult, perform};
 use crate::execute::task::{DispatchedRequest, Next, ReplyContext, Task};
 
-/// The size of a reply to a write is not known beforehand. This keeps 16 of those in flight that can repeat the same entries.
-const REDELIVERY_BYTES: usize = CONNECTION_OUTPUT_BYTES_MAX / 16;
-
 impl Connection {
     /// Decodes and dispatches the next request.
     pub(super) fn decode(&mut self) {
         // A subscriber that sends a PING expects the earlier messages before its reply.
-        self.write_messages(CONNECTION_OUTPUT_BYTES_MAX);
+        self.write_messages(self.pipeline.output_max);
         let before = self.input.len();
         let decoded = self.decoder.decode(&mut self.input);
         self.pipeline.observe(Event::Decoded(before - self.input.len()));
@@ -89,13 +85,14 @@ impl Connection {
         }
         let pause = self.node.clients.pauses.holds(is_write);
         // The client that asks for a pause must learn immediately that it has begun.
-        let pause = pause.filter(|_| !dispatched.begins_pause());
+        let pause =
+            pause.filter(|_| !dispatched.begins_pause()).or_else(|| self.overrun_pause(&dispatched.next));
         let kind = kind(&dispatched);
         if !self.pipeline.admit(kind, pause.is_some()) {
             if self.pipeline.fits_only_if_relaxed(kind) {
                 self.node.telemetry.note_avoidable_wait();
             }
-            self.gate = pause;
+            self.gate = pause.map(|pause| pause.map(|()| None).boxed());
             self.held = Some(dispatched);
             return;
         }
@@ -111,8 +108,9 @@ impl Connection {
             }
             Next::Propose(shard, command) => {
                 let Kind::Propose(footprint) = kind else { unreachable!("it is a write") };
-                if redelivers(&command) {
-                    self.pipeline.observe(Event::Promised(REDELIVERY_BYTES));
+                if command.returns_data() {
+                    self.pipeline
+                        .observe(Event::DataWrite(self.node.cluster.reply_bytes_at(shard, &command)));
                 }
                 self.client.written.add(shard);
                 let source = self.run.propose(&self.origin, topology, shard, &command, footprint);
@@ -144,9 +142,13 @@ impl Connection {
             Task::Exec(prepared) => std::mem::take(&mut prepared.unsubscribes),
             _ => Vec::new(),
         };
+        let (client, bytes) = (Arc::clone(&self.client), self.expected_bytes(&task));
         let execution = perform(Arc::clone(&self.node), Arc::clone(&self.client), task);
         let (started, origin) = (Instant::now(), guards_writes.then(|| self.origin.clone()));
         self.in_flight.push_back(Box::pin(async move {
+            if let Some(reserved) = client.budget.reserve(bytes).await {
+                *client.reserved.lock() = Some(reserved);
+            }
             let answer = execution.await;
             if let (Some(origin), TaskResult::Answer(answer)) = (origin, &answer)
                 && answer.is_unavailable()
@@ -167,7 +169,7 @@ impl Connection {
 
     /// Sends the run to its shards if all of them have capacity.
     pub(super) fn start(&mut self) {
-        if self.waits_for_room() {
+        if self.waits_for_room() || self.waits_for_budget() {
             self.pipeline.observe(Event::Backpressure);
             return;
         }
@@ -175,7 +177,8 @@ impl Connection {
         // A leader under a lease answers reads immediately.
         let may_be_answered = self.in_flight.is_empty() && matches!(self.run.work, Work::Query(_));
         let finished = std::mem::take(&mut self.run).start(&self.node);
-        self.in_flight.push_back(Box::pin(async move { Completion::Run(finished.await, None) }));
+        let reserved = self.reserved.take();
+        self.in_flight.push_back(Box::pin(async move { Completion::Run(finished.await, reserved) }));
         if may_be_answered && let Some(Some(answered)) = self.in_flight.next().now_or_never() {
             self.finish(answered);
         }
@@ -194,6 +197,7 @@ impl Connection {
             for shard in shards {
                 clients.room(shard).await;
             }
+            None
         }));
         true
     }
@@ -202,10 +206,10 @@ impl Connection {
         let (telemetry, before) = (&self.node.telemetry, self.output.len());
         match answered {
             Completion::Run(run, _) if run.is_refused() => return self.replan(run),
-            Completion::Run(mut run, _reserved) => {
+            Completion::Run(mut run, reserved) => {
                 self.refused_adds.append(&mut run.refused_adds);
                 run.write(telemetry, &self.client, &mut self.output);
-                self.count_output();
+                self.count_replies(reserved);
                 match run.missing_bytes() {
                     Some(bytes) => self.resume_later(run, bytes),
                     None => {
@@ -219,12 +223,13 @@ impl Connection {
                 }
                 done.unsubscribe(&self.node, &mut self.state, &self.client, &mut self.output);
                 done.write(telemetry, &mut self.state, &self.client, &mut self.output);
-                self.count_output();
+                let reserved = self.client.reserved.lock().take();
+                self.count_replies(reserved);
                 self.is_state_dirty = true;
                 self.pipeline.observe(Event::Completion { requests: 1, bytes: self.output.len() - before });
             }
         }
-        self.write_messages(CONNECTION_OUTPUT_BYTES_MAX);
+        self.write_messages(self.pipeline.output_max);
         if self.origin.has_failed() {
             self.pipeline.observe(Event::WriteFailed { unread: self.input.len() });
             if !self.pipeline.has_writes() {
@@ -251,20 +256,11 @@ impl Connection {
         let (shards, budget) = (Arc::clone(&self.node.shards), Arc::clone(&self.node.clients.reply_budget));
         self.in_flight.push_front(Box::pin(async move {
             let _ = drained.await;
-            let reserved =
-                if bytes > LIGHT_ANSWERS_BYTES_MAX { Some(budget.reserve(bytes).await) } else { None };
+            let reserved = budget.reserve(bytes.max(LIGHT_ANSWERS_BYTES_MAX)).await;
             run.refill(&shards).await;
             Completion::Run(run, reserved)
         }));
     }
-}
-
-fn redelivers(command: &Command) -> bool {
-    if let Command::XReadGroup(read) = command {
-        return read.claim_min_idle_ms == Some(0)
-            || read.streams.iter().any(|(_, from)| *from != GroupReadFrom::New);
-    }
-    matches!(command, Command::XClaim(XClaim { reply, .. }) | Command::XAutoClaim(XAutoClaim { reply, .. }) if *reply == ClaimReply::Entries)
 }
 
 fn kind(DispatchedRequest { next, topology, .. }: &DispatchedRequest) -> Kind {

@@ -59,7 +59,11 @@ pub async fn read(shards: &Arc<Shards>, mut reader: Reader<'_>, request: Blockin
     }
     let conditions = |topology: &Topology| read_conditions(topology, &read, &first.resolved);
     let waiting = BlockedRead { shards, reader: &mut reader, deadline, waiter: None };
-    waiting.until_answered(conditions, || shards.shared_read(&read)).await
+    let answer = waiting.until_answered(conditions, || shards.shared_read(&read)).await?;
+    // The readers that an entry wakes share it, until each encodes its own copy.
+    let reserved = reader.client.budget.reserve(answer.outcome().map_or(0, Outcome::bulk_bytes)).await;
+    *reader.client.reserved.lock() = reserved;
+    Some(answer)
 }
 
 /// XREADGROUP with BLOCK, or over several shards, or while others wait for the same entries.

@@ -32,13 +32,12 @@ struct MemoryStats {
 
 impl MemoryStats {
     fn of(clients: &Clients) -> Self {
-        let clients = clients.all();
         Self {
             resident: usage::resident_bytes(),
             peak: usage::peak_bytes(),
             system: usage::system_bytes(),
-            clients: clients.len() as u64,
-            client_bytes: clients.iter().map(|client| client.memory_bytes() as u64).sum(),
+            clients: clients.count() as u64,
+            client_bytes: clients.memory_bytes() as u64,
         }
     }
 }

@@ -113,6 +113,7 @@ fn process(node: &Node, out: &mut Exposition) {
     out.add("rivermark_resident_memory_bytes", &[], crate::process::usage::resident_bytes());
     out.add("rivermark_connections", &[], node.clients.count());
     out.add("rivermark_connections_blocked", &[], node.clients.blocked());
+    out.add("rivermark_client_output_buffer_bytes", &[], node.clients.reply_budget.held_bytes());
     out.add("rivermark_connections_total", &[], node.clients.total());
     for reason in Reason::ALL {
         let refused = node.access.log.count(reason);

@@ -108,11 +108,13 @@ impl Socket for TcpStream {
     }
 
     fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        TcpStream::try_write(self, bytes)
+        or_unready(TcpStream::try_write(self, bytes), || SockRef::from(&*self).send(bytes))
     }
 
     fn try_write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-        TcpStream::try_write_vectored(self, pieces)
+        or_unready(TcpStream::try_write_vectored(self, pieces), || {
+            SockRef::from(&*self).send_vectored(pieces)
+        })
     }
 
     fn local_address(&self) -> io::Result<SocketAddr> {
@@ -127,5 +129,14 @@ impl Socket for TcpStream {
 
     fn descriptor(&self) -> RawFd {
         self.as_raw_fd()
+    }
+}
+
+/// The runtime does not try a full socket until the kernel calls it writable, which is long after it has room again.
+fn or_unready(result: io::Result<usize>, send: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
+    if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+        send()
+    } else {
+        result
     }
 }

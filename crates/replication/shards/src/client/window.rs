@@ -18,10 +18,12 @@ use bytes::Bytes;
 use rivermark_commands::batch::{Part, PartOutcome};
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::SessionId;
-use rivermark_types::limits::BATCH_COMMANDS_MAX;
 use tokio::time::Instant;
 
 use crate::endpoint::{ProposeAnswer, Refusal};
+
+/// Outcomes that are smaller together stay in the session until its next part.
+const RELEASED_BYTES_MIN: usize = 1024 * 1024;
 
 /// One transmission of one part. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,11 +99,20 @@ pub(super) struct Window<R> {
     next_attempt: u64,
     /// While the session is suspended, the number of a part with a deferred command.
     suspended_at: Option<u64>,
+    /// The size of the outcomes that have arrived since the last part was made.
+    unreleased_bytes: usize,
 }
 
 impl<R> Window<R> {
     pub(super) fn new(session: SessionId) -> Self {
-        Self { session, next_sequence: 1, parts: VecDeque::new(), next_attempt: 1, suspended_at: None }
+        Self {
+            session,
+            next_sequence: 1,
+            parts: VecDeque::new(),
+            next_attempt: 1,
+            suspended_at: None,
+            unreleased_bytes: 0,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -180,13 +191,14 @@ impl<R> Window<R> {
             sent_before: false,
         });
         self.next_sequence += u64::from(count);
+        self.unreleased_bytes = 0;
     }
 
-    /// The machine remembers outcomes until a later part acknowledges them. If these are many and no part is on its way, adds
+    /// The machine remembers outcomes until a later part acknowledges them. If these are large and no part is on its way, adds
     /// one without submissions.
     pub(super) fn release(&mut self, outcomes: &[Outcome], now: Instant) {
-        let is_long = |outcome: &Outcome| matches!(outcome, Outcome::Transaction(steps) if steps.len() > BATCH_COMMANDS_MAX);
-        if self.parts.is_empty() && outcomes.iter().any(is_long) {
+        self.unreleased_bytes += outcomes.iter().map(Outcome::bulk_bytes).sum::<usize>();
+        if self.parts.is_empty() && self.unreleased_bytes >= RELEASED_BYTES_MIN {
             self.push(Vec::new(), now);
         }
     }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures_util::Stream;
 use parking_lot::Mutex;
 use rivermark_commands::Outcome;
-use rivermark_commands::outcome::GroupFull;
 use rivermark_raft::offload;
 use rivermark_types::limits::{LINK_ANSWERS_BYTES_MAX, LINK_CHUNK_BYTES_MAX, LINK_MESSAGE_BYTES_TARGET};
 use rivermark_wire::peer as wire;
@@ -77,7 +76,7 @@ impl AnswerQueue {
 
     /// The answer to queries. A peer that does not read its answers must not fill this node's memory.
     pub async fn push_outcomes(&self, tag: u64, outcomes: Vec<Outcome>) {
-        let is_long = outcomes.iter().map(bulk_bytes).sum::<usize>() > LINK_CHUNK_BYTES_MAX;
+        let is_long = outcomes.iter().map(Outcome::bulk_bytes).sum::<usize>() > LINK_CHUNK_BYTES_MAX;
         let length = if is_long { Length::Long } else { Length::Short };
         if self.state.lock().fifo(length).bytes >= LINK_ANSWERS_BYTES_MAX {
             return self.refuse(tag, Refusal::Overloaded);
@@ -157,22 +156,6 @@ fn pieces(tag: u64, mut payload: Bytes) -> impl Iterator<Item = wire::Answer> {
 fn piece_bytes(answer: &wire::Answer) -> usize {
     match &answer.answer {
         Some(wire::answer::Answer::Piece(piece)) => piece.bytes.len(),
-        _ => 0,
-    }
-}
-
-/// The memory used by the potentially long lists in a query's outcome.
-fn bulk_bytes(outcome: &Outcome) -> usize {
-    let of_group = |group: &GroupFull| size_of_val(group) + size_of_val(&group.pending[..]);
-    match outcome {
-        Outcome::Entries(entries) => entries.packed().len(),
-        Outcome::Streams(read) => read.streams.iter().map(|stream| stream.entries.packed().len()).sum(),
-        Outcome::StreamFull(full) => {
-            full.entries.packed().len() + full.groups.iter().map(of_group).sum::<usize>()
-        }
-        Outcome::PendingRange(pending) => size_of_val(&pending[..]),
-        Outcome::Keys(keys) => size_of_val(&keys[..]),
-        Outcome::Bytes(bytes) => bytes.len(),
         _ => 0,
     }
 }

@@ -163,7 +163,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "client|no-evict",
-        "It exempts the connection from `maxmemory-clients`, which counts only unread replies.",
+        "It exempts the connection from `maxmemory-clients`, which counts only unread replies and messages.",
     ),
     (
         "client|no-touch",

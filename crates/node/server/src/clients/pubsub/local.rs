@@ -15,6 +15,7 @@ use rivermark_wire::peer::{Hello, PubSubRequest, PubSubResponse};
 use tonic::Status;
 
 use super::subscribers::Subscribers;
+use crate::clients::reply_budget::ReplyBudget;
 use crate::cluster::handle::ClusterHandle;
 
 /// How long a router may take to respond.
@@ -28,6 +29,7 @@ pub(super) struct Local {
     pub config: Arc<Config>,
     pub cluster: Arc<ClusterHandle>,
     pub subscribers: Arc<Subscribers>,
+    pub budget: Arc<ReplyBudget>,
     /// Is told how many subscribers were disconnected for being too slow.
     pub count_slow: Box<dyn Fn(u64) + Send + Sync>,
 }
@@ -50,6 +52,9 @@ impl Local {
         let mut response = PubSubResponse::default();
         if let Some(query) = &request.query {
             response.counts = self.subscribers.count(query).await;
+        }
+        if let Some(until) = self.budget.paused_until().filter(|_| !request.messages.is_empty()) {
+            tokio::time::sleep_until(until).await;
         }
         for message in &request.messages {
             let delivered = self.subscribers.deliver(message, &limit).await;

@@ -1,4 +1,4 @@
-//! The messages that wait for one subscriber. A publisher never waits for it: beyond its limit, it is disconnected.
+//! The messages that wait for one subscriber. Beyond its limit, it is disconnected.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,9 +12,51 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::clients::Client;
+use crate::clients::reply_budget::{ReplyBudget, Share};
 
 /// What a waiting message takes besides its channel and its payload.
 const MESSAGE_BYTES: usize = 64;
+/// The same for `maxmemory-clients`, which needs the real size.
+const ALLOCATED_BYTES: usize = 192;
+/// An empty mailbox keeps room for this many messages, which does not count.
+const KEPT_CAPACITY: usize = 16;
+
+/// One copy of a message for all of its receivers.
+#[derive(Debug)]
+pub(super) struct SharedMessage {
+    publication: Publication,
+    receivers: usize,
+}
+
+/// It counts against the budget until it has left the last mailbox and the last output.
+struct CountedBytes {
+    bytes: Vec<u8>,
+    _share: Share,
+}
+
+impl AsRef<[u8]> for CountedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl SharedMessage {
+    /// Copies it, because a waiting message would keep a whole network buffer in memory.
+    pub fn new(message: &Publication, receivers: usize, budget: &Arc<ReplyBudget>) -> Arc<Self> {
+        let bytes = [&message.channel[..], &message.payload].concat();
+        let mut payload =
+            Bytes::from_owner(CountedBytes { _share: budget.hold(ALLOCATED_BYTES + bytes.len()), bytes });
+        let channel = payload.split_to(message.channel.len());
+        Arc::new(Self { publication: Publication { channel, payload, ..*message }, receivers })
+    }
+
+    fn bytes(&self) -> usize {
+        MESSAGE_BYTES + self.publication.channel.len() + self.publication.payload.len()
+    }
+}
+
+/// With the pattern that it has matched, if any.
+type Queued = (Option<Bytes>, Arc<SharedMessage>);
 
 #[derive(Debug)]
 pub(super) struct Mailbox {
@@ -25,9 +67,12 @@ pub(super) struct Mailbox {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// Each with the pattern that it has matched, if any.
-    messages: VecDeque<(Option<Bytes>, Arc<Publication>)>,
+    messages: VecDeque<Queued>,
     bytes: usize,
+    /// With each message divided among its receivers.
+    apportioned_bytes: usize,
+    /// For the capacity of `messages`.
+    share: Option<Share>,
     above_soft_since: Option<Instant>,
     /// The shard channels whose slots another node leads now.
     moved: BTreeSet<Bytes>,
@@ -47,12 +92,18 @@ impl Mailbox {
         Self { client, queue: Mutex::default(), ready: Notify::new() }
     }
 
-    pub fn push(&self, pattern: Option<&Bytes>, message: &Arc<Publication>, limit: &OutputLimit) -> Delivery {
+    pub fn push(
+        &self,
+        pattern: Option<&Bytes>,
+        message: &Arc<SharedMessage>,
+        limit: &OutputLimit,
+    ) -> Delivery {
         let mut queue = self.queue.lock();
         if queue.is_closed {
             return Delivery::Closed;
         }
-        queue.bytes += bytes_of(message);
+        queue.bytes += message.bytes();
+        queue.apportioned_bytes += message.bytes() / message.receivers;
         let bytes = queue.bytes as u64;
         queue.above_soft_since =
             limit.is_above_soft(bytes).then(|| queue.above_soft_since.unwrap_or_else(Instant::now));
@@ -61,6 +112,7 @@ impl Mailbox {
             return Delivery::TooSlow;
         }
         queue.messages.push_back((pattern.cloned(), Arc::clone(message)));
+        self.count(&mut queue);
         self.ready.notify_one();
         Delivery::Queued
     }
@@ -94,20 +146,28 @@ impl Mailbox {
         while queue.bytes > left
             && let Some((pattern, message)) = queue.messages.pop_front()
         {
-            queue.bytes -= bytes_of(&message);
-            frames.push(frame(pattern, &message));
+            queue.bytes -= message.bytes();
+            queue.apportioned_bytes -= message.bytes() / message.receivers;
+            frames.push(frame(pattern, &message.publication));
         }
+        if queue.messages.is_empty() {
+            queue.messages.shrink_to(KEPT_CAPACITY);
+        }
+        self.count(&mut queue);
         frames
+    }
+
+    fn count(&self, queue: &mut Queue) {
+        let own = queue.messages.capacity().saturating_sub(KEPT_CAPACITY) * size_of::<Queued>();
+        queue.share.get_or_insert_with(|| self.client.budget.hold(0)).resize(own);
+        let allocated = queue.bytes + queue.messages.len() * (ALLOCATED_BYTES - MESSAGE_BYTES);
+        self.client.io_stats.set_messages(own + allocated, own + queue.apportioned_bytes);
     }
 
     fn close_locked(&self, queue: &mut Queue) -> bool {
         self.client.kill();
         !std::mem::replace(queue, Queue { is_closed: true, ..Queue::default() }).is_closed
     }
-}
-
-fn bytes_of(message: &Publication) -> usize {
-    MESSAGE_BYTES + message.channel.len() + message.payload.len()
 }
 
 /// A message as its subscriber gets it.

@@ -19,6 +19,7 @@ use super::local::Local;
 use super::node::NodePart;
 use super::router::RouterPart;
 use super::subscribers::Subscribers;
+use crate::clients::reply_budget::ReplyBudget;
 use crate::cluster::handle::ClusterHandle;
 
 /// A call takes no more messages of a pipeline, so that a node with many subscribers still responds in time.
@@ -41,9 +42,10 @@ impl PubSub {
     pub fn new(
         config: Arc<Config>,
         cluster: Arc<ClusterHandle>,
+        budget: Arc<ReplyBudget>,
         count_slow: Box<dyn Fn(u64) + Send + Sync>,
     ) -> Self {
-        let local = Arc::new(Local { config, cluster, subscribers: Arc::default(), count_slow });
+        let local = Arc::new(Local { config, cluster, subscribers: Arc::default(), budget, count_slow });
         let part = match local.config.role {
             Role::Replica => Part::Node(Arc::new(NodePart::new(Arc::clone(&local)))),
             Role::Router => Part::Router(RouterPart::new(Arc::clone(&local))),

@@ -15,7 +15,7 @@ use rivermark_wire::peer::{Publication, SubscriberCount, SubscriptionQuery};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::mailbox::{Delivery, Mailbox};
+use super::mailbox::{Delivery, Mailbox, SharedMessage};
 use crate::clients::Client;
 
 /// Matching lets other tasks run after so many [steps](glob_steps), which take about a millisecond.
@@ -121,7 +121,8 @@ impl Subscribers {
         for (pattern, subscribers) in direct.into_iter().chain(by_pattern) {
             delivered.steps += subscribers.len();
             for (_, mailbox) in subscribers.values().filter(|(receives, _)| *receives == Receives::Yes) {
-                match mailbox.push(pattern, shared.get_or_insert_with(|| detached(message)), limit) {
+                let new = || SharedMessage::new(message, subscribers.len(), &mailbox.client.budget);
+                match mailbox.push(pattern, shared.get_or_insert_with(new), limit) {
                     Delivery::Queued => delivered.receivers += 1,
                     Delivery::TooSlow => {
                         delivered.too_slow += 1;
@@ -217,12 +218,6 @@ fn candidates<T>(patterns: &BTreeMap<Bytes, T>, channel: &[u8]) -> Vec<Bytes> {
     }
     found.extend(patterns.get_key_value(channel).map(|(pattern, _)| pattern.clone()));
     found
-}
-
-/// A copy, because a waiting message would keep a whole network buffer in memory.
-fn detached(message: &Publication) -> Arc<Publication> {
-    let [channel, payload] = [&message.channel, &message.payload].map(|text| Bytes::copy_from_slice(text));
-    Arc::new(Publication { channel, payload, ..*message })
 }
 
 #[cfg(test)]

@@ -125,6 +125,7 @@ impl Drop for Subscriptions {
             names.iter().for_each(|name| self.subscribers.remove(topic, name, self.client.id));
         }
         self.subscribers.forget(self.client.id);
+        self.client.io_stats.set_messages(0, 0);
         self.client.update_info(|info| info.subscriptions = Default::default());
     }
 }

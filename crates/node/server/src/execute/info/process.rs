@@ -82,7 +82,6 @@ pub(super) fn clients(
 /// Resident memory is reported as used, because the allocator does not report how much of it is free.
 pub(super) fn memory(config: &Config, clients: &Clients, stored: u64) -> Lines {
     let (resident, peak, system) = (usage::resident_bytes(), usage::peak_bytes(), usage::system_bytes());
-    let of_clients: usize = clients.all().iter().map(|client| client.memory_bytes()).sum();
     let max = config.maxmemory.get();
     lines([
         ("used_memory", resident.to_string()),
@@ -98,7 +97,8 @@ pub(super) fn memory(config: &Config, clients: &Clients, stored: u64) -> Lines {
         ("maxmemory", max.to_string()),
         ("maxmemory_human", human(max)),
         ("maxmemory_policy", "noeviction".to_owned()),
-        ("mem_clients_normal", of_clients.to_string()),
+        ("mem_clients_normal", clients.memory_bytes().to_string()),
+        ("mem_clients_output", clients.reply_budget.held_bytes().to_string()),
         ("mem_allocator", "mimalloc".to_owned()),
     ])
 }

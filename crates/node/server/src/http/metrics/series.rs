@@ -37,6 +37,10 @@ pub const SERIES: &[Series] = &[
     counter("rivermark_tls_handshakes_failed_total", "TLS handshakes that failed."),
     counter("rivermark_client_input_bytes_total", "Bytes read from clients."),
     counter("rivermark_client_output_bytes_total", "Bytes written to clients."),
+    gauge(
+        "rivermark_client_output_buffer_bytes",
+        "Replies, messages and MONITOR lines that wait for clients.",
+    ),
     counter("rivermark_commands_total", "Commands answered."),
     counter("rivermark_commands_failed_total", "Commands answered with an error."),
     histogram(
