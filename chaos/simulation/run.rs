@@ -16,6 +16,7 @@ use std::time::Duration;
 use futures_util::future::{join3, join4};
 use rivermark_oracle::Observation;
 use rivermark_oracle::queues::Queue;
+use rivermark_types::versions::WHOLE_REFUSALS;
 use rivermark_workload::{Client, Nodes, Recorder, ValueClients, drain};
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
 
@@ -32,7 +33,7 @@ use crate::queues::{self, SimulatedQueues, accounts::Audits};
 use crate::resharding::scans::Scanner;
 use crate::resharding::{Resharder, pipelines};
 use crate::scenario::Scenario;
-use crate::trials::Trials;
+use crate::trials::{Trials, refusals};
 use crate::upgrade::{self, after_version_2};
 use crate::world::{CLIENTS, Requests, World, new_sim};
 use crate::{fingerprint, idempotence, shortcuts, users, values};
@@ -280,6 +281,13 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
 fn start_values(shared: &Rc<Shared>, recorder: &Arc<Recorder>, tasks: &mut JoinSet<()>) {
     let Some(clients) = values::clients(recorder, shared.plan.spec, shared.plan.seed) else { return };
     shared.values.replace(Some(Rc::clone(&clients)));
+    if shared.plan.spec.version >= WHOLE_REFUSALS {
+        let shared = Rc::clone(shared);
+        tasks.spawn_local(async move {
+            let found = refusals::run(shared.plan.spec, || shared.are_faults_over()).await;
+            shared.findings.borrow_mut().extend(found);
+        });
+    }
     let shared = Rc::clone(shared);
     tasks.spawn_local(async move {
         let found = values::run(&clients, &shared.machines, &|| shared.stage.get() == Stage::Ending).await;

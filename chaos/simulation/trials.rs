@@ -4,6 +4,7 @@
 //! its own trial in doubt. Those keys are never used again, and are read once more at the end.
 
 mod plans;
+pub mod refusals;
 mod session;
 mod wire;
 

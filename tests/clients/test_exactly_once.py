@@ -24,6 +24,21 @@ def prepare_invoice(order):
 exactly_once.prepare_invoice = prepare_invoice
 exactly_once.main()
 """
+# Reads the invoices in bursts, so that their stream is often full.
+SLOW_READER = """
+from exactly_once import INVOICES, URLS, FailoverRedis, redis, stop_on_signal
+client, stop = FailoverRedis(URLS), stop_on_signal()
+try:
+    client.xgroup_create(INVOICES, "readers", 0, mkstream=True)
+except redis.ResponseError as error:
+    assert "BUSYGROUP" in str(error)
+client.execute_command("XCFGSET", INVOICES, "FULL-ERROR", 1, "RETAIN-BYTES", "8kb")
+while not stop.wait(2):
+    for start in ("0", ">"):
+        for _, invoices in client.xreadgroup("readers", "reader", {INVOICES: start}):
+            if invoices:
+                client.xack(INVOICES, "readers", *(entry_id for entry_id, _ in invoices))
+"""
 
 
 def test_a_slow_worker_and_a_repeated_order_add_no_invoice(shared_cluster: Cluster, key: str) -> None:
@@ -56,6 +71,7 @@ def test_chaos_finds_one_invoice_for_each_order(tmp_path: Path) -> None:
     command += ["--json", str(tmp_path / "report.json")]
     for name in ("one", "two"):
         command += ["--program", f"{name}=exec python3 exactly_once.py"]
+    command += ["--program", f"reader=exec python3 -c {shlex.quote(SLOW_READER)}"]
     variables = {"RIVERMARK_CHAOS_PORT": str(free_base_port(4)), "CLAIM_IDLE_MS": "1"}
     with running(f"exec {shlex.join(command)}", PYTHON, **variables) as run:
         assert run.process.wait(600) == 0

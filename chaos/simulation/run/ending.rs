@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rivermark_oracle::observation::Healed;
 use rivermark_types::versions;
+use rivermark_types::versions::WHOLE_REFUSALS;
 use rivermark_workload::Recorder;
 
 use super::Shared;
@@ -12,7 +13,7 @@ use crate::clients::REPLY_TIMEOUT;
 use crate::cluster::latest_topology;
 use crate::history::{check_files_are_freed, disk_limit, erasure, loss, sharing};
 use crate::queues::{routing, trimming};
-use crate::trials::{Trials, hash_tags};
+use crate::trials::{Trials, hash_tags, refusals};
 use crate::world::TICK;
 use crate::{final_checks, memory_limit, redundancy, shortcuts, values};
 
@@ -45,6 +46,13 @@ pub(super) async fn run_final_checks(
     }
     let found = shortcuts::check(shared.plan.spec.nodes).await?;
     shared.findings.borrow_mut().extend(found);
+    if values.is_some() && shared.plan.spec.version >= WHOLE_REFUSALS {
+        let found = [
+            refusals::check(shared.plan.spec).await?,
+            shortcuts::noack::check(shared.plan.spec.nodes).await?,
+        ];
+        shared.findings.borrow_mut().extend(found.into_iter().flatten());
+    }
     run_planned_checks(shared).await?;
     for down in final_checks::minorities(&shared.plan.spec) {
         shared.down.replace(down.clone());

@@ -39,7 +39,7 @@ const SAME_SCENARIO: &str = "50";
 const SAME_LAGGING_SCENARIO: &str = "20";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 48] = [
+const MUTANTS: [(&str, &str, &str); 51] = [
     ("skip-fsync", "13", EVERY_SEED),
     ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
@@ -75,6 +75,9 @@ const MUTANTS: [(&str, &str, &str); 48] = [
     ("hide-missed-messages", "1000653", EVERY_SEED),
     ("ignore-order-field", "364", EVERY_SEED),
     ("overtake-own-ack", "373", EVERY_TENTH_SEED),
+    ("wake-noack-early", "1000002", EVERY_SEED),
+    ("admit-full-receiver", "1000002", EVERY_SEED),
+    ("ack-behind-refusal", "1000002", EVERY_SEED),
     ("trust-own-clock", "800", EVERY_SEED),
     ("ignore-heartbeat-delay", "800", EVERY_SEED),
     ("drop-unverified", "816", EVERY_SEED),
