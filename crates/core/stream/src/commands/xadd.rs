@@ -16,12 +16,10 @@ use crate::stream::trim::Trimmer;
 pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outcome> {
     let (version, copy_limits) = (change.version(), change.copy_limits());
     let is_created = command.missing_key == MissingKey::Create && create_with_default(change, &command.key);
-    let Change { keyspace, settings, effects, context, stamp, trim_budget, is_admitted, .. } = change;
+    let Change { keyspace, settings, effects, context, stamp, trim_budget, is_admitted, time_epoch, .. } =
+        change;
     let added = keyspace.change(&command.key, command.missing_key, |mut stream: StreamMut<'_>| {
-        let pair = match &command.id {
-            NewEntryId::Idempotent(pair) => Some(pair),
-            NewEntryId::Auto | NewEntryId::AutoSequence(_) | NewEntryId::Exact(_) => None,
-        };
+        let pair = idempotent_id(&command.id);
         if let Some(id) = pair.and_then(|pair| added_before(&mut stream, pair, *stamp, settings)) {
             return Ok(Outcome::EntryId(id));
         }
@@ -62,9 +60,10 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
         }
         if let Some(pair) = pair {
             let idempotence = stream.idempotence_mut();
-            match delayed {
-                Some(_) => idempotence.insert_delayed(pair, id, *stamp, settings),
-                None => idempotence.insert(pair, id, settings),
+            if delayed.is_some() || **time_epoch > 0 && id.ms > stamp.get() {
+                idempotence.insert_delayed(pair, id, *stamp, settings);
+            } else {
+                idempotence.insert(pair, id, settings);
             }
             idempotence.added += 1;
         }
@@ -81,6 +80,13 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
         keyspace.remove_unrecorded(&command.key);
     }
     added.unwrap_or(Ok(Outcome::Nil))
+}
+
+fn idempotent_id(id: &NewEntryId) -> Option<&IdempotentId> {
+    match id {
+        NewEntryId::Idempotent(pair) => Some(pair),
+        NewEntryId::Auto | NewEntryId::AutoSequence(_) | NewEntryId::Exact(_) => None,
+    }
 }
 
 /// The entry that was already added under the idempotent id, even if it has been deleted since. Such a

@@ -5,7 +5,7 @@
 //! old counts as forgotten at once, and is removed by the next command that looks.
 //!
 //! The id of a delayed entry is in the future, and would outlive or displace the others. So its pair is kept under an id
-//! from the time at which it was added.
+//! from the time at which it was added. The same goes for ids that a reset of the shard's time has left in the future.
 //!
 //! Invariant: `oldest` holds each producer with the lowest entry id of its pairs.
 
@@ -128,6 +128,16 @@ impl Idempotence {
             self.oldest.clear();
             self.bytes = 0;
         }
+    }
+
+    /// Makes every pair as much older as the shard's time goes back.
+    pub fn set_back(&mut self, back_ms: u64) {
+        let mut moved = Self { added: self.added, duplicates: self.duplicates, ..self.bounds() };
+        for (producer, id, at) in self.pairs() {
+            moved.restore(producer.clone(), id.clone(), EntryId::new(at.ms.saturating_sub(back_ms), at.seq));
+            moved.mark_delayed(producer, id, self.delayed_entry(producer, id).unwrap_or(at));
+        }
+        *self = moved;
     }
 
     /// The limits without any pairs.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use rivermark_commands::Outcome;
-use rivermark_commands::command::{ResetTime, Settings};
+use rivermark_commands::command::ResetTime;
 use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::commands::Change;
@@ -74,7 +74,7 @@ impl Shift {
         let streams: Vec<StreamKey> = change.keyspace.iter().map(|(key, _)| key.clone()).collect();
         for key in streams {
             let mut stream = change.keyspace.get_mut(&key).expect("it was just listed");
-            self.stream(&mut stream, change.settings);
+            self.stream(&mut stream);
             // Blocked readers with CLAIM have timers for the old time, and must look again.
             if !stream.groups.is_empty() {
                 change.effects.entry_added(&key);
@@ -82,10 +82,9 @@ impl Shift {
         }
     }
 
-    fn stream(self, stream: &mut Stream, settings: &Settings) {
-        // Idempotent ids age with their entries' ids, so the expired ones would count again.
+    fn stream(self, stream: &mut Stream) {
         if let Some(idempotence) = &mut stream.idempotence {
-            Arc::make_mut(idempotence).forget_old(self.from, settings);
+            Arc::make_mut(idempotence).set_back(self.back_ms);
         }
         stream.groups.change_where(|_| true, |group| self.group(group));
         let Some(state) = stream.policy.as_mut().map(Arc::make_mut) else { return };

@@ -65,3 +65,16 @@ fn delayed_entries_keep_their_ids_and_their_remaining_time() {
         "real time has passed the stream's ids"
     );
 }
+
+#[test]
+fn idempotent_ids_keep_their_duration() {
+    let mut shards = Shards::with_account("ACKWAIT 1000", 1);
+    let adds = ["XADD j IDMP p before * n 1", "XADD j IDMP p after * n 1"];
+    let before = shards.run(adds[0]);
+    reset(&mut shards);
+    let first = [before, shards.run(adds[1])];
+    shards.wait(99_999);
+    assert_eq!(adds.map(|add| shards.run(add)), first);
+    shards.wait(1);
+    assert!(adds.iter().all(|add| !first.contains(&shards.run(add))));
+}
