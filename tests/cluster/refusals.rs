@@ -54,6 +54,14 @@ fn a_full_stream_refuses_transactions_and_the_acknowledgements_behind_it() {
                 "ok ok FULL TRYAGAIN ok ok ok TRYAGAIN",
                 "{case}"
             );
+            let [multi, exec] = ["MULTI", "EXEC"].map(String::from);
+            let lines =
+                [multi.clone(), add(), add(), exec.clone(), ack(&jobs, 3), multi, ack(&jobs, 3), exec];
+            assert_eq!(
+                codes(&pipeline(connection, &lines)),
+                "ok ok ok FULL TRYAGAIN ok ok TRYAGAIN",
+                "{case}"
+            );
             assert_eq!(codes(&pipeline(connection, &[add(), ack(&jobs, 2)])), "ok ok", "{case}");
             assert_eq!(
                 run(connection, &format!("XPENDING {jobs} g")).items()[0],

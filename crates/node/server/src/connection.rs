@@ -30,6 +30,7 @@ use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use rivermark_protocol::{Authentication, Output, RequestDecoder};
 use rivermark_shards::Origin;
+use rivermark_types::StreamKey;
 use rivermark_types::limits::{LIGHT_TRANSACTION_COMMANDS_MAX, SENTINEL_ARGUMENTS_MAX};
 use tokio::io::Interest;
 use tokio::sync::oneshot;
@@ -59,7 +60,8 @@ const YIELD_BUDGET: usize = 1024;
 enum Completion {
     /// Includes the share of the reply budget that was reserved for its replies.
     Run(FinishedRun, Option<Share>),
-    Exclusive(Box<FinishedTask>),
+    /// Includes the streams of the XADDs on which later XACKs may depend.
+    Exclusive(Box<FinishedTask>, Vec<StreamKey>),
 }
 
 pub struct Connection {

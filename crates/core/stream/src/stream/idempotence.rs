@@ -140,6 +140,17 @@ impl Idempotence {
         *self = moved;
     }
 
+    /// The limits with only these pairs.
+    pub fn excerpt<'a>(&self, wanted: impl Iterator<Item = &'a IdempotentId>) -> Self {
+        let mut excerpt = self.bounds();
+        for IdempotentId { producer, id } in wanted {
+            if let Some(entry) = self.producers.get(producer).and_then(|pairs| pairs.entries.get(id)) {
+                excerpt.restore(producer.clone(), id.clone(), *entry);
+            }
+        }
+        excerpt
+    }
+
     /// The limits without any pairs.
     pub fn bounds(&self) -> Self {
         Self { duration_s: self.duration_s, pairs_max: self.pairs_max, ..Self::default() }

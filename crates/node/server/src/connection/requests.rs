@@ -11,7 +11,9 @@ use rivermark_types::versions;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::refused_adds::unacknowledged_adds;
 use super::{Completion, Connection};
+use crate::cluster::reply::Answer;
 use crate::cluster::shards::trims::likely_removes_nothing;
 use crate::connection::order::Footprint;
 use crate::connection::pipeline::{CloseMode, Event, Kind};
@@ -79,7 +81,7 @@ impl Connection {
     /// Puts a request into the run, begins it if it is a task, or holds it back.
     fn place(&mut self, mut dispatched: DispatchedRequest) {
         let is_write = dispatched.is_write();
-        let is_forbidden = matches!(&dispatched.next, Next::Propose(_, command) | Next::Exclusive(Task::Write(command)) if self.refused_adds.forbids(command));
+        let is_forbidden = self.refused_adds.forbids_request(&dispatched.next);
         if is_forbidden || is_write && (self.origin.has_failed() || self.pipeline.is_behind_failure()) {
             dispatched.next = Next::Reply(Frame::Error(ReplyError::Skipped));
         }
@@ -138,6 +140,7 @@ impl Connection {
         if is_write {
             self.client.written.add_all();
         }
+        let added = unacknowledged_adds(&task);
         let unsubscribes = match &mut task {
             Task::Exec(prepared) => std::mem::take(&mut prepared.unsubscribes),
             _ => Vec::new(),
@@ -155,7 +158,7 @@ impl Connection {
             {
                 origin.fail();
             }
-            Completion::Exclusive(Box::new(FinishedTask { context, started, answer, unsubscribes }))
+            Completion::Exclusive(Box::new(FinishedTask { context, started, answer, unsubscribes }), added)
         }));
     }
 
@@ -217,7 +220,11 @@ impl Connection {
                     }
                 }
             }
-            Completion::Exclusive(mut done) => {
+            Completion::Exclusive(mut done, added) => {
+                if matches!(&done.answer, TaskResult::Answer(Answer::Outcome(outcome)) if outcome.is_refused_for_load())
+                {
+                    added.into_iter().for_each(|key| self.refused_adds.insert(key));
+                }
                 if matches!(done.answer, TaskResult::Abandoned) {
                     self.pipeline.observe(Event::End(CloseMode::Drain));
                 }

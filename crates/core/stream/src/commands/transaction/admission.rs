@@ -2,9 +2,10 @@
 //!
 //! Earlier steps may fill a stream or make room in it, so those that concern it are tried on a copy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use rivermark_commands::command::Step;
+use rivermark_commands::command::{NewEntryId, Step};
 use rivermark_commands::{BlobResult, Command, Outcome};
 use rivermark_types::{StreamKey, versions};
 
@@ -30,7 +31,7 @@ pub(crate) fn refusal(change: &Change<'_>, steps: &[Step]) -> BlobResult<Option<
         return Ok(None);
     }
     let mut copy = Machine {
-        keyspace: change.keyspace.excerpt(deciding.iter().flat_map(|(_, command)| command.keys())),
+        keyspace: copy_for(change.keyspace, &deciding),
         queues: change.queues.clone(),
         bounds: change.bounds.clone(),
         version: *change.version,
@@ -51,17 +52,41 @@ pub(crate) fn refusal(change: &Change<'_>, steps: &[Step]) -> BlobResult<Option<
     Ok(refusal)
 }
 
+/// A change copies all idempotent ids of a stream, so the copy has only those that the commands name.
+fn copy_for(keyspace: &Keyspace, commands: &[(usize, &Command)]) -> Keyspace {
+    let mut copy = keyspace.excerpt(commands.iter().flat_map(|(_, command)| command.keys()));
+    let mut named = BTreeMap::<_, Vec<_>>::new();
+    for (_, command) in commands {
+        if let Command::XAdd(add) = command
+            && let NewEntryId::Idempotent(pair) = &add.id
+        {
+            named.entry(&add.key).or_default().push(pair);
+        }
+    }
+    for (key, pairs) in named {
+        if let Some(mut stream) = copy.get_mut(key)
+            && let Some(all) = &mut stream.idempotence
+        {
+            *all = Arc::new(all.excerpt(pairs.into_iter()));
+        }
+    }
+    copy
+}
+
 /// Each XADD to a stream with a limit, and the commands before it that may change that stream, with the numbers of their steps.
 fn deciding_commands<'a>(change: &Change<'_>, steps: &'a [Step]) -> Vec<(usize, &'a Command)> {
+    let may_set_limit = steps.iter().any(|step| {
+        matches!(
+            step,
+            Step::Command(Command::Rename(_) | Command::Copy(_) | Command::Restore(_) | Command::Queue(_))
+        )
+    });
     let (mut keys, mut deciding) = (BTreeSet::new(), Vec::new());
     for (number, step) in steps.iter().enumerate().rev() {
         let Step::Command(command) = step else { continue };
-        let is_deciding = match command {
-            Command::XAdd(add) if has_limit(change.keyspace, change.queues, &add.key) => true,
-            Command::FlushAll | Command::FlushDatabase(_) => !keys.is_empty(),
-            _ => command.keys().any(|key| keys.contains(key)),
-        };
-        if is_deciding {
+        let is_limited = matches!(command, Command::XAdd(add) if may_set_limit || has_limit(change.keyspace, change.queues, &add.key));
+        let is_flush = matches!(command, Command::FlushAll | Command::FlushDatabase(_));
+        if is_limited || !keys.is_empty() && (is_flush || command.keys().any(|key| keys.contains(key))) {
             keys.extend(command.keys());
             deciding.push((number, command));
         }

@@ -37,6 +37,9 @@ fn a_full_stream_refuses_all_steps() {
     assert_eq!(shards.both[0].fresh.digest(), before);
     assert_ne!(exec(&mut shards, &[ADD, "XACK j g 1", ADD]), FULL, "the XACK makes room");
     assert_eq!(shards.account("j g"), (9, [1, 8, 0, 0, 0]));
+    assert_eq!(exec(&mut shards, &["RENAME j {j}new", "XADD {j}new MAXLEN 8 * n 1"]), FULL);
+    let repeated = shards.run("XADD j IDMP p 1 * n 1");
+    assert_eq!(exec(&mut shards, &["XADD j IDMP p 1 MAXLEN 8 * n 1"]), Outcome::Transaction(vec![repeated]));
     assert_ne!(exec(&mut shards, &["DEL j", ADD]), FULL);
 }
 
