@@ -124,10 +124,12 @@ fn a_shared_message_counts_once_and_only_stalled_subscribers_are_disconnected() 
         subscribers[0].stream().read_exact(&mut vec![0; MIB / 16]).expect("it stays connected");
         sleep(Duration::from_millis(20));
     };
-    (0..60).for_each(|_| read_slowly());
-    run(connection, "CONFIG SET maxmemory-clients 17mb");
-    (0..40).for_each(|_| read_slowly());
-    assert!(disconnections(connection) > 0);
+    (0..100).for_each(|_| read_slowly());
+    run(connection, "CONFIG SET maxmemory-clients 10mb");
+    (0..100).for_each(|_| read_slowly());
+    let reader = subscribers[0].stream().local_addr().expect("an address").to_string();
+    assert!(run(connection, "CLIENT LIST").text().is_some_and(|list| list.contains(&reader)));
+    cluster.wait_until("stalled ones are disconnected", |_| disconnections(connection) > 0);
 }
 
 #[test]
@@ -142,4 +144,28 @@ fn the_lines_of_a_stalled_monitor_count() {
         expect(connection, &["ECHO", &"x".repeat(4096)]);
     }
     cluster.wait_until("some are disconnected", |_| disconnections(connection) >= 2);
+}
+
+#[test]
+fn one_large_entry_reaches_many_blocked_groups_within_the_budget() {
+    let cluster = Cluster::start(1, 1);
+    let connection = &mut cluster.connect(0);
+    let mut consumers: Vec<_> = (0..100).map(|_| cluster.connect(0)).collect();
+    for (group, consumer) in consumers.iter_mut().enumerate() {
+        run(consumer, &format!("XGROUP CREATE s {group} 0 MKSTREAM"));
+        consumer
+            .send(format!("XREADGROUP GROUP {group} c BLOCK 0 STREAMS s >\r\n").as_bytes())
+            .expect("sent");
+    }
+    cluster.wait_until("all wait", |it| it.metric(0, "rivermark_blocked_readers_parked") == 100.0);
+    let (pid, before) = (cluster.pid(0), resident_mib(cluster.pid(0)));
+    std::thread::scope(|scope| {
+        for mut consumer in consumers {
+            scope.spawn(move || {
+                assert!(has_text_of(&consumer.reply().expect("a reply"), 4 * MIB));
+                assert!(resident_mib(pid) < before + 3 * BUDGET_MIB);
+            });
+        }
+        expect(connection, &["XADD", "s", "*", "value", &"x".repeat(4 * MIB)]);
+    });
 }

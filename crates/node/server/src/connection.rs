@@ -17,6 +17,7 @@ mod refused_adds;
 mod replan;
 mod requests;
 pub(crate) mod run;
+mod stall;
 pub(crate) mod stream;
 pub(crate) mod writes;
 
@@ -39,6 +40,7 @@ use tokio::time::{Instant, sleep_until};
 use self::budget::Gate;
 use self::messages::{MESSAGE_CHUNK_BYTES, has_messages, monitored};
 use self::refused_adds::RefusedAdds;
+use self::stall::Stall;
 use crate::clients::ClientRegistration;
 use crate::clients::connection_state::ConnectionState;
 use crate::clients::reply_budget::Share;
@@ -81,8 +83,9 @@ pub struct Connection {
     share: Share,
     /// For the replies of the run that has not started.
     reserved: Option<Share>,
-    /// Since when the socket has accepted nothing.
-    full_since: Option<Instant>,
+    /// The size of the last task's reply, which the next one may have too.
+    last_task_bytes: usize,
+    stall: Stall,
     /// Dropped when the output is empty, which lets the first run fetch its next read batch.
     until_drained: Option<oneshot::Sender<()>>,
     /// How much of its [`YIELD_BUDGET`] the connection has used.
@@ -128,7 +131,8 @@ impl Connection {
             last_read_bytes: 0,
             output: Output::default(),
             reserved: None,
-            full_since: None,
+            last_task_bytes: 0,
+            stall: Stall::default(),
             until_drained: None,
             work: 0,
             run: Run::default(),
@@ -216,7 +220,7 @@ impl Connection {
     async fn wait(&mut self) {
         let wanted = self.interest();
         let wake_at =
-            self.idle_deadline().into_iter().chain(self.slow_deadline()).chain(self.probe_deadline()).min();
+            self.idle_deadline().into_iter().chain(self.slow_deadline()).chain(self.stall.next_probe()).min();
         let takes_messages = self.pipeline.takes_messages() && self.output.len() < MESSAGE_CHUNK_BYTES;
         let takes_lines = self.state.monitor.is_some() && takes_messages;
         let takes_events = self.state.subscriber.is_some() && takes_messages;

@@ -117,8 +117,8 @@ pub struct GroupWait {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitEvent {
     /// The condition holds. The reader keeps its queue position until it is rearmed or dropped. A group's entries are
-    /// reserved for it during that time, but only briefly.
-    Woken,
+    /// reserved for it during that time, but only briefly, and have about this many bytes.
+    Woken(usize),
     /// Like `Woken`: the group of the stream with this index in the wait was removed. It may have been created again.
     GroupRemoved(u32),
     /// The wait has ended, because the node no longer leads the shard.

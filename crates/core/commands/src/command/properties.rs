@@ -25,6 +25,8 @@ use crate::table;
 
 const DENY_OOM: bool = true;
 const ALLOW_OOM: bool = false;
+const DATA: bool = true;
+const NO_DATA: bool = false;
 
 /// The shards that must execute a command.
 pub enum CommandSpread<'a> {
@@ -78,62 +80,67 @@ impl Command {
             pub fn needs_memory(&self) -> bool;
             pub fn fence(&self) -> Fence;
             pub fn slicing(&self) -> Slicing<'_>;
+            /// Whether its reply may have entries or values, and so be far larger than the command.
+            pub fn returns_data(&self) -> bool;
         }
         match self {
-            Self::XAdd(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, slice_add(it);
-            Self::XTrim(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_trim(it);
-            Self::XDel(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids);
-            Self::XDelEx(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids);
-            Self::XAckDel(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids);
-            Self::XSetId(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
-            Self::XGroupCreate(it) => one(&it.target.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
-            Self::XGroupSetId(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
-            Self::XGroupDestroy(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
-            Self::XGroupCreateConsumer(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
+            Self::XAdd(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, slice_add(it), NO_DATA;
+            Self::XTrim(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_trim(it), NO_DATA;
+            Self::XDel(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids), NO_DATA;
+            Self::XDelEx(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids), NO_DATA;
+            Self::XAckDel(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids), NO_DATA;
+            Self::XSetId(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole, NO_DATA;
+            Self::XGroupCreate(it) => one(&it.target.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole, NO_DATA;
+            Self::XGroupSetId(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::XGroupDestroy(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::XGroupCreateConsumer(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole, NO_DATA;
             Self::XGroupDelConsumer(it) =>
-                one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Removal(Slice::DeleteConsumer(it.clone()));
+                one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Removal(Slice::DeleteConsumer(it.clone())), NO_DATA;
             Self::XReadGroup(it) =>
                 RequestKeys::ReadGroup(it.streams.iter()), Named, CommandSpread::ReadGroup(it), FIRST, ALLOW_OOM,
-                Planned, slice_read(it);
-            Self::XAck(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
-            Self::XClaim(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
-            Self::XAutoClaim(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_claim(it);
+                Planned, slice_read(it), DATA;
+            Self::XAck(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::XClaim(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole,
+                it.reply == ClaimReply::Entries;
+            Self::XAutoClaim(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_claim(it),
+                it.reply == ClaimReply::Entries;
             Self::XNack(it) =>
-                one(&it.target.key), Named, Owner, if it.details.needs_policy() { ACCOUNTS } else { FIRST }, ALLOW_OOM, Planned, Whole;
-            Self::XCfgSet(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
-            Self::XIdmpRecord(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
-            Self::XDelDamaged(it) => one(&it.key), Named, Owner, ACCOUNTS, ALLOW_OOM, Planned, Whole;
-            Self::Value(it) => one(&it.key), Named, Owner, VALUES, it.write.needs_memory(), Planned, Whole;
+                one(&it.target.key), Named, Owner, if it.details.needs_policy() { ACCOUNTS } else { FIRST }, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::XCfgSet(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::XIdmpRecord(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::XDelDamaged(it) => one(&it.key), Named, Owner, ACCOUNTS, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::Value(it) => one(&it.key), Named, Owner, VALUES, it.write.needs_memory(), Planned, Whole,
+                returns_value(&it.write);
             Self::Lock(it) =>
-                RequestKeys::List(it.keys.iter()), Named, Owner, VALUES, matches!(it.action, LockAction::Acquire(_)), Planned, Whole;
+                RequestKeys::List(it.keys.iter()), Named, Owner, VALUES, matches!(it.action, LockAction::Acquire(_)), Planned, Whole, NO_DATA;
             Self::Delete(keys) =>
-                RequestKeys::List(keys.iter()), Named, CommandSpread::Delete(keys), FIRST, ALLOW_OOM, Planned, Whole;
-            Self::Expire(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
-            Self::Persist(key) => one(key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
-            Self::Rename(it) => two(&it.from, &it.to), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole;
-            Self::Copy(it) => two(&it.from, &it.to), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
-            Self::Restore(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole;
-            Self::Load(it) => one(&it.key), Named, Owner, BACKUPS, DENY_OOM, Planned, Whole;
-            Self::Merge(it) => two(&it.from, &it.to), Named, Owner, ACCOUNTS, ALLOW_OOM, Planned, Whole;
+                RequestKeys::List(keys.iter()), Named, CommandSpread::Delete(keys), FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::Expire(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::Persist(key) => one(key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::Rename(it) => two(&it.from, &it.to), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::Copy(it) => two(&it.from, &it.to), Named, Owner, FIRST, DENY_OOM, Planned, Whole, NO_DATA;
+            Self::Restore(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole, NO_DATA;
+            Self::Load(it) => one(&it.key), Named, Owner, BACKUPS, DENY_OOM, Planned, Whole, NO_DATA;
+            Self::Merge(it) => two(&it.from, &it.to), Named, Owner, ACCOUNTS, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::FlushDatabase(database) =>
                 Keyless, Database(Some(*database)), Everywhere, FIRST, ALLOW_OOM, Planned,
-                Removal(Slice::Flush { database: *database, from: KeyPosition::START });
-            Self::FlushAll => Keyless, Database(None), Everywhere, FIRST, ALLOW_OOM, Planned, Whole;
-            Self::Configure(_) => Keyless, Named, Everywhere, FIRST, ALLOW_OOM, Exempt, Whole;
-            Self::Bound(_) => Keyless, Named, Everywhere, BOUNDS, ALLOW_OOM, Exempt, Whole;
-            Self::Version(_) => Keyless, Named, Everywhere, MACHINE_VERSION, ALLOW_OOM, Exempt, Whole;
-            Self::Refused(..) => Keyless, Named, Everywhere, HISTORY, ALLOW_OOM, Planned, Whole;
-            Self::Amend(_) => Keyless, Named, Everywhere, ACCOUNTS, ALLOW_OOM, Exempt, Whole;
-            Self::Erase(_) => Keyless, Named, Everywhere, ACCOUNTS, ALLOW_OOM, Exempt, Whole;
-            Self::ResetTime(_) => Keyless, Named, Everywhere, TIME_RESET, ALLOW_OOM, Exempt, Whole;
-            Self::ClusterInfo(_) => Keyless, Named, Everywhere, QUEUES, ALLOW_OOM, Exempt, Whole;
-            Self::Migration(_) => Keyless, Named, Everywhere, RESHARDING, ALLOW_OOM, Exempt, Whole;
-            Self::Queue(it) => one(it.key()), Named, Owner, it.version(), it.needs_memory(), Planned, Whole;
-            Self::Slice(it) => it.keys(), it.reach(), it.spread(), it.version(), ALLOW_OOM, Planned, Whole;
+                Removal(Slice::Flush { database: *database, from: KeyPosition::START }), NO_DATA;
+            Self::FlushAll => Keyless, Database(None), Everywhere, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::Configure(_) => Keyless, Named, Everywhere, FIRST, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::Bound(_) => Keyless, Named, Everywhere, BOUNDS, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::Version(_) => Keyless, Named, Everywhere, MACHINE_VERSION, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::Refused(..) => Keyless, Named, Everywhere, HISTORY, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::Amend(_) => Keyless, Named, Everywhere, ACCOUNTS, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::Erase(_) => Keyless, Named, Everywhere, ACCOUNTS, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::ResetTime(_) => Keyless, Named, Everywhere, TIME_RESET, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::ClusterInfo(_) => Keyless, Named, Everywhere, QUEUES, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::Migration(_) => Keyless, Named, Everywhere, RESHARDING, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::Queue(it) => one(it.key()), Named, Owner, it.version(), it.needs_memory(), Planned, Whole, NO_DATA;
+            Self::Slice(it) => it.keys(), it.reach(), it.spread(), it.version(), ALLOW_OOM, Planned, Whole, DATA;
             Self::Transaction(it) =>
-                it.keys(), Steps(it), CommandSpread::Transaction(it), it.version(), it.needs_memory(), Planned, Whole;
+                it.keys(), Steps(it), CommandSpread::Transaction(it), it.version(), it.needs_memory(), Planned, Whole, DATA;
             Self::Outbox(it) =>
-                it.keys(), it.reach(), Shard(it.shard()), it.version(), it.needs_memory(), it.fence(), Whole;
+                it.keys(), it.reach(), Shard(it.shard()), it.version(), it.needs_memory(), it.fence(), Whole, DATA;
         }
     }
 
@@ -154,23 +161,6 @@ impl Command {
             | Self::Outbox(_) => false,
             Self::Queue(command) => !command.carries_letter(),
             _ => true,
-        }
-    }
-
-    /// Whether its reply may have entries or values, and so be far larger than the command.
-    pub fn returns_data(&self) -> bool {
-        match self {
-            Self::XReadGroup(_) => true,
-            Self::XClaim(claim) => claim.reply == ClaimReply::Entries,
-            Self::XAutoClaim(claim) => claim.reply == ClaimReply::Entries,
-            Self::Value(command) => match &command.write {
-                ValueWrite::String(StringWrite::Set(set)) => set.reply == SetReply::Previous,
-                write => matches!(
-                    write,
-                    ValueWrite::String(StringWrite::Take) | ValueWrite::SortedSet(SortedSetWrite::PopMin(_))
-                ),
-            },
-            _ => false,
         }
     }
 
@@ -294,6 +284,11 @@ impl Step {
 
 fn two<'a>(from: &'a StreamKey, to: &'a StreamKey) -> RequestKeys<'a> {
     RequestKeys::Two([from, to].into_iter())
+}
+
+fn returns_value(write: &ValueWrite) -> bool {
+    matches!(write, ValueWrite::String(StringWrite::Take) | ValueWrite::SortedSet(SortedSetWrite::PopMin(_)))
+        || matches!(write, ValueWrite::String(StringWrite::Set(set)) if set.reply == SetReply::Previous)
 }
 
 fn any_needs_memory(parts: &[(ShardId, Bytes)]) -> bool {

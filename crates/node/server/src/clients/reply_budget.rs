@@ -1,7 +1,7 @@
 //! `maxmemory-clients`: the total memory of the replies, messages and MONITOR lines that wait for clients.
 //!
-//! While the budget is exhausted, requests that are known to have large replies queue for it. Other replies and messages can overrun
-//! it, and then pause for as long as it takes to find the clients that have stopped reading. Only those are disconnected.
+//! While the budget is exhausted, requests that are known to have large replies queue for it. Messages can overrun it, and then
+//! their publishers are slowed. Only clients that have stopped reading are disconnected.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,16 +12,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rivermark_types::limits::RANGE_BYTES_MAX;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 /// Replies that are expected to be smaller do not queue for the budget.
 pub const RESERVED_BYTES_MIN: usize = 256 * 1024;
-/// A client that reads nothing for this long is considered stalled.
-const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same while the budget is overrun.
-const OVERRUN_STALL_TIMEOUT: Duration = Duration::from_millis(200);
-/// Long enough to disconnect a stalled client, and shorter than the time that a node has to deliver a message.
-const OVERRUN_PAUSE: Duration = Duration::from_millis(400);
+/// A client whose socket accepts nothing for this long is considered stalled. TCP reports a reader's progress only in steps of 64 KiB
+/// or more.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub struct ReplyBudget {
@@ -40,8 +36,6 @@ struct State {
     large: BTreeMap<usize, usize>,
     waiting: VecDeque<(usize, oneshot::Sender<Share>)>,
     take_newest: bool,
-    /// While the budget is overrun: when the last pause began, and the bytes then.
-    pause: Option<(Instant, usize)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -85,16 +79,6 @@ impl State {
         let position = if self.take_newest { waiting.rposition(fits) } else { waiting.position(fits) }?;
         self.take_newest = !self.take_newest;
         self.waiting.remove(position)
-    }
-
-    /// Clients that read slowly are not disconnected, so a pause must end by itself. Further growth begins another one.
-    fn update_pause(&mut self) {
-        let counted = self.counted_with(0);
-        if !self.is_overrun_with(0) {
-            self.pause = None;
-        } else if self.pause.is_none_or(|(_, then)| counted > then + self.max / 8) {
-            self.pause = Some((Instant::now(), counted));
-        }
     }
 }
 
@@ -149,10 +133,8 @@ impl ReplyBudget {
         self.is_exhausted.load(Ordering::Relaxed)
     }
 
-    /// Until when messages and replies of unknown size must wait.
-    pub fn paused_until(&self) -> Option<Instant> {
-        let (since, _) = self.is_exhausted().then(|| self.state.lock().pause)??;
-        Some(since + OVERRUN_PAUSE).filter(|until| Instant::now() < *until)
+    pub fn is_overrun(&self) -> bool {
+        self.is_exhausted() && self.state.lock().is_overrun_with(0)
     }
 
     /// Accounts for bytes that already exist.
@@ -186,23 +168,22 @@ impl ReplyBudget {
                 Err(mut unwanted) => _ = std::mem::take(&mut unwanted.bytes),
             }
         }
-        state.update_pause();
+
         self.is_exhausted.store(state.is_exhausted(), Ordering::Relaxed);
     }
 
     /// Chooses the clients to disconnect, the largest first. `holders` lists each with its bytes and how long it has read nothing.
     pub fn select_evictions<T>(&self, holders: impl FnOnce() -> Vec<(T, usize, Duration)>) -> Vec<T> {
-        let (excess, stall_timeout) = {
+        let excess = {
             let state = self.state.lock();
             let wanted = state.waiting.iter().fold(0, |sum, (bytes, _)| sum + bytes);
             if state.max == 0 || wanted == 0 && state.counted_with(0) <= state.max {
                 return Vec::new();
             }
-            let timeout = if state.is_overrun_with(0) { OVERRUN_STALL_TIMEOUT } else { STALL_TIMEOUT };
-            ((state.counted_with(0) + wanted).saturating_sub(state.max), timeout)
+            (state.counted_with(0) + wanted).saturating_sub(state.max)
         };
         let mut holders = holders();
-        holders.retain(|(_, bytes, stalled)| *bytes > 0 && *stalled >= stall_timeout);
+        holders.retain(|(_, bytes, stalled)| *bytes > 0 && *stalled >= STALL_TIMEOUT);
         holders.sort_by_key(|(_, bytes, stalled)| Reverse((*bytes, *stalled)));
         let mut freed = 0;
         let needed = holders.into_iter().take_while(|(_, bytes, _)| {
@@ -264,16 +245,13 @@ mod tests {
         assert!(budget.select_evictions(holders).is_empty() && waiter.now_or_never().is_some());
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn an_overrun_pauses_once_for_each_step_of_growth() {
+    #[test]
+    fn the_budget_is_overrun_beyond_a_quarter_more() {
         let budget = budget();
         let mut shares: Vec<_> = (0..80).map(|_| budget.hold(MIB)).collect();
-        assert_eq!(budget.paused_until(), None);
-        for growth in [MIB, 9 * MIB] {
-            shares.push(budget.hold(growth));
-            tokio::time::sleep_until(budget.paused_until().expect("a pause")).await;
-            assert_eq!(budget.paused_until(), None);
-        }
+        assert!(budget.is_exhausted() && !budget.is_overrun());
+        shares.push(budget.hold(1));
+        assert!(budget.is_overrun());
         drop(shares);
         assert!(budget.held_bytes() == 0 && !budget.is_exhausted());
     }

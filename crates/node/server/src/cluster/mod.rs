@@ -5,6 +5,6 @@ pub(crate) mod handle;
 pub(crate) mod outbox;
 pub(crate) mod policies;
 pub(crate) mod reply;
-mod reply_size;
+pub(crate) mod reply_size;
 pub(crate) mod settings;
 pub(crate) mod shards;

@@ -10,9 +10,12 @@ use rivermark_types::{ShardId, StreamKey};
 
 use super::handle::ClusterHandle;
 
+/// The outcome of a write stays in its session for a while, beside the encoded reply.
+pub const WRITE_REPLY_COPIES: usize = 2;
+
 impl ClusterHandle {
     pub fn reply_bytes_at(&self, shard: ShardId, command: &Command) -> usize {
-        self.estimate(shard, |machine| machine.reply_bytes(command))
+        WRITE_REPLY_COPIES * self.estimate(shard, |machine| machine.reply_bytes(command))
     }
 
     pub fn command_reply_bytes(&self, command: &Command) -> usize {
@@ -32,7 +35,7 @@ impl ClusterHandle {
     pub fn step_reply_bytes(&self, step: &Step) -> usize {
         match step {
             Step::Command(command) => self.command_reply_bytes(command),
-            Step::Query(query) => self.query_reply_bytes(query),
+            Step::Query(query) => WRITE_REPLY_COPIES * self.query_reply_bytes(query),
         }
     }
 

@@ -94,11 +94,12 @@ impl Connection {
             Err(_) => self.pipeline.observe(self.socket_failed()),
             Ok(()) if self.work >= YIELD_BUDGET => {}
             Ok(()) if !self.is_written() => {
-                self.note_full();
+                self.stall.note_refused(Instant::now());
                 self.pipeline.observe(Event::SocketFull);
             }
-            Ok(()) => self.note_progress(),
+            Ok(()) => self.stall.note_accepted(),
         }
+        self.client.io_stats.set_stalled_for(self.stall.duration());
         self.count_output();
     }
 
@@ -111,7 +112,7 @@ impl Connection {
                     stats.writes.increase();
                     self.client.io_stats.add_output(written as u64);
                     self.output.advance(written);
-                    self.note_progress();
+                    self.stall.note_accepted();
                     self.work += written / BYTES_PER_WORK_UNIT;
                     self.touch();
                 }

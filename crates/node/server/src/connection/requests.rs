@@ -87,8 +87,7 @@ impl Connection {
         }
         let pause = self.node.clients.pauses.holds(is_write);
         // The client that asks for a pause must learn immediately that it has begun.
-        let pause =
-            pause.filter(|_| !dispatched.begins_pause()).or_else(|| self.overrun_pause(&dispatched.next));
+        let pause = pause.filter(|_| !dispatched.begins_pause());
         let kind = kind(&dispatched);
         if !self.pipeline.admit(kind, pause.is_some()) {
             if self.pipeline.fits_only_if_relaxed(kind) {
@@ -233,7 +232,8 @@ impl Connection {
                 let reserved = self.client.reserved.lock().take();
                 self.count_replies(reserved);
                 self.is_state_dirty = true;
-                self.pipeline.observe(Event::Completion { requests: 1, bytes: self.output.len() - before });
+                self.last_task_bytes = self.output.len() - before;
+                self.pipeline.observe(Event::Completion { requests: 1, bytes: self.last_task_bytes });
             }
         }
         self.write_messages(self.pipeline.output_max);

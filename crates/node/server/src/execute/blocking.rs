@@ -35,6 +35,7 @@ use self::conditions::{Conditions, group_conditions, read_conditions};
 use crate::clients::Client;
 use crate::clients::access::{Access, Permit};
 use crate::cluster::reply::{Answer, partly_applied, reply_error, unroutable};
+use crate::cluster::reply_size::WRITE_REPLY_COPIES;
 use crate::cluster::shards::Shards;
 
 /// The reading client, and the signals besides data and the deadline that can end its wait.
@@ -286,6 +287,8 @@ impl BlockedRead<'_, '_> {
                 wake = wait.woken() => Some(wake),
                 () = called(*waiter) => None,
             };
+            let reserved = client.budget.reserve(WRITE_REPLY_COPIES * wait.reply_bytes()).await;
+            *client.reserved.lock() = reserved;
             detect_disconnect().await;
             wake
         };

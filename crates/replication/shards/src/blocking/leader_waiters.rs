@@ -124,7 +124,7 @@ impl LeaderWaiters {
         }
         for effect in effects {
             for (waiter, index) in state.waiters.wake_readers_of_removed(effect) {
-                self.send_wakeups(&state, &[waiter], WaitEvent::GroupRemoved(index));
+                self.send_wakeup(&state, waiter, WaitEvent::GroupRemoved(index));
             }
             state.waiters.affected_by(effect);
         }
@@ -204,17 +204,21 @@ impl LeaderWaiters {
             if !woken.is_empty() && view.has_upcoming() {
                 replica.announce_commands(woken.len());
             }
-            self.send_wakeups(&state, &woken, WaitEvent::Woken);
+            for waiter in woken {
+                let bytes = match state.waiters.condition(waiter) {
+                    Some(WaitCondition::Group(wait)) => view.reply_bytes(wait),
+                    _ => 0,
+                };
+                self.send_wakeup(&state, waiter, WaitEvent::Woken(bytes));
+            }
             result
         })
     }
 
-    fn send_wakeups(&self, state: &State, woken: &[WaiterId], event: WaitEvent) {
-        for waiter in woken {
-            if let Some((tag, events)) = state.listeners.get(waiter) {
-                self.counters.wakes.increase();
-                let _ = events.send((*tag, event));
-            }
+    fn send_wakeup(&self, state: &State, waiter: WaiterId, event: WaitEvent) {
+        if let Some((tag, events)) = state.listeners.get(&waiter) {
+            self.counters.wakes.increase();
+            let _ = events.send((*tag, event));
         }
     }
 

@@ -54,6 +54,10 @@ impl<'a> View<'a> {
         self.upcoming.get().is_some_and(|keys| !keys.is_empty())
     }
 
+    pub fn reply_bytes(&self, GroupWait { keys, group, consumer, count, .. }: &GroupWait) -> usize {
+        keys.iter().map(|key| self.machine.delivery_bytes((key, group), consumer, *count)).sum()
+    }
+
     fn upcoming(&self, key: &StreamKey) -> u64 {
         let keys = self.upcoming.get_or_init(|| {
             let mut parts = self.replica.unanswered_parts(UPCOMING_COMMANDS_MAX, UPCOMING_BYTES_MAX);

@@ -178,6 +178,10 @@ impl Waiters {
         woken
     }
 
+    pub fn condition(&self, id: WaiterId) -> Option<&WaitCondition> {
+        self.waiters.get(&id).map(|waiter| &waiter.condition)
+    }
+
     pub fn has_group_readers(&self, key: &StreamKey) -> bool {
         self.queues.has_groups(key)
     }

@@ -48,6 +48,11 @@ impl Wait {
         Self { parked, deadline, counters }
     }
 
+    /// About how much the reader of a group will get from the leaders that have woken it.
+    pub fn reply_bytes(&self) -> usize {
+        self.parked.iter().filter(|parked| parked.woken).map(|parked| parked.reply_bytes).sum()
+    }
+
     /// Waits until a condition holds, a leader refuses it, or the deadline passes. May be called again after
     /// [`Wake::Woken`].
     /// Cancelling the call loses nothing.
@@ -90,6 +95,7 @@ struct ShardWait {
     registration: Option<Registration>,
     /// Whether it was woken and not rearmed since.
     woken: bool,
+    reply_bytes: usize,
     /// How long to wait after the leaders refused.
     pause: Option<Duration>,
 }
@@ -98,7 +104,16 @@ impl ShardWait {
     fn new(tracker: Arc<LeaderTracker>, condition: WaitCondition) -> Self {
         let search = LeaderSearch::new(&tracker);
         let presumed_leader = tracker.subscribe();
-        Self { tracker, condition, search, presumed_leader, registration: None, woken: false, pause: None }
+        Self {
+            tracker,
+            condition,
+            search,
+            presumed_leader,
+            registration: None,
+            woken: false,
+            reply_bytes: 0,
+            pause: None,
+        }
     }
 
     fn rearm(&mut self) {
@@ -141,7 +156,8 @@ impl ShardWait {
                 {
                     return Wake::GroupRemoved(key.clone(), wait.group.clone());
                 }
-                WaitEvent::Woken | WaitEvent::GroupRemoved(_) => {
+                WaitEvent::Woken(bytes) => {
+                    self.reply_bytes = bytes;
                     self.woken = true;
                     self.search.succeeded(&self.tracker);
                     return Wake::Woken;
@@ -154,7 +170,7 @@ impl ShardWait {
                     self.registration = None;
                     self.pause = self.search.unreachable(&self.tracker);
                 }
-                WaitEvent::NotUnderstood => {
+                WaitEvent::NotUnderstood | WaitEvent::GroupRemoved(_) => {
                     self.registration = None;
                     return Wake::NotUnderstood(self.tracker.shard());
                 }

@@ -200,8 +200,12 @@ impl Exchange {
             Some(Answer::Refusal(refusal)) => FinalAnswer::Refused(messages::refusal_from_wire(&refusal)),
             Some(Answer::Woken(woken)) => {
                 if let ReplyTarget::Wait { tag, events } = &pending.target {
-                    let _ = events
-                        .send((*tag, woken.removed_group.map_or(WaitEvent::Woken, WaitEvent::GroupRemoved)));
+                    let _ = events.send((
+                        *tag,
+                        woken
+                            .removed_group
+                            .map_or(WaitEvent::Woken(woken.reply_bytes as usize), WaitEvent::GroupRemoved),
+                    ));
                 }
                 return;
             }

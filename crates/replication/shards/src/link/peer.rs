@@ -229,10 +229,12 @@ impl LinkHandler {
 
     fn forward_wait_event(&mut self, tag: u64, event: WaitEvent) {
         let answer = match event {
-            WaitEvent::Woken | WaitEvent::GroupRemoved(_) if !self.guards.contains_key(&tag) => return,
-            WaitEvent::Woken => wire::answer::Answer::Woken(wire::Woken { removed_group: None }),
+            WaitEvent::Woken(_) | WaitEvent::GroupRemoved(_) if !self.guards.contains_key(&tag) => return,
+            WaitEvent::Woken(bytes) => {
+                wire::answer::Answer::Woken(wire::Woken { removed_group: None, reply_bytes: bytes as u64 })
+            }
             WaitEvent::GroupRemoved(index) => {
-                wire::answer::Answer::Woken(wire::Woken { removed_group: Some(index) })
+                wire::answer::Answer::Woken(wire::Woken { removed_group: Some(index), reply_bytes: 0 })
             }
             WaitEvent::Moved { leader } => {
                 self.guards.remove(&tag);

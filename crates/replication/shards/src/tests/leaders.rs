@@ -271,7 +271,7 @@ impl LeaderEndpoint for Endpoint {
         let leader = *self.cluster.leader.borrow();
         let event = match self.leads() {
             true if self.cluster.is_next(LeaderAction::Malformed) => WaitEvent::NotUnderstood,
-            true => WaitEvent::Woken,
+            true => WaitEvent::Woken(7),
             false => WaitEvent::Moved { leader },
         };
         events.send((tag, event)).expect("listened to");

@@ -264,8 +264,8 @@ async fn waits_are_woken_rearmed_moved_and_cancelled() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let waits = std::mem::take(&mut *peers.host.waits.lock());
-    waits[0].1.send((waits[0].0, WaitEvent::Woken)).expect("listened to");
-    assert_eq!(first.event().await, WaitEvent::Woken);
+    waits[0].1.send((waits[0].0, WaitEvent::Woken(7))).expect("listened to");
+    assert_eq!(first.event().await, WaitEvent::Woken(7));
     first.rearm();
     peers.host.saw("rearm 1").await;
     drop(second);

@@ -20,6 +20,8 @@ use crate::cluster::handle::ClusterHandle;
 
 /// How long a router may take to respond.
 const TIMEOUT: Duration = Duration::from_millis(750);
+/// Slows publishers until subscribers have caught up or are disconnected. It must stay well below [`TIMEOUT`].
+const OVERRUN_PAUSE: Duration = Duration::from_millis(300);
 /// Large messages get more time, by this rate.
 const BYTES_PER_MS_MIN: u64 = 4096;
 /// A delivery lets other tasks run after so many patterns and subscribers.
@@ -53,9 +55,6 @@ impl Local {
         if let Some(query) = &request.query {
             response.counts = self.subscribers.count(query).await;
         }
-        if let Some(until) = self.budget.paused_until().filter(|_| !request.messages.is_empty()) {
-            tokio::time::sleep_until(until).await;
-        }
         for message in &request.messages {
             let delivered = self.subscribers.deliver(message, &limit).await;
             response.receivers.push(delivered.receivers);
@@ -65,6 +64,9 @@ impl Local {
                 steps = 0;
                 tokio::task::yield_now().await;
             }
+        }
+        if self.budget.is_overrun() && response.receivers.iter().any(|count| *count > 0) {
+            tokio::time::sleep(OVERRUN_PAUSE).await;
         }
         response
     }

@@ -1,0 +1,57 @@
+//! Tells a client that reads slowly from one that has stopped. A full socket becomes writable only when megabytes have left it, so
+//! the connection tries it again from time to time.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+const PROBE_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(1);
+const ALLOWANCE_MAX: Duration = Duration::from_secs(8);
+
+#[derive(Debug, Default)]
+pub(super) struct Stall {
+    /// When the socket first and last refused bytes, unless it has accepted some since.
+    refused: Option<(Instant, Instant)>,
+    /// A client that has gone on after a pause may take a longer one.
+    allowance: Duration,
+}
+
+impl Stall {
+    pub(super) fn note_refused(&mut self, now: Instant) {
+        self.refused = Some((self.refused.map_or(now, |(first, _)| first), now));
+    }
+
+    pub(super) fn note_accepted(&mut self) {
+        if let Some((first, last)) = self.refused.take() {
+            self.allowance = self.allowance.max((last - first) * 3).min(ALLOWANCE_MAX);
+        }
+    }
+
+    /// It ends with the last attempt, so a node that was too busy to try blames no client.
+    pub(super) fn duration(&self) -> Duration {
+        self.refused.map_or(Duration::ZERO, |(first, last)| (last - first).saturating_sub(self.allowance))
+    }
+
+    pub(super) fn next_probe(&self) -> Option<Instant> {
+        self.refused
+            .map(|(first, last)| last + ((last - first) / 8).clamp(PROBE_INTERVAL_MIN, PROBE_INTERVAL_MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_has_gone_on_after_a_pause_gets_more_time() {
+        let (mut stall, now) = (Stall::default(), Instant::now());
+        for (pause_s, stalled_s) in [(1, 1), (3, 0), (20, 12), (20, 12)] {
+            stall.note_refused(now);
+            stall.note_refused(now + Duration::from_secs(pause_s));
+            assert_eq!(stall.duration(), Duration::from_secs(stalled_s));
+            stall.note_accepted();
+            assert_eq!((stall.duration(), stall.next_probe()), (Duration::ZERO, None));
+        }
+    }
+}
