@@ -24,7 +24,7 @@ use rivermark_types::limits::{
 
 pub use self::events::{Action, CloseMode, Event};
 use super::order::Footprint;
-use super::read_pace::{DataWritePace, ReadPace};
+use super::pace::{DataWritePace, ReadPace};
 
 /// Replaces [`CONNECTION_OUTPUT_BYTES_MAX`] while `maxmemory-clients` is exhausted.
 const SCARCE_OUTPUT_BYTES_MAX: usize = 64 * 1024;

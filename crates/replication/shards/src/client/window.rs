@@ -18,6 +18,7 @@ use bytes::Bytes;
 use rivermark_commands::batch::{Part, PartOutcome};
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::SessionId;
+use rivermark_types::limits::BATCH_COMMANDS_MAX;
 use tokio::time::Instant;
 
 use crate::endpoint::{ProposeAnswer, Refusal};
@@ -194,11 +195,14 @@ impl<R> Window<R> {
         self.unreleased_bytes = 0;
     }
 
-    /// The machine remembers outcomes until a later part acknowledges them. If these are large and no part is on its way, adds
+    /// The machine remembers outcomes until a later part acknowledges them. If these are large or many, and no part is on its way, adds
     /// one without submissions.
     pub(super) fn release(&mut self, outcomes: &[Outcome], now: Instant) {
         self.unreleased_bytes += outcomes.iter().map(Outcome::bulk_bytes).sum::<usize>();
-        if self.parts.is_empty() && self.unreleased_bytes >= RELEASED_BYTES_MIN {
+        let is_long = |outcome: &Outcome| matches!(outcome, Outcome::Transaction(steps) if steps.len() > BATCH_COMMANDS_MAX);
+        if self.parts.is_empty()
+            && (self.unreleased_bytes >= RELEASED_BYTES_MIN || outcomes.iter().any(is_long))
+        {
             self.push(Vec::new(), now);
         }
     }

@@ -323,7 +323,7 @@ fn the_outcomes_of_a_long_transaction_are_released_promptly() {
     run(async {
         let cluster = Cluster::new([]);
         let clients = clients(&cluster, true);
-        for (steps, proposals) in [(BATCH_COMMANDS_MAX, 1), (8 * BATCH_COMMANDS_MAX, 3)] {
+        for (steps, proposals) in [(BATCH_COMMANDS_MAX, 1), (BATCH_COMMANDS_MAX + 1, 3)] {
             let steps = vec![Step::Query(Query::XLen(key("s"))); steps];
             let long = Command::Transaction(Transaction { watches: Vec::new(), steps });
             clients.submit(SHARD, vec![long]).await.expect("applied");
