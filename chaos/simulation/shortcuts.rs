@@ -1,6 +1,7 @@
 //! Clients for the loops in which nodes save log entries or queries: XADD with a trim behind it, a consumer that waits for each
 //! entry, and readers of the same entries. They are alone on their streams, so they know every reply.
 
+pub mod assumptions;
 pub mod noack;
 
 use std::cell::Cell;

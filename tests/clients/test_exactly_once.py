@@ -76,6 +76,7 @@ def test_chaos_finds_one_invoice_for_each_order(tmp_path: Path) -> None:
     with running(f"exec {shlex.join(command)}", PYTHON, **variables) as run:
         assert run.process.wait(600) == 0
         confirmed = Counter(run.orders("processed"))
+        assert "is claimed again unless it is done: FULL" in run.output()
     report = json.loads((tmp_path / "report.json").read_text())
     assert {fault["fault"] for fault in report["faults"]} >= DEFAULT_FAULTS
     # With --unique a second invoice is a finding, and with --results a missing one.

@@ -17,6 +17,7 @@ fn changes_and_failed_logins_are_logged_with_user_address_and_outcome() {
     let cluster = Cluster::start(1, 1);
     let mut client = cluster.connect(0);
     client.command(&["XCFGSET", "missing\nforged", "RETAIN-AGE", "60"]).expect("a reply");
+    client.command(&["CONFIG", "SET", "requirepass hunter2", "now"]).expect("a reply");
     for line in [
         "ACL SETUSER ann on >hunter2 +@read",
         "ACL SETUSER bob hunter2",

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::thread::{self, sleep};
 use std::time::Duration;
 
+use rivermark_tests::cluster::expect_success;
 use rivermark_tests::keys::{exec, is_error, pipeline, run};
 use rivermark_tests::{Cluster, Connection, Reply};
 use rustix::process::Signal;
@@ -158,7 +159,7 @@ fn with_redirects_only_the_leader_keeps_a_shard_subscription() {
     assert_eq!(run(&mut cluster.connect(0), "SPUBLISH room 1"), Reply::Integer(3));
     run(&mut cluster.connect(0), "CONFIG SET cluster-redirects yes");
     let leader = cluster.status(0)["shards"][1]["leader"].as_u64().expect("a leader");
-    cluster.operate(&["cluster", "transfer-leader", "1", &(leader % 3 + 1).to_string()]);
+    expect_success(&cluster.operate(&["transfer-leader", "1", &(leader % 3 + 1).to_string()]));
     for subscriber in &mut subscribers {
         assert_eq!([next_kind(subscriber), next_kind(subscriber)], ["smessage", "sunsubscribe"]);
         assert_eq!(run(subscriber, "ECHO free").text().as_deref(), Some("free"));

@@ -75,7 +75,8 @@ def test_a_change_needs_the_unlock_the_token_and_the_same_origin(nodes: Nodes, d
     ann.ask("lock", form)
     assert (ann.ask(ADD, form).status, db.xlen("orders")) == (403, 1)
     log = Path(nodes.nodes[0]["log"]).read_text()
-    assert re.search(r"user=ann address=127.0.0.1:\d+ command=\"xadd\" db=0 key=orders", log) and "4111-1111" not in log
+    assert re.search(r'user="ann" address="127.0.0.1:\d+" action="xadd" db=0 subject="orders" outcome="ok"', log)
+    assert "4111-1111" not in log
 
 
 @pytest.mark.parametrize("change", ["DELUSER bob", "SETUSER bob off", "SETUSER bob resetpass >other"])

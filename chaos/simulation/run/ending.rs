@@ -50,6 +50,7 @@ pub(super) async fn run_final_checks(
         let found = [
             refusals::check(shared.plan.spec).await?,
             shortcuts::noack::check(shared.plan.spec.nodes).await?,
+            shortcuts::assumptions::check(shared.plan.spec).await.err().map(|error| format!("{error:#}")),
         ];
         shared.findings.borrow_mut().extend(found.into_iter().flatten());
     }
