@@ -1,8 +1,9 @@
 //! Real nodes whose clocks were all ahead.
 
+use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rivermark_tests::cluster::expect_success;
+use rivermark_tests::cluster::{binary, expect_success};
 use rivermark_tests::{Cluster, Reply, keys};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -60,4 +61,32 @@ fn a_time_that_is_ahead_keeps_running_holds_up_resharding_and_is_reset_for_good(
     cluster.restart_all();
     assert!(lead_ms(&cluster) < 1_000);
     assert_eq!(run(&cluster, "EXISTS long"), Reply::Integer(1));
+}
+
+#[test]
+fn no_key_is_moved_or_restored_into_a_shard_where_it_would_expire() {
+    let cluster = Cluster::start_with(1, 2, "enable-debug-command = \"yes\"");
+    let tool = |line: &str| {
+        let address = format!("--address=127.0.0.1:{}", cluster.http_port(0));
+        let output =
+            Command::new(binary()).args(line.split(' ')).arg(address).current_dir(cluster.data()).output();
+        String::from_utf8_lossy(&output.expect("the binary runs").stderr).into_owned()
+    };
+    run(&cluster, "SET a token PX 600000");
+    tool("backup before.backup");
+    run(&cluster, &format!("DEBUG SET-CLOCK-SKEW {HOUR_MS}"));
+    cluster.wait_until("the key expires", |cluster| run(cluster, "SET a other NX PX 1").text().is_some());
+    run(&cluster, "DEBUG SET-CLOCK-SKEW 0");
+    cluster.wait_until("the status reports the time", |it| {
+        it.status(0)["findings"].to_string().contains("time-ahead")
+    });
+    assert!(tool("restore --merge before.backup").contains("reset-time"));
+    run(&cluster, "SET b token PX 600000");
+    // The other shard is ahead too if it has happened to commit something meanwhile.
+    let holder = if run(&cluster, "RENAME b {a}b").is_error() { "b" } else { "{a}b" };
+    assert_eq!(run(&cluster, &format!("EXISTS {holder}")), Reply::Integer(1));
+    expect_success(&cluster.operate(&["reset-time"]));
+    assert_eq!(tool("restore --merge before.backup"), "");
+    assert!(!run(&cluster, "RENAME a {b}a").is_error());
+    assert_eq!(run(&cluster, "GET {b}a").text().as_deref(), Some("token"));
 }

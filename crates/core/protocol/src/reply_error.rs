@@ -316,6 +316,7 @@ reply_errors! {
     Displaced(key) => "ERR Both keys were created while the stream was being renamed. It is kept as '{}'",
     KeyReserved(shard) => "TRYAGAIN A stream that RENAME or COPY is moving from shard {} has not arrived in time, this command was not applied",
     MoveContended => "TRYAGAIN RENAME or COPY could not reserve its keys in time, this command was not applied",
+    TimesDiffer => "TRYAGAIN The shards of the two keys disagree about the time until `rivermark cluster reset-time` is run, this command was not applied",
     Resharded => "TRYAGAIN A slot has moved and this node has not learned its new shard in time, this command was not applied",
     Fenced => "TRYAGAIN Resharding has held up commands over several shards for too long, this command was not applied",
     Skipped => "TRYAGAIN Another command of this pipeline failed, this command was not applied",

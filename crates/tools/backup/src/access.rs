@@ -21,6 +21,9 @@ pub trait ShardAccess: Send + Sync + 'static {
     /// See [`rivermark_raft::complete_upgrade`].
     fn complete_upgrade(&self, need: Need) -> BoxFuture<'_, Result<(), String>>;
 
+    /// A shard whose time is ahead of the clocks.
+    fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>>;
+
     /// Makes sure that a shard's machine has the cluster's version.
     fn announce_version(&self, shard: ShardId) -> BoxFuture<'_, ()>;
 }

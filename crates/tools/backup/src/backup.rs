@@ -19,7 +19,9 @@ use crate::directories::Directories;
 use crate::live::read_cluster;
 use crate::reader::BackupFile;
 use crate::remote::{ConnectFuture, RemoteCluster};
-use crate::report::{totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore};
+use crate::report::{
+    totals, users_and_settings, warn_of_future, warn_of_missing, warn_of_unfinished_restore,
+};
 use crate::verify::verify;
 use crate::writer::{BackupSource, Writer};
 
@@ -157,6 +159,7 @@ fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Inst
     } else {
         say_err!("{report}")
     }
+    warn_of_future(source.moment);
     warn_of_missing(&source.missing_shards);
     warn_of_unfinished_restore(&source.topology);
     Ok(())

@@ -1,9 +1,11 @@
 //! Describes the contents of a backup.
 
+use std::time::SystemTime;
+
 use rivermark_cluster::{ClusterSettings, Setting, Topology};
 use rivermark_commands::command::StreamTotals;
 use rivermark_output::{human, printable, say_err};
-use rivermark_types::StreamKey;
+use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::catalog::ListedStream;
 use crate::chain::Policies;
@@ -78,6 +80,19 @@ pub(crate) fn warn_of_unfinished_restore(topology: &Topology) {
     if !topology.unfinished_restores().is_empty() {
         say_err!(
             "the backup is partial: a restore into its cluster was unfinished, so streams may be missing or incomplete"
+        );
+    }
+}
+
+/// A backup has its deadlines as dates in the cluster's time.
+pub(crate) fn warn_of_future(moment: UnixMillis) {
+    const TOLERATED_MS: u64 = 60_000;
+    let now = UnixMillis::new(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
+    if moment.since_ms(now) > TOLERATED_MS {
+        say_err!(
+            "warning: the backup's time is {} ahead of this machine's clock, so its locks, leases and other deadlines end that much later. If \
+             the status of its cluster has the finding `time-ahead`, run `rivermark cluster reset-time` and back up again",
+            human::duration(moment.since_ms(now))
         );
     }
 }

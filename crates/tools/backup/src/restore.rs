@@ -30,7 +30,8 @@ use crate::loads::Target;
 use crate::reader::BackupFile;
 use crate::remote::{ConnectFuture, RemoteCluster};
 use crate::report::{
-    counted, delayed, stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
+    counted, delayed, stream_name, totals, users_and_settings, warn_of_future, warn_of_missing,
+    warn_of_unfinished_restore,
 };
 use crate::restore::existing::{Mode, first_existing};
 use crate::restore::loader::{Loader, find_progress};
@@ -140,6 +141,7 @@ fn report_end(latest: &BackupFile, restored: &[Target<'_>], policies: &Policies,
         started.elapsed().as_secs_f64()
     );
     policies::report(restored, policies);
+    warn_of_future(latest.summary.moment);
     warn_of_missing(&latest.summary.missing_shards);
     warn_of_unfinished_restore(&latest.topology);
 }

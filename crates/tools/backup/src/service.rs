@@ -54,7 +54,17 @@ impl Service {
         self.shards.complete_upgrade(Need::Required(version)).await.map_err(Status::failed_precondition)
     }
 
+    async fn check_time(&self) -> Result<(), Status> {
+        match self.shards.shard_ahead().await {
+            None => Ok(()),
+            Some(shard) => Err(Status::failed_precondition(format!(
+                "the time of shard {shard} is ahead, so restored keys could expire at once: run `rivermark cluster reset-time` first"
+            ))),
+        }
+    }
+
     async fn propose(&self, commands: impl Iterator<Item = Command>) -> Result<Vec<Outcome>, Status> {
+        self.check_time().await?;
         let commands: Vec<_> = commands.collect();
         propose_in_order(&*self.shards, || Arc::clone(&self.raft.topology().borrow()), &commands).await
     }

@@ -16,7 +16,7 @@ use rivermark_commands::command::{
 use rivermark_commands::query::MISSING_SINCE;
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
-use rivermark_raft::Need;
+use rivermark_raft::{Need, TIME_AHEAD_MAX_MS};
 use rivermark_router::{ApplyReport, plan_move};
 use rivermark_shards::{pause_after, poll};
 use rivermark_types::{StreamKey, versions};
@@ -48,6 +48,12 @@ pub async fn execute(node: &Node, command: Command) -> Answer {
 
 async fn across(node: &Node, topology: &Topology, shard_pair: ShardPair, moved: Move) -> Answer {
     let shards = &node.shards;
+    let ahead = node.health_monitor.times_ahead().await;
+    let ahead_ms = |shard| ahead.get(&shard).copied().unwrap_or(0);
+    // A key's deadline, its leases and its ids are dates in its shard's time.
+    if ahead_ms(shard_pair.from).abs_diff(ahead_ms(shard_pair.to)) > TIME_AHEAD_MAX_MS {
+        return ReplyError::TimesDiffer.into();
+    }
     let is_ordered = require_outbox(node).await;
     if is_ordered.is_ok() && moved.kind == MoveKind::Copy {
         let need = Need::Preferred(versions::COPY_IDEMPOTENT_IDS);

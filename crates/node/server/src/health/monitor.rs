@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use parking_lot::Mutex;
 use rivermark_cluster::planner::{self, Absences, Plan};
 use rivermark_cluster::{Adoption, Topology};
 use rivermark_config::{Config, GoalFile, Role};
-use rivermark_raft::{ReplicaStatus, offload};
+use rivermark_raft::{ReplicaStatus, TIME_AHEAD_MAX_MS, offload};
 use rivermark_shards::stored_by;
 use rivermark_types::versions::FIRST;
 use rivermark_types::{NodeId, ShardId};
@@ -55,6 +56,8 @@ pub struct HealthMonitor {
     sampled: Mutex<wire::Workload>,
     leaderless: Mutex<Leaderless>,
     absences: Mutex<AbsenceTracker>,
+    /// Whether a shard's time was ahead at the last check.
+    was_time_ahead: AtomicBool,
     /// What `goal-file` held when it was last read; `None` if there is no such setting.
     pub goal_file: Mutex<Option<Result<GoalFile, String>>>,
     started: Instant,
@@ -91,6 +94,7 @@ impl HealthMonitor {
             sampled: Mutex::default(),
             leaderless: Mutex::default(),
             absences: Mutex::default(),
+            was_time_ahead: AtomicBool::new(false),
             goal_file: Mutex::default(),
             started,
             health,
@@ -294,12 +298,26 @@ impl HealthMonitor {
         status.hints.extend(self.goal_file_hints());
         status.hints.extend(clients::reported(responses.values().flatten()));
         status.hints.extend(self.passwords.lock().update(&topology, responses));
+        self.was_time_ahead
+            .store(status.shards.iter().any(|shard| shard.time_ahead_ms > TIME_AHEAD_MAX_MS), Relaxed);
         self.health.update(&mut status);
         self.events.observe(
             &status,
             responses.values().flatten().map(|answer| (answer.node, answer.replicas_rebuilt)),
         );
         status
+    }
+
+    /// The shards whose time is ahead, each with the milliseconds. It polls the nodes only if the last check has found any.
+    pub async fn times_ahead(&self) -> BTreeMap<ShardId, u64> {
+        if !self.was_time_ahead.load(Relaxed) {
+            return BTreeMap::new();
+        }
+        let shards = self.cluster_status().await.shards.into_iter();
+        shards
+            .map(|shard| (ShardId::new(shard.id), shard.time_ahead_ms))
+            .filter(|(_, ms)| *ms > TIME_AHEAD_MAX_MS)
+            .collect()
     }
 
     /// At the last check.

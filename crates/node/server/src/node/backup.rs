@@ -43,6 +43,10 @@ impl ShardAccess for NodeAccess {
         Box::pin(async { self.shards.query(query).await.map_err(|_| "a shard has no leader".to_owned()) })
     }
 
+    fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>> {
+        Box::pin(async { self.health_monitor.times_ahead().await.into_keys().next() })
+    }
+
     fn announce_version(&self, shard: ShardId) -> BoxFuture<'_, ()> {
         Box::pin(self.shards.announce_version(shard))
     }

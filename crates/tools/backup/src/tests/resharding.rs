@@ -190,6 +190,10 @@ impl ShardAccess for Migrating {
         ready(Ok(())).boxed()
     }
 
+    fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>> {
+        ready(None).boxed()
+    }
+
     fn announce_version(&self, _: ShardId) -> BoxFuture<'_, ()> {
         ready(()).boxed()
     }
