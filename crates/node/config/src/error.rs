@@ -30,6 +30,11 @@ pub enum ConfigError {
         /// A known key that is similar.
         meant: Option<&'static str>,
     },
+    /// The file has a setting of Redis, or one of the whole cluster.
+    #[error("{place}: `{key}` is no setting of a node: {advice}")]
+    Foreign { place: Location, key: String, advice: String },
+    #[error("{} is a configuration file of Redis. Rivermark reads TOML, with `key = value` and strings in quotes, as in deploy/rivermark.toml. For its settings:{advice}", file.display())]
+    RedisFile { file: PathBuf, advice: String },
     #[error("{place}: duplicate key `{key}`: remove one of the two")]
     Repeated {
         /// Where the key is given again.

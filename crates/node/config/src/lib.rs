@@ -18,6 +18,7 @@ pub mod logs;
 mod node_setting;
 mod output_limits;
 mod password;
+mod redis_conf;
 mod redis_version;
 pub mod rewrite;
 pub mod secret;

@@ -10,6 +10,7 @@ use toml_edit::{Document, Item, Value};
 
 use super::node_setting::NodeSetting;
 use super::{Config, ConfigError, SETTINGS};
+use crate::redis_conf;
 
 const VARIABLE_PREFIX: &str = "RIVERMARK_";
 /// Variables that the program uses although they are not settings.
@@ -55,6 +56,9 @@ impl RawSettings {
         };
         // The parser's own message would show the line, which may contain a password.
         let document = Document::parse(text.as_str()).map_err(|error| {
+            if let Some(advice) = redis_conf::advice_for_file(&text) {
+                return ConfigError::RedisFile { file: path.to_owned(), advice };
+            }
             let at = error.span().map_or(0, |span| span.start);
             let repeated = (error.message() == "duplicate key").then(|| key_at(&text, at));
             match repeated {
@@ -158,6 +162,9 @@ fn raw_value(document: &Document<&str>, item: &Item, setting: &NodeSetting) -> O
 fn unknown(key: &str, item: &Item, place: Location) -> ConfigError {
     if item.is_table() {
         return ConfigError::Section { place, name: key.to_owned() };
+    }
+    if let Some(advice) = redis_conf::advice(key) {
+        return ConfigError::Foreign { place, key: key.to_owned(), advice };
     }
     ConfigError::Unknown { place, key: key.to_owned(), meant: nearest(key) }
 }
