@@ -5,6 +5,7 @@
 
 mod access;
 mod certificates;
+mod directory;
 mod report;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
@@ -21,15 +22,14 @@ use rivermark_dial::http::http_get;
 use rivermark_input::ConnectionArguments;
 use rivermark_output::{say, say_err};
 use rustix::process::{Pid, Signal, kill_process};
-use serde::{Deserialize, Serialize};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::access::{Access, PASSWORD_VARIABLE, advertised_host};
 use self::certificates::{Certificates, Pair};
+use self::directory::{DataDirectory, SECRET};
 use self::report::{NodeReport, Report, TlsReport};
 use crate::args::DevArguments;
-use crate::secret;
 use crate::table::ReportFormat;
 
 const TLS_PORT_OFFSET: u16 = 1_000;
@@ -37,17 +37,6 @@ const KILL_AFTER: Duration = Duration::from_secs(5);
 const READY_POLL: Duration = Duration::from_millis(50);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const REPLICATION_MAX: u32 = 3;
-/// The file with the secret of the cluster.
-const SECRET: &str = "cluster-secret";
-
-/// The options with which a data directory was created. Later starts must use the same ones.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-struct ClusterOptions {
-    nodes: u16,
-    port: u16,
-    shards: u32,
-}
 
 struct Node {
     id: u64,
@@ -86,11 +75,12 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<ExitCode> {
     if arguments.tls && !is_certified {
         bail!("the certificates of --tls are issued for 127.0.0.1: use --bind 127.0.0.1 or 0.0.0.0");
     }
-    let data_dir = prepare_data_dir(&arguments)?;
+    let mut directory = DataDirectory::open(&arguments)?;
+    let data_dir = directory.path.clone();
     // Nodes with certificates need no secret.
     let secret = Some(data_dir.join(SECRET)).filter(|file| !arguments.tls && file.exists());
     let nodes = plan(&arguments, &data_dir);
-    check_ports(&nodes, arguments.tls)?;
+    check_ports(&nodes, arguments.tls, directory.is_unused)?;
     let certificates =
         arguments.tls.then(|| Certificates::prepare(&data_dir, arguments.nodes)).transpose()?;
     for node in &nodes {
@@ -115,12 +105,14 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<ExitCode> {
     }
     let mut cluster = Cluster { running, certificates, exits, format: arguments.format };
     let code = tokio::select! {
-        outcome = cluster.serve() => outcome?,
-        _ = terminate.recv() => ExitCode::SUCCESS,
-        _ = interrupt.recv() => ExitCode::SUCCESS,
+        outcome = cluster.serve(&mut directory) => outcome,
+        _ = terminate.recv() => Ok(ExitCode::SUCCESS),
+        _ = interrupt.recv() => Ok(ExitCode::SUCCESS),
     };
     cluster.stop().await;
-    Ok(code)
+    // A client may have written just before a signal.
+    directory.is_unused &= code.is_err();
+    code
 }
 
 struct Cluster {
@@ -132,7 +124,7 @@ struct Cluster {
 
 impl Cluster {
     /// Announces that the cluster is ready, then reports nodes that die, until none is left.
-    async fn serve(&mut self) -> anyhow::Result<ExitCode> {
+    async fn serve(&mut self, directory: &mut DataDirectory) -> anyhow::Result<ExitCode> {
         let addresses: Vec<String> =
             self.running.iter().map(|node| node.node.address(HTTP_PORT_OFFSET)).collect();
         tokio::select! {
@@ -144,6 +136,7 @@ impl Cluster {
                 bail!("node {id} exited before it was ready ({status}). Last lines of {log}:\n{tail}");
             }
         }
+        directory.is_unused = false;
         self.finish_upgrade().await;
         say!("{}", self.report().render(self.format)?);
         while let Some((index, status)) = self.exits.next().await {
@@ -224,38 +217,6 @@ fn is_own_child(pid: u32) -> bool {
         .is_some_and(|parent| parent == std::process::id())
 }
 
-fn prepare_data_dir(arguments: &DevArguments) -> anyhow::Result<PathBuf> {
-    let path = &arguments.data_dir;
-    rivermark_fs::create_durably(&rivermark_fs::OsFileSystem, path)
-        .with_context(|| format!("cannot create {}", path.display()))?;
-    let path = path.canonicalize()?;
-    let options = ClusterOptions { nodes: arguments.nodes, port: arguments.port, shards: arguments.shards };
-    let file = path.join("dev.toml");
-    match std::fs::read_to_string(&file) {
-        Ok(text) => {
-            let found: ClusterOptions =
-                toml_edit::de::from_str(&text).with_context(|| format!("cannot read {}", file.display()))?;
-            // The number of shards counts only at bootstrap, and the cluster may have been resharded since.
-            if (found.nodes, found.port) != (options.nodes, options.port) {
-                bail!(
-                    "{} contains a cluster created with --nodes {} --port {}: use the same options, or \
-                     choose another --data-dir",
-                    path.display(),
-                    found.nodes,
-                    found.port
-                );
-            }
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            // A cluster that began without a secret stays without one, because nodes that were added since do not know any.
-            secret::make(&path.join(SECRET))?;
-            std::fs::write(&file, toml_edit::ser::to_string(&options)?)?;
-        }
-        Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
-    }
-    Ok(path)
-}
-
 fn plan(arguments: &DevArguments, data_dir: &Path) -> Vec<Node> {
     (0..arguments.nodes)
         .map(|index| {
@@ -272,7 +233,12 @@ fn plan(arguments: &DevArguments, data_dir: &Path) -> Vec<Node> {
         .collect()
 }
 
-fn check_ports(nodes: &[Node], tls: bool) -> anyhow::Result<()> {
+fn check_ports(nodes: &[Node], tls: bool, is_new: bool) -> anyhow::Result<()> {
+    let remedy = if is_new {
+        "try another --port"
+    } else {
+        "stop the program that has it, or try another --port with another --data-dir"
+    };
     let mut ports = vec![(0, "RESP"), (RPC_PORT_OFFSET, "node RPC"), (HTTP_PORT_OFFSET, "HTTP")];
     if tls {
         ports.push((TLS_PORT_OFFSET, "RESP over TLS"));
@@ -285,7 +251,7 @@ fn check_ports(nodes: &[Node], tls: bool) -> anyhow::Result<()> {
                 format!("{} is not an address of this machine; try another --bind", address.ip())
             } else {
                 let port = address.port();
-                format!("port {port} ({purpose} of node {}) is not available; try another --port", node.id)
+                format!("port {port} ({purpose} of node {}) is not available; {remedy}", node.id)
             };
             return Err(error).context(advice);
         }

@@ -42,3 +42,16 @@ fn the_secret_that_a_node_shows_admits_a_command_without_its_configuration() {
     run(&rebalance).ends(1, "RIVERMARK_CLUSTER_SECRET");
     run(&format!("RIVERMARK_CLUSTER_SECRET={} {rebalance}", secret.trim())).printed();
 }
+
+#[test]
+fn a_failed_first_start_leaves_nothing_behind() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [port] = rivermark_tests::ports::free_ports();
+    let _occupant = std::net::TcpListener::bind(("127.0.0.1", port)).expect("a free port");
+    std::fs::write(directory.path().join("notes"), "mine").expect("written");
+    for path in [directory.path().join("a/b"), directory.path().to_owned()] {
+        run(&format!("rivermark dev --port {port} --data-dir {}", path.display()))
+            .ends(1, "; try another --port");
+        assert_eq!(run(&format!("ls {}", directory.path().display())).printed(), "notes\n");
+    }
+}

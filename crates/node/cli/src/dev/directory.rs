@@ -1,0 +1,104 @@
+//! The data directory of `rivermark dev`. A first start that fails leaves nothing in it, so the next one may have other options.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, TryLockError};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use serde::{Deserialize, Serialize};
+
+use crate::args::DevArguments;
+use crate::secret;
+
+/// The file with the secret of the cluster.
+pub const SECRET: &str = "cluster-secret";
+const OPTIONS: &str = "dev.toml";
+
+/// The options with which a data directory was created. Later starts must use the same ones.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct ClusterOptions {
+    nodes: u16,
+    port: u16,
+    shards: u32,
+}
+
+pub struct DataDirectory {
+    pub path: PathBuf,
+    /// While this is set, dropping the value removes what the start has created.
+    pub is_unused: bool,
+    /// The directories that did not exist, the deepest first.
+    created: Vec<PathBuf>,
+    earlier_names: BTreeSet<String>,
+    /// Keeps a second start from taking the files of this one for its own.
+    _lock: File,
+}
+
+impl DataDirectory {
+    pub fn open(arguments: &DevArguments) -> anyhow::Result<Self> {
+        let path = std::path::absolute(&arguments.data_dir)?;
+        let created = path.ancestors().take_while(|it| !it.exists()).map(Path::to_owned).collect();
+        rivermark_fs::create_durably(&rivermark_fs::OsFileSystem, &path)
+            .with_context(|| format!("cannot create {}", arguments.data_dir.display()))?;
+        let path = path.canonicalize()?;
+        let lock = File::open(&path)?;
+        let is_running = matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
+        let earlier_names = own_names(&path)?;
+        let is_unused = !is_running && !earlier_names.iter().any(|name| name.starts_with("node-"));
+        let directory = Self { path, is_unused, created, earlier_names, _lock: lock };
+        directory.record(&ClusterOptions {
+            nodes: arguments.nodes,
+            port: arguments.port,
+            shards: arguments.shards,
+        })?;
+        Ok(directory)
+    }
+
+    fn record(&self, options: &ClusterOptions) -> anyhow::Result<()> {
+        let file = self.path.join(OPTIONS);
+        if !file.exists() {
+            // A cluster that began without a secret stays without one, because nodes that were added since do not know any.
+            secret::make(&self.path.join(SECRET))?;
+        }
+        if self.is_unused || !file.exists() {
+            return Ok(fs::write(&file, toml_edit::ser::to_string(options)?)?);
+        }
+        let unreadable = || format!("cannot read {}", file.display());
+        let found: ClusterOptions =
+            toml_edit::de::from_str(&fs::read_to_string(&file).with_context(unreadable)?)
+                .with_context(unreadable)?;
+        // The number of shards counts only at bootstrap, and the cluster may have been resharded since.
+        ensure!(
+            (found.nodes, found.port) == (options.nodes, options.port),
+            "{} contains a cluster created with --nodes {} --port {}: use the same options, or choose another --data-dir",
+            self.path.display(),
+            found.nodes,
+            found.port
+        );
+        Ok(())
+    }
+}
+
+impl Drop for DataDirectory {
+    fn drop(&mut self) {
+        if !self.is_unused {
+            return;
+        }
+        // The error of the start matters more than one of these.
+        for name in own_names(&self.path).unwrap_or_default().difference(&self.earlier_names) {
+            let path = self.path.join(name);
+            let _ = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+        }
+        for directory in &self.created {
+            let _ = fs::remove_dir(directory);
+        }
+    }
+}
+
+/// The names in the directory that `rivermark dev` uses.
+fn own_names(path: &Path) -> std::io::Result<BTreeSet<String>> {
+    let names = fs::read_dir(path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    let mut names = names.collect::<std::io::Result<BTreeSet<_>>>()?;
+    names.retain(|name| name.starts_with("node-") || [SECRET, OPTIONS, "tls"].contains(&name.as_str()));
+    Ok(names)
+}
