@@ -1,6 +1,9 @@
 //! `rivermark lost-writes`: prints a file of dropped log entries as commands that redis-cli reads.
 //!
 //! Only XADD is printed that way. Other commands name entries by ids that are gone, or would destroy what was written since.
+//! Writes to values go to standard error, whole, so that a person can decide which to repeat.
+
+mod values;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,7 +14,7 @@ use rivermark_commands::{Batch, Command, DecodeError};
 use rivermark_output::human::utc;
 use rivermark_output::{printable, say, say_err};
 use rivermark_store::DroppedEntries;
-use rivermark_types::{DatabaseIndex, SessionId, ShardId};
+use rivermark_types::{DatabaseIndex, SessionId, ShardId, UnixMillis};
 
 /// A command can carry a whole moved stream as an argument.
 const DESCRIPTION_CHARS_MAX: usize = 400;
@@ -33,6 +36,7 @@ pub(crate) fn print(file: &Path) -> anyhow::Result<()> {
             continue;
         }
         let batch = Batch::decode(&payload).with_context(unknown)?;
+        script.stamp = batch.stamp.at;
         for part in &batch.parts {
             for (sequence, command) in (part.first_sequence..).zip(part.iter()) {
                 // A router resends a command after a leader change, and the shard applies it once.
@@ -53,6 +57,8 @@ pub(crate) fn print(file: &Path) -> anyhow::Result<()> {
 struct Script {
     /// The database that the lines so far have selected.
     database: DatabaseIndex,
+    /// That of the current log entry.
+    stamp: UnixMillis,
     lines: Vec<String>,
     /// Descriptions of the commands that are left out.
     others: Vec<String>,
@@ -65,6 +71,9 @@ impl Script {
             self.push_add(add);
         } else if command.change_transaction(|transaction| steps = std::mem::take(&mut transaction.steps)) {
             // Its steps follow.
+        } else if let Some(line) = values::line(&command, self.stamp) {
+            let database = command.keys().next().map_or(0, |key| key.database().get());
+            self.others.push(format!("in database {database}: {line}"));
         } else if let Command::Outbox(step) = &command {
             step.part().map(Transaction::unpack).transpose()?;
             self.others.push(format!("cross-shard: {}", describe(step)));
@@ -152,7 +161,7 @@ mod tests {
         ];
         assert_eq!(script.lines, expected);
         assert!(
-            matches!(&script.others[..], [only] if only.starts_with("k: Delete(")),
+            matches!(&script.others[..], [only] if only == r#"in database 0: DEL "k""#),
             "{:?}",
             script.others
         );

@@ -1,0 +1,135 @@
+//! Writes to values and keys as lines for redis-cli. Deadlines become dates, so that a repeated write does not last longer.
+
+use bytes::Bytes;
+use rivermark_commands::Command;
+use rivermark_commands::command::{
+    Comparison, ExistingOnly, ExpireCondition, HashWrite, ListWrite, SetCondition, SetExpiry, SetString,
+    SetWrite, SortedSetWrite, StringWrite, ValueWrite,
+};
+use rivermark_types::UnixMillis;
+
+use super::quote;
+
+/// The command's name, and the words after the key.
+type Words = (&'static str, String);
+
+/// `None` for other commands.
+pub(super) fn line(command: &Command, stamp: UnixMillis) -> Option<String> {
+    let (name, rest) = if let Command::Value(value) = command {
+        of_value(&value.write, stamp)
+    } else if let Command::Expire(expire) = command
+        && expire.condition == ExpireCondition::Always
+        && expire.existing_only == ExistingOnly::No
+    {
+        ("PEXPIREAT", expire.deadline.time(stamp).get().to_string())
+    } else if let Command::Delete(_) = command {
+        ("DEL", String::new())
+    } else if let Command::Persist(_) = command {
+        ("PERSIST", String::new())
+    } else {
+        return None;
+    };
+    Some(format!("{name} {} {rest}", quoted(command.keys().map(|key| key.name()))).trim_end().to_owned())
+}
+
+fn quoted<'a>(all: impl IntoIterator<Item = &'a Bytes>) -> String {
+    all.into_iter().map(|text| quote(text)).collect::<Vec<_>>().join(" ")
+}
+
+fn of_value(write: &ValueWrite, stamp: UnixMillis) -> Words {
+    match write {
+        ValueWrite::String(StringWrite::Set(set)) => of_set(set, stamp),
+        ValueWrite::String(StringWrite::Take) => ("GETDEL", String::new()),
+        ValueWrite::String(StringWrite::DeleteIf(comparison)) => ("DELEX", compared(comparison)),
+        ValueWrite::String(StringWrite::Increment(by)) => ("INCRBY", by.to_string()),
+        ValueWrite::Hash(HashWrite::Set { pairs, .. }) => {
+            ("HSET", quoted(pairs.iter().flat_map(|(field, value)| [field, value])))
+        }
+        ValueWrite::Hash(HashWrite::Delete(fields)) => ("HDEL", quoted(fields)),
+        ValueWrite::Hash(HashWrite::Increment(field, by)) => ("HINCRBY", format!("{} {by}", quote(field))),
+        ValueWrite::Set(SetWrite::Add(members)) => ("SADD", quoted(members)),
+        ValueWrite::Set(SetWrite::Remove(members)) => ("SREM", quoted(members)),
+        ValueWrite::SortedSet(write) => of_sorted_set(write),
+        ValueWrite::List(ListWrite::PushFront(items)) => ("LPUSH", quoted(items)),
+        ValueWrite::List(ListWrite::PushBack(items)) => ("RPUSH", quoted(items)),
+        ValueWrite::List(ListWrite::Set(index, item)) => ("LSET", format!("{index} {}", quote(item))),
+        ValueWrite::List(ListWrite::Remove(count, item)) => ("LREM", format!("{count} {}", quote(item))),
+        ValueWrite::List(ListWrite::Trim(range)) => ("LTRIM", format!("{} {}", range.start, range.stop)),
+    }
+}
+
+fn of_set(SetString { text, condition, expiry, .. }: &SetString, stamp: UnixMillis) -> Words {
+    let condition = match condition {
+        SetCondition::Always => String::new(),
+        SetCondition::IfMissing => " NX".to_owned(),
+        SetCondition::IfExists => " XX".to_owned(),
+        SetCondition::If(comparison) => format!(" {}", compared(comparison)),
+    };
+    let expiry = match expiry {
+        SetExpiry::Never => String::new(),
+        SetExpiry::Keep => " KEEPTTL".to_owned(),
+        SetExpiry::At(deadline) => format!(" PXAT {}", deadline.time(stamp).get()),
+    };
+    ("SET", format!("{}{condition}{expiry}", quote(text)))
+}
+
+fn compared(comparison: &Comparison) -> String {
+    match comparison {
+        Comparison::Equal(text) => format!("IFEQ {}", quote(text)),
+        Comparison::NotEqual(text) => format!("IFNE {}", quote(text)),
+    }
+}
+
+fn of_sorted_set(write: &SortedSetWrite) -> Words {
+    match write {
+        SortedSetWrite::Add(options, members) => {
+            let flags = [
+                ("NX", options.nx),
+                ("XX", options.xx),
+                ("GT", options.gt),
+                ("LT", options.lt),
+                ("INCR", options.incr),
+            ];
+            let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned());
+            let members = members.iter().map(|(score, name)| format!("{:?} {}", score.get(), quote(name)));
+            ("ZADD", flags.chain(members).collect::<Vec<_>>().join(" "))
+        }
+        SortedSetWrite::Remove(members) => ("ZREM", quoted(members)),
+        SortedSetWrite::RemoveRange(range) => {
+            ("ZREMRANGEBYSCORE", format!("{:?} {:?}", range.min.get(), range.max.get()))
+        }
+        SortedSetWrite::PopMin(count) => ("ZPOPMIN", count.unwrap_or(1).to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_protocol::commands::resolve;
+    use rivermark_protocol::{Parsed, Request};
+
+    use super::*;
+
+    fn printed(typed: &str) -> String {
+        let request = Request::from_arguments(typed.split(' '));
+        let Ok(Parsed::Command(command)) =
+            resolve(&request).and_then(|spec| spec.parse(&request, Default::default()))
+        else {
+            panic!("{typed}")
+        };
+        line(&command, UnixMillis::new(1000)).expect(typed).replace('"', "")
+    }
+
+    #[test]
+    fn a_write_is_printed_as_it_was_sent() {
+        let all = "SET k v IFEQ w KEEPTTL|GETDEL k|DELEX k IFNE w|INCRBY k -3|HSET k a 1 b 2|HDEL k a|HINCRBY k a 2|SADD k a b|SREM k a|\
+                   ZADD k XX GT 1.5 a -inf b|ZREM k a|ZREMRANGEBYSCORE k 0.5 inf|ZPOPMIN k 2|LPUSH k a|RPUSH k a b|LSET k -1 a|LREM k 0 a|\
+                   LTRIM k 1 -1|DEL k l|PERSIST k";
+        for typed in all.split('|').chain([&*format!("SET k {}", "v".repeat(5000))]) {
+            assert_eq!(printed(typed), typed);
+        }
+        assert_eq!(
+            [printed("SET k v NX EX 2"), printed("EXPIRE k 2")],
+            ["SET k v NX PXAT 3000", "PEXPIREAT k 3000"]
+        );
+    }
+}
