@@ -13,12 +13,15 @@ use anyhow::{Context, Result, bail};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rivermark_backup::InMemoryBackup;
+use rivermark_commands::command::{MergeRefusal, MergeResult};
 use rivermark_commands::{NoBlobs, Outcome, Query};
 use rivermark_oracle::accounts::Audit;
 use rivermark_oracle::queues::Queue;
 use rivermark_oracle::{EventKind, History, Operation};
+use rivermark_stream::inspect::GroupView;
 use rivermark_stream::{Machine, invariants};
 use rivermark_tests::Reply as Wire;
+use rivermark_workload::commands::field;
 use rivermark_workload::{Connection, Recorder, ValueClients};
 use tokio::time::{sleep, timeout};
 
@@ -157,6 +160,10 @@ impl Backups {
         for saved in &audited {
             let copy = format!("{RESTORED_PREFIX}{}", saved.key);
             findings.extend(accounts::check_restored(&mut connection, &copy, saved).await?);
+            if contents.version() >= rivermark_types::versions::MERGED_GROUPS {
+                findings.extend(self.undo_flush(backup, &contents, saved.key, &mut connection).await?);
+                check_invariants(machines, "after a merge into new groups");
+            }
             ask(&mut connection, &["DEL", &copy]).await?;
         }
         // Their dumps change as soon as their policies resume.
@@ -166,6 +173,49 @@ impl Backups {
             ask(&mut connection, &["DEL", &copy]).await?;
         }
         Ok(findings)
+    }
+
+    /// Deletes a restored copy, creates its groups again as workers would, and merges the backup into it after a dry run.
+    async fn undo_flush(
+        &self,
+        backup: &InMemoryBackup,
+        contents: &Machine,
+        name: &str,
+        connection: &mut Connection,
+    ) -> Result<Option<String>> {
+        let (copy, keys) = (format!("{RESTORED_PREFIX}{name}"), [key(name)]);
+        let saved = contents
+            .view_of(&keys[0], contents.last_stamp(), &NoBlobs)
+            .context("the backup has the stream")?;
+        let name_of = |group: &GroupView<'_>| String::from_utf8_lossy(group.name.as_bytes()).into_owned();
+        ask(connection, &["DEL", &copy]).await?;
+        for group in saved.groups() {
+            ask(connection, &["XGROUP", "CREATE", &copy, &name_of(&group), "$", "MKSTREAM"]).await?;
+        }
+        let merge = |is_dry_run| {
+            backup.merge(operator(self.cluster_id, self.nodes), &keys, RESTORED_PREFIX.as_bytes(), is_dry_run)
+        };
+        let before = ask(connection, &["DUMP", &copy]).await?;
+        let plan = merge(true).await?;
+        if ask(connection, &["DUMP", &copy]).await? != before || merge(false).await? != plan {
+            return Ok(Some(format!(
+                "the dry run for {copy} has changed it, or differs from the merge: {plan:?}"
+            )));
+        }
+        // The backup may have caught the stream during an import.
+        if plan == [MergeResult::Refused(MergeRefusal::Suspended)] {
+            return Ok(None);
+        }
+        for (group, live) in saved.groups().zip(ask(connection, &["XINFO", "GROUPS", &copy]).await?.items()) {
+            let policy = ask(connection, &["XINFO", "POLICY", &copy, &name_of(&group)]).await?;
+            let has_policy = field(&policy, "ackwait") != Some(&Wire::Integer(0));
+            if field(live, "last-delivered-id").and_then(Wire::text) != Some(group.cursor.to_string())
+                || has_policy != group.policy().is_some()
+            {
+                return Ok(Some(format!("a merge has left a group of {copy} as {live:?}, with {policy:?}")));
+            }
+        }
+        Ok(None)
     }
 
     /// Trims or deletes a restored copy, adds an entry, and merges the backup into it twice.
@@ -187,7 +237,7 @@ impl Backups {
             .extend_from_slice(ask(connection, &["XREVRANGE", &copy, "+", "-", "COUNT", "1"]).await?.items());
         for _ in 0..2 {
             let operator = operator(self.cluster_id, self.nodes);
-            let results = backup.merge(operator, &[key(name)], RESTORED_PREFIX.as_bytes()).await?;
+            let results = backup.merge(operator, &[key(name)], RESTORED_PREFIX.as_bytes(), false).await?;
             if ask(connection, &["XRANGE", &copy, "-", "+"]).await?.items() != expected {
                 return Ok(Some(format!("a merge has not undone {mistake:?}: {results:?}")));
             }

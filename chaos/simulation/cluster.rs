@@ -155,6 +155,7 @@ impl Machine {
             replication: spec.replication,
             lease_reads: spec.lease_reads,
             protected_mode: Live::new(false),
+            console_open: true,
             retry_ms_max: RETRY_MS_MAX,
             // Allows a `history-memory` of a few bytes.
             enable_debug_command: DebugAccess::Yes,

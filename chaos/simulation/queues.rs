@@ -3,6 +3,7 @@
 pub mod accounts;
 pub mod backup;
 mod policies;
+pub mod reports;
 pub mod routing;
 pub mod trimming;
 

@@ -166,6 +166,30 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'rivermark_groups{instance="a", shard="1", state="failing"}', values: 1x20 }
+      - { series: 'rivermark_policy_mismatches{instance="a", shard="1", cause="filter-field"}', values: 1x20 }
+      - { series: 'rivermark_policy_mismatches{instance="a", shard="2", cause="maxqueued"}', values: 1x20 }
+    alert_rule_test:
+      - { alertname: RivermarkFilterMatchesNothing, eval_time: 1m, exp_alerts: [] }
+      - { alertname: RivermarkOrderDoesNotFit, eval_time: 4m, exp_alerts: [] }
+      - { alertname: RivermarkEntriesFail, eval_time: 18m, exp_alerts: [] }
+      - alertname: RivermarkFilterMatchesNothing
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, shard: "1", cause: filter-field }
+            exp_annotations:
+              summary: "A group in shard 1 filters all entries out"
+              description: "The filter's field is misspelt or was renamed. `rivermark groups` names the group."
+      - alertname: RivermarkOrderDoesNotFit
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, shard: "2", cause: maxqueued }
+            exp_annotations:
+              summary: "The order of a group in shard 2 does not fit its entries"
+              description: "Busy keys fill MAXQUEUED, and hold up the others. `rivermark groups` names the group."
+
+  - interval: 1m
+    input_series:
       - { series: 'rivermark_dead_lettering_groups{instance="a", shard="1"}', values: 0 1x9 0x9 }
     alert_rule_test:
       - { alertname: RivermarkDeadLettersGrow, eval_time: 0m, exp_alerts: [] }
@@ -207,7 +231,7 @@ tests:
           - exp_labels: { severity: warning, shard: "1" }
             exp_annotations:
               summary: "An entry in shard 1 has waited for more than 15 minutes"
-              description: "`rivermark groups --sort wait` names the group. Add consumers."
+              description: "`rivermark groups --sort wait` names the group, and its page in the console says what the entries wait for."
 
   - interval: 1m
     input_series:
@@ -250,7 +274,7 @@ tests:
           - exp_labels: { severity: warning, shard: "1" }
             exp_annotations:
               summary: "The backlog of a group in shard 1 keeps growing"
-              description: "`rivermark groups` names the group. Add consumers."
+              description: "`rivermark groups` names the group, and its page in the console says what the entries wait for."
 
   - interval: 1m
     input_series:

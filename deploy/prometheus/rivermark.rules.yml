@@ -88,6 +88,26 @@ groups:
           summary: "A group in shard {{ $labels.shard }} has stopped reading at MAXQUEUED{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups` names the group, and `rivermark policy show` the entry that holds it up. Acknowledge that, or set MAXDELIVER."
 
+      - alert: RivermarkFilterMatchesNothing
+        expr: sum by (cluster, shard, cause) (rivermark_policy_mismatches{cause=~"filter-.*"}) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "A group in shard {{ $labels.shard }} filters all entries out{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: >-
+            {{ if eq $labels.cause "filter-field" }}The filter's field is misspelt or was renamed.{{ else }}The filter has another syntax or case.{{ end }}
+            `rivermark groups` names the group.
+
+      - alert: RivermarkOrderDoesNotFit
+        expr: sum by (cluster, shard, cause) (rivermark_policy_mismatches{cause!~"filter-.*"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The order of a group in shard {{ $labels.shard }} does not fit its entries{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: >-
+            {{ if eq $labels.cause "maxqueued" }}Busy keys fill MAXQUEUED, and hold up the others.{{ else }}Its field is misspelt or was renamed.{{ end }}
+            `rivermark groups` names the group.
+
       - alert: RivermarkEntriesLost
         expr: sum by (cluster, shard) (rivermark_groups{state="losing"}) > 0
         labels: { severity: critical }
@@ -111,12 +131,14 @@ groups:
           description: "`rivermark groups` names the group. Claim the entries in the console, or give the group a policy."
 
       - alert: RivermarkBacklogGrows
-        expr: sum by (cluster, shard) (rivermark_groups{state="behind"}) > 0
+        expr: >-
+          sum by (cluster, shard) (rivermark_groups{state="behind"}) > 0
+          unless sum by (cluster, shard) (rivermark_groups{state="behind"}) <= sum by (cluster, shard) (rivermark_policy_mismatches{cause="maxqueued"})
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "The backlog of a group in shard {{ $labels.shard }} keeps growing{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
-          description: "`rivermark groups` names the group. Add consumers."
+          description: "`rivermark groups` names the group, and its page in the console says what the entries wait for."
 
       - alert: RivermarkGroupsAbandoned
         expr: sum by (cluster, shard) (rivermark_groups{state="abandoned"}) > 0
@@ -132,7 +154,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "An entry in shard {{ $labels.shard }} has waited for more than 15 minutes{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
-          description: "`rivermark groups --sort wait` names the group. Add consumers."
+          description: "`rivermark groups --sort wait` names the group, and its page in the console says what the entries wait for."
 
       - alert: RivermarkEntriesStuck
         expr: time() - max by (cluster, shard) (rivermark_oldest_pending_timestamp_seconds > 0) > 3600
@@ -143,7 +165,9 @@ groups:
           description: "It was delivered and not acked. Claim it with XAUTOCLAIM, or fix the consumer that misses the XACK."
 
       - alert: RivermarkEntriesFail
-        expr: sum by (cluster, shard) (rivermark_groups{state="failing"}) > 0
+        expr: >-
+          sum by (cluster, shard) (rivermark_groups{state="failing"}) > 0
+          unless sum by (cluster, shard) (rivermark_groups{state="failing"}) <= sum by (cluster, shard) (rivermark_policy_mismatches{cause!="maxqueued"})
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -15,6 +15,25 @@ fn entries(cluster: &Cluster, stream: usize) -> Vec<Reply> {
 }
 
 #[test]
+fn a_group_that_was_created_again_gets_back_what_a_dry_run_announces() {
+    let (cluster, operator) = (Cluster::start(3, 3), Operator::new());
+    send(&cluster, "XADD jobs * n 1\nXADD jobs * n 2\nXADD jobs * n 3\nXGROUP CREATE jobs g 0");
+    send(&cluster, "XGROUP SETPOLICY jobs g ACKWAIT 1h\nXREADGROUP GROUP g ann COUNT 2 STREAMS jobs >");
+    let state =
+        || ["XPENDING jobs g", "XINFO POLICY jobs g", "XLEN jobs", "DBSIZE"].map(|line| send(&cluster, line));
+    let saved = state();
+    operator.succeeds(&cluster, "backup file", "1 stream");
+    send(&cluster, "FLUSHALL\nXGROUP CREATE jobs g 0 MKSTREAM");
+    let flushed = state();
+    for (options, expected) in [("--merge --dry-run", flushed), ("--merge", saved)] {
+        let printed =
+            operator.succeeds(&cluster, &format!("restore file {options}"), "gets its saved policy");
+        assert!(printed.contains("and 2 pending entries"), "{printed}");
+        assert_eq!(state(), expected, "{options}");
+    }
+}
+
+#[test]
 fn a_flushall_under_load_is_undone() {
     let (cluster, operator) = (Cluster::start(3, 3), Operator::new());
     for stream in 0..STREAMS {

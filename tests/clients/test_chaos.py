@@ -105,7 +105,7 @@ def test_the_usual_mistakes_are_found_and_each_has_its_fix(port: int, tmp_path: 
         ("fails-all", "--faults lost-reply", "dead_lettered", "until MAXDELIVER was reached"),
         ("repeats-results", "--faults kill-program", "written_twice", "XADD invoices IDMP"),
         ("starts-at-the-end", "--faults kill-program", "never_received", "do not send XGROUP SETID"),
-        ("has-no-timeout", "--faults pause --max-stall 2800ms", "stalled", "a timeout of a second or two"),
+        ("has-no-timeout", "--faults pause --max-stall 2800ms", "stalled", "a timeout of at most 3 s"),
         ("none", "--faults lost-reply,kill-all,kill-program --max-stall 5s --settle 60s", None, None),
     ],
 )

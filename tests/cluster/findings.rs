@@ -79,6 +79,7 @@ fn a_node_beyond_its_maxmemory_is_reported_with_the_shards_that_refuse_writes() 
     cluster.wait_until_healthy();
     let send = |node: u16, command: &[&str]| cluster.connect(node).command(command).expect("an answer");
     assert!(!send(0, &["XADD", "s", "*", "f", &"x".repeat(100_000)]).is_error());
+    assert!(!send(0, &["SET", "k", "v"]).is_error());
     for node in 0..3 {
         assert!(!send(node, &["CONFIG", "SET", "maxmemory", "50kb"]).is_error());
     }
@@ -89,7 +90,9 @@ fn a_node_beyond_its_maxmemory_is_reported_with_the_shards_that_refuse_writes() 
         "degraded",
         "has reached maxmemory, so it refuses writes from its clients",
     );
-    assert_eq!(cluster.doctor(1).expect("a report")["is_sound"], false);
+    let report = cluster.doctor(1).expect("a report");
+    assert_eq!(report["is_sound"], false);
+    assert!(report.to_string().contains("delete values, which take"), "{report}");
     assert_eq!(readiness(&cluster, 0), "ready\n");
 
     assert_eq!(send(0, &["DEL", "s"]), Reply::Integer(1));

@@ -105,7 +105,8 @@ def test_the_trim_preview_warns_of_unread_entries(page: Browser, nodes: Nodes, d
     page.submit("Keep entries", "yesterday")
     page.sees("is neither an id")
     page.submit("Keep entries", ids[4_060])
-    page.sees("deletes 4,060 entries", "3 groups have not read up to 4,000", "1 group has not acknowledged")
+    page.sees("deletes 4,060 entries", "60 entries stay pending, but cannot")
+    assert page.text().count("4,000 unread entries are never delivered") == 3
     page.inspect("trim")
     page.type("Keep entries", ids[0])
     assert "To confirm" not in page.text()
@@ -138,7 +139,7 @@ def test_an_entry_a_group_and_a_stream_are_deleted(page: Browser, nodes: Nodes, 
     page.sees("Deleted 1 entry.")
     page.open(nodes.url("group?name=orders&group=billing"))
     page.click("Delete the group")
-    page.sees("3 not read yet")
+    page.sees("3 unread entries are never delivered")
     page.submit("To confirm", "billing")
     page.click("Back")
     page.click("Delete the stream")

@@ -76,6 +76,22 @@ fn queued_entries_stay_behind_the_earlier_ones_of_their_key() {
 }
 
 #[test]
+fn paths_into_json_stay_paths() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run_all((1..=6).map(|id| format!("XADD jobs {id} body [{}]", id % 3)));
+    source.run(
+        "XGROUP CREATE jobs g 0; XGROUP SETPOLICY jobs g ACKWAIT 1h ORDERPATH body[0] FILTERPATH body[0]=1,2;
+         XREADGROUP GROUP g ann STREAMS jobs >",
+    );
+    for options in ["", "--check"] {
+        import(&source, &target, options).exits_with(0, &["Equal"]);
+    }
+    assert_eq!(policy(&mut target, "jobs g", "queued"), 2);
+    let read = "XREADGROUP GROUP g bob STREAMS jobs >";
+    assert_same(&mut source, &mut target, &["XADD jobs 7 body [0]", read, "XACK jobs g 2", read]);
+}
+
+#[test]
 fn entries_that_were_ready_before_their_group_was_ordered_stay_ready() {
     let (mut source, mut target, _clusters) = two_clusters();
     source.run_all((1..=4).map(|id| format!("XADD jobs {id} k a")));

@@ -78,9 +78,10 @@ fn sizes() {
     let begin = [&b"*3\r\n$6\r\nEXISTS\r\n$67108864\r\n"[..], &longest, b"\r\n"].concat();
     let header = b"$67100000\r\n".len();
     let remaining = 128 * MIB - begin.len() - header - 2;
-    for (bytes, expected) in
-        [(remaining, "-ERR command is larger than the server accepts\r\n"), (remaining + 1, "")]
-    {
+    for (bytes, expected) in [
+        (remaining, "-ERR command is larger than the server accepts, which is 16 MiB\r\n"),
+        (remaining + 1, ""),
+    ] {
         let last = format!("${bytes}\r\n");
         assert_eq!(
             response_to(&cluster, &[&begin, last.as_bytes(), &longest[..bytes], b"\r\n"]),

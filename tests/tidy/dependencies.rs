@@ -82,7 +82,7 @@ const MAP: &[(&str, &[&str])] = &[
 const PURE: &[(&str, &[&str])] = &[
     ("types", &["bytes", "chrono", "crc", "memchr", "thiserror"]),
     ("rdb", &["crc", "itoa", "thiserror"]),
-    ("commands", &["bytes", "thiserror"]),
+    ("commands", &["bytes", "serde", "serde_json", "thiserror"]),
     ("stream", &["bytes", "inline-array", "thiserror"]),
     ("cluster", &["bytes", "crc", "thiserror"]),
     ("router", &["thiserror"]),

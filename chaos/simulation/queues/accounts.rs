@@ -92,7 +92,11 @@ fn auditors(recorder: &Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Vec<Audit
         has_keys: true,
         prefix: &|number| hash_tag(number % spec.tags(), spec.tags()),
     };
-    (0..AUDITS).map(|number| Auditor::new(&options, number)).collect()
+    (0..AUDITS)
+        .map(|number| {
+            Auditor::new(&options, number).with_paths(spec.version >= rivermark_types::versions::PATHS)
+        })
+        .collect()
 }
 
 /// An audited stream in a backup.

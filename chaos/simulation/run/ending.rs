@@ -12,7 +12,7 @@ use crate::backup::Backups;
 use crate::clients::REPLY_TIMEOUT;
 use crate::cluster::latest_topology;
 use crate::history::{check_files_are_freed, disk_limit, erasure, loss, sharing};
-use crate::queues::{routing, trimming};
+use crate::queues::{reports, routing, trimming};
 use crate::trials::{Trials, hash_tags, refusals};
 use crate::world::TICK;
 use crate::{final_checks, memory_limit, redundancy, shortcuts, values};
@@ -100,6 +100,10 @@ async fn run_planned_checks(shared: &Shared) -> turmoil::Result {
             .extend(found.err().map(|error| format!("queues on two shards: {error:#}")));
         let found = trimming::check(shared.plan.spec, &tags, &shared.down, shared.plan.seed).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("trimmed queue: {error:#}")));
+    }
+    if shared.plan.checks_queues && latest_topology(&shared.machines).version() >= versions::FIELD_COUNTS {
+        let found = reports::check(shared.plan.spec.nodes).await;
+        shared.findings.borrow_mut().extend(found.err().map(|error| format!("reports: {error:#}")));
     }
     if shared.plan.erases {
         let found = erasure::check(shared.plan.spec, &tags, &shared.machines, shared.plan.seed).await;

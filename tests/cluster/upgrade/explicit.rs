@@ -24,6 +24,8 @@ fn stay_at_version_9(old: &Path) {
     expect_success(&cluster.operate(&["reshard", "2", "--wait-seconds", "120"]));
     let refusal = cluster.operate(&["reset-time"]).stderr;
     assert!(String::from_utf8_lossy(&refusal).contains("finish-upgrade"));
+    let with_path = ["XGROUP", "SETPOLICY", "s", "g", "FILTERPATH", "body.type=refund"];
+    assert!(cluster.connect(0).command(&with_path).expect("a reply").is_error());
     wait_for_version(&cluster, 9);
 
     (0..3).for_each(|node| save(&cluster, node));
@@ -32,6 +34,7 @@ fn stay_at_version_9(old: &Path) {
     replace_all(&mut cluster, &binary());
     expect_success(&cluster.operate(&["finish-upgrade"]));
     wait_for_version(&cluster, 10);
+    ok(&mut cluster.connect(0), &with_path.join(" "));
     assert_eq!(ok(&mut cluster.connect(1), "EXISTS lock s"), Reply::Integer(2));
 }
 

@@ -11,6 +11,7 @@ pub mod command;
 pub mod dead_letter;
 pub mod fields;
 pub mod outcome;
+pub mod path;
 pub mod policy;
 pub mod query;
 pub mod value;

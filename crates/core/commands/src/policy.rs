@@ -1,12 +1,20 @@
 //! Policies: what a group or a stream does by itself. `docs/queues.md` describes each option.
 
+mod field_counts;
+mod filter;
+mod job_state;
+mod locator;
 mod selection;
 
 use bytes::Bytes;
 use rivermark_types::glob::{glob_matches, is_literal};
 use rivermark_types::versions;
 
-pub use self::selection::{Filter, FilterError, Selection, SelectionChange};
+pub use self::field_counts::{FieldCount, FieldCounts, Mismatch};
+pub use self::filter::{Filter, FilterError, Miss};
+pub use self::job_state::JobState;
+pub use self::locator::{Locator, Notation};
+pub use self::selection::{Notations, Selection, SelectionChange};
 use crate::codec::wire_struct;
 use crate::outcome::Rejection;
 
@@ -107,7 +115,11 @@ impl GroupPolicy {
 impl GroupPolicyChange {
     /// The first cluster version that has these options.
     pub fn version(&self) -> u32 {
-        if self.selection == SelectionChange::default() { versions::QUEUES } else { versions::SELECTION }
+        if self.selection == SelectionChange::default() {
+            versions::QUEUES
+        } else {
+            self.selection.notations.version()
+        }
     }
 
     /// The policy after the change; `None` if there is none.
@@ -166,8 +178,10 @@ impl StreamPolicyChange {
 impl DefaultPolicy {
     /// The first cluster version that has these options.
     pub fn version(&self) -> u32 {
-        if self.group.as_ref().is_some_and(|group| group.selection != Selection::default()) {
-            versions::SELECTION
+        if let Some(group) = &self.group
+            && group.selection != Selection::default()
+        {
+            group.selection.notations.version()
         } else if self.stream.full_error {
             versions::ACCOUNTS
         } else {

@@ -53,12 +53,13 @@ reply_errors! {
     UnknownSubcommand(name, container) => "ERR unknown subcommand '{}'. Try {} HELP.",
     SubcommandSyntax(name, container) => "ERR unknown subcommand or wrong number of arguments for '{}'. Try {} HELP.",
     NoSuchKey => "ERR no such key",
-    CommandTooLarge => "ERR command is larger than the server accepts",
+    CommandTooLarge => "ERR command is larger than the server accepts, which is 16 MiB",
     Protocol(what) => "ERR Protocol error: {}",
 
     // Policies.
     OptionOutOfRange(option, range) => "ERR {} must be between {}",
     OptionTwice(option) => "ERR {} specified multiple times",
+    OptionNotAnInteger(option, expected) => "ERR value is not an integer or out of range: {} takes {}",
     OptionInvalid(option, reason) => "ERR {}: {}",
     PolicyNeedsAckWait => "ERR a policy needs ACKWAIT",
     MaxDeliverNeedsDeadLetter => "ERR MAXDELIVER needs DEADLETTER",
@@ -161,6 +162,7 @@ reply_errors! {
 
     // Values.
     WrongType => "WRONGTYPE Operation against a key holding the wrong kind of value",
+    DeadLetterIsValue(key) => "WRONGTYPE Operation against a key holding the wrong kind of value: the DEADLETTER '{}' is not a stream, so rename or delete it",
     ReplyTooLarge => "ERR The reply would hold more than the 256 MiB that the server returns at once: ask for fewer keys or a smaller range, or use HSCAN or SSCAN",
     IncrementOverflow => "ERR increment or decrement would overflow",
     DecrementOverflow => "ERR decrement would overflow",
@@ -262,7 +264,7 @@ reply_errors! {
     NotAllowedWhileSubscribed(command) => "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
     TooManySubscriptions => "ERR A connection may have at most 65536 subscriptions",
     ChannelTooLong => "ERR A channel or pattern may have at most 4096 bytes",
-    ChannelReserved(channel) => "ERR '{}' is the name of an event of Sentinel: publish to another channel",
+    ChannelReserved(channel) => "ERR '{}' is reserved for the events of Sentinel, as is every word after a + or a -: publish to another channel",
     PublishRefused => "CLUSTERDOWN This node cannot reach the majority of its cluster, the message was not published",
     PublishUnconfirmed => "TIMEOUT The majority of the cluster has not confirmed the message, some subscribers may have got it",
 

@@ -5,10 +5,12 @@
 //! A step is the work for one entry, pending entry, group or key: about a microsecond.
 
 use rivermark_commands::Command;
+use rivermark_commands::allowance::ReplySize;
 use rivermark_commands::command::{
     ConsumerRef, GroupReadFrom, GroupRef, MigrationCommand, References, Trim, TrimKeep, XAdd, XReadGroup,
     XTrim,
 };
+use rivermark_commands::policy::Notations;
 use rivermark_types::limits::{ALARM_STEPS_PER_BATCH, LIGHT_STEPS_MAX, SLICE_ENTRIES};
 use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 
@@ -185,20 +187,27 @@ pub(crate) fn of_group_read(view: &View<'_>, read: &XReadGroup, quota: u64) -> u
     passed.sum::<u64>() + of_delivery(view, read).min(quota)
 }
 
+const JSON_BYTES_PER_STEP: u64 = 256;
+
 /// The entries that a read passes before its first new one. If those fill a slice, it may search much further.
 fn of_selection(view: &View<'_>, stream: &Stream, group: &Group) -> Option<u64> {
     let (selector, mut passed, mut has_ended) = (Selector::new(group.selection()?, group), 0, false);
     let span = Span::starting_at(group.last_id.successor()?, SLICE_ENTRIES);
+    let parses_json = group.selection()?.notations != Notations::default();
     // A missing block leaves the end open.
     let _ = stream.entries.visit(span, view.blobs, |entry| {
-        has_ended = matches!(selector.decide(entry, &group.pending), Verdict::Deliver(_) | Verdict::Stop);
+        if parses_json {
+            passed += entry.kept_bytes() / JSON_BYTES_PER_STEP;
+        }
+        has_ended = passed > LIGHT_STEPS_MAX
+            || matches!(selector.decide(entry, &group.pending), Verdict::Deliver(_) | Verdict::Stop);
         passed += 1;
         !has_ended
     });
     Some(if has_ended {
         passed
     } else {
-        stream.entries.count_after(group.last_id, LIGHT_STEPS_MAX + 1, view.blobs)
+        stream.entries.count_after(group.last_id, LIGHT_STEPS_MAX + 1, view.blobs).max(passed)
     })
 }
 

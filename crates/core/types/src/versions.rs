@@ -76,3 +76,12 @@ pub const REMOVED_KEYS: u32 = 10;
 
 /// Leaders count their followers for WAIT.
 pub const COUNTED_FOLLOWERS: u32 = 10;
+
+/// ORDERPATH and FILTERPATH.
+pub const PATHS: u32 = 10;
+
+/// Groups count the entries that lack their fields, and the queued ones that they have not delivered.
+pub const FIELD_COUNTS: u32 = 10;
+
+/// A merge gives saved policies and cursors to groups that exist, and has a dry run.
+pub const MERGED_GROUPS: u32 = 10;

@@ -49,6 +49,11 @@ impl Arguments {
         let mut program = help::keep_examples_whole(path::expand_arguments(Self::program()));
         let matches = program.try_get_matches_from_mut(std::env::args_os()).unwrap_or_else(|error| {
             let first = std::env::args_os().nth(1).unwrap_or_default();
+            if first == "users" && error.kind() == clap::error::ErrorKind::UnknownArgument {
+                rivermark_output::say_err!(
+                    "rivermark: put all rules into one pair of quotes, as in 'on +@all -@dangerous'"
+                );
+            }
             help::suggest_nested(error, &program, &first.to_string_lossy()).exit()
         });
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())

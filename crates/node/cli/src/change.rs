@@ -4,6 +4,7 @@ mod add;
 mod arguments;
 mod consume;
 mod destructive;
+mod input;
 
 use std::process::ExitCode;
 

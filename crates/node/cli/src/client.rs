@@ -60,6 +60,8 @@ pub(crate) enum Failure {
 
 pub struct Client {
     addresses: Vec<HttpAddress>,
+    /// The name of the context that applies.
+    pub(crate) context: Option<String>,
     /// The position of the address in use.
     current: AtomicUsize,
     tls: Option<TlsConnector>,
@@ -117,8 +119,14 @@ impl Client {
         let files = arguments.tls.clone().or(files).unwrap_or_default();
         let tls = uses_tls.then(|| connector(&files)).transpose()?;
         let addresses = if given.is_empty() { vec![certified.unwrap_or(endpoint.address)] } else { given };
-        let client =
-            Self { addresses, current: AtomicUsize::new(0), tls, authorization: None, password_hint: "" };
+        let client = Self {
+            addresses,
+            context: arguments.context.clone(),
+            current: AtomicUsize::new(0),
+            tls,
+            authorization: None,
+            password_hint: "",
+        };
         client.choose_node().await;
         Ok(client)
     }

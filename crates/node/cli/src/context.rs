@@ -81,7 +81,10 @@ struct Context {
 /// # Errors
 /// The context does not exist, or the file is invalid.
 pub fn resolve(given: &ConnectionArguments) -> anyhow::Result<ConnectionArguments> {
-    Ok(selected(given)?.map_or_else(|| given.clone(), |context| context.under(given)))
+    Ok(selected(given)?.map_or_else(
+        || given.clone(),
+        |(name, context)| ConnectionArguments { context: Some(name), ..context.under(given) },
+    ))
 }
 
 /// # Errors
@@ -91,7 +94,7 @@ pub fn applies() -> anyhow::Result<bool> {
 }
 
 /// A context's credentials never go to another address, unless both are asked for.
-fn selected(given: &ConnectionArguments) -> anyhow::Result<Option<Context>> {
+fn selected(given: &ConnectionArguments) -> anyhow::Result<Option<(String, Context)>> {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let has_flag = given.address.is_some() || given.config.is_some();
     let name = given.context.clone().or_else(|| variable(CONTEXT_VARIABLE).filter(|_| !has_flag));
@@ -103,7 +106,9 @@ fn selected(given: &ConnectionArguments) -> anyhow::Result<Option<Context>> {
     let all = Contexts::read()?;
     let Some(name) = name.or_else(|| all.current.clone()) else { return Ok(None) };
     let context = all.get(&name)?.clone();
-    context.with_paths(|file| path::expand(file).map_err(anyhow::Error::msg)).map(Some)
+    context
+        .with_paths(|file| path::expand(file).map_err(anyhow::Error::msg))
+        .map(|context| Some((name, context)))
 }
 
 impl Context {

@@ -8,7 +8,8 @@ mod report;
 use std::process::ExitCode;
 
 use rivermark_inspect::policy::{
-    Creation, DefaultPolicies, PolicyChange, PolicyChangeResult, PolicyReport, PolicyTarget,
+    Creation, DefaultPolicies, GroupPolicyRow, PolicyChange, PolicyChangeResult, PolicyReport, PolicyTarget,
+    TrialRequest,
 };
 use rivermark_output::{say, say_err};
 
@@ -26,12 +27,9 @@ pub fn run(command: &PolicyCommand, read_endpoint: ReadEndpoint) -> ExitCode {
     with_client(&access.connection, read_endpoint, async |client| {
         let change = change_of(command);
         if let Some(change) = &change {
-            consent::to_retention(
-                client,
-                change,
-                matches!(command, PolicyCommand::Set(SetArguments { yes: true, .. })),
-            )
-            .await?;
+            let is_given = matches!(command, PolicyCommand::Set(SetArguments { yes: true, .. }));
+            consent::to_selection(client, change, is_given).await?;
+            consent::to_retention(client, change, is_given).await?;
             client
                 .change::<PolicyChangeResult>(&change.path())
                 .await
@@ -112,6 +110,13 @@ async fn show(client: &Client, target: &PolicyTarget, format: ReportFormat) -> a
         (ReportFormat::Table, None) => report::of_stream(&report),
     };
     say!("{text}");
+    if let [GroupPolicyRow { options: Some(options), mismatch: Some(_), .. }] = &report.groups[..]
+        && format == ReportFormat::Table
+    {
+        for warning in consent::trial(client, TrialRequest::new(target, options)).await {
+            say_err!("rivermark: warning: {}", warning.message);
+        }
+    }
     Ok(())
 }
 

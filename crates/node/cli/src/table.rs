@@ -49,6 +49,22 @@ impl Table {
         self
     }
 
+    /// Puts a column of numbers before the others, so that a narrow screen has it.
+    pub fn with_first(mut self, title: &str) -> Self {
+        if let Some(column) = self
+            .header
+            .iter()
+            .position(|it| it.eq_ignore_ascii_case(title))
+            .filter(|it| *it > self.text_columns)
+        {
+            self.header[self.text_columns..=column].rotate_right(1);
+            for row in &mut self.rows {
+                row[self.text_columns..=column].rotate_right(1);
+            }
+        }
+        self
+    }
+
     pub fn without_empty_columns(mut self) -> Self {
         for column in (0..self.header.len()).rev() {
             if self.rows.iter().all(|row| row[column].is_empty()) {

@@ -87,7 +87,11 @@ async fn set(client: &Client, arguments: &SetArguments) -> anyhow::Result<Verdic
         ensure!(!password.trim().is_empty(), "nothing was changed, because the new password is blank");
         command.extend(["resetpass", &format!(">{password}")].map(Text::of));
     }
+    let is_new = list(client).await.is_ok_and(|users| users.iter().all(|user| user.name != arguments.name));
     send(client, 0, command).await?;
+    if is_new {
+        say_err!("rivermark: created the user `{}`, who did not exist before", arguments.name);
+    }
     // The change may have ended this very login.
     let Ok(mut users) = list(client).await else {
         say_err!("rivermark: the change was made, but this login cannot list the users");

@@ -23,7 +23,7 @@ Examples:
   rivermark restore --match 'orders:*' --into restored: sunday.backup
   rivermark restore --no-retention --into old: january.backup
   rivermark restore --skip-existing sunday.backup
-  rivermark restore --merge --match orders sunday.backup";
+  rivermark restore --merge --dry-run --match orders sunday.backup";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = BACKUP_EXAMPLES)]
@@ -85,6 +85,9 @@ pub struct RestoreArguments {
     /// settings
     #[arg(long, conflicts_with_all = ["skip_existing", "abandon"])]
     pub(crate) merge: bool,
+    /// Only show what --merge would do. It loads the backup under temporary keys, and deletes them again
+    #[arg(long, requires = "merge", conflicts_with_all = ["skip_existing", "abandon"])]
+    pub(crate) dry_run: bool,
     /// Switch RETAIN-AGE, RETAIN-BYTES and RETAIN-ACKED 0 off in the restored streams, so that they keep all their entries
     #[arg(long)]
     pub(crate) no_retention: bool,

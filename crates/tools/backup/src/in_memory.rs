@@ -19,7 +19,7 @@ use crate::reader::BackupFile;
 use crate::remote::RemoteCluster;
 use crate::restore::existing::Mode;
 use crate::restore::loader::Loader;
-use crate::restore::merge::merge;
+use crate::restore::merge::{merge, mode};
 use crate::writer::Writer;
 
 const NAME: &str = "the backup in memory";
@@ -84,9 +84,10 @@ impl InMemoryBackup {
         operator: AdminClient,
         keys: &[StreamKey],
         prefix: &[u8],
+        is_dry_run: bool,
     ) -> anyhow::Result<Vec<MergeResult>> {
         let ((chain, catalog), remote) = (self.open()?, connect(operator).await?);
-        merge(&remote, &chain, &targets(&catalog, keys, prefix)).await
+        merge(&remote, &chain, &targets(&catalog, keys, prefix), mode(&remote, is_dry_run)?).await
     }
 
     fn open(&self) -> anyhow::Result<(Chain, Catalog)> {

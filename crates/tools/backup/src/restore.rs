@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::{Command, Setting, Topology};
-use rivermark_commands::command::MergeResult;
+use rivermark_commands::command::{MergeMode, MergeResult};
 use rivermark_output::{human, say, say_err};
 use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
@@ -42,6 +42,7 @@ const SKIPPED_NAMES_MAX: usize = 20;
 /// Marks the id of a restore with `--no-retention`. If a run could resume one of the other kind, only some streams would keep their entries.
 const NO_RETENTION_ID: u64 = 1 << 40;
 const MERGE_ID: u64 = 1 << 41;
+const DRY_RUN_ID: u64 = 1 << 42;
 
 /// # Errors
 /// A file is not intact, the cluster holds conflicting data, the restore was interrupted, or it skipped streams without
@@ -73,7 +74,9 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
     let selection_id = selection.id(latest.id());
     if arguments.merge {
-        return run_merge(&remote, &chain, targets, &policies, selection_id ^ MERGE_ID, started).await;
+        let id = selection_id ^ if arguments.dry_run { DRY_RUN_ID } else { MERGE_ID };
+        let mode = merge::mode(&remote, arguments.dry_run)?;
+        return run_merge(&remote, &chain, targets, &policies, mode, id, started).await;
     }
     let interrupted = find_interrupted(&remote.topology, &selection, selection_id)?;
     let mode = match interrupted {
@@ -116,6 +119,7 @@ async fn run_merge(
     chain: &Chain,
     targets: Vec<Target<'_>>,
     policies: &Policies,
+    mode: MergeMode,
     id: u64,
     started: Instant,
 ) -> anyhow::Result<()> {
@@ -123,13 +127,26 @@ async fn run_merge(
     // A cluster that cannot merge must not be left with an unfinished restore.
     remote.prepare_merges(&[]).await?;
     remote.propose(&Command::BeginRestore(id)).await?;
-    let results = merge::merge(remote, chain, &targets).await.context(UNFINISHED)?;
+    let results = merge::merge(remote, chain, &targets, mode).await.context(UNFINISHED)?;
     remote.propose(&Command::EndRestore(id)).await.context(UNFINISHED)?;
     let (created, existing): (Vec<_>, Vec<_>) =
         targets.into_iter().zip(results).partition(|(_, result)| *result == MergeResult::Created);
     let restored: Vec<_> = created.into_iter().map(|(target, _)| target).collect();
+    if mode == MergeMode::DryRun {
+        say!("dry run: nothing was changed");
+        say!(
+            "would restore {}",
+            totals(restored.iter().map(|target| target.listed).filter(|it| !has_expired(it)))
+        );
+        return merge::report(&existing, policies, mode);
+    }
     report(&restored, policies, "no users or settings");
-    let merged = merge::report(&existing, policies);
+    let merged = merge::report(&existing, policies, mode);
+    if mode == MergeMode::KeepGroups && !existing.is_empty() {
+        say_err!(
+            "warning: groups that exist get no saved policy or cursor until you run `rivermark cluster finish-upgrade` and merge again"
+        );
+    }
     report_end(chain.latest(), &restored, policies, started);
     merged
 }

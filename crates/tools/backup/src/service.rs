@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rivermark_audit::AuditEvent;
 use rivermark_cluster::{Topology, versions};
-use rivermark_commands::command::{Load, Merge, MergeRefusal, MergeResult};
+use rivermark_commands::command::{Load, Merge, MergeMode, MergeRefusal, MergeResult};
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_raft::{Need, RaftNode};
@@ -72,7 +72,10 @@ impl Service {
     async fn accept_merges(&self, request: Request<wire::MergeRequest>) -> Result<Vec<Merge>, Status> {
         self.check_cluster(&request.get_ref().cluster)?;
         self.require(versions::ACCOUNTS).await?;
-        request.get_ref().merges.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)
+        let merges: Vec<Merge> =
+            request.get_ref().merges.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
+        self.require(merges.iter().map(Merge::version).fold(0, u32::max)).await?;
+        Ok(merges)
     }
 }
 
@@ -172,8 +175,11 @@ impl Backup for Service {
     }
 
     async fn merge(&self, request: Request<wire::MergeRequest>) -> Reply<wire::MergeResponse> {
-        let event = AuditEvent::of_operator(request.remote_addr(), "restore merge", "");
+        let address = request.remote_addr();
         let merges = self.accept_merges(request).await?;
+        let is_dry_run = merges.iter().all(|merge| merge.mode == MergeMode::DryRun);
+        let event =
+            AuditEvent::of_operator(address, "restore merge", if is_dry_run { "dry run" } else { "" });
         let event = event.with_details(merges.iter().map(|merge| &merge.to.name()[..]));
         let outcomes = self.propose(merges.into_iter().map(|merge| Command::Merge(merge.into()))).await;
         event.finish(outcomes.as_ref().err().map(Status::message));

@@ -111,6 +111,7 @@ async function refresh() {
     document.title = page.title;
     for (const part of ["main", "nav", "#account"]) update(document.querySelector(part), page.querySelector(part));
     linkOlderEntries();
+    main.querySelectorAll("form").forEach(offerActions);
     if (document.activeElement !== focused) focused.focus({ preventScroll: true });
   }
   if (headlines() !== before) byId("announcement").textContent = headlines();
@@ -159,11 +160,21 @@ byId("waiting").onclick = () => {
   feed()?.parentElement.scrollIntoView();
 };
 
+// An action is offered if it applies to one of the selected entries.
+function offerActions(form) {
+  const selected = [...form.querySelectorAll("[data-excluded]:checked")];
+  for (const button of form.querySelectorAll("button[name=do]")) {
+    button.disabled = selected.length > 0 && selected.every((box) => box.dataset.excluded.split(" ").includes(button.value));
+  }
+}
+
 main.onclick = ({ target }) => {
-  if (!target.matches(".select-all")) return;
-  const boxes = [...target.form.querySelectorAll("[type=checkbox]")];
-  const wanted = boxes.some((box) => !box.checked);
-  for (const box of boxes) box.checked = wanted;
+  if (target.matches(".select-all")) {
+    const boxes = [...target.form.querySelectorAll("[type=checkbox]")];
+    const wanted = boxes.some((box) => !box.checked);
+    for (const box of boxes) box.checked = wanted;
+  }
+  if (target.form) offerActions(target.form);
 };
 
 // A confirmation belongs to the id that was previewed, not to one that was typed since.

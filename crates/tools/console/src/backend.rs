@@ -8,9 +8,11 @@ use std::net::SocketAddr;
 
 use async_trait::async_trait;
 use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest};
-use rivermark_inspect::peek::{Detail, DetailRequest};
+use rivermark_inspect::keys::{Channels, KeyListing, KeysRequest, ValuePage, ValueRequest};
+use rivermark_inspect::peek::{Detail, DetailRequest, DryRun, DryRunRequest};
 use rivermark_inspect::policy::{
     DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget, Removal, RemovalRequest,
+    TrialRequest, TrialWarning,
 };
 use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
@@ -87,6 +89,16 @@ pub trait User: Send + Sync {
     async fn dead_letters(&self, stream: Text, request: DeadLettersRequest) -> Result<DeadLetters, Failure>;
 
     async fn removal(&self, request: RemovalRequest) -> Result<Removal, Failure>;
+
+    async fn keys(&self, request: KeysRequest) -> Result<KeyListing, Failure>;
+
+    async fn value(&self, request: ValueRequest) -> Result<ValuePage, Failure>;
+
+    async fn dry_run(&self, request: DryRunRequest) -> Result<DryRun, Failure>;
+
+    async fn trial(&self, request: TrialRequest) -> Result<Vec<TrialWarning>, Failure>;
+
+    async fn channels(&self, pattern: Option<Text>) -> Result<Channels, Failure>;
 
     fn default_policies(&self) -> Result<DefaultPolicies, Failure>;
 

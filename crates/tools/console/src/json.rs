@@ -5,7 +5,8 @@ use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rivermark_inspect::clients::ClientsRequest;
-use rivermark_inspect::policy::{DeadLettersRequest, PolicyChange, PolicyTarget};
+use rivermark_inspect::keys::{KeysRequest, ValueRequest};
+use rivermark_inspect::policy::{DeadLettersRequest, PolicyChange, PolicyTarget, TrialRequest};
 use rivermark_inspect::search::SearchRequest;
 use rivermark_inspect::{EntriesRequest, ErrorBody, Failure, ListRequest, Parameters, SeriesRequest};
 
@@ -47,6 +48,17 @@ pub async fn answer(
                 let (user, request) = (user?, DeadLettersRequest::parse(query)?);
                 let report = user.policy(request.source.clone(), 0).await?;
                 Json(policies::letters(&*user, &report, request).await?).into_response()
+            }
+            "policy/trial" => Json(
+                policies::trial(&*user?, TrialRequest::of(&PolicyChange::parse("policy/set", query)?))
+                    .await?,
+            )
+            .into_response(),
+            "keys" => Json(user?.keys(KeysRequest::parse(query)?).await?).into_response(),
+            "value" => Json(user?.value(ValueRequest::parse(query)?).await?).into_response(),
+            "channels" => {
+                query.only(&["match"])?;
+                Json(user?.channels(query.text("match")).await?).into_response()
             }
             "users" => Json(user?.users()?).into_response(),
             "search" => Json(user?.search(SearchRequest::parse(query)?).await?).into_response(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rivermark_inspect::policy::{
     DeadLetters, DeadLettersRequest, LETTERS_MAX, LetterAction, PolicyChange, PolicyChangeResult,
-    PolicyReport, PolicyTarget, Removal, RemovalRequest,
+    PolicyReport, PolicyTarget, Removal, RemovalRequest, TrialRequest, TrialWarning,
 };
 use rivermark_inspect::{Failure, Id, Text};
 
@@ -71,6 +71,14 @@ pub async fn removal(user: &dyn User, change: &PolicyChange) -> Result<Removal, 
     match user.removal(request).await {
         Err(Failure::Missing(_)) => Ok(Removal::default()),
         found => found,
+    }
+}
+
+pub async fn trial(user: &dyn User, request: Option<TrialRequest>) -> Result<Vec<TrialWarning>, Failure> {
+    let Some(request) = request else { return Ok(Vec::new()) };
+    match user.trial(request).await {
+        Err(Failure::Missing(_)) => Ok(Vec::new()),
+        tried => tried,
     }
 }
 

@@ -19,7 +19,8 @@ use crate::login::{self, link_with_next};
 use crate::origin::Origin;
 use crate::ticket::{Signer, Ticket};
 use crate::views::{
-    clients, cluster, defaults, entry, frame, group, letters, lists, logs, policy, search, stream,
+    channels, clients, cluster, defaults, delayed, entry, frame, group, keys, letters, lists, logs, policy,
+    search, stream,
 };
 use crate::visit::Visit;
 
@@ -133,7 +134,16 @@ impl BrowserRequest<'_> {
             "streams" => lists::streams(&self.visit()?).await?,
             "groups" => lists::groups(&self.visit()?).await?,
             "stream" if self.query.word("at").is_some() => entry::page(&self.visit()?).await?,
-            "stream" => stream::page(&self.visit()?).await?,
+            "stream" => match stream::page(&self.visit()?).await {
+                Err(missing @ Failure::Missing(_)) => {
+                    keys::value(&self.visit()?).await.map_err(|_| missing)?
+                }
+                page => page?,
+            },
+            "delayed" => delayed::page(&self.visit()?).await?,
+            "keys" => keys::list(&self.visit()?).await?,
+            "key" => keys::value(&self.visit()?).await?,
+            "channels" => channels::page(&self.visit()?).await?,
             "group" => group::page(&self.visit()?).await?,
             "failed" => group::failed(&self.visit()?).await?,
             "search" => search::page(&self.visit()?).await?,

@@ -7,7 +7,8 @@ mod policy_action;
 use rivermark_inspect::peek::DetailRequest;
 use rivermark_inspect::policy::{DeadLettersRequest, PolicyTarget};
 use rivermark_inspect::{
-    EntriesRequest, Failure, Gap, GroupColumn, GroupRow, Id, ListRequest, Parameters, Text, link,
+    EntriesRequest, Entry, Failure, Gap, GroupColumn, GroupRow, Id, JobState, ListRequest, Parameters, Text,
+    link,
 };
 
 pub use self::policy_action::PolicyAction;
@@ -100,6 +101,28 @@ impl Action {
             Self::Drain => ("drain", "Drain", &[]),
             Self::Policy(action) => action.row(),
             Self::CloseClient => ("close", "Close a connection", &["client|kill", "client|list"]),
+        }
+    }
+
+    /// Why one of [`Self::ON_PENDING`] does not apply to a pending entry.
+    pub fn obstacle(self, entry: &Entry) -> Option<&'static str> {
+        if self == Self::Acknowledge {
+            return None;
+        }
+        if self == Self::SendAgain && entry.fields.is_empty() {
+            return Some("deleted from the stream, which leaves nothing to send");
+        }
+        match entry.delivery.as_ref()?.state() {
+            JobState::Queued => {
+                Some("queued, and will be delivered after the earlier entries of the same key")
+            }
+            JobState::Leased if self == Self::Reassign && entry.due_at.is_some() => {
+                Some("leased under a policy, and must be released first")
+            }
+            JobState::Waiting | JobState::Ready | JobState::Parked if self == Self::Release => {
+                Some("without a consumer already")
+            }
+            JobState::Leased | JobState::Waiting | JobState::Ready | JobState::Parked => None,
         }
     }
 

@@ -1,13 +1,17 @@
 //! The fields of entries, written as `name=value` or as JSON objects.
 
+mod csv;
+
 use std::fmt;
-use std::io::{BufRead, Cursor, Read};
+use std::io::{BufRead, Cursor};
 
 use serde::Deserializer;
 use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::text_file;
+
+pub use self::csv::read_csv;
 
 /// Names and values in their order. A name may occur twice.
 pub type Fields = Vec<(Vec<u8>, Vec<u8>)>;
@@ -71,25 +75,13 @@ impl<'de> Visitor<'de> for Members {
 ///
 /// # Errors
 /// The message has the number of the entry.
-pub fn read_objects(mut input: impl BufRead, mut each: impl FnMut(Fields) -> bool) -> Result<(), String> {
-    let unreadable = |error: std::io::Error| error.to_string();
-    let input: Box<dyn Read> = match input.fill_buf().map_err(unreadable)? {
-        [0xef, 0xbb, 0xbf, ..] => {
-            input.consume(3);
-            Box::new(input)
-        }
-        [0xff | 0xfe, ..] => {
-            let mut bytes = Vec::new();
-            input.read_to_end(&mut bytes).map_err(unreadable)?;
-            let text = text_file::decode(&bytes).ok_or("it is not UTF-8 text: save it with that encoding")?;
-            Box::new(Cursor::new(text.trim_start_matches(text_file::BYTE_ORDER_MARK).to_owned()))
-        }
-        _ => Box::new(input),
-    };
+pub fn read_objects(input: impl BufRead, mut each: impl FnMut(Fields) -> bool) -> Result<(), String> {
+    let input = decoded(input)?;
     let mut number = 0;
     for value in serde_json::Deserializer::from_reader(input).into_iter::<Box<RawValue>>() {
-        let value =
-            value.map_err(|error| format!("{error}: write one JSON object on each line, in UTF-8"))?;
+        let value = value.map_err(|error| {
+            format!("{error}: write one JSON object on each line, in UTF-8, or give --csv or --lines")
+        })?;
         let objects: Vec<&RawValue> = serde_json::from_str(value.get()).unwrap_or_else(|_| vec![&*value]);
         for object in objects {
             number += 1;
@@ -100,6 +92,55 @@ pub fn read_objects(mut input: impl BufRead, mut each: impl FnMut(Fields) -> boo
             if !each(fields) {
                 return Ok(());
             }
+        }
+    }
+    Ok(())
+}
+
+/// The input without a byte order mark, and in UTF-8 if it was UTF-16.
+fn decoded<'a>(mut input: impl BufRead + 'a) -> Result<Box<dyn BufRead + 'a>, String> {
+    let unreadable = |error: std::io::Error| error.to_string();
+    Ok(match input.fill_buf().map_err(unreadable)? {
+        [0xef, 0xbb, 0xbf, ..] => {
+            input.consume(3);
+            Box::new(input)
+        }
+        [0xff | 0xfe, ..] => {
+            let mut bytes = Vec::new();
+            input.read_to_end(&mut bytes).map_err(unreadable)?;
+            let text = text_file::decode(&bytes).ok_or("it is not UTF-8 text: save it with that encoding")?;
+            Box::new(Cursor::new(text.trim_start_matches(text_file::BYTE_ORDER_MARK).to_owned()))
+        }
+        [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] => {
+            return Err("it is compressed: pipe it through zcat or zstdcat".to_owned());
+        }
+        [b'P', b'K', 3, 4, ..] => {
+            return Err("it is a spreadsheet or an archive: save it as CSV, or unpack it".to_owned());
+        }
+        [_, 0, _, 0, ..] | [0, _, 0, _, ..] => {
+            return Err("it is not UTF-8 text: save it with that encoding".to_owned());
+        }
+        _ => Box::new(input),
+    })
+}
+
+/// Passes on each line that is not empty as the value of one field, until `each` returns false.
+///
+/// # Errors
+/// The input cannot be read.
+pub fn read_lines(
+    input: impl BufRead,
+    field: &[u8],
+    mut each: impl FnMut(Fields) -> bool,
+) -> Result<(), String> {
+    let mut input = decoded(input)?;
+    let start = input.fill_buf().map_err(|error| error.to_string())?;
+    let end = if start.trim_ascii_end().contains(&b'\r') && !start.contains(&b'\n') { b'\r' } else { b'\n' };
+    for line in input.split(end) {
+        let mut line = line.map_err(|error| error.to_string())?;
+        line.pop_if(|last| *last == b'\r');
+        if !line.is_empty() && !each(vec![(field.to_vec(), line)]) {
+            break;
         }
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! The entries of `/v1/entries`.
 
+use rivermark_commands::policy::JobState;
 use serde::{Deserialize, Serialize};
 
 use crate::decode::{Decoded, SEARCHED_BYTES_MAX, decode};
@@ -31,6 +32,9 @@ pub struct Entry {
     pub fields_left_out: u64,
     /// Present if the request names a group.
     pub delivery: Option<Delivery>,
+    /// When a delayed entry is due, or the lease or the wait of a pending one ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due_at: Option<u64>,
     /// The values in gzip, zstd or MessagePack as people can read them. Only a request that clips values gets these.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub decoded: Vec<DecodedValue>,
@@ -108,4 +112,18 @@ pub struct Delivery {
     /// It waits for an earlier entry with the same value in the group's ORDERFIELD.
     #[serde(default)]
     pub is_queued: bool,
+    /// `None` from a node of an earlier release.
+    pub state: Option<JobState>,
+}
+
+impl Delivery {
+    pub fn state(&self) -> JobState {
+        self.state.unwrap_or(if self.consumer.is_some() {
+            JobState::Leased
+        } else if self.is_queued {
+            JobState::Queued
+        } else {
+            JobState::Ready
+        })
+    }
 }

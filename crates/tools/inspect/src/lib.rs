@@ -5,6 +5,7 @@
 //! tables into time series. Nothing here reads a clock or a socket. Times are Unix milliseconds, and their names end in `_at`.
 
 pub mod clients;
+pub mod keys;
 pub mod peek;
 mod permissions;
 pub mod policy;
@@ -39,8 +40,10 @@ pub use parameters::{Parameters, link};
 pub use permissions::{Failure, Permissions, Visibility};
 pub use recording::Recording;
 pub use request::{Column, EntriesRequest, GroupColumn, ListRequest, StreamColumn};
+pub use rivermark_commands::policy::{JobState, Mismatch};
 pub use row::{
-    ConsumerRow, ErrorBody, Gap, GroupRow, GroupState, Listing, StreamRow, StuckConsumers, Totals, WorstGroup,
+    Bottleneck, ConsumerRow, ErrorBody, Gap, GroupRow, GroupState, Listing, StreamRow, StuckConsumers,
+    Totals, WorstGroup,
 };
 pub use series::{Point, Range, Series, SeriesRequest};
 pub use table::{Key, StatsScan, StreamRef, Table};

@@ -3,8 +3,10 @@
 use std::ops::RangeInclusive;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
+use rivermark_commands::policy::JobState;
 use rivermark_types::limits::DATABASES;
 
+use crate::request::choose;
 use crate::text::{Id, Text};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
@@ -95,6 +97,10 @@ impl Parameters {
     /// See [`Id::span`].
     pub fn span(&self, name: &str) -> Result<Option<(Id, Id)>, String> {
         self.word(name).map(|word| Id::span(&word)).transpose()
+    }
+
+    pub fn job_state(&self) -> Result<Option<JobState>, String> {
+        self.word("state").map(|word| choose("state", &word, &JobState::ALL, JobState::name)).transpose()
     }
 
     pub fn ids(&self) -> Result<Vec<Id>, String> {

@@ -1,11 +1,13 @@
 //! Reads one stream from the machine, without leaving a consumer, a cursor or a pending entry behind.
 
+mod dry_run;
 mod policy;
 mod removal;
 
 use std::cmp::Reverse;
 
 use rivermark_commands::Blobs;
+use rivermark_commands::policy::JobState;
 use rivermark_commands::query::Direction;
 use rivermark_stream::Machine;
 use rivermark_stream::inspect::{EntryView, GroupView, PendingView, StreamView};
@@ -19,6 +21,8 @@ use crate::row::{ConsumerRow, Gap, GroupRow, StreamRow};
 use crate::select::{self, Selection};
 use crate::table::Table;
 use crate::text::{Id, Text};
+
+pub use self::dry_run::{DryRun, DryRunRequest, DryRunStep, Effect, GroupEffects};
 
 /// No more entries are added to a response once it has this size.
 pub(crate) const RESPONSE_BYTES_TARGET: usize = 4 << 20;
@@ -76,11 +80,20 @@ impl Peek<'_> {
     ) -> Result<T, Failure> {
         let missing = || Failure::no_stream(stream, db);
         if !(self.may)(visibility, db, &stream.0) {
-            let sees_any = Visibility::ALL.iter().any(|visibility| (self.may)(*visibility, db, &stream.0));
+            let sees_any = Visibility::ALL[..=Visibility::Policy as usize]
+                .iter()
+                .any(|visibility| (self.may)(*visibility, db, &stream.0));
             return Err(if sees_any { Failure::may_not_run(visibility.command()) } else { missing() });
         }
         let key = StreamKey::new(DatabaseIndex::new(db).ok_or_else(missing)?, stream.0.clone());
-        read(self.machine.view_of(&key, self.now, self.blobs).ok_or_else(missing)?)
+        if let Some(view) = self.machine.view_of(&key, self.now, self.blobs) {
+            return read(view);
+        }
+        let kind = self.machine.key_view(&key, self.now).ok_or_else(missing)?.key_type();
+        let kind = if (self.may)(Visibility::Type, db, &stream.0) { kind.name() } else { "value" };
+        Err(Failure::Missing(format!(
+            "`{stream}` is not a stream, but a {kind}, which `rivermark get` shows"
+        )))
     }
 
     pub fn stream(
@@ -151,6 +164,18 @@ impl Peek<'_> {
         let from = request.from.map_or(EntryId::MIN, |id| id.0);
         let to = request.to.map_or(EntryId::MAX, |id| id.0);
         self.read((&request.stream, request.db), visibility, |view| {
+            if request.delayed {
+                let found: &mut dyn Iterator<Item = _> = if request.ids.is_empty() {
+                    &mut view.delayed_between(from, to)
+                } else {
+                    &mut request.ids.iter().flat_map(|id| view.delayed_between(id.0, id.0))
+                };
+                return Ok(self.fill(request, found, |(entry, due)| Entry {
+                    added_at: None,
+                    due_at: Some(due.get()),
+                    ..clipped(entry.id, Some(entry), request)
+                }));
+            }
             let Some(group) = &request.group else {
                 let found: &mut dyn Iterator<Item = EntryView> = match request.from {
                     _ if !request.ids.is_empty() => &mut request.ids.iter().filter_map(|id| view.entry(id.0)),
@@ -167,11 +192,14 @@ impl Peek<'_> {
                 }
                 _ if request.failed => &mut group.failed_between(&from, &to),
                 Some(_) => &mut group.pending_between(&from, &to),
+                None if request.state.is_some() => &mut group.pending_between(&from, &to),
                 None => &mut group.longest_idle_first(),
             };
+            let found = &mut found.filter(|pending| request.state.is_none_or(|state| state == pending.state));
             let may_read = (self.may)(Visibility::Entries, request.db, &request.stream.0);
             Ok(self.fill(request, found, |pending| Entry {
                 delivery: Some(delivery(&pending)),
+                due_at: pending.due.map(UnixMillis::get),
                 ..clipped(
                     pending.id,
                     may_read
@@ -224,7 +252,8 @@ pub(crate) fn delivery(pending: &PendingView<'_>) -> Delivery {
         consumer: pending.holder.map(|(name, _)| Text(name.as_bytes().clone())),
         delivered_at: pending.holder.map(|(_, time)| time.get()),
         deliveries: pending.deliveries,
-        is_queued: pending.is_queued,
+        is_queued: pending.state == JobState::Queued,
+        state: Some(pending.state),
     }
 }
 

@@ -1,10 +1,12 @@
 //! The permissions needed to see a stream, and the errors of a request.
 
+use rivermark_commands::outcome::KeyType;
+use rivermark_commands::value::ValueType;
 use serde::{Deserialize, Serialize};
 
 use crate::text::Text;
 
-/// A category of information about a stream. Each requires permission to run the command that would show it.
+/// A category of information about a key. Each requires permission to run the command that would show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Visibility {
     Stream,
@@ -13,11 +15,45 @@ pub enum Visibility {
     Pending,
     Entries,
     Policy,
+    Type,
+    Size,
+    Expiry,
+    String,
+    Hash,
+    Set,
+    SortedSet,
+    List,
 }
 
 impl Visibility {
-    pub const ALL: [Self; 6] =
-        [Self::Stream, Self::Groups, Self::Consumers, Self::Pending, Self::Entries, Self::Policy];
+    pub const ALL: [Self; 14] = [
+        Self::Stream,
+        Self::Groups,
+        Self::Consumers,
+        Self::Pending,
+        Self::Entries,
+        Self::Policy,
+        Self::Type,
+        Self::Size,
+        Self::Expiry,
+        Self::String,
+        Self::Hash,
+        Self::Set,
+        Self::SortedSet,
+        Self::List,
+    ];
+
+    pub fn of_contents(kind: KeyType) -> Self {
+        match kind {
+            KeyType::None => Self::Type,
+            KeyType::Stream => Self::Entries,
+            KeyType::Value(ValueType::String) => Self::String,
+            KeyType::Value(ValueType::Hash) => Self::Hash,
+            KeyType::Value(ValueType::Set) => Self::Set,
+            KeyType::Value(ValueType::SortedSet) => Self::SortedSet,
+            KeyType::Value(ValueType::List) => Self::List,
+        }
+    }
 
     /// The command's name as written in ACL SETUSER rules.
     pub fn command(self) -> &'static str {
@@ -28,6 +64,14 @@ impl Visibility {
             Self::Pending => "xpending",
             Self::Entries => "xrange",
             Self::Policy => "xinfo|policy",
+            Self::Type => "type",
+            Self::Size => "memory|usage",
+            Self::Expiry => "ttl",
+            Self::String => "get",
+            Self::Hash => "hgetall",
+            Self::Set => "smembers",
+            Self::SortedSet => "zrange",
+            Self::List => "lrange",
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The requests of the JSON routes, and their encoding as URLs.
 
+use rivermark_commands::policy::JobState;
 use serde::{Deserialize, Serialize};
 
 use crate::parameters::{Parameters, link};
@@ -152,6 +153,11 @@ pub struct EntriesRequest {
     pub group: Option<Text>,
     /// Only the failed ones among the pending entries, oldest first.
     pub failed: bool,
+    /// Only the pending entries in this state, oldest first.
+    pub state: Option<JobState>,
+    /// The entries that are not due yet, the earliest first.
+    #[serde(default)]
+    pub delayed: bool,
     pub limit: usize,
     /// Clips each name and value to this many bytes.
     pub bytes_max: Option<usize>,
@@ -170,6 +176,8 @@ impl EntriesRequest {
             ids: Vec::new(),
             group: None,
             failed: false,
+            state: None,
+            delayed: false,
             limit: LIMIT_DEFAULT,
             bytes_max: None,
             fields_max: None,
@@ -187,6 +195,8 @@ impl EntriesRequest {
             "id",
             "group",
             "failed",
+            "state",
+            "delayed",
             "limit",
             "bytes-max",
             "fields-max",
@@ -194,6 +204,11 @@ impl EntriesRequest {
         let (group, failed) = (given.text("group"), given.flag("failed")?);
         if failed && group.is_none() {
             return Err("`failed` needs `group`, because failed entries are tracked per group".to_owned());
+        }
+        let state = given.job_state()?;
+        let delayed = given.flag("delayed")?;
+        if (state.is_some() && group.is_none()) || (delayed && group.is_some()) {
+            return Err("`state` needs `group`, and `delayed` takes none".to_owned());
         }
         Ok(Self {
             stream: given.text("stream").ok_or("missing parameter `stream`, as in ?stream=orders")?,
@@ -203,6 +218,8 @@ impl EntriesRequest {
             ids: given.ids()?,
             group,
             failed,
+            state,
+            delayed,
             limit: given.number("limit", 0..=ENTRIES_MAX)?.unwrap_or(LIMIT_DEFAULT),
             bytes_max: given.number("bytes-max", 0..=u32::MAX as usize)?,
             fields_max: given.number("fields-max", 0..=u32::MAX as usize)?,
@@ -223,6 +240,8 @@ impl EntriesRequest {
             .with_all("id", self.ids.iter().map(Id::to_string))
             .with_all("group", &self.group)
             .with("failed", self.failed.to_string())
+            .with_all("state", self.state.map(JobState::name))
+            .with_all("delayed", self.delayed.then_some("true"))
             .with("limit", self.limit.to_string())
             .with_all("bytes-max", self.bytes_max.map(|max| max.to_string()))
             .with_all("fields-max", self.fields_max.map(|max| max.to_string()))

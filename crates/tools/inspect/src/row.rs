@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rivermark_commands::policy::Mismatch;
 use serde::{Deserialize, Serialize};
 
 use crate::account::{Account, DeadLetterCount, DeadLetterStats};
@@ -78,9 +79,10 @@ pub enum GroupState {
     Abandoned,
     #[default]
     Ok,
-    /// Consumers work, but the backlog keeps growing.
+    /// Consumers work, but the backlog keeps growing, or the group stays at MAXQUEUED.
     Behind,
-    /// An entry keeps failing, and no policy will move it away; or entries recently became dead letters. One state has both,
+    /// An entry keeps failing, and no policy will move it away; entries recently became dead letters; or the policy does not fit
+    /// the entries. One state has all three,
     /// because the nodes and command lines of earlier releases reject a state that they do not know.
     Failing,
     /// A consumer holds entries, and neither reads nor acknowledges.
@@ -127,6 +129,11 @@ pub struct GroupRow {
     pub queued: u64,
     /// Since when MAXQUEUED has kept the cursor where it is, if that makes the group `stopped`.
     pub queue_full_at: Option<u64>,
+    /// Why the policy does not fit the stream.
+    pub mismatch: Option<Mismatch>,
+    /// What most of the backlog waits for.
+    #[serde(default)]
+    pub bottleneck: Bottleneck,
     /// Pending entries that were delivered five times or more, or given up.
     pub failed: u64,
     /// Entries that were removed before the group finished them. Like the other totals, it is unknown until the cluster's upgrade
@@ -141,7 +148,7 @@ pub struct GroupRow {
     pub account: Option<Account>,
     /// `None` from a node of an earlier release.
     pub dead_letters: Option<DeadLetterStats>,
-    /// Entries that the group has read, without redeliveries.
+    /// Entries that the group has delivered, without redeliveries.
     pub delivered: Option<u64>,
     pub acked: Option<u64>,
     pub delivered_per_second: Option<f64>,
@@ -172,6 +179,17 @@ pub struct GroupRow {
     pub history: Vec<f64>,
     /// The consumers with the most pending entries. Empty unless the request names the stream.
     pub consumer_rows: Vec<ConsumerRow>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Bottleneck {
+    #[default]
+    Consumers,
+    /// Earlier entries of the same keys.
+    Order,
+    Retries,
+    MaxPending,
 }
 
 impl GroupRow {
@@ -239,6 +257,9 @@ pub struct Totals {
     /// Groups whose state is `stopped` because of MAXQUEUED.
     #[serde(default)]
     pub groups_at_maxqueued: u64,
+    /// Groups whose policy does not fit their stream.
+    #[serde(default)]
+    pub mismatches: BTreeMap<Mismatch, u64>,
     /// The number of groups in each state that occurs.
     pub groups: BTreeMap<GroupState, u64>,
     pub undelivered: u64,
@@ -280,6 +301,7 @@ impl Totals {
         if row.state != GroupState::Abandoned {
             self.add(&Self {
                 undelivered: row.undelivered,
+                mismatches: row.mismatch.map(|mismatch| (mismatch, 1)).into_iter().collect(),
                 pending: row.pending,
                 failed: row.failed,
                 oldest_undelivered_at: row.oldest_undelivered_at.filter(|_| !row.is_paused),
@@ -303,6 +325,9 @@ impl Totals {
         self.groups_with_deadletter += other.groups_with_deadletter;
         self.groups_dead_lettering += other.groups_dead_lettering;
         self.groups_at_maxqueued += other.groups_at_maxqueued;
+        for (mismatch, count) in &other.mismatches {
+            *self.mismatches.entry(*mismatch).or_default() += count;
+        }
         for (state, count) in &other.groups {
             *self.groups.entry(*state).or_default() += count;
         }

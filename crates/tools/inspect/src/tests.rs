@@ -3,7 +3,9 @@
 mod accounts;
 mod clients;
 mod decoding;
+mod keys;
 mod lists;
+mod mismatches;
 mod peeking;
 mod policies;
 mod requests;
@@ -103,6 +105,18 @@ impl Replica {
         while scan.step(&self.machine, &NoBlobs) {}
         let table = scan.finish();
         self.table.insert(table)
+    }
+
+    fn peek(&mut self) -> crate::peek::Peek<'_> {
+        self.scan();
+        let table = self.table.as_ref().expect("scanned");
+        crate::peek::Peek {
+            machine: &self.machine,
+            blobs: &NoBlobs,
+            table,
+            now: UnixMillis::new(self.now),
+            may: &|_, _, _| true,
+        }
     }
 
     /// The only group, after a scan.

@@ -33,6 +33,11 @@ impl Text {
         let text = str::from_utf8(&self.0).ok()?;
         text.chars().all(|c| !c.is_control() || matches!(c, '\n' | '\r' | '\t')).then_some(text)
     }
+
+    /// Whether it is readable but for escape sequences, as a coloured log line is.
+    pub fn is_text(&self) -> bool {
+        self.0.split(|byte| *byte == 0x1b).all(|part| Self(self.0.slice_ref(part)).readable().is_some())
+    }
 }
 
 impl AsRef<[u8]> for Text {
@@ -89,6 +94,26 @@ impl Id {
     /// See [`TimeId::check_plausible`].
     pub fn check_position(self, typed: &str) -> Result<(), String> {
         self.time().map_or(Ok(()), |_| TimeId::check_plausible(typed))
+    }
+
+    /// Like [`Self::check_position`], for a position before which all entries are deleted or skipped.
+    ///
+    /// # Errors
+    /// Also a number beyond the year 2286, unless the stream's own ids are of that size.
+    pub fn check_cut(self, typed: &str) -> Result<(), String> {
+        let number: u64 = typed.trim().parse().unwrap_or(0);
+        let is_like_ids = self.0.ms >= PLAUSIBLE_TIMES_MS.end && number / 10 <= self.0.ms;
+        if number < PLAUSIBLE_TIMES_MS.end || is_like_ids {
+            return self.check_position(typed);
+        }
+        let meant =
+            [number / 1000, number / 1_000_000].into_iter().find(|ms| PLAUSIBLE_TIMES_MS.contains(ms));
+        let question =
+            meant.map(|ms| format!(" Did you mean {ms}, which is {} UTC?", rivermark_output::human::utc(ms)));
+        Err(format!(
+            "a number is read as milliseconds, so {number} is beyond the year 2286.{} For the id, write {number}-0",
+            question.unwrap_or_default()
+        ))
     }
 }
 

@@ -2,12 +2,15 @@
 //!
 //! The machine keeps times for reads and claims, but none for acks, losses or the growth of a backlog. Scans observe those.
 
+mod current;
+
 use std::collections::BTreeMap;
 
+use rivermark_commands::policy::Mismatch;
 use rivermark_stream::inspect::{GroupView, StreamView};
 use rivermark_types::{EntryId, UnixMillis};
 
-use crate::account::{Account, DeadLetterStats};
+use self::current::{describe, is_failing, is_near_maxqueued};
 use crate::checkpoint::{Counter, Trend};
 use crate::growth::Growth;
 use crate::row::{GroupRow, GroupState, StuckConsumers};
@@ -17,7 +20,7 @@ const MINUTE_MS: u64 = 60_000;
 const STOPPED_AFTER_MS: u64 = MINUTE_MS;
 /// A consumer that holds an entry may be busy with a long job.
 const STOPPED_WHILE_PENDING_AFTER_MS: u64 = 15 * MINUTE_MS;
-/// A group that works off a backlog of few keys is at MAXQUEUED too, but its cursor moves.
+/// A group that works off a backlog of few keys is at MAXQUEUED too. Its cursor moves, so it is behind and not stopped.
 const QUEUE_FULL_AFTER_MS: u64 = 10_000;
 const STUCK_AFTER_MS: u64 = 45_000;
 const ABANDONED_AFTER_MS: u64 = 24 * 60 * MINUTE_MS;
@@ -28,8 +31,6 @@ const BEHIND_WAIT_MS_MIN: u64 = 5_000;
 const ALIVE_FOR_MS: u64 = 5 * MINUTE_MS;
 /// Rates are measured over at least this time, however often scans run.
 const WINDOW_MS: u64 = 5_000;
-/// How many of its oldest failed entries are checked for one that a group's policy has given up on.
-const FAILED_CHECKED_MAX: usize = 16;
 
 /// Two earlier samples of a value. Rates are measured from the older one.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -118,6 +119,8 @@ pub(crate) struct GroupTracker {
     waiting_at: Option<u64>,
     /// Since when MAXQUEUED has kept the cursor where it is.
     full_at: Option<u64>,
+    /// Since when entries have waited because of MAXQUEUED, even if the cursor moves.
+    near_full_at: Option<u64>,
     /// The last delivery, claim or acknowledgement, or the end of a pause.
     progress_at: u64,
     /// How many of the entries ever added the group has got or lost.
@@ -153,6 +156,9 @@ impl GroupTracker {
             row,
             ..Self::default()
         };
+        if is_near_maxqueued(group) && !tracked.row.is_paused {
+            tracked.near_full_at = tracked.waiting_at;
+        }
         tracked.count_consumers(group, past, moment.now);
         if let Past::Scanned(before) = past {
             tracked.continue_from(before, moment);
@@ -216,6 +222,7 @@ impl GroupTracker {
             || row.pending < old.pending
             || row.last_delivered_id > old.last_delivered_id;
         self.progress_at = self.progress_at.max(if progressed { moment.now } else { before.progress_at });
+        self.near_full_at = self.near_full_at.map(|at| at.min(before.near_full_at.unwrap_or(at)));
         if row.last_delivered_id == old.last_delivered_id {
             self.full_at = self.full_at.and(before.full_at.or(self.full_at));
         }
@@ -325,13 +332,17 @@ impl GroupTracker {
         let letters = row.dead_letters.get_or_insert_default();
         letters.last_at = self.trend.dead_lettered.grew_at;
         letters.is_growing = letters.last_at.is_some_and(|at| age(at) < RECENT_FOR_MS);
+        let stays_full = is_read
+            && row.queue_full_at.is_none()
+            && self.near_full_at.is_some_and(|at| age(at) >= QUEUE_FULL_AFTER_MS);
+        row.mismatch = group.mismatch().or(stays_full.then_some(Mismatch::MaxQueued));
         let conditions = [
             (GroupState::Abandoned, !is_leasing && unattended >= ABANDONED_AFTER_MS),
             (GroupState::Losing, row.last_lost_at.is_some_and(|at| age(at) < RECENT_FOR_MS)),
             (GroupState::Stopped, is_stalled || row.queue_full_at.is_some()),
             (GroupState::Stuck, row.stuck.is_some()),
-            (GroupState::Failing, letters.is_growing || is_failing(group)),
-            (GroupState::Behind, growth.is_some()),
+            (GroupState::Failing, letters.is_growing || is_failing(group) || group.mismatch().is_some()),
+            (GroupState::Behind, growth.is_some() || stays_full),
         ];
         row.problems = conditions.into_iter().filter(|(_, holds)| *holds).map(|(state, _)| state).collect();
         row.state = row.problems.first().copied().unwrap_or_default();
@@ -350,42 +361,4 @@ impl GroupTracker {
         let shrinking = shrinking.filter(|rate| is_draining && *rate > 0.0);
         row.done_in_ms = shrinking.map(|rate| (row.backlog() as f64 / rate * 1000.0) as u64);
     }
-}
-
-/// The part of a row that needs no earlier scan.
-fn describe(shard: u32, stream: &StreamView<'_>, group: GroupView<'_>, now: u64) -> GroupRow {
-    let (undelivered, totals) = (group.undelivered(), group.totals());
-    let account = Account::of(group);
-    GroupRow {
-        stream: Text(stream.key.name().clone()),
-        db: stream.key.database().get(),
-        shard,
-        group: Text(group.name.as_bytes().clone()),
-        undelivered: undelivered.map_or(0, |(_, count)| count),
-        pending: group.pending,
-        queued: group.queued(),
-        failed: group.failed,
-        lost: account
-            .map(|account| account.lost)
-            .or(totals.map(|totals| totals.missed.saturating_add(totals.lost))),
-        stream_lost: stream.policy().filter(|policy| policy.removes_acked).map(|_| stream.lost()),
-        account,
-        dead_letters: Some(DeadLetterStats::of(stream, group)),
-        delivered: totals.as_ref().map(|totals| totals.delivered),
-        acked: totals.as_ref().map(|totals| totals.acked),
-        last_delivered_id: Id(group.cursor),
-        oldest_undelivered_at: undelivered.and_then(|(first, _)| Id(first).time()),
-        oldest_pending_at: group.oldest_delivery().map(UnixMillis::get),
-        ack_wait_ms: group.policy().map(|policy| policy.ack_wait_ms),
-        is_paused: group.is_paused(UnixMillis::new(now)),
-        ..GroupRow::default()
-    }
-}
-
-/// Whether a failed entry needs a person. MAXDELIVER turns such entries into dead letters, except those that would loop.
-fn is_failing(group: GroupView<'_>) -> bool {
-    let Some(max @ 1..) = group.policy().map(|policy| policy.max_deliver) else { return group.failed > 0 };
-    let (from, to) = (EntryId::MIN, EntryId::MAX);
-    let mut oldest = group.failed_between(&from, &to).take(FAILED_CHECKED_MAX);
-    oldest.any(|entry| entry.holder.is_none() && entry.deliveries.is_none_or(|count| count >= max))
 }

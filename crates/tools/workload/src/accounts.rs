@@ -57,6 +57,12 @@ impl Auditor {
         }
     }
 
+    /// With paths, one of the keys of each entry is in JSON.
+    pub fn with_paths(mut self, has_paths: bool) -> Self {
+        self.chooser.has_paths = has_paths;
+        self
+    }
+
     /// What it records, which stays available if the run fails.
     pub fn audit(&self) -> Rc<RefCell<Audit>> {
         Rc::clone(&self.audit)

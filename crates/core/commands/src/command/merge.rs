@@ -1,6 +1,6 @@
 //! Puts a stream that was loaded from a backup in front of a live one.
 
-use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
+use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis, versions};
 
 use super::StreamCounters;
 use crate::codec::{wire_enum, wire_struct};
@@ -17,6 +17,17 @@ pub struct Merge {
     pub first_id: Option<EntryId>,
     /// Applies only if there is no live stream.
     pub deadline: Option<UnixMillis>,
+    pub mode: MergeMode,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MergeMode {
+    /// Live groups stay as they are. The other modes need `versions::MERGED_GROUPS`.
+    #[default]
+    KeepGroups,
+    Whole,
+    /// The result is that of `Whole`, but the live key stays as it is.
+    DryRun,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +52,28 @@ pub struct Merged {
     pub present: u64,
     /// Live groups whose cursor differs from that in the backup.
     pub cursors: Vec<Cursors>,
+    pub restored: Vec<RestoredGroup>,
+}
+
+/// What a live group has got from the backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoredGroup {
+    pub group: GroupName,
+    pub has_policy: bool,
+    /// With the number of pending entries.
+    pub cursor: Option<(EntryId, u64)>,
+}
+
+impl Merge {
+    pub fn version(&self) -> u32 {
+        if self.mode == MergeMode::KeepGroups { versions::ACCOUNTS } else { versions::MERGED_GROUPS }
+    }
+}
+
+impl Merged {
+    pub fn is_change(&self) -> bool {
+        self.entries + self.delayed + self.groups > 0 || !self.restored.is_empty()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,12 +102,14 @@ pub enum MergeRefusal {
 }
 
 wire_struct! {
-    Merge { from, counters, records, to, first_id, deadline }
-    Merged { entries, delayed, groups, present, cursors }
+    Merge { from, counters, records, to, mode: extended, first_id, deadline }
+    Merged { entries, delayed, groups, present, cursors, restored: extended }
+    RestoredGroup { group, has_policy, cursor }
     Cursors { group, live, saved, first_pending }
 }
 
 wire_enum! {
+    MergeMode { 0 => KeepGroups, 1 => Whole, 2 => DryRun }
     MergeResult { 0 => Created, 1 => Merged(merged), 2 => Refused(refusal), 3 => Kept { is_equal } }
     MergeRefusal { 0 => Incomplete, 1 => Changed, 2 => Diverged, 3 => Retention, 4 => Suspended, 5 => WrongType }
 }

@@ -121,7 +121,7 @@ impl Command {
             Self::Copy(it) => two(&it.from, &it.to), Named, Owner, FIRST, DENY_OOM, Planned, Whole, NO_DATA;
             Self::Restore(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole, NO_DATA;
             Self::Load(it) => one(&it.key), Named, Owner, BACKUPS, DENY_OOM, Planned, Whole, NO_DATA;
-            Self::Merge(it) => two(&it.from, &it.to), Named, Owner, ACCOUNTS, ALLOW_OOM, Planned, Whole, NO_DATA;
+            Self::Merge(it) => two(&it.from, &it.to), Named, Owner, it.version(), ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::FlushDatabase(database) =>
                 Keyless, Database(Some(*database)), Everywhere, FIRST, ALLOW_OOM, Planned,
                 Removal(Slice::Flush { database: *database, from: KeyPosition::START }), NO_DATA;

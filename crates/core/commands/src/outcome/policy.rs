@@ -4,7 +4,7 @@ use rivermark_types::UnixMillis;
 
 use crate::codec::wire_struct;
 use crate::dead_letter::Origin;
-use crate::policy::{GroupPolicy, StreamPolicy};
+use crate::policy::{FieldCounts, GroupPolicy, StreamPolicy};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupPolicyInfo {
@@ -26,6 +26,7 @@ pub struct GroupPolicyInfo {
     /// Entries that were removed before their delivery; `None` until the cluster's upgrade is complete.
     pub missed: Option<u64>,
     pub passed: PassedEntries,
+    pub fields: FieldCounts,
 }
 
 /// The entries that the cursor has passed without delivering them.
@@ -83,7 +84,7 @@ wire_struct! {
     Account { offered, acknowledged, open, dead_lettered, discarded, lost, filtered }
     AccountInfo { account, origins, redriven_bytes, is_suspended }
     GroupPolicyInfo {
-        policy, pause_ms, leased, waiting, ready, next_due, redelivered, dead_lettered, owed, lost, passed: extended,
+        policy, pause_ms, leased, waiting, ready, fields: extended, next_due, redelivered, dead_lettered, owed, lost, passed: extended,
         missed
     }
     PassedEntries { queued, filtered }

@@ -1,9 +1,10 @@
-//! ORDERFIELD, MAXQUEUED and FILTER, which select the entries that a read may get by their fields.
+//! ORDERFIELD, ORDERPATH, MAXQUEUED, FILTER and FILTERPATH, which select the entries that a read may get by their fields.
 
 use bytes::Bytes;
 use rivermark_types::limits::MAX_QUEUED_DEFAULT;
+use rivermark_types::versions;
 
-use super::changed_name;
+use super::{Filter, Locator, Notation, changed_name};
 use crate::codec::wire_struct;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,6 +14,7 @@ pub struct Selection {
     pub max_queued: u64,
     /// The text of a [`Filter`].
     pub filter: Option<Bytes>,
+    pub notations: Notations,
 }
 
 /// The options of a [`Selection`] that a command names. An empty text removes its option.
@@ -21,16 +23,30 @@ pub struct SelectionChange {
     pub order_field: Option<Bytes>,
     pub max_queued: Option<u64>,
     pub filter: Option<Bytes>,
+    pub notations: Notations,
+}
+
+/// With a path, `order_field` is ORDERPATH, and `filter` is FILTERPATH. An option without a text has the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Notations {
+    pub order: Notation,
+    pub filter: Notation,
 }
 
 wire_struct! {
-    Selection { order_field, max_queued, filter }
-    SelectionChange { order_field, max_queued, filter }
+    Notations { order, filter }
+    Selection { notations: extended, order_field, max_queued, filter }
+    SelectionChange { notations: extended, order_field, max_queued, filter }
 }
 
 impl Default for Selection {
     fn default() -> Self {
-        Self { order_field: None, max_queued: MAX_QUEUED_DEFAULT, filter: None }
+        Self {
+            order_field: None,
+            max_queued: MAX_QUEUED_DEFAULT,
+            filter: None,
+            notations: Notations::default(),
+        }
     }
 }
 
@@ -42,7 +58,21 @@ impl Selection {
     }
 
     pub fn parsed_filter(&self) -> Option<Filter<'_>> {
-        Filter::parse(self.filter.as_deref()?).ok()
+        Filter::parse(self.filter.as_deref()?, self.notations.filter).ok()
+    }
+
+    pub fn order(&self) -> Option<Locator<'_>> {
+        Locator::new(self.order_field.as_deref()?, self.notations.order).ok()
+    }
+
+    /// The value of ORDERFIELD or of ORDERPATH.
+    pub fn order_in(&self, notation: Notation) -> Option<&Bytes> {
+        self.order_field.as_ref().filter(|_| self.notations.order == notation)
+    }
+
+    /// The value of FILTER or of FILTERPATH.
+    pub fn filter_in(&self, notation: Notation) -> Option<&Bytes> {
+        self.filter.as_ref().filter(|_| self.notations.filter == notation)
     }
 
     pub fn text_bytes(&self) -> usize {
@@ -56,94 +86,21 @@ impl SelectionChange {
             order_field: changed_name(current.order_field.as_ref(), self.order_field.as_ref()),
             max_queued: self.max_queued.unwrap_or(current.max_queued),
             filter: changed_name(current.filter.as_ref(), self.filter.as_ref()),
+            notations: Notations {
+                order: if self.order_field.is_some() {
+                    self.notations.order
+                } else {
+                    current.notations.order
+                },
+                filter: if self.filter.is_some() { self.notations.filter } else { current.notations.filter },
+            },
         }
     }
 }
 
-/// `field=value[,value…]`, where a final `*` stands for any ending.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Filter<'a> {
-    pub field: &'a [u8],
-    values: Vec<&'a [u8]>,
-}
-
-/// A filter that matches nothing by mistake would finish every entry undelivered. So what looks like a richer syntax is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FilterError {
-    #[error("write a field, = and its values, as in type=refund,order.*")]
-    Incomplete,
-    #[error("the only comparison is =")]
-    OtherComparison,
-    #[error("a filter has one field, so only values may follow the first =")]
-    SecondField,
-    #[error("a * may only end a value")]
-    InnerStar,
-    #[error("values are separated by commas, and are not quoted")]
-    OtherPunctuation,
-}
-
-impl<'a> Filter<'a> {
-    /// Spaces around the field and the values are ignored.
-    ///
-    /// # Errors
-    /// [`FilterError`].
-    pub fn parse(text: &'a [u8]) -> Result<Self, FilterError> {
-        let equals = text.iter().position(|byte| *byte == b'=').ok_or(FilterError::Incomplete)?;
-        let (field, rest) = (text[..equals].trim_ascii(), &text[equals + 1..]);
-        let values: Vec<_> = rest.split(|byte| *byte == b',').map(<[u8]>::trim_ascii).collect();
-        let any = |is_wrong: fn(&[u8]) -> bool| values.iter().any(|value| is_wrong(value));
-        let error = if field.is_empty() || any(<[u8]>::is_empty) {
-            FilterError::Incomplete
-        } else if matches!(field, [.., b'!' | b'<' | b'>' | b'~']) || matches!(rest, [b'=' | b'~', ..]) {
-            FilterError::OtherComparison
-        } else if any(|value| value.windows(2).any(|pair| pair[0] == b'=' && pair[1] != b'=')) {
-            FilterError::SecondField
-        } else if any(|value| value[..value.len() - 1].contains(&b'*')) {
-            FilterError::InnerStar
-        } else if any(|value| matches!(value, [b'"' | b'\'', ..] | [.., b'"' | b'\''])) {
-            FilterError::OtherPunctuation
-        } else {
-            return Ok(Self { field, values });
-        };
-        Err(error)
-    }
-
-    /// `value` is that of the field's first occurrence in an entry.
-    pub fn matches(&self, value: Option<&[u8]>) -> bool {
-        value.is_some_and(|value| {
-            self.values
-                .iter()
-                .any(|own| own.strip_suffix(b"*").map_or(*own == value, |it| value.starts_with(it)))
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_filter_matches_whole_values_and_prefixes() {
-        let filter = Filter::parse(b" type = refund, order.* ,YQ==").expect("a filter");
-        let matches = |value: &str| filter.matches(Some(value.as_bytes()));
-        assert_eq!(filter.field, b"type");
-        assert!(["refund", "order.", "order.paid", "YQ=="].into_iter().all(matches));
-        assert!(!["refunds", "Refund", "order", ""].into_iter().any(matches));
-        let any = Filter::parse(b"type=*").expect("a filter");
-        assert!(any.matches(Some(b"")) && !any.matches(None));
-    }
-
-    #[test]
-    fn what_looks_like_another_syntax_is_refused() {
-        let refused = [
-            (&["type", "off", "=a", "type=", "type=a,", "type=a, ,b"][..], FilterError::Incomplete),
-            (&["type!=a", "n>=1", "type==a", "type=~a"], FilterError::OtherComparison),
-            (&["type=a,region=eu", "type=a AND region=eu"], FilterError::SecondField),
-            (&["type=*.paid", "type=a,b**"], FilterError::InnerStar),
-            (&["type='a'", "type=\"a,b\""], FilterError::OtherPunctuation),
-        ];
-        for (texts, error) in refused {
-            texts.iter().for_each(|text| assert_eq!(Filter::parse(text.as_bytes()), Err(error), "{text}"));
-        }
+impl Notations {
+    /// The first cluster version that has them.
+    pub fn version(self) -> u32 {
+        if self == Self::default() { versions::SELECTION } else { versions::PATHS }
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rivermark_commands::outcome::{Account, GroupPolicyInfo, Loss, PassedEntries, StreamPolicyInfo};
-use rivermark_commands::policy::{DefaultPolicy, GroupPolicy, Selection, StreamPolicy};
+use rivermark_commands::policy::{DefaultPolicy, GroupPolicy, Notation, Selection, StreamPolicy};
 use rivermark_types::{EntryId, GroupName, UnixMillis};
 
 use crate::resp::Frame;
@@ -12,6 +12,12 @@ type Field = (&'static str, Frame);
 pub(super) fn group(info: &GroupPolicyInfo) -> Frame {
     let PassedEntries { queued, filtered } = info.passed;
     let passed = [("queued", number(queued)), ("filtered", number(filtered))];
+    let without_field = [
+        ("without-order-field", info.fields.order.missing),
+        ("without-filter-field", info.fields.filter.missing),
+    ];
+    let without_field =
+        without_field.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| (name, number(count)));
     let selects = info.policy.selection != Selection::default() || info.passed.total() > 0;
     Frame::fields(
         group_options(&info.policy)
@@ -28,7 +34,9 @@ pub(super) fn group(info: &GroupPolicyInfo) -> Frame {
                 ("lost", number(info.lost)),
                 ("missed", info.missed.map_or(Frame::Null, number)),
             ])
-            .chain(selection(&info.policy.selection).into_iter().chain(passed).filter(|_| selects)),
+            .chain(selection(&info.policy.selection).into_iter().chain(passed).filter(|_| selects))
+            .chain(paths(&info.policy.selection))
+            .chain(without_field),
     )
 }
 
@@ -88,7 +96,8 @@ pub fn defaults(all: &[DefaultPolicy]) -> Frame {
                 .chain(group_options(&group))
                 .chain(stream_options(&default.stream))
                 .chain(selection(&group.selection).into_iter().filter(|_| selects))
-                .chain(full_error(&default.stream)),
+                .chain(full_error(&default.stream))
+                .chain(paths(&group.selection)),
         )
     };
     Frame::Array(all.iter().map(describe).collect())
@@ -109,10 +118,18 @@ fn group_options(policy: &GroupPolicy) -> [Field; 7] {
 /// Only replies about groups that use these options have them, so that the others stay as they were released.
 fn selection(selection: &Selection) -> [Field; 3] {
     [
-        ("orderfield", name(selection.order_field.as_ref())),
+        ("orderfield", name(selection.order_in(Notation::Field))),
         ("maxqueued", number(selection.max_queued)),
-        ("filter", name(selection.filter.as_ref())),
+        ("filter", name(selection.filter_in(Notation::Field))),
     ]
+}
+
+fn paths(selection: &Selection) -> impl Iterator<Item = Field> {
+    let paths = [
+        ("orderpath", selection.order_in(Notation::Path)),
+        ("filterpath", selection.filter_in(Notation::Path)),
+    ];
+    paths.into_iter().filter_map(|(option, path)| Some((option, Frame::Bulk(path?.clone()))))
 }
 
 fn stream_options(policy: &StreamPolicy) -> [Field; 5] {

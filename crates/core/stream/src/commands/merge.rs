@@ -1,9 +1,11 @@
-//! Puts a stream that was loaded from a backup in front of a live one. Live entries, groups and policies stay as they are.
+//! Puts a stream that was loaded from a backup in front of a live one. Live entries and policies stay as they are.
+
+mod groups;
 
 use std::collections::BTreeSet;
 
 use rivermark_commands::codec::WireValue;
-use rivermark_commands::command::{Cursors, Merge, MergeRefusal, MergeResult, Merged};
+use rivermark_commands::command::{Merge, MergeMode, MergeRefusal, MergeResult, Merged};
 use rivermark_commands::{BlobResult, Blobs, Fields, Outcome};
 use rivermark_types::limits::PLAUSIBLE_TIMES_MS;
 use rivermark_types::{EntryId, UnixMillis};
@@ -18,9 +20,6 @@ use crate::stream::entries::Finder;
 use crate::stream::group::Group;
 use crate::stream::progress::Progress;
 use crate::value::Value;
-
-/// Bounds the outcome, which sessions keep.
-const CURSORS_MAX: usize = 1000;
 
 pub(super) fn apply(change: &mut Change<'_>, merge: &Merge) -> BlobResult<Outcome> {
     let result = match (change.keyspace.value(&merge.from).cloned(), change.keyspace.value(&merge.to)) {
@@ -45,12 +44,16 @@ fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> Merg
         Some(ObjectRef::Value(live)) if live.value_type() == saved.value_type() => {
             let is_equal = live.members_from(0).eq(saved.members_from(0));
             let waiting: BTreeSet<_> = live.letters().map(|letter| letter.packed().clone()).collect();
-            for letter in saved.letters().filter(|letter| !waiting.contains(letter.packed())) {
+            for letter in saved
+                .letters()
+                .filter(|letter| merge.mode != MergeMode::DryRun && !waiting.contains(letter.packed()))
+            {
                 change.keyspace.change_value(&merge.to, |value| (value.keep_letter(letter), false));
             }
             MergeResult::Kept { is_equal }
         }
         Some(_) => MergeResult::Refused(MergeRefusal::WrongType),
+        None if merge.mode == MergeMode::DryRun => MergeResult::Created,
         None => {
             saved.set_deadline(merge.deadline);
             put(change, &merge.to, saved);
@@ -70,12 +73,12 @@ fn merge_stream(change: &mut Change<'_>, merge: &Merge) -> BlobResult<MergeResul
         _ if merge.first_id.is_some() && merge.first_id != first_id => Err(MergeRefusal::Changed),
         (Some(saved), None) => Ok((Stream { deadline: merge.deadline, ..saved }, MergeResult::Created)),
         (Some(saved), Some(mut live)) => {
-            join(change, saved, &mut live)?.map(|merged| (live, MergeResult::Merged(merged)))
+            join(change, merge.mode, saved, &mut live)?.map(|merged| (live, MergeResult::Merged(merged)))
         }
     };
     Ok(merged.map_or_else(MergeResult::Refused, |(stream, result)| {
-        let is_unchanged =
-            matches!(result, MergeResult::Merged(Merged { entries: 0, delayed: 0, groups: 0, .. }));
+        let is_unchanged = merge.mode == MergeMode::DryRun
+            || matches!(&result, MergeResult::Merged(merged) if !merged.is_change());
         if !is_unchanged && stream.deadline.is_none_or(|deadline| deadline > change.stamp) {
             put(change, &merge.to, stream);
         }
@@ -97,6 +100,7 @@ fn with_own_origins(mut saved: Stream, merge: &Merge) -> Stream {
 
 fn join(
     change: &Change<'_>,
+    mode: MergeMode,
     mut saved: Stream,
     live: &mut Stream,
 ) -> BlobResult<Result<Merged, MergeRefusal>> {
@@ -123,26 +127,11 @@ fn join(
             live.recount_after_merge(&name, &live_before, blobs)?;
         }
     }
-    for (name, group) in saved.groups.iter() {
-        match live.group(name).map(|own| own.last_id) {
-            None => {
-                live.last_id = live.last_id.max(saved.last_id);
-                live.groups.insert(name.clone(), Group::clone(group));
-                live.recount_after_merge(name, &saved_before, blobs)?;
-                merged.groups += 1;
-            }
-            Some(own) if own == group.last_id || merged.cursors.len() == CURSORS_MAX => {}
-            Some(own) => {
-                let first_pending = group.pending.iter().next().map(|(id, _)| *id);
-                merged.cursors.push(Cursors {
-                    group: name.clone(),
-                    live: own,
-                    saved: group.last_id,
-                    first_pending,
-                });
-            }
-        }
-    }
+    // `continues` has compared the first live entry, unless it precedes the saved ones.
+    let is_compared = saved_before.length > 0 && saved_before.first_id <= live_before.first_id;
+    let source =
+        groups::Source { stream: &saved, progress: saved_before, has_same_ids: present == 0 || is_compared };
+    groups::merge(live, &source, mode, &mut merged, blobs)?;
     merged.delayed = reschedule(live, &saved, present > 0, blobs)?;
     live.schedule_sweep(change.stamp);
     Ok(Ok(merged))

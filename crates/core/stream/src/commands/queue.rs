@@ -123,7 +123,7 @@ fn set_group_policy(
     let mut order_keys = None;
     if is_reordered {
         let group = &stream.groups[&target.group];
-        let field = options.as_ref().and_then(|options| options.selection.order_field.as_ref());
+        let field = options.as_ref().and_then(|options| options.selection.order());
         order_keys = stream.find_order_keys(group, field, PENDING_TO_ORDER_BYTES_MAX, blobs)?;
         if order_keys.is_none() {
             return Ok(Outcome::Rejected(Rejection::TooManyToOrder(group.pending.len() as u64)));
@@ -132,17 +132,19 @@ fn set_group_policy(
     let is_importing = stream.is_importing();
     let mut group = stream.group_mut(&target.group).expect("the group was found above");
     import::resume_policy(&mut group);
-    let (is_new, field_before) = (group.policy.is_none(), group.order_field().cloned());
+    let is_new = group.policy.is_none();
+    let changes_order = group.order() != options.as_ref().and_then(|options| options.selection.order());
     group.policy = options.map(|options| {
         let mut policy =
             group.policy.take().unwrap_or_else(|| GroupPolicyState::new(&target.group, options.clone(), now));
+        policy.fields.restart(&policy.options.selection, &options.selection);
         policy.options = options;
         policy.paused_until =
             given.pause_ms.map_or(policy.paused_until, |ms| (ms > 0).then(|| now.plus_ms(ms)));
         policy
     });
     if is_importing {
-        if group.order_field() != field_before.as_ref() {
+        if changes_order {
             group.pending.clear_order_keys();
         }
         import::suspend_policy(&mut group);

@@ -167,6 +167,7 @@ impl<'a> Claim<'a> {
     /// Gives an existing entry to the consumer. `before` is its pending record, if it has one.
     pub fn take(&mut self, id: EntryId, before: Option<PendingRecord>) -> BlobResult<()> {
         self.group.pass(before.is_none().into());
+        self.group.count_started(before.is_some_and(|record| record.is_unstarted()).into());
         let count = before.map_or(1, |record| record.delivery_count);
         let count = match (self.retry_count, self.reply) {
             (Some(count), _) => count,

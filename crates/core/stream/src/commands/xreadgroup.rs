@@ -1,6 +1,7 @@
 //! XREADGROUP, which delivers claimable and new entries to a consumer, or returns the entries that it already
 //! has pending.
 
+mod attempt;
 mod read;
 
 use rivermark_commands::BlobResult;
@@ -94,7 +95,15 @@ fn read_stream(
         GroupReadFrom::New => read.deliver(progress.began, change.context.blobs)?,
         GroupReadFrom::Pending(after) => read.read_pending(*after, change.context.blobs)?,
     }
-    let FinishedRead { entries, deliveries, redelivered, exhausted, passed } = read.finish();
+    let FinishedRead { entries, deliveries, redelivered, exhausted, passed, fields } = read.finish();
+    if let Some(fields) = fields
+        && version >= versions::FIELD_COUNTS
+    {
+        stream
+            .group_mut(&command.group)
+            .expect("every group was found above")
+            .keep_counts(fields, passed.queued);
+    }
     change.tally.redelivered += redelivered;
     if command.acknowledgement == Acknowledgement::Implicit && !entries.is_empty() || passed.filtered > 0 {
         stream.schedule_sweep(change.stamp);

@@ -66,6 +66,7 @@ fn of_group(view: &View<'_>, stream: &Stream, group: &Group) -> GroupPolicyInfo 
         next_due: lease_end.into_iter().chain(group.next_wait_end()).min(),
         redelivered: policy.redelivered,
         dead_lettered: policy.dead_lettered,
+        fields: policy.fields,
         ..counted
     }
 }

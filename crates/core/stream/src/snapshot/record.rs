@@ -319,19 +319,32 @@ pub(crate) struct GroupRecord {
 }
 
 impl GroupRecord {
-    pub const TAGS: [u8; 3] = [tag::GROUP, tag::GROUP_EXTENDED, tag::GROUP_WITH_ACCOUNT];
+    pub const TAGS: [u8; 4] =
+        [tag::GROUP, tag::GROUP_EXTENDED, tag::GROUP_WITH_ACCOUNT, tag::GROUP_WITH_FIELDS];
 
     pub fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let head = GroupHead::decode(reader)?;
         let (counts, policy) = if kind == tag::GROUP { (None, None) } else { WireValue::decode(reader)? };
-        let account = (kind == tag::GROUP_WITH_ACCOUNT).then(|| WireValue::decode(reader)).transpose()?;
+        let account = (kind >= tag::GROUP_WITH_ACCOUNT).then(|| WireValue::decode(reader)).transpose()?;
         Ok(Self { head, counts, policy, account })
     }
 
     pub fn write(self, out: &mut Vec<u8>) {
         let Self { head, counts, policy, account } = self;
         match account {
-            Some(account) => ((tag::GROUP_WITH_ACCOUNT, head), ((counts, policy), account)).encode(out),
+            Some(account) => {
+                let has_fields = policy.iter().chain(&account.suspended_policy).any(|policy| {
+                    policy.fields != Default::default()
+                        || policy.options.selection.notations != Default::default()
+                });
+                let has_unstarted = counts.is_some_and(|counts| counts.unstarted > 0);
+                let kind = if has_fields || has_unstarted {
+                    tag::GROUP_WITH_FIELDS
+                } else {
+                    tag::GROUP_WITH_ACCOUNT
+                };
+                ((kind, head), ((counts, policy), account)).encode(out)
+            }
             None if counts.is_some() || policy.is_some() => {
                 ((tag::GROUP_EXTENDED, head), (counts, policy)).encode(out)
             }

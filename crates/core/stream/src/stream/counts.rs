@@ -21,9 +21,11 @@ pub(crate) struct GroupCounts {
     /// Entries that the cursor has passed by a read.
     pub delivered: u64,
     pub acked: u64,
+    /// Those among `delivered` that were queued, and that no consumer has got since. Kept from `versions::FIELD_COUNTS` on.
+    pub unstarted: u64,
 }
 
-wire_struct! { GroupCounts { position, missed, lost, delivered, acked } }
+wire_struct! { GroupCounts { unstarted: extended, position, missed, lost, delivered, acked } }
 
 impl GroupCounts {
     /// The entries that were removed before their delivery.

@@ -6,7 +6,7 @@ mod rules;
 pub(crate) mod selection;
 
 use rivermark_commands::codec::wire_struct;
-use rivermark_commands::policy::GroupPolicy;
+use rivermark_commands::policy::{FieldCounts, GroupPolicy};
 use rivermark_types::{GroupName, UnixMillis};
 
 use super::pending::DELIVERY_COUNT_MAX;
@@ -25,14 +25,24 @@ pub(crate) struct GroupPolicyState {
     pub swept_at: UnixMillis,
     pub redelivered: u64,
     pub dead_lettered: u64,
+    /// Kept from `versions::FIELD_COUNTS` on.
+    pub fields: FieldCounts,
 }
 
-wire_struct! { GroupPolicyState { name, options, paused_until, swept_at, redelivered, dead_lettered } }
+wire_struct! { GroupPolicyState { name, options, fields: extended, paused_until, swept_at, redelivered, dead_lettered } }
 
 impl GroupPolicyState {
     pub fn new(name: &GroupName, options: GroupPolicy, now: UnixMillis) -> Box<Self> {
         let name = name.detached();
-        Box::new(Self { name, options, paused_until: None, swept_at: now, redelivered: 0, dead_lettered: 0 })
+        Box::new(Self {
+            name,
+            options,
+            paused_until: None,
+            swept_at: now,
+            redelivered: 0,
+            dead_lettered: 0,
+            fields: FieldCounts::default(),
+        })
     }
 
     /// Whether an entry with this delivery count must not be delivered again.

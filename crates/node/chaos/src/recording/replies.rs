@@ -1,5 +1,6 @@
 //! Translates a reply of either protocol into the oracle's terms.
 
+use rivermark_commands::policy::{Locator, Notation};
 use rivermark_oracle::operation::{Delivery, Entry};
 use rivermark_oracle::{Operation, Reply};
 use rivermark_resp::Reply as Wire;
@@ -86,9 +87,12 @@ pub fn remember_order_keys(recording: &mut Recording, wire: &Wire) {
         }
         (_, [Wire::Bulk(_), fields, ..]) if let words @ [Wire::Bulk(_), ..] = fields.items() => {
             for field in recording.order_field.iter().chain(&recording.policies.order_fields) {
-                if let Some(pair) = words.chunks_exact(2).find(|pair| name(bytes(&pair[0])) == *field) {
+                let pairs = || words.chunks_exact(2).map(|pair| (bytes(&pair[0]), bytes(&pair[1])));
+                let in_field = pairs().find(|(own, _)| name(own) == *field).map(|(_, value)| value.into());
+                let at_path = || Locator::new(field.as_bytes(), Notation::Path).ok()?.key_of(pairs());
+                if let Some(key) = in_field.or_else(at_path) {
                     let entry = (digest(words.iter().map(bytes)), field.clone());
-                    recording.order_keys.insert(entry, name(bytes(&pair[1])));
+                    recording.order_keys.insert(entry, name(&key));
                 }
             }
         }

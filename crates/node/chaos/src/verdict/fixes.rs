@@ -160,7 +160,7 @@ pub fn reconnect() -> Fix {
 }
 
 pub fn fail_over() -> Fix {
-    let text = "Any node serves every stream. Give the client all addresses in RIVERMARK_URLS and a timeout of a second or two, \
+    let text = "Any node serves every stream. Give the client all addresses in RIVERMARK_URLS and a timeout of at most 3 s, \
                 so that it leaves a node that is dead, frozen or cut off.";
     fix("Timeouts", text, None)
 }

@@ -46,6 +46,11 @@ pub(super) fn doctor(report: &DoctorReport) -> String {
     let mut lines = vec![Table::new(["SHARD", "COMPARED AT", "NODE", "DIGEST"], 4, rows).to_string()];
     lines.push(String::new());
     lines.extend(report.findings.iter().chain(&report.hints).map(finding));
+    if report.is_sound {
+        lines.push(
+            "No check has found a problem, and the replicas of each shard have the same data.".to_owned(),
+        );
+    }
     lines.push(if report.is_sound { "sound" } else { "not sound" }.to_owned());
     lines.join("\n")
 }

@@ -1,18 +1,20 @@
 //! `rivermark add`.
 
-use std::fs::File;
-use std::io::{BufReader, IsTerminal, stdin};
+use std::collections::HashMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
+use ring::digest;
 use rivermark_input::fields::{self, Fields};
-use rivermark_inspect::{COMMANDS_MAX, CommandReply, Text};
+use rivermark_inspect::{
+    COMMANDS_MAX, CommandReply, Id, ListRequest, Listing, StreamColumn, StreamRow, Text,
+};
 use rivermark_output::human::count;
 use rivermark_output::{say, say_err};
-use tokio::sync::mpsc;
 
 use super::arguments::AddArguments;
+use super::input::{Source, open};
 use super::send_all;
 use crate::client::{Client, Failure};
 use crate::inspect::Verdict;
@@ -24,16 +26,33 @@ const BATCH_BYTES: usize = 1 << 20;
 const RETRY_FOR: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-type Source = mpsc::Receiver<anyhow::Result<Fields>>;
-
 pub async fn run(client: &Client, arguments: &AddArguments) -> anyhow::Result<Verdict> {
-    let mut producer =
-        Producer { client, arguments, name: format!("cli-{:016x}", rand::random::<u64>()), added: 0 };
-    if !arguments.fields.is_empty() {
-        producer.add(vec![fields::parse_words(&arguments.fields).map_err(anyhow::Error::msg)?]).await?;
-        return Ok(Verdict::Done);
+    warn_of_likely_mistakes(arguments);
+    ensure!(
+        arguments.idempotent_id.as_ref().is_none_or(|id| !id.0.is_empty()),
+        "--idempotent-id is empty: give it a text"
+    );
+    let mut producer = Producer {
+        client,
+        arguments,
+        name: format!("cli-{:016x}", rand::random::<u64>()),
+        added: 0,
+        copies: HashMap::new(),
+        last_before: last_id(client, arguments).await,
+        repeated: 0,
+    };
+    let result = if arguments.fields.is_empty() {
+        producer.add_all(open(arguments)?).await
+    } else {
+        producer.add(vec![fields::parse_words(&arguments.fields).map_err(anyhow::Error::msg)?]).await
+    };
+    if producer.repeated > 0 {
+        say_err!(
+            "rivermark: not added again, because of --idempotent-id: {} of {}",
+            count(producer.repeated),
+            count(producer.added)
+        );
     }
-    let result = producer.add_all(open(arguments.file.as_deref())?).await;
     match producer.added {
         0 if result.is_ok() => say_err!("rivermark: the input has no entries"),
         0 => result?,
@@ -42,37 +61,31 @@ pub async fn run(client: &Client, arguments: &AddArguments) -> anyhow::Result<Ve
     Ok(Verdict::Done)
 }
 
-/// A regular file is checked as a whole first, so that a mistake in it adds nothing.
-fn open(file: Option<&Path>) -> anyhow::Result<Source> {
-    let file = file.filter(|file| *file != Path::new("-")).map(Path::to_owned);
-    ensure!(
-        file.is_some() || !stdin().is_terminal(),
-        "give fields as NAME=VALUE, or JSON objects with --file or in a pipe"
-    );
-    let (sender, source) = mpsc::channel(COMMANDS_MAX);
-    std::thread::spawn(move || {
-        let send = |fields| sender.blocking_send(Ok(fields)).is_ok();
-        let result = match &file {
-            None => {
-                fields::read_objects(stdin().lock(), send).map_err(|error| anyhow!("standard input: {error}"))
-            }
-            Some(file) => {
-                let reader = || File::open(file).map(BufReader::new).map_err(|error| error.to_string());
-                let checked = if file.is_file() {
-                    reader().and_then(|it| fields::read_objects(it, |_| true))
-                } else {
-                    Ok(())
-                };
-                checked
-                    .and_then(|()| fields::read_objects(reader()?, send))
-                    .map_err(|error| anyhow!("{}: {error}", file.display()))
-            }
-        };
-        if let Err(error) = result {
-            let _ = sender.blocking_send(Err(error));
+fn warn_of_likely_mistakes(AddArguments { stream, fields, .. }: &AddArguments) {
+    if stream.name.0.contains(&b'=') {
+        say_err!(
+            "rivermark: warning: `{}` is taken as the name of the stream, which comes before the fields",
+            stream.name
+        );
+    }
+    for field in fields.iter().map(Text::to_string) {
+        if field.split_once("=@").is_some_and(|(_, file)| Path::new(file).is_file()) {
+            say_err!(
+                "rivermark: warning: `{field}` is stored as it is typed. For the text of a file, write NAME=\"$(cat FILE)\""
+            );
         }
-    });
-    Ok(source)
+    }
+}
+
+/// XADD does not say whether it has added an entry or recognised it, but a recognised one has an earlier id.
+async fn last_id(client: &Client, AddArguments { stream, idempotent_id, .. }: &AddArguments) -> Option<Id> {
+    idempotent_id.as_ref()?;
+    let request = ListRequest::<StreamColumn> {
+        stream: Some(stream.name.clone()),
+        db: Some(stream.db),
+        ..ListRequest::default()
+    };
+    Some(client.ask::<Listing<StreamRow>>(&request.path()).await.ok()?.rows.pop()?.last_id)
 }
 
 struct Producer<'a> {
@@ -81,6 +94,10 @@ struct Producer<'a> {
     /// For IDMP.
     name: String,
     added: u64,
+    /// With `--idempotent-id`: how often the input has had each entry, by its digest.
+    copies: HashMap<u128, u64>,
+    last_before: Option<Id>,
+    repeated: u64,
 }
 
 impl Producer<'_> {
@@ -121,12 +138,17 @@ impl Producer<'_> {
                 {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
+                Err(error) if error.to_string().starts_with("WRONGTYPE") => {
+                    bail!("{error}: `{}` is not a stream, and `rivermark get` shows its value", stream.name)
+                }
                 replies => break replies?,
             }
         };
         let (mut refused, mut reason, last) = (Vec::new(), None, self.added + replies.len() as u64);
         for (number, reply) in (self.added + 1..).zip(replies) {
             self.added += reply.count();
+            self.repeated +=
+                u64::from(matches!(reply, CommandReply::Added(id) if Some(id) <= self.last_before));
             match (reply, stream.format) {
                 (CommandReply::Added(id), ReportFormat::Json) => say!("{}", serde_json::json!({ "id": id })),
                 (CommandReply::Added(id), ReportFormat::Table) => say!("{id}"),
@@ -142,18 +164,36 @@ impl Producer<'_> {
         })
     }
 
-    fn xadd(&self, number: u64, fields: Fields) -> Vec<Text> {
+    fn xadd(&mut self, number: u64, fields: Fields) -> Vec<Text> {
         let AddArguments { stream, id, idempotent_id, .. } = self.arguments;
         let mut command = vec![Text::of("XADD"), stream.name.clone()];
         match (id, idempotent_id) {
             (Some(id), _) => command.push(Text::of(id.to_string())),
             (None, Some(given)) => {
-                command.extend([Text::of("IDMP"), Text::of("cli"), given.clone(), Text::of("*")])
+                command.extend(["IDMP", &self.lasting_name(given, &fields), "0", "*"].map(Text::of))
             }
             (None, None) => command.extend(["IDMP", &self.name, &number.to_string(), "*"].map(Text::of)),
         }
         command.extend(fields.into_iter().flat_map(|(name, value)| [Text(name.into()), Text(value.into())]));
         command
+    }
+
+    /// A stream remembers only a few ids of each producer, so each entry is a producer of its own. An entry of a file is known by its
+    /// fields and not by its line, so the file may also be corrected or extended before it is loaded again.
+    fn lasting_name(&mut self, given: &Text, fields: &Fields) -> String {
+        let mut parts = vec![given.as_ref()];
+        if self.arguments.fields.is_empty() {
+            parts.extend(fields.iter().flat_map(|(name, value)| [&name[..], &value[..]]));
+        }
+        let mut hash = digest::Context::new(&digest::SHA256);
+        for part in parts {
+            hash.update(&(part.len() as u64).to_be_bytes());
+            hash.update(part);
+        }
+        let digest = u128::from_be_bytes(*hash.finish().as_ref().first_chunk().expect("it has 32 bytes"));
+        let copy = self.copies.entry(digest).or_default();
+        *copy += 1;
+        format!("cli-{digest:032x}-{copy}")
     }
 }
 

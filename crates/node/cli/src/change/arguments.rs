@@ -16,6 +16,8 @@ const ADD_EXAMPLES: &str = "\
 Examples:
   rivermark add orders item=tea count=2
   rivermark add orders --file orders.jsonl    # one JSON object on each line
+  rivermark add orders --file orders.csv --csv --idempotent-id march
+  tail -f app.log | rivermark add logs --lines
   rivermark peek orders --since 1h --json | rivermark add replay
 
 Prints the id of each entry once it is durable. After a failover, it retries without adding an entry twice.";
@@ -113,14 +115,24 @@ pub struct Consent {
 
 #[derive(Debug, Args)]
 pub struct AddArguments {
-    /// File with one JSON object for each entry, or - for standard input
+    /// File with the entries, by default one JSON object for each, or - for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "fields")]
     pub file: Option<PathBuf>,
+    /// Read CSV, whose first line has the names of the fields
+    #[arg(long, conflicts_with = "fields")]
+    pub csv: bool,
+    /// Read CSV with this character between columns, or `tab` [default: as in the first line]
+    #[arg(long, value_name = "CHARACTER", value_parser = delimiter, conflicts_with = "fields")]
+    pub delimiter: Option<u8>,
+    /// Add each line that is not empty as the value of one field [default: line]
+    #[arg(long, value_name = "FIELD", num_args = 0..=1, require_equals = true, default_missing_value = "line", conflicts_with_all = ["fields", "csv", "delimiter"])]
+    pub lines: Option<String>,
     /// Id of the entry, instead of one from the time
     #[arg(long, requires = "fields", value_parser = id)]
     pub id: Option<Id>,
-    /// Add the entry only once, however often the command runs within the stream's IDMP-DURATION
-    #[arg(long, value_name = "TEXT", requires = "fields", conflicts_with = "id", value_parser = text())]
+    /// Add the entry, or each entry of the input, only once, however often the command runs with this text within the stream's
+    /// IDMP-DURATION (100 s by default)
+    #[arg(long, value_name = "TEXT", conflicts_with = "id", value_parser = text())]
     pub idempotent_id: Option<Text>,
     #[command(flatten)]
     pub stream: StreamArguments,
@@ -146,7 +158,7 @@ pub struct ConsumeArguments {
     /// Create the stream and the group if they do not exist. A new group begins with the oldest entry
     #[arg(long)]
     pub create: bool,
-    /// Also take entries that have been pending for this long
+    /// Also take entries that have been pending for this long, such as 5m. A bare number counts seconds
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub claim: Option<Duration>,
     #[command(flatten)]
@@ -228,7 +240,7 @@ pub enum Delete {
         #[arg(value_parser = text(), help_heading = None::<&str>)]
         consumer: Text,
     },
-    /// Delete single entries
+    /// Delete single entries, or cancel delayed ones
     #[command(alias = "entries")]
     Entry {
         #[command(flatten)]
@@ -243,4 +255,12 @@ pub enum Delete {
 
 fn id(text: &str) -> Result<Id, &'static str> {
     EntryId::parse(text.trim().as_bytes(), 0).map(Id).map_err(|_| "an id looks like 1770631200000-0")
+}
+
+fn delimiter(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] => Ok(*byte),
+        _ => Err("write one ASCII character, such as ';', or tab"),
+    }
 }

@@ -112,10 +112,10 @@ impl Consumer<'_> {
             Ok(CommandReply::Entries(entries)) => Ok(entries),
             Ok(_) => Ok(Vec::new()),
             Err(error) if matches!(error.downcast_ref(), Some(Failure::Missing(_))) => {
-                bail!(Failure::Missing(format!(
-                    "there is no group `{group}` of `{}`: add --create to create it",
-                    stream.name
-                )))
+                let reason = why_missing(self.client, stream, group)
+                    .await
+                    .unwrap_or_else(|| format!("there is no group `{group}` of `{}`", stream.name));
+                bail!(Failure::Missing(format!("{reason}: check the name, or add --create to create it")))
             }
             Err(error) => Err(error),
         }
@@ -135,6 +135,12 @@ impl Consumer<'_> {
         }
         Ok(())
     }
+}
+
+/// Says whether the stream or the group is missing. Replies of XREADGROUP and XACK do not.
+async fn why_missing(client: &Client, stream: &StreamArguments, group: &Text) -> Option<String> {
+    let target = PolicyTarget { stream: stream.name.clone(), db: stream.db, group: Some(group.clone()) };
+    if let Err(Failure::Missing(reason)) = client.get(&target.path()).await { Some(reason) } else { None }
 }
 
 async fn xack(
@@ -160,6 +166,9 @@ pub async fn acknowledge(client: &Client, arguments: &AckArguments) -> anyhow::R
     let missed = ids.len() as u64 - acknowledged;
     if missed == 0 {
         return Ok(Verdict::Done);
+    }
+    if let Some(reason) = why_missing(client, stream, group).await {
+        bail!(Failure::Missing(reason));
     }
     say_err!("rivermark: {} not pending in the group `{group}` of `{}`", count(missed), stream.name);
     Ok(Verdict::Failed)

@@ -84,7 +84,12 @@ impl Consent {
         let mut affected = None;
         if !self.dry_run {
             // A context may point to another cluster than its user expects.
-            consent::ask(&format!("this changes the cluster at {}\n{shown}", client.address()), self.yes)?;
+            let context =
+                client.context.as_ref().map(|name| format!(" (context {name})")).unwrap_or_default();
+            consent::ask(
+                &format!("this changes the cluster at {}{context}\n{shown}", client.address()),
+                self.yes,
+            )?;
             affected = Some(send(client, db, command.clone()).await?.count());
         }
         match format {

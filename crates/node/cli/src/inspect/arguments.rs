@@ -6,8 +6,9 @@ use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser}
 use clap::{Args, Subcommand, ValueEnum};
 use rivermark_input::{ConnectionArguments, duration};
 use rivermark_inspect::search::{Filter, FilterError};
-use rivermark_inspect::{Column, GroupColumn, ListRequest, StreamColumn, Text};
+use rivermark_inspect::{Column, GroupColumn, JobState, ListRequest, StreamColumn, Text};
 
+use super::keys::{ChannelsArguments, GetArguments, KeysArguments};
 use crate::inspect::condition::Condition;
 use crate::position::Position;
 use crate::table::ReportFormat;
@@ -41,6 +42,8 @@ Examples:
   rivermark peek orders --from 2026-02-09T10:00 -n 100
   rivermark peek orders --since 1h --until 30m
   rivermark peek orders --group billing    # pending entries and their consumers
+  rivermark peek orders --group billing --state parked
+  rivermark peek mail --delayed
   rivermark peek orders --contains timeout
   rivermark peek orders --where 'status = paid and payload.order.id = 42'
   rivermark peek images -n 1 --field png --raw > last.png";
@@ -59,6 +62,17 @@ pub enum Inspect {
     /// Show entries of a stream without consuming them
     #[command(after_help = PEEK_EXAMPLES)]
     Peek(Box<PeekArguments>),
+    /// List keys of all types with their sizes and times to live
+    #[command(after_help = "Examples:\n  rivermark keys 'lock:*'\n  rivermark keys --type hash --sort bytes")]
+    Keys(KeysArguments),
+    /// Show a string, a hash, a set, a sorted set or a list
+    #[command(
+        after_help = "Examples:\n  rivermark get lock:report\n  rivermark get thumbnail --raw > thumbnail.png"
+    )]
+    Get(GetArguments),
+    /// List the channels that have subscribers
+    #[command(after_help = "Examples:\n  rivermark channels 'news:*'")]
+    Channels(ChannelsArguments),
 }
 
 impl Inspect {
@@ -66,6 +80,9 @@ impl Inspect {
         match self {
             Self::Top(TopArguments { source, .. })
             | Self::Streams(StreamsArguments { source, .. })
+            | Self::Keys(KeysArguments { source, .. })
+            | Self::Get(GetArguments { source, .. })
+            | Self::Channels(ChannelsArguments { source, .. })
             | Self::Groups(GroupsArguments { source, .. }) => source,
             Self::Peek(arguments) => &arguments.source,
         }
@@ -184,6 +201,12 @@ pub struct PeekArguments {
     /// Only the entries that are pending in this group, from the oldest
     #[arg(long, value_parser = text())]
     pub group: Option<Text>,
+    /// Only the group's entries in this state
+    #[arg(long, requires = "group", conflicts_with_all = ["contains", "conditions"], value_parser = job_state())]
+    pub state: Option<JobState>,
+    /// The entries that are not due yet, from the earliest. `rivermark delete entry` cancels one
+    #[arg(long, conflicts_with_all = ["group", "state", "contains", "conditions", "follow", "watch"])]
+    pub delayed: bool,
     /// Only entries with a value that contains this text, in any case; gzip, zstd and MessagePack are decoded
     #[arg(long, value_name = "TEXT", value_parser = text(), allow_negative_numbers = true)]
     pub contains: Option<Text>,
@@ -246,6 +269,11 @@ pub(crate) fn text() -> impl TypedValueParser<Value = Text> {
 
 fn column<C: Column + Send + Sync>() -> impl TypedValueParser<Value = C> {
     PossibleValuesParser::new(C::ALL.iter().map(|column| column.name())).try_map(|name| C::parse(&name))
+}
+
+fn job_state() -> impl TypedValueParser<Value = JobState> {
+    PossibleValuesParser::new(JobState::ALL.map(JobState::name))
+        .try_map(|name| JobState::ALL.into_iter().find(|it| it.name() == name).ok_or("unknown"))
 }
 
 fn interval(text: &str) -> Result<Duration, String> {

@@ -67,6 +67,11 @@ pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyh
             let (groups, consumers) = (table::groups(listing).for_stdout(), table::consumers(listing));
             if consumers.is_empty() { groups } else { format!("{groups}\n\n{}", consumers.for_stdout()) }
         })?;
+        if selection.format == ReportFormat::Table {
+            for line in listing.rows.iter().filter_map(table::mismatch) {
+                say_err!("rivermark: {line}");
+            }
+        }
         if listing.gaps.is_empty() && listing.matched == 0 {
             return Ok(of_nothing("group", fail_if, *fail_if_empty));
         }

@@ -4,7 +4,7 @@ use std::io::{IsTerminal, stderr, stdout};
 use std::time::{Duration, Instant};
 
 use rivermark_inspect::search::{Order, SearchRequest, SearchResults, Skipped};
-use rivermark_inspect::{Delivery, Entries, EntriesRequest, Entry, Gap, Id};
+use rivermark_inspect::{Delivery, Entries, EntriesRequest, Entry, Gap, Id, JobState};
 use rivermark_output::human::{bytes, count, utc};
 use rivermark_output::{is_closed, say, say_err, write};
 use rivermark_types::glob::glob_matches;
@@ -50,7 +50,7 @@ pub(crate) async fn run(client: &Client, arguments: &PeekArguments) -> anyhow::R
         }
     }
     // Of pending entries, the oldest are those that need attention.
-    let mut begins_at_end = arguments.start().is_none() && arguments.group.is_none();
+    let mut begins_at_end = arguments.start().is_none() && arguments.group.is_none() && !arguments.delayed;
     repeat(interval, async || {
         if std::mem::take(&mut begins_at_end) {
             peek.print_newest().await?;
@@ -180,6 +180,8 @@ impl Peek<'_> {
             from,
             to: Some(to),
             group: group.clone(),
+            state: self.arguments.state,
+            delayed: self.arguments.delayed,
             limit: if pattern.is_some() { ENTRIES_AT_ONCE } else { wanted.clamp(1, ENTRIES_AT_ONCE) },
             bytes_max: is_clipped.then_some(VALUE_BYTES_SHOWN),
             fields_max: is_clipped.then_some(FIELDS_SHOWN),
@@ -266,7 +268,15 @@ fn select(mut entry: Entry, arguments: &PeekArguments) -> Option<Entry> {
 }
 
 pub(crate) fn line(entry: &Entry, now: u64) -> String {
-    let mut cells = vec![or_unknown(entry.added_at.map(|time| utc(time) + " UTC")), entry.id.to_string()];
+    let mut cells = vec![
+        or_unknown(
+            entry
+                .added_at
+                .or(entry.due_at.filter(|_| entry.delivery.is_none()))
+                .map(|time| utc(time) + " UTC"),
+        ),
+        entry.id.to_string(),
+    ];
     cells.extend(entry.delivery.as_ref().map(|pending| delivery(pending, now)));
     cells.extend(fields(entry));
     cells.join("  ")
@@ -290,11 +300,17 @@ pub(crate) fn fields(entry: &Entry) -> Vec<String> {
 }
 
 fn delivery(delivery: &Delivery, now: u64) -> String {
-    match (&delivery.consumer, delivery.deliveries) {
-        (_, None) => "[given up]".to_owned(),
-        (None, Some(number)) => format!("[given back after delivery {number}]"),
-        (Some(consumer), Some(number)) => {
-            format!("[delivery {number} to {consumer}, {}]", table::ago(now, delivery.delivered_at))
-        }
+    let Some(number) = delivery.deliveries else { return "[given up]".to_owned() };
+    match delivery.state() {
+        JobState::Leased => format!(
+            "[delivery {number} to {}, {}]",
+            delivery.consumer.clone().unwrap_or_default(),
+            table::ago(now, delivery.delivered_at)
+        ),
+        JobState::Waiting => format!("[waiting after delivery {number}]"),
+        JobState::Ready if number == 0 => "[ready]".to_owned(),
+        JobState::Ready => format!("[given back after delivery {number}]"),
+        JobState::Queued => "[queued behind an entry of its key]".to_owned(),
+        JobState::Parked => "[given up]".to_owned(),
     }
 }

@@ -102,6 +102,17 @@ pub(crate) fn consumers(listing: &Listing<GroupRow>) -> Table {
     Table::new(["GROUP", "CONSUMER", "PENDING", "LAST SEEN", "LAST DELIVERY"], 2, rows)
 }
 
+pub(crate) fn mismatch(row: &GroupRow) -> Option<String> {
+    let mismatch = row.mismatch?;
+    Some(format!(
+        "group {} of {}: {} {}",
+        row.group,
+        stream_name(&row.stream, row.db),
+        mismatch.effect(),
+        mismatch.advice()
+    ))
+}
+
 pub(crate) fn gap(gap: &Gap) -> String {
     let (shard, reason) = (gap.shard, printable(gap.reason.as_bytes()));
     match gap.as_of {

@@ -1,6 +1,6 @@
-//! Says what a change removes before it is made, and asks if a person is there.
+//! Says what a change removes or fails to match before it is made, and asks if a person is there.
 
-use rivermark_inspect::policy::{PolicyChange, Removal, RemovalRequest};
+use rivermark_inspect::policy::{PolicyChange, Removal, RemovalRequest, TrialRequest, TrialWarning};
 
 use crate::client::Client;
 use crate::consent::ask;
@@ -18,4 +18,17 @@ pub async fn to_retention(client: &Client, change: &PolicyChange, is_given: bool
             ask(&format!("cannot count the entries that this removes: {error:#}"), is_given)
         }
     }
+}
+
+pub async fn to_selection(client: &Client, change: &PolicyChange, is_given: bool) -> anyhow::Result<()> {
+    for warning in trial(client, TrialRequest::of(change)).await {
+        ask(&warning.message, is_given || !warning.is_likely_mistake)?;
+    }
+    Ok(())
+}
+
+/// There are no warnings if the user may not read entries, or the node is of an earlier release.
+pub async fn trial(client: &Client, request: Option<TrialRequest>) -> Vec<TrialWarning> {
+    let Some(request) = request else { return Vec::new() };
+    client.ask(&request.path()).await.unwrap_or_default()
 }

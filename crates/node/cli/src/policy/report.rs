@@ -27,8 +27,14 @@ pub fn of_group(report: &PolicyReport, row: &GroupPolicyRow) -> String {
         let full =
             if row.is_queue_full { ". That is maxqueued, so the group reads no new entries" } else { "" };
         let queued = format!("Queued behind an entry of their key: {}{full}", count(row.queued));
-        parts.extend(policy.is_on(PolicyOption::OrderField).then_some(queued));
+        parts.extend(policy.order().map(|_| queued));
         parts.extend((!row.longest_queues.is_empty()).then(|| queues(&row.longest_queues)));
+        for (option, entries) in [("order", row.without_order_field), ("filter", row.without_filter_field)] {
+            if entries > 0 {
+                parts.push(format!("Entries without the field of the {option}: {}", count(entries)));
+            }
+        }
+        parts.extend(row.mismatch.map(|mismatch| format!("{}\n{}", mismatch.effect(), mismatch.advice())));
     }
     let totals = [Some(row.redelivered), Some(row.dead_lettered), Some(row.owed), Some(row.lost), row.missed];
     let totals = [totals.map(|total| or_unknown(total.map(count)))].into_iter();

@@ -45,7 +45,7 @@ fn entries_are_added_from_arguments_files_and_pipes() {
     assert_eq!(shell.last_words("rivermark add s --id 5-1 'a=b=c d'"), "5-1");
     let once = shell.last_words("rivermark add s --idempotent-id 7 n=0");
     assert_eq!(
-        shell.last_words("rivermark add s --idempotent-id 7 n=0 --json"),
+        shell.last_words("rivermark add s --idempotent-id 7 n=0 --json 2>/dev/null"),
         json!({"id": once}).to_string()
     );
     shell.run(r#"seq 250 | sed 's/.*/{"n": &}\r/' > all; rivermark add s --file all"#).printed();
@@ -97,7 +97,7 @@ fn a_group_is_consumed_acknowledged_and_moved() {
     assert_eq!(shell.last_words("rivermark consume s g --create --ack -n 2"), "n=2 n=3");
     shell.run("rivermark consume s g --ack -n 1 > /dev/full").ends(2, "stay pending");
     assert_eq!(shell.last_words("rivermark consume s g --consumer bob --claim 0s -n 9"), "n=4 n=5");
-    shell.run("rivermark delete consumer s g bob").ends(0, "never be delivered again");
+    shell.run("rivermark delete consumer s g bob").ends(0, "2 pending entries are never delivered again");
     shell.run("rivermark seek s g 3").ends(0, "3 entries are redelivered");
     let mut following = Running::start(&shell.line("exec rivermark consume s g --ack --follow"));
     following.until("n=5");
@@ -127,10 +127,10 @@ fn destructive_commands_show_their_preview_first() {
     shell.run("rivermark delete entry s 101 999").ends(1, "no entry 999-0");
     shell
         .run("rivermark delete entry s 101 102")
-        .ends(0, "group: g, unread entries lost: 1, pending entries lost: 1");
+        .ends(0, "1 unread entry is never delivered.\n  group: g, effect: Lost. 1 entry stays pending");
     shell.run("rivermark delete stream s --dry-run | grep '288 entries and 1 group'").printed();
     shell.run("rivermark delete group s h").ends(1, "no group");
-    shell.run("rivermark delete group s g").ends(0, "198 not read yet");
+    shell.run("rivermark delete group s g").ends(0, "198 unread entries");
     shell.run("rivermark delete stream s").ends(0, "288 entries and 0 groups");
     shell.run("rivermark delete stream s").ends(1, "");
 }
@@ -178,4 +178,68 @@ fn doctor_names_a_password_variable_that_protects_nothing() {
     assert!(doctor().contains("REDIS_PASSWORD is set"));
     run(&format!("rivermark users set default '>secret' {at}")).ends(0, "");
     assert!(!doctor().contains("REDIS_PASSWORD"));
+}
+
+#[test]
+fn an_idempotent_load_can_be_repeated_and_extended() {
+    let shell = Shell::new(&[]);
+    shell.server.perform("XGROUP CREATE s g 0 MKSTREAM\nXCFGSET s IDMP-MAXSIZE 1 IDMP-DURATION 3600");
+    let single = shell.last_words("rivermark add s n=0 --idempotent-id first");
+    shell
+        .run("(echo n; seq 150; echo 7) > a.csv; rivermark add s --csv --file a.csv --idempotent-id x")
+        .printed();
+    shell.run("sed '1a 999' a.csv | rivermark add s --csv --idempotent-id x").ends(0, "151 of 152");
+    assert_eq!(shell.last_words("rivermark add s n=0 --idempotent-id first 2>/dev/null"), single);
+    assert_eq!(shell.last_words("rivermark peek s --since 1h | wc -l"), "153");
+    shell.run("rivermark add t --csv --file a.csv --id 5").ends(2, "leave --id out");
+    shell.run(r"printf 'a\r\n\r\nb=c' | rivermark add t --lines=text").printed();
+    assert_eq!(shell.last_words("rivermark peek t"), "text=a text=b=c");
+}
+
+#[test]
+fn ordinary_mistakes_are_named() {
+    let shell = Shell::new(&[]);
+    shell.server.perform(
+        "XADD s * customer ann\nXGROUP CREATE s g 0\nSET lock worker-7\nXADD ns 1770631200000000000 n 1",
+    );
+    for (line, code, message) in [
+        ("trim s --before 1770631200000000000", 2, "Did you mean 1770631200000,"),
+        ("seek s g 10000000000000", 2, "beyond the year 2286"),
+        ("trim ns --before 1770631200000000001", 0, "(context test)"),
+        ("policy set s g --ackwait 1h --orderfield custmer", 0, "did you mean orderfield `customer`?"),
+        ("consume typo g", 1, "no stream `typo`"),
+        ("ack s typo 1-0", 1, "no group `typo`"),
+        ("add item=book n=1", 0, "name of the stream"),
+        ("add lock n=1", 2, "`lock` is not a stream"),
+        ("peek lock", 1, "but a string"),
+        ("users set biling off", 0, "created the user"),
+        ("users set ann on -@dangerous", 2, "quotes"),
+        ("seek s g 9999999999999", 0, "1 entry is skipped"),
+    ] {
+        shell.run(&format!("rivermark {line}")).ends(code, message);
+    }
+}
+
+#[test]
+fn jobs_delayed_entries_values_and_channels_are_listed() {
+    let shell = Shell::new(&[]);
+    shell.server.perform(
+        "XADD s 1 k a\nXADD s 2 k a\nXGROUP CREATE s g 0\nXGROUP SETPOLICY s g ACKWAIT 1h ORDERFIELD k\nXREADGROUP GROUP g c STREAMS s >\n\
+         XCFGSET s DELAY-FIELD at\nXADD s 4000000000000 to eve\nSET lock worker-7 EX 7300\nHSET h a 1 b 2\nZADD z inf y 1.5 x",
+    );
+    assert!(shell.run("rivermark peek s --group g --state queued").printed().starts_with("–  2-0  [queued"));
+    assert_eq!(shell.last_words("rivermark peek s --delayed"), "to=eve");
+    shell.run("rivermark delete entry s 4000000000000").ends(0, "cancels 1 delayed entry");
+    assert_eq!(shell.last_words("rivermark peek s --delayed"), "");
+    assert_eq!(shell.last_words("rivermark keys | cut -d' ' -f1"), "KEY h lock s z");
+    assert_eq!(shell.last_words("rivermark keys --sort bytes -n 1 2>/dev/null | cut -d' ' -f1"), "KEY s");
+    assert!(shell.run("rivermark keys 'l*'").printed().contains("in 2"));
+    assert_eq!(shell.run("rivermark get lock --raw").printed(), "worker-7");
+    assert!(shell.run("rivermark get h --offset 1").printed().ends_with("\n\nb=2\n"));
+    assert!(shell.run("rivermark get z").printed().ends_with("1.5  x\ninf  y\n"));
+    shell.run("rivermark get typo").ends(1, "no key `typo`");
+    let mut subscriber = shell.server.connect();
+    subscriber.send("PSUBSCRIBE news:*");
+    subscriber.expect("*3 $10 psubscribe $6 news:* :1");
+    assert!(shell.run("rivermark channels").printed().contains("news:*  pattern"));
 }

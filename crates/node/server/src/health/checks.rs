@@ -113,8 +113,7 @@ fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> 
     } else {
         ("has reached maxmemory", "raise `maxmemory` on every node")
     };
-    let advice =
-        format!("trim or delete streams (`rivermark streams --sort bytes` lists the largest), or {remedy}");
+    let advice = format!("{}, or {remedy}", super::values::what_to_delete(shards));
     Some(Finding::new("writes-refused", format!("node {id} {cause}, so {effect}"), advice).on(id))
 }
 

@@ -6,6 +6,7 @@ use rivermark_output::{human, printable};
 use rivermark_wire::peer as wire;
 use serde::{Deserialize, Serialize};
 
+use super::status::ShardStatus;
 use crate::health::Finding;
 
 /// The values of one type.
@@ -51,5 +52,17 @@ impl WaitingDeadLetters {
         );
         let advice = "stop the program that writes that key, and rename or delete the key. Then they arrive";
         Finding::new("dead-letters-waiting", what, advice)
+    }
+}
+
+/// Advice for a cluster that is out of space.
+pub(super) fn what_to_delete(shards: &[ShardStatus]) -> String {
+    let streams = "trim or delete streams (`rivermark streams --sort bytes` lists the largest)";
+    match shards.iter().flat_map(|shard| shard.values.values()).map(|totals| totals.bytes).sum() {
+        0 => streams.to_owned(),
+        bytes => format!(
+            "delete values, which take {} (`rivermark keys --sort bytes` lists the largest keys), {streams}",
+            human::bytes(bytes)
+        ),
     }
 }

@@ -4,6 +4,7 @@
 //! A response only counts if its slot epoch is the one in the topology by which the shards were chosen. So no stream is listed
 //! twice or missed while slots migrate.
 
+mod contents;
 mod dead_letters;
 
 use std::collections::BTreeSet;
@@ -21,8 +22,8 @@ use rivermark_inspect::policy::{
 };
 use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
-    Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, ListRequest, Listing, Point, Series,
-    SeriesRequest, StreamColumn, StreamRow, Text, select,
+    Failure, Gap, GroupColumn, GroupRow, ListRequest, Listing, Point, Series, SeriesRequest, StreamColumn,
+    StreamRow, Text, select,
 };
 use rivermark_types::limits::RANGE_BYTES_MAX;
 use rivermark_types::{NodeId, ShardId, Slot};
@@ -116,12 +117,6 @@ impl ClusterQuery {
 
     pub async fn removal(&self, request: RemovalRequest) -> Result<Removal, Failure> {
         self.ask_owner(Slot::of(&request.target.stream.0), ShardRequest::Removal(request)).await?.result
-    }
-
-    pub async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {
-        let ShardResponse { result, gap, .. } =
-            self.ask_owner(Slot::of(&request.stream.0), ShardRequest::Entries(request)).await?;
-        Ok(Entries { gaps: Vec::from_iter(gap), ..result? })
     }
 
     /// Asks all replicas, since each has a gap for the time that it was down.

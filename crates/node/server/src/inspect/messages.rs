@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use rivermark_inspect::clients::{ClientRef, ClientsRequest};
-use rivermark_inspect::peek::DetailRequest;
-use rivermark_inspect::policy::{DeadLettersRequest, PolicyTarget, RemovalRequest};
+use rivermark_inspect::keys::{KeysRequest, ValueRequest};
+use rivermark_inspect::peek::{DetailRequest, DryRunRequest};
+use rivermark_inspect::policy::{DeadLettersRequest, PolicyTarget, RemovalRequest, TrialRequest};
 use rivermark_inspect::search::SearchRequest;
 use rivermark_inspect::{
     CountRequest, EntriesRequest, GroupColumn, ListRequest, SeriesRequest, StreamColumn, Text,
@@ -37,6 +38,12 @@ pub(super) enum ShardRequest {
     Removal(RemovalRequest),
     /// It needs no permission, because nodes send it only for groups that the user may see.
     CountDeadLetters(Vec<CountRequest>),
+    /// With `state` or `delayed`, which an earlier release would ignore in `Entries`.
+    SelectedEntries(EntriesRequest),
+    DryRun(DryRunRequest),
+    Trial(TrialRequest),
+    Keys(KeysRequest),
+    Value(ValueRequest),
 }
 
 /// How current a replica is; greater is better. A response about a shard is a pair of this and a `Result`.

@@ -1,5 +1,7 @@
 //! Serves inspection requests from this node's replicas, for itself and for its peers.
 
+mod contents;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,6 +97,7 @@ impl Responder {
         let past = &self.scanner.past_of(shard);
         let reader = ReplicaReader {
             replica: &replica,
+            account,
             table,
             past,
             freshness,
@@ -182,6 +185,7 @@ type Attempt<T> = Box<dyn Fn(&Machine, &dyn Blobs) -> (Result<T, Failure>, BTree
 
 struct ReplicaReader<'a> {
     replica: &'a Replica,
+    account: &'a Account,
     table: &'a Arc<Table>,
     past: &'a Mutex<ShardPast>,
     freshness: Freshness,
@@ -235,18 +239,18 @@ impl ReplicaReader<'_> {
                     .await,
                 )
             }
-            ShardRequest::Entries(request) => self.encode(
+            ShardRequest::Entries(request) | ShardRequest::SelectedEntries(request) => self.encode(
                 self.peek(request.stream.clone(), request.db, OnDamage::Fail, move |peek| {
                     peek.entries(&request)
                 })
                 .await,
             ),
             ShardRequest::Search(request) => self.encode(self.search(request).await),
-            ShardRequest::Removal(request) => {
-                let (stream, db) = (request.target.stream.clone(), request.target.db);
-                let attempt = self.attempt(&stream, db, move |peek| peek.removal(&request));
-                self.encode(self.read_copy(&stream, db, attempt, None).await)
-            }
+            ShardRequest::Removal(request) => self.encode(self.removal(request).await),
+            ShardRequest::DryRun(request) => self.encode(self.dry_run(request).await),
+            ShardRequest::Trial(request) => self.encode(self.trial(request).await),
+            ShardRequest::Keys(request) => self.encode(Ok(self.keys(&request))),
+            ShardRequest::Value(request) => self.encode(self.value(request).await),
             ShardRequest::CountDeadLetters(requests) => {
                 self.encode(self.letters.count(self.replica, requests).await)
             }

@@ -4,10 +4,12 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use rivermark_commands::command::{Cursors, Load, Merge, MergeRefusal, MergeResult, Merged};
+use rivermark_commands::command::{
+    Cursors, Load, Merge, MergeMode, MergeRefusal, MergeResult, Merged, RestoredGroup,
+};
 use rivermark_output::{human, printable, say, say_err};
 use rivermark_stream::backup::drop_blocks_after;
-use rivermark_types::{EntryId, SLOT_COUNT, Slot, StreamKey};
+use rivermark_types::{EntryId, SLOT_COUNT, Slot, StreamKey, versions};
 
 use crate::chain::{Chain, Policies};
 use crate::loads::{LOAD_BYTES_TARGET, Target, split_into_calls};
@@ -40,11 +42,24 @@ fn temporary_key(key: &StreamKey) -> StreamKey {
     StreamKey::new(key.database(), [prefix.as_bytes(), key.name()].concat().into())
 }
 
+pub(crate) fn mode(remote: &RemoteCluster, is_dry_run: bool) -> anyhow::Result<MergeMode> {
+    if remote.topology.version() >= versions::MERGED_GROUPS {
+        return Ok(if is_dry_run { MergeMode::DryRun } else { MergeMode::Whole });
+    }
+    anyhow::ensure!(
+        !is_dry_run,
+        "--dry-run needs cluster version {}: upgrade all nodes, and run `rivermark cluster finish-upgrade`",
+        versions::MERGED_GROUPS
+    );
+    Ok(MergeMode::KeepGroups)
+}
+
 /// Returns a result for each target.
 pub(crate) async fn merge(
     remote: &RemoteCluster,
     chain: &Chain,
     targets: &[Target<'_>],
+    mode: MergeMode,
 ) -> anyhow::Result<Vec<MergeResult>> {
     const INCOMPLETE: MergeResult = MergeResult::Refused(MergeRefusal::Incomplete);
     let progress = Progress::new("merging", targets.iter().map(Target::missing_bytes).sum());
@@ -56,10 +71,10 @@ pub(crate) async fn merge(
             split_into_calls(left, |(target, _)| target.missing_bytes() as usize + target.key.name().len())
         {
             let (targets, results): (Vec<_>, Vec<_>) = call.into_iter().unzip();
-            let merged = merge_at_once(remote, chain, &targets, &progress).await;
+            let merged = merge_at_once(remote, chain, &targets, mode, &progress).await;
             if merged.is_err() {
                 // It deletes the temporary keys, which might otherwise keep the cluster at its memory limit.
-                let merges: Vec<Merge> = targets.iter().map(|target| unloaded(target)).collect();
+                let merges: Vec<Merge> = targets.iter().map(|target| unloaded(target, mode)).collect();
                 let _ = tokio::time::timeout(CLEANUP_TIMEOUT, remote.prepare_merges(&merges)).await;
             }
             let merged = merged?;
@@ -69,13 +84,14 @@ pub(crate) async fn merge(
     Ok(results)
 }
 
-fn unloaded(target: &Target<'_>) -> Merge {
+fn unloaded(target: &Target<'_>, mode: MergeMode) -> Merge {
     Merge {
         from: temporary_key(&target.key),
         counters: target.listed.outline.counters,
         records: 0,
         to: target.key.clone(),
         first_id: None,
+        mode,
         deadline: target.listed.outline.deadline,
     }
 }
@@ -84,9 +100,10 @@ async fn merge_at_once(
     remote: &RemoteCluster,
     chain: &Chain,
     targets: &[&Target<'_>],
+    mode: MergeMode,
     progress: &Progress,
 ) -> anyhow::Result<Vec<MergeResult>> {
-    let mut merges: Vec<Merge> = targets.iter().map(|target| unloaded(target)).collect();
+    let mut merges: Vec<Merge> = targets.iter().map(|target| unloaded(target, mode)).collect();
     let first_ids = remote.prepare_merges(&merges).await?;
     let loads = targets.iter().zip(&mut merges).zip(first_ids).flat_map(|((target, merge), first_id)| {
         merge.first_id = first_id;
@@ -120,7 +137,11 @@ async fn merge_at_once(
 ///
 /// # Errors
 /// Some were refused.
-pub(super) fn report(existing: &[(Target<'_>, MergeResult)], policies: &Policies) -> anyhow::Result<()> {
+pub(super) fn report(
+    existing: &[(Target<'_>, MergeResult)],
+    policies: &Policies,
+    mode: MergeMode,
+) -> anyhow::Result<()> {
     let (mut merged, mut differing, mut refused) = (Vec::new(), Vec::new(), 0);
     for (target, result) in existing {
         match result {
@@ -136,22 +157,17 @@ pub(super) fn report(existing: &[(Target<'_>, MergeResult)], policies: &Policies
     let sum = |part: fn(&Merged) -> u64| merged.iter().map(|(_, got)| part(got)).sum();
     let (entries, delayed, groups) = (sum(|it| it.entries), sum(|it| it.delayed), sum(|it| it.groups));
     let streams = counted(merged.len() as u64, "stream that exists", "streams that exist");
-    say!("merged {} into {streams}", contents(&Merged { entries, delayed, groups, ..Merged::default() }));
-    let changed = merged.iter().filter(|(_, got)| got.entries + got.delayed + got.groups > 0);
+    let verb = if mode == MergeMode::DryRun { "would merge" } else { "merged" };
+    say!("{verb} {} into {streams}", contents(&Merged { entries, delayed, groups, ..Merged::default() }));
+    let changed = merged.iter().filter(|(_, got)| got.is_change());
     for (number, (target, got)) in changed.enumerate() {
         let had_policy = policies.get(&target.listed.key).is_some_and(|it| it.options != Default::default());
         let policy = if had_policy { "; it keeps its live policy" } else { "" };
         // The cursors are needed to act on them, so they are all listed.
-        if number < STREAMS_SHOWN_MAX || had_policy || !got.cursors.is_empty() {
+        if number < STREAMS_SHOWN_MAX || had_policy || !got.cursors.is_empty() || !got.restored.is_empty() {
             say!("  {}: {}{policy}", stream_name(&target.key), contents(got));
         }
-        for Cursors { group, live, saved, first_pending } in &got.cursors {
-            let (group, next) =
-                (printable(group.as_bytes()), first_pending.or(saved.successor()).unwrap_or(*saved));
-            say!(
-                "    group {group} stays at {live}; in the backup it was at {saved}, and had finished everything before {next}"
-            );
-        }
+        report_groups(got);
     }
     report_kept(&differing);
     let mut incomplete = 0;
@@ -168,6 +184,26 @@ pub(super) fn report(existing: &[(Target<'_>, MergeResult)], policies: &Policies
         counted(refused + incomplete, "key is", "keys are")
     );
     Ok(())
+}
+
+fn report_groups(got: &Merged) {
+    for RestoredGroup { group, has_policy, cursor } in &got.restored {
+        let group = printable(group.as_bytes());
+        if *has_policy {
+            say!("    group {group} gets its saved policy");
+        }
+        if let Some((cursor, pending)) = cursor {
+            let pending = counted(*pending, "pending entry", "pending entries");
+            say!("    group {group} has read nothing, so it gets its saved cursor {cursor} and {pending}");
+        }
+    }
+    for Cursors { group, live, saved, first_pending } in &got.cursors {
+        let (group, next) =
+            (printable(group.as_bytes()), first_pending.or(saved.successor()).unwrap_or(*saved));
+        say!(
+            "    group {group} stays at {live}; in the backup it was at {saved}, and had finished everything before {next}"
+        );
+    }
 }
 
 fn report_kept(differing: &[&StreamKey]) {

@@ -73,8 +73,8 @@ pub fn xadd(target: &Target, occasion: &str, fields: &[(Text, Text)]) -> Vec<Tex
 }
 
 /// Describes which groups receive a new entry.
-pub async fn receivers(visit: &Visit<'_>, target: &Target) -> Block {
-    let every = "Every group of the stream gets new entries";
+async fn receivers(visit: &Visit<'_>, target: &Target) -> Block {
+    let every = "Every group of the stream gets new entries, unless it filters them out";
     Block::Text(match visit.user.groups(target.whole().groups()).await {
         Ok(groups) if groups.matched == 0 => sentence("the stream has no groups"),
         Ok(groups) if groups.matched > 10 => {

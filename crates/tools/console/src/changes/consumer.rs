@@ -1,11 +1,11 @@
 //! Actions on a consumer: claiming all its entries, and removing it.
 
-use rivermark_inspect::{ConsumerRow, Failure, GroupRow, Id, Parameters, Text};
+use rivermark_inspect::{ConsumerRow, Failure, GroupRow, Parameters, Text};
 use rivermark_output::human;
 
 use super::plan::{Claim, Confirmation, Offer, Plan, Work, require_leader, words};
-use super::shell;
-use crate::html::{Banner, Block, Input, Line, Span, Tone, counted, name, sentence, spans};
+use super::{effects, pending, shell};
+use crate::html::{Banner, Block, Input, Span, Tone, counted, name, sentence, spans};
 use crate::visit::{Action, Target, Visit};
 
 const IDS_PER_CLAIM: usize = 100;
@@ -33,17 +33,27 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
         Span::ago(consumer.seen_at, visit.now),
         "."
     ];
-    let (meaning, offer) = match action {
-        Action::ClaimAll => claiming(&target, row, consumer, form),
-        _ => removing(&target, row, consumer),
+    let (blocks, offer) = match action {
+        Action::ClaimAll => claiming(visit, row, consumer, form).await?,
+        _ => removing(visit, &target, consumer).await?,
     };
-    Ok(Plan { target: Some(target), preview: vec![Block::Text(facts), Block::Text(meaning)], offer })
+    Ok(Plan {
+        target: Some(target),
+        preview: [Block::Text(facts)].into_iter().chain(blocks).collect(),
+        offer,
+    })
 }
 
-fn claiming(target: &Target, row: &GroupRow, from: &ConsumerRow, form: &Parameters) -> (Line, Option<Offer>) {
+async fn claiming(
+    visit: &Visit<'_>,
+    row: &GroupRow,
+    from: &ConsumerRow,
+    form: &Parameters,
+) -> Result<(Vec<Block>, Option<Offer>), Failure> {
+    let target = &Target::of(row);
     if row.ack_wait_ms.is_some() {
         let text = "the group's policy delivers them again when their leases end. To do that now, remove the consumer";
-        return (sentence(text), None);
+        return Ok((vec![Block::Text(sentence(text))], None));
     }
     let mut others: Vec<_> =
         row.consumer_rows.iter().filter(|one| one.consumer != from.consumer && !one.is_stuck).collect();
@@ -64,30 +74,40 @@ fn claiming(target: &Target, row: &GroupRow, from: &ConsumerRow, form: &Paramete
         button: format!("Claim {}", counted(from.pending, "entry", "entries")),
         work,
     };
-    let text = "the new owner is not notified. It gets the entries when it reads its own pending entries, with the id `0`";
-    (sentence(text), Some(offer))
+    let held = visit
+        .user
+        .pending_ids(target.db, &xpending(target, &from.consumer, "-", CLAIMS_MAX * IDS_PER_CLAIM)[1..])
+        .await?;
+    if held.is_empty() {
+        return Ok((Vec::new(), None));
+    }
+    Ok((
+        effects::of_command(visit, target, &pending::claim(target, Text::default(), &held)).await?.blocks,
+        Some(offer),
+    ))
 }
 
-fn removing(target: &Target, row: &GroupRow, consumer: &ConsumerRow) -> (Line, Option<Offer>) {
+async fn removing(
+    visit: &Visit<'_>,
+    target: &Target,
+    consumer: &ConsumerRow,
+) -> Result<(Vec<Block>, Option<Offer>), Failure> {
     let parameters = target.parameters().with("from", &consumer.consumer);
-    let (meaning, confirmation) = match (consumer.pending, row.ack_wait_ms) {
-        (0, _) => (sentence("it is created again if it reads"), Confirmation::Button),
-        (_, Some(_)) => {
-            (sentence("the group's policy gives its entries to the next readers"), Confirmation::Button)
-        }
-        (_, None) => (
-            spans![
-                Span::Badge("Its entries will never be delivered again.".to_owned(), Tone::Bad),
-                " To keep them, ",
-                Span::link("claim them first", Action::ClaimAll.href(parameters.clone())),
-                "."
-            ],
-            Confirmation::TypedText("the name of the consumer", name(&consumer.consumer)),
-        ),
-    };
-    let work = Ok(Work::command("XGROUP DELCONSUMER", target, [&consumer.consumer]));
+    let command = words("XGROUP DELCONSUMER", target, [&consumer.consumer]);
+    let mut effects = effects::of_command(visit, target, &command).await?;
+    let mut confirmation = Confirmation::Button;
+    if effects.is_harmful {
+        let claim = Span::link("claim them first", Action::ClaimAll.href(parameters.clone()));
+        effects.blocks.push(Block::Text(spans!["To keep its entries, ", claim, "."]));
+        confirmation = Confirmation::TypedText("the name of the consumer", name(&consumer.consumer));
+    }
+    let work = Ok(Work::Command(target.clone(), command));
     let button = "Remove the consumer".to_owned();
-    (meaning, Some(Offer { parameters, inputs: Vec::new(), confirmation, button, work }))
+    Ok((effects.blocks, Some(Offer { parameters, inputs: Vec::new(), confirmation, button, work })))
+}
+
+fn xpending(target: &Target, consumer: &Text, start: &str, count: usize) -> Vec<Text> {
+    words("XPENDING", target, [Text::of(start), Text::of("+"), Text::of(count.to_string()), consumer.clone()])
 }
 
 impl Claim {
@@ -96,16 +116,14 @@ impl Claim {
         let Self { target, from, to } = self;
         let (mut claimed, mut start, mut is_done) = (0, "-".to_owned(), false);
         for round in 0..CLAIMS_MAX {
-            let range = [Text::of(&start), Text::of("+"), Text::of(IDS_PER_CLAIM.to_string()), from.clone()];
-            let list = words("XPENDING", target, range);
+            let list = xpending(target, from, &start, IDS_PER_CLAIM);
             let ids = visit.user.pending_ids(target.db, &list[1..]).await?;
             let Some(last) = ids.last() else {
                 is_done = true;
                 break;
             };
             start = format!("({last}");
-            let listed = ids.iter().map(Id::to_string).chain(["JUSTID".to_owned()]).map(Text::of);
-            let claim = words("XCLAIM", target, [to.clone(), Text::of("0")].into_iter().chain(listed));
+            let claim = pending::claim(target, to.clone(), &ids);
             if round == 0 {
                 lines.extend(
                     [&list, &claim].map(|words| shell::line(&visit.backend.redis_cli(), target.db, words)),

@@ -2,6 +2,8 @@
 //! it requires. The [`dialog`] shows the plan, and rebuilds it from the submitted form before it runs.
 
 pub(crate) mod dialog;
+mod effects;
+mod policy_effects;
 
 mod add;
 mod client;

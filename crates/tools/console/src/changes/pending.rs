@@ -1,10 +1,13 @@
 //! Actions on pending entries.
 
+use std::collections::BTreeMap;
+
+use rivermark_inspect::peek::DryRunStep;
 use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, Text};
 use rivermark_types::limits::IDEMPOTENT_PAIRS_DEFAULT;
 
-use super::add;
-use super::plan::{Confirmation, Offer, Plan, Work};
+use super::effects;
+use super::plan::{Confirmation, Offer, Plan, Work, words};
 use crate::html::{Block, Input, counted, sentence};
 use crate::views::tables;
 use crate::visit::{Action, Target, Visit};
@@ -22,65 +25,84 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
         .user
         .entries(EntriesRequest { ids: ids.clone(), limit: ENTRIES_MAX, ..target.entries() })
         .await?;
-    let entries = counted(found.entries.len() as u64, "entry", "entries");
-    let listed = ids.iter().map(|id| Text::of(id.to_string()));
-    let (mut inputs, mut confirmation) = (Vec::new(), Confirmation::Button);
-    let (meaning, button, work) = match action {
-        Action::SendAgain => (
-            "each entry is added to the end of the stream under a new id, and then acknowledged under its old one",
-            format!("Send {entries} again"),
-            Ok(Work::SendAgain(target.clone(), ids.clone())),
-        ),
-        Action::Release => (
-            "the entries stay pending without a consumer. Only consumers that claim entries will get them, \
-             with `XAUTOCLAIM`, `XCLAIM` or `XREADGROUP … CLAIM`",
-            format!("Release {entries}"),
-            Ok(Work::command(
-                "XNACK",
-                &target,
-                ["FAIL", "IDS", &ids.len().to_string()].map(Text::of).into_iter().chain(listed),
-            )),
-        ),
-        Action::Reassign => {
-            let consumer = form.text("consumer").filter(|name| !name.0.is_empty());
-            inputs.push(
-                Input::new("text", "consumer", "Consumer")
-                    .value(consumer.as_ref())
-                    .suggest(consumers(visit, &target).await),
-            );
-            let rest = consumer.map(|consumer| {
-                [consumer, Text::of("0")].into_iter().chain(listed).chain([Text::of("JUSTID")])
-            });
-            (
-                "the consumer is not notified. It gets the entries when it reads its own pending entries, with the id `0`",
-                format!("Hand {entries} over"),
-                rest.map(|rest| Work::command("XCLAIM", &target, rest))
-                    .ok_or_else(|| "enter a consumer name".to_owned()),
-            )
+    let mut chosen = Vec::new();
+    let mut obstacles = BTreeMap::<_, u64>::new();
+    for entry in &found.entries {
+        match action.obstacle(entry) {
+            Some(obstacle) => *obstacles.entry(obstacle).or_default() += 1,
+            None => chosen.push(entry.id),
         }
-        _ => {
-            confirmation = Confirmation::Checkbox("These entries need no further processing");
-            (
-                "this group will not see the entries again. They stay in the stream",
-                format!("Acknowledge {entries}"),
-                Ok(Work::command("XACK", &target, listed)),
-            )
-        }
+    }
+    let left_out = |(obstacle, count)| {
+        Block::Text(sentence(&format!("left out: {} {obstacle}", counted(count, "entry is", "entries are"))))
     };
-    let mut preview = vec![Block::Text(sentence(meaning))];
-    if action == Action::SendAgain {
-        preview.push(add::receivers(visit, &target).await);
+    let mut preview: Vec<_> = obstacles.into_iter().map(left_out).collect();
+    let mut offered = None;
+    if !chosen.is_empty() {
+        let consumer = form.text("consumer").filter(|name| !name.0.is_empty());
+        let command = command(action, &target, &chosen, consumer.clone().unwrap_or_default());
+        let copies = chosen.iter().filter(|_| action == Action::SendAgain).map(|id| DryRunStep::AddCopy(*id));
+        let effects =
+            effects::of(visit, &target, copies.chain([DryRunStep::Command(command.clone())]).collect())
+                .await?;
+        preview.extend(effects.blocks);
+        let mut offer = offer(action, &target, chosen, command);
+        if effects.is_harmful && action != Action::Acknowledge {
+            offer.confirmation = Confirmation::Checkbox("I have read what this does");
+        }
+        if action == Action::Reassign {
+            let input = Input::new("text", "consumer", "Consumer").value(consumer.as_ref());
+            offer.inputs.push(input.suggest(consumers(visit, &target).await));
+            if consumer.is_none() {
+                offer.work = Err("enter a consumer name".to_owned());
+            }
+        }
+        offered = Some(offer);
     }
     preview.push(Block::grid_or(
         tables::pending(visit, &target, &found.entries),
         "None of the selected entries is still pending.",
     ));
+    Ok(Plan { target: Some(target), preview, offer: offered })
+}
+
+/// Sending again ends with the same command as acknowledging.
+fn command(action: Action, target: &Target, ids: &[Id], consumer: Text) -> Vec<Text> {
+    let listed = ids.iter().map(|id| Text::of(id.to_string()));
+    match action {
+        Action::Release => words(
+            "XNACK",
+            target,
+            ["FAIL", "IDS", &ids.len().to_string()].map(Text::of).into_iter().chain(listed),
+        ),
+        Action::Reassign => claim(target, consumer, ids),
+        _ => words("XACK", target, listed),
+    }
+}
+
+pub fn claim(target: &Target, consumer: Text, ids: &[Id]) -> Vec<Text> {
+    let listed = ids.iter().map(|id| Text::of(id.to_string()));
+    words("XCLAIM", target, [consumer, Text::of("0")].into_iter().chain(listed).chain([Text::of("JUSTID")]))
+}
+
+fn offer(action: Action, target: &Target, ids: Vec<Id>, command: Vec<Text>) -> Offer {
+    let entries = counted(ids.len() as u64, "entry", "entries");
+    let (button, confirmation) = match action {
+        Action::SendAgain => (format!("Send {entries} again"), Confirmation::Button),
+        Action::Release => (format!("Release {entries}"), Confirmation::Button),
+        Action::Reassign => (format!("Hand {entries} over"), Confirmation::Button),
+        _ => (
+            format!("Acknowledge {entries}"),
+            Confirmation::Checkbox("These entries need no further processing"),
+        ),
+    };
     let parameters = target.parameters().with_all("id", ids.iter().map(Id::to_string));
-    Ok(Plan {
-        target: Some(target),
-        preview,
-        offer: Some(Offer { parameters, inputs, confirmation, button, work }),
-    })
+    let work = if action == Action::SendAgain {
+        Work::SendAgain(target.clone(), ids)
+    } else {
+        Work::Command(target.clone(), command)
+    };
+    Offer { parameters, inputs: Vec::new(), confirmation, button, work: Ok(work) }
 }
 
 async fn consumers(visit: &Visit<'_>, target: &Target) -> Vec<String> {

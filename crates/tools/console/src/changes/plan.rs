@@ -49,13 +49,6 @@ pub struct Claim {
     pub to: Text,
 }
 
-impl Work {
-    /// A command that takes the stream, the group if there is one, and then `rest`.
-    pub fn command(name: &str, target: &Target, rest: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
-        Self::Command(target.clone(), words(name, target, rest))
-    }
-}
-
 pub fn require_leader(gaps: &[Gap]) -> Result<(), Failure> {
     let message = "the stream's shard has no leader, so a preview could be wrong";
     if gaps.is_empty() { Ok(()) } else { Err(Failure::Unavailable(message.to_owned())) }

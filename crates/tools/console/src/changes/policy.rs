@@ -10,7 +10,7 @@ use rivermark_inspect::{Failure, Parameters, Text};
 use rivermark_output::human;
 
 use super::plan::{Confirmation, Offer, Plan, Work};
-use super::{policy_form, shell};
+use super::{policy_effects, policy_form, shell};
 use crate::html::{Block, Form, Input, Line, Span, Tone, counted, name, sentence, spans};
 use crate::policies;
 use crate::views::{letters, policy};
@@ -93,7 +93,9 @@ impl Preview {
         let Self { change, mut blocks, parameters, confirmation, button } = self;
         let line =
             |command: &Vec<Text>| shell::line(&visit.backend.redis_cli(), policies::db(&change), command);
-        let lines: Vec<String> = policies::commands(visit.user, &change).await?.iter().map(line).collect();
+        let commands = policies::commands(visit.user, &change).await?;
+        blocks.extend(policy_effects::of(visit, &change, &commands).await?);
+        let lines: Vec<String> = commands.iter().map(line).collect();
         blocks.push(Block::Code(lines.join("\n")));
         let offer =
             Offer { parameters, inputs: Vec::new(), confirmation, button, work: Ok(Work::Policy(change)) };
@@ -160,10 +162,6 @@ async fn set(action: PolicyAction, visit: &Visit<'_>, target: &Target) -> Result
             blocks.push(Block::Text(sentence(
                 "the group is created, and gets every entry that the stream has",
             )));
-        } else if before.0.is_empty() {
-            let note = "leases count from the last delivery, so entries that have been pending for longer than \
-                        `ackwait` fail at once";
-            blocks.push(Block::Text(sentence(note)));
         }
         let parameters = parameters.and(options.parameters());
         let change = PolicyChange::Set { target: target.policy(), options, create };
@@ -211,8 +209,7 @@ async fn deletions(visit: &Visit<'_>, change: &PolicyChange) -> Vec<Block> {
 async fn remove(visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
     let report = visit.user.policy(target.policy(), 0).await?;
     let (options, meaning) = if target.group.is_some() {
-        let meaning = "leases no longer end, and no entry is retried or given up. Entries that are waiting or ready stay \
-                       pending without a consumer, until one claims them";
+        let meaning = "leases no longer end, and no entry is retried or given up. Entries without a consumer stay pending until one claims them";
         (report.group_options().cloned().unwrap_or_default(), meaning)
     } else {
         let meaning =
@@ -266,7 +263,8 @@ async fn redrive(visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
     let up_to = if found.letters.len() < count { "up to " } else { "" };
     let button = format!("Redrive {up_to}{}", counted(count as u64, "dead letter", "dead letters"));
     let hidden = found.letters.drain(found.letters.len().min(LETTERS_SHOWN)..).count() as u64;
-    let meaning = "the oldest dead letters are deleted, and their jobs become ready for this group, with a new delivery count";
+    let meaning =
+        "the oldest dead letters are deleted, and their jobs return to this group, with a new delivery count";
     let input = Input::new("text", "count", "How many at most").value(Some(wanted.to_string()));
     let href = Action::Policy(PolicyAction::Redrive).href(target.parameters());
     let mut blocks = vec![
@@ -294,11 +292,9 @@ async fn chosen(action: LetterAction, visit: &Visit<'_>, target: &Target) -> Res
         return Ok(Plan { target: None, preview, offer: None });
     }
     let (verb, meaning, confirmation) = match action {
-        LetterAction::Redrive => (
-            "Redrive",
-            "their jobs become ready for this group, with a new delivery count",
-            Confirmation::Button,
-        ),
+        LetterAction::Redrive => {
+            ("Redrive", "their jobs return to this group, with a new delivery count", Confirmation::Button)
+        }
         LetterAction::Discard => (
             "Discard",
             "the dead letters are deleted permanently",

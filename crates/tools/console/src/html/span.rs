@@ -52,8 +52,8 @@ pub enum Span {
     Time(String, String),
     /// The name and the value of a field.
     Field(String, String),
-    /// Selects the entry with this id.
-    Checkbox(String),
+    /// Selects the entry with this id. With the words of the actions that do not apply to it.
+    Checkbox(String, String),
     Sparkline(Sparkline),
     /// A percentage, shown beside the number that it illustrates.
     Bar(u64),
@@ -151,7 +151,10 @@ pub fn listed(noun: &str, items: &[impl ToString]) -> String {
 
 /// Formats a message from the node as a sentence. Text in backticks becomes code.
 pub fn sentence(message: &str) -> Line {
-    let mut text = format!("{}.", message.trim_end_matches('.'));
+    let mut text = message.trim_end_matches('.').to_owned();
+    if !text.ends_with('?') {
+        text.push('.');
+    }
     if let Some(first) = text.get_mut(..1) {
         first.make_ascii_uppercase();
     }

@@ -68,7 +68,7 @@ fn fields(target: &Target, entry: &Entry, switched: Option<usize>) -> Vec<Sectio
     let (here, mut sections) = (target.parameters().with("at", entry.id.to_string()), Vec::new());
     for (place, ((field, value), bytes)) in entry.fields.iter().zip(&entry.value_bytes).enumerate() {
         let is_switched = switched == Some(place);
-        let is_text = value.readable().is_some() != is_switched;
+        let is_text = value.is_text() != is_switched;
         let decoded = entry.decoded(place);
         let (shown, other) = match decoded {
             Some(decoded) if !is_switched => (value::text(&decoded.value), "Hex"),

@@ -23,6 +23,8 @@ pub fn wrap(mut page: Page, gate: &Gate, principal: Option<&Principal>, here: &s
     let may = |command| principal.is_some_and(|principal| principal.user.may(command, 0, b""));
     let mut tabs =
         vec![("Cluster", "./"), ("Streams", "streams"), ("Groups", "groups"), ("Failed", "failed")];
+    tabs.extend(may("scan").then_some(("Keys", "keys")));
+    tabs.extend(may("pubsub|channels").then_some(("Channels", "channels")));
     tabs.extend(may("xdefault|list").then_some(("Policies", "policies")));
     tabs.extend(may("client|list").then_some(("Clients", "clients")));
     tabs.extend((may("slowlog|get") || may("info")).then_some(("Slow", "slow")));

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use rivermark_inspect::{
     ConsumerRow, DeadLetterCount, Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, GroupState,
-    ListRequest, link,
+    JobState, ListRequest, link,
 };
 use rivermark_output::human;
 
@@ -50,7 +50,7 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         page.sections.push(consumers(visit, row, &listing.gaps));
     }
     if visit.may("xpending", &target) {
-        page.sections.push(pending(visit, &target).await?);
+        page.sections.push(pending(visit, &target, row.ack_wait_ms.is_some()).await?);
     }
     Ok(page)
 }
@@ -62,10 +62,14 @@ fn tiles(row: &GroupRow) -> Vec<Tile> {
                 .map_or(otherwise.to_owned(), |rate| format!("{} {what} per second", human::rate(rate)))
         ]
     };
+    let pending = match row.queued {
+        0 => "read, not acknowledged".to_owned(),
+        queued => format!("{} of them queued", human::count(queued)),
+    };
     let lost = if row.lost.is_some() { "removed unfinished" } else { "not counted yet" };
     vec![
         Tile::new("Undelivered", row.undelivered, rate(row.delivered_per_second, "read", "not read yet")),
-        Tile::new("Pending", row.pending, rate(row.acked_per_second, "acked", "read, not acknowledged")),
+        Tile::new("Pending", row.pending, rate(row.acked_per_second, "acked", &pending)),
         Tile::new("Failed", row.failed, spans!["delivered 5 times or more"]),
         Tile::new("Longest wait", row.wait_ms.map(human::duration), spans!["of any of these"]),
         Tile::new("Lost", row.lost, spans![lost]),
@@ -111,11 +115,13 @@ fn consumers(visit: &Visit<'_>, group: &GroupRow, gaps: &[Gap]) -> Section {
     section
 }
 
-async fn pending(visit: &Visit<'_>, target: &Target) -> Result<Section, Failure> {
+async fn pending(visit: &Visit<'_>, target: &Target, has_policy: bool) -> Result<Section, Failure> {
     let (failed, from) = (visit.query.flag("failed")?, visit.query.span("from")?.map(|(first, _)| first));
-    let found = visit.user.entries(EntriesRequest { failed, from, ..target.entries() }).await?;
-    let is_by_id = failed || from.is_some();
-    let mut blocks = vec![selectable(visit, target, &found)];
+    let state = visit.query.job_state()?;
+    let found = visit.user.entries(EntriesRequest { failed, from, state, ..target.entries() }).await?;
+    let is_by_id = failed || from.is_some() || state.is_some();
+    let mut blocks =
+        vec![Block::Text(state_links(target, state, has_policy)), selectable(visit, target, &found)];
     if let Some(next) = found.entries.last().and_then(|entry| entry.id.0.successor()).filter(|_| found.more) {
         let (label, from) =
             if is_by_id { ("Next", next.to_string()) } else { ("Page through all by id", "0".to_owned()) };
@@ -133,14 +139,37 @@ async fn pending(visit: &Visit<'_>, target: &Target) -> Result<Section, Failure>
     Ok(Section::new(title, blocks).aside(spans![order, other]))
 }
 
+fn state_links(target: &Target, shown: Option<JobState>, has_policy: bool) -> Line {
+    let occurs = |state: &JobState| match state {
+        JobState::Leased | JobState::Ready => true,
+        JobState::Waiting | JobState::Queued | JobState::Parked => has_policy,
+    };
+    let mut line = spans!["State:"];
+    for state in [None].into_iter().chain(JobState::ALL.into_iter().filter(occurs).map(Some)) {
+        let label = state.map_or("any", JobState::name).to_owned();
+        let href = link("group", &target.parameters().with_all("state", state.map(JobState::name)));
+        line.0.push(if state.is_some() { " · " } else { " " }.into());
+        line.0.push(if state == shown { Span::Badge(label, Tone::Plain) } else { Span::Link(label, href) });
+    }
+    line
+}
+
 /// Pending entries, with checkboxes if the user can do anything with them.
 fn selectable(visit: &Visit<'_>, target: &Target, found: &Entries) -> Block {
     let mut grid = tables::pending(visit, target, &found.entries);
-    let actions = visit.offered(&Action::ON_PENDING, target, &found.gaps);
+    let mut actions = visit.offered(&Action::ON_PENDING, target, &found.gaps);
+    actions.retain(|action| found.entries.iter().any(|entry| action.obstacle(entry).is_none()));
     if actions.is_empty() || grid.rows.is_empty() {
         return Block::grid_or(grid, "There are none.");
     }
-    grid.rows.iter_mut().for_each(|row| row.cells[0].0.insert(0, Span::Checkbox(row.key.clone())));
+    for (row, entry) in grid.rows.iter_mut().zip(&found.entries) {
+        let excluded: Vec<_> = actions
+            .iter()
+            .filter(|action| action.obstacle(entry).is_some())
+            .map(|action| action.word())
+            .collect();
+        row.cells[0].0.insert(0, Span::Checkbox(row.key.clone(), excluded.join(" ")));
+    }
     let mut form = Form::get(&link("change", &target.parameters()));
     form.grid = Some(grid);
     Block::Form(actions.iter().fold(form, |form, action| form.choice(action.label(), action.word())))

@@ -75,7 +75,9 @@ fn selectable(visit: &Visit<'_>, target: &Target, found: &DeadLetters, gaps: &[G
     let actions = Some(visit.offered(&actions, target, gaps)).filter(|offered| !offered.is_empty())?;
     let (mut grid, mut form) =
         (table(visit, target, found), Form::get(&link("change", &target.parameters())));
-    grid.rows.iter_mut().for_each(|row| row.cells[0].0.insert(0, Span::Checkbox(row.key.clone())));
+    grid.rows
+        .iter_mut()
+        .for_each(|row| row.cells[0].0.insert(0, Span::Checkbox(row.key.clone(), String::new())));
     form.grid = Some(grid);
     Some(Block::Form(actions.iter().fold(form, |form, action| form.choice(action.label(), action.word()))))
 }

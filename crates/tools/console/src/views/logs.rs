@@ -97,7 +97,8 @@ fn timings(timings: &[(u64, &Timing)]) -> Grid {
 
 pub async fn users(visit: &Visit<'_>) -> Result<Page, Failure> {
     let mut page = Page::live("Users", "users");
-    page.subtitle = sentence("users are the same on all nodes. Change them with `ACL SETUSER`");
+    page.subtitle =
+        sentence("users are the same on all nodes. Change them with `rivermark users set` or `ACL SETUSER`");
     let headings =
         ["User", "State", "Password"].map(Heading::text).into_iter().chain([Heading::wide("Rules")]);
     page.sections.push(Section::new(

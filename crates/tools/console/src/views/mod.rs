@@ -1,11 +1,14 @@
 //! The pages that only read, and the tables that they share.
 
+pub(crate) mod channels;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod defaults;
+pub(crate) mod delayed;
 pub(crate) mod entry;
 pub(crate) mod frame;
 pub(crate) mod group;
+pub(crate) mod keys;
 pub(crate) mod letters;
 pub(crate) mod lists;
 pub(crate) mod logs;

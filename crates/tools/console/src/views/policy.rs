@@ -1,12 +1,14 @@
 //! The policy of a group or a stream, and what it has done.
 
-use rivermark_inspect::policy::{GroupPolicyRow, KeyQueue, Options, PolicyOption, PolicyReport};
-use rivermark_inspect::{Account, Failure, link};
+use rivermark_inspect::policy::{
+    GroupPolicyRow, KeyQueue, Options, PolicyOption, PolicyReport, TrialRequest,
+};
+use rivermark_inspect::{Account, Failure, JobState, link};
 use rivermark_output::human;
 
 use super::verdict;
 use crate::html::{
-    Banner, Block, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, name, spans,
+    Banner, Block, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, name, sentence, spans,
 };
 use crate::visit::{Action, PolicyAction, Target, Visit};
 
@@ -58,6 +60,9 @@ fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, 
         Banner::new(Tone::Warn, spans!["Paused until ", Span::time(until, visit.now), "."])
             .line(spans!["Readers get no entries. Acks, leases and waits go on."])
     }));
+    page.banners.extend(
+        row.mismatch.map(|it| Banner::new(Tone::Warn, spans![it.effect()]).line(spans![it.advice()])),
+    );
     let letters = if has_letters(row) {
         spans!["in total · ", Span::link("Show the dead letters", letters_href(target))]
     } else {
@@ -69,7 +74,7 @@ fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, 
         Tile::new("Ready", row.ready, spans!["for the next reader"]),
         Tile::new("Dead-lettered", row.dead_lettered, letters),
     ];
-    if options.is_on(PolicyOption::OrderField) {
+    if options.order().is_some() {
         page.tiles.insert(3, Tile::new("Queued", row.queued, spans!["behind an entry of their key"]));
     }
     page.sections.extend(longest_queues(visit, target, row));
@@ -84,20 +89,20 @@ fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, 
 }
 
 fn longest_queues(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> Option<Section> {
-    let field = value(PolicyOption::OrderField, row.options.as_ref()?);
+    let field = name(row.options.as_ref()?.order()?);
     let describe = |KeyQueue { key, queued, first_id, first }: &KeyQueue| {
-        let state = match (&first.consumer, first.deliveries) {
-            (Some(consumer), _) => spans![
+        let state = match first.state() {
+            JobState::Leased => spans![
                 "leased by ",
-                name(consumer),
+                first.consumer.as_ref().map(name),
                 " ",
                 first.delivered_at.map(|at| Span::ago(at, visit.now))
             ],
-            (None, None) => {
+            JobState::Parked => {
                 spans![Span::Badge("given up".to_owned(), Tone::Bad), " until it is acknowledged"]
             }
-            (None, Some(0)) => spans!["waits for a reader"],
-            (None, Some(_)) => spans!["waits for a retry"],
+            JobState::Ready | JobState::Queued => spans!["waits for a reader"],
+            JobState::Waiting => spans!["waits for a retry"],
         };
         let href = link("group", &target.parameters().with("from", first_id.to_string()));
         let cells = [
@@ -144,7 +149,15 @@ fn totals(row: &GroupPolicyRow) -> Section {
         ("Lost", loss(row.lost), "Entries removed while they were pending"),
         ("Missed", row.missed.map(loss).into(), "Entries removed before their delivery"),
     ];
-    let rows = rows.map(|(label, count, meaning)| {
+    let without_field = [
+        ("Unordered", row.without_order_field, "Entries without the field of the order"),
+        ("Without field", row.without_filter_field, "Entries without the field of the filter"),
+    ];
+    let without_field = without_field
+        .into_iter()
+        .filter(|(_, count, _)| *count > 0)
+        .map(|(label, count, meaning)| (label, count.into(), meaning));
+    let rows = rows.into_iter().chain(without_field).map(|(label, count, meaning)| {
         Row::new(label, [spans![label], spans![count], spans![Span::Muted(meaning.to_owned())]])
     });
     let headings = [Heading::text("Total"), Heading::numeric("Count"), Heading::wide("Meaning")];
@@ -249,9 +262,7 @@ pub async fn summary(visit: &Visit<'_>, target: &Target) -> Vec<Section> {
             state.extend(row.paused_until.into_iter().flat_map(until));
             let [leased, waiting, ready, letters] =
                 [row.leased, row.waiting, row.ready, row.dead_lettered].map(human::count);
-            let queued = options
-                .is_on(PolicyOption::OrderField)
-                .then(|| format!(" · {} queued", human::count(row.queued)));
+            let queued = options.order().is_some().then(|| format!(" · {} queued", human::count(row.queued)));
             let queued = queued.unwrap_or_default();
             state.push(
                 format!(
@@ -271,7 +282,13 @@ pub async fn summary(visit: &Visit<'_>, target: &Target) -> Vec<Section> {
                 .unwrap_or_else(|| none(NONE_OF_STREAM))
         }
     };
-    let policy = Section::new("Policy", [Block::Text(Line(state)), Block::Text(options)]).aside(links);
+    let mut policy = Section::new("Policy", [Block::Text(Line(state)), Block::Text(options)]).aside(links);
+    if let Some(GroupPolicyRow { options: Some(options), mismatch: Some(_), .. }) = report.groups.first() {
+        let warnings = crate::policies::trial(visit.user, TrialRequest::new(&target.policy(), options)).await;
+        policy
+            .blocks
+            .extend(warnings.iter().flatten().map(|warning| Block::Text(sentence(&warning.message))));
+    }
     let queues = report.groups.first().and_then(|row| longest_queues(visit, target, row));
     [policy].into_iter().chain(queues).collect()
 }

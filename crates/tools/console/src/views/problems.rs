@@ -1,6 +1,6 @@
 //! What is wrong with a group in each of its states, and what to do about it.
 
-use rivermark_inspect::{DeadLetterStats, Gap, GroupRow, GroupState};
+use rivermark_inspect::{Bottleneck, DeadLetterStats, Gap, GroupRow, GroupState, Mismatch};
 use rivermark_output::human;
 
 use crate::html::{Banner, Grid, Heading, Line, Row, Span, Tone, counted, spans};
@@ -44,10 +44,55 @@ fn losing(row: &GroupRow, elapsed: Span) -> (Line, Line, &'static str) {
     )
 }
 
+fn stuck(row: &GroupRow, now: u64) -> (Line, Line, &'static str) {
+    let stuck = row.stuck.unwrap_or_default();
+    let facts = spans![
+        counted(stuck.consumers, "consumer holds ", "consumers hold "),
+        counted(stuck.pending, "entry", "entries"),
+        ", without a read or an ack for ",
+        human::duration(now.saturating_sub(stuck.since_at)),
+        "."
+    ];
+    let advice = "If it is dead, claim its entries. A policy does that by itself, and allows for long jobs.";
+    (spans!["A silent consumer holds entries."], facts, advice)
+}
+
+/// The mismatch that puts the group into this state.
+fn mismatch_in(state: GroupState, row: &GroupRow) -> Option<Mismatch> {
+    row.mismatch.filter(|mismatch| match mismatch {
+        Mismatch::FilterField | Mismatch::FilterSyntax | Mismatch::OrderField => state == GroupState::Failing,
+        Mismatch::MaxQueued => state == GroupState::Behind,
+    })
+}
+
+fn advice_for_backlog(bottleneck: Bottleneck) -> &'static str {
+    match bottleneck {
+        Bottleneck::Consumers => "Add consumers, or make them faster.",
+        Bottleneck::Order => {
+            "Most entries are queued behind others of their key, so more consumers cannot help. Finish the entries that hold up the longest queues."
+        }
+        Bottleneck::Retries => {
+            "Most entries have failed, and wait for a retry. Fix the cause, or set maxdeliver."
+        }
+        Bottleneck::MaxPending => {
+            "The group has as many leases as maxpending allows. Raise that, or make the consumers faster."
+        }
+    }
+}
+
 impl Problem {
     fn new(state: GroupState, row: &GroupRow, now: u64) -> Option<Self> {
         let time = |at: Option<u64>| Span::from(at.map(|at| Span::time(at, now)));
         let elapsed = |at: Option<u64>| Span::from(at.map(|at| human::duration(now.saturating_sub(at))));
+        if let Some(mismatch) = mismatch_in(state, row) {
+            let headline = spans!["The policy does not fit the entries."];
+            return Some(Self {
+                state,
+                headline,
+                facts: spans![mismatch.effect(), " ", mismatch.advice()],
+                advice: "",
+            });
+        }
         let (headline, facts, advice) = match state {
             GroupState::Ok => return None,
             GroupState::Abandoned => (
@@ -79,25 +124,18 @@ impl Problem {
                 spans!["No consumer has read or acknowledged an entry for ", elapsed(row.stalled_at), "."],
                 "Restart the consumers.",
             ),
-            GroupState::Stuck => {
-                let stuck = row.stuck.unwrap_or_default();
-                let facts = spans![
-                    counted(stuck.consumers, "consumer holds ", "consumers hold "),
-                    counted(stuck.pending, "entry", "entries"),
-                    ", without a read or an ack for ",
-                    elapsed(Some(stuck.since_at)),
-                    "."
-                ];
-                let advice = "If it is dead, claim its entries. A policy does that by itself, and allows for long jobs.";
-                (spans!["A silent consumer holds entries."], facts, advice)
-            }
+            GroupState::Stuck => stuck(row, now),
             GroupState::Failing => (
                 spans!["Some entries keep failing."],
                 spans![
                     counted(row.failed, "entry was", "entries were"),
                     " delivered 5 times or more, or given up."
                 ],
-                "Fix the consumer, or let a policy move such entries to a dead-letter stream.",
+                if row.ack_wait_ms.is_some() {
+                    "Fix the consumer, or set maxdeliver and deadletter. Parked entries are not retried."
+                } else {
+                    "Fix the consumer, or let a policy move such entries to a dead-letter stream."
+                },
             ),
             GroupState::Behind => (
                 spans!["Falling behind."],
@@ -108,7 +146,7 @@ impl Problem {
                     row.backlog(),
                     "."
                 ],
-                "Add consumers, or make them faster.",
+                advice_for_backlog(row.bottleneck),
             ),
         };
         Some(Self { state, headline, facts, advice })
@@ -125,6 +163,7 @@ impl Problem {
     fn actions(&self, visit: &Visit<'_>, row: &GroupRow, gaps: &[Gap]) -> Line {
         let (target, set_policy) = (Target::of(row), Action::Policy(PolicyAction::SetGroup));
         let (link, actions) = match self.state {
+            _ if mismatch_in(self.state, row).is_some() => (None, vec![set_policy]),
             GroupState::Stuck => (None, vec![Action::ClaimAll, Action::RemoveConsumer, set_policy]),
             GroupState::Failing if new_dead_letters(row).is_some() => {
                 (Some(Span::link("Show the dead letters", super::policy::letters_href(&target))), Vec::new())

@@ -65,14 +65,13 @@ fn tiles(detail: &Detail, now: u64) -> Vec<Tile> {
         edge("Oldest entry", detail.first_id),
         edge("Last added", (row.added > 0).then_some(row.last_id)),
     ];
-    let others =
-        [("Delayed", row.delayed, "added for later"), ("Lost", row.lost, "removed by retention, unfinished")];
-    tiles.extend(
-        others
-            .into_iter()
-            .filter(|(_, count, _)| *count > Some(0))
-            .map(|(label, count, note)| Tile::new(label, count, spans![note])),
-    );
+    if row.delayed > Some(0) {
+        let target = Target { stream: row.stream.clone(), db: row.db, group: None };
+        tiles.push(Tile::new("Delayed", row.delayed, spans![super::delayed::link_to(&target)]));
+    }
+    if row.lost > Some(0) {
+        tiles.push(Tile::new("Lost", row.lost, spans!["removed by retention, unfinished"]));
+    }
     tiles
 }
 
@@ -112,7 +111,13 @@ async fn entries(
     let input = Input::new("text", "to", "Go back to an id or a time (UTC)")
         .hint("2026-02-09T10:00")
         .value(visit.query.text("to"));
-    let if_empty = if to.is_some() { "No entry is that old." } else { "The stream is empty." };
+    let if_empty = if to.is_some() {
+        "No entry is that old."
+    } else if detail.row.delayed > Some(0) {
+        "The stream has only delayed entries."
+    } else {
+        "The stream is empty."
+    };
     let mut blocks = vec![
         Block::Form(search::short_form(target)),
         Block::Form(Form::get(&target.href()).input(input).button("Go")),

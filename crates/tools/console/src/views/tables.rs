@@ -1,6 +1,6 @@
 //! Streams, groups and entries as tables.
 
-use rivermark_inspect::{Entry, GroupColumn, GroupRow, GroupState, StreamColumn, StreamRow, link};
+use rivermark_inspect::{Entry, GroupColumn, GroupRow, GroupState, JobState, StreamColumn, StreamRow, link};
 use rivermark_output::human;
 
 use super::value;
@@ -122,6 +122,16 @@ pub fn entries(target: &Target, entries: &[Entry], now: u64) -> Grid {
     Grid::new([Heading::text("Id"), Heading::text("Added"), Heading::wide("Fields")], entries.iter().map(row))
 }
 
+pub fn delayed(entries: &[Entry], now: u64) -> Grid {
+    let row = |entry: &Entry| {
+        Row::new(
+            entry.id,
+            [spans![entry.id.to_string()], spans![entry.due_at.map(|at| Span::time(at, now))], fields(entry)],
+        )
+    };
+    Grid::new([Heading::text("Id"), Heading::text("Due"), Heading::wide("Fields")], entries.iter().map(row))
+}
+
 pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
     let row = |entry: &Entry| {
         let (id, delivery) = (entry.id.to_string(), entry.delivery.clone().unwrap_or_default());
@@ -136,10 +146,15 @@ pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
         };
         let cells = [
             spans![id],
-            spans![delivery.consumer.map_or_else(
-                || Span::Muted(if delivery.is_queued { "queued" } else { "released" }.to_owned()),
-                |consumer| name(&consumer).into()
-            )],
+            spans![match delivery.state() {
+                JobState::Leased => Span::from(delivery.consumer.as_ref().map(name)),
+                JobState::Waiting => Span::Muted(format!(
+                    "waiting for {}",
+                    human::duration(entry.due_at.unwrap_or(0).saturating_sub(visit.now))
+                )),
+                state @ (JobState::Ready | JobState::Queued | JobState::Parked) =>
+                    Span::Muted(state.name().to_owned()),
+            }],
             spans![delivery.delivered_at.map(|at| human::duration(visit.now.saturating_sub(at)))],
             spans![
                 delivery.deliveries.map_or_else(|| Span::Badge("given up".to_owned(), Tone::Bad), Span::from)

@@ -13,6 +13,7 @@ pub fn brief(value: &Text, whole_bytes: u64) -> String {
     let start = &value.0[..value.0.len().min(BRIEF_HEX_BYTES)];
     let (text, shown) = match value.readable() {
         Some(text) => (text.to_owned(), text.len()),
+        None if value.is_text() => (value.to_string(), value.0.len()),
         None => (format!("hex {}", hex(start).replace('\n', " ")), start.len()),
     };
     if shown as u64 == whole_bytes { text } else { format!("{text}… ({})", human::bytes(whole_bytes)) }

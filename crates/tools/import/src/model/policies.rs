@@ -32,6 +32,8 @@ const OF_GROUP: &Known = &[
     ("orderfield", ""),
     ("maxqueued", "100000"),
     ("filter", ""),
+    ("orderpath", ""),
+    ("filterpath", ""),
 ];
 
 /// The options that are switched on, with their values as commands take them.
@@ -137,6 +139,16 @@ impl Policies {
 }
 
 impl Policy {
+    /// A path replaces the option for a field, and the reverse, so a command has only one of the two.
+    fn sends(&self, option: &str) -> bool {
+        match option {
+            "orderfield" => !self.options.contains_key("orderpath"),
+            "filter" => !self.options.contains_key("filterpath"),
+            "orderpath" | "filterpath" => self.options.contains_key(option),
+            _ => true,
+        }
+    }
+
     /// Sets every option, because the copy may have others from a default policy. An empty policy removes the copy's.
     pub fn command(&self, key: &Key, group: Option<&Name>, now_ms: i64) -> redis::Cmd {
         let pause_ms = self.paused_until.map_or(0, |until| until.ms.saturating_sub(now_ms).max(0));
@@ -147,7 +159,7 @@ impl Policy {
                 (key.command("XGROUP SETPOLICY").arg(&group.0).arg("PAUSE").arg(pause_ms).take(), known)
             }
         };
-        for (name, off) in known {
+        for (name, off) in known.iter().filter(|(name, _)| self.sends(name)) {
             command.arg(name).arg(self.options.get(name).map_or(off.as_bytes(), Vec::as_slice));
         }
         command

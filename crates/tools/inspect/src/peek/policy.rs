@@ -74,10 +74,10 @@ impl Peek<'_> {
         let may = |visibility| (self.may)(visibility, target.db, &target.stream.0);
         let name = GroupName::new(target.group.clone().filter(|_| may(Visibility::Pending))?.0);
         let group = view.group(&name)?;
-        let field = group.policy()?.selection.order_field.as_ref()?;
+        let order = group.policy()?.selection.order()?;
         let key_of = |id| {
             let entry = group.kept_entry(id).or_else(|| view.entry(id))?;
-            entry.fields().find(|(name, _)| name == field).map(|(_, value)| clip(value, KEY_BYTES_MAX))
+            order.key_of(entry.fields()).map(|key| clip(&key, KEY_BYTES_MAX))
         };
         let mut backlogs: Vec<_> = group.backlogs().collect();
         backlogs.sort_unstable_by_key(|backlog| (Reverse(backlog.queued), backlog.first));
@@ -141,6 +141,9 @@ fn group_row(
         ready: info.ready,
         queued: info.passed.queued,
         is_queue_full: view.group(name).is_some_and(|group| group.is_queue_full()),
+        without_order_field: info.fields.order.missing,
+        without_filter_field: info.fields.filter.missing,
+        mismatch: info.fields.mismatch(&info.policy.selection),
         longest_queues: Vec::new(),
         next_due_at: info.next_due.map(UnixMillis::get),
         redelivered: info.redelivered,

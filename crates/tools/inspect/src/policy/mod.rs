@@ -6,6 +6,7 @@ mod letters;
 mod option;
 mod removal;
 mod report;
+pub(crate) mod trial;
 mod value;
 
 pub use change::{
@@ -15,4 +16,5 @@ pub use letters::{DeadLetter, DeadLetters, DeadLettersRequest, LETTERS_MAX};
 pub use option::{Options, PolicyOption};
 pub use removal::{Removal, RemovalRequest};
 pub use report::{DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, KeyQueue, PolicyReport, PolicyTarget};
+pub use trial::{TrialRequest, TrialWarning};
 pub use value::{Value, parse_pause};

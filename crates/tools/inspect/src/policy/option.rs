@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivermark_commands::policy::{GroupPolicy, GroupPolicyChange, StreamPolicy};
+use rivermark_commands::policy::{GroupPolicy, GroupPolicyChange, Notation, StreamPolicy};
 use rivermark_types::limits::{ACK_WAIT_MS_MIN, MAX_QUEUED_DEFAULT, POLICY_MS_MAX, RETAIN_AGE_S_MAX};
 use serde::{Deserialize, Serialize};
 
@@ -29,9 +29,13 @@ pub enum PolicyOption {
     CloseWait,
     #[serde(rename = "orderfield")]
     OrderField,
+    #[serde(rename = "orderpath")]
+    OrderPath,
     #[serde(rename = "maxqueued")]
     MaxQueued,
     Filter,
+    #[serde(rename = "filterpath")]
+    FilterPath,
     #[serde(rename = "retain_age_s")]
     RetainAge,
     RetainBytes,
@@ -55,8 +59,10 @@ impl PolicyOption {
         Self::Prefetch,
         Self::CloseWait,
         Self::OrderField,
+        Self::OrderPath,
         Self::MaxQueued,
         Self::Filter,
+        Self::FilterPath,
     ];
     pub const OF_STREAM: &[Self] = &[
         Self::RetainAge,
@@ -66,6 +72,10 @@ impl PolicyOption {
         Self::GapError,
         Self::FullError,
     ];
+
+    /// Setting either of a pair replaces both.
+    const ALTERNATIVES: [(Self, Self); 2] =
+        [(Self::OrderField, Self::OrderPath), (Self::Filter, Self::FilterPath)];
 
     pub fn all() -> impl Iterator<Item = Self> {
         Self::OF_GROUP.iter().chain(Self::OF_STREAM).copied()
@@ -88,14 +98,24 @@ impl PolicyOption {
             Self::OrderField => {
                 ("orderfield", Kind::Name, "Entries with the same value in this field come one at a time")
             }
+            Self::OrderPath => {
+                ("orderpath", Kind::Path, "Replaces orderfield by a path into JSON, as in body.customer")
+            }
             Self::MaxQueued => (
                 "maxqueued",
                 Kind::Limit { default: MAX_QUEUED_DEFAULT },
                 "The most entries that wait for their turn by orderfield",
             ),
-            Self::Filter => {
-                ("filter", Kind::Filter, "Delivers only entries that match, as in type=refund,order.*")
-            }
+            Self::Filter => (
+                "filter",
+                Kind::Filter(Notation::Field),
+                "Delivers only entries that match, as in type=refund,order.*",
+            ),
+            Self::FilterPath => (
+                "filterpath",
+                Kind::Filter(Notation::Path),
+                "Replaces filter by one on JSON, as in body.type=refund",
+            ),
             Self::RetainAge => ("retain-age", seconds, "Deletes older entries, even unfinished ones"),
             Self::RetainBytes => ("retain-bytes", Kind::Size, "Deletes the oldest entries beyond this size"),
             Self::RetainAcked => ("retain-acked", flag(true), "Keeps entries that every group has acked"),
@@ -120,7 +140,9 @@ impl PolicyOption {
             Kind::Duration { .. } => "DURATION",
             Kind::Steps => "DURATION,...",
             Kind::Count | Kind::Limit { .. } => "N",
-            Kind::Filter => "FIELD=VALUE,...",
+            Kind::Filter(Notation::Field) => "FIELD=VALUE,...",
+            Kind::Filter(Notation::Path) => "PATH=VALUE,...",
+            Kind::Path => "PATH",
             Kind::Size => "SIZE",
             Kind::Flag { .. } => "yes|no",
             Kind::Name => "NAME",
@@ -155,13 +177,27 @@ impl PolicyOption {
 }
 
 impl Options {
-    /// It has `orderfield`, `maxqueued` and `filter` only if they are set, because earlier releases reject an option that they do
+    /// It has the options for order and filters only if they are set, because earlier releases reject an option that they do
     /// not know.
     pub fn of_group(policy: &GroupPolicy) -> Self {
         let selection = [
-            (PolicyOption::OrderField, Value::Name(policy.selection.order_field.clone().map(Text))),
+            (
+                PolicyOption::OrderField,
+                Value::Name(policy.selection.order_in(Notation::Field).cloned().map(Text)),
+            ),
+            (
+                PolicyOption::OrderPath,
+                Value::Name(policy.selection.order_in(Notation::Path).cloned().map(Text)),
+            ),
             (PolicyOption::MaxQueued, Value::Number(policy.selection.max_queued)),
-            (PolicyOption::Filter, Value::Name(policy.selection.filter.clone().map(Text))),
+            (
+                PolicyOption::Filter,
+                Value::Name(policy.selection.filter_in(Notation::Field).cloned().map(Text)),
+            ),
+            (
+                PolicyOption::FilterPath,
+                Value::Name(policy.selection.filter_in(Notation::Path).cloned().map(Text)),
+            ),
         ];
         let mut options = Self(BTreeMap::from([
             (PolicyOption::AckWait, Value::Number(policy.ack_wait_ms)),
@@ -227,7 +263,16 @@ impl Options {
     }
 
     pub fn dead_letter(&self) -> Option<&Text> {
-        match self.0.get(&PolicyOption::DeadLetter)? {
+        self.name(PolicyOption::DeadLetter)
+    }
+
+    /// The field or the path by which entries are ordered.
+    pub fn order(&self) -> Option<&Text> {
+        self.name(PolicyOption::OrderField).or(self.name(PolicyOption::OrderPath))
+    }
+
+    pub(crate) fn name(&self, option: PolicyOption) -> Option<&Text> {
+        match self.0.get(&option)? {
             Value::Name(name) => name.as_ref(),
             _ => None,
         }
@@ -239,6 +284,13 @@ impl Options {
 
     /// These options after a change.
     pub fn and(mut self, change: &Self) -> Self {
+        for (field, path) in PolicyOption::ALTERNATIVES {
+            if change.0.contains_key(&field) || change.0.contains_key(&path) {
+                for option in [field, path] {
+                    self.0.entry(option).and_modify(|value| *value = option.off());
+                }
+            }
+        }
         self.0.extend(change.0.clone());
         self
     }
@@ -251,6 +303,16 @@ impl Options {
 
     /// As arguments of a command.
     pub(super) fn arguments(&self) -> impl Iterator<Item = Text> {
-        self.0.iter().flat_map(|(option, value)| [Text::of(option.name().to_uppercase()), value.argument()])
+        let mut options = self.0.clone();
+        for (field, path) in PolicyOption::ALTERNATIVES {
+            if self.is_on(path) && !self.is_on(field) {
+                options.remove(&field);
+            } else if !self.is_on(path) && options.contains_key(&field) {
+                options.remove(&path);
+            }
+        }
+        options
+            .into_iter()
+            .flat_map(|(option, value)| [Text::of(option.name().to_uppercase()), value.argument()])
     }
 }

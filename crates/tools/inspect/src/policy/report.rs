@@ -1,6 +1,6 @@
 //! The responses of `/v1/policy` and `/v1/default-policies`.
 
-use rivermark_commands::policy::DefaultPolicy;
+use rivermark_commands::policy::{DefaultPolicy, Mismatch};
 use serde::{Deserialize, Serialize};
 
 use super::option::Options;
@@ -53,6 +53,12 @@ pub struct GroupPolicyRow {
     /// Whether `maxqueued` stops the group. Entries that wait for its cursor do not count.
     #[serde(default)]
     pub is_queue_full: bool,
+    /// Entries that lacked the field of the order, since that was set.
+    #[serde(default)]
+    pub without_order_field: u64,
+    #[serde(default)]
+    pub without_filter_field: u64,
+    pub mismatch: Option<Mismatch>,
     /// The longest first. Empty unless the request names the group, and the user may see its pending entries.
     #[serde(default)]
     pub longest_queues: Vec<KeyQueue>,

@@ -2,7 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use rivermark_commands::policy::Filter;
+use rivermark_commands::path::Path;
+use rivermark_commands::policy::{Filter, Notation};
 use rivermark_input::duration;
 use rivermark_output::human;
 use rivermark_types::limits::{BACKOFF_STEPS_MAX, POLICY_COUNT_MAX, POLICY_MS_MAX, POLICY_NAME_BYTES_MAX};
@@ -44,7 +45,8 @@ pub(super) enum Kind {
         default: bool,
     },
     Name,
-    Filter,
+    Path,
+    Filter(Notation),
 }
 
 impl Value {
@@ -67,7 +69,7 @@ impl Kind {
             Self::Steps => Value::Steps(vec![0]),
             Self::Flag { default } => Value::Flag(default),
             Self::Limit { default } => Value::Number(default),
-            Self::Name | Self::Filter => Value::Name(None),
+            Self::Name | Self::Path | Self::Filter(_) => Value::Name(None),
         }
     }
 
@@ -76,10 +78,10 @@ impl Kind {
         let shown = typed.to_string();
         let word = shown.trim();
         match self {
-            Self::Name | Self::Filter if typed.0.len() > POLICY_NAME_BYTES_MAX => {
+            Self::Name | Self::Path | Self::Filter(_) if typed.0.len() > POLICY_NAME_BYTES_MAX => {
                 Err(format!("the text is longer than {POLICY_NAME_BYTES_MAX} bytes"))
             }
-            Self::Name
+            Self::Name | Self::Path
                 if NO_NAMES.contains(&&*word.to_ascii_lowercase())
                     || (word.is_empty() && !shown.is_empty()) =>
             {
@@ -109,7 +111,8 @@ impl Kind {
             Self::Duration { unit_ms, min, max } => {
                 parse_duration(word, unit_ms, min..=max).map(Value::Number)
             }
-            Self::Filter => Filter::parse(&typed.0)
+            Self::Path => Path::parse(&typed.0).map(|_| Value::Name(Some(typed.clone()))),
+            Self::Filter(notation) => Filter::parse(&typed.0, notation)
                 .map(|_| Value::Name(Some(typed.clone())))
                 .map_err(|error| error.to_string()),
             Self::Steps => parse_steps(word).map(Value::Steps),

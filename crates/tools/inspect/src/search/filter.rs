@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use rivermark_commands::path::SyntaxError;
 use serde::{Deserialize, Serialize};
 
-use super::condition::{self, SyntaxError};
+use super::condition::{self};
 use super::matcher::Matcher;
 use crate::text::Text;
 

@@ -4,13 +4,13 @@ use std::cell::{Cell, OnceCell};
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use rivermark_commands::path::{Step, json};
 use rivermark_types::IsoTime;
 use serde::de::IgnoredAny;
 
 use super::condition::{Condition, Operand, Predicate, unix_ms};
 use super::decimal::Decimal;
 use super::excerpt::Excerpt;
-use super::json::{self, Step};
 use super::text::find_text;
 use crate::decode::{Decoded, SEARCHED_BYTES_MAX, decode};
 use crate::text::Text;
@@ -63,7 +63,7 @@ impl Matcher {
         let conditions = self.conditions.iter().map(|condition| {
             attempt.miss.set(Miss::NoField);
             fields.iter().find_map(|field| {
-                let path = condition.path_within(field.name)?;
+                let path = condition.path.within(field.name)?;
                 attempt.find(field, false, &|value| condition.predicate.find(path, value, &attempt))
             })
         });
@@ -101,24 +101,6 @@ fn is_text(value: &[u8]) -> bool {
     str::from_utf8(value).is_ok() && !value.iter().any(|byte| *byte < b' ' && !b"\t\n\r\x1b".contains(byte))
 }
 
-impl Condition {
-    /// The rest of the path, if it begins with this field. A name such as `http.status` spans several steps.
-    fn path_within(&self, mut name: &[u8]) -> Option<&[Step]> {
-        if let [Step::Any, rest @ ..] = &self.path[..] {
-            return Some(rest);
-        }
-        for (position, step) in self.path.iter().enumerate() {
-            let Step::Name(part) = step else { break };
-            name = name.strip_prefix(part.as_bytes())?;
-            if name.is_empty() {
-                return Some(&self.path[position + 1..]);
-            }
-            name = name.strip_prefix(b".")?;
-        }
-        None
-    }
-}
-
 impl Predicate {
     fn find(&self, path: &[Step], value: &[u8], attempt: &Attempt) -> Option<Range<usize>> {
         let accepts = |value: &[u8]| {
@@ -136,12 +118,9 @@ impl Predicate {
             attempt.note(Miss::Differs);
             return find_text(value, text.as_bytes());
         }
-        let accepts_json = |source: &str| match source.starts_with('"') {
-            true => serde_json::from_str(source).is_ok_and(|text: String| accepts(text.as_bytes())),
-            false => accepts(source.as_bytes()),
-        };
+        let accepts_json = |source: &str| json::text_of(source).is_some_and(|text| accepts(text.as_bytes()));
         let json = str::from_utf8(value).ok()?.trim_start_matches('\u{feff}');
-        let Some(found) = json::find(json, path, &accepts_json) else {
+        let Some(found) = json::find(value, path, &accepts_json) else {
             // Python writes NaN, for example.
             let is_invalid =
                 || json.starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(json).is_err();

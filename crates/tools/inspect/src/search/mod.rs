@@ -5,7 +5,6 @@ mod condition;
 mod decimal;
 mod excerpt;
 mod filter;
-mod json;
 mod matcher;
 mod request;
 mod scan;

@@ -210,10 +210,10 @@ fn a_group_has_stopped_at_maxqueued_only_while_its_cursor_stays() {
         .run("XGROUP SETPOLICY s g ACKWAIT 7200000 ORDERFIELD k MAXQUEUED 1");
     let read = "XREADGROUP GROUP g c STREAMS s >";
     replica.run(&(1..=9).map(|id| format!("XADD s {id} k a;")).collect::<String>()).run(read).scan();
-    for id in 1..=3 {
-        assert_eq!(replica.after(9_000).run(&format!("XACK s g {id}")).run(read).group().state, Ok);
+    for (id, state) in [(1, Ok), (2, Behind), (3, Behind)] {
+        assert_eq!(replica.after(9_000).run(&format!("XACK s g {id}")).run(read).group().state, state);
     }
-    assert_eq!(replica.after(9_999).group().state, Ok);
+    assert_eq!(replica.after(9_999).group().mismatch, Some(crate::Mismatch::MaxQueued));
     let row = replica.after(1).group();
     assert_eq!((row.state, row.queued, replica.scan().totals().groups_at_maxqueued), (Stopped, 1, 1));
     replica.run("XACK s g 4").scan();

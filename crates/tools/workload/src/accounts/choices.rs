@@ -27,6 +27,7 @@ pub struct Chooser {
     imports: bool,
     pub dump: Option<Vec<u8>>,
     pub is_importing: bool,
+    pub has_paths: bool,
     payloads: u64,
 }
 
@@ -40,7 +41,18 @@ impl Chooser {
         let (restores, imports) = (number % 2 == 1, number >= 2);
         let (random, view) =
             (StdRng::seed_from_u64(seed.rotate_left(19) ^ u64::from(number)), View::default());
-        Self { random, key, dead, view, restores, imports, dump: None, is_importing: false, payloads: 0 }
+        Self {
+            random,
+            key,
+            dead,
+            view,
+            restores,
+            imports,
+            dump: None,
+            is_importing: false,
+            has_paths: false,
+            payloads: 0,
+        }
     }
 
     pub fn creation(&mut self) -> Vec<Words> {
@@ -118,7 +130,11 @@ impl Chooser {
             &[&["XADD", key], trim, references, &["*", FIELD, &self.payloads.to_string()], due].concat(),
         );
         for (modulus, value) in MODULI.iter().filter_map(|it| Some((it, key_of(self.payloads, *it)?))) {
-            command.extend(words(&[&format!("{KEY_FIELD}{modulus}"), &value.to_string()]));
+            if self.is_in_json(*modulus) {
+                command.extend(words(&["body", &format!(r#"{{"{KEY_FIELD}{modulus}": {value}}}"#)]));
+            } else {
+                command.extend(words(&[&format!("{KEY_FIELD}{modulus}"), &value.to_string()]));
+            }
         }
         (command, Action::Add { payload: self.payloads, trims: !trim.is_empty() })
     }
@@ -199,16 +215,26 @@ impl Chooser {
         words(&[&set, options.as_flattened()].concat())
     }
 
+    fn is_in_json(&self, modulus: u64) -> bool {
+        self.has_paths && modulus == MODULI[1]
+    }
+
     /// Sets, changes or removes ORDERFIELD or FILTER.
     fn selection(&mut self, key: &str) -> Words {
-        let (group, field) = (self.pick([CHANGING, OWNING]), format!("{KEY_FIELD}{}", self.pick(MODULI)));
+        let (group, modulus) = (self.pick([CHANGING, OWNING]), self.pick(MODULI));
+        let (order, select, root) = if self.is_in_json(modulus) {
+            ("ORDERPATH", "FILTERPATH", "body.")
+        } else {
+            ("ORDERFIELD", "FILTER", "")
+        };
+        let field = format!("{root}{KEY_FIELD}{modulus}");
         let filter = format!("{field}={}", FILTERED_KEYS.map(|key| key.to_string()).join(","));
         let max_queued = self.pick(["2", "100"]);
         let all: [&[&str]; _] = [
-            &["ORDERFIELD", &field, "MAXQUEUED", max_queued],
-            &["ORDERFIELD", &field, "MAXQUEUED", max_queued, "FILTER", ""],
-            &["ORDERFIELD", &field, "FILTER", &filter],
-            &["ORDERFIELD", "", "FILTER", &filter],
+            &[order, &field, "MAXQUEUED", max_queued],
+            &[order, &field, "MAXQUEUED", max_queued, "FILTER", ""],
+            &[order, &field, select, &filter],
+            &["ORDERFIELD", "", select, &filter],
             &["ORDERFIELD", "", "FILTER", ""],
         ];
         let options = self.pick(all);

@@ -58,7 +58,7 @@ fn group(info: &Wire, replies: &[Wire]) -> Option<GroupView> {
             && row.items().get(3) == Some(&Wire::Integer(0))
     };
     let modulus =
-        |option| field(policy, option)?.text()?.strip_prefix(KEY_FIELD)?.split('=').next()?.parse().ok();
+        |option| field(policy, option)?.text()?.split_once(KEY_FIELD)?.1.split('=').next()?.parse().ok();
     let count =
         |name| if let Some(&Wire::Integer(count)) = field(policy, name) { count.unsigned_abs() } else { 0 };
     Some(GroupView {
@@ -71,8 +71,8 @@ fn group(info: &Wire, replies: &[Wire]) -> Option<GroupView> {
         pending: pending.iter().map(row).collect::<Option<_>>()?,
         unstarted: pending.iter().filter(is_unstarted).filter_map(|row| id(&row.items()[0])).collect(),
         account: account(numbers)?,
-        order_modulus: modulus("orderfield"),
-        filter_modulus: modulus("filter"),
+        order_modulus: modulus("orderfield").or(modulus("orderpath")),
+        filter_modulus: modulus("filter").or(modulus("filterpath")),
         max_queued: count("maxqueued"),
         queued: count("queued"),
         waiting: count("waiting"),

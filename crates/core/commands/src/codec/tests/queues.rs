@@ -3,8 +3,10 @@
 use rivermark_types::{BlobId, BlobRef};
 
 use super::*;
+use crate::command::MergeMode;
 use crate::dead_letter::Origin;
 use crate::policy::*;
+use crate::policy::{Notation, Notations};
 
 pub(super) fn queue_command() -> impl Strategy<Value = Command> {
     let values =
@@ -15,7 +17,15 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
             ack_wait_ms: number,
             backoff_ms: steps,
             dead_letter: name.clone(),
-            selection: SelectionChange { order_field: name.clone(), max_queued: number, filter: None },
+            selection: SelectionChange {
+                order_field: name.clone(),
+                max_queued: number,
+                filter: None,
+                notations: Notations {
+                    order: if flag { Notation::Path } else { Notation::Field },
+                    ..Notations::default()
+                },
+            },
             ..Default::default()
         };
         let stream = StreamPolicyChange {
@@ -99,6 +109,7 @@ fn history_commands(source: &GroupRef, flag: bool) -> [Command; 5] {
         records: 2,
         to: key.clone(),
         first_id: flag.then_some(start),
+        mode: if flag { MergeMode::DryRun } else { MergeMode::KeepGroups },
         deadline: None,
     };
     [

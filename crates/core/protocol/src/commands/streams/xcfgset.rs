@@ -8,7 +8,7 @@ use rivermark_types::limits::{IDEMPOTENT_PAIRS_MAX, IDEMPOTENT_S_MAX};
 
 use crate::commands::args::Arguments;
 use crate::commands::parsed::Parsed;
-use crate::commands::streams::options::{ids, policy};
+use crate::commands::streams::options::{ids, policy, unknown};
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
@@ -28,7 +28,12 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
             pairs_max =
                 Some(bounded(&mut arguments, IDEMPOTENT_PAIRS_MAX)?.ok_or(ReplyError::IdempotentSize)?);
         } else if !policy::take_of_stream(&mut arguments, &mut change)? {
-            return Err(ReplyError::Syntax);
+            // Other words get the error of Redis.
+            return Err(if unknown::resembles_option(&arguments) {
+                unknown::error(&arguments, &[unknown::OF_STREAM])
+            } else {
+                ReplyError::Syntax
+            });
         }
     }
     let idempotence = XCfgSet { key, duration_s, pairs_max };

@@ -4,7 +4,7 @@ use rivermark_commands::policy::{DefaultPolicy, GroupPolicyChange, StreamPolicy,
 
 use crate::commands::args::Arguments;
 use crate::commands::parsed::{NodeCommand, Parsed, QueueRequest};
-use crate::commands::streams::options::policy;
+use crate::commands::streams::options::{policy, unknown};
 use crate::reply_error::ReplyError;
 
 /// `XDEFAULT SET pattern option value [option value ...]`
@@ -14,7 +14,9 @@ pub(super) fn set(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     while policy::take_of_group(&mut arguments, &mut group)?
         || policy::take_of_stream(&mut arguments, &mut stream)?
     {}
-    arguments.end()?;
+    if arguments.left() > 0 {
+        return Err(unknown::error(&arguments, &[unknown::OF_GROUP, unknown::OF_STREAM]));
+    }
     if group.dead_letter.as_ref().is_some_and(|name| name == "*") {
         return Err(ReplyError::DeadLetterIsSource);
     }

@@ -10,7 +10,7 @@ use rivermark_types::limits::POLICY_COUNT_MAX;
 use crate::commands::args::Arguments;
 use crate::commands::parsed::{NodeCommand, Parsed, QueueRequest};
 use crate::commands::streams::options::references::IdBlock;
-use crate::commands::streams::options::{ids, policy};
+use crate::commands::streams::options::{ids, policy, unknown};
 use crate::reply_error::ReplyError;
 
 const REDRIVE_COUNT_DEFAULT: u64 = 100;
@@ -80,7 +80,7 @@ pub(super) fn set_policy(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyEr
         || policy::take_pause(&mut arguments, &mut change)?
     {}
     if arguments.left() > 0 {
-        return Err(arguments.subcommand_syntax());
+        return Err(unknown::error(&arguments, &[unknown::OF_GROUP, unknown::PAUSE]));
     }
     Ok(Parsed::Command(QueueCommand::SetGroupPolicy { target, change }.into()))
 }
@@ -129,6 +129,7 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Set how a group redelivers, retries and gives up. Options are ACKWAIT <ms>, BACKOFF <ms>[,<ms>...],",
             "    MAXDELIVER <count>, DEADLETTER <key>, MAXPENDING <count>, PREFETCH <count>, CLOSEWAIT <ms>, PAUSE <ms>,",
             "    ORDERFIELD <field>, MAXQUEUED <count> and FILTER <field>=<value>[,<value>...].",
+            "    ORDERPATH and FILTERPATH take a path into JSON instead of the field.",
         ],
     )
 }

@@ -9,6 +9,7 @@ use super::options::policy;
 use crate::commands::args::{Arguments, clipped};
 use crate::commands::parsed::Parsed;
 use crate::commands::streams::options::references::IdBlock;
+use crate::commands::streams::options::unknown;
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
@@ -32,6 +33,8 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
             details.delay_ms = Some(policy::milliseconds("DELAY", arguments.bytes()?)?);
         } else if arguments.option("REASON", 1) {
             details.reason = Some(arguments.bytes()?);
+        } else if ["DELAY", "REASON"].iter().any(|option| arguments.clone().option(option, 0)) {
+            return Err(unknown::error(&arguments, &["DELAY REASON"]));
         } else {
             return Err(ReplyError::UnknownNackOption(clipped(&arguments.bytes()?)));
         }

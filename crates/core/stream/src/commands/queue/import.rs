@@ -40,9 +40,7 @@ pub(super) fn set_importing(
     let ordered =
         stream.groups.iter().filter(|(_, it)| it.order_field().is_some() || it.pending.queued() > 0);
     for name in ordered.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-        let group = &stream.groups[&name];
-        let keys = stream.find_order_keys(group, group.order_field(), u64::MAX, change.context.blobs)?;
-        stream.group_mut(&name).expect("it was listed above").set_order_keys(keys.unwrap_or_default());
+        stream.rebuild_key_queues(&name, change.context.blobs)?;
     }
     stream.schedule_sweep(change.stamp);
     Ok(Outcome::Done)

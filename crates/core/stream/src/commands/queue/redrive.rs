@@ -86,7 +86,7 @@ pub(super) fn requeue_job(
     let record = group.pending.get(id).copied();
     group.pass(1);
     group.book(End::Discarded, record.is_some().into());
-    match (record, group.order_field().and_then(|field| order_key_of(fields.iter(), field))) {
+    match (record, group.order().and_then(|order| order_key_of(fields.iter(), &order))) {
         (None, Some(order_key)) => group.enqueue(id, order_key),
         (Some(record), _) if record.consumer().is_some() || record.is_queued() => {}
         _ => group.release(id, 0),

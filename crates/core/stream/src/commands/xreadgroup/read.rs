@@ -8,10 +8,12 @@ use rivermark_commands::allowance::{
 use rivermark_commands::command::{Acknowledgement, ReadProgress, XReadGroup};
 use rivermark_commands::fields::{Entries, EntriesBuilder};
 use rivermark_commands::outcome::{Delivery, PassedEntries};
+use rivermark_commands::policy::FieldCounts;
 use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::limits::{SLICE_ENTRIES, UNDELIVERED_SCAN_BYTES_MAX, UNDELIVERED_SCAN_MAX};
 use rivermark_types::{EntryId, UnixMillis};
 
+use super::attempt::Attempt;
 use crate::stream::Stream;
 use crate::stream::account::End;
 use crate::stream::consumer::Created;
@@ -38,6 +40,8 @@ pub(super) struct FinishedRead {
     /// Entries that must be given up instead of being delivered again.
     pub exhausted: Vec<EntryId>,
     pub passed: PassedEntries,
+    /// `None` if the read has neither ordered nor filtered entries.
+    pub fields: Option<FieldCounts>,
 }
 
 pub(super) struct Read<'a> {
@@ -60,6 +64,7 @@ pub(super) struct Read<'a> {
     redelivered: u64,
     exhausted: Vec<EntryId>,
     passed: PassedEntries,
+    fields: Option<FieldCounts>,
 }
 
 impl<'a> Read<'a> {
@@ -98,12 +103,13 @@ impl<'a> Read<'a> {
             redelivered: 0,
             exhausted: Vec::new(),
             passed: PassedEntries::default(),
+            fields: None,
         }
     }
 
     pub fn finish(self) -> FinishedRead {
-        let Self { entries, deliveries, redelivered, exhausted, passed, .. } = self;
-        FinishedRead { entries: entries.finish(), deliveries, redelivered, exhausted, passed }
+        let Self { entries, deliveries, redelivered, exhausted, passed, fields, .. } = self;
+        FinishedRead { entries: entries.finish(), deliveries, redelivered, exhausted, passed, fields }
     }
 
     /// Delivers entries that are ready or may be claimed, then new ones.
@@ -175,6 +181,7 @@ impl<'a> Read<'a> {
         let mut group = self.stream.group_mut(&self.command.group).expect("every group was found above");
         gone.into_iter().for_each(|id| _ = group.lose(id));
         group.count_redelivered(self.redelivered);
+        group.count_started(claimed.len() as u64 - self.redelivered);
         if !claimed.is_empty() {
             group.consumers.get_mut(self.holder.consumer).active_time = Some(self.now);
         }
@@ -199,6 +206,9 @@ impl<'a> Read<'a> {
         let selector = selection.as_ref().map(|selection| Selector::new(selection, &group));
         let count = if skips_pending || selector.is_some() { u64::MAX } else { self.count as u64 };
         let (cursor, pending_before, mut passed_bytes) = (group.last_id, group.pending.len(), 0);
+        if selector.is_some() {
+            self.fields = group.policy.as_ref().map(|policy| policy.fields);
+        }
         let visited = entries.visit(Span::starting_at(start, count), blobs, |entry| {
             if skips_pending && skip_started(&mut group, entry.id, &progress) {
                 skipped += 1;
@@ -207,6 +217,7 @@ impl<'a> Read<'a> {
             let verdict =
                 selector.as_ref().map_or(Verdict::Deliver(None), |it| it.decide(entry, &group.pending));
             let Verdict::Deliver(order_key) = verdict else {
+                count_fields(selector.as_ref(), verdict, &mut self.fields);
                 passed_bytes += entry.kept_bytes();
                 return set_aside(&mut group, entry.id, verdict, &progress, &mut self.passed)
                     && goes_on(self.passed, passed_bytes, self.entries.is_empty() && !self.is_continued);
@@ -215,6 +226,7 @@ impl<'a> Read<'a> {
             if !self.allowance.take(entry, head_bytes(&self.entries, self.head) + delivery) {
                 return false;
             }
+            count_fields(selector.as_ref(), verdict, &mut self.fields);
             entry.copy_to(&mut self.entries);
             if claims {
                 self.deliveries.push(Delivery::default());
@@ -299,6 +311,12 @@ impl<'a> Read<'a> {
     }
 }
 
+fn count_fields(selector: Option<&Selector<'_>>, verdict: Verdict, counts: &mut Option<FieldCounts>) {
+    if let Some((selector, counts)) = selector.zip(counts.as_mut()) {
+        selector.count(verdict, counts);
+    }
+}
+
 /// Moves the cursor past an entry that is pending, unless it is queued and has waited for the cursor. Returns whether it has.
 fn skip_started(group: &mut Group, id: EntryId, progress: &Progress) -> bool {
     if group.pending.get(id).is_none_or(|record| record.is_queued() && group.awaits_cursor(id)) {
@@ -326,38 +344,13 @@ fn set_aside(
             group.advance(key);
             passed.queued += 1;
         }
-        Verdict::Filter => {
+        Verdict::Filter(_) => {
             group.deliver(id, progress);
             passed.filtered += 1;
         }
         Verdict::Stop | Verdict::Deliver(_) => return false,
     }
     true
-}
-
-/// What it means under a policy that a consumer reads its own pending entry again.
-#[derive(Default)]
-struct Attempt {
-    /// Set if the read belongs to the attempt that began then, because its BACKOFF is not over.
-    began: Option<UnixMillis>,
-    is_last: bool,
-    is_exhausted: bool,
-}
-
-impl Attempt {
-    fn of(group: &Group, id: EntryId, now: UnixMillis) -> Self {
-        let Some((policy, record)) = group.policy.as_ref().zip(group.pending.get(id)) else {
-            return Self::default();
-        };
-        let count = record.delivery_count;
-        let began = group.jobs.get(id).and_then(|job| job.counted_at).unwrap_or(record.delivery_time);
-        let is_new = !group.owns_jobs() || now.since_ms(began) >= group.backoff_after(count);
-        Self {
-            began: (!is_new).then_some(began),
-            is_last: group.is_last_attempt(count.saturating_add(is_new.into())),
-            is_exhausted: is_new && policy.is_exhausted(count),
-        }
-    }
 }
 
 /// A pending entry that no longer exists.

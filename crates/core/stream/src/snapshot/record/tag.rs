@@ -61,3 +61,4 @@ pub const TIME_EPOCH: u8 = 54;
 pub const STREAM_POLICY_WITH_OFFSET: u8 = 55;
 pub const REMOVED_KEYS: u8 = 56;
 pub const IMAGE_REMOVED_KEYS: u8 = 57;
+pub const GROUP_WITH_FIELDS: u8 = 58;

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use rivermark_commands::allowance::ReplySize;
 use rivermark_commands::command::Acknowledgement;
-use rivermark_commands::policy::{Filter, GroupPolicy, Selection};
+use rivermark_commands::policy::{FieldCounts, Filter, GroupPolicy, Locator, Miss, Selection};
 use rivermark_commands::{BlobResult, Blobs, Rejection};
-use rivermark_types::EntryId;
 use rivermark_types::limits::PENDING_TO_ORDER_MAX;
+use rivermark_types::{EntryId, GroupName};
 
 use crate::stream::Stream;
 use crate::stream::block::BlockEntry;
@@ -20,7 +20,7 @@ use crate::stream::pending::key_queues::OrderKey;
 pub(crate) enum Verdict {
     Deliver(Option<OrderKey>),
     Queue(OrderKey),
-    Filter,
+    Filter(Miss),
     /// The cursor stays before it, because of MAXQUEUED.
     Stop,
 }
@@ -29,13 +29,19 @@ pub(crate) enum Verdict {
 pub(crate) struct Selector<'a> {
     selection: &'a Selection,
     filter: Option<Filter<'a>>,
+    order: Option<Locator<'a>>,
     /// How many entries were pending after the cursor. They do not count towards MAXQUEUED, since they may wait for the cursor.
     ahead: u64,
 }
 
 impl<'a> Selector<'a> {
     pub fn new(selection: &'a Selection, group: &Group) -> Self {
-        Self { selection, filter: selection.parsed_filter(), ahead: group.pending.count_after(group.last_id) }
+        Self {
+            selection,
+            filter: selection.parsed_filter(),
+            order: selection.order(),
+            ahead: group.pending.count_after(group.last_id),
+        }
     }
 
     pub fn decide(&self, entry: &BlockEntry<'_>, pending: &Pending) -> Verdict {
@@ -45,16 +51,30 @@ impl<'a> Selector<'a> {
         // A job stays one, whatever the filter says by now.
         let joined = (self.ahead > 0).then(|| pending.order_key_of(entry.id)).flatten();
         if joined.is_none()
-            && self
-                .filter
-                .as_ref()
-                .is_some_and(|filter| !filter.matches(value_of(entry.fields(), filter.field)))
+            && let Some(filter) = &self.filter
+            && let Some(miss) = filter.miss(entry.fields())
         {
-            return Verdict::Filter;
+            return Verdict::Filter(miss);
         }
-        match joined.or_else(|| order_key_of(entry.fields(), self.selection.order_field.as_ref()?)) {
+        match joined.or_else(|| order_key_of(entry.fields(), self.order.as_ref()?)) {
             Some(key) if pending.is_behind(entry.id, key) => Verdict::Queue(key),
             key => Verdict::Deliver(key),
+        }
+    }
+
+    /// Counts an entry that the cursor has passed.
+    pub fn count(&self, verdict: Verdict, counts: &mut FieldCounts) {
+        match verdict {
+            Verdict::Stop => {}
+            Verdict::Filter(miss) => counts.count_filtered(Some(miss)),
+            Verdict::Deliver(_) | Verdict::Queue(_) => {
+                if self.filter.is_some() {
+                    counts.count_filtered(None);
+                }
+                if self.order.is_some() {
+                    counts.order.count(verdict != Verdict::Deliver(None));
+                }
+            }
         }
     }
 }
@@ -63,15 +83,11 @@ fn is_full(selection: &Selection, pending: &Pending, ahead: u64) -> bool {
     pending.queued().saturating_sub(ahead) >= selection.max_queued
 }
 
-fn value_of<'a>(mut fields: impl Iterator<Item = (&'a [u8], &'a [u8])>, field: &[u8]) -> Option<&'a [u8]> {
-    fields.find(|(name, _)| *name == field).map(|(_, value)| value)
-}
-
 pub(crate) fn order_key_of<'a>(
     fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
-    field: &[u8],
+    order: &Locator<'_>,
 ) -> Option<OrderKey> {
-    value_of(fields, field).map(OrderKey::of)
+    order.key_of(fields).map(|key| OrderKey::of(&key))
 }
 
 impl Group {
@@ -84,6 +100,25 @@ impl Group {
     #[inline]
     pub fn order_field(&self) -> Option<&Bytes> {
         self.policy.as_ref()?.options.selection.order_field.as_ref()
+    }
+
+    pub fn order(&self) -> Option<Locator<'_>> {
+        self.policy.as_ref()?.options.selection.order()
+    }
+
+    /// Stores the counts after a read that has queued so many entries.
+    pub fn keep_counts(&mut self, fields: FieldCounts, queued: u64) {
+        if let Some((policy, counts)) = self.policy.as_mut().zip(self.counts.as_mut()) {
+            policy.fields = fields;
+            counts.unstarted = counts.unstarted.saturating_add(queued);
+        }
+    }
+
+    /// Records that consumers have got so many pending entries whose delivery count was zero.
+    pub fn count_started(&mut self, count: u64) {
+        if let Some(counts) = &mut self.counts {
+            counts.unstarted = counts.unstarted.saturating_sub(count);
+        }
     }
 
     /// Whether MAXQUEUED stops the cursor.
@@ -99,7 +134,7 @@ impl Group {
 
     /// The key queue in which a pending entry, or one that is about to be, belongs.
     pub fn find_order_key(&self, id: EntryId, entries: &mut Finder<'_>) -> BlobResult<Option<OrderKey>> {
-        let Some(field) = self.order_field() else { return Ok(None) };
+        let Some(field) = &self.order() else { return Ok(None) };
         Ok(self.jobs.entry(id, entries)?.and_then(|entry| order_key_of(entry.pairs().into_iter(), field)))
     }
 
@@ -126,9 +161,9 @@ impl Group {
 
     /// Whether the policy may become `new`. Returns whether that changes the key queues.
     pub fn check_reordering(&self, new: Option<&GroupPolicy>) -> Result<bool, Rejection> {
-        let field = new.and_then(|policy| policy.selection.order_field.as_ref());
+        let field = new.and_then(|policy| policy.selection.order());
         let (queued, pending) = (self.pending.queued(), self.pending.len() as u64);
-        if field == self.order_field() {
+        if field == self.order() {
             Ok(false)
         } else if queued > 0 && (field.is_some() || new.is_none()) {
             Err(Rejection::EntriesQueued(queued))
@@ -141,19 +176,28 @@ impl Group {
 }
 
 impl Stream {
+    /// Reads the key of each pending entry of a group.
+    pub fn rebuild_key_queues(&mut self, name: &GroupName, blobs: &dyn Blobs) -> BlobResult<()> {
+        let group = &self.groups[name];
+        let keys = self.find_order_keys(group, group.order(), u64::MAX, blobs)?;
+        self.group_mut(name).expect("the group was found above").set_order_keys(keys.unwrap_or_default());
+        Ok(())
+    }
+
     /// The key queues in which a field puts the pending entries of a group. `None` if that would read more than `bytes_max`.
     pub fn find_order_keys(
         &self,
         group: &Group,
-        field: Option<&Bytes>,
+        field: Option<Locator<'_>>,
         mut bytes_max: u64,
         blobs: &dyn Blobs,
     ) -> BlobResult<Option<Vec<(EntryId, OrderKey)>>> {
         let (mut entries, mut members) = (Finder::new(&self.entries, blobs), Vec::new());
-        let Some(field) = field else { return Ok(Some(members)) };
+        let is_same_field = group.order() == field;
+        let Some(field) = &field else { return Ok(Some(members)) };
         for (id, _) in group.pending.iter() {
             let Some(entry) = group.jobs.entry(*id, &mut entries)? else {
-                let kept = group.pending.order_key_of(*id).filter(|_| group.order_field() == Some(field));
+                let kept = group.pending.order_key_of(*id).filter(|_| is_same_field);
                 members.extend(kept.map(|key| (*id, key)));
                 continue;
             };

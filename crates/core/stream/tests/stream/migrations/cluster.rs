@@ -258,7 +258,7 @@ impl Cluster {
     /// All steps after the fence.
     pub fn finish(&mut self, migration: &Migration) {
         self.relay();
-        assert_eq!(self.busy(migration.id), []);
+        assert_eq!(self.busy(migration.id), [0; 0]);
         self.detach(migration);
         self.attach(migration);
         self.switch(migration);

@@ -52,7 +52,7 @@ fn letters_keep_their_order_whichever_end_moves() {
         cluster.relay();
         assert_eq!(letters(&mut cluster), (vec![1], 1));
         assert_eq!(cluster.machine(1).held_letters().len(), 1);
-        assert_eq!(cluster.busy(migration.id), []);
+        assert_eq!(cluster.busy(migration.id), [0; 0]);
         cluster.detach(&migration);
         cluster.attach(&migration);
         cluster.switch(&migration);

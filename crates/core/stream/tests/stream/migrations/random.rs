@@ -93,7 +93,7 @@ impl Case {
         let migration = self.split.fence(source, target, slots);
         (0..self.below(8)).for_each(|_| self.client_step());
         self.split.relay();
-        assert_eq!(self.split.busy(migration.id), []);
+        assert_eq!(self.split.busy(migration.id), [0; 0]);
         let keys = self.split.machine(source).key_count();
         self.split.detach(&migration);
         self.totals[0] += keys - self.split.machine(source).key_count();

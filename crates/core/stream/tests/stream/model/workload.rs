@@ -289,6 +289,7 @@ impl Workload {
                 records: all.len() as u64,
                 to: from,
                 first_id: None,
+                mode: rivermark_commands::command::MergeMode::KeepGroups,
                 deadline: None,
             };
             self.later.push_back(Command::Merge(Box::new(merge)));

@@ -1,4 +1,7 @@
-//! FILTER.
+//! FILTER, and paths into JSON.
+
+use rivermark_commands::{Command, Outcome};
+use rivermark_types::versions;
 
 use crate::queues::order::keyed;
 
@@ -32,5 +35,42 @@ fn filtered_entries_are_finished_for_retention() {
             (shards.integer("XLEN j"), shards.stream("j").lost, shards.account("j g")),
             (0, 0, (3, [0; 5]))
         );
+    }
+}
+
+#[test]
+fn a_path_reaches_into_json_and_a_field_of_the_same_name_does_not() {
+    for (options, delivered) in [
+        ("FILTER b.t=x", &[][..]),
+        ("FILTERPATH b.t=x", &[1, 3, 4]),
+        ("FILTERPATH b.tags[*]=n*", &[2]),
+        ("ORDERFIELD b.k", &[1, 2, 3, 4]),
+        ("ORDERPATH b.k", &[1, 2, 4]),
+        ("ORDERPATH b.k FILTERPATH $.t=x", &[1, 4]),
+    ] {
+        let mut shards = keyed("FILTERPATH other=1 ORDERPATH other", "");
+        shards.ok("XGROUP SETPOLICY j g FILTER  ORDERFIELD  BACKOFF 0");
+        shards.ok(&format!("XGROUP SETPOLICY j g {options}"));
+        for (id, json) in (1..).zip([
+            r#"{"t":"x","k":1}"#,
+            r#"{"k":null,"tags":["old","new"]}"#,
+            r#"{"k":"1","t":"x"}"#,
+            r#"{"t":"x","k":null}"#,
+        ]) {
+            shards.run(&format!("XADD j {id} b {json}"));
+        }
+        assert_eq!(shards.read("a", 9), delivered, "{options}");
+    }
+}
+
+#[test]
+fn entries_without_the_field_are_counted_from_their_version_on() {
+    for (version, missing) in [(versions::SELECTION, 0), (versions::FIELD_COUNTS, 2)] {
+        let mut shards = keyed("FILTER k=a", "-ab-a");
+        shards.everywhere(&Command::Version(version));
+        assert_eq!([shards.read("a", 1), shards.read("a", 1)], [[2], [5]]);
+        assert_eq!(shards.group("j g").fields.filter.missing, missing);
+        let Outcome::Bytes(dump) = shards.run("DUMP j") else { panic!("no dump") };
+        assert_eq!(rivermark_stream::dump_version(&dump), version);
     }
 }

@@ -1,10 +1,11 @@
 //! A stream from a backup is put in front of a live one.
 
 use rivermark_commands::codec::{Reader, WireValue};
-use rivermark_commands::command::{Load, Merge, MergeRefusal, MergeResult, Merged};
+use rivermark_commands::command::{Load, Merge, MergeMode, MergeRefusal, MergeResult, Merged};
 use rivermark_commands::{Command, NoBlobs, Outcome};
 use rivermark_types::EntryId;
 
+use crate::queues::order::keyed;
 use crate::queues::shards::{START, Shards};
 use crate::text::key;
 
@@ -31,7 +32,18 @@ fn back_up(shards: &Shards) -> (Load, Merge) {
         deadline: None,
         totals: None,
     };
-    (load, Merge { from, counters, records: all.len() as u64, to: key("j"), first_id: None, deadline: None })
+    (
+        load,
+        Merge {
+            from,
+            counters,
+            records: all.len() as u64,
+            to: key("j"),
+            first_id: None,
+            deadline: None,
+            mode: MergeMode::Whole,
+        },
+    )
 }
 
 fn merge(shards: &mut Shards, (load, merge): &(Load, Merge)) -> MergeResult {
@@ -156,4 +168,62 @@ fn a_refusal_changes_nothing() {
         assert_eq!(merge(&mut shards, &(load, Merge { first_id, ..command })), MergeResult::Refused(refusal));
         assert_eq!(shards.run("DUMP j"), before, "{mistake}");
     }
+}
+
+/// The group had acknowledged 1, and had 2 and 4 on lease, and 3 queued.
+fn recreated(commands: &[&str]) -> (Shards, (Load, Merge)) {
+    let mut shards = keyed("ORDERFIELD k", "abbc");
+    shards.ok("XGROUP SETPOLICY j g ACKWAIT 1h");
+    shards.read("a", 9);
+    shards.run("XACK j g 1");
+    let backup = back_up(&shards);
+    for command in ["DEL j", "XGROUP CREATE j g $ MKSTREAM"].iter().chain(commands) {
+        shards.run(command);
+    }
+    (shards, backup)
+}
+
+#[test]
+fn a_recreated_group_gets_its_policy_its_cursor_and_its_pending_entries() {
+    let (mut shards, backup) =
+        recreated(&["XREADGROUP GROUP g idle STREAMS j >", "XADD j 8 k b", "XADD j 9 k d"]);
+    let before = shards.run("DUMP j");
+    let plan =
+        merged(&mut shards, &(backup.0.clone(), Merge { mode: MergeMode::DryRun, ..backup.1.clone() }));
+    assert_eq!(shards.run("DUMP j"), before);
+    assert_eq!(merged(&mut shards, &backup), plan);
+    assert_eq!((plan.restored[0].has_policy, plan.restored[0].cursor), (true, Some((EntryId::new(4, 0), 3))));
+    assert!(!merged(&mut shards, &backup).is_change());
+    assert_eq!((shards.read("b", 9), shards.account("j g")), (vec![9], (6, [1, 5, 0, 0, 0])));
+    shards.run("XACK j g 2");
+    assert_eq!(shards.read("b", 9), [3]);
+}
+
+#[test]
+fn a_group_that_has_read_keeps_its_cursor_and_gets_its_order_back() {
+    let (mut shards, backup) =
+        recreated(&["XADD j 7 k b", "XREADGROUP GROUP g b STREAMS j >", "XADD j 8 k b", "XADD j 9 k d"]);
+    assert_eq!(merged(&mut shards, &backup).restored[0].cursor, None);
+    assert_eq!(shards.read("c", 9), [9]);
+}
+
+#[test]
+fn a_live_policy_stays_and_applies_to_the_saved_jobs() {
+    let (mut shards, backup) = recreated(&["XGROUP SETPOLICY j g ACKWAIT 2h"]);
+    assert!(!merged(&mut shards, &backup).restored[0].has_policy);
+    assert_eq!((shards.read("c", 9), shards.group("j g").policy.ack_wait_ms), (vec![3], 7_200_000));
+}
+
+#[test]
+fn no_saved_cursor_skips_new_entries_under_old_ids() {
+    let (mut shards, backup) = recreated(&["XADD j 0-1 k x", "XADD j 5 k y"]);
+    merged(&mut shards, &backup);
+    assert_eq!(shards.read("c", 9), [0, 5]);
+}
+
+#[test]
+fn a_merge_of_the_earlier_release_leaves_live_groups_alone() {
+    let (mut shards, (load, merge)) = recreated(&[]);
+    assert_eq!(merged(&mut shards, &(load, Merge { mode: MergeMode::KeepGroups, ..merge })).restored, []);
+    assert_eq!(shards.read("c", 9), [1, 2, 3, 4]);
 }

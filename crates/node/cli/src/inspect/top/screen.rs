@@ -1,5 +1,6 @@
 //! Fetches and formats one screen of `top`.
 
+use std::io::{IsTerminal, stdout};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -157,7 +158,12 @@ impl Screen {
         let left_out = self.nodes_left_out.iter().map(|id| {
             format!("command statistics of node {id} are missing: it is unreachable from this machine")
         });
-        let notes = self.cluster.findings().chain(self.groups.gaps.iter().map(table::gap)).chain(left_out);
+        let notes = self
+            .cluster
+            .findings()
+            .chain(self.groups.gaps.iter().map(table::gap))
+            .chain(left_out)
+            .chain(self.groups.rows.iter().filter_map(table::mismatch).take(1));
         lines.extend(notes.map(|note| format!("- {note}")));
         lines
     }
@@ -218,6 +224,8 @@ impl Screen {
     pub(super) fn table(&self) -> Table {
         match self.query.view {
             View::Groups if self.query.lists_consumers() => table::consumers(&self.groups),
+            // In a pipe, scripts rely on the order of the columns.
+            View::Groups if stdout().is_terminal() => table::groups(&self.groups).with_first("WAIT"),
             View::Groups => table::groups(&self.groups),
             View::Streams => table::streams(&self.streams),
             View::Commands => command_table(&self.commands),

@@ -87,11 +87,22 @@ impl PubSub {
         pattern: Option<Bytes>,
         names: Vec<Bytes>,
     ) -> BTreeMap<Bytes, u64> {
-        let query = SubscriptionQuery { topic: topic as u32, pattern, names };
-        let (request, topology) =
-            (PubSubRequest { query: Some(query), ..Default::default() }, self.local.cluster.topology());
-        let is_for_cluster =
-            topology.settings().redirects() == Redirects::Forward && topology.version() >= versions::VALUES;
+        let is_for_cluster = self.local.cluster.topology().settings().redirects() == Redirects::Forward;
+        self.count_for(SubscriptionQuery { topic: topic as u32, pattern, names }, is_for_cluster).await
+    }
+
+    /// The subscribers of all nodes, also with `cluster-redirects`.
+    pub async fn count_everywhere(&self, topic: Topic, pattern: Bytes) -> BTreeMap<Bytes, u64> {
+        self.count_for(
+            SubscriptionQuery { topic: topic as u32, pattern: Some(pattern), names: Vec::new() },
+            true,
+        )
+        .await
+    }
+
+    async fn count_for(&self, query: SubscriptionQuery, is_for_cluster: bool) -> BTreeMap<Bytes, u64> {
+        let request = PubSubRequest { query: Some(query), ..Default::default() };
+        let is_for_cluster = is_for_cluster && self.local.cluster.topology().version() >= versions::VALUES;
         let response = if is_for_cluster { self.broadcast(request.clone()).await.ok() } else { None };
         let includes_own = response.is_some() && self.is_listening();
         let mut counts = response.map(|response| response.counts).unwrap_or_default();

@@ -61,6 +61,9 @@ pub(super) async fn execute(
                 );
                 return Err(ReplyError::RedriveRefused(reason.into()));
             }
+            Err(ReplyError::WrongType) if sent == 0 => {
+                return Err(ReplyError::DeadLetterIsValue(name.escape_ascii().to_string().into()));
+            }
             Err(error) if sent == 0 || error == ReplyError::OutcomeUnknown => return Err(error),
             // The reply must not deny the dead letters that were sent. The client can ask for more.
             Err(_) => break,

@@ -10,9 +10,11 @@ use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
 use rivermark_commands::Outcome;
 use rivermark_console::backend::{NodeLogs, Operation, User};
 use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest, NodeGap};
-use rivermark_inspect::peek::{Detail, DetailRequest};
+use rivermark_inspect::keys::{Channels, KeyListing, KeysRequest, ValuePage, ValueRequest};
+use rivermark_inspect::peek::{Detail, DetailRequest, DryRun, DryRunRequest};
 use rivermark_inspect::policy::{
     DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget, Removal, RemovalRequest,
+    TrialRequest, TrialWarning,
 };
 use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
@@ -203,6 +205,26 @@ impl User for ConsoleUser {
 
     async fn removal(&self, request: RemovalRequest) -> Result<Removal, Failure> {
         self.query.removal(request).await
+    }
+
+    async fn keys(&self, request: KeysRequest) -> Result<KeyListing, Failure> {
+        self.query.keys(request).await
+    }
+
+    async fn value(&self, request: ValueRequest) -> Result<ValuePage, Failure> {
+        self.query.value(request).await
+    }
+
+    async fn dry_run(&self, request: DryRunRequest) -> Result<DryRun, Failure> {
+        self.query.dry_run(request).await
+    }
+
+    async fn trial(&self, request: TrialRequest) -> Result<Vec<TrialWarning>, Failure> {
+        self.query.trial(request).await
+    }
+
+    async fn channels(&self, pattern: Option<Text>) -> Result<Channels, Failure> {
+        super::channels::list(&self.node.pubsub, &self.query.account, pattern).await
     }
 
     fn default_policies(&self) -> Result<DefaultPolicies, Failure> {

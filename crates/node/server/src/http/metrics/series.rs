@@ -201,6 +201,7 @@ pub const SERIES: &[Series] = &[
         "rivermark_groups_at_maxqueued",
         "Groups that have stopped reading because MAXQUEUED entries are queued.",
     ),
+    gauge("rivermark_policy_mismatches", "Groups whose order or filter does not fit their stream, by cause."),
     gauge("rivermark_stored_dead_letters", "Dead letters that the shard's groups have now."),
     gauge(
         "rivermark_oldest_dead_letter_timestamp_seconds",
@@ -234,7 +235,7 @@ pub const SERIES: &[Series] = &[
     ),
     counter(
         "rivermark_group_delivered_entries_total",
-        "Entries that the group has read, without redeliveries.",
+        "Entries that the group has delivered, without redeliveries.",
     ),
     counter("rivermark_group_acked_entries_total", "Entries that the group has acked."),
     counter(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rivermark_cluster::users::DEFAULT_USER;
 use rivermark_config::Config;
-use rivermark_inspect::{DeadLetterCount, GroupRow, GroupState, StreamRow, Table, Text, Totals};
+use rivermark_inspect::{DeadLetterCount, GroupRow, GroupState, Mismatch, StreamRow, Table, Text, Totals};
 use rivermark_output::printable;
 use rivermark_types::ShardId;
 use rivermark_types::glob::glob_matches;
@@ -128,6 +128,13 @@ fn totals(shard: ShardId, totals: &Totals, letters: Option<DeadLetterCount>, out
         timestamp(totals.oldest_undelivered_at),
     );
     out.add("rivermark_oldest_pending_timestamp_seconds", &[shard], timestamp(totals.oldest_pending_at));
+    for cause in Mismatch::ALL {
+        out.add(
+            "rivermark_policy_mismatches",
+            &[shard, ("cause", cause.name())],
+            totals.mismatches.get(&cause).copied().unwrap_or(0),
+        );
+    }
     for state in GroupState::ALL {
         out.add("rivermark_groups", &[shard, ("state", state.name())], totals.groups_in(state));
     }

@@ -8,3 +8,4 @@ pub(crate) mod policy;
 pub(crate) mod references;
 pub(crate) mod scores;
 pub(crate) mod trim;
+pub(crate) mod unknown;

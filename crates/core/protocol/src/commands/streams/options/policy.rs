@@ -4,7 +4,7 @@ use rivermark_types::parse_integer;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use rivermark_commands::policy::{Filter, GroupPolicyChange, StreamPolicyChange};
+use rivermark_commands::policy::{Filter, GroupPolicyChange, Locator, Notation, StreamPolicyChange};
 use rivermark_types::duration;
 use rivermark_types::limits::{
     ACK_WAIT_MS_MIN, BACKOFF_STEPS_MAX, POLICY_COUNT_MAX, POLICY_MS_MAX, POLICY_NAME_BYTES_MAX,
@@ -31,6 +31,7 @@ pub(crate) fn take_of_group(
 ) -> Result<bool, ReplyError> {
     let count = |option, value: Bytes| number(option, &value, 0..=POLICY_COUNT_MAX);
     let positive = |option, value: Bytes| number(option, &value, 1..=POLICY_COUNT_MAX);
+    let selection = &mut change.selection;
     Ok(take(arguments, "ACKWAIT", &mut change.ack_wait_ms, ack_wait)?
         || take(arguments, "BACKOFF", &mut change.backoff_ms, backoff)?
         || take(arguments, "MAXDELIVER", &mut change.max_deliver, count)?
@@ -38,9 +39,19 @@ pub(crate) fn take_of_group(
         || take(arguments, "MAXPENDING", &mut change.max_pending, count)?
         || take(arguments, "PREFETCH", &mut change.prefetch, count)?
         || take(arguments, "CLOSEWAIT", &mut change.close_wait_ms, milliseconds)?
-        || take(arguments, "ORDERFIELD", &mut change.selection.order_field, optional_name)?
-        || take(arguments, "MAXQUEUED", &mut change.selection.max_queued, positive)?
-        || take(arguments, "FILTER", &mut change.selection.filter, filter)?)
+        || take_either(
+            arguments,
+            ["ORDERFIELD", "ORDERPATH"],
+            (&mut selection.order_field, &mut selection.notations.order),
+            order,
+        )?
+        || take(arguments, "MAXQUEUED", &mut selection.max_queued, positive)?
+        || take_either(
+            arguments,
+            ["FILTER", "FILTERPATH"],
+            (&mut selection.filter, &mut selection.notations.filter),
+            filter,
+        )?)
 }
 
 pub(crate) fn take_pause(
@@ -74,7 +85,9 @@ pub(crate) fn dead_letter_position(request: &Request, first: usize) -> Option<us
 }
 
 pub(crate) fn number(option: &str, text: &[u8], range: RangeInclusive<u64>) -> Result<u64, ReplyError> {
-    let value = parse_integer(text).ok_or(ReplyError::NotAnInteger)?;
+    let value = parse_integer(text).ok_or_else(|| {
+        not_an_integer(option, format!("a whole number from {} to {}", range.start(), range.end()))
+    })?;
     u64::try_from(value)
         .ok()
         .filter(|value| range.contains(value))
@@ -107,9 +120,48 @@ fn optional_name(option: &'static str, value: Bytes) -> Result<Bytes, ReplyError
     }
 }
 
-fn filter(option: &'static str, value: Bytes) -> Result<Bytes, ReplyError> {
+/// Takes an option that has one name for a field and another for a path.
+fn take_either(
+    arguments: &mut Arguments<'_>,
+    [of_field, of_path]: [&'static str; 2],
+    (text, notation): (&mut Option<Bytes>, &mut Notation),
+    parse: fn(&'static str, Bytes, Notation) -> Result<Bytes, ReplyError>,
+) -> Result<bool, ReplyError> {
+    let (option, given) = if arguments.option(of_field, 1) {
+        (of_field, Notation::Field)
+    } else if arguments.option(of_path, 1) {
+        (of_path, Notation::Path)
+    } else {
+        return Ok(false);
+    };
+    if text.is_some() && *notation == given {
+        return Err(ReplyError::OptionTwice(option.into()));
+    }
+    if text.is_some() {
+        return Err(invalid(
+            option,
+            format!("give either {of_field} or {of_path}, since each replaces the other"),
+        ));
+    }
+    let value = parse(option, arguments.bytes()?, given)?;
+    if !value.is_empty() {
+        *notation = given;
+    }
+    *text = Some(value);
+    Ok(true)
+}
+
+fn order(option: &'static str, value: Bytes, notation: Notation) -> Result<Bytes, ReplyError> {
+    let value = optional_name(option, value)?;
+    match Locator::new(&value, notation) {
+        Err(reason) if !value.is_empty() => Err(invalid(option, reason)),
+        _ => Ok(value),
+    }
+}
+
+fn filter(option: &'static str, value: Bytes, notation: Notation) -> Result<Bytes, ReplyError> {
     let value = name(option, value)?;
-    match Filter::parse(&value) {
+    match Filter::parse(&value, notation) {
         Err(error) if !value.is_empty() => Err(invalid(option, error.to_string())),
         _ => Ok(value),
     }
@@ -123,6 +175,8 @@ fn time(
     (unit, nanos): Unit,
 ) -> Result<u64, ReplyError> {
     if !text.first().is_some_and(u8::is_ascii_digit) || !text.iter().any(u8::is_ascii_alphabetic) {
+        parse_integer(text)
+            .ok_or_else(|| not_an_integer(option, format!("{unit}, or a duration such as 5m")))?;
         return number(option, text, range);
     }
     let duration =
@@ -133,6 +187,10 @@ fn time(
     value
         .filter(|value| range.contains(value))
         .ok_or_else(|| out_of_range(option, &range, &format!(" {unit}")))
+}
+
+fn not_an_integer(option: &str, expected: String) -> ReplyError {
+    ReplyError::OptionNotAnInteger(option.to_owned().into(), expected.into())
 }
 
 fn invalid(option: &'static str, reason: String) -> ReplyError {
@@ -180,6 +238,9 @@ fn bytes(option: &'static str, value: Bytes) -> Result<u64, ReplyError> {
     {
         Ok(bytes @ ..=BYTES_MAX) => Ok(bytes),
         Ok(_) | Err(SizeError::TooLarge) => Err(out_of_range(option, &(0..=BYTES_MAX), "")),
+        Err(SizeError::Invalid) if parse_integer(&value).is_none() => {
+            Err(not_an_integer(option, "bytes, or a size such as 1gb".to_owned()))
+        }
         Err(SizeError::Invalid) => number(option, &value, 0..=BYTES_MAX),
     }
 }

@@ -1,0 +1,82 @@
+//! Read-only views of keys of all types.
+
+use bytes::Bytes;
+use rivermark_commands::outcome::KeyType;
+use rivermark_commands::value::ValueType;
+use rivermark_types::{KeyPosition, StreamKey, UnixMillis};
+
+use crate::keyspace::object::ObjectRef;
+use crate::machine::Machine;
+use crate::sizes;
+use crate::value::member::shared;
+
+#[derive(Clone, Copy)]
+pub struct KeyView<'a> {
+    pub key: &'a StreamKey,
+    object: ObjectRef<'a>,
+}
+
+/// A string, or a member of a collection.
+pub struct MemberView {
+    pub field: Option<Bytes>,
+    pub value: Bytes,
+    pub score: Option<f64>,
+}
+
+impl Machine {
+    pub fn key_view<'a>(&'a self, key: &'a StreamKey, now: UnixMillis) -> Option<KeyView<'a>> {
+        Some(KeyView { key, object: self.keyspace.object(key)? }).filter(|view| view.exists_at(now))
+    }
+
+    /// Visits the keys from a position on until `visit` returns false, including expired ones that have not been removed yet.
+    pub fn visit_keys(&self, from: KeyPosition, mut visit: impl FnMut(KeyView<'_>) -> bool) {
+        self.keyspace.visit_from(from, |key, object| visit(KeyView { key, object }));
+    }
+}
+
+impl KeyView<'_> {
+    pub fn exists_at(self, now: UnixMillis) -> bool {
+        self.object.is_alive_at(now)
+    }
+
+    pub fn key_type(self) -> KeyType {
+        self.object.key_type()
+    }
+
+    pub fn deadline(self) -> Option<UnixMillis> {
+        self.object.deadline()
+    }
+
+    /// As MEMORY USAGE counts them.
+    pub fn bytes(self) -> u64 {
+        (self.key.name().len() + sizes::KEY + self.object.memory_bytes()) as u64
+    }
+
+    /// Entries or members. A string is one.
+    pub fn length(self) -> u64 {
+        match self.object {
+            ObjectRef::Stream(stream) => stream.length(),
+            ObjectRef::Value(value) => value.length() as u64,
+        }
+    }
+
+    /// A stream has none.
+    pub fn members_from(self, position: usize) -> impl Iterator<Item = MemberView> {
+        self.object.value().into_iter().flat_map(move |value| {
+            value.members_from(position).map(|member| {
+                let name = shared(&member.name);
+                match value.value_type() {
+                    ValueType::String | ValueType::Set | ValueType::List => {
+                        MemberView { field: None, value: name, score: None }
+                    }
+                    ValueType::Hash => {
+                        MemberView { field: Some(name), value: shared(&member.value), score: None }
+                    }
+                    ValueType::SortedSet => {
+                        MemberView { field: None, value: name, score: Some(f64::from_bits(member.number)) }
+                    }
+                }
+            })
+        })
+    }
+}
