@@ -42,7 +42,7 @@ class Client:
             received = self.socket.recv(1 << 16)
             if not received:
                 raise ConnectionError("the node closed the connection")
-            tail = (tail + received)[-8192:]
+            tail = (tail + received)[-16384:]
         return tail.removesuffix(END)
 
     def ask(self, line: str) -> bytes:

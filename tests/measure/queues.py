@@ -221,35 +221,50 @@ def work_off(port: int, stream: str, name: str) -> None:
         client.pour([f"XACK {stream} g {entry_id}" for entry_id in ids])
 
 
-def ordered(_: Cluster, sizes: argparse.Namespace) -> None:
-    """16 workers and a backlog of 1,000 random keys, with and without ORDERFIELD in turn."""
+def compare_rates(jobs: int, fields: Callable[[int], str], base: str, other: str) -> None:
+    """16 workers and a backlog of 1,000 random keys, with two policies in turn."""
     client, chance, ratios = Client(), random.Random(1), []
 
     def seconds(stream: str, options: str) -> float:
         client.must(f"XGROUP CREATE {stream} g 0 MKSTREAM")
-        client.must(f"XGROUP SETPOLICY {stream} g ACKWAIT {DAY_MS}{options}")
-        client.pour(f"XADD {stream} * key {chance.randrange(1000)} f {VALUE}" for _ in range(sizes.jobs))
+        client.must(f"XGROUP SETPOLICY {stream} g ACKWAIT {DAY_MS} {options}".strip())
+        client.pour(b"".join(encode(f"XADD {stream} * {fields(chance.randrange(1000))}") for _ in range(jobs)))
         began = time.monotonic()
         with multiprocessing.Pool(WORKERS) as pool:
             pool.starmap(work_off, [(PORTS[n % len(PORTS)], stream, f"w{n}") for n in range(WORKERS)], 1)
         took = time.monotonic() - began - 1
-        assert count(client, f"{stream} g ACCOUNT", "acknowledged") == sizes.jobs
+        assert count(client, f"{stream} g ACCOUNT", "acknowledged") == jobs
         client.must(f"DEL {stream}")
         return took
 
     for _round in range(5):
-        plain, by_key = seconds("{q}plain", ""), seconds("{q}keyed", " ORDERFIELD key")
-        ratios.append(plain / by_key)
-        print(f"{sizes.jobs / plain:.0f} jobs per second, and {sizes.jobs / by_key:.0f} with ORDERFIELD")
-    print(f"rate with ORDERFIELD: {percentile(ratios, 0.5):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+        first, second = seconds("{q}base", base), seconds("{q}other", other)
+        ratios.append(first / second)
+        print(f"{jobs / first:.0f} jobs per second, and {jobs / second:.0f} with {other}")
+    print(f"rate with {other}: {percentile(ratios, 0.5):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (leases, delayed, idle, lateness, ordered)}
+def ordered(_: Cluster, sizes: argparse.Namespace) -> None:
+    compare_rates(sizes.jobs, lambda key: f"key {key} f {VALUE}", "", "ORDERFIELD key")
+
+
+def paths(_: Cluster, sizes: argparse.Namespace) -> None:
+    """Each entry has its key and its type both as fields and at the end of 1 kB of JSON."""
+    members = "".join(f'"member{number:02}":"{VALUE}",' for number in range(22))
+    compare_rates(
+        sizes.jobs,
+        lambda key: f'key {key} type paid body {{{members}"type":"paid","customer":{{"id":{key}}}}}',
+        "ORDERFIELD key FILTER type=paid",
+        "ORDERPATH body.customer.id FILTERPATH body.type=paid",
+    )
+
+
+SCENARIOS = {scenario.__name__: scenario for scenario in (leases, delayed, idle, lateness, ordered, paths)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=f"{', '.join(SCENARIOS)}; by default all")
-    parser.add_argument("--jobs", type=int, default=100_000, help="the backlog of each round of `ordered`")
+    parser.add_argument("--jobs", type=int, default=100_000, help="the backlog of each round of `ordered` and `paths`")
     parser.add_argument("--entries", type=int, default=1_000_000, help="how many leases or delays end at once")
     parser.add_argument("--groups", type=int, default=10_000, help="the groups of the idle cluster")
     parser.add_argument("--idle-seconds", type=float, default=20, help="the length of each of three idle periods")
