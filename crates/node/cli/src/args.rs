@@ -54,6 +54,11 @@ impl Arguments {
                     "rivermark: put all rules into one pair of quotes, as in 'on +@all -@dangerous'"
                 );
             }
+            if first == "server"
+                && std::env::args_os().nth(2).is_some_and(|word| std::path::Path::new(&word).is_file())
+            {
+                rivermark_output::say_err!("rivermark: give a configuration file with --config");
+            }
             help::suggest_nested(error, &program, &first.to_string_lossy()).exit()
         });
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
@@ -276,6 +281,16 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Arguments::program().debug_assert();
+        assert_ids_differ(&Arguments::program());
+    }
+
+    /// Arguments with one id share their value. clap notices that only if it was compiled with debug assertions.
+    fn assert_ids_differ(command: &clap::Command) {
+        let mut ids = std::collections::BTreeSet::new();
+        for id in command.get_arguments().map(clap::Arg::get_id) {
+            assert!(ids.insert(id), "`{}` has two arguments `{id}`", command.get_name());
+        }
+        command.get_subcommands().for_each(assert_ids_differ);
     }
 
     /// Returns the settings that these flags give, or the error.

@@ -289,6 +289,9 @@ fn failure(status: StatusCode, body: &[u8]) -> Failure {
         (StatusCode::NOT_FOUND, Ok(reason)) if reason.starts_with("there is no route") => {
             Failure::Refused(NO_ROUTE.to_owned())
         }
+        (StatusCode::BAD_REQUEST, Ok(reason)) if reason.starts_with("unknown parameter") => {
+            Failure::Refused(format!("{NO_ROUTE} ({reason})"))
+        }
         (StatusCode::METHOD_NOT_ALLOWED, _) => Failure::Refused(NO_ROUTE.to_owned()),
         (StatusCode::NOT_FOUND, Ok(reason)) => Failure::Missing(reason),
         (StatusCode::NOT_FOUND, Err(_)) => Failure::Refused(

@@ -44,7 +44,7 @@ pub struct KeysArguments {
 #[derive(Debug, Args)]
 pub struct GetArguments {
     /// Name of the key
-    #[arg(value_parser = text())]
+    #[arg(id = "name", value_name = "KEY", value_parser = text())]
     key: Text,
     /// Database of the key
     #[arg(long, value_name = "N", default_value_t = 0)]
