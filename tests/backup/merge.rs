@@ -17,7 +17,10 @@ fn entries(cluster: &Cluster, stream: usize) -> Vec<Reply> {
 #[test]
 fn a_group_that_was_created_again_gets_back_what_a_dry_run_announces() {
     let (cluster, operator) = (Cluster::start(3, 3), Operator::new());
-    send(&cluster, "XADD jobs * n 1\nXADD jobs * n 2\nXADD jobs * n 3\nXGROUP CREATE jobs g 0");
+    send(
+        &cluster,
+        "XADD jobs * n 1\nXADD jobs * n 2\nXADD jobs * n 3\nXGROUP CREATE jobs g 0\nXCFGSET jobs DELAY-FIELD at",
+    );
     send(&cluster, "XGROUP SETPOLICY jobs g ACKWAIT 1h\nXREADGROUP GROUP g ann COUNT 2 STREAMS jobs >");
     let state =
         || ["XPENDING jobs g", "XINFO POLICY jobs g", "XLEN jobs", "DBSIZE"].map(|line| send(&cluster, line));
@@ -28,7 +31,10 @@ fn a_group_that_was_created_again_gets_back_what_a_dry_run_announces() {
     for (options, expected) in [("--merge --dry-run", flushed), ("--merge", saved)] {
         let printed =
             operator.succeeds(&cluster, &format!("restore file {options}"), "gets its saved policy");
-        assert!(printed.contains("and 2 pending entries"), "{printed}");
+        assert!(
+            printed.contains("and 2 pending entries") && printed.contains("XCFGSET: DELAY-FIELD at"),
+            "{printed}"
+        );
         assert_eq!(state(), expected, "{options}");
     }
 }

@@ -60,6 +60,8 @@ pub struct Merged {
 pub struct RestoredGroup {
     pub group: GroupName,
     pub has_policy: bool,
+    /// Whether it keeps a live policy that differs from the saved one.
+    pub policy_differs: bool,
     /// With the number of pending entries.
     pub cursor: Option<(EntryId, u64)>,
 }
@@ -104,7 +106,7 @@ pub enum MergeRefusal {
 wire_struct! {
     Merge { from, counters, records, to, mode: extended, first_id, deadline }
     Merged { entries, delayed, groups, present, cursors, restored: extended }
-    RestoredGroup { group, has_policy, cursor }
+    RestoredGroup { group, has_policy, policy_differs, cursor }
     Cursors { group, live, saved, first_pending }
 }
 

@@ -161,11 +161,16 @@ pub(super) fn report(
     say!("{verb} {} into {streams}", contents(&Merged { entries, delayed, groups, ..Merged::default() }));
     let changed = merged.iter().filter(|(_, got)| got.is_change());
     for (number, (target, got)) in changed.enumerate() {
-        let had_policy = policies.get(&target.listed.key).is_some_and(|it| it.options != Default::default());
-        let policy = if had_policy { "; it keeps its live policy" } else { "" };
+        let policy = super::policies::all_options(target, policies).map(|options| {
+            format!("; the stream's own policy is not merged. To get it back, give XCFGSET: {options}")
+        });
         // The cursors are needed to act on them, so they are all listed.
-        if number < STREAMS_SHOWN_MAX || had_policy || !got.cursors.is_empty() || !got.restored.is_empty() {
-            say!("  {}: {}{policy}", stream_name(&target.key), contents(got));
+        if number < STREAMS_SHOWN_MAX
+            || policy.is_some()
+            || !got.cursors.is_empty()
+            || !got.restored.is_empty()
+        {
+            say!("  {}: {}{}", stream_name(&target.key), contents(got), policy.unwrap_or_default());
         }
         report_groups(got);
     }
@@ -187,10 +192,15 @@ pub(super) fn report(
 }
 
 fn report_groups(got: &Merged) {
-    for RestoredGroup { group, has_policy, cursor } in &got.restored {
+    for RestoredGroup { group, has_policy, policy_differs, cursor } in &got.restored {
         let group = printable(group.as_bytes());
         if *has_policy {
             say!("    group {group} gets its saved policy");
+        }
+        if *policy_differs {
+            say!(
+                "    group {group} keeps its live policy, which differs from the saved one, and now applies to the saved jobs"
+            );
         }
         if let Some((cursor, pending)) = cursor {
             let pending = counted(*pending, "pending entry", "pending entries");

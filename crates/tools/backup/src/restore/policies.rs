@@ -1,7 +1,7 @@
 //! Tells what the policies of restored streams will do, or no longer do.
 
 use rivermark_commands::policy::StreamPolicy;
-use rivermark_output::{human, say, say_err};
+use rivermark_output::{human, printable, say, say_err};
 
 use crate::chain::Policies;
 use crate::loads::Target;
@@ -18,6 +18,17 @@ pub(super) fn retention(target: &Target<'_>, policies: &Policies) -> Option<Stri
         (retain_age_s > 0).then(|| format!("RETAIN-AGE {retain_age_s}")),
         (retain_bytes > 0).then(|| format!("RETAIN-BYTES {retain_bytes}")),
         removes_acked.then(|| "RETAIN-ACKED 0".to_owned()),
+    ];
+    options.into_iter().flatten().reduce(|all, next| format!("{all} {next}"))
+}
+
+pub(super) fn all_options(target: &Target<'_>, policies: &Policies) -> Option<String> {
+    let policy = &policies.get(&target.listed.key)?.options;
+    let options = [
+        retention(target, policies),
+        policy.delay_field.as_ref().map(|field| format!("DELAY-FIELD {}", printable(field))),
+        policy.gap_error.then(|| "GAP-ERROR 1".to_owned()),
+        policy.full_error.then(|| "FULL-ERROR 1".to_owned()),
     ];
     options.into_iter().flatten().reduce(|all, next| format!("{all} {next}"))
 }

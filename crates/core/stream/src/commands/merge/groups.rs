@@ -79,6 +79,11 @@ fn restore(
     if !takes_cursor && !takes_policy {
         return Ok(None);
     }
+    let policy_differs = own
+        .policy
+        .as_ref()
+        .zip(saved.policy.as_ref())
+        .is_some_and(|(own, saved)| own.options != saved.options);
     let base = if takes_cursor { saved } else { own };
     let mut group =
         Group { policy: own.policy.clone().or_else(|| saved.policy.clone()), ..Group::clone(base) };
@@ -97,5 +102,5 @@ fn restore(
         recount(live, name, source, blobs)?;
     }
     let cursor = takes_cursor.then_some((saved.last_id, saved.pending.len() as u64));
-    Ok(Some(RestoredGroup { group: name.clone(), has_policy: takes_policy, cursor }))
+    Ok(Some(RestoredGroup { group: name.clone(), has_policy: takes_policy, policy_differs, cursor }))
 }

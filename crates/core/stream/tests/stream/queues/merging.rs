@@ -210,7 +210,8 @@ fn a_group_that_has_read_keeps_its_cursor_and_gets_its_order_back() {
 #[test]
 fn a_live_policy_stays_and_applies_to_the_saved_jobs() {
     let (mut shards, backup) = recreated(&["XGROUP SETPOLICY j g ACKWAIT 2h"]);
-    assert!(!merged(&mut shards, &backup).restored[0].has_policy);
+    let group = merged(&mut shards, &backup).restored.remove(0);
+    assert!(!group.has_policy && group.policy_differs);
     assert_eq!((shards.read("c", 9), shards.group("j g").policy.ack_wait_ms), (vec![3], 7_200_000));
 }
 
