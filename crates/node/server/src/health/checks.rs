@@ -113,7 +113,8 @@ fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> 
     } else {
         ("has reached maxmemory", "raise `maxmemory` on every node")
     };
-    let advice = format!("{}, or {remedy}", super::values::what_to_delete(shards));
+    let value_bytes = shards.iter().flat_map(|shard| shard.values.values()).map(|totals| totals.bytes).sum();
+    let advice = format!("{}, or {remedy}", super::values::what_to_delete(value_bytes));
     Some(Finding::new("writes-refused", format!("node {id} {cause}, so {effect}"), advice).on(id))
 }
 

@@ -1,5 +1,7 @@
 //! Polls all nodes for their status, and combines the responses into the status of the cluster.
 
+mod planning;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -8,10 +10,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rivermark_cluster::planner::{self, Absences, Plan};
-use rivermark_cluster::{Adoption, Topology};
+use rivermark_cluster::Topology;
+use rivermark_cluster::planner::Absences;
 use rivermark_config::{Config, GoalFile, Role};
-use rivermark_raft::{ReplicaStatus, TIME_AHEAD_MAX_MS, offload};
+use rivermark_raft::{ReplicaStatus, TIME_AHEAD_MAX_MS};
 use rivermark_shards::stored_by;
 use rivermark_types::versions::FIRST;
 use rivermark_types::{NodeId, ShardId};
@@ -29,7 +31,7 @@ use crate::health::checks::clients::{self, ClientHints};
 use crate::health::checks::passwords::{ConfiguredPasswords, is_default_open};
 use crate::health::checks::{copies, pressure_findings};
 use crate::health::events::Events;
-use crate::health::goal::{Leaderless, progress, statistics};
+use crate::health::goal::{Leaderless, progress};
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
 use crate::health::pressure::ResourcePressure;
 use crate::health::replica_report::replica_to_wire;
@@ -323,33 +325,6 @@ impl HealthMonitor {
     /// At the last check.
     pub fn absences(&self) -> Absences {
         self.absences.lock().latest.clone()
-    }
-
-    /// What follows from `goal-file`, or why it cannot be read.
-    pub fn adoption(&self) -> Option<Result<Adoption, String>> {
-        let (read, topology) = (self.goal_file.lock().clone()?, self.cluster.topology());
-        let colocation =
-            self.workload().colocation.map(|_| "a command of the last day needed its keys in one shard");
-        topology.cluster_id().map(|_| read.map(|file| topology.adopt(file.goal, file.is_forced, colocation)))
-    }
-
-    fn goal_file_hints(&self) -> Vec<Finding> {
-        let reasons = self.adoption().map(|read| read.map_or_else(|reason| vec![reason], |it| it.refusals));
-        let what = format!("the cluster does not follow {}", self.config.goal_file.display());
-        reasons.into_iter().flatten().map(|reason| Finding::new("goal-file-refused", &what, reason)).collect()
-    }
-
-    /// Plans the steps to a topology's goal, from what the nodes report now.
-    pub async fn plan(&self, topology: Arc<Topology>) -> Plan {
-        let status = assemble(&topology, &self.poll_nodes().await);
-        self.plan_from(topology, &status).await
-    }
-
-    async fn plan_from(&self, topology: Arc<Topology>, status: &ClusterStatus) -> Plan {
-        let mut statistics = statistics(status);
-        self.leaderless.lock().update(&mut statistics, Instant::now());
-        // A plan for a thousand shards takes too long for a thread that serves clients.
-        offload(move || planner::plan(&topology, &statistics)).await.unwrap_or_default()
     }
 
     /// The status of each node; `None` if it does not respond in time.

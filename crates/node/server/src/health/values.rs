@@ -6,7 +6,6 @@ use rivermark_output::{human, printable};
 use rivermark_wire::peer as wire;
 use serde::{Deserialize, Serialize};
 
-use super::status::ShardStatus;
 use crate::health::Finding;
 
 /// The values of one type.
@@ -56,9 +55,9 @@ impl WaitingDeadLetters {
 }
 
 /// Advice for a cluster that is out of space.
-pub(super) fn what_to_delete(shards: &[ShardStatus]) -> String {
+pub(super) fn what_to_delete(value_bytes: u64) -> String {
     let streams = "trim or delete streams (`rivermark streams --sort bytes` lists the largest)";
-    match shards.iter().flat_map(|shard| shard.values.values()).map(|totals| totals.bytes).sum() {
+    match value_bytes {
         0 => streams.to_owned(),
         bytes => format!(
             "delete values, which take {} (`rivermark keys --sort bytes` lists the largest keys), {streams}",
