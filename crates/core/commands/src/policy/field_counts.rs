@@ -130,13 +130,13 @@ impl Mismatch {
     pub fn advice(self) -> &'static str {
         match self {
             Self::FilterField => {
-                "The field is misspelt, or a producer has renamed it. For a path into JSON, use filterpath."
+                "The field is misspelt, or a producer has renamed it. A value in JSON needs filterpath, and JSON that is valid and not compressed."
             }
             Self::FilterSyntax => {
-                "Separate values with commas, end a prefix with *, and mind the case, as in type=refund,order.*"
+                "Separate values with commas, end a prefix with *, follow an array with [*], and mind the case, as in type=refund,order.*"
             }
             Self::OrderField => {
-                "The field is misspelt, or a producer has renamed it. For a path into JSON, use orderpath."
+                "The field is misspelt or null, or a producer has renamed it. A value in JSON needs orderpath, and JSON that is valid and not compressed."
             }
             Self::MaxQueued => {
                 "Raise maxqueued, or order by a field that has more values. An empty value is a key too."

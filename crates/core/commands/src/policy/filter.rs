@@ -34,7 +34,8 @@ pub enum FilterError {
 pub enum Miss {
     NoField,
     Differs,
-    /// The entry would match if case were ignored, or if spaces separated the filter's values.
+    /// The entry would match if case were ignored, or if spaces separated the filter's values. Or its value is
+    /// JSON, into which the filter does not reach.
     Near,
 }
 
@@ -78,7 +79,18 @@ impl<'a> Filter<'a> {
             }
             is_match
         };
-        if self.locator.any(fields, &accepts) { None } else { Some(miss.get()) }
+        for (name, value) in fields {
+            if self.locator.any(std::iter::once((name, value)), &accepts) {
+                return None;
+            }
+            if self.locator == Locator::Field(name) {
+                break;
+            }
+            if miss.get() == Miss::NoField && self.locator.meets_empty_array(name, value) {
+                miss.set(Miss::Differs);
+            }
+        }
+        Some(miss.get())
     }
 
     pub fn matches(&self, value: &[u8]) -> bool {
@@ -86,6 +98,10 @@ impl<'a> Filter<'a> {
     }
 
     fn is_near(&self, value: &[u8]) -> bool {
+        if matches!(value, [b'[' | b'{', b'"', ..]) {
+            return true;
+        }
+
         self.values.iter().any(|own| match own.strip_suffix(b"*") {
             Some(prefix) => value.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix)),
             None => {

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::path::{Path, json};
+use crate::path::{Path, Step, json};
 
 /// How an option names a value. A field may have any name, so the text alone cannot say.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,6 +49,15 @@ impl<'a> Locator<'a> {
                 })
             }),
         }
+    }
+
+    /// Whether a field has an empty array where the path goes through all elements. Such an entry has no value, but it fits the path.
+    pub fn meets_empty_array(&self, name: &[u8], value: &[u8]) -> bool {
+        let Self::Path(path) = self else { return false };
+        let steps = path.within(name).unwrap_or_default();
+        let is_empty = |source: &str| source.strip_prefix('[').is_some_and(|rest| rest.trim_start() == "]");
+        let wildcard = steps.iter().position(|step| *step == Step::Any);
+        wildcard.is_some_and(|wildcard| json::find(value, &steps[..wildcard], &is_empty).is_some())
     }
 
     /// Whether the entry has a value that `accepts`.

@@ -68,7 +68,7 @@ fn samples(word: &str) -> Vec<&str> {
         "numids" | "parameter" => vec!["1", "2"],
         "ms-*" => vec!["1-*"],
         "lease-ms" => vec!["100"],
-        "field=values" => vec!["type=a"],
+        "field=values" | "path=values" => vec!["type=a"],
         "destination" => vec!["other"],
         "command" => vec!["xlen", "randomkey"],
         "category" => vec!["read"],

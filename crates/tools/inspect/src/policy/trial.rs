@@ -100,7 +100,7 @@ impl Sample {
             return None;
         }
         let guess = self.guess_field(&text.0).map(|(field, notation)| (order_option(notation), field));
-        let message = self.describe(order_option(notation), text, ", because none has that field", guess);
+        let message = self.describe(order_option(notation), text, self.why_missing(&text.0), guess);
         Some(TrialWarning { message, is_likely_mistake: true })
     }
 
@@ -111,15 +111,21 @@ impl Sample {
         }
         let lacks_field = !self.0.is_empty()
             && self.0.iter().all(|entry| filter.miss(entry.fields()) == Some(Miss::NoField));
-        let field =
-            if lacks_field { self.guess_field(filter.field) } else { Some((lossy(filter.field), notation)) };
+        let elements = format!("{}[*]", lossy(filter.field));
+        let field = if lacks_field {
+            self.guess_field(filter.field)
+        } else if self.has(elements.as_bytes(), Notation::Path) {
+            Some((elements, Notation::Path))
+        } else {
+            Some((lossy(filter.field), notation))
+        };
         let guess = field.and_then(|(field, notation)| {
             let own = || lacks_field.then(|| lossy(&filter.values.join(&b',')));
             let values = self.guess_values(&filter, &field, notation).or_else(own)?;
             Some((filter_option(notation), format!("{field}={values}")))
         });
         let reason = if lacks_field {
-            ", because none has that field"
+            self.why_missing(filter.field)
         } else if filter.resembles_other_syntax() {
             ", and only commas and a final * have a meaning in it"
         } else {
@@ -130,6 +136,18 @@ impl Sample {
             message: self.describe(filter_option(notation), text, reason, guess),
             is_likely_mistake,
         })
+    }
+
+    fn why_missing(&self, path: &[u8]) -> &'static str {
+        let field = path.split(|byte| matches!(byte, b'.' | b'[')).next().unwrap_or_default();
+        if field != path
+            && self.has(field, Notation::Field)
+            && !self.has(&[field, b".*"].concat(), Notation::Path)
+        {
+            ", because the path's first field has no valid JSON object or array"
+        } else {
+            ", because none has that field"
+        }
     }
 
     fn describe(
@@ -171,6 +189,8 @@ impl Sample {
             let json = if value.len() <= BYTES_MAX { serde_json::from_slice(value).ok() } else { None };
             collect_paths(lossy(name), &json.unwrap_or_default(), &mut names);
         }
+        // The whole JSON around the missing value would fit every entry, and so hide the mistake.
+        names.retain(|name| !typed.strip_prefix(name).is_some_and(|rest| rest.starts_with(['.', '['])));
         let last = |path: &str| path.rsplit(['.', ',', ' ']).next().unwrap_or_default().to_owned();
         let name = most_similar(&names, |name| {
             similarity(&typed, name).max(0.95 * similarity(&last(&typed), &last(name)))

@@ -45,6 +45,8 @@ fn a_missing_field_is_noticed_at_once_and_after_a_rename() {
                 [&mismatch],
             1
         );
+        // The order cannot change while entries are queued.
+        replica.run("XTRIM s MAXLEN 0 DELREF");
         assert_eq!(
             replica
                 .run(&format!("XGROUP SETPOLICY s g {option} {}", value.replace("type", "kind")))
@@ -78,6 +80,8 @@ fn a_filter_in_another_syntax_is_noticed_until_it_matches() {
             "{values}"
         );
     }
+    let of_array = feed(&mut with("FILTERPATH", "body.tags=a"), 1, r#"body {"tags":["a"]}"#);
+    assert_eq!(of_array, Some(Mismatch::FilterSyntax));
     let mut literal = with("FILTER", "type=a|b");
     assert_eq!([feed(&mut literal, 1, "type a|b"), feed(&mut literal, 99, "type a")], [None, None]);
 }
@@ -85,6 +89,7 @@ fn a_filter_in_another_syntax_is_noticed_until_it_matches() {
 #[test]
 fn rare_values_and_fields_are_no_problem() {
     assert_eq!(feed(&mut with("FILTER", "city=New York"), 2000, "city Rome"), None);
+    assert_eq!(feed(&mut with("FILTERPATH", "body.items[*].tag=a"), 30, r#"body {"items":[]}"#), None);
     let mut replica = with("FILTER", "urgent=yes");
     feed(&mut replica, 100, "n 1");
     let states = [(1, "urgent yes"), (999, "n 1"), (1, "n 1")]
@@ -117,7 +122,7 @@ fn the_bottleneck_follows_from_the_states_of_the_jobs() {
 #[test]
 fn a_trial_guesses_what_was_meant() {
     let mut replica =
-        Replica::with(&r#"XADD s * type order.paid customer_id 7 body {"user":{"plan":"pro"}};"#.repeat(150));
+        Replica::with(&r#"XADD s * type order.paid customer_id 7 body {"user":{"plan":"pro"},"tags":["a"]} data {"t":1,"x":NaN};"#.repeat(150));
     let mut warning = |option, value: &str| {
         let change =
             PolicyChange::parse("policy/set", &Parameters::parse(b"stream=s&group=g").with(option, value))
@@ -130,6 +135,7 @@ fn a_trial_guesses_what_was_meant() {
         ("filter", "type=refund|order.paid", "filter `type=refund,order.paid`"),
         ("filter", "type=order.payd", "filter `type=order.paid`"),
         ("filter", "body.user.plan = pro", "filterpath `body.user.plan=pro`"),
+        ("filterpath", "body.tags=a", "filterpath `body.tags[*]=a`"),
         ("orderfield", "customerId", "orderfield `customer_id`"),
         ("orderfield", "plan", "orderpath `body.user.plan`"),
         ("orderpath", "body.usr.plan", "orderpath `body.user.plan`"),
@@ -140,6 +146,10 @@ fn a_trial_guesses_what_was_meant() {
             "{message}"
         );
     }
+    assert!(
+        warning("orderpath", "data.t").expect("a warning").message.ends_with("no valid JSON object or array")
+    );
+    assert!(warning("orderpath", "body.q").expect("a warning").message.ends_with("none has that field"));
     assert!(!warning("filter", "type=refund").expect("a warning").is_likely_mistake);
     assert_eq!([warning("filterpath", "$.user.plan=p*"), warning("orderfield", "type")], [None, None]);
 }

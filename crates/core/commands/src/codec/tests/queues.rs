@@ -6,7 +6,6 @@ use super::*;
 use crate::command::MergeMode;
 use crate::dead_letter::Origin;
 use crate::policy::*;
-use crate::policy::{Notation, Notations};
 
 pub(super) fn queue_command() -> impl Strategy<Value = Command> {
     let values =
@@ -17,15 +16,7 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
             ack_wait_ms: number,
             backoff_ms: steps,
             dead_letter: name.clone(),
-            selection: SelectionChange {
-                order_field: name.clone(),
-                max_queued: number,
-                filter: None,
-                notations: Notations {
-                    order: if flag { Notation::Path } else { Notation::Field },
-                    ..Notations::default()
-                },
-            },
+            selection: selection(name.clone(), number, flag),
             ..Default::default()
         };
         let stream = StreamPolicyChange {
@@ -82,6 +73,16 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
         let others = [Command::ClusterInfo(Box::new(info)), Command::XAutoClaim(claim), Command::XNack(nack)];
         proptest::sample::select([&commands.map(Command::from)[..], &others, &of_history].concat())
     })
+}
+
+fn selection(order_field: Option<Bytes>, max_queued: Option<u64>, is_path: bool) -> SelectionChange {
+    let order = if is_path { Notation::Path } else { Notation::Field };
+    SelectionChange {
+        order_field,
+        max_queued,
+        filter: None,
+        notations: Notations { order, ..Notations::default() },
+    }
 }
 
 fn history_commands(source: &GroupRef, flag: bool) -> [Command; 5] {

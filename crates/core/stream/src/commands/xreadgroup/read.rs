@@ -206,9 +206,7 @@ impl<'a> Read<'a> {
         let selector = selection.as_ref().map(|selection| Selector::new(selection, &group));
         let count = if skips_pending || selector.is_some() { u64::MAX } else { self.count as u64 };
         let (cursor, pending_before, mut passed_bytes) = (group.last_id, group.pending.len(), 0);
-        if selector.is_some() {
-            self.fields = group.policy.as_ref().map(|policy| policy.fields);
-        }
+        self.fields = group.field_counts();
         let visited = entries.visit(Span::starting_at(start, count), blobs, |entry| {
             if skips_pending && skip_started(&mut group, entry.id, &progress) {
                 skipped += 1;

@@ -91,6 +91,13 @@ pub(crate) fn order_key_of<'a>(
 }
 
 impl Group {
+    /// `None` unless the group orders or filters.
+    #[inline]
+    pub fn field_counts(&self) -> Option<FieldCounts> {
+        self.selection()?;
+        self.policy.as_ref().map(|policy| policy.fields)
+    }
+
     /// `None` if reads deliver every entry that they reach.
     #[inline]
     pub fn selection(&self) -> Option<&Selection> {
