@@ -24,6 +24,9 @@ pub fn read_csv(
     while start.trim_ascii().is_empty()
         && input.read_until(b'\n', &mut start).map_err(|error| error.to_string())? > 0
     {}
+    if matches!(start.trim_ascii_start(), [b'{', b'"', ..] | [b'[', b'{', ..]) {
+        return Err("it is JSON: leave out --csv".to_owned());
+    }
     let delimiter = match (delimiter, take_declared(&mut start)) {
         (Some(known), _) | (None, Some(known)) => Some(known),
         (None, None) => detect(&start)?,
@@ -152,6 +155,7 @@ mod tests {
         for (bytes, reason) in [
             (&b"a,b\n1,\"x\n2,y\n"[..], "line 2: a quote"),
             (b"a,b\n1,2\n1,2,3\n", "line 3: column 3"),
+            (br#"{"a":1,"b":2}"#, "JSON"),
             (b"a,b\n1\n", "1 of 2"),
             (b"Orders\na;b\n1;2\n", "precedes the header"),
             (b"a;price, net\n1;2,5\n", "--delimiter"),
