@@ -117,6 +117,17 @@ def test_the_preview_says_what_then_happens(nodes: Nodes, db: Redis, action: str
         print("promised", promised, "happened", difference(before, observe(nodes, db)))
 
 
+def test_a_parked_job_that_is_handed_over_can_be_read(nodes: Nodes, db: Redis) -> None:
+    add_user(db, "ann")
+    ann = nodes.visitor()
+    token = ann.log_in("ann")
+    ann.unlock(token)
+    prepare(db, "parked")
+    db.execute_command("XGROUP", "SETPOLICY", "jobs", "g", "BACKOFF", 0)
+    ann.ask("change?name=jobs&group=g&do=hand&id=2", {"token": token, "consumer": "bob"})
+    assert db.xreadgroup("g", "bob", {"jobs": 0})[0][1] == [("2-0", {"k": "a"})]
+
+
 def test_only_actions_that_apply_are_offered_and_reordering_is_named(page: Browser, nodes: Nodes, db: Redis) -> None:
     prepare(db, "queued")
     unlock(page, nodes, "group?name=jobs&group=g")

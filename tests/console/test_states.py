@@ -161,7 +161,7 @@ def test_all_entries_of_a_consumer_are_claimed_or_knowingly_dropped(page: Browse
     page.submit("New owner", "cat")
     page.sees("Claimed 250 entries for cat.")
     page.open(nodes.url("change?do=remove-consumer&name=jobs&group=workers&from=bob"))
-    page.sees("never be delivered again")
+    page.sees("10 pending entries are never delivered again")
     page.click("Remove the consumer")
     page.sees("Nothing was changed")
     page.submit("To confirm", "bob")

@@ -78,7 +78,7 @@ def test_a_failed_entry_is_sent_again_once_despite_two_clicks(page: Browser, nod
     page.find("[type=checkbox]").click()
     page.click("Send again")
     page.submit("Password for operator", PASSWORD)
-    page.sees("Every group of the stream gets new entries: group billing", "Send 1 entry again")
+    page.sees("1 entry is delivered under a new id", "Send 1 entry again")
     # A browser may drop the first of two quick submissions, so both are sent for certain.
     statuses = page.run("""
         const form = document.querySelector('main form');

@@ -232,7 +232,7 @@ mod tests {
                 && !message.contains("hunter2"),
             "{message}"
         );
-        assert!(refusal("port 6379\n").starts_with("FILE:1: "));
+        assert!(refusal("port 6379\n").starts_with("FILE is a configuration file of Redis"));
     }
 
     /// The values that a setting gets if a text is given in each of the possible places.

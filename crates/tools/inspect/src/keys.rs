@@ -21,7 +21,7 @@ pub struct KeyRow {
     pub db: u8,
     #[serde(rename = "type")]
     pub kind: Type,
-    /// Entries or members. A string is one.
+    /// Entries, members, or the bytes of a string.
     pub length: Option<u64>,
     /// Memory on each replica.
     pub bytes: Option<u64>,

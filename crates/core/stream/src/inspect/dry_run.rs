@@ -5,7 +5,6 @@ use rivermark_types::{Stamp, UnixMillis};
 
 use crate::commands;
 use crate::machine::Machine;
-use crate::stream::Stream;
 use crate::stream::policy::Sweep;
 
 /// Bounds the work for timers.
@@ -34,13 +33,13 @@ impl Machine {
             }
         }
         // RETAIN-ACKED 0 puts its search off for a moment.
-        let has_sweep =
-            |stream: &Stream| stream.policy.as_ref().is_some_and(|state| state.head.sweep.is_some());
-        copy.keyspace.change_where(has_sweep, |stream| {
-            stream.change_policy(|state| {
-                state.head.sweep = state.head.sweep.map(|sweep| Sweep { due: now, ..sweep })
-            });
-        });
+        for (key, _) in self.keyspace.iter() {
+            if let Some(mut stream) = copy.keyspace.get_mut(key) {
+                stream.change_policy(|state| {
+                    state.head.sweep = state.head.sweep.map(|sweep| Sweep { due: now, ..sweep });
+                });
+            }
+        }
         let timers = Batch { stamp: Stamp { at: now, epoch: self.time_epoch }, parts: Vec::new() };
         for _ in 0..BATCHES_MAX {
             if copy.next_deadline().is_none_or(|deadline| deadline > now) {

@@ -52,10 +52,13 @@ impl KeyView<'_> {
         (self.key.name().len() + sizes::KEY + self.object.memory_bytes()) as u64
     }
 
-    /// Entries or members. A string is one.
+    /// Entries, members, or the bytes of a string.
     pub fn length(self) -> u64 {
         match self.object {
             ObjectRef::Stream(stream) => stream.length(),
+            ObjectRef::Value(value) if value.value_type() == ValueType::String => {
+                value.members_from(0).map(|member| member.name.len() as u64).sum()
+            }
             ObjectRef::Value(value) => value.length() as u64,
         }
     }

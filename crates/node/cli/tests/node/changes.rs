@@ -149,7 +149,7 @@ fn users_and_contexts_hold_to_their_permissions() {
     shell.run(&format!("rivermark add s n=1 {}", shell.server.address_flag())).ends(2, "--password-file");
     shell
         .run("echo ann-pw > pw; rivermark users set ann 'on ~s +@stream -xtrim' --new-password-file pw")
-        .printed();
+        .ends(0, "created the user");
     shell.run("rivermark users set ann +nonsense").ends(2, "nonsense");
     shell.run("rivermark context set ann --context test --user ann --password-file pw").printed();
     shell.run("cd /; RIVERMARK_CONTEXT=ann rivermark add s n=1").printed();
@@ -217,6 +217,23 @@ fn ordinary_mistakes_are_named() {
         ("seek s g 9999999999999", 0, "1 entry is skipped"),
     ] {
         shell.run(&format!("rivermark {line}")).ends(code, message);
+    }
+}
+
+#[test]
+fn previews_know_retention_filters_and_dead_letters() {
+    let shell = Shell::new(&[]);
+    shell.server.perform(
+        "XADD s 1 k a\nXADD s 2 k a\nXADD s 3 k b\nXGROUP CREATE s g 0\nXGROUP SETPOLICY s g ACKWAIT 1h FILTER k=a DEADLETTER {s}dead\n\
+         XCFGSET s RETAIN-ACKED 0\nXREADGROUP GROUP g c COUNT 1 STREAMS s >\nXNACK s g FATAL IDS 1 1",
+    );
+    for (line, expected) in [
+        ("seek s g end", "permanently deletes 2 entries and keeps 0"),
+        ("seek s g end", "include those that the filter does not match"),
+        ("delete stream '{s}dead'", "cannot be redriven"),
+    ] {
+        let preview = shell.run(&format!("rivermark {line} --dry-run 2>&1")).printed().to_owned();
+        assert!(preview.contains(expected), "{preview}");
     }
 }
 

@@ -46,6 +46,13 @@ fn describe(run: &DryRun, target: &Target) -> Vec<Block> {
         let kept = run.kept.map(|kept| format!(" and keeps {}", human::count(kept)));
         lines.push(format!("This permanently deletes {}{}.", entries(run.deleted), kept.unwrap_or_default()));
     }
+    if run.deletes_dead_letters {
+        lines
+            .push("The stream holds dead letters, and those that are deleted cannot be redriven.".to_owned());
+    }
+    if run.delayed > 0 {
+        lines.push(format!("This schedules {}.", counted(run.delayed, "delayed entry", "delayed entries")));
+    }
     if run.cancelled > 0 {
         lines.push(format!("This cancels {}.", counted(run.cancelled, "delayed entry", "delayed entries")));
     }
@@ -88,7 +95,16 @@ fn lines_of(group: &GroupEffects) -> Vec<Line> {
         }
         line
     });
-    deletion.into_iter().chain(effects).collect()
+    let mut lines: Vec<_> = deletion.into_iter().chain(effects).collect();
+    // To leave them out, a preview would have to read them all.
+    let counts_unread =
+        |(effect, _): &(Effect, u64)| matches!(effect, Effect::Missed | Effect::Skipped | Effect::Repeated);
+    if group.has_filter && group.effects.iter().any(counts_unread) {
+        lines.push(spans![
+            "These entries include those that the filter does not match, which are never delivered."
+        ]);
+    }
+    lines
 }
 
 /// The harm, the beginning of the sentence for one entry and for several, and its rest.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rivermark_inspect::peek::DryRunStep;
-use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, Text};
+use rivermark_inspect::{EntriesRequest, Failure, Id, JobState, Parameters, Text};
 use rivermark_types::limits::IDEMPOTENT_PAIRS_DEFAULT;
 
 use super::effects;
@@ -40,7 +40,12 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
     let mut offered = None;
     if !chosen.is_empty() {
         let consumer = form.text("consumer").filter(|name| !name.0.is_empty());
-        let command = command(action, &target, &chosen, consumer.clone().unwrap_or_default());
+        let mut command = command(action, &target, &chosen, consumer.clone().unwrap_or_default());
+        // A parked entry has no deliveries left, so its consumer's first read would park it again.
+        let mut deliveries = found.entries.iter().filter_map(|entry| entry.delivery.as_ref());
+        if action == Action::Reassign && deliveries.any(|delivery| delivery.state() == JobState::Parked) {
+            command.extend(["RETRYCOUNT", "0"].map(Text::of));
+        }
         let copies = chosen.iter().filter(|_| action == Action::SendAgain).map(|id| DryRunStep::AddCopy(*id));
         let effects =
             effects::of(visit, &target, copies.chain([DryRunStep::Command(command.clone())]).collect())

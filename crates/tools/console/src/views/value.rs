@@ -103,6 +103,7 @@ mod tests {
     fn a_brief_value_says_what_it_leaves_out() {
         assert_eq!(brief(&Text::of("größe"), 7), "größe");
         assert_eq!(brief(&Text::of("abc"), 2000), "abc… (2.0 kB)");
-        assert_eq!(brief(&Text::of(b"\x1b[2J"), 4), "hex 1b 5b 32 4a");
+        assert_eq!(brief(&Text::of(b"\x1b[2J"), 4), r"\x1b[2J");
+        assert_eq!(brief(&Text::of(b"\xff\0"), 2), "hex ff 00");
     }
 }

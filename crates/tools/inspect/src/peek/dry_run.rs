@@ -41,6 +41,9 @@ pub struct DryRun {
     /// `None` if the user may not see the stream's length.
     pub kept: Option<u64>,
     pub cancelled: u64,
+    pub delayed: u64,
+    /// Whether entries are deleted from a stream that ends with a dead letter.
+    pub deletes_dead_letters: bool,
     /// The affected groups that the user may see, the most affected first.
     pub groups: Vec<GroupEffects>,
     pub groups_left_out: u64,
@@ -53,6 +56,7 @@ pub struct GroupEffects {
     pub group: Text,
     pub is_deleted: bool,
     pub has_policy: bool,
+    pub has_filter: bool,
     /// Each with the number of entries.
     pub effects: Vec<(Effect, u64)>,
 }
@@ -179,9 +183,18 @@ fn compare(before: StreamView<'_>, after: Option<StreamView<'_>>) -> DryRun {
         deleted: before.length.saturating_sub(kept),
         kept: Some(kept),
         cancelled: before.delayed().saturating_sub(after.map_or(0, |after| after.delayed())),
+        delayed: after.map_or(0, |after| after.delayed()).saturating_sub(before.delayed()),
+        deletes_dead_letters: kept < before.length && ends_with_dead_letter(before),
         groups,
         ..DryRun::default()
     }
+}
+
+fn ends_with_dead_letter(view: StreamView<'_>) -> bool {
+    let last = view.entries(EntryId::MIN, EntryId::MAX, Direction::Backward).next();
+    last.is_some_and(|entry| {
+        !view.is_forged(entry.id) && dead_letter::value(entry.fields(), dead_letter::ID).is_some()
+    })
 }
 
 fn compare_groups(before: GroupView<'_>, after: Option<GroupView<'_>>, added: &[EntryView]) -> GroupEffects {
@@ -194,6 +207,7 @@ fn compare_groups(before: GroupView<'_>, after: Option<GroupView<'_>>, added: &[
         group: Text(before.name.as_bytes().clone()),
         is_deleted: after.is_none(),
         has_policy: after.is_some_and(|after| after.policy().is_some()),
+        has_filter: before.policy().is_some_and(|policy| policy.selection.filter.is_some()),
         effects: effects.into_iter().collect(),
     }
 }
