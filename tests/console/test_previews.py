@@ -40,6 +40,7 @@ ACTIONS = {
     "delete-stream": "jobs",
     "redrive": "",
     "set-group-policy&preview=true&ackwait=2h&orderfield=&deadletter=other": "",
+    "set-stream-policy&preview=true&retain-acked=0": "jobs",
     "remove-group-policy": "yes",
 }
 NOT_OFFERED = {

@@ -1,4 +1,4 @@
-//! The dry runs for changes to a group's policy and to its dead letters.
+//! The dry runs for changes to policies and to dead letters.
 
 use rivermark_inspect::peek::DryRunStep;
 use rivermark_inspect::policy::{DeadLettersRequest, LetterAction, PolicyChange, PolicyTarget, TrialRequest};
@@ -17,7 +17,7 @@ pub async fn of(
     change: &PolicyChange,
     commands: &[Vec<Text>],
 ) -> Result<Vec<Block>, Failure> {
-    let Some(PolicyTarget { stream, db, group: group @ Some(_) }) = change.target().cloned() else {
+    let Some(PolicyTarget { stream, db, group }) = change.target().cloned() else {
         return Ok(Vec::new());
     };
     let target = Target { stream, db, group };
