@@ -5,8 +5,7 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use crate::parameters::Parameters;
-use crate::request::choose;
+use crate::parameters::{Parameters, choose};
 use crate::search::find_text;
 use crate::text::Text;
 

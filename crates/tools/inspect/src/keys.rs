@@ -94,6 +94,6 @@ impl TryFrom<String> for Type {
     type Error = String;
 
     fn try_from(word: String) -> Result<Self, String> {
-        crate::request::choose("type", &word, &Self::all(), Self::name)
+        crate::parameters::choose("type", &word, &Self::all(), Self::name)
     }
 }

@@ -6,7 +6,6 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encod
 use rivermark_commands::policy::JobState;
 use rivermark_types::limits::DATABASES;
 
-use crate::request::choose;
 use crate::text::{Id, Text};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
@@ -23,6 +22,18 @@ pub fn link(path: &str, parameters: &Parameters) -> String {
     };
     let pairs: Vec<String> = parameters.0.iter().map(pair).collect();
     if pairs.is_empty() { path.to_owned() } else { format!("{path}?{}", pairs.join("&")) }
+}
+
+pub(crate) fn choose<T: Copy>(
+    what: &str,
+    word: &str,
+    all: &[T],
+    name: fn(T) -> &'static str,
+) -> Result<T, String> {
+    all.iter().copied().find(|one| name(*one).eq_ignore_ascii_case(word)).ok_or_else(|| {
+        let names: Vec<&str> = all.iter().copied().map(name).collect();
+        format!("unknown {what} `{word}`: use {}", names.join(", "))
+    })
 }
 
 impl Parameters {

@@ -3,7 +3,7 @@
 use rivermark_commands::policy::JobState;
 use serde::{Deserialize, Serialize};
 
-use crate::parameters::{Parameters, link};
+use crate::parameters::{Parameters, choose, link};
 use crate::row::GroupState;
 use crate::text::{Id, Text};
 
@@ -24,18 +24,6 @@ pub trait Column: Copy + Default + PartialEq + 'static {
     fn parse(word: &str) -> Result<Self, String> {
         choose("column", word, Self::ALL, Self::name)
     }
-}
-
-pub(crate) fn choose<T: Copy>(
-    what: &str,
-    word: &str,
-    all: &[T],
-    name: fn(T) -> &'static str,
-) -> Result<T, String> {
-    all.iter().copied().find(|one| name(*one).eq_ignore_ascii_case(word)).ok_or_else(|| {
-        let names: Vec<&str> = all.iter().copied().map(name).collect();
-        format!("unknown {what} `{word}`: use {}", names.join(", "))
-    })
 }
 
 macro_rules! columns {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use rivermark_input::{ConnectionArguments, duration};
+use rivermark_inspect::keys::Type;
 use rivermark_inspect::search::{Filter, FilterError};
 use rivermark_inspect::{Column, GroupColumn, JobState, ListRequest, StreamColumn, Text};
 
-use super::keys::{ChannelsArguments, GetArguments, KeysArguments};
 use crate::inspect::condition::Condition;
 use crate::position::Position;
 use crate::table::ReportFormat;
@@ -174,6 +174,66 @@ pub struct TopArguments {
     pub sort: Option<String>,
     #[command(flatten)]
     pub selection: Selection,
+    #[command(flatten)]
+    pub source: ConnectionArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct KeysArguments {
+    /// Only names that match this pattern, such as 'lock:*'
+    #[arg(value_parser = text())]
+    pub pattern: Option<Text>,
+    /// Only keys of this type: stream, string, hash, set, zset or list
+    #[arg(long = "type", value_name = "TYPE", value_parser = |word: &str| Type::try_from(word.to_owned()))]
+    pub kind: Option<Type>,
+    /// Only this database
+    #[arg(long, value_name = "N")]
+    pub db: Option<u8>,
+    /// Go through all keys, and print the largest
+    #[arg(long, value_name = "COLUMN", value_parser = ["bytes"])]
+    pub sort: Option<String>,
+    /// Maximum number of keys to print
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 50)]
+    pub limit: usize,
+    /// How to print the result
+    #[arg(long, value_enum, default_value = "table")]
+    pub format: ReportFormat,
+    #[command(flatten)]
+    pub source: ConnectionArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct GetArguments {
+    /// Name of the key
+    #[arg(id = "name", value_name = "KEY", value_parser = text())]
+    pub key: Text,
+    /// Database of the key
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub db: u8,
+    /// Number of members to skip
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub offset: usize,
+    /// Maximum number of members to print
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 50)]
+    pub limit: usize,
+    /// Print only the bytes of a string
+    #[arg(long, conflicts_with_all = ["format", "offset", "limit"])]
+    pub raw: bool,
+    /// How to print the result
+    #[arg(long, value_enum, default_value = "table")]
+    pub format: ReportFormat,
+    #[command(flatten)]
+    pub source: ConnectionArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct ChannelsArguments {
+    /// Only names that match this pattern, such as 'news:*'
+    #[arg(value_parser = text())]
+    pub pattern: Option<Text>,
+    /// How to print the result
+    #[arg(long, value_enum, default_value = "table")]
+    pub format: ReportFormat,
     #[command(flatten)]
     pub source: ConnectionArguments,
 }

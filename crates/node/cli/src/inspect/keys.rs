@@ -4,78 +4,18 @@ use std::cmp::Reverse;
 use std::io::{IsTerminal, stdout};
 
 use anyhow::{bail, ensure};
-use clap::Args;
-use rivermark_input::ConnectionArguments;
 use rivermark_inspect::keys::{
-    Channels, KeyListing, KeyRow, KeyType, KeysRequest, Type, ValuePage, ValueRequest, ValueType,
+    Channels, KeyListing, KeyRow, KeyType, KeysRequest, ValuePage, ValueRequest, ValueType,
 };
-use rivermark_inspect::{Gap, Parameters, Text, link};
+use rivermark_inspect::{Gap, Parameters, link};
 use rivermark_output::human::{bytes, count};
 use rivermark_output::{say, say_err, write};
 
-use super::{Verdict, table, text};
 use crate::client::Client;
+use crate::inspect::arguments::{ChannelsArguments, GetArguments, KeysArguments};
+use crate::inspect::repeat::Verdict;
+use crate::inspect::table;
 use crate::table::{ReportFormat, Table, or_unknown};
-
-#[derive(Debug, Args)]
-pub struct KeysArguments {
-    /// Only names that match this pattern, such as 'lock:*'
-    #[arg(value_parser = text())]
-    pattern: Option<Text>,
-    /// Only keys of this type: stream, string, hash, set, zset or list
-    #[arg(long = "type", value_name = "TYPE", value_parser = |word: &str| Type::try_from(word.to_owned()))]
-    kind: Option<Type>,
-    /// Only this database
-    #[arg(long, value_name = "N")]
-    db: Option<u8>,
-    /// Go through all keys, and print the largest
-    #[arg(long, value_name = "COLUMN", value_parser = ["bytes"])]
-    sort: Option<String>,
-    /// Maximum number of keys to print
-    #[arg(long, short = 'n', value_name = "N", default_value_t = 50)]
-    limit: usize,
-    /// How to print the result
-    #[arg(long, value_enum, default_value = "table")]
-    format: ReportFormat,
-    #[command(flatten)]
-    pub source: ConnectionArguments,
-}
-
-#[derive(Debug, Args)]
-pub struct GetArguments {
-    /// Name of the key
-    #[arg(id = "name", value_name = "KEY", value_parser = text())]
-    key: Text,
-    /// Database of the key
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    db: u8,
-    /// Number of members to skip
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    offset: usize,
-    /// Maximum number of members to print
-    #[arg(long, short = 'n', value_name = "N", default_value_t = 50)]
-    limit: usize,
-    /// Print only the bytes of a string
-    #[arg(long, conflicts_with_all = ["format", "offset", "limit"])]
-    raw: bool,
-    /// How to print the result
-    #[arg(long, value_enum, default_value = "table")]
-    format: ReportFormat,
-    #[command(flatten)]
-    pub source: ConnectionArguments,
-}
-
-#[derive(Debug, Args)]
-pub struct ChannelsArguments {
-    /// Only names that match this pattern, such as 'news:*'
-    #[arg(value_parser = text())]
-    pattern: Option<Text>,
-    /// How to print the result
-    #[arg(long, value_enum, default_value = "table")]
-    format: ReportFormat,
-    #[command(flatten)]
-    pub source: ConnectionArguments,
-}
 
 pub(crate) async fn list(client: &Client, arguments: &KeysArguments) -> anyhow::Result<Verdict> {
     let KeysArguments { kind, db, limit, .. } = *arguments;
