@@ -24,7 +24,7 @@ def prepare_invoice(order):
 exactly_once.prepare_invoice = prepare_invoice
 exactly_once.main()
 """
-# Reads the invoices in bursts, so that their stream is often full.
+# Reads the invoices in bursts. Before each, it lowers the limit for a moment, so that their stream is full at any rate.
 SLOW_READER = """
 from exactly_once import INVOICES, URLS, FailoverRedis, redis, stop_on_signal
 client, stop = FailoverRedis(URLS), stop_on_signal()
@@ -32,8 +32,10 @@ try:
     client.xgroup_create(INVOICES, "readers", 0, mkstream=True)
 except redis.ResponseError as error:
     assert "BUSYGROUP" in str(error)
-client.execute_command("XCFGSET", INVOICES, "FULL-ERROR", 1, "RETAIN-BYTES", "8kb")
 while not stop.wait(2):
+    client.execute_command("XCFGSET", INVOICES, "FULL-ERROR", 1, "RETAIN-BYTES", 1)
+    stop.wait(0.5)
+    client.execute_command("XCFGSET", INVOICES, "RETAIN-BYTES", "1gb")
     for start in ("0", ">"):
         for _, invoices in client.xreadgroup("readers", "reader", {INVOICES: start}):
             if invoices:
