@@ -86,7 +86,7 @@ def test_work_queues(terminal: Terminal) -> None:
         else:
             assert language == "console", f"this test cannot run {block}"
             follow(terminal, block, ids, ("cat worker.log", "redis-cli --raw", "redis-cli XLEN"))
-    assert len(ids) == 8
+    assert len(ids) == 10
     assert ids["4102477200000-0"] == "4102477200000-0", "the id of a delayed entry is its due time"
 
 
