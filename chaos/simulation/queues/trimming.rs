@@ -69,7 +69,7 @@ pub async fn check(
     // The first entry is still on lease.
     let (ended, open) = (ENTRIES - 1, Account { offered: ENTRIES + added, open: 1, ..Account::default() });
     for (group, expected) in [
-        ("0", Account { dead_lettered: ended, lost: added, ..open }),
+        ("0", Account { dead_lettered: ended - 1, lost: added + 1, ..open }),
         ("1", Account { lost: ended + added, ..open }),
     ] {
         let found = account(&retry(&["XINFO", "POLICY", &key, group, "ACCOUNT"]).await?);
@@ -77,8 +77,8 @@ pub async fn check(
     }
     let dead_letters = retry(&["XLEN", &dead]).await?;
     ensure!(
-        dead_letters == Wire::Integer(ended.cast_signed()),
-        "{ended} jobs have {dead_letters:?} dead letters"
+        dead_letters == Wire::Integer((ended - 1).cast_signed()),
+        "group 0 has {dead_letters:?} dead letters, which differs from its account"
     );
     Ok(())
 }
@@ -92,11 +92,12 @@ async fn send_before_deletion(trim: &[&str], key: &str) -> Result<[Wire; 2]> {
     Ok(replies)
 }
 
-/// All entries have the same key. Only the first group has a dead-letter stream.
+/// All entries have the same key. Only the first group has a dead-letter stream. That group does not get the last entry, because
+/// XDEL would also find its copy of a trimmed job that is not a dead letter yet.
 async fn fill(key: &str, dead: &str) -> Result<()> {
     let mut client = connect(1).await?;
     ask(&mut client, &["MULTI"]).await?;
-    for id in 1..=ENTRIES {
+    for id in 1..ENTRIES {
         ask(&mut client, &["XADD", key, &id.to_string(), "customer", "ann"]).await?;
     }
     for number in 0..GROUPS {
@@ -105,6 +106,9 @@ async fn fill(key: &str, dead: &str) -> Result<()> {
         ask(&mut client, &["XGROUP", "CREATE", key, group, "0"]).await?;
         ask(&mut client, &[&["XGROUP", "SETPOLICY", key, group][..], &policy].concat()).await?;
         ask(&mut client, &["XREADGROUP", "GROUP", group, "stuck", "STREAMS", key, ">"]).await?;
+        if number == 0 {
+            ask(&mut client, &["XADD", key, &ENTRIES.to_string(), "customer", "ann"]).await?;
+        }
     }
     ask(&mut client, &["EXEC"]).await.map(drop)
 }
