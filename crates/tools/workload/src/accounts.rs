@@ -115,6 +115,9 @@ impl Auditor {
         let all = [&reads, std::slice::from_ref(&command), &reads].concat();
         let replies = match self.session.execute(&format!("{key}:guard"), &all).await? {
             Executed::No => return Ok(false),
+            Executed::Full => {
+                return self.observe(&command, Action::Full, Certainty::WithTimers).await.map(|()| false);
+            }
             Executed::WithoutReply => {
                 if action == Action::Dump {
                     action = Action::Other;

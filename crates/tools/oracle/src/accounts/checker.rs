@@ -163,7 +163,8 @@ fn check_entries(change: &Change<'_>) -> Checked {
     if *certainty == Certainty::Isolated && added.is_some_and(|payload| !has(view, *payload)) {
         return Err((Invariant::AcknowledgedPresent, "its entry is missing".to_owned()));
     }
-    if *action == Action::Full && !(before.has_full_error && change.trimmed.is_empty()) {
+    let has_trimmed = *certainty == Certainty::Isolated && !change.trimmed.is_empty();
+    if *action == Action::Full && (has_trimmed || !before.has_full_error) {
         return Err((
             Invariant::RefusedHasNoEffect,
             "it got FULL, but has trimmed, or FULL-ERROR is off".to_owned(),

@@ -151,6 +151,10 @@ impl Chooser {
         let (id, mut ids) = (self.entry(), vec![self.pending(group), self.pending(group)]);
         ids.dedup();
         let (entry, mode) = (&*id.to_string(), self.pick(["SILENT", "FAIL", "FAIL", "FATAL"]));
+        // Entries are queued too rarely to meet a move of the cursor by chance.
+        if self.view.groups[group].queued > 0 && self.random.random_ratio(1, 3) {
+            return (words(&["XGROUP", "SETID", key, name, "0"]), Action::SetId { group });
+        }
         let has_pending = !self.view.groups[group].pending.is_empty();
         match self.random.random_range(0..if has_pending { 32 } else { 16 }) {
             0 => (

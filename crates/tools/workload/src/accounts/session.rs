@@ -30,6 +30,8 @@ pub enum Executed {
     /// With one reply for each command.
     Yes(Vec<Wire>),
     WithoutReply,
+    /// EXEC has replied `FULL`.
+    Full,
     No,
 }
 
@@ -69,7 +71,7 @@ impl Session {
     pub async fn read(&mut self, commands: &[Words]) -> Result<Vec<Wire>> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         while Instant::now() < deadline {
-            if let Some(replies) = self.exec(&[&[words(&["MULTI"])], commands].concat()).await? {
+            if let Some(Wire::Array(replies)) = self.exec(&[&[words(&["MULTI"])], commands].concat()).await? {
                 return Ok(replies);
             }
             self.move_on().await;
@@ -87,9 +89,13 @@ impl Session {
         self.transactions += 1;
         let number = self.transactions.to_string();
         let mark = words(&["XADD", guard, "MAXLEN", "1", "*", FIELD, &number]);
-        if let Some(mut replies) = self.exec(&[commands, &[mark]].concat()).await? {
-            replies.pop();
-            return Ok(Executed::Yes(replies));
+        match self.exec(&[commands, &[mark]].concat()).await? {
+            Some(Wire::Array(mut replies)) => {
+                replies.pop();
+                return Ok(Executed::Yes(replies));
+            }
+            Some(Wire::Error(error)) if error.starts_with("FULL") => return Ok(Executed::Full),
+            _ => {}
         }
         self.move_on().await;
         self.repeat(&words(&["XADD", guard, "*", FIELD, "fence"]), &[]).await?;
@@ -98,8 +104,8 @@ impl Session {
         Ok(if has_run { Executed::WithoutReply } else { Executed::No })
     }
 
-    /// Sends commands and EXEC. `None` if the transaction was aborted or refused, or its outcome is unknown.
-    async fn exec(&mut self, commands: &[Words]) -> Result<Option<Vec<Wire>>> {
+    /// Sends commands and EXEC, and returns the reply to that. `None` if the connection has failed.
+    async fn exec(&mut self, commands: &[Words]) -> Result<Option<Wire>> {
         let commands = [commands, &[words(&["EXEC"])]].concat();
         let mut replies = self.pipeline(&commands).await.unwrap_or_default();
         for (command, reply) in commands.iter().zip(&replies) {
@@ -107,7 +113,7 @@ impl Session {
                 check_error(command, error)?;
             }
         }
-        Ok(if let Some(Wire::Array(replies)) = replies.pop() { Some(replies) } else { None })
+        Ok(replies.pop())
     }
 
     async fn pipeline(&mut self, commands: &[Words]) -> Option<Vec<Wire>> {
