@@ -86,7 +86,7 @@ def test_a_failed_entry_is_sent_again_once_despite_two_clicks(page: Browser, nod
         return (await Promise.all([send(), send()])).map(response => response.status)""")
     assert statuses == [200, 200]
     page.click("Send 1 entry again")
-    page.sees("already sent again")
+    page.sees("None of the selected entries is still pending")
     assert [found for _, found in db.xrange("orders", f"({poison}")] == [fields]
     assert db.xpending("orders", "billing")["pending"] == 0
     page.open(nodes.url(f"stream?name=orders&at={poison}"))
