@@ -251,12 +251,13 @@ def ordered(_: Cluster, sizes: argparse.Namespace) -> None:
 def paths(_: Cluster, sizes: argparse.Namespace) -> None:
     """Each entry has its key and its type both as fields and at the end of 1 kB of JSON."""
     members = "".join(f'"member{number:02}":"{VALUE}",' for number in range(22))
-    compare_rates(
-        sizes.jobs,
-        lambda key: f'key {key} type paid body {{{members}"type":"paid","customer":{{"id":{key}}}}}',
-        "ORDERFIELD key FILTER type=paid",
-        "ORDERPATH body.customer.id FILTERPATH body.type=paid",
-    )
+
+    def fields(key: int) -> str:
+        return f'key {key} type paid body {{{members}"type":"paid","customer":{{"id":{key}}}}}'
+
+    by_field, by_path = "ORDERFIELD key", "ORDERPATH body.customer.id"
+    compare_rates(sizes.jobs, fields, by_field, by_path)
+    compare_rates(sizes.jobs, fields, f"{by_field} FILTER type=paid", f"{by_path} FILTERPATH body.type=paid")
 
 
 SCENARIOS = {scenario.__name__: scenario for scenario in (leases, delayed, idle, lateness, ordered, paths)}
