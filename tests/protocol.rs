@@ -27,7 +27,8 @@ fn exchange(port: u16, bytes: &[u8]) -> (String, Closed) {
     stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     // The server may close the connection while the client is still sending.
     let _ = stream.write_all(bytes);
-    let (mut received, mut buffer) = (Vec::new(), [0; 4096]);
+    let mut received = Vec::new();
+    let mut buffer = [0; 4096];
     loop {
         match stream.read(&mut buffer) {
             Ok(0) => return (String::from_utf8_lossy(&received).into_owned(), Closed::Yes),
@@ -114,8 +115,8 @@ fn invalid_commands_get_an_error_and_keep_the_connection() {
         (&["XADD", "s", "0-0", "a", "1"], "ERR The ID specified in XADD must be greater than 0-0"),
         (&["XRANGE", "s", "x", "+"], "ERR Invalid stream ID specified as stream command argument"),
         (
-            &["LPOP", "s"],
-            "ERR unknown command 'LPOP', with args beginning with: 's' (Rivermark is a stream broker and does not have this command)",
+            &["SORT", "s"],
+            "ERR unknown command 'SORT', with args beginning with: 's' (Rivermark is a stream broker and does not have this command)",
         ),
         (&["XGROUP", "NOSUCH"], "ERR unknown subcommand 'NOSUCH'. Try XGROUP HELP."),
         (

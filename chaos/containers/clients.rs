@@ -54,7 +54,8 @@ pub struct RunningClients {
 
 impl RunningClients {
     pub fn start(recorder: Arc<Recorder>, nodes: LocalNodes, seed: u64) -> io::Result<Self> {
-        let (runtime, stop) = (runtime()?, CancellationToken::new());
+        let runtime = runtime()?;
+        let stop = CancellationToken::new();
         let stopping = stop.clone();
         let thread = std::thread::spawn(move || {
             let run = async |mut actor: Actor| {

@@ -189,7 +189,8 @@ impl Containers {
         let chains = if kind == FaultKind::OneWay {
             chain("input", &format!("ip saddr {}", addresses[0]))
         } else {
-            let (all, some) = (addresses.join(", "), "numgen random mod 100 < 20");
+            let all = addresses.join(", ");
+            let some = "numgen random mod 100 < 20";
             chain("input", &format!("ip saddr {{ {all} }} {some}"))
                 + &chain("output", &format!("ip daddr {{ {all} }} {some}"))
         };
@@ -227,7 +228,8 @@ impl Containers {
     }
 
     fn add_extra_node(&self) -> Result<()> {
-        let (name, id) = (self.extra_node_name(), self.next_id);
+        let name = self.extra_node_name();
+        let id = self.next_id;
         let host = format!("newcomer-{id}");
         let settings = [("RESP", 6379), ("RPC", 16379), ("HTTP", 8379)]
             .map(|(what, port)| format!("RIVERMARK_ADVERTISE_{what}_ADDRESS={host}:{port}"));
@@ -330,7 +332,8 @@ impl Containers {
         match kind {
             FaultKind::Pause => drop(self.docker(&["unpause"], node)?),
             FaultKind::Disconnect => {
-                let (alias, network) = (SERVICES[usize::from(node)], self.compose.network());
+                let alias = SERVICES[usize::from(node)];
+                let network = self.compose.network();
                 self.docker(&["network", "connect", "--alias", alias, &network], node)?;
                 // The published port is lost with the network, and comes back with a restart.
                 self.docker(&["restart", "--time", STOP_SECONDS], node)?;

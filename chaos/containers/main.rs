@@ -93,8 +93,9 @@ fn watch_leaders(
 
 fn run(arguments: &Arguments, seed: u64, faults_for: Duration, directory: &Path) -> Result<Report> {
     let mut cluster = Containers::start(&arguments.image, directory)?;
-    let recorder = Arc::new(Recorder::create(&directory.join("history.jsonl"))?);
-    let (ports, runtime) = (cluster.ports(), runtime()?);
+    let recorder = Arc::new(Recorder::create(&directory.join("exchanges.txt"))?);
+    let ports = cluster.ports();
+    let runtime = runtime()?;
     let mut operator = Client::new(Arc::clone(&recorder), Rc::new(LocalNodes(ports.clone())), 0);
     runtime.block_on(WORKLOAD.prepare(&mut operator))?;
     let stop = CancellationToken::new();
@@ -116,7 +117,8 @@ fn run(arguments: &Arguments, seed: u64, faults_for: Duration, directory: &Path)
         findings.push("a client panicked".to_owned());
     }
     stop.cancel();
-    let (leaders, ended_ns) = (watcher.join().expect("polling does not panic")?, recorder.now_ns());
+    let leaders = watcher.join().expect("polling does not panic")?;
+    let ended_ns = recorder.now_ns();
     let mut observation = None;
     if has_recovered {
         let (end, found) = runtime.block_on(read_final_state(&ports, &mut operator, healed_ns));
@@ -126,7 +128,9 @@ fn run(arguments: &Arguments, seed: u64, faults_for: Duration, directory: &Path)
     }
     cluster.save_logs(directory)?;
     drop(cluster);
-    let history = recorder.take()?;
+    recorder.flush()?;
+    let history = recorder.operations();
+    history.write(BufWriter::new(fs::File::create(directory.join("history.jsonl"))?))?;
     if let Some(observation) = &observation {
         serde_json::to_writer(
             BufWriter::new(fs::File::create(directory.join("observation.json"))?),
@@ -148,7 +152,8 @@ fn run(arguments: &Arguments, seed: u64, faults_for: Duration, directory: &Path)
         leaders: &leaders,
         notes: Vec::new(),
     };
-    let verdict = BrokerVerdict { oracle, problems: findings, not_checked: Vec::new(), queues: None };
+    let verdict =
+        BrokerVerdict { oracle, problems: findings, not_checked: Vec::new(), queues: None, values: 0 };
     Ok(Report::new(summary, &records.iter().collect::<Vec<_>>(), verdict))
 }
 
@@ -168,7 +173,7 @@ async fn read_final_state(
     at_ns: u64,
 ) -> (Option<Observation>, Vec<String>) {
     sleep(SETTLE_TIME);
-    // Its connection is from before the faults.
+    // The operator's connection is from before the faults.
     operator.drop_connection();
     let mut findings = Vec::new();
     for key in STREAMS {

@@ -108,7 +108,8 @@ impl Nemesis {
             seconds(injected_ns),
             seconds(healed_ns - injected_ns)
         );
-        let (name, description) = (kind.name(), String::new());
+        let name = kind.name();
+        let description = String::new();
         self.faults.push(FaultSpan {
             name,
             description,

@@ -12,7 +12,7 @@ use rivermark_oracle::operation::Entry;
 use rivermark_tests::{Connection, Reply as Wire};
 use rivermark_types::EntryId;
 use rivermark_workload::GROUP;
-use rivermark_workload::commands::{entries, field, id, pending_entry};
+use rivermark_workload::replies::{entries, field, id, pending_entry};
 
 use crate::clients::STREAMS;
 

@@ -38,7 +38,8 @@ impl Protocol {
             return true;
         }
         let mut changes = state[node].disk.log.changes();
-        let (latest, before) = (changes.next(), changes.next());
+        let latest = changes.next();
+        let before = changes.next();
         let members = |change: Option<(usize, u8, Members)>| {
             change.map_or(state.first_members(), |(.., members)| members)
         };
@@ -46,7 +47,8 @@ impl Protocol {
     }
 
     pub fn vote(&self, state: &State, voter: usize, candidate: usize, emit: &mut StepSink<'_>) {
-        let (receiver, sender) = (&state[voter], &state[candidate]);
+        let receiver = &state[voter];
+        let sender = &state[candidate];
         let is_delivered = sender.role == Role::Candidate && receiver.health != Health::Fenced;
         if !is_delivered
             || receiver.disk.vote >= sender.disk.vote

@@ -49,7 +49,9 @@ impl<S: Copy + Eq + Hash> Graph<S> {
                     return (graph, outcome);
                 }
                 let next = graph.add(next, Some((at, step)));
-                graph.predecessors[next].extend(is_own.then_some(at));
+                if is_own {
+                    graph.predecessors[next].push(at);
+                }
             }
             at += 1;
         }

@@ -66,8 +66,10 @@ impl Protocol {
         next.faults_left.restored -= 1;
         let restored = &mut next[node];
         restored.follow(copy.vote);
-        (restored.disk, restored.copy) = (copy, None);
-        (restored.health, restored.successor) = (Health::Healthy, None);
+        restored.disk = copy;
+        restored.copy = None;
+        restored.health = Health::Healthy;
+        restored.successor = None;
         let may_lose = !self.bounds.heals || self.majority_remains(state, Replicas::on(node));
         if may_lose && (self.bounds.undetectable_restores || next.is_rollback_detectable(node)) {
             emit(Step::Restore { node }, next, Ok(()));
@@ -107,7 +109,8 @@ impl Protocol {
         if !self.bounds.bootstrap || !is_empty(node) {
             return;
         }
-        let (all, empty) = (state.nodes().len(), state.nodes().filter(|node| is_empty(*node)).count());
+        let all = state.nodes().len();
+        let empty = state.nodes().filter(|node| is_empty(*node)).count();
         if if self.rules.has(Rule::BootstrapAllEmpty) { empty == all } else { empty * 2 > all } {
             let mut next = *state;
             let voters = state.nodes().map(|node| state.replica(node)).collect();

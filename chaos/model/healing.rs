@@ -43,7 +43,9 @@ impl Protocol {
             }
             let mut left = *state;
             let dead_nodes = state.nodes().filter(|node| dead.has_one_on(*node));
-            dead_nodes.for_each(|node| left[node].health = Health::Fenced);
+            for node in dead_nodes {
+                left[node].health = Health::Fenced;
+            }
             if self.elect(&mut left, BALLOT).is_none() {
                 return Err(Violation::NoLeaderWithout(dead));
             }
@@ -89,7 +91,9 @@ impl Protocol {
                 first = Some(next);
             }
         };
-        state.nodes().for_each(|node| self.rebuild(state, node, &mut emit));
+        for node in state.nodes() {
+            self.rebuild(state, node, &mut emit);
+        }
         self.change_members(state, leader, &mut emit);
         first
     }
@@ -120,7 +124,8 @@ impl State {
 
     /// Whether the node's replica is being rebuilt and is not a voter yet, or is fenced.
     fn is_lost(&self, node: usize) -> bool {
-        let (own, members) = (self.replica(node), self.members);
+        let own = self.replica(node);
+        let members = self.members;
         let votes = members.voters.contains(own) && (!members.is_joint() || members.next.contains(own));
         self[node].health == Health::Fenced || self[node].disk.number > 0 && self.is_placed(node) && !votes
     }

@@ -13,9 +13,9 @@ pub enum Role {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Health {
     Healthy,
-    /// Its disk is damaged, but it still runs and has lost no state.
+    /// The replica's disk is damaged, but it still runs and has lost no state.
     Damaged,
-    /// It has learned that it is rolled back, and no longer participates.
+    /// The replica has learned that it is rolled back, and no longer participates.
     Fenced,
 }
 
@@ -71,7 +71,9 @@ impl Node {
     pub fn follow(&mut self, ballot: u8) {
         self.disk.vote = ballot;
         self.role = Role::Follower;
-        (self.vote_before, self.votes, self.acknowledged) = (0, Replicas::NONE, Acknowledged::default());
+        self.vote_before = 0;
+        self.votes = Replicas::NONE;
+        self.acknowledged = Acknowledged::default();
     }
 
     /// Removes the log and the vote.

@@ -34,7 +34,7 @@ impl Protocol {
         let mut emptied = kept;
         emptied[node].remove_log();
         if !self.rules.has(Rule::NumberFirst) {
-            // It crashed after its log was removed, and continues under the old number.
+            // The node crashed after its log was removed, and continues under the old number.
             let mut same_id = emptied;
             same_id[node].disk.number = own.disk.number;
             emit(step, same_id, Ok(()));
@@ -46,7 +46,8 @@ impl Protocol {
     /// The node starts with an empty directory.
     pub fn start_empty(&self, node: &mut Node) {
         node.remove_log();
-        (node.health, node.successor) = (Health::Healthy, None);
+        node.health = Health::Healthy;
+        node.successor = None;
         if self.rules.has(Rule::FreshIds) {
             node.disk.number = node.allocate_number();
         }

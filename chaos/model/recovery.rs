@@ -24,7 +24,7 @@ pub enum Rule {
     SkipTerms,
     /// The survivor takes a new replica id.
     NewId,
-    /// Its leaders admit only replicas whose numbers carry the recovery's tag.
+    /// A recovered shard's leaders admit only replicas whose numbers carry the recovery's tag.
     AdmitOnlyTagged,
     /// A leader admits no replica of a node that knows another recovery than it does.
     CompareRecoveries,
@@ -34,7 +34,7 @@ pub enum Rule {
     SkipNumbers,
     /// A barrier tells the receiver that no earlier message will come.
     Barrier,
-    /// It is delivered only after all earlier messages have left the outbox.
+    /// A barrier is delivered only after all earlier messages have left the outbox.
     BarrierLast,
 }
 

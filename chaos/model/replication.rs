@@ -26,7 +26,8 @@ impl Protocol {
     /// The leader sends the first log entry that the follower lacks, and its watermarks. The reply arrives in the same
     /// step.
     pub fn append(&self, state: &State, leader: usize, follower: usize, emit: &mut StepSink<'_>) {
-        let (sender, receiver) = (&state[leader], &state[follower]);
+        let sender = &state[leader];
+        let receiver = &state[follower];
         let is_delivered = sender.role == Role::Leader && receiver.health != Health::Fenced;
         if !is_delivered || receiver.disk.vote > sender.disk.vote {
             return;
@@ -68,7 +69,8 @@ impl State {
 
     /// Commits what a quorum has acknowledged to the leader.
     pub fn commit(&mut self, leader: usize) -> Result<(), Violation> {
-        let (log, ballot) = (self[leader].disk.log, self[leader].disk.vote);
+        let log = self[leader].disk.log;
+        let ballot = self[leader].disk.vote;
         let members = self.members_of(leader);
         let own = self.replica(leader);
         self[leader].acknowledged.set(own, log.len());

@@ -81,7 +81,7 @@ enum Rule {
     /// A dead letter is held behind held ones, even if its stream has become local.
     HoldBehindHeld,
     /// The held dead letters of a group travel with it in the slot image.
-    CarryHeldLetters,
+    CarryHeldDeadLetters,
 
     /// Detach and Attach do nothing at a shard whose slot epoch has reached their id.
     IgnoreRepeats,
@@ -109,7 +109,7 @@ enum Rule {
 
     /// Only the process that drew the founder's id starts the group.
     OnlyDrawerFounds,
-    /// It does so only once.
+    /// A founder starts its shard only once.
     FoundOnce,
     /// Shard 0 records only the first founder.
     FirstFounderWins,
@@ -177,11 +177,11 @@ const MODELS: [Model; 7] = [
     },
     Model {
         name: "dead letters",
-        run: fence::run_letters,
+        run: fence::run_dead_letters,
         needs: &[
             (Rule::Fence, Invariant::AppliedAtOwner),
             (Rule::HoldBehindHeld, Invariant::InOrder),
-            (Rule::CarryHeldLetters, Invariant::InOrder),
+            (Rule::CarryHeldDeadLetters, Invariant::InOrder),
         ],
     },
     Model {

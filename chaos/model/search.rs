@@ -29,7 +29,7 @@ pub enum Order {
 struct QueuedState {
     state: State,
     depth: usize,
-    /// Its index among the origins.
+    /// The state's index among the origins.
     number: u32,
 }
 

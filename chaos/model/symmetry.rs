@@ -16,7 +16,9 @@ impl State {
     pub fn canonicalise(&mut self) -> Names {
         self.drop_irrelevant_details();
         let mut keys: [(u64, usize); NODES_MAX] = std::array::from_fn(|node| (0, node));
-        self.nodes().for_each(|node| keys[node].0 = self.key(node));
+        for node in self.nodes() {
+            keys[node].0 = self.key(node);
+        }
         keys[self.nodes()].sort_unstable();
         let names = keys.map(|(_, node)| node);
         if !names.is_sorted() {
@@ -31,7 +33,8 @@ impl State {
                 continue;
             }
             // Acknowledgements of what is already committed will never be counted again.
-            let (committed, before) = (self.committed_of(leader), self[leader].acknowledged);
+            let committed = self.committed_of(leader);
+            let before = self[leader].acknowledged;
             let mut acknowledged = Acknowledged::default();
             for replica in
                 self.members_of(leader).all().iter().filter(|replica| before.by(*replica) >= committed)
@@ -41,7 +44,9 @@ impl State {
             self[leader].acknowledged = acknowledged;
         }
         if self.faults_left.restored == 0 {
-            self.nodes().for_each(|node| self[node].copy = None);
+            for node in self.nodes() {
+                self[node].copy = None;
+            }
         }
     }
 
@@ -84,7 +89,8 @@ impl State {
         hash.add(u64::from(self.initial_voters.has_one_on(node)) << 1 | u64::from(self.is_placed(node)));
         for at in self.nodes().filter(|at| self[*at].role != Role::Follower) {
             let other = &self[at];
-            let (acknowledged, voted) = (other.acknowledged.packed_on(node), other.votes.packed_on(node));
+            let acknowledged = other.acknowledged.packed_on(node);
+            let voted = other.votes.packed_on(node);
             hash.add(
                 u64::from(other.disk.vote) << 32 | acknowledged << 8 | voted << 1 | u64::from(at == node),
             );
@@ -128,7 +134,9 @@ impl State {
                         .iter()
                         .fold(0, |all, known| all << 8 | u64::from(known.ballot << 4 | known.len)),
                 );
-                log.entries().iter().for_each(|entry| hash.add(entry.packed()));
+                for entry in log.entries() {
+                    hash.add(entry.packed());
+                }
             }
         }
         hash.value()

@@ -52,7 +52,8 @@ impl Trace {
         let mut names = state.canonicalise();
         let mut steps = Vec::new();
         for wanted in path.into_iter().rev() {
-            let (mut count, mut taken) = (0, None);
+            let mut count = 0;
+            let mut taken = None;
             protocol.steps(&state, &mut |step, next, _| {
                 if count == wanted {
                     taken = Some((step, next));

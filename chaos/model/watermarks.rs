@@ -31,7 +31,8 @@ impl State {
 
     /// The leader and the follower exchange their watermarks for all nodes.
     pub fn exchange_watermarks(&mut self, leader: usize, follower: usize, held: u8) {
-        let (ballot, len) = (self[leader].disk.vote, self[leader].disk.log.len());
+        let ballot = self[leader].disk.vote;
+        let len = self[leader].disk.log.len();
         let advance = |known: &mut Watermark, reported: Watermark| *known = (*known).max(reported);
         if self[follower].disk.number == 0 {
             advance(&mut self[leader].disk.watermarks[follower], Watermark { ballot, len: held });

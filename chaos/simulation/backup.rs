@@ -13,28 +13,28 @@ use anyhow::{Context, Result, bail};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rivermark_backup::InMemoryBackup;
+use rivermark_checkers::accounts::Audit;
 use rivermark_commands::command::{MergeRefusal, MergeResult};
 use rivermark_commands::{NoBlobs, Outcome, Query};
-use rivermark_oracle::accounts::Audit;
 use rivermark_oracle::queues::Queue;
 use rivermark_oracle::{EventKind, History, Operation};
 use rivermark_stream::inspect::GroupView;
 use rivermark_stream::{Machine, invariants};
 use rivermark_tests::Reply as Wire;
-use rivermark_workload::commands::field;
-use rivermark_workload::{Connection, Recorder, ValueClients};
+use rivermark_workload::replies::field;
+use rivermark_workload::{Connection, Recorder};
 use tokio::time::{sleep, timeout};
 
 use crate::clients::{STREAMS, connect, note_failure};
-use crate::cluster;
+use crate::cluster::{self, ClusterSpec};
+use crate::features::Feature;
 use crate::final_checks::{ask, check_invariants};
 use crate::operator::{cluster_id, operator};
-use crate::queues::accounts;
-use crate::queues::backup::{self as of_queues, all, key, wait_until_resumed};
+use crate::queues::backup::{all, key, wait_until_resumed};
+use crate::queues::{accounts, backup as of_queues};
 use crate::values;
+use crate::workload::values::ValueClients;
 
-/// Backups cost CPU time, so only seeds that are multiples of this take them.
-const SEEDS_PER_BACKUP_SEED: u64 = 3;
 const PAUSE_MS_MAX: u64 = 1_500;
 /// A backup is aborted after this time, as if its command were killed. The simulated network loses data without closing
 /// connections.
@@ -58,8 +58,9 @@ impl Backups {
     ///
     /// # Errors
     /// If the first node does not reply.
-    pub async fn new(recorder: Arc<Recorder>, nodes: u64, seed: u64) -> Result<Option<Rc<Self>>> {
-        if !seed.is_multiple_of(SEEDS_PER_BACKUP_SEED) {
+    pub async fn new(recorder: Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Result<Option<Rc<Self>>> {
+        let nodes = spec.nodes;
+        if !spec.has(Feature::Backups) {
             return Ok(None);
         }
         let cluster_id = cluster_id().await?;
@@ -100,10 +101,12 @@ impl Backups {
         if self.taken.borrow().is_empty() {
             self.take().await.context("cannot back up the repaired cluster")?;
         }
-        let (taken, writes) = (self.taken.take(), self.recorder.read(writes));
+        let taken = self.taken.take();
+        let writes = writes(&self.recorder.operations());
         let mut findings = Vec::new();
         for (span_ns, backup) in &taken {
-            let (contents, began_ns) = (backup.contents()?, span_ns.start);
+            let contents = backup.contents()?;
+            let began_ns = span_ns.start;
             let mut found = Vec::from_iter(violation(&writes, began_ns, &entries(&contents)?));
             if let Err(broken) = invariants::check(&contents, &NoBlobs) {
                 found.push(format!("breaks an invariant: {broken}"));
@@ -166,7 +169,7 @@ impl Backups {
             }
             ask(&mut connection, &["DEL", &copy]).await?;
         }
-        // Their dumps change as soon as their policies resume.
+        // The queues' dumps change as soon as their policies resume.
         for queue in queues {
             let copy = format!("{RESTORED_PREFIX}{}", queue.key);
             findings.extend(wait_until_resumed(&mut connection, &copy).await?);
@@ -183,7 +186,8 @@ impl Backups {
         name: &str,
         connection: &mut Connection,
     ) -> Result<Option<String>> {
-        let (copy, keys) = (format!("{RESTORED_PREFIX}{name}"), [key(name)]);
+        let copy = format!("{RESTORED_PREFIX}{name}");
+        let keys = [key(name)];
         let saved = contents
             .view_of(&keys[0], contents.last_stamp(), &NoBlobs)
             .context("the backup has the stream")?;
@@ -273,7 +277,8 @@ struct Write {
 }
 
 fn writes(history: &History) -> BTreeMap<EntryKey, Write> {
-    let (mut writes, mut in_flight) = (BTreeMap::new(), BTreeMap::new());
+    let mut writes = BTreeMap::new();
+    let mut in_flight = BTreeMap::new();
     for event in &history.events {
         if let EventKind::Invoke { operation } = &event.kind {
             in_flight.remove(&event.process);

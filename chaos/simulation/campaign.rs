@@ -12,10 +12,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use parking_lot::Mutex;
-use rivermark_oracle::accounts::{AuditCounts, Case};
+use rivermark_checkers::accounts::{AuditCounts, Case};
 use rivermark_raft::mutants::Mutant;
 use rustix::process::Signal;
 
+use crate::features::{Features, RunId};
 use crate::history::HistoryTotals;
 use crate::outcome::{AUDIT_COUNTS_FILE, FailureKind, TOTALS_FILE};
 
@@ -32,12 +33,12 @@ pub struct CampaignArguments {
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     first: u64,
-    /// The distance between two seeds.
-    #[arg(long, default_value_t = 1)]
-    stride: u64,
+    /// The features and the scenario of every run. By default, each seed draws its own.
+    #[arg(long)]
+    with: Option<Features>,
     /// Run only these seeds.
     #[arg(long, value_delimiter = ',')]
-    only: Vec<u64>,
+    only: Vec<RunId>,
     /// Start no further seed after this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
@@ -65,7 +66,7 @@ struct Totals {
 }
 
 struct FailedSeed {
-    seed: u64,
+    seed: RunId,
     kind: FailureKind,
     output: String,
 }
@@ -73,11 +74,12 @@ struct FailedSeed {
 pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
     let started = Instant::now();
     let deadline = arguments.minutes.map(|minutes| started + Duration::from_secs_f64(minutes * 60.0));
-    let range: Vec<u64> = (0..arguments.seeds)
-        .map_while(|index| arguments.first.checked_add(index.checked_mul(arguments.stride)?))
+    let range: Vec<_> = (arguments.first..arguments.first.saturating_add(arguments.seeds))
+        .map(|seed| RunId::new(seed, arguments.with))
         .collect();
     let seeds = if arguments.only.is_empty() { &range } else { &arguments.only };
-    let (next, failed) = (AtomicU64::new(0), Mutex::new(Vec::<FailedSeed>::new()));
+    let next = AtomicU64::new(0);
+    let failed = Mutex::new(Vec::<FailedSeed>::new());
     let totals = Mutex::new(Totals::default());
     let work = || -> Result<()> {
         loop {
@@ -92,7 +94,7 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
             let found = simulate(arguments, *seed, &totals)?;
             failed.lock().extend(found);
             if index > 0 && index.is_multiple_of(PROGRESS_EVERY) {
-                let failed: Vec<u64> = failed.lock().iter().map(|failed| failed.seed).collect();
+                let failed: Vec<u64> = failed.lock().iter().map(|failed| failed.seed.seed).collect();
                 eprintln!("{index} seeds after {} s, failed: {failed:?}", started.elapsed().as_secs());
             }
         }
@@ -102,8 +104,9 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
         let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
         workers.into_iter().try_for_each(|worker| worker.join().expect("workers do not panic"))
     })?;
-    let (mut failed, ran) = (failed.into_inner(), next.into_inner().min(seeds.len() as u64));
-    failed.sort_by_key(|failed| failed.seed);
+    let mut failed = failed.into_inner();
+    let ran = next.into_inner().min(seeds.len() as u64);
+    failed.sort_by_key(|failed| failed.seed.seed);
     let took = started.elapsed().as_secs_f64();
     let totals = totals.into_inner();
     if arguments.every_case && failed.is_empty() && !totals.audits.has_every_case() {
@@ -118,7 +121,11 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
     }
 }
 
-fn simulate(arguments: &CampaignArguments, seed: u64, totals: &Mutex<Totals>) -> Result<Option<FailedSeed>> {
+fn simulate(
+    arguments: &CampaignArguments,
+    seed: RunId,
+    totals: &Mutex<Totals>,
+) -> Result<Option<FailedSeed>> {
     let directory = arguments.out.join(seed.to_string());
     let (code, output) = run_one(arguments, seed, arguments.mutant)?;
     // A run that has crashed or hung leaves none.
@@ -153,7 +160,7 @@ fn simulate(arguments: &CampaignArguments, seed: u64, totals: &Mutex<Totals>) ->
 /// Returns the exit code, which is `None` if the simulation hung, and the output.
 fn run_one(
     arguments: &CampaignArguments,
-    seed: u64,
+    seed: RunId,
     mutant: Option<Mutant>,
 ) -> Result<(Option<i32>, String)> {
     let directory = arguments.out.join(seed.to_string());

@@ -41,15 +41,18 @@ pub fn take_failures() -> Vec<String> {
     SEEN_FAILURES.take()
 }
 
+pub fn is_failure(error: &str) -> bool {
+    FAILURES.iter().any(|code| error.starts_with(code))
+}
+
 fn observe_reply(reply: &io::Result<Wire>) {
     match reply {
-        Ok(Wire::Error(error)) if FAILURES.iter().any(|code| error.starts_with(code)) => note_failure(error),
+        Ok(Wire::Error(error)) if is_failure(error) => note_failure(error),
         Ok(Wire::Array(replies)) => {
             // The replies of a transaction.
-            replies
-                .iter()
-                .filter(|reply| reply.is_error())
-                .for_each(|error| observe_reply(&Ok(error.clone())));
+            for error in replies.iter().filter(|reply| reply.is_error()) {
+                observe_reply(&Ok(error.clone()));
+            }
         }
         Ok(_) => {}
         Err(error) => note_failure(&format!("a client got no reply: {error}")),

@@ -11,18 +11,19 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rivermark_cluster::Topology;
 use rivermark_config::{Config, DebugAccess, InitialNode, Live};
+use rivermark_control::startup::platform::{Listeners, Platform};
+use rivermark_control::startup::running::Running;
+use rivermark_control::startup::start::start_on;
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
 use rivermark_raft::{RaftNode, RaftRole, Replica, ReplicaStatus, ScrubOptions};
 use rivermark_raft_log::{Options, SegmentPreparation, WriterMode};
 use rivermark_server::process::clock::unix_ms;
-use rivermark_server::startup::platform::{Listeners, Platform};
-use rivermark_server::startup::running::Running;
-use rivermark_server::startup::start::start_on;
 use rivermark_types::{Clock, ShardId, UnixMillis};
 use tokio::time::timeout;
 
 use crate::disk::Disk;
 use crate::disk::slow::DiskSpeed;
+use crate::features::Feature;
 use crate::final_checks::broken_invariant;
 use crate::history::HistoryObserver;
 use crate::history::power::{PowerCut, TriggeringDisk};
@@ -67,7 +68,7 @@ pub struct Machine {
     topology: Mutex<Arc<Topology>>,
     /// What its replicas of stream shards know about migrations, as last seen.
     pub slot_states: Mutex<BTreeMap<ShardId, SlotState>>,
-    /// Its running replicas of stream shards, as last seen. Weak, so that they end with their process.
+    /// The node's running replicas of stream shards, as last seen. Weak, so that they end with their process.
     running: Mutex<Vec<Weak<Replica>>>,
     pub disk: Mutex<Disk>,
     pub disk_speed: DiskSpeed,
@@ -88,9 +89,9 @@ pub fn can_lose_disk(machines: &[Arc<Machine>], index: usize) -> bool {
     for machine in machines {
         there.retain(|replica| !machine.disk.lock().rolled_back.contains(replica));
     }
-    seen[index].iter().for_each(|replica| {
+    for replica in &seen[index] {
         there.remove(&(replica.shard, replica.id));
-    });
+    }
     let lost =
         |of: &ReplicaStatus| of.voters.iter().filter(|voter| !there.contains(&(of.shard, **voter))).count();
     seen.iter().flatten().all(|of| lost(of) <= machines[index].spec.minority())
@@ -108,27 +109,27 @@ pub fn latest_topology(machines: &[Arc<Machine>]) -> Arc<Topology> {
 impl Machine {
     /// A new machine with an empty disk.
     pub fn new(id: u64, spec: ClusterSpec) -> Arc<Self> {
-        let (disk, skew_ms, exit_reason, violation, topology, history, power_cut) = Default::default();
         Arc::new(Self {
             id,
             spec,
             rpc_port: RPC_PORT.into(),
             protocol_version: spec.version.into(),
-            disk,
+            disk: Default::default(),
             disk_speed: DiskSpeed::default(),
-            history,
-            power_cut,
-            skew_ms,
-            exit_reason,
-            violation,
-            topology,
+            history: Default::default(),
+            power_cut: Default::default(),
+            skew_ms: Default::default(),
+            exit_reason: Default::default(),
+            violation: Default::default(),
+            topology: Default::default(),
             slot_states: Mutex::default(),
             running: Mutex::default(),
         })
     }
 
     fn config(&self) -> Config {
-        let (spec, rpc_port) = (self.spec, self.rpc_port.load(Ordering::Relaxed));
+        let spec = self.spec;
+        let rpc_port = self.rpc_port.load(Ordering::Relaxed);
         let unspecified = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
         let initial_nodes = (1..=spec.nodes).map(|id| InitialNode {
             id,
@@ -194,7 +195,7 @@ impl Machine {
         self.topology().nodes().values().map(|node| node.rpc_address.clone()).collect()
     }
 
-    /// Its topology as last seen.
+    /// The node's topology as last seen.
     pub fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.topology.lock())
     }
@@ -245,7 +246,7 @@ impl Machine {
         self.violation.lock().get_or_insert(violation);
     }
 
-    /// Its replicas as last seen.
+    /// The node's replicas as last seen.
     pub fn replicas(&self) -> Vec<ReplicaStatus> {
         self.disk.lock().replicas.clone()
     }
@@ -259,13 +260,14 @@ impl Machine {
     }
 
     fn observe(&self, raft: &RaftNode) {
-        let (replicas, mut running) = (raft.statuses(), raft.replicas());
+        let replicas = raft.statuses();
+        let mut running = raft.replicas();
         // A replica that has stopped may have done so in the middle of a batch.
         running.retain(|replica| {
             replicas.iter().any(|of| of.shard == replica.shard() && of.role != RaftRole::Stopped)
         });
         *self.running.lock() = running.iter().map(Arc::downgrade).collect();
-        if self.spec.is_resharded {
+        if self.spec.has(Feature::Reshard) {
             let states = SlotState::of_replicas(raft);
             if *self.slot_states.lock() != states {
                 self.check_invariants("after a step of a migration");
@@ -298,7 +300,7 @@ impl Machine {
                 let raft = &running.node.cluster.raft;
                 // Simulated nodes do not measure CPU pressure, and both batching modes must be tested.
                 raft.set_cpu_starved(self.id.is_multiple_of(2));
-                if self.spec.has_slow_disks {
+                if self.spec.has(Feature::SlowDisks) {
                     tokio::spawn(self.disk_speed.clone().apply_to(Arc::clone(raft)));
                 }
                 let error = loop {

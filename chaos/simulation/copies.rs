@@ -40,7 +40,8 @@ pub struct DiskCopy {
 impl DiskCopy {
     /// Copies the disk of a running machine.
     pub fn make(index: usize, machine: &Machine, now: Duration) -> Self {
-        let (disk, copied) = (machine.files().copy(), machine.replicas());
+        let disk = machine.files().copy();
+        let copied = machine.replicas();
         Self { machine: index, made_at: now, disk, behind: None, watermarked: copied.clone(), copied }
     }
 
@@ -69,7 +70,8 @@ impl DiskCopy {
     /// Stops the machine and gives it the copy, unless no node could detect that or a shard would lose its majority. Returns
     /// whether it did. The caller starts the machine again.
     pub fn restore(self, world: &mut World) -> bool {
-        let (index, machine) = (self.machine, Arc::clone(&world.machines[self.machine]));
+        let index = self.machine;
+        let machine = Arc::clone(&world.machines[self.machine]);
         let Some(rolled_back) = self.rolled_back_replicas(&machine, &latest_topology(&world.machines)) else {
             return false;
         };
@@ -94,7 +96,8 @@ impl DiskCopy {
         // The copy brings back the replicas of shards that were removed since.
         let (kept, revived): (Vec<_>, Vec<_>) =
             self.copied.iter().partition(|of| topology.shard(of.shard).is_some());
-        let (mut rolled_back, mut matched): (BTreeSet<_>, _) = (revived.into_iter().map(name).collect(), 0);
+        let mut rolled_back: BTreeSet<_> = revived.into_iter().map(name).collect();
+        let mut matched = 0;
         for replica in machine.replicas().iter().filter(|of| topology.shard(of.shard).is_some()) {
             let same = |other: &&ReplicaStatus| name(other) == name(replica);
             let is_lost =
@@ -103,7 +106,8 @@ impl DiskCopy {
                 rolled_back.insert(name(replica));
                 continue;
             }
-            let (copied, watermarked) = (self.copied.iter().find(same)?, self.watermarked.iter().find(same)?);
+            let copied = self.copied.iter().find(same)?;
+            let watermarked = self.watermarked.iter().find(same)?;
             matched += 1;
             if position(replica) == position(copied) {
                 continue;

@@ -13,7 +13,7 @@ use rivermark_types::{ReplicaId, ShardId, Term};
 #[derive(Default)]
 pub struct Disk {
     pub files: SimulatedFileSystem,
-    /// Its replicas as last seen.
+    /// The disk's replicas as last seen.
     pub replicas: Vec<ReplicaStatus>,
     /// The replicas that were rolled back behind what they had acknowledged.
     pub rolled_back: BTreeSet<(ShardId, ReplicaId)>,
@@ -45,7 +45,9 @@ impl Disk {
     /// Revokes the process's access to the disk, and leaves the disk as the next start will find it.
     pub fn crash(&mut self, unsynced: CrashOptions) {
         self.files = self.files.crash(unsynced);
-        self.replicas.iter_mut().for_each(|replica| replica.role = RaftRole::Stopped);
+        for replica in &mut self.replicas {
+            replica.role = RaftRole::Stopped;
+        }
     }
 
     /// Replaces the disk with an empty one.

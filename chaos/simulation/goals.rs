@@ -16,11 +16,6 @@ const REPLICATION: u32 = 3;
 const REACH_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Seeds 4, 9, 14 and so on. They have no other scenario, since those must know which disks a shard depends on.
-pub fn are_in_seed(seed: u64) -> bool {
-    seed % 5 == 4
-}
-
 /// One node can leave. It shares a zone with the first.
 pub fn fit(spec: ClusterSpec) -> ClusterSpec {
     ClusterSpec { nodes: 4, replication: REPLICATION, zones: 3, ..spec }
@@ -28,8 +23,8 @@ pub fn fit(spec: ClusterSpec) -> ClusterSpec {
 
 pub fn random_command(random: &mut StdRng, nodes: u64) -> Command {
     // The checks ask the first node for the cluster's status.
-    let (node, other) =
-        (NodeId::new(random.random_range(2..=nodes)), NodeId::new(random.random_range(1..=nodes)));
+    let node = NodeId::new(random.random_range(2..=nodes));
+    let other = NodeId::new(random.random_range(1..=nodes));
     Command::SetGoal(match random.random_range(0..10) {
         0..3 => GoalChange::Scale(random.random_range(nodes - 1..=nodes)),
         3 => GoalChange::Rebalance,
@@ -62,8 +57,10 @@ pub fn is_reached(topology: &Topology, nodes: u64) -> bool {
 /// # Errors
 /// The cluster does not get there.
 pub async fn restore(operator: &AdminClient, nodes: u64) -> Result<(), String> {
-    let (deadline, scale) = (Instant::now() + REACH_TIMEOUT, Command::SetGoal(GoalChange::Scale(nodes)));
-    let (replicate, mut is_set) = (Command::SetGoal(GoalChange::Replicate(REPLICATION)), false);
+    let deadline = Instant::now() + REACH_TIMEOUT;
+    let scale = Command::SetGoal(GoalChange::Scale(nodes));
+    let replicate = Command::SetGoal(GoalChange::Replicate(REPLICATION));
+    let mut is_set = false;
     loop {
         is_set =
             is_set || operator.propose(&replicate).await.is_ok() && operator.propose(&scale).await.is_ok();

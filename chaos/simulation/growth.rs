@@ -8,10 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use futures_util::future::try_join;
+use rivermark_checkers::keyspace::PipelineOrder;
 use rivermark_cluster::{Command, GoalChange};
-use rivermark_oracle::keyspace::PipelineOrder;
+use rivermark_control::health::status::ClusterStatus;
 use rivermark_raft::AdminClient;
-use rivermark_server::health::status::ClusterStatus;
 use rivermark_tests::Reply;
 use tokio::time::{Instant, sleep};
 
@@ -31,7 +31,7 @@ const STAGE_TIMEOUT: Duration = Duration::from_secs(180);
 /// A multiple of the interval of health checks, the longest that recurs.
 const IDLE_WINDOW: Duration = Duration::from_secs(4);
 const STREAMS: usize = 100;
-/// They make the topology large, and must not be sent with each epoch.
+/// Users make the topology large, and must not be sent with each epoch.
 const USERS: usize = 10;
 const USER_BYTES: usize = 15_000;
 
@@ -59,8 +59,7 @@ pub fn run(arguments: GrowthArguments) -> Result<()> {
         zones: 3,
         version: rivermark_types::versions::PROTOCOL_VERSION,
         is_observed: false,
-        has_slow_disks: false,
-        is_resharded: false,
+        features: Default::default(),
         has_large_move: false,
     };
     let machines: Vec<Arc<Machine>> = (1..=arguments.nodes).map(|id| Machine::new(id, spec)).collect();
@@ -82,7 +81,8 @@ pub fn run(arguments: GrowthArguments) -> Result<()> {
 
 async fn grow(nodes: u64) -> Result<()> {
     println!("leaders are even {:.1?} after the start", wait_for_even_leaders().await?);
-    let (operator, mut connection) = (operator(cluster_id().await?, INITIAL_NODES), connect(1).await?);
+    let operator = operator(cluster_id().await?, INITIAL_NODES);
+    let mut connection = connect(1).await?;
     for user in 0..USERS {
         ask(
             &mut connection,
@@ -91,14 +91,16 @@ async fn grow(nodes: u64) -> Result<()> {
         .await?;
     }
     sleep(POLL_INTERVAL).await;
-    let (before, received, meter) =
-        (operator.topology().await?, topology_bytes(nodes).await?, Meter::start());
+    let before = operator.topology().await?;
+    let received = topology_bytes(nodes).await?;
+    let meter = Meter::start();
     let is_over = Cell::new(false);
     let ((), longest_wait) = try_join(scale(&operator, nodes, &is_over), write(&is_over)).await?;
     meter.print("growing", nodes);
     println!("the longest wait of a writer: {longest_wait:.1?}");
     let after = operator.topology().await?;
-    let (epochs, size) = (after.epoch() - before.epoch(), after.encode_without_users().len() as u64);
+    let epochs = after.epoch() - before.epoch();
+    let size = after.encode_without_users().len() as u64;
     let most =
         topology_bytes(nodes).await?.iter().zip(received).map(|(now, then)| now - then).max().unwrap_or(0);
     println!(
@@ -131,11 +133,14 @@ async fn scale(operator: &AdminClient, nodes: u64, is_over: &Cell<bool>) -> Resu
 
 /// Adds entries to streams of many shards in turn, and checks that each has them all. Returns the longest wait.
 async fn write(is_over: &Cell<bool>) -> Result<Duration> {
-    let (mut connection, mut lengths, mut longest) = (connect(2).await?, [0; STREAMS], Duration::ZERO);
+    let mut connection = connect(2).await?;
+    let mut lengths = [0; STREAMS];
+    let mut longest = Duration::ZERO;
     for stream in (0..STREAMS).cycle().take_while(|_| !is_over.get()) {
         let sent = Instant::now();
         ask(&mut connection, &["XADD", &format!("stream-{stream}"), "*", "f", "v"]).await?;
-        (lengths[stream], longest) = (lengths[stream] + 1, longest.max(sent.elapsed()));
+        lengths[stream] += 1;
+        longest = longest.max(sent.elapsed());
     }
     for (stream, length) in lengths.into_iter().enumerate() {
         let found = ask(&mut connection, &["XLEN", &format!("stream-{stream}")]).await?;
@@ -191,7 +196,8 @@ impl Meter {
     }
 
     fn print(&self, stage: &str, nodes: u64) {
-        let (now, seconds) = (Self::start().traffic, self.started.elapsed().as_secs_f64());
+        let now = Self::start().traffic;
+        let seconds = self.started.elapsed().as_secs_f64();
         let [messages, bytes] = [0, 1].map(|index| (now[index] - self.traffic[index]) as f64);
         let [rate, byte_rate] = [messages, bytes].map(|count| count / seconds / nodes as f64);
         println!(

@@ -54,7 +54,8 @@ async fn copy(connection: &mut Connection, source: &str, key: String) -> Result<
 /// # Errors
 /// If the cluster does not serve.
 pub async fn check(copies: &[CopiedStream]) -> Result<Vec<String>> {
-    let (mut connection, mut findings) = (connect(1).await?, Vec::new());
+    let mut connection = connect(1).await?;
+    let mut findings = Vec::new();
     for CopiedStream { key, id } in copies {
         let repeated = ask(&mut connection, &idempotent_add(key)).await?;
         if repeated != *id {

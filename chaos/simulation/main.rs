@@ -10,6 +10,8 @@ mod cluster;
 mod copies;
 mod determinism;
 mod disk;
+mod fast_paths;
+mod features;
 mod final_checks;
 mod fingerprint;
 mod goals;
@@ -28,11 +30,11 @@ mod redundancy;
 mod resharding;
 mod run;
 mod scenario;
-mod shortcuts;
 mod trials;
 mod upgrade;
 mod users;
 mod values;
+mod workload;
 mod world;
 
 use std::path::PathBuf;
@@ -77,9 +79,9 @@ enum Arguments {
 
 #[derive(clap::Args)]
 struct OneArguments {
-    /// Determines everything that happens.
+    /// Determines everything that happens, as in `7` or `7:queues+reshard`.
     #[arg(long)]
-    seed: u64,
+    seed: features::RunId,
     /// Inject this bug into the product.
     #[arg(long)]
     mutant: Option<Mutant>,
@@ -124,7 +126,7 @@ fn one(arguments: OneArguments) -> Result<ExitCode> {
     }));
     rivermark_raft::disable_offloading();
     let log: Option<Targets> = log.map(|filter| filter.parse()).transpose().context("reading --log")?;
-    determinism::begin(seed);
+    determinism::begin(seed.seed);
     let simulating = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
         if let Some(filter) = log {
             let lines = tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(false);

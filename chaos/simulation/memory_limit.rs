@@ -32,7 +32,8 @@ pub async fn check(nodes: u64, tags: &[String]) -> Result<Option<String>> {
         }
         ask(&mut limited, &["CONFIG", "SET", "maxmemory", "1"]).await?;
         sleep(ENFORCED_WITHIN).await;
-        let (mut open, mut full) = (None, None);
+        let mut open = None;
+        let mut full = None;
         for key in &keys {
             *(if is_full(&mut client, key).await? { &mut full } else { &mut open }) = Some(key);
         }
@@ -63,8 +64,8 @@ async fn write_across(client: &mut Connection, open: &str, full: &str) -> Result
     for key in [open, full] {
         ask(client, &["XADD", key, "*", "field", "value"]).await?;
     }
-    let (executed, copied) =
-        (client.command(&["EXEC"]).await?, client.command(&["COPY", open, &copy]).await?);
+    let executed = client.command(&["EXEC"]).await?;
+    let copied = client.command(&["COPY", open, &copy]).await?;
     let after = lengths(client, &[open, full, &copy]).await?;
     // The limit belongs to the node, so it no longer applies if the shard gets another leader.
     if !is_full(client, full).await? {

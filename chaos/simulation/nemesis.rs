@@ -8,6 +8,7 @@ use rivermark_fs::Unsynced;
 use crate::cluster::can_lose_disk;
 use crate::copies::DiskCopy;
 use crate::disk::slow::SlowDisk;
+use crate::features::Feature;
 use crate::history::power::Trigger;
 use crate::world::{CLIENTS, DOWN_MS_MAX, Link, RESTART_DELAY, Repair, World};
 
@@ -60,8 +61,9 @@ impl Nemesis {
         }
         self.next = now + world.random_duration(PAUSE_MS_MAX);
         let until = now + world.random_duration(DURATION_MS_MAX);
-        if world.machines[0].spec.has_slow_disks && world.random.random_bool(SLOW_DISK) {
-            let (index, fault) = (world.random_machine(), SlowDisk::random(&mut world.random));
+        if world.machines[0].spec.has(Feature::SlowDisks) && world.random.random_bool(SLOW_DISK) {
+            let index = world.random_machine();
+            let fault = SlowDisk::random(&mut world.random);
             // Longer than other faults, so that most lead to a handover.
             return world.slow_down_disk(index, fault, until + Duration::from_secs(1));
         }
@@ -130,7 +132,8 @@ fn isolate(world: &mut World, until: Duration) {
 }
 
 fn partition_one_way(world: &mut World, until: Duration) {
-    let (links, outward) = (random_links(world), world.random.random_bool(0.5));
+    let links = random_links(world);
+    let outward = world.random.random_bool(0.5);
     log_links(world, &links, if outward { "cannot send to" } else { "cannot receive from" });
     for (own, other) in &links {
         let (from, to) = if outward { (own, other) } else { (other, own) };
@@ -157,7 +160,8 @@ fn lose_segments(world: &mut World) {
 }
 
 fn slow_down(world: &mut World, until: Duration) {
-    let (index, latency) = (world.random_machine(), world.random_duration(LATENCY_MS_MAX));
+    let index = world.random_machine();
+    let latency = world.random_duration(LATENCY_MS_MAX);
     world.log(&format!("{} has a latency of up to {} ms", world.name(index), latency.as_millis()));
     world.set_latency(index, Duration::ZERO, latency);
     world.repair_at(until, Repair::Latency(index));
@@ -196,7 +200,8 @@ fn cut_power_in_history(world: &mut World) {
 }
 
 fn restore(world: &mut World, copy: DiskCopy) {
-    let (index, behind) = (copy.machine, copy.behind);
+    let index = copy.machine;
+    let behind = copy.behind;
     if !copy.restore(world) {
         return;
     }
@@ -242,7 +247,8 @@ fn fill_disk(world: &mut World, until: Duration) {
 }
 
 fn skew_clock(world: &mut World) {
-    let (index, skew_ms) = (world.random_machine(), world.random.random_range(-SKEW_MS_MAX..=SKEW_MS_MAX));
+    let index = world.random_machine();
+    let skew_ms = world.random.random_range(-SKEW_MS_MAX..=SKEW_MS_MAX);
     world.machines[index].set_skew(skew_ms);
     world.log(&format!("the clock of {} jumps to {skew_ms:+} ms", world.name(index)));
 }

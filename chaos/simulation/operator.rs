@@ -10,11 +10,13 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rivermark_cluster::{Command, GoalChange, Topology};
+use rivermark_control::health::status::ClusterStatus;
 use rivermark_raft::AdminClient;
-use rivermark_server::health::status::ClusterStatus;
 use rivermark_types::NodeId;
 
+use crate::cluster::ClusterSpec;
 use crate::cluster::{RPC_PORT, host};
+use crate::features::Feature;
 use crate::final_checks::get_json;
 use crate::goals;
 use crate::network::SimulatedDialer;
@@ -46,9 +48,10 @@ impl ReplicaMover {
     ///
     /// # Errors
     /// If the node does not reply, or has not joined a cluster yet.
-    pub async fn new(nodes: u64, seed: u64) -> Result<Self> {
+    pub async fn new(spec: ClusterSpec, seed: u64) -> Result<Self> {
+        let nodes = spec.nodes;
         let operator = operator(cluster_id().await?, nodes);
-        let with_goals = goals::are_in_seed(seed).then_some(nodes);
+        let with_goals = spec.has(Feature::Goals).then_some(nodes);
         Ok(Self { operator, random: StdRng::seed_from_u64(seed.rotate_left(41)), with_goals })
     }
 

@@ -1,26 +1,28 @@
 //! The result of a run.
 
-use std::fmt;
-use std::fs;
 use std::io::{self, BufWriter};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, fs};
 
-use rivermark_oracle::accounts::{self, Audit, AuditCounts};
-use rivermark_oracle::availability::{self, Availability};
-use rivermark_oracle::keyspace::{self, PipelineOrder, Trial};
-use rivermark_oracle::pubsub::{self, PubSub};
+use rivermark_checkers::accounts::{self, Audit, AuditCounts};
+use rivermark_checkers::availability::{self, Availability};
+use rivermark_checkers::keyspace::{self, PipelineOrder, Trial};
+use rivermark_checkers::pubsub::{self, PubSub};
+use rivermark_checkers::scans::{self, Scans};
+use rivermark_checkers::values::{self, Values};
 use rivermark_oracle::queues::{self, Queue, QueueCounts};
-use rivermark_oracle::scans::{self, Scans};
-use rivermark_oracle::values::{self, Values};
 use rivermark_oracle::{History, Observation, Verdict, check};
+use rivermark_workload::Recorder;
 
 use crate::cluster::ClusterSpec;
+use crate::features::Feature;
 use crate::history::HistoryTotals;
 
 /// The file that has a run's [`HistoryTotals`].
 pub const TOTALS_FILE: &str = "totals.json";
-/// The same for its [`AuditCounts`].
+/// The file with a run's [`AuditCounts`].
 pub const AUDIT_COUNTS_FILE: &str = "audit-counts.json";
 
 /// The kinds of failure, each with its own exit code.
@@ -74,6 +76,8 @@ pub struct Outcome {
     /// A timestamped log of the faults and repairs.
     pub faults: Vec<String>,
     /// What clients sent and received.
+    /// `None` if the clients have not started.
+    pub recorder: Option<Arc<Recorder>>,
     pub history: History,
     pub trials: Vec<Trial>,
     /// Empty in most seeds.
@@ -83,7 +87,7 @@ pub struct Outcome {
     pub scans: Scans,
     /// `None` in most seeds.
     pub values: Option<(Values, PubSub)>,
-    /// Empty unless the scenario is `SlowDisks`.
+    /// Empty unless the scenario is `HungDisks`.
     pub availability: Availability,
     /// How many migrations have moved their slots.
     pub migrations: usize,
@@ -103,11 +107,17 @@ impl Outcome {
             Ok(report) => report,
             Err(error) => return fail(FailureKind::Undecided, error.to_string()),
         };
-        self.trials.iter().for_each(|trial| report.add(keyspace::check(trial)));
+        for trial in &self.trials {
+            report.add(keyspace::check(trial));
+        }
         report.add(scans::check(&self.scans));
         report.add(availability::check(&self.availability));
-        self.queues.iter().for_each(|queue| report.add(queues::check(queue)));
-        self.audits.iter().for_each(|audit| report.add(accounts::check(audit).0));
+        for queue in &self.queues {
+            report.add(queues::check(queue));
+        }
+        for audit in &self.audits {
+            report.add(accounts::check(audit).0);
+        }
         if let Some((of_values, messages)) = &self.values {
             report.add(values::check(of_values));
             report.add(pubsub::check(messages));
@@ -130,7 +140,9 @@ impl Outcome {
 
     fn audit_counts(&self) -> AuditCounts {
         let mut counts = AuditCounts::default();
-        self.audits.iter().for_each(|audit| counts += accounts::check(audit).1);
+        for audit in &self.audits {
+            counts += accounts::check(audit).1;
+        }
         counts
     }
 
@@ -138,6 +150,10 @@ impl Outcome {
     pub fn save(&self, directory: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
         self.history.write(BufWriter::new(fs::File::create(directory.join("history.jsonl"))?))?;
+        if let Some(recorder) = &self.recorder {
+            let lines: Vec<String> = recorder.read(|all| all.iter().map(ToString::to_string).collect());
+            fs::write(directory.join("exchanges.txt"), lines.join("\n"))?;
+        }
         let observation = BufWriter::new(fs::File::create(directory.join("observation.json"))?);
         serde_json::to_writer_pretty(observation, &self.observation)?;
         let trials: Vec<String> =
@@ -161,8 +177,9 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "seed {}: {} nodes, {} shards with {} replicas,{}{} {:.1} s simulated, {} events, {} trials, {} faults and repairs, fingerprint {:016x}",
+            "seed {}:{}: {} nodes, {} shards with {} replicas,{}{} {:.1} s simulated, {} events, {} trials, {} faults and repairs, fingerprint {:016x}",
             self.seed,
+            self.spec.features,
             self.spec.nodes,
             self.spec.shards,
             self.spec.replication,
@@ -191,7 +208,7 @@ impl fmt::Display for Outcome {
         if let Some((values, pubsub)) = &self.values {
             write!(f, "\n{values}\n{pubsub}")?;
         }
-        if self.spec.is_resharded {
+        if self.spec.has(Feature::Reshard) {
             write!(f, "\nresharding: {} migrations, {} full scans", self.migrations, self.scans.scans.len())?;
         }
         write!(f, "\n{}\n{}", self.spec.history, self.totals)

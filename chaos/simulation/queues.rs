@@ -8,7 +8,6 @@ pub mod routing;
 pub mod trimming;
 
 use std::cell::RefCell;
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,24 +23,11 @@ use tokio::time::sleep;
 
 use crate::clients::SimulatedNodes;
 use crate::cluster::{ClusterSpec, Machine, POLL_INTERVAL, latest_topology};
-use crate::scenario::Scenario;
 use crate::trials::hash_tag;
-use crate::upgrade;
 
-/// These of every thousand seeds have queues. The second range also reshards, and the third upgrades.
-const SEEDS: [Range<u64>; 3] = [350..500, 760..800, 900..940];
-/// Of those, one in this many ends with the checks of [`routing`] and [`trimming`].
-pub const CHECKED_ONE_IN: u64 = 10;
 /// Queues run for this long before the first fault, because few leases end after it.
 pub const CALM_PERIOD: Duration = Duration::from_secs(3);
 const PAUSE_MS_MAX: u64 = 200;
-
-/// `Rollback` loses what the shards have done by themselves, so it would break the promises about dead letters.
-pub fn are_in_seed(seed: u64) -> bool {
-    SEEDS.iter().any(|seeds| seeds.contains(&(seed % 1_000)))
-        && Scenario::of(seed) != Some(Scenario::Rollback)
-        && upgrade::old_version(seed).is_none_or(|version| version >= versions::QUEUES)
-}
 
 pub struct SimulatedQueues {
     workload: Queues,
@@ -64,10 +50,9 @@ struct LeaderWatch {
 
 impl SimulatedQueues {
     pub fn new(recorder: &Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Self {
-        let clock = Arc::clone(recorder);
         let workload = Queues::new(&QueueOptions {
             nodes: Rc::new(SimulatedNodes(spec.nodes)),
-            now: Rc::new(move || clock.now_ns()),
+            recorder: Arc::clone(recorder),
             seed,
             pause_ms_max: PAUSE_MS_MAX,
             has_keys: spec.version >= versions::SELECTION,
@@ -100,7 +85,7 @@ impl SimulatedQueues {
         let leaders = self.leaders.borrow();
         let with_failovers = |(number, queue): (usize, Queue)| Queue {
             failovers: leaders[number % leaders.len()].failovers.clone(),
-            is_upgraded: self.spec.version < versions::ACCOUNTS,
+
             ..queue
         };
         (0..).zip(self.workload.recorded()).map(with_failovers).collect()
@@ -132,7 +117,9 @@ impl LeaderWatch {
         });
         let shard = topology.shard_of(self.slot).filter(|_| !is_migrating);
         if shard != self.shard {
-            (self.shard, self.last, self.is_interrupted) = (shard, None, false);
+            self.shard = shard;
+            self.last = None;
+            self.is_interrupted = false;
         }
         shard
     }

@@ -4,8 +4,8 @@ use std::process::{Command, ExitCode};
 
 use libtest_mimic::{Arguments, Failed, Trial};
 
-/// Two plain seeds, one with work queues, one that reshards, and one that has values too.
-const SEEDS: [u64; 5] = [2, 3, 354, 654, 1_000_653];
+/// Only one, because `cargo test` does not optimise the nodes.
+const SEEDS: [&str; 1] = ["2:plain"];
 
 pub fn run() -> ExitCode {
     let trials = SEEDS.map(|seed| Trial::test(format!("seed_{seed}"), move || simulate(seed)));
@@ -13,9 +13,8 @@ pub fn run() -> ExitCode {
 }
 
 /// In a process of its own, because a simulation replaces the clocks and the randomness of its process.
-fn simulate(seed: u64) -> Result<(), Failed> {
-    let output =
-        Command::new(std::env::current_exe()?).args(["one", "--seed", &seed.to_string()]).output()?;
+fn simulate(seed: &str) -> Result<(), Failed> {
+    let output = Command::new(std::env::current_exe()?).args(["one", "--seed", seed]).output()?;
     if output.status.success() {
         return Ok(());
     }

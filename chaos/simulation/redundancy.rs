@@ -40,7 +40,8 @@ pub async fn check(machines: &[Arc<Machine>]) -> Result<Option<String>> {
     if latest_topology(machines).rebuild_after_ms().is_some_and(|ms| ms < TIMEOUT.as_millis() as u64) {
         ask(&mut connect(1).await?, &["CONFIG", "SET", "rebuild-after-seconds", "0"]).await?;
     }
-    let (deadline, replication) = (Instant::now() + TIMEOUT, machines[0].spec.replication);
+    let deadline = Instant::now() + TIMEOUT;
+    let replication = machines[0].spec.replication;
     while let Some(shard) = shard_without_copies(machines, replication) {
         if Instant::now() >= deadline {
             return Ok(Some(format!("shard {shard} has not got its {replication} replicas back")));

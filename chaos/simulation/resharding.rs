@@ -15,22 +15,20 @@ use anyhow::Result;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
-use rivermark_cluster::{Command, GoalChange, Step, Topology, versions};
+use rivermark_cluster::{Command, GoalChange, Step, Topology};
 use rivermark_fs::FileSystem;
-use rivermark_raft::{AdminClient, AdminError, Need, complete_upgrade};
+use rivermark_raft::{AdminClient, AdminError};
 use rivermark_types::{SLOT_COUNT, ShardId, Slot};
 use tokio::time::{Instant, sleep};
 
 use crate::clients::{STREAMS, connect};
 use crate::cluster::{ClusterSpec, DATA_DIRECTORY, Machine, name};
+use crate::features::Feature;
 use crate::final_checks::ask;
-use crate::goals;
 use crate::operator::{cluster_id, operator};
 use crate::trials::{CHANGING_TAGS, hash_tag, hash_tag_where};
 use crate::world::TICK;
 
-/// These of every thousand seeds reshard.
-const SEEDS: [Range<u64>; 3] = [650..800, 955..960, 985..1000];
 const SHARDS: RangeInclusive<u32> = 1..=4;
 /// Short enough that many goals replace one that is not reached yet.
 const PAUSE_MS: Range<u64> = 100..2_000;
@@ -38,10 +36,6 @@ const ISOLATED_MAX: usize = 2;
 /// How long a healed cluster may take to reach a goal, and to remove its retired shards.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-pub fn is_in_seed(seed: u64) -> bool {
-    SEEDS.iter().any(|seeds| seeds.contains(&(seed % 1_000)))
-}
 
 /// Whether this many shards have the slots, and no goal or migration is left.
 pub fn is_reached(topology: &Topology, shards: u32) -> bool {
@@ -77,14 +71,11 @@ impl Resharder {
     /// # Errors
     /// If the cluster does not serve.
     pub async fn new(spec: ClusterSpec, seed: u64) -> Result<Option<Self>> {
-        if !spec.is_resharded {
+        if !spec.has(Feature::Reshard) {
             return Ok(None);
         }
         let operator = operator(cluster_id().await?, spec.nodes);
-        complete_upgrade(&operator, Need::Required(versions::RESHARDING))
-            .await
-            .map_err(anyhow::Error::msg)?;
-        let nodes = spec.nodes - u64::from(goals::are_in_seed(seed))..=spec.nodes;
+        let nodes = spec.nodes - u64::from(spec.has(Feature::Goals))..=spec.nodes;
         let random = StdRng::seed_from_u64(seed.rotate_left(47));
         Ok(Some(Self { operator, random, nodes, isolated: BTreeSet::new(), failed_write: None }))
     }
@@ -135,7 +126,8 @@ impl Resharder {
     /// The cluster does not get there, or keeps something that it needed only on the way.
     pub async fn finish(mut self, machines: &[Arc<Machine>]) -> Result<(), String> {
         self.failed_write.take().map_or(Ok(()), Err)?;
-        let (shards, deadline) = (self.random.random_range(SHARDS), Instant::now() + FINISH_TIMEOUT);
+        let shards = self.random.random_range(SHARDS);
+        let deadline = Instant::now() + FINISH_TIMEOUT;
         let undoing = busy_slots().map(GoalChange::Unisolate);
         for change in undoing.chain([GoalChange::Reshard(shards)]) {
             match self.set_goal(change).await {
@@ -166,7 +158,8 @@ impl Resharder {
 
     fn choose(&mut self) -> GoalChange {
         let random = &mut self.random;
-        let (shards, isolated) = (random.random_range(SHARDS), self.isolated.iter().copied().choose(random));
+        let shards = random.random_range(SHARDS);
+        let isolated = self.isolated.iter().copied().choose(random);
         match (random.random_range(0..12), isolated) {
             (0, _) => GoalChange::Cancel,
             (1, _) => GoalChange::ScaleWithShards { nodes: random.random_range(self.nodes.clone()), shards },

@@ -17,26 +17,28 @@ use futures_util::future::{join3, join4};
 use rivermark_oracle::Observation;
 use rivermark_oracle::queues::Queue;
 use rivermark_types::versions::WHOLE_REFUSALS;
-use rivermark_workload::{Client, Nodes, Recorder, ValueClients, drain};
+use rivermark_workload::{Client, Nodes, Recorder, drain};
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
 
 use crate::backup::Backups;
 use crate::clients::{STREAMS, SimulatedNodes, WORKLOAD, take_failures};
 use crate::cluster::{Machine, name};
+use crate::features::{Feature, RunId};
 use crate::history::archive::Archive;
 use crate::history::{HistoryTotals, erasure};
 use crate::nemesis::Nemesis;
 use crate::operator::ReplicaMover;
 use crate::outcome::{Failure, FailureKind, Outcome};
 use crate::plan::Plan;
-use crate::queues::{self, SimulatedQueues, accounts::Audits};
+use crate::queues::accounts::Audits;
+use crate::queues::{self, SimulatedQueues};
 use crate::resharding::scans::Scanner;
 use crate::resharding::{Resharder, pipelines};
 use crate::scenario::Scenario;
 use crate::trials::{Trials, refusals};
-use crate::upgrade::{self, after_version_2};
+use crate::workload::values::ValueClients;
 use crate::world::{CLIENTS, Requests, World, new_sim};
-use crate::{fingerprint, idempotence, shortcuts, users, values};
+use crate::{fast_paths, fingerprint, idempotence, upgrade, users, values};
 
 /// How long a new cluster may take until it serves.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -92,8 +94,9 @@ impl Shared {
 }
 
 /// Runs the simulation that a seed describes.
-pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
-    let plan = Plan::new(seed);
+pub fn simulate(id: RunId, prepare: impl Fn(&Machine)) -> Outcome {
+    let seed = id.seed;
+    let plan = Plan::new(id);
     let shared = Rc::new(Shared {
         plan,
         machines: (1..=plan.spec.nodes).map(|id| Machine::new(id, plan.spec)).collect(),
@@ -119,23 +122,29 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
     let mut world = World::new(sim, seed, shared.machines.clone(), plan.latency_max);
     world.sim.client(CLIENTS, clients(Rc::clone(&shared), Rc::clone(&world.requests)));
     let stuck = drive(&mut world, &shared).err();
-    let history =
-        shared.recorder.borrow().as_ref().and_then(|recorder| recorder.take().ok()).unwrap_or_default();
+    let recorder = shared.recorder.take();
+    let history = recorder.as_deref().map(Recorder::operations).unwrap_or_default();
     let mut trials = shared.trials.take().map(|trials| trials.recorded()).unwrap_or_default();
-    trials.iter_mut().for_each(|trial| trial.may_be_full = world.has_filled_a_disk);
-    let (queues, observation) = (shared.recorded_queues(), shared.observation.take());
+    for trial in &mut trials {
+        trial.may_be_full = world.has_filled_a_disk;
+    }
+    let queues = shared.recorded_queues();
+    let observation = shared.observation.take();
     for text in
         world.fault_log().iter().chain(&history.events.iter().map(|e| format!("{e:?}")).collect::<Vec<_>>())
     {
         fingerprint::note(text.as_bytes());
     }
     let mut totals = HistoryTotals::default();
-    world.machines.iter().for_each(|machine| totals += machine.history.lock().totals());
+    for machine in &world.machines {
+        totals += machine.history.lock().totals();
+    }
     let mut outcome = Outcome {
         seed,
         spec: plan.spec,
         simulated: world.now(),
         faults: world.fault_log().to_vec(),
+        recorder,
         history,
         trials,
         queues,
@@ -218,16 +227,16 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     WORKLOAD.prepare(&mut operator).await?;
     let block_entries = shared.plan.spec.history.block_entries.to_string();
     operator.configure(&["CONFIG", "SET", "stream-node-max-entries", &block_entries]).await?;
-    let mover = ReplicaMover::new(nodes, shared.plan.seed).await?;
+    let mover = ReplicaMover::new(shared.plan.spec, shared.plan.seed).await?;
     let trials = Rc::new(Trials::new(Arc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?);
     shared.trials.replace(Some(Rc::clone(&trials)));
-    let backups = Backups::new(Arc::clone(&recorder), nodes, shared.plan.seed).await?;
+    let backups = Backups::new(Arc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?;
     let mut archive = Archive::new(shared.plan.spec, shared.plan.seed).await?;
     let resharder = Resharder::new(shared.plan.spec, shared.plan.seed).await?;
     let scanner = Scanner::new(Arc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?;
     shared.scanner.replace(scanner.clone());
     let queues = start_queues(&shared, &recorder).await;
-    // Those are from the bootstrap.
+    // The failures so far are from the bootstrap.
     take_failures();
     shared.stage.set(shared.plan.scenario.map_or(Stage::Faults, Stage::Scenario));
     let mut tasks = JoinSet::new();
@@ -243,17 +252,21 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     start_values(&shared, &recorder, &mut tasks);
     let watching = Rc::clone(&shared);
     let is_over = move || watching.are_faults_over();
-    tasks.spawn_local(after_version_2(shared.machines.clone(), Rc::clone(&trials).run(is_over.clone())));
+    tasks.spawn_local(Rc::clone(&trials).run(is_over.clone()));
     if let Some(backups) = backups.clone() {
-        tasks.spawn_local(after_version_2(shared.machines.clone(), backups.run(is_over.clone())));
+        tasks.spawn_local(backups.run(is_over.clone()));
     }
-    let _ = shared.plan.erases.then(|| tasks.spawn_local(erasure::run(shared.plan.spec, is_over.clone())));
-    let _ = scanner.map(|scanner| tasks.spawn_local(scanner.run(is_over)));
+    if shared.plan.spec.has(Feature::Erasure) {
+        tasks.spawn_local(erasure::run(shared.plan.spec, is_over.clone()));
+    }
+    if let Some(scanner) = scanner {
+        tasks.spawn_local(scanner.run(is_over));
+    }
     tasks.spawn_local(run_operators(Rc::clone(&shared), mover, resharder, requests));
     let is_over = || shared.are_faults_over();
     let copying = idempotence::copy_streams(shared.plan.spec, is_over);
-    let copying = after_version_2(shared.machines.clone(), copying);
-    let (creating, looping) = (users::create(nodes, is_over), shortcuts::run(nodes, is_over));
+    let creating = users::create(nodes, is_over);
+    let looping = fast_paths::run(nodes, is_over);
     let (created, copies, in_loops, ()) = join4(creating, copying, looping, archive.run(is_over)).await;
     while let Some(ended) = tasks.join_next().await {
         ended?;
@@ -270,7 +283,7 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
     if shared.plan.is_calm() {
         shared.findings.borrow_mut().extend(take_failures());
     }
-    // Its connection is from before the faults.
+    // The operator's connection is from before the faults.
     operator.drop_connection();
     for key in STREAMS {
         drain(&mut operator, key).await?;
@@ -281,6 +294,11 @@ async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result 
 fn start_values(shared: &Rc<Shared>, recorder: &Arc<Recorder>, tasks: &mut JoinSet<()>) {
     let Some(clients) = values::clients(recorder, shared.plan.spec, shared.plan.seed) else { return };
     shared.values.replace(Some(Rc::clone(&clients)));
+    let mixing = Rc::clone(shared);
+    tasks.spawn_local(async move {
+        let found = fast_paths::pipelines::run(mixing.plan.spec.nodes, || mixing.are_faults_over()).await;
+        mixing.findings.borrow_mut().extend(found);
+    });
     if shared.plan.spec.version >= WHOLE_REFUSALS {
         let shared = Rc::clone(shared);
         tasks.spawn_local(async move {
@@ -300,10 +318,11 @@ async fn start_queues(
     shared: &Rc<Shared>,
     recorder: &Arc<Recorder>,
 ) -> Option<JoinHandle<anyhow::Result<Vec<String>>>> {
-    let (shared, Plan { spec, seed, .. }) = (Rc::clone(shared), shared.plan);
+    let Plan { spec, seed, .. } = shared.plan;
+    let shared = Rc::clone(shared);
     let watching = Rc::clone(&shared);
     shared.audits.start(recorder, spec, seed, move || watching.stage.get() == Stage::Ending).await;
-    let queues = queues::are_in_seed(seed).then(|| Rc::new(SimulatedQueues::new(recorder, spec, seed)))?;
+    let queues = spec.has(Feature::Queues).then(|| Rc::new(SimulatedQueues::new(recorder, spec, seed)))?;
     shared.queues.replace(Some(Rc::clone(&queues)));
     let task =
         spawn_local(
@@ -321,7 +340,7 @@ async fn run_operators(
     requests: Rc<Requests>,
 ) {
     let moving = async {
-        if let Some(Scenario::Upgrade(_)) = shared.plan.scenario {
+        if let Some(Scenario::Upgrade | Scenario::OldCluster) = shared.plan.scenario {
             upgrade::finish(shared.machines.clone()).await;
         }
         loop {
@@ -344,8 +363,9 @@ async fn run_operators(
             }
         }
     };
-    let writing =
-        pipelines::run(&shared.machines, || !shared.plan.spec.is_resharded || shared.are_faults_over());
+    let writing = pipelines::run(&shared.machines, || {
+        !shared.plan.spec.has(Feature::Reshard) || shared.are_faults_over()
+    });
     let ((), (), found) = join3(moving, resharding, writing).await;
     shared.findings.borrow_mut().extend(found);
     let found = mover.restore().await;

@@ -25,18 +25,14 @@ mod upgrade;
 use std::time::Duration;
 
 use rand::seq::index::sample;
-use rivermark_oracle::keyspace::PipelineOrder;
+use rivermark_checkers::keyspace::PipelineOrder;
 use rivermark_raft::{RaftRole, ReplicaStatus};
-use rivermark_types::ShardId;
+use rivermark_types::{ShardId, versions};
 
 use crate::cluster::ClusterSpec;
-use crate::resharding;
+use crate::features::Feature;
 use crate::world::{Repair, World};
 
-/// One seed in this many has a scenario.
-const ONE_IN: u64 = 5;
-/// One seed in this many has a scenario for history.
-const HISTORY_ONE_IN: u64 = 25;
 /// Lets the shards get entries and snapshots before a scenario begins.
 const WARM_UP: Duration = Duration::from_millis(1_500);
 /// How long the cluster may take to reach a state that a scenario expects.
@@ -47,7 +43,7 @@ const SETTLE_TIME: Duration = Duration::from_millis(1_200);
 /// The error says what the cluster failed to do.
 type ScenarioResult<T = ()> = Result<T, String>;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Scenario {
     InterruptedChange,
     LearnerAhead,
@@ -66,59 +62,47 @@ pub enum Scenario {
     CalmResharding,
     WithheldImage,
     CutOffRouter,
-    SlowDisks,
+    HungDisks,
     DeadNodes,
     Recovery,
     FalseAlarm,
     WrongClocks,
     HiddenDamage,
-    /// From this version.
-    Upgrade(u32),
+    RecoveryWithHiddenDamage,
+    Upgrade,
+    OldCluster,
 }
 
 impl Scenario {
-    const OF_HISTORY: [Self; 2] = [Self::HistoryPowerCuts, Self::HistoryRot];
-    const GENERAL: [Self; 10] = [
-        Self::InterruptedChange,
-        Self::LearnerAhead,
-        Self::Corruption,
-        Self::DamagedMajority,
-        Self::MissingDisks,
-        Self::ForeignDisk,
-        Self::RepeatedLoss,
-        Self::ShardOutage,
-        Self::Rollback,
-        Self::NewAddresses,
-    ];
-
-    /// Seeds 1, 6, 11 and so on have the general scenarios in turn, seeds 13, 38 and so on those for history, and seeds 9, 19 and so on that
-    /// for goals. So any 50 seeds in a row have all of them. Seeds that reshard have four more. Seeds 620 to 635 of every thousand
-    /// hang each kind of disk operation instead, seeds 800 to 814 set clocks wrong, seeds 815 to 829 hide damage from the removal
-    /// of replicas, seeds 830 to 839 depose live leaders, and seeds 940 to 999 kill nodes for good.
-    pub fn of(seed: u64) -> Option<Self> {
-        let in_turn = |all: &[Self], one_in: u64, first: u64| {
-            (seed % one_in == first).then(|| all[(seed / one_in) as usize % all.len()])
-        };
-        let of_range = match seed % 1000 {
-            620..636 => Some(Self::SlowDisks),
-            800..815 => Some(Self::WrongClocks),
-            815..830 if !crate::goals::are_in_seed(seed) => Some(Self::HiddenDamage),
-            830..840 => Some(Self::FalseAlarm),
-            940..960 => Some(Self::DeadNodes),
-            960.. => Some(Self::Recovery),
+    pub fn requires(self) -> Option<Feature> {
+        match self {
+            Self::InterruptedGoal => Some(Feature::Goals),
+            Self::HungDisks => Some(Feature::SlowDisks),
+            Self::InterruptedMigration | Self::CalmResharding | Self::WithheldImage | Self::CutOffRouter => {
+                Some(Feature::Reshard)
+            }
             _ => None,
+        }
+    }
+
+    pub fn allows(self, feature: Feature) -> bool {
+        use Feature::{Audits, Goals, Queues, Reshard, SlowDisks, Values};
+        let excluded: &[Feature] = match self {
+            Self::InterruptedGoal => &[],
+            // A rollback loses acknowledged writes, and counts them.
+            Self::Rollback => &[Goals, Queues, Audits, Values],
+            // The expectations of these scenarios assume that the shards have no other work.
+            Self::HungDisks => &[Queues, Audits, Reshard],
+            Self::DeadNodes | Self::Recovery => &[Queues, Audits, SlowDisks],
+            Self::FalseAlarm | Self::WrongClocks => &[Queues, Audits, SlowDisks, Reshard],
+            Self::Upgrade => &[Goals, Audits, SlowDisks, Reshard],
+            Self::HiddenDamage | Self::RecoveryWithHiddenDamage | Self::OldCluster => {
+                &[Goals, Queues, Audits, SlowDisks, Reshard]
+            }
+            // The others must know which disks a shard depends on.
+            _ => &[Goals],
         };
-        of_range
-            .or_else(|| in_turn(&Self::GENERAL, ONE_IN, 1))
-            .or_else(|| in_turn(&Self::OF_HISTORY, HISTORY_ONE_IN, 13))
-            .or_else(|| in_turn(&[Self::InterruptedGoal], 10, 9))
-            .or_else(|| {
-                let of_resharding = in_turn(&[Self::InterruptedMigration], ONE_IN, 0)
-                    .or_else(|| in_turn(&[Self::CalmResharding], 10, 2))
-                    .or_else(|| in_turn(&[Self::CutOffRouter, Self::WithheldImage], 10, 8));
-                of_resharding.filter(|_| resharding::is_in_seed(seed))
-            })
-            .or_else(|| crate::upgrade::old_version(seed).map(Self::Upgrade))
+        !excluded.contains(&feature)
     }
 
     /// Adjusts a cluster's parameters to the scenario's needs.
@@ -128,9 +112,9 @@ impl Scenario {
             Self::Corruption => ClusterSpec { scrubs: true, ..spec },
             Self::ShardOutage => ClusterSpec { nodes: 4, replication: 3, shards: spec.shards.max(2), ..spec },
             Self::Rollback => ClusterSpec { nodes: 3, replication: 3, ..spec },
-            Self::HistoryPowerCuts | Self::SlowDisks => ClusterSpec { history: spec.history.cold(), ..spec },
+            Self::HistoryPowerCuts | Self::HungDisks => ClusterSpec { history: spec.history.cold(), ..spec },
             Self::HistoryRot => ClusterSpec { history: spec.history.cold(), scrubs: true, ..spec },
-            Self::HiddenDamage => {
+            Self::HiddenDamage | Self::RecoveryWithHiddenDamage => {
                 ClusterSpec { nodes: 3, replication: 3, history: spec.history.cold(), ..spec }
             }
             Self::WithheldImage => ClusterSpec { nodes: 5, replication: 5, shards: 1, ..spec },
@@ -138,11 +122,10 @@ impl Scenario {
             Self::DeadNodes => ClusterSpec { nodes: 5, replication: 3, shards: spec.shards.max(2), ..spec },
             // With lease reads, followers wait for the lease to end.
             Self::FalseAlarm => ClusterSpec { lease_reads: false, ..spec },
-            // Version 2 has no such setting, and version 8 no such value.
-            Self::Upgrade(version) if version == 2 || spec.pipeline_order == PipelineOrder::Relaxed => {
-                ClusterSpec { version, pipeline_order: PipelineOrder::Default, ..spec }
+            Self::Upgrade => ClusterSpec { version: versions::PREVIOUS, ..spec },
+            Self::OldCluster => {
+                ClusterSpec { version: versions::RESHARDING, pipeline_order: PipelineOrder::Default, ..spec }
             }
-            Self::Upgrade(version) => ClusterSpec { version, ..spec },
             _ => spec,
         }
     }
@@ -183,17 +166,19 @@ impl Scenario {
             Self::HistoryPowerCuts => history::cut_power_again_and_again(world),
             Self::InterruptedGoal => goal::interrupt_scaling(world, spec),
             Self::HistoryRot => history::rot_all_replicas(world),
-            Self::InterruptedMigration => migration::interrupt_steps(world, spec, seed / ONE_IN),
+            Self::InterruptedMigration => migration::interrupt_steps(world, spec, seed),
             Self::CalmResharding => migration::grow_and_shrink(world),
             Self::WithheldImage => lagging::withhold_the_image(world),
             Self::CutOffRouter => lagging::cut_off_a_router(world),
-            Self::SlowDisks => stalls::slow_down_disks(world, seed),
+            Self::HungDisks => stalls::slow_down_disks(world, seed),
             Self::DeadNodes => deaths::kill_nodes_for_good(world, spec),
             Self::Recovery => recovery::recover_shards(world, spec),
             Self::WrongClocks => clocks::set_clocks_wrong(world),
-            Self::HiddenDamage => hidden_damage::drop_replicas(world, seed),
+            Self::HiddenDamage => hidden_damage::lower_replication(world),
+            Self::RecoveryWithHiddenDamage => hidden_damage::recover_from_damaged_replicas(world),
             Self::FalseAlarm => false_alarm::depose_live_leaders(world),
-            Self::Upgrade(old) => upgrade::replace_each_node(world, old),
+            Self::Upgrade => upgrade::replace_each_node(world),
+            Self::OldCluster => upgrade::replace_all_nodes(world),
         }?;
         world.heal();
         wait(world, SETTLE_TIME)?;

@@ -1,6 +1,6 @@
 //! Trials: short bursts of concurrent commands on fresh keys, which run beside the clients of the long-lived streams.
 //!
-//! Each trial is checked by itself (`rivermark_oracle::keyspace`), so a command of unknown outcome leaves only the keys of
+//! Each trial is checked by itself (`rivermark_checkers::keyspace`), so a command of unknown outcome leaves only the keys of
 //! its own trial in doubt. Those keys are never used again, and are read once more at the end.
 
 mod plans;
@@ -18,20 +18,21 @@ use futures_util::future::join_all;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
+use rivermark_checkers::keyspace::{Action, Command, Key, Layout, Outcome, PipelineOrder, Trial};
 use rivermark_cluster::{Topology, assign_slots};
-use rivermark_oracle::keyspace::{Action, Command, Key, Layout, Outcome, PipelineOrder, Trial};
 use rivermark_tests::Reply as Wire;
 use rivermark_types::Slot;
 use rivermark_workload::Recorder;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use self::plans::{Plan, Script, TrialKind};
+use self::session::{Context, TrialClient};
+use self::wire::Names;
 use crate::clients::{STREAMS, connect};
 use crate::cluster::ClusterSpec;
+use crate::features::Feature;
 use crate::final_checks::ask;
-use plans::{Plan, Script, TrialKind};
-use session::{Context, Session};
-use wire::Names;
 
 /// The longest pause between the starts of two trials.
 const START_MS_MAX: u64 = 900;
@@ -150,7 +151,8 @@ impl Trials {
 
     async fn run_plan(&self, kind: TrialKind, database: u8) -> Rc<Context> {
         let (layout, tags) = self.choose_tags();
-        let (shards, pipeline_order) = (tags.len() as u32, self.spec.pipeline_order);
+        let shards = tags.len() as u32;
+        let pipeline_order = self.spec.pipeline_order;
         let Plan { keys, setup, scripts } = plans::plan(kind, shards, layout, &mut self.random.borrow_mut());
         let number = self.started.borrow().len();
         let name = format!("{number} ({kind:?}, database {database}, hash tags {})", tags.concat());
@@ -166,7 +168,8 @@ impl Trials {
 
     /// With two tags, the first and the last of a trial's keys stay together through every migration.
     fn choose_tags(&self) -> (Layout, Vec<String>) {
-        let ClusterSpec { shards, is_resharded, .. } = self.spec;
+        let shards = self.spec.shards;
+        let is_resharded = self.spec.has(Feature::Reshard);
         if !is_resharded {
             return (Layout::Fixed, (0..shards).map(|shard| hash_tag(shard, shards)).collect());
         }
@@ -258,9 +261,9 @@ impl Trials {
         self.started.borrow().iter().map(|context| context.trial()).collect()
     }
 
-    fn session<'a>(&self, context: &'a Context) -> Session<'a> {
+    fn session<'a>(&self, context: &'a Context) -> TrialClient<'a> {
         let home = self.random.borrow_mut().random_range(0..self.spec.nodes);
-        Session::new(context, self.spec.nodes, home)
+        TrialClient::new(context, self.spec.nodes, home)
     }
 
     async fn pause(&self, ms_max: u64) {

@@ -21,7 +21,8 @@ fn name(database: u64) -> String {
 pub async fn create(nodes: u64, is_over: impl Fn() -> bool) -> Vec<u64> {
     let mut acknowledged = Vec::new();
     for database in DATABASES.take_while(|_| !is_over()) {
-        let (user, limit) = (name(database), format!("db={database}"));
+        let user = name(database);
+        let limit = format!("db={database}");
         let set_user = ["ACL", "SETUSER", &user, "on", ">password", "~*", "+@all", &limit];
         if let Some(mut connection) = SimulatedNodes(nodes).connect_any(database).await
             && connection.command(&set_user).await.is_ok_and(|reply| !reply.is_error())

@@ -8,39 +8,42 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use rivermark_backup::InMemoryBackup;
+use rivermark_checkers::values::{Contents, Reply, Summary};
 use rivermark_commands::outcome::KeyType;
 use rivermark_commands::query::{
-    DeadlineForm, Direction, HashRead, ListRead, Selection, SetRead, SortedSetRead, TimeToLive, ValueQuery,
-    ValueRead,
+    DeadlineForm, Direction, HashRead, ListRead, SetRead, SortedSetRead, TimeToLive, ValueQuery, ValueRead,
 };
-use rivermark_commands::value::{IndexRange, ValueOutcome, ValueType};
+use rivermark_commands::value::{IndexRange, Selection, ValueOutcome, ValueType};
 use rivermark_commands::{NoBlobs, Outcome, Query};
-use rivermark_oracle::values::{Contents, Reply, Summary};
 use rivermark_raft::AdminClient;
 use rivermark_stream::Machine;
-use rivermark_types::versions::VALUES;
-use rivermark_workload::{Recorder, ValueClients};
+use rivermark_types::versions::{SCRIPTS, VALUES};
+use rivermark_workload::Recorder;
 use tokio::time::sleep;
 
 use crate::clients::{SimulatedNodes, connect};
 use crate::cluster::{self, ClusterSpec};
+use crate::features::Feature;
 use crate::queues::backup::key;
-use crate::scenario::Scenario;
 use crate::trials::hash_tag;
 use crate::upgrade::has_reached;
+use crate::workload::values::ValueClients;
 
-/// Only seeds from here on have values, so that the lower ones keep finding the mutants and bugs that they were chosen for.
-const FIRST_SEED: u64 = 1_000_000;
 const UPGRADE_POLL_INTERVAL: Duration = Duration::from_millis(300);
 const RESTORED_PREFIX: &str = "restored:";
 
 /// `None` if the seed has no values.
 pub fn clients(recorder: &Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Option<Rc<ValueClients>> {
-    // That scenario counts the writes that it loses, and a lock that expires would be one more.
-    (seed >= FIRST_SEED && Scenario::of(seed) != Some(Scenario::Rollback)).then(|| {
+    spec.has(Feature::Values).then(|| {
         let tags = (0..spec.tags()).map(|number| hash_tag(number, spec.tags())).collect();
         let nodes = Rc::new(SimulatedNodes(spec.nodes));
-        Rc::new(ValueClients::new(Arc::clone(recorder), nodes, tags, seed.rotate_left(59)))
+        Rc::new(ValueClients::new(
+            Arc::clone(recorder),
+            nodes,
+            tags,
+            spec.has(Feature::Scripts),
+            seed.rotate_left(59),
+        ))
     })
 }
 
@@ -50,7 +53,8 @@ pub async fn run(
     machines: &[Arc<cluster::Machine>],
     is_over: &dyn Fn() -> bool,
 ) -> Option<String> {
-    while machines[0].spec.version < VALUES && !has_reached(machines, VALUES) && !is_over() {
+    let version = if machines[0].spec.has(Feature::Scripts) { SCRIPTS } else { VALUES };
+    while machines[0].spec.version < version && !has_reached(machines, version) && !is_over() {
         sleep(UPGRADE_POLL_INTERVAL).await;
     }
     clients.run(is_over).await.err().map(|error| format!("values: {error:#}"))
@@ -88,10 +92,8 @@ pub async fn restore(
 ) -> Result<Option<String>> {
     let keys: Vec<_> = clients.keys().iter().map(|name| key(name)).collect();
     backup.restore(operator, &keys, RESTORED_PREFIX.as_bytes()).await.context("cannot restore values")?;
-    let (saved, restored) = (
-        contents(clients, &backup.contents()?)?,
-        clients.read(&mut connect(1).await?, RESTORED_PREFIX).await?,
-    );
+    let saved = contents(clients, &backup.contents()?)?;
+    let restored = clients.read(&mut connect(1).await?, RESTORED_PREFIX).await?;
     let differing = clients.keys().into_iter().find(|name| saved.get(name) != restored.get(name));
     Ok(differing.map(|name| {
         format!("{name} is {:?} in the backup, and {:?} once restored", saved.get(&name), restored.get(&name))
@@ -111,14 +113,16 @@ fn contents(clients: &ValueClients, saved: &Machine) -> Result<Contents> {
             other => bail!("the type of {name} in a backup is {other:?}"),
         };
         let ttl = ask(Query::TimeToLive(TimeToLive { key: key(&name), form: DeadlineForm::MillisLeft }))?;
-        let (type_name, all) = (key_type.name().to_owned(), reply(ask(query)?)?);
+        let type_name = key_type.name().to_owned();
+        let all = reply(ask(query)?)?;
         contents.insert(name, Summary { type_name, expires: ttl != Outcome::Integer(-1), all });
     }
     Ok(contents)
 }
 
 fn read_all(value_type: ValueType) -> ValueRead {
-    let (selection, direction) = (Selection::ByRank(IndexRange::ALL), Direction::Forward);
+    let selection = Selection::ByRank(IndexRange::ALL);
+    let direction = Direction::Forward;
     match value_type {
         ValueType::String => ValueRead::String,
         ValueType::Hash => ValueRead::Hash(HashRead::GetAll),

@@ -8,16 +8,16 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rivermark_checkers::availability::Availability;
 use rivermark_fs::{CrashOptions, Unsynced};
-use rivermark_oracle::availability::Availability;
 use rivermark_types::versions::PROTOCOL_VERSION;
 use turmoil::{Builder, Sim};
 
 use crate::cluster::{Machine, latest_topology, name};
 use crate::disk::slow::SlowDisk;
 use crate::history::power::{PowerCut, Trigger};
-use crate::resharding::{self, progress::MigrationLog};
-use crate::{determinism, upgrade};
+use crate::resharding::progress::MigrationLog;
+use crate::{determinism, resharding, upgrade};
 
 /// The time resolution of the network, and of the clocks of all programs.
 pub const TICK: Duration = Duration::from_millis(2);
@@ -87,18 +87,17 @@ pub struct World {
 impl World {
     pub fn new(sim: Sim<'static>, seed: u64, machines: Vec<Arc<Machine>>, latency_max: Duration) -> Self {
         let random = StdRng::seed_from_u64(seed.rotate_left(17));
-        let (requests, has_filled_a_disk, migration_log, repairs, held, fault_log) = Default::default();
         Self {
             sim,
             machines,
             random,
-            requests,
-            has_filled_a_disk,
-            migration_log,
+            requests: Default::default(),
+            has_filled_a_disk: Default::default(),
+            migration_log: Default::default(),
             latency_max,
-            repairs,
-            held,
-            fault_log,
+            repairs: Default::default(),
+            held: Default::default(),
+            fault_log: Default::default(),
         }
     }
 
@@ -147,14 +146,18 @@ impl World {
             }
         }
         let due: Vec<_> = self.repairs.extract_if(.., |(at, _)| *at <= now).collect();
-        due.into_iter().for_each(|(_, repair)| self.repair(repair));
+        for (_, repair) in due {
+            self.repair(repair);
+        }
     }
 
     /// Repairs everything at once. Returns once every process runs.
     pub fn heal(&mut self) {
         self.stop_machines_without_power();
         let repairs = std::mem::take(&mut self.repairs);
-        repairs.into_iter().for_each(|(_, repair)| self.repair(repair));
+        for (_, repair) in repairs {
+            self.repair(repair);
+        }
         for machine in &self.machines {
             machine.set_skew(0);
             machine.cancel_power_cut();

@@ -2,7 +2,7 @@
 
 # The number of nodes, at least `replication`. Change it with `helm upgrade`; no pod is restarted for that.
 nodes: 3
-# The number of stream shards. Have one for each node. Change it with `helm upgrade`; no pod is restarted for that.
+# The number of stream shards. Have 1 or one per node. Change it with `helm upgrade`; no pod is restarted for that.
 shards: 3
 # The number of replicas of each shard. Change it with `helm upgrade`; no pod is restarted for that.
 replication: 3

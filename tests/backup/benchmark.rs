@@ -23,9 +23,10 @@ const QUIET: Duration = Duration::from_secs(3);
 #[test]
 #[ignore = "a measurement, which needs an optimised binary and 6 GB of memory"]
 fn measure_backup_and_restore() {
-    let (entries, streams) =
-        (environment_number("BACKUP_ENTRIES", 10_000_000), environment_number("BACKUP_STREAMS", 100));
-    let (source, operator) = (Cluster::start(3, 3), Operator::new());
+    let entries = environment_number("BACKUP_ENTRIES", 10_000_000);
+    let streams = environment_number("BACKUP_STREAMS", 100);
+    let source = Cluster::start(3, 3);
+    let operator = Operator::new();
     fill(&source, 0..entries, streams);
     let group = |number| {
         let key = format!("events:{}", number % streams);
@@ -36,7 +37,9 @@ fn measure_backup_and_restore() {
     send(&source, &(0..GROUPS).map(group).collect::<String>());
     send(&source, &format!("{EVERYTHING} \n CONFIG SET stream-node-max-entries 100"));
     // Otherwise the snapshots that the preload has triggered would be measured too.
-    (0..3).for_each(|node| drop(source.connect(node).command(&["SAVE"])));
+    for node in 0..3 {
+        drop(source.connect(node).command(&["SAVE"]));
+    }
     let timed = |cluster: &Cluster, line: &str| {
         let started = Instant::now();
         print!("{}", operator.succeeds(cluster, line, ""));
@@ -97,7 +100,8 @@ fn fill(cluster: &Cluster, numbers: Range<u64>, streams: u64) {
     };
     std::thread::scope(|scope| {
         for node in 0..3 {
-            let (mut connection, end) = (cluster.connect(node), numbers.end);
+            let mut connection = cluster.connect(node);
+            let end = numbers.end;
             let starts = numbers.clone().step_by(FILL_PIPELINE as usize).skip(node.into()).step_by(3);
             scope.spawn(move || {
                 for run in starts.map(|start| start..end.min(start + FILL_PIPELINE)) {
@@ -129,12 +133,14 @@ struct Measurement {
 
 /// Writes as fast as the cluster answers until `work` ends.
 fn under_load(cluster: &Cluster, work: impl FnOnce() + Send) -> Measurement {
-    let (is_done, started) = (AtomicBool::new(false), Instant::now());
+    let is_done = AtomicBool::new(false);
+    let started = Instant::now();
     let write = |writer: u16| {
         let requests =
             resp::encode(&["XADD", &format!("load:{writer}"), "MAXLEN", "~", "100", "*", "e", &event(1)])
                 .repeat(WRITER_PIPELINE);
-        let (mut connection, mut waits) = (cluster.connect(writer % 3), Vec::new());
+        let mut connection = cluster.connect(writer % 3);
+        let mut waits = Vec::new();
         while !is_done.load(Ordering::Relaxed) {
             let sent = Instant::now();
             exchange(&mut connection, &requests, WRITER_PIPELINE);
@@ -143,7 +149,8 @@ fn under_load(cluster: &Cluster, work: impl FnOnce() + Send) -> Measurement {
         waits
     };
     let resident = || [0, 1, 2].map(|node| resident_mib(cluster.pid(node)));
-    let (before, mut growth_mib) = (resident(), 0);
+    let before = resident();
+    let mut growth_mib = 0;
     let waits: Vec<Duration> = std::thread::scope(|scope| {
         let writers: Vec<_> = (0..WRITERS).map(|writer| scope.spawn(move || write(writer))).collect();
         let work = scope.spawn(work);

@@ -19,7 +19,7 @@ struct Setup {
 }
 
 impl Setup {
-    /// It inherits no profile, proxy or role, so it contacts nothing but the test's servers.
+    /// The command inherits no profile, proxy or role, so it contacts nothing but the test's servers.
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new(binary());
         command.current_dir(self.operator.path("")).stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -54,14 +54,21 @@ fn add_pending_jobs(cluster: &Cluster, key: &str) {
 
 #[test]
 fn live_backups_under_load_keep_atomicity_and_order() {
-    let (cluster, operator, is_done) = (Cluster::start(3, 16), Operator::new(), AtomicBool::new(false));
+    let cluster = Cluster::start(3, 16);
+    let operator = Operator::new();
+    let is_done = AtomicBool::new(false);
     let workers = [("{a}results", "{b}jobs"), ("{b}results", "{a}jobs")];
-    workers.iter().for_each(|(_, jobs)| add_pending_jobs(&cluster, jobs));
-    (0..3).for_each(|ring| drop(send(&cluster, &format!("XADD {{a}}ring{ring} * f v"))));
+    for (_, jobs) in workers.iter() {
+        add_pending_jobs(&cluster, jobs);
+    }
+    for ring in 0..3 {
+        drop(send(&cluster, &format!("XADD {{a}}ring{ring} * f v")));
+    }
     send(&cluster, TRANSACTION);
     // Returns the longest wait for a reply.
     let repeat = |node, lines: &dyn Fn(i64) -> Vec<String>| {
-        let (mut connection, mut longest) = (cluster.connect(node), Duration::ZERO);
+        let mut connection = cluster.connect(node);
+        let mut longest = Duration::ZERO;
         for lines in (1..).take_while(|_| !is_done.load(Ordering::Relaxed)).flat_map(lines) {
             let began = Instant::now();
             let replies = pipeline(&mut connection, &lines).expect("replies");
@@ -72,7 +79,8 @@ fn live_backups_under_load_keep_atomicity_and_order() {
     };
     let files = ["f0", "f1", "f2", "f3", "f4", "f5"];
     scope(|scope| {
-        let (stop, repeat) = (StopOnDrop(&is_done), &repeat);
+        let stop = StopOnDrop(&is_done);
+        let repeat = &repeat;
         for node in 0..3 {
             scope.spawn(move || repeat(node, &|_| vec![TRANSACTION.to_owned()]));
             let rename = move |(from, to)| format!("RENAME {{{from}}}ring{node} {{{to}}}ring{node}");
@@ -111,7 +119,9 @@ fn live_backups_under_load_keep_atomicity_and_order() {
 
 #[test]
 fn offline_backups_of_a_killed_node_keep_atomicity() -> io::Result<()> {
-    let (mut source, target, operator) = (Cluster::start(1, 3), Cluster::start(1, 1), Operator::new());
+    let mut source = Cluster::start(1, 3);
+    let target = Cluster::start(1, 1);
+    let operator = Operator::new();
     std::os::unix::fs::symlink(source.data(), operator.path("data"))?;
     send(&source, "XADD {a}ring * f v \n XADD {b}ring * f v \n XADD {b}ring * f v");
     let copies = "COPY {a}ring {c}ring REPLACE \n COPY {b}ring {c}ring REPLACE";
@@ -141,7 +151,9 @@ pub fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn replicas_of_different_ages_give_complete_transactions_or_a_warning() -> io::Result<()> {
-    let (mut source, target, operator) = (Cluster::start(1, 2), Cluster::start(1, 1), Operator::new());
+    let mut source = Cluster::start(1, 2);
+    let target = Cluster::start(1, 1);
+    let operator = Operator::new();
     let mut stop_and_copy = |commands: &str, name: &str| {
         send(&source, commands);
         // The sender removes a part from its outbox a moment after the reply.

@@ -31,7 +31,8 @@ pub const EVERYTHING: &str = "
 
 /// Adds entries that do not compress.
 pub fn add_noise(cluster: &Cluster, key: &str, entries: usize, bytes: usize) {
-    let (mut connection, mut value) = (cluster.connect(0), vec![0; bytes]);
+    let mut connection = cluster.connect(0);
+    let mut value = vec![0; bytes];
     SmallRng::seed_from_u64(1).fill_bytes(&mut value);
     for _ in 0..entries {
         let reply = connection.command(&[b"XADD", key.as_bytes(), b"*", b"f", &value]).expect("an answer");

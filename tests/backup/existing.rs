@@ -7,7 +7,8 @@ use crate::backup::operator::{Operator, assert_equal, ends, send, set_maxmemory}
 
 #[test]
 fn the_streams_of_a_lost_shard_are_filled_in_from_an_earlier_backup() -> anyhow::Result<()> {
-    let (mut source, operator) = (Cluster::start(1, 3), Operator::new());
+    let mut source = Cluster::start(1, 3);
+    let operator = Operator::new();
     std::os::unix::fs::symlink(source.data(), operator.path("data"))?;
     let add_to_all = |id| (0..30).map(|n| format!("XADD orders:{n} {id} f v\n")).collect::<String>();
     send(&source, &add_to_all(1));
@@ -47,7 +48,9 @@ fn the_streams_of_a_lost_shard_are_filled_in_from_an_earlier_backup() -> anyhow:
 
 #[test]
 fn an_interrupted_restore_completes_its_own_streams_and_changes_no_other() {
-    let (source, target, operator) = (Cluster::start(1, 1), Cluster::start(1, 1), Operator::new());
+    let source = Cluster::start(1, 1);
+    let target = Cluster::start(1, 1);
+    let operator = Operator::new();
     add_noise(&source, "large", 12, 1 << 20);
     send(
         &source,

@@ -37,14 +37,20 @@ fn begin_restore(operator: &Operator, cluster: &Cluster, line: &str, key: &str) 
 
 #[test]
 fn backup_and_restore_survive_node_failures() -> anyhow::Result<()> {
-    let (mut cluster, operator) = (with_large_stream(3), Operator::new());
+    let mut cluster = with_large_stream(3);
+    let operator = Operator::new();
     // The backup blocks as long as nobody reads the pipe.
     let mut backup = operator.command(&cluster, "backup -").spawn()?;
-    let (mut pipe, mut file) = (backup.stdout.take().expect("piped"), File::create(operator.path("file"))?);
+    let mut pipe = backup.stdout.take().expect("piped");
+    let mut file = File::create(operator.path("file"))?;
     io::copy(&mut (&mut pipe).take(2 << 20), &mut file)?;
     // Kill every node, and with it the leader.
-    (0..3).for_each(|node| cluster.kill(node));
-    (0..3).for_each(|node| cluster.start_again(node));
+    for node in 0..3 {
+        cluster.kill(node);
+    }
+    for node in 0..3 {
+        cluster.start_again(node);
+    }
     io::copy(&mut pipe, &mut file)?;
     let output = backup.wait_with_output()?;
     assert!(
@@ -53,7 +59,9 @@ fn backup_and_restore_survive_node_failures() -> anyhow::Result<()> {
     );
     assert_eq!(file.metadata()?.len() >> 20, ENTRIES as u64, "nothing is written twice");
 
-    (0..3).for_each(|node| cluster.wait_for_service(node));
+    for node in 0..3 {
+        cluster.wait_for_service(node);
+    }
     let restore = begin_restore(&operator, &cluster, "restore file --into copy:", "copy:large");
     cluster.kill(0);
     let output = restore.wait_with_output()?;
@@ -66,7 +74,8 @@ fn backup_and_restore_survive_node_failures() -> anyhow::Result<()> {
 
 #[test]
 fn a_killed_backup_leaves_nothing_and_an_interrupted_restore_continues() -> anyhow::Result<()> {
-    let (source, operator) = (with_large_stream(1), Operator::new());
+    let source = with_large_stream(1);
+    let operator = Operator::new();
     // The backup opens its file first, and then waits for the node.
     source.signal(0, rustix::process::Signal::STOP);
     let backup = operator.command(&source, "backup file").spawn()?;
@@ -107,7 +116,9 @@ fn a_killed_backup_leaves_nothing_and_an_interrupted_restore_continues() -> anyh
 
 #[test]
 fn a_stream_that_moves_between_shards_is_in_every_backup_once() {
-    let (cluster, operator, is_done) = (Cluster::start(1, 3), Operator::new(), AtomicBool::new(false));
+    let cluster = Cluster::start(1, 3);
+    let operator = Operator::new();
+    let is_done = AtomicBool::new(false);
     send(&cluster, "XADD a * f v");
     let printed: Vec<_> = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -130,7 +141,8 @@ fn a_stream_that_moves_between_shards_is_in_every_backup_once() {
 
 #[test]
 fn offline_backups_use_the_most_recent_intact_replica() -> anyhow::Result<()> {
-    let (mut source, operator) = (Cluster::start(3, 1), Operator::new());
+    let mut source = Cluster::start(3, 1);
+    let operator = Operator::new();
     std::os::unix::fs::symlink(source.data(), operator.path("data"))?;
     send(&source, EVERYTHING);
     operator.fails(&source, "backup --folder data/node-1 file", "its node is running");
@@ -153,9 +165,9 @@ fn offline_backups_use_the_most_recent_intact_replica() -> anyhow::Result<()> {
     operator.succeeds(&target, "restore file", "5 streams with 9 entries");
     assert_eq!(send(&target, "AUTH billing secret \n DUMP orders"), expected);
 
-    files(&operator.path("data/node-1/snapshots/1"))
-        .keys()
-        .try_for_each(|snapshot| fs::write(snapshot, "damaged"))?;
+    for snapshot in files(&operator.path("data/node-1/snapshots/1")).keys() {
+        fs::write(snapshot, "damaged")?;
+    }
     operator.fails(
         &source,
         "backup --folder data/node-1 second",

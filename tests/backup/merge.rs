@@ -16,7 +16,8 @@ fn entries(cluster: &Cluster, stream: usize) -> Vec<Reply> {
 
 #[test]
 fn a_group_that_was_created_again_gets_back_what_a_dry_run_announces() {
-    let (cluster, operator) = (Cluster::start(3, 3), Operator::new());
+    let cluster = Cluster::start(3, 3);
+    let operator = Operator::new();
     send(
         &cluster,
         "XADD jobs * n 1\nXADD jobs * n 2\nXADD jobs * n 3\nXGROUP CREATE jobs g 0\nXCFGSET jobs DELAY-FIELD at",
@@ -41,7 +42,8 @@ fn a_group_that_was_created_again_gets_back_what_a_dry_run_announces() {
 
 #[test]
 fn a_flushall_under_load_is_undone() {
-    let (cluster, operator) = (Cluster::start(3, 3), Operator::new());
+    let cluster = Cluster::start(3, 3);
+    let operator = Operator::new();
     for stream in 0..STREAMS {
         let adds: String = (0..250).map(|n| format!("XADD orders:{stream} * old {n}\n")).collect();
         send(&cluster, &format!("MULTI\n{adds}XGROUP CREATE orders:{stream} billing 0\nEXEC"));
@@ -51,8 +53,11 @@ fn a_flushall_under_load_is_undone() {
     operator.succeeds(&cluster, "backup file", "6 streams");
     send(&cluster, "FLUSHALL");
     // The last stream stays missing, and the one before it returns at any moment.
-    (0..STREAMS - 2).for_each(|stream| drop(send(&cluster, &format!("XADD orders:{stream} * first 0"))));
-    let (phase, mut written) = (AtomicUsize::new(0), vec![Vec::new(); STREAMS]);
+    for stream in 0..STREAMS - 2 {
+        drop(send(&cluster, &format!("XADD orders:{stream} * first 0")));
+    }
+    let phase = AtomicUsize::new(0);
+    let mut written = vec![Vec::new(); STREAMS];
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let mut connection = cluster.connect(1);
@@ -84,7 +89,8 @@ fn a_flushall_under_load_is_undone() {
 
 #[test]
 fn a_stream_that_cannot_be_merged_is_named_and_the_others_are_merged() {
-    let (cluster, operator) = (Cluster::start(1, 1), Operator::new());
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
     send(&cluster, "XADD a 1 f v \n XADD a 2 f v \n XGROUP CREATE a g 0 \n XADD b 1 f v \n XADD c 1 f v");
     send(&cluster, "PEXPIRE a 4000 \n PEXPIRE c 4000");
     operator.succeeds(&cluster, "backup file", "3 streams");
@@ -102,7 +108,8 @@ fn a_stream_that_cannot_be_merged_is_named_and_the_others_are_merged() {
 
 #[test]
 fn a_merge_that_reaches_the_memory_limit_leaves_no_key_behind() {
-    let (cluster, operator) = (Cluster::start(1, 1), Operator::new());
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
     add_noise(&cluster, "large", 12, 1 << 20);
     operator.succeeds(&cluster, "backup file", "1 stream");
     send(&cluster, "FLUSHALL \n XADD large * f v");

@@ -13,7 +13,8 @@ const VALUE_BYTES_MAX: usize = (16 << 20) - 1065;
 
 #[test]
 fn a_chain_moves_everything_to_more_nodes_and_shards() {
-    let (source, operator) = (Cluster::start(1, 3), Operator::new());
+    let source = Cluster::start(1, 3);
+    let operator = Operator::new();
     send(&source, EVERYTHING);
     assert!(source.status(0)["last_backup_ms"].is_null());
     operator.succeeds(&source, "backup full", "5 streams with 8 entries, 2 groups, 3 consumers and 3 pending entries; 1 user and 2 changed settings");
@@ -42,7 +43,9 @@ fn a_chain_moves_everything_to_more_nodes_and_shards() {
 
 #[test]
 fn a_pipe_carries_an_entry_of_the_maximum_size() {
-    let (source, target, operator) = (Cluster::start(1, 1), Cluster::start(1, 2), Operator::new());
+    let source = Cluster::start(1, 1);
+    let target = Cluster::start(1, 2);
+    let operator = Operator::new();
     add_noise(&source, "large", 1, VALUE_BYTES_MAX);
     add_noise(&source, "large", 3, 300_000);
     let mut backup = operator.command(&source, "backup -").spawn().expect("the binary runs");
@@ -58,7 +61,8 @@ fn a_pipe_carries_an_entry_of_the_maximum_size() {
 /// The file is never written again: it stands for the backups that users keep.
 #[test]
 fn a_backup_of_the_first_format_restores() {
-    let (cluster, operator) = (Cluster::start(1, 2), Operator::new());
+    let cluster = Cluster::start(1, 2);
+    let operator = Operator::new();
     fs::copy(rivermark_tests::root().join("tests/backup/format-1.backup"), operator.path("kept"))
         .expect("it is kept");
     operator.succeeds(

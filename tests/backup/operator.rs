@@ -59,7 +59,8 @@ pub fn ends(command: &mut Command, code: i32, expected: &str) -> String {
 /// Sends commands, one on each line, over one connection. Returns the last reply.
 #[track_caller]
 pub fn send(cluster: &Cluster, lines: &str) -> Reply {
-    let (mut connection, mut reply) = (cluster.connect(0), Reply::Null);
+    let mut connection = cluster.connect(0);
+    let mut reply = Reply::Null;
     for line in lines.trim().lines() {
         reply = connection.command(&line.split_whitespace().collect::<Vec<_>>()).expect("an answer");
         assert!(!reply.is_error(), "{line}: {reply:?}");

@@ -18,7 +18,9 @@ fn wait_for_timers(cluster: &Cluster, key: &str) {
 
 #[test]
 fn a_restore_warns_of_retention_or_switches_it_off() {
-    let (source, target, operator) = (Cluster::start(1, 1), Cluster::start(1, 1), Operator::new());
+    let source = Cluster::start(1, 1);
+    let target = Cluster::start(1, 1);
+    let operator = Operator::new();
     // The suspension lets entries be too old in the backup, however slow the machine is.
     send(&source, "XIMPORT BEGIN aged \n XADD aged 1600000000000 f v \n XCFGSET aged RETAIN-AGE 1d");
     add_noise(&source, "large", 6, 1 << 20);
@@ -41,7 +43,9 @@ fn a_restore_warns_of_retention_or_switches_it_off() {
 
 #[test]
 fn accounts_kept_jobs_and_origins_are_restored() {
-    let (source, target, operator) = (Cluster::start(1, 1), Cluster::start(1, 2), Operator::new());
+    let source = Cluster::start(1, 1);
+    let target = Cluster::start(1, 2);
+    let operator = Operator::new();
     send(&source, &(1..=6).map(|id| format!("XADD first {id} n {id}\n")).collect::<String>());
     send(
         &source,
@@ -68,12 +72,13 @@ fn accounts_kept_jobs_and_origins_are_restored() {
 }
 
 #[test]
-fn a_default_with_full_error_needs_the_upgrade() {
+fn a_restore_into_a_cluster_of_0_3_0_needs_the_upgrade() {
     for_builds(
         |release| release.protocol_version == 8,
         |program| {
-            let (source, mut target, operator) =
-                (Cluster::start(1, 1), Cluster::start_build(program, 1, 1), Operator::new());
+            let source = Cluster::start(1, 1);
+            let mut target = Cluster::start_build(program, 1, 1);
+            let operator = Operator::new();
             send(&source, "XDEFAULT SET * FULL-ERROR 1");
             operator.succeeds(&source, "backup file", "");
             operator.fails(&target, "restore file", "finish-upgrade");

@@ -9,7 +9,8 @@ use crate::backup::operator::{Operator, send};
 
 #[test]
 fn a_restore_into_a_cluster_with_data_accepts_only_new_streams() {
-    let (cluster, operator) = (Cluster::start(1, 2), Operator::new());
+    let cluster = Cluster::start(1, 2);
+    let operator = Operator::new();
     send(&cluster, EVERYTHING);
     operator.succeeds(&cluster, "backup file", "");
     send(&cluster, "ACL DELUSER billing \n DEL once");
@@ -31,12 +32,13 @@ fn a_restore_into_a_cluster_with_data_accepts_only_new_streams() {
 
 #[test]
 fn a_bad_file_changes_nothing() {
-    let (cluster, operator) = (Cluster::start(1, 1), Operator::new());
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
     add_noise(&cluster, "large", 6, 1 << 20);
     operator.succeeds(&cluster, "backup file", "");
     send(&cluster, "FLUSHALL");
-    let (file, epoch) =
-        (fs::read(operator.path("file")).expect("written"), cluster.status(0)["epoch"].clone());
+    let file = fs::read(operator.path("file")).expect("written");
+    let epoch = cluster.status(0)["epoch"].clone();
     let mut damaged = file.clone();
     damaged[6_000_000] ^= 1;
     for (bytes, expected) in [

@@ -67,7 +67,9 @@ fn assert_whole(operator: &Operator, target: &Cluster, file: &str) {
 
 #[test]
 fn live_backups_are_whole_while_shards_split_and_merge() {
-    let (cluster, target, operator) = (Cluster::start(3, 3), Cluster::start(1, 1), Operator::new());
+    let cluster = Cluster::start(3, 3);
+    let target = Cluster::start(1, 1);
+    let operator = Operator::new();
     add_streams(&cluster);
     add_noise(&cluster, "s0", 100, 10_000);
     send(&cluster, &format!("XADD {{a}}ring * f v \n {TRANSACTION}"));
@@ -120,15 +122,19 @@ fn live_backups_are_whole_while_shards_split_and_merge() {
 
 #[test]
 fn an_interrupted_backup_continues_on_nodes_that_have_joined_since_it_began() {
-    let (mut cluster, operator) = (Cluster::start(3, 1), Operator::new());
+    let mut cluster = Cluster::start(3, 1);
+    let operator = Operator::new();
     // More than the buffers between the leader and the pipe hold.
     add_noise(&cluster, "s0", 40, 1_000_000);
     let reading = cluster.status(0)["shards"][1]["leader"].as_u64().expect("a leader") as u16 - 1;
     let mut backup =
         operator.command(&cluster, "backup - --wait-seconds 20").spawn().expect("the binary runs");
-    let (mut pipe, mut first) = (backup.stdout.take().expect("it is piped"), vec![0; 1 << 20]);
+    let mut pipe = backup.stdout.take().expect("it is piped");
+    let mut first = vec![0; 1 << 20];
     pipe.read_exact(&mut first).expect("the backup has begun");
-    (4..=6).for_each(|id| _ = cluster.start_node(id));
+    for id in 4..=6 {
+        cluster.start_node(id);
+    }
     assert!(cluster.operate(&["scale", "--nodes", "6", "--wait-seconds", "90"]).status.success());
     cluster.wait_until("a new node leads a shard", |cluster| {
         let status = cluster.status(0);
@@ -148,7 +154,9 @@ fn an_interrupted_backup_continues_on_nodes_that_have_joined_since_it_began() {
 
 #[test]
 fn restores_are_whole_and_maxmemory_holds_while_shards_split_and_merge() {
-    let (source, cluster, operator) = (Cluster::start(1, 1), Cluster::start(1, 2), Operator::new());
+    let source = Cluster::start(1, 1);
+    let cluster = Cluster::start(1, 2);
+    let operator = Operator::new();
     add_streams(&source);
     operator.succeeds(&source, "backup file", "backed up");
     // The stream takes most of the limit, so it must not count twice.
@@ -167,7 +175,9 @@ fn restores_are_whole_and_maxmemory_holds_while_shards_split_and_merge() {
 
 #[test]
 fn data_directories_are_whole_at_any_moment_of_a_migration() {
-    let (cluster, target, operator) = (Cluster::start(1, 2), Cluster::start(1, 1), Operator::new());
+    let cluster = Cluster::start(1, 2);
+    let target = Cluster::start(1, 1);
+    let operator = Operator::new();
     add_streams(&cluster);
     add_noise(&cluster, "s0", 20, 10_000);
     send(&cluster, &format!("XADD ring * f v \n {TRANSACTION} \n SAVE"));

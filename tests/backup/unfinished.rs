@@ -9,7 +9,8 @@ const INCOMPLETE: &str = "a restore into its cluster was unfinished";
 
 /// A cluster with a part of the stream `large`, and without a memory limit.
 fn half_restored() -> (Cluster, Operator) {
-    let (cluster, operator) = (Cluster::start(1, 1), Operator::new());
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
     add_noise(&cluster, "large", 12, 1 << 20);
     operator.succeeds(&cluster, "backup whole", "");
     send(&cluster, "FLUSHALL");

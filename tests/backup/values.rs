@@ -19,14 +19,17 @@ fn text(cluster: &Cluster, line: &str) -> String {
 /// `VALUES_COUNT` sets the number of keys.
 #[test]
 fn values_return_from_a_full_an_incremental_and_an_offline_backup() {
-    let (mut source, operator) = (Cluster::start(1, 3), Operator::new());
+    let mut source = Cluster::start(1, 3);
+    let operator = Operator::new();
     let values = Values { count: environment_number("VALUES_COUNT", 20_000) };
     send(&source, "CONFIG SET pipeline-order relaxed \n XADD s 1 f v");
     operator.succeeds(&source, "backup streams", "1 stream");
     values.write(&mut source.connect(0));
     send(&source, "SET changed 1 \n SET removed 1 \n SET retyped 1");
+    let library = "#!lua name=own\nredis.register_function('greet', function() return 'hello' end)";
+    source.connect(0).command(&["FUNCTION", "LOAD", library]).expect("a reply");
     operator.succeeds(&source, "backup full", "values and 1 stream");
-    send(&source, "INCR changed \n DEL removed retyped \n XADD retyped 1 f v");
+    send(&source, "EVAL redis.call('INCR',KEYS[1]) 1 changed \n DEL removed retyped \n XADD retyped 1 f v");
     operator.succeeds(&source, "backup later --since full", "values and 2 streams");
     source.kill_all();
     let mut offline = Command::new(binary());
@@ -38,13 +41,15 @@ fn values_return_from_a_full_an_incremental_and_an_offline_backup() {
         operator.succeeds(&target, &format!("restore {files}"), "values and 2 streams");
         values.verify(&mut target.connect(0));
         assert_eq!([text(&target, "GET changed"), text(&target, "TYPE retyped")], ["2", "stream"]);
+        assert_eq!(text(&target, "FCALL greet 0"), "hello");
         assert_eq!(send(&target, "DBSIZE"), Reply::Integer(values.keys() as i64 + 3));
     }
 }
 
 #[test]
 fn a_resumed_restore_names_a_collection_that_a_client_has_changed() {
-    let (source, operator) = (Cluster::start(1, 1), Operator::new());
+    let source = Cluster::start(1, 1);
+    let operator = Operator::new();
     for first in (0..4000).step_by(100) {
         send(
             &source,
@@ -67,7 +72,8 @@ fn a_resumed_restore_names_a_collection_that_a_client_has_changed() {
 
 #[test]
 fn a_merge_returns_the_dead_letters_that_waited_for_a_value_once() {
-    let (cluster, operator) = (Cluster::start(1, 1), Operator::new());
+    let cluster = Cluster::start(1, 1);
+    let operator = Operator::new();
     send(
         &cluster,
         "SET dead v \n XADD jobs 1 n 1 \n XGROUP CREATE jobs g 0 \n XGROUP SETPOLICY jobs g ACKWAIT 60000 DEADLETTER dead",
@@ -75,13 +81,16 @@ fn a_merge_returns_the_dead_letters_that_waited_for_a_value_once() {
     send(&cluster, "XREADGROUP GROUP g c STREAMS jobs > \n XNACK jobs g FATAL IDS 1 1");
     operator.succeeds(&cluster, "backup file", "1 value");
     send(&cluster, "FLUSHALL \n SET dead v");
-    (0..2).for_each(|_| drop(operator.succeeds(&cluster, "restore file --merge", "")));
+    for _ in 0..2 {
+        drop(operator.succeeds(&cluster, "restore file --merge", ""));
+    }
     assert_eq!(send(&cluster, "DEL dead \n XLEN dead"), Reply::Integer(1));
 }
 
 #[test]
 fn patterns_cover_values_a_merge_keeps_live_ones_and_old_locks_do_not_return() {
-    let (cluster, operator) = (Cluster::start(1, 3), Operator::new());
+    let cluster = Cluster::start(1, 3);
+    let operator = Operator::new();
     send(
         &cluster,
         "SET app:count 1 \n SADD app:done 1 2 \n SET app:same 1 \n SET other 1 \n SET lock mine PX 3000",

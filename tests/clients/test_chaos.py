@@ -101,8 +101,9 @@ def test_the_usual_mistakes_are_found_and_each_has_its_fix(port: int, tmp_path: 
         ("acknowledges-first", "--faults kill-program", "no_result", "Write the result first"),
         ("drops-claimed", "--faults kill-program", "no_result", "also for claimed jobs"),
         ("never-claims", "--faults kill-program", "never_acknowledged", "XAUTOCLAIM orders billing"),
-        ("skips-odd", "--faults lost-reply", "never_acknowledged", "MAXDELIVER"),
-        ("fails-all", "--faults lost-reply", "dead_lettered", "until MAXDELIVER was reached"),
+        # A new leader holds the leases for 15 s, and a busy machine may elect one.
+        ("skips-odd", "--faults lost-reply --settle 20s", "never_acknowledged", "MAXDELIVER"),
+        ("fails-all", "--faults lost-reply --settle 20s", "dead_lettered", "until MAXDELIVER was reached"),
         ("repeats-results", "--faults kill-program", "written_twice", "XADD invoices IDMP"),
         ("starts-at-the-end", "--faults kill-program", "never_received", "do not send XGROUP SETID"),
         ("has-no-timeout", "--faults pause --max-stall 2800ms", "stalled", "a timeout of at most 3 s"),
@@ -150,6 +151,7 @@ def test_values_and_messages_do_not_confuse_the_verdict(port: int, tmp_path: pat
         client = redis.Redis(port=port, protocol=2, **PATIENT)
         client.xadd("replaced", {"n": 1})
         client.set("replaced", "text")
+        client.pipeline().rpush("jobs", "a", "b").lpop("jobs").hincrby("counts", "done").execute()
         subscriber = client.connection_pool.get_connection()
         subscriber.send_command("SUBSCRIBE", "a", "b")
         assert [subscriber.read_response()[0] for _ in range(2)] == [b"subscribe"] * 2
@@ -160,8 +162,9 @@ def test_values_and_messages_do_not_confuse_the_verdict(port: int, tmp_path: pat
         output = run.communicate(timeout=TIMEOUT)[0]
     # An XADD that was paired with a message, or with no reply, would not count.
     assert run.returncode == 0 and "wrote 2 entries" in output, output
-    limits = json.loads((tmp_path / "r.json").read_text())["program"]["not_checked"]
-    assert {"values and locks", "pub/sub messages"} <= {text.split(",")[0] for text in limits}
+    report = json.loads((tmp_path / "r.json").read_text())
+    assert report["rivermark"]["values"] == 3
+    assert "pub/sub messages" in {text.split(",")[0] for text in report["program"]["not_checked"]}
 
 
 def test_the_fixture_and_the_workflow_of_the_manual(port: int, tmp_path: pathlib.Path) -> None:

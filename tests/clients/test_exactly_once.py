@@ -84,8 +84,8 @@ def test_chaos_finds_one_invoice_for_each_order(tmp_path: Path) -> None:
     # With --unique a second invoice is a finding, and with --results a missing one.
     assert report["program"]["findings"] == []
     assert len(confirmed) > 100 and set(confirmed.values()) == {1}
+    assert report["rivermark"]["values"] > 100
     assert [text.split(",")[0].split(";")[0] for text in report["program"]["not_checked"]] == [
         "events that the program dropped without sending them",
-        "values and locks",
         "how long the program stalled",
     ]

@@ -1,7 +1,4 @@
-"""faststream[redis]: subscribers of streams, with and without groups, channels, and requests with replies.
-
-Not used: its lists, which need BLPOP.
-"""
+"""faststream[redis]: subscribers of streams, with and without groups, channels, and requests with replies."""
 
 import asyncio
 import collections

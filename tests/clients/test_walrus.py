@@ -1,8 +1,4 @@
-"""walrus: streams, consumer groups, time series, and the containers for values.
-
-Not used: its locks, rate limits and models, which need its own Lua scripts.
-Creating a Database registers its scripts, but sends nothing.
-"""
+"""walrus: streams, consumer groups, time series, and the containers for values."""
 
 import collections
 import datetime
@@ -119,6 +115,7 @@ def test_containers_for_values(shared_cluster, key):
     assert cache.get("answer") == {"n": 42}
 
 
-def test_a_lock_with_a_script_of_its_own_is_refused_plainly(shared_cluster, key):
-    with pytest.raises(redis.ResponseError, match="runs only the lock scripts of known libraries"):
-        database(shared_cluster, 0).lock(key).acquire()
+def test_a_lock_with_scripts_of_its_own(shared_cluster, key):
+    first, second = (database(shared_cluster, node).lock(f"{{{key}}}") for node in (0, 1))
+    assert first.acquire() and not second.acquire(block=False)
+    assert first.release() and second.acquire(block=False)

@@ -230,7 +230,9 @@ fn a_blocked_reader_stays_within_its_budget() {
     wait_for_blocked(&cluster, 2, 1);
     let mut writer = cluster.connect(0);
     let entries = ["MULTI", "XADD b3 1-0 n 1", "XADD b3 2-0 n 2", "XADD b3 3-0 n 3", "EXEC"];
-    entries.into_iter().for_each(|command| drop(ask(&mut writer, command)));
+    for command in entries.into_iter() {
+        drop(ask(&mut writer, command));
+    }
     assert_eq!(counts(&reader.reply().expect("woken")), [("b3".to_owned(), 2)]);
     let read = ask(&mut reader, &budgeted("MAXCOUNT 2", &keys));
     assert_eq!(counts(&read), [("b3".to_owned(), 1)]);
@@ -277,13 +279,18 @@ fn a_long_outage_ends_without_noauth_and_a_router_keeps_its_clients() {
     let mut cluster = Cluster::start_with(3, 1, "retry-ms-max = 60000");
     let mut of_router = Connection::open(cluster.start_router()).expect("it listens");
     run(&mut of_router, "XGROUP CREATE s g 0 MKSTREAM");
-    let (mut idle, mut consumer) = (cluster.connect(0), cluster.connect(0));
-    (1..3).for_each(|node| cluster.signal(node, Signal::STOP));
+    let mut idle = cluster.connect(0);
+    let mut consumer = cluster.connect(0);
+    for node in 1..3 {
+        cluster.signal(node, Signal::STOP);
+    }
     consumer.send(b"XREADGROUP GROUP g c BLOCK 0 STREAMS s >\r\n").expect("sent");
     cluster.wait_until("the node closes its connections", |_| idle.command(&["PING"]).is_err());
     // The router may notice the outage a little later.
     std::thread::sleep(Duration::from_secs(2));
-    (1..3).for_each(|node| cluster.signal(node, Signal::CONT));
+    for node in 1..3 {
+        cluster.signal(node, Signal::CONT);
+    }
     let reply = consumer.reply().expect("a reply");
     assert!(is_error(&reply, "UNBLOCKED"), "{reply:?}");
     assert_eq!(run(&mut of_router, "XLEN s"), Reply::Integer(0));

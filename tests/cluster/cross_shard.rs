@@ -30,7 +30,7 @@ impl Drop for StopOnDrop<'_> {
 
 #[derive(Default)]
 struct Clients {
-    /// They write only around each kill, which keeps the streams short.
+    /// The clients write only around each kill, which keeps the streams short.
     is_paused: AtomicBool,
     is_done: AtomicBool,
     sent: AtomicU64,
@@ -80,7 +80,9 @@ fn count_tokens(connection: &mut Connection) -> BTreeMap<u64, usize> {
         let token = |entry: &Reply| entry.items()[1].items()[1].text()?.parse().ok();
         let tokens: BTreeSet<u64> = entries.items().iter().filter_map(token).collect();
         assert_eq!(tokens.len(), entries.items().len(), "s{stream} has an entry twice");
-        tokens.into_iter().for_each(|token| *counts.entry(token).or_default() += 1);
+        for token in tokens.into_iter() {
+            *counts.entry(token).or_default() += 1;
+        }
     }
     counts
 }
@@ -88,13 +90,16 @@ fn count_tokens(connection: &mut Connection) -> BTreeMap<u64, usize> {
 #[test]
 fn transactions_are_all_or_nothing_whichever_leader_dies() {
     let kills = environment_number("ACROSS_KILLS", 3) as usize;
-    let (mut cluster, clients) = (Cluster::start(3, 3), &Clients::default());
+    let mut cluster = Cluster::start(3, 3);
+    let clients = &Clients::default();
     let acknowledged: Vec<u64> = std::thread::scope(|scope| {
         let stop = StopOnDrop(&clients.is_done);
         let ports = (0..CLIENTS).map(|client| cluster.port(client % 3)).enumerate();
         let writers: Vec<_> =
             ports.map(|(first, port)| scope.spawn(move || clients.write(port, first))).collect();
-        (0..kills).for_each(|kill| clients.kill_a_leader(&mut cluster, 1 + kill % 3));
+        for kill in 0..kills {
+            clients.kill_a_leader(&mut cluster, 1 + kill % 3);
+        }
         drop(stop);
         writers.into_iter().flat_map(|writer| writer.join().expect("no panic")).collect()
     });

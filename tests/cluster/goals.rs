@@ -86,7 +86,9 @@ fn a_cluster_grows_and_shrinks_under_load_and_survives_the_loss_of_a_zone() {
         let _stop = StopOnDrop(&is_over);
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
-                ports.iter().for_each(|port| _ = http_get(*port, "/servingz").expect("it serves throughout"));
+                for port in ports.iter() {
+                    http_get(*port, "/servingz").expect("it serves throughout");
+                }
                 std::thread::sleep(Duration::from_millis(50));
             }
         });
@@ -114,7 +116,9 @@ fn a_goal_outlives_its_command_and_all_nodes_and_moves_at_the_set_rate() {
     }
     // Without their logs, the leaders have to send snapshots.
     for _ in 0..2 {
-        (0..3).for_each(|node| save(&cluster, node));
+        for node in 0..3 {
+            save(&cluster, node);
+        }
         ok(&mut connection, "XADD large * f v");
     }
     let new =
@@ -130,9 +134,13 @@ fn a_goal_outlives_its_command_and_all_nodes_and_moves_at_the_set_rate() {
     assert!(cluster.metric(0, "rivermark_goal_steps_left") >= 2.0);
     assert!(http_get(cluster.http_port(0), "/readyz").is_ok(), "the outgoing replica may lead");
 
-    (0..3).for_each(|node| cluster.kill(node));
+    for node in 0..3 {
+        cluster.kill(node);
+    }
     ok(&mut Connection::open(new.port).expect("it listens"), "CONFIG SET move-mib-per-second 0");
-    (0..3).for_each(|node| cluster.start_again(node));
+    for node in 0..3 {
+        cluster.start_again(node);
+    }
     cluster.wait_until("the goal is reached", |cluster| ids(&cluster.status(0)) == [1, 2, 4]);
     cluster.assert_replicas_agree();
 }
@@ -191,7 +199,9 @@ fn a_shard_without_a_majority_takes_no_other_node_out_of_service() {
     let mut cluster = Cluster::start(5, 4);
     cluster.wait_until("all nodes serve", |cluster| (0..5).all(|node| is_serving(cluster.http_port(node))));
     // Shard 0 is on the other three.
-    (3..5).for_each(|node| cluster.kill(node));
+    for node in 3..5 {
+        cluster.kill(node);
+    }
     cluster.wait_until("the node is not ready", |cluster| http_get(cluster.http_port(0), "/readyz").is_err());
     assert!((0..3).all(|node| is_serving(cluster.http_port(node))));
     cluster.kill(2);
@@ -213,13 +223,16 @@ fn leaders_are_spread_at_once_and_users_are_sent_only_when_they_change() {
     assert!(started.elapsed() < Duration::from_secs(20));
 
     let mut connection = cluster.connect(0);
-    (0..10).for_each(|user| _ = ok(&mut connection, &format!("ACL SETUSER u{user} ~{}", "k".repeat(15_000))));
+    for user in 0..10 {
+        ok(&mut connection, &format!("ACL SETUSER u{user} ~{}", "k".repeat(15_000)));
+    }
     let received =
         || (0..3).map(|node| cluster.metric(node, "rivermark_topology_received_bytes_total")).sum::<f64>();
     cluster.assert_replicas_agree();
     let before = received();
-    (1..=20)
-        .for_each(|count| _ = ok(&mut connection, &format!("CONFIG SET stream-node-max-entries {count}")));
+    for count in 1..=20 {
+        ok(&mut connection, &format!("CONFIG SET stream-node-max-entries {count}"));
+    }
     assert!(received() - before < 150_000.0, "{} bytes for twenty epochs", received() - before);
 }
 
@@ -234,7 +247,8 @@ fn no_cluster_is_bootstrapped_while_the_discovery_name_may_lead_to_another() {
             config.extend([("discovery-name".to_owned(), name), ("bootstrap-delay-ms".to_owned(), 0.into())]);
         })
     };
-    let (waiting, alone) = (start_alone(Some(&member)), start_alone(None));
+    let waiting = start_alone(Some(&member));
+    let alone = start_alone(None);
     let reason = || http_get(waiting.http_port, "/readyz").expect_err("it has no cluster").to_string();
     cluster.wait_until("the other one has bootstrapped", |_| is_serving(alone.http_port));
     cluster.wait_until("it has found the member", |_| reason().contains("belongs to cluster"));

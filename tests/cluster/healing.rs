@@ -80,12 +80,15 @@ fn three_of_six_nodes_die_one_after_another_and_no_shard_stops() {
 #[test]
 fn an_isolated_node_answers_its_clients_and_then_closes_their_connections() {
     let cluster = Cluster::start_with(3, 1, "retry-ms-max = 1000");
-    let (mut writer, mut reader) = (cluster.connect(0), cluster.connect(0));
+    let mut writer = cluster.connect(0);
+    let mut reader = cluster.connect(0);
     ok(&mut writer, "XADD orders * f v");
     std::thread::scope(|scope| {
         let blocked = scope.spawn(|| reader.command(&["XREAD", "BLOCK", "0", "STREAMS", "orders", "$"]));
         std::thread::sleep(Duration::from_millis(200));
-        (1..3).for_each(|node| cluster.kill(node));
+        for node in 1..3 {
+            cluster.kill(node);
+        }
         let reply = run(&mut writer, "XADD orders * f v");
         assert!(is_error(&reply, "CLUSTERDOWN") || is_error(&reply, "TIMEOUT"), "{reply:?}");
         cluster.wait_until("the connection is closed", |_| writer.command(&["PING"]).is_err());

@@ -31,7 +31,8 @@ fn copy(from: &Path, to: &Path) {
 /// earlier copy. Node 0, which alone has the write, stays down.
 fn lose_a_write(cluster: &mut Cluster, write: impl FnOnce(&Cluster)) {
     cluster.wait_until_healthy();
-    let (restored, kept) = (cluster.data().join("node-2"), cluster.data().join("copy"));
+    let restored = cluster.data().join("node-2");
+    let kept = cluster.data().join("copy");
     cluster.kill(2);
     cluster.signal(1, Signal::STOP);
     copy(&restored, &kept);
@@ -108,7 +109,8 @@ fn lost_writes_are_reported_until_their_file_is_removed_and_can_be_sent_again() 
     cluster.kill(0);
     cluster.restart(0);
     cluster.wait_until("the loss is reported after a restart", is_the_only_finding);
-    let (status, found) = (cluster.status(0), finding(&cluster, "writes-lost").expect("reported"));
+    let status = cluster.status(0);
+    let found = finding(&cluster, "writes-lost").expect("reported");
     let file = status["nodes"][0]["lost_files"][0]["path"].as_str().expect("a path");
     assert_eq!((&found["shard"], &found["node"]), (&1.into(), &1.into()));
     assert!(found["advice"].as_str().expect("text").contains(&format!("rivermark lost-writes {file}")));

@@ -46,7 +46,8 @@ fn leader(cluster: &Cluster) -> u16 {
 #[test]
 fn a_stream_of_ten_times_the_memory_is_read_changed_and_sent_to_replicas() {
     let mut cluster = start(MIB);
-    let (mut stream, mut random) = (Stream::new("large"), StdRng::seed_from_u64(1));
+    let mut stream = Stream::new("large");
+    let mut random = StdRng::seed_from_u64(1);
     stream.add(&cluster, 8000);
     // First, because a leader estimates how much log it keeps from the mean size of its log entries.
     follower_returns(&mut cluster, &mut stream);
@@ -58,9 +59,11 @@ fn a_stream_of_ten_times_the_memory_is_read_changed_and_sent_to_replicas() {
 }
 
 fn read_and_change(cluster: &Cluster, stream: &mut Stream, group: &str, random: &mut StdRng) {
-    let (mut connection, key) = (cluster.connect(1), stream.key);
+    let mut connection = cluster.connect(1);
+    let key = stream.key;
     for _ in 0..20 {
-        let (from, count) = (random.random_range(1..=stream.last), random.random_range(1..100));
+        let from = random.random_range(1..=stream.last);
+        let count = random.random_range(1..100);
         let forwards = ok(&mut connection, &format!("XRANGE {key} {from} + COUNT {count}"));
         stream.assert_entries(&forwards, stream.live.range(from..).take(count));
         let backwards = ok(&mut connection, &format!("XREVRANGE {key} {from} - COUNT {count}"));
@@ -106,7 +109,9 @@ fn follower_returns(cluster: &mut Cluster, stream: &mut Stream) {
     // More than the log that a leader keeps behind its snapshot.
     let missed = 3000;
     stream.add(cluster, missed);
-    (0..NODES).filter(|node| *node != away).for_each(|node| save(cluster, node));
+    for node in (0..NODES).filter(|node| *node != away) {
+        save(cluster, node);
+    }
     cluster.wait_until("the log that it needs is purged", |cluster| {
         let is_purged = |node| cluster.metric(node, "rivermark_replica_log_bytes") < (2 * MIB) as f64;
         (0..NODES).filter(|node| *node != away).all(is_purged)
@@ -119,7 +124,8 @@ fn follower_returns(cluster: &mut Cluster, stream: &mut Stream) {
 
 fn leader_dies_while_a_replica_is_filled(cluster: &mut Cluster, stream: &Stream) {
     let dying = leader(cluster);
-    let (new, other) = ((dying + 1) % NODES, (dying + 2) % NODES);
+    let new = (dying + 1) % NODES;
+    let other = (dying + 2) % NODES;
     let stored = history_bytes(cluster, dying);
     let load = Load::start(2, &[cluster.port(other)]);
     cluster.kill(new);

@@ -243,8 +243,12 @@ fn limits_and_ids_are_in_snapshots() {
         before.iter().all(|(replica, applied)| snapshots.get(replica) >= Some(applied))
     });
     cluster.kill_all();
-    (0..NODES).for_each(|node| cluster.start_again(node));
-    (0..NODES).for_each(|node| cluster.wait_for_service(node));
+    for node in 0..NODES {
+        cluster.start_again(node);
+    }
+    for node in 0..NODES {
+        cluster.wait_for_service(node);
+    }
     kept.check(&mut cluster.connect(1));
 }
 

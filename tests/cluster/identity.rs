@@ -14,7 +14,9 @@ const THREE: [usize; 3] = [1, 2, 3];
 /// A cluster that began with node 1, which now holds nothing.
 fn grown_from_one_node() -> Site {
     let mut site = Site::bootstrap(&[1]);
-    [2, 3].into_iter().for_each(|node| site.add(node, 1));
+    for node in [2, 3].into_iter() {
+        site.add(node, 1);
+    }
     site.operate(2, &["drain", "1"]);
     site.operate(2, &["undrain", "1"]);
     site
@@ -41,11 +43,21 @@ fn the_only_initial_node_rejoins_after_a_lost_disk() {
 #[test]
 fn all_three_initial_nodes_rejoin_after_losing_their_disks() {
     let mut site = Site::bootstrap(&THREE);
-    (4..=6).for_each(|node| site.add(node, 1));
-    ["1", "2", "3"].into_iter().for_each(|node| site.operate(4, &["drain", node]));
-    ["1", "2", "3"].into_iter().for_each(|node| site.operate(4, &["undrain", node]));
-    THREE.into_iter().for_each(|node| site.lose_disk(node));
-    THREE.into_iter().for_each(|node| site.start(node));
+    for node in 4..=6 {
+        site.add(node, 1);
+    }
+    for node in ["1", "2", "3"].into_iter() {
+        site.operate(4, &["drain", node]);
+    }
+    for node in ["1", "2", "3"].into_iter() {
+        site.operate(4, &["undrain", node]);
+    }
+    for node in THREE.into_iter() {
+        site.lose_disk(node);
+    }
+    for node in THREE.into_iter() {
+        site.start(node);
+    }
     site.wait_until_healthy(1);
     site.assert_orders(1, 1);
 }
@@ -53,11 +65,15 @@ fn all_three_initial_nodes_rejoin_after_losing_their_disks() {
 #[test]
 fn nodes_with_data_keep_serving_beside_a_cluster_that_was_bootstrapped_while_they_were_down() {
     let mut site = grown_from_one_node();
-    [2, 3].into_iter().for_each(|node| site.kill(node));
+    for node in [2, 3].into_iter() {
+        site.kill(node);
+    }
     site.lose_disk(1);
     site.start(1);
     site.wait_until_healthy(1);
-    [2, 3].into_iter().for_each(|node| site.start(node));
+    for node in [2, 3].into_iter() {
+        site.start(node);
+    }
     site.wait_until("node 1 names the other cluster", |site| {
         let status = site.status(1);
         status["healthy"] == false && status["findings"].to_string().contains("cluster-conflict")
@@ -101,9 +117,13 @@ fn all_nodes_change_their_addresses_at_once_even_to_each_others() {
     let mut site = Site::bootstrap(&THREE);
     site.add(4, 1);
     for step in [1, 3] {
-        (1..=4).for_each(|node| site.kill(node));
+        for node in 1..=4 {
+            site.kill(node);
+        }
         site.ports.rotate_left(step);
-        (1..=4).for_each(|node| site.start(node));
+        for node in 1..=4 {
+            site.start(node);
+        }
         site.wait_until_healthy(4);
         site.wait_until("node 4 has recorded its address", |site| {
             site.status(1)["nodes"][3]["http_address"] == site.http(4)
@@ -118,19 +138,30 @@ fn a_running_router_follows_nodes_that_swap_their_addresses() {
     let mut site = Site::bootstrap(&THREE);
     site.start_with(4, &["--role=router"]);
     site.wait_until("the router is ready", |site| site.unready(4).is_none());
-    THREE.into_iter().for_each(|node| site.kill(node));
+    for node in THREE.into_iter() {
+        site.kill(node);
+    }
     site.ports[..3].rotate_left(1);
-    THREE.into_iter().for_each(|node| site.start(node));
+    for node in THREE.into_iter() {
+        site.start(node);
+    }
     site.wait_until_healthy(4);
     site.assert_orders(4, 1);
 }
 
 #[test]
 fn a_copy_stops_beside_the_original_and_runs_once_it_is_forked() {
-    let (mut original, mut copy) = (Site::bootstrap(&THREE), Site::new(&THREE));
-    THREE.into_iter().for_each(|node| original.kill(node));
-    THREE.into_iter().for_each(|node| copy.copy_from(&original, node));
-    THREE.into_iter().for_each(|node| original.start(node));
+    let mut original = Site::bootstrap(&THREE);
+    let mut copy = Site::new(&THREE);
+    for node in THREE.into_iter() {
+        original.kill(node);
+    }
+    for node in THREE.into_iter() {
+        copy.copy_from(&original, node);
+    }
+    for node in THREE.into_iter() {
+        original.start(node);
+    }
     original.wait_until_healthy(1);
     let epoch = original.status(1)["epoch"].clone();
     for node in THREE {
@@ -144,7 +175,9 @@ fn a_copy_stops_beside_the_original_and_runs_once_it_is_forked() {
 
     assert!(String::from_utf8_lossy(&fork(&original, &THREE).stderr).contains("must be stopped"));
     assert!(fork(&copy, &THREE).status.success() && fork(&copy, &THREE).status.success());
-    THREE.into_iter().for_each(|node| copy.start(node));
+    for node in THREE.into_iter() {
+        copy.start(node);
+    }
     copy.wait_until_healthy(1);
     copy.add_order(1);
     // The new disk gets the fork's metadata log, which begins with the original's id.
@@ -160,8 +193,11 @@ fn a_copy_stops_beside_the_original_and_runs_once_it_is_forked() {
 
 #[test]
 fn a_fork_without_one_node_neither_counts_nor_recruits_the_originals() {
-    let (mut original, mut copy) = (Site::bootstrap(&THREE), Site::new(&THREE));
-    THREE.into_iter().for_each(|node| original.kill(node));
+    let mut original = Site::bootstrap(&THREE);
+    let mut copy = Site::new(&THREE);
+    for node in THREE.into_iter() {
+        original.kill(node);
+    }
     for node in [1, 2] {
         copy.copy_from(&original, node);
         assert!(fork(&copy, &[node]).status.success());
@@ -176,14 +212,17 @@ fn a_fork_without_one_node_neither_counts_nor_recruits_the_originals() {
     original.wait_until("node 3 refuses the fork", |site| {
         site.unready(3).is_some_and(|why| why.contains("it is a fork"))
     });
-    [1, 2].into_iter().for_each(|node| original.start(node));
+    for node in [1, 2].into_iter() {
+        original.start(node);
+    }
     original.wait_until("node 3 is ready", |site| site.unready(3).is_none());
     assert_eq!(original.status(3)["cluster_id"], original.status(1)["cluster_id"]);
 }
 
 #[test]
 fn a_node_that_advertises_its_old_address_says_so_and_stops_when_another_process_takes_it() {
-    let (mut site, mut moved) = (Site::bootstrap(&THREE), Site::new(&THREE));
+    let mut site = Site::bootstrap(&THREE);
+    let mut moved = Site::new(&THREE);
     site.kill(3);
     let listen = format!("--rpc-address=127.0.0.1:{}", moved.ports[2][1]);
     (moved.ports[0], moved.ports[1], moved.ports[2][1]) = (site.ports[0], site.ports[1], site.ports[2][1]);
@@ -198,7 +237,8 @@ fn a_node_that_advertises_its_old_address_says_so_and_stops_when_another_process
 
 #[test]
 fn a_replaced_machine_stops_while_its_replacement_runs() {
-    let (mut site, mut former) = (Site::bootstrap(&THREE), Site::new(&THREE));
+    let mut site = Site::bootstrap(&THREE);
+    let mut former = Site::new(&THREE);
     site.kill(3);
     fs::rename(site.data(3), former.data(3)).expect("the directories are ours");
     former.ports = site.ports;
@@ -214,8 +254,11 @@ fn a_replaced_machine_stops_while_its_replacement_runs() {
 
 #[test]
 fn a_directory_of_a_cluster_at_other_addresses_stops_its_node_and_is_joined_by_none() {
-    let (mut site, mut other) = (Site::bootstrap(&THREE), Site::bootstrap(&THREE));
-    THREE.into_iter().for_each(|node| other.kill(node));
+    let mut site = Site::bootstrap(&THREE);
+    let mut other = Site::bootstrap(&THREE);
+    for node in THREE.into_iter() {
+        other.kill(node);
+    }
     site.kill(2);
     let own = site.data(2).with_extension("own");
     fs::rename(site.data(2), &own).expect("the directory is ours");
@@ -225,20 +268,25 @@ fn a_directory_of_a_cluster_at_other_addresses_stops_its_node_and_is_joined_by_n
 
     site.kill(1);
     site.lose_disk(3);
-    [2, 3].into_iter().for_each(|node| site.start(node));
+    for node in [2, 3].into_iter() {
+        site.start(node);
+    }
     site.wait_until("node 3 distrusts node 2", |site| {
         site.unready(3).is_some_and(|why| why.contains("wrong data directory"))
     });
     site.lose_disk(2);
     fs::rename(&own, site.data(2)).expect("the directory is ours");
-    [1, 2].into_iter().for_each(|node| site.start(node));
+    for node in [1, 2].into_iter() {
+        site.start(node);
+    }
     site.wait_until_healthy(1);
     site.assert_orders(3, 1);
 }
 
 #[test]
 fn a_node_of_another_cluster_is_not_added() {
-    let (site, other) = (Site::bootstrap(&[1]), Site::bootstrap(&[2]));
+    let site = Site::bootstrap(&[1]);
+    let other = Site::bootstrap(&[2]);
     let refused = site.run(1, &["cluster", "add-node", &other.http(2)]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("belongs to another cluster"), "{refused:?}");
     assert_eq!(site.status(1)["nodes"].as_array().map(Vec::len), Some(1));

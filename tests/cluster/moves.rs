@@ -18,7 +18,8 @@ fn begin_large_rename(mover: &mut Connection, other: &mut Connection) {
 }
 
 pub fn assert_commands_wait_for_a_stream(cluster: &Cluster) {
-    let (mut mover, mut other) = (cluster.connect(0), cluster.connect(1));
+    let mut mover = cluster.connect(0);
+    let mut other = cluster.connect(1);
     for (lines, length) in [
         (&["XADD b * n 1"][..], ENTRIES + 1),
         (&["FLUSHALL"], 0),
@@ -40,7 +41,9 @@ pub fn assert_commands_wait_for_a_stream(cluster: &Cluster) {
 fn commands_for_the_new_key_wait_for_the_stream_and_others_do_not() {
     let cluster = Cluster::start(3, 3);
     assert_commands_wait_for_a_stream(&cluster);
-    let (mut mover, mut waiting, mut other) = (cluster.connect(0), cluster.connect(1), cluster.connect(1));
+    let mut mover = cluster.connect(0);
+    let mut waiting = cluster.connect(1);
+    let mut other = cluster.connect(1);
     let overtakes = |_| {
         begin_large_rename(&mut mover, &mut other);
         waiting.send(b"XADD b * n 1\r\n").expect("sent");
@@ -57,7 +60,8 @@ fn commands_for_the_new_key_wait_for_the_stream_and_others_do_not() {
 
 #[test]
 fn a_stream_that_is_renamed_in_circles_is_seen_once_and_escapes_no_deletion() {
-    let (cluster, is_over) = (Cluster::start(3, 3), &AtomicBool::new(false));
+    let cluster = Cluster::start(3, 3);
+    let is_over = &AtomicBool::new(false);
     let mut observer = cluster.connect(2);
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(is_over);

@@ -52,10 +52,12 @@ fn a_command_does_not_overtake_one_for_a_shard_that_stalls() {
         [("default", "XACK b g 1", "XPENDING b g"), ("strict", "XADD b * n 1", "XLEN b")]
     {
         let [jobs_leader, results_leader, _] = leaders(&cluster);
-        let (mut worker, mut observer) = (cluster.connect(jobs_leader), cluster.connect(jobs_leader));
+        let mut worker = cluster.connect(jobs_leader);
+        let mut observer = cluster.connect(jobs_leader);
         assert!(!run(&mut worker, &format!("CONFIG SET pipeline-order {order}")).is_error());
         run(&mut worker, "DEL c");
-        let (before, deadline) = (run(&mut observer, observed), Instant::now() + Duration::from_secs(30));
+        let before = run(&mut observer, observed);
+        let deadline = Instant::now() + Duration::from_secs(30);
         cluster.signal(results_leader, Signal::STOP);
         worker.send(format!("XADD c * job 1\r\n{second}\r\n").as_bytes()).expect("sent");
         while run(&mut observer, observed) == before && Instant::now() < deadline {}
@@ -73,7 +75,7 @@ fn a_command_does_not_overtake_one_for_a_shard_that_stalls() {
     }
 }
 
-/// Those of shards 1 and 2.
+/// The log entries of shards 1 and 2.
 fn log_entries(cluster: &Cluster) -> u64 {
     let status = cluster.status(0);
     let longest = |shard: usize| {
@@ -154,9 +156,12 @@ fn with_a_shard_down_a_refusal_means_that_nothing_was_changed() {
         .find(|shard| !victims.iter().all(|node| all[*shard].contains(node)))
         .expect("a shard is left");
     let mut client = cluster.connect(0);
-    let (here, away) = (key_in(&mut client, alive as i64, 5), key_in(&mut client, 2, 5));
+    let here = key_in(&mut client, alive as i64, 5);
+    let away = key_in(&mut client, 2, 5);
     deliver_jobs(&mut client, &here, 1);
-    victims.iter().for_each(|node| cluster.kill(*node));
+    for node in victims.iter() {
+        cluster.kill(*node);
+    }
     cluster.wait_until("the other shard serves", |cluster| {
         !run(&mut cluster.connect(0), &format!("XLEN {here}")).is_error()
     });
@@ -192,14 +197,17 @@ fn with_a_shard_down_a_refusal_means_that_nothing_was_changed() {
         Reply::Integer(1),
         "the connection serves again"
     );
-    victims.iter().for_each(|node| cluster.restart(*node));
+    for node in victims.iter() {
+        cluster.restart(*node);
+    }
 }
 
 #[test]
 fn a_full_shard_refuses_cross_shard_writes() {
     let cluster = Cluster::start(3, 3);
     let [full_leader, other_leader, _] = leaders(&cluster);
-    let (mut client, value) = (cluster.connect(other_leader), "x".repeat(100_000));
+    let mut client = cluster.connect(other_leader);
+    let value = "x".repeat(100_000);
     run(&mut client, &format!("XADD c * v {value}"));
     run(&mut cluster.connect(full_leader), "CONFIG SET maxmemory 1mb");
     cluster.wait_until("the shard is full", |_| {
@@ -227,7 +235,9 @@ fn concurrent_moves_neither_share_free_memory_nor_count_twice() {
     for (copier, key) in &mut copiers {
         copier.send(format!("COPY {} {key}\r\n", keys[0]).as_bytes()).expect("sent");
     }
-    copiers.iter_mut().for_each(|(copier, _)| drop(copier.reply().expect("a reply")));
+    for (copier, _) in copiers.iter_mut() {
+        drop(copier.reply().expect("a reply"));
+    }
     assert!(matches!(run(&mut client, "DBSIZE"), Reply::Integer(1..=2)), "only one copy of 40 MB fits");
     run(&mut client, &format!("DEL {}", keys[1..].join(" ")));
     run(&mut client, "CONFIG SET maxmemory 60mb");
@@ -235,9 +245,11 @@ fn concurrent_moves_neither_share_free_memory_nor_count_twice() {
     cluster.wait_until("writes are taken", |_| !run(&mut client, &add).is_error());
     let mut mover = cluster.connect(0);
     mover.send(format!("RENAME {} {}\r\n", keys[0], keys[1]).as_bytes()).expect("sent");
-    let (mut sent, mut refused) = (0, 0);
+    let mut sent = 0;
+    let mut refused = 0;
     while !mover.has_input() {
-        (sent, refused) = (sent + 1, refused + u32::from(run(&mut client, &add).is_error()));
+        sent += 1;
+        refused += u32::from(run(&mut client, &add).is_error());
     }
     // Between its arrival and the sender's next commit, the stream is at both shards.
     assert!(refused <= sent / 2, "{refused} of {sent} writes to another key were refused");

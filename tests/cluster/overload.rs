@@ -21,7 +21,8 @@ fn expect(connection: &mut Connection, words: &[&str]) -> Reply {
 
 /// Adds an entry with a value of this size, and keeps the stream at this length.
 fn add(connection: &mut Connection, key: &str, length_max: usize, value_bytes: usize) {
-    let (length_max, value) = (length_max.to_string(), "x".repeat(value_bytes));
+    let length_max = length_max.to_string();
+    let value = "x".repeat(value_bytes);
     expect(connection, &["XADD", key, "MAXLEN", &length_max, "*", "value", &value]);
 }
 
@@ -41,7 +42,9 @@ fn resident_mib(pid: u32) -> usize {
 fn only_a_client_that_exceeds_its_output_buffer_limit_is_disconnected() {
     let cluster = Cluster::start(1, 1);
     let mut connection = cluster.connect(0);
-    (0..32).for_each(|_| add(&mut connection, "big", 32, MIB));
+    for _ in 0..32 {
+        add(&mut connection, "big", 32, MIB);
+    }
     // The hard limit applies at once, the soft limit after a second.
     for (number, limit) in [(1, "normal 4mb 0 0"), (2, "normal 0 1mb 1")] {
         expect(&mut connection, &["CONFIG", "SET", "client-output-buffer-limit", limit]);
@@ -82,7 +85,9 @@ fn an_idle_node_releases_the_memory_of_deleted_streams() {
     let cluster = Cluster::start(1, 1);
     let mut connection = cluster.connect(0);
     // This is too little for a snapshot, whose thread would release memory when it exits.
-    (0..48).for_each(|_| add(&mut connection, "big", 48, MIB));
+    for _ in 0..48 {
+        add(&mut connection, "big", 48, MIB);
+    }
     let full = resident_mib(cluster.pid(0));
     expect(&mut connection, &["DEL", "big"]);
     let deleted = Instant::now();
@@ -98,12 +103,16 @@ fn large_reads_stay_in_order_and_only_clients_that_do_not_read_are_evicted() {
     let cluster = Cluster::start(3, 3);
     let mut connection = cluster.connect(0);
     for key in ["a", "b", "c"] {
-        (0..8).for_each(|_| add(&mut connection, key, 8, MIB));
+        for _ in 0..8 {
+            add(&mut connection, key, 8, MIB);
+        }
     }
     expect(&mut connection, &["CONFIG", "SET", "maxmemory-clients", "4mb"]);
     let before = resident_mib(cluster.pid(0));
     let mut silent = [cluster.connect(0), cluster.connect(0)];
-    silent.iter_mut().for_each(|silent| silent.send(&b"XRANGE a - +\r\n".repeat(60)).expect("sent"));
+    for silent in silent.iter_mut() {
+        silent.send(&b"XRANGE a - +\r\n".repeat(60)).expect("sent");
+    }
     cluster.wait_until("the silent clients have replies", |_| {
         silent.iter().all(|silent| silent.stream().peek(&mut [0]).is_ok())
     });
@@ -133,7 +142,9 @@ fn a_paused_follower_does_not_fill_the_memory_of_its_leader() {
     let follower = (leader + 1) % 3;
     let mut connection = cluster.connect(leader);
     // The memory that a node needs for this load while all followers are up.
-    (0..64).for_each(|_| add(&mut connection, "much", 4, MIB));
+    for _ in 0..64 {
+        add(&mut connection, "much", 4, MIB);
+    }
     let before = resident_mib(cluster.pid(leader));
     cluster.signal(follower, Signal::STOP);
     for _ in 0..WRITTEN_MIB {
@@ -185,7 +196,8 @@ fn replies_stay_in_order_after_offloaded_transactions() {
     for (node, more, end) in
         [(0, 0, "EXEC"), (0, 1, "EXEC"), (1, 1, "EXEC"), (2, 1, "EXEC"), (2, 1, "DISCARD")]
     {
-        let (mut connection, count) = (cluster.connect(node), LIGHT_TRANSACTION_COMMANDS_MAX + more);
+        let mut connection = cluster.connect(node);
+        let count = LIGHT_TRANSACTION_COMMANDS_MAX + more;
         expect(&mut connection, &["MULTI"]);
         connection
             .send(&[&add.repeat(count)[..], &encode(&[end]), &encode(&["XLEN", "s"])].concat())
@@ -210,7 +222,8 @@ fn pipelines_of_claims_and_of_known_replies_wait_for_their_client() {
     for (line, count) in
         [("XAUTOCLAIM a g c 0 0", 400), ("XREADGROUP GROUP g c COUNT 1 STREAMS a 0", 400), ("COMMAND", 2000)]
     {
-        let (before, mut silent) = (resident_mib(cluster.pid(0)), cluster.connect(0));
+        let before = resident_mib(cluster.pid(0));
+        let mut silent = cluster.connect(0);
         silent.send(format!("{line}\r\n").repeat(count).as_bytes()).expect("sent");
         cluster.wait_until("the client has replies", |_| silent.stream().peek(&mut [0]).is_ok());
         assert!(resident_mib(cluster.pid(0)) < before + 128, "{line}");

@@ -82,7 +82,9 @@ fn the_subscribers_of_a_node_that_was_cut_off_are_disconnected_and_the_others_ge
 fn a_node_without_a_majority_refuses_messages_and_disconnects_its_subscribers() {
     let cluster = Cluster::start(3, 1);
     let subscriber = subscribe(cluster.port(0), "SUBSCRIBE news");
-    (1..3).for_each(|node| cluster.kill(node));
+    for node in 1..3 {
+        cluster.kill(node);
+    }
     assert!(!gets_all_in_order(subscriber));
     assert!(is_error(&run(&mut cluster.connect(0), "PUBLISH news hello"), "CLUSTERDOWN"));
 }
@@ -90,7 +92,8 @@ fn a_node_without_a_majority_refuses_messages_and_disconnects_its_subscribers() 
 #[test]
 fn a_slow_subscriber_is_disconnected_at_32_mib_and_holds_nobody_up() {
     let cluster = Cluster::start(3, 1);
-    let (mut publisher, message) = (cluster.connect(0), format!("PUBLISH news {}", "x".repeat(1 << 20)));
+    let mut publisher = cluster.connect(0);
+    let message = format!("PUBLISH news {}", "x".repeat(1 << 20));
     let _stalled = subscribe(cluster.port(1), "SUBSCRIBE news");
     let is_received = |_: &u32| {
         ok(&mut publisher, "XADD s * f v");
@@ -135,7 +138,8 @@ fn a_message_does_not_wait_for_a_write_of_its_subscriber() {
 #[test]
 fn subscriptions_work_without_replies_in_transactions_and_once_permitted() {
     let cluster = Cluster::start(1, 1);
-    let (mut operator, mut subscriber) = (cluster.connect(0), cluster.connect(0));
+    let mut operator = cluster.connect(0);
+    let mut subscriber = cluster.connect(0);
     run(&mut operator, "ACL SETUSER app on >secret +@all ~*");
     run(&mut subscriber, "HELLO 3 AUTH app secret");
     subscriber.send(b"CLIENT REPLY OFF\r\nPSUBSCRIBE *\r\n").expect("sent");

@@ -51,10 +51,16 @@ fn wait_for_goal(cluster: &Cluster, shards: usize) {
 /// Runs `change` with streams whose entries are in history files, and checks them afterwards.
 fn with_history(cluster: &mut Cluster, change: impl FnOnce(&mut Cluster)) {
     let mut streams = ["a", "b", "c", "d"].map(Stream::new);
-    streams.iter_mut().for_each(|stream| stream.add(cluster, 600));
-    (0..3).for_each(|node| save(cluster, node));
+    for stream in streams.iter_mut() {
+        stream.add(cluster, 600);
+    }
+    for node in 0..3 {
+        save(cluster, node);
+    }
     change(cluster);
-    streams.iter().for_each(|stream| stream.verify(cluster, 2));
+    for stream in streams.iter() {
+        stream.verify(cluster, 2);
+    }
     cluster.assert_replicas_agree();
 }
 
@@ -81,7 +87,9 @@ fn a_key_is_isolated_and_returns() {
 #[test]
 fn shards_are_added_with_nodes_and_merge_across_them() {
     with_history(&mut Cluster::start(3, 3), |cluster| {
-        (4..=6).for_each(|id| _ = cluster.start_node(id));
+        for id in 4..=6 {
+            cluster.start_node(id);
+        }
         with_clients(cluster, |cluster| {
             operate(cluster, "scale --nodes 6", 6);
             assert_eq!(nodes_with_replicas(cluster), (1..=6).collect());
@@ -95,7 +103,8 @@ fn shards_are_added_with_nodes_and_merge_across_them() {
 fn a_large_shard_is_split() {
     let cluster = Cluster::start(3, 1);
     let mut connection = cluster.connect(0);
-    let (mut value, mut random) = (vec![0; VALUE_BYTES as usize], SmallRng::seed_from_u64(0));
+    let mut value = vec![0; VALUE_BYTES as usize];
+    let mut random = SmallRng::seed_from_u64(0);
     let entries = ((environment_number("RESHARD_MIB", 100) << 20) / VALUE_BYTES).max(100_000);
     for first in (0..entries).step_by(500) {
         let add = |at: u64| {
@@ -107,14 +116,17 @@ fn a_large_shard_is_split() {
         let replies: Vec<_> = (0..500).map(|_| connection.reply().expect("an answer")).collect();
         assert!(!replies.iter().any(|reply| reply.is_error()));
     }
-    (0..3).for_each(|node| save(&cluster, node));
+    for node in 0..3 {
+        save(&cluster, node);
+    }
     let keys = ok(&mut connection, "DBSIZE");
     let resident_kib = || {
         let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(0))).expect("it runs");
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("a resident size");
         line.trim_end_matches("kB").trim().parse::<u64>().expect("a number")
     };
-    let (load, before) = (Load::start(8, &[cluster.port(0)]), resident_kib());
+    let load = Load::start(8, &[cluster.port(0)]);
+    let before = resident_kib();
     let mut peak = before;
     let mut command = start_reshard(&cluster, 2);
     while command.try_wait().expect("the process is ours").is_none() {
@@ -123,6 +135,8 @@ fn a_large_shard_is_split() {
     }
     let pause: Option<Duration> = load.finish().iter().map(|(_, written)| written.longest_pause).max();
     println!("longest pause: {pause:.1?}; resident memory: {before} KiB before, {peak} KiB at most");
-    (0..8).for_each(|number| _ = ok(&mut connection, &format!("DEL load:{number}")));
+    for number in 0..8 {
+        ok(&mut connection, &format!("DEL load:{number}"));
+    }
     assert_eq!((shard_count(&cluster), ok(&mut connection, "DBSIZE")), (2, keys));
 }

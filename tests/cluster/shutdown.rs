@@ -19,7 +19,7 @@ fn shutdown_causes_no_errors_on_other_nodes() {
     let pid = cluster.pid(1);
     let requested_at = Instant::now();
     cluster.wait_until("the node is gone", |_| !Path::new(&format!("/proc/{pid}")).exists());
-    // It takes a second or two; container engines kill after ten.
+    // A shutdown takes a second or two; container engines kill after ten.
     assert!(requested_at.elapsed() < Duration::from_secs(8), "it took {:?}", requested_at.elapsed());
     assert!(Connection::open(cluster.port(1)).is_err());
     load.wait_for_acks(20);

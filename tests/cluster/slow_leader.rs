@@ -24,7 +24,8 @@ fn assert_transfers_leadership(
     kind: &str,
     mut stress: impl FnMut() + Send,
 ) {
-    let (is_over, began) = (AtomicBool::new(false), Instant::now());
+    let is_over = AtomicBool::new(false);
+    let began = Instant::now();
     scope(|threads| {
         threads.spawn(|| {
             while !is_over.load(Ordering::Relaxed) && began.elapsed() < TIMEOUT {
@@ -32,8 +33,8 @@ fn assert_transfers_leadership(
             }
         });
         cluster.wait_until("node 2 leads nothing, and says why", |cluster| {
-            let (status, log) =
-                (cluster.status(0), std::fs::read_to_string(cluster.data().join("node-2.log")));
+            let status = cluster.status(0);
+            let log = std::fs::read_to_string(cluster.data().join("node-2.log"));
             let says_why = |line: &str| {
                 line.contains("transferring leadership to other nodes") && line.contains(resource)
             };
@@ -90,7 +91,8 @@ fn two_followers_are_a_quorum_without_the_leaders_disk() {
     let leader = u16::try_from(before["leader"].as_u64().expect("a leader") - 1).expect("a node");
     let strace = delay_syncs(cluster.pid(leader), 2 * TIMEOUT);
     cluster.wait_until("its disk hangs", |cluster| is_traced(cluster.pid(leader)));
-    let (mut client, began) = (cluster.connect(leader), Instant::now());
+    let mut client = cluster.connect(leader);
+    let began = Instant::now();
     for _ in 0..5 {
         let reply = client.command(&["XADD", "s", "*", "n", "1"]).expect("an answer");
         assert!(!reply.is_error(), "{reply:?}");

@@ -12,10 +12,12 @@ fn others_go_on_during_a_long_trim_through_a_router_and_its_own_pipeline_waits()
     let mut cluster = Cluster::start(1, 1);
     let router = cluster.start_router();
     let open = || Connection::open(router).expect("it listens");
-    let (mut client, mut other) = (open(), open());
+    let mut client = open();
+    let mut other = open();
     for trims in [
         vec!["XTRIM jobs MAXLEN 0"],
         vec!["XADD jobs MAXLEN 0 * k a"],
+        vec!["XLEN jobs", "XADD jobs MAXLEN 0 * k a", "XACK jobs g 1-1"],
         vec!["XADD jobs IDMP p 1 MAXLEN 0 DELREF * k a"],
         vec!["XTRIM jobs MAXLEN ~ 0"; 4],
     ] {
@@ -26,7 +28,8 @@ fn others_go_on_during_a_long_trim_through_a_router_and_its_own_pipeline_waits()
         pipeline(&mut client, &lines(&setup));
         let all = lines(&[&trims[..], &["RENAME jobs {jobs}old", "XLEN {jobs}old"]].concat());
         let (replies, lengths) = thread::scope(|scope| {
-            let (trimming, mut lengths) = (scope.spawn(|| pipeline(&mut client, &all)), Vec::new());
+            let trimming = scope.spawn(|| pipeline(&mut client, &all));
+            let mut lengths = Vec::new();
             while !trimming.is_finished() {
                 lengths.push(run(&mut other, "XLEN jobs"));
             }

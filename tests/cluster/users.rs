@@ -38,8 +38,8 @@ fn an_acknowledged_change_holds_on_every_node() {
     assert_eq!(ask(&mut operators[0], "ACL SETUSER bob on >pw +@stream ~k:*"), ok());
     let mut bobs = log_in_everywhere(&cluster, "bob", "pw");
     for round in 0..20 {
-        let (grant, take) =
-            (&format!("ACL SETUSER bob +del ~x:{round}"), "ACL SETUSER bob -del resetkeys ~k:*");
+        let grant = &format!("ACL SETUSER bob +del ~x:{round}");
+        let take = "ACL SETUSER bob -del resetkeys ~k:*";
         assert_eq!(ask(&mut operators[round % 3], grant), ok());
         for bob in &mut bobs {
             assert_eq!(ask(bob, &format!("DEL x:{round}")), Reply::Integer(0));

@@ -15,7 +15,8 @@ const MIB: usize = 1 << 20;
 #[test]
 fn values_survive_a_crash_of_all_nodes_a_rebuilt_replica_and_resharding() {
     let mut cluster = Cluster::start(3, 3);
-    let (values, started) = (Values { count: environment_number("VALUES_COUNT", 20_000) }, Instant::now());
+    let values = Values { count: environment_number("VALUES_COUNT", 20_000) };
+    let started = Instant::now();
     let verify = |step: &str, port| {
         let mut connection = Connection::open(port).expect("it listens");
         values.verify(&mut connection);
@@ -43,13 +44,22 @@ fn values_survive_a_crash_of_all_nodes_a_rebuilt_replica_and_resharding() {
 #[test]
 fn values_count_towards_maxmemory_and_none_is_evicted() {
     let cluster = Cluster::start(1, 1);
-    let (mut connection, text) = (cluster.connect(0), "x".repeat(100_000));
+    let mut connection = cluster.connect(0);
+    let text = "x".repeat(100_000);
     ok(&mut connection, "CONFIG SET maxmemory 2mb");
     let is_taken = |n: &i64| run(&mut connection, &format!("SET k{n} {text}")) == Reply::Simple("OK".into());
     let taken = (0..100).take_while(is_taken).count() as i64;
     assert!((15..=22).contains(&taken), "{taken}");
-    for refused in ["SET a b", "INCR n", "HSET h f v", "SADD s m", "ZADD z 1 m", "RPUSH l m", "XADD x * f v"]
-    {
+    for refused in [
+        "SET a b",
+        "INCR n",
+        "HSET h f v",
+        "SADD s m",
+        "ZADD z 1 m",
+        "RPUSH l m",
+        "EVAL redis.call('SET','a',1) 0",
+        "XADD x * f v",
+    ] {
         assert!(is_error(&run(&mut connection, refused), "OOM"), "{refused}");
     }
     assert_eq!(run(&mut connection, "DBSIZE"), Reply::Integer(taken));
@@ -64,7 +74,8 @@ fn values_count_towards_maxmemory_and_none_is_evicted() {
 #[test]
 fn a_request_and_a_reply_are_taken_up_to_their_limits() {
     let cluster = Cluster::start(1, 1);
-    let (mut connection, text) = (cluster.connect(0), "x".repeat(16 * MIB - 2000));
+    let mut connection = cluster.connect(0);
+    let text = "x".repeat(16 * MIB - 2000);
     ok(&mut connection, &format!("SET k {text}"));
     let mget = |count| format!("MGET{}", " k".repeat(count));
     assert!(run(&mut connection, &mget(16)).items() == vec![Reply::Bulk(text.into_bytes()); 16]);
@@ -100,7 +111,8 @@ fn the_status_and_the_console_count_values_and_name_a_key_that_keeps_dead_letter
 
 /// Returns all items, sorted. `each_page` runs between the pages.
 fn scan_all(connection: &mut Connection, command: &str, each_page: fn(&mut Connection, &str)) -> Vec<String> {
-    let (mut cursor, mut all) = (0u64, Vec::new());
+    let mut cursor = 0u64;
+    let mut all = Vec::new();
     for _ in 0..100 {
         let page = run(connection, &format!("{command} {cursor}"));
         let items: Vec<String> = page.items()[1].items().iter().filter_map(Reply::text).collect();

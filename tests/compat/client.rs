@@ -35,14 +35,15 @@ pub struct Client {
 impl Client {
     pub fn open(port: u16, timeout: Duration) -> Self {
         let connect = || Connection::open(port).expect("the server listens");
-        let (mut connection, watcher) = (connect(), connect());
+        let mut connection = connect();
+        let watcher = connect();
         let id = connection.command(&["CLIENT", "ID"]).expect("the server returns an id");
         let Reply::Integer(id) = id else { panic!("{id:?} is no id") };
         connection.stream().set_read_timeout(Some(timeout)).expect("a socket takes a timeout");
         Self { connection, watcher, id: id.to_string(), preparing: 0, timeout }
     }
 
-    /// Its id, according to CLIENT ID.
+    /// The connection's id, according to CLIENT ID.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -50,8 +51,12 @@ impl Client {
     /// Resets the connection to a new state. [`Self::is_prepared`] reads the replies.
     pub fn prepare(&mut self, database: &str, resp3: bool, empties: bool) {
         let mut commands = vec![vec!["RESET"], vec!["SELECT", database]];
-        commands.extend(empties.then(|| vec!["FLUSHDB"]));
-        commands.extend(resp3.then(|| vec!["HELLO", "3"]));
+        if empties {
+            commands.push(vec!["FLUSHDB"]);
+        }
+        if resp3 {
+            commands.push(vec!["HELLO", "3"]);
+        }
         self.preparing = commands.len();
         self.send(&commands);
     }

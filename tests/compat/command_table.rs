@@ -9,20 +9,43 @@ use rivermark_tests::{Cluster, Connection, RedisServer, Reply};
 const DIFFERENCES: &[(&str, Part, &str)] = &[
     ("command|getkeys", Part::Arity, "8.x takes commands without arguments"),
     ("command|getkeysandflags", Part::Arity, "8.x takes commands without arguments"),
+    ("blmove", Part::Flags, IN_SCRIPTS),
+    ("blpop", Part::Flags, IN_SCRIPTS),
+    ("brpop", Part::Flags, IN_SCRIPTS),
+    ("brpoplpush", Part::Flags, IN_SCRIPTS),
+    ("bzpopmax", Part::Flags, IN_SCRIPTS),
+    ("bzpopmin", Part::Flags, IN_SCRIPTS),
+    ("zrank", Part::Arity, "7.2 adds WITHSCORE"),
+    ("zrevrank", Part::Arity, "7.2 adds WITHSCORE"),
+    ("sinterstore", Part::KeySpecifications, "it overwrites its destination, as the other STORE commands do"),
+    ("msetnx", Part::Tips, "split over shards, it would not be all or nothing"),
     ("config|resetstat", Part::Tips, "7.2 and later mark it as a command for all nodes"),
     ("config|rewrite", Part::Tips, "7.2 and later mark it as a command for all nodes"),
     ("dbsize", Part::Tips, ANY_NODE),
     ("flushall", Part::Tips, ANY_NODE),
     ("flushdb", Part::Tips, ANY_NODE),
+    ("function|delete", Part::Tips, ANY_NODE),
+    ("function|flush", Part::Tips, ANY_NODE),
+    ("function|kill", Part::Tips, ANY_NODE),
+    ("function|load", Part::Tips, ANY_NODE),
+    ("function|restore", Part::Tips, ANY_NODE),
+    ("function|stats", Part::Tips, ANY_NODE),
+    ("script|kill", Part::Tips, ANY_NODE),
     ("keys", Part::Tips, ANY_NODE),
     ("randomkey", Part::Tips, ANY_NODE),
     ("scan", Part::Tips, ANY_NODE),
     ("wait", Part::Tips, ANY_NODE),
     ("eval", Part::KeySpecifications, NO_NOTES),
+    ("eval_ro", Part::KeySpecifications, NO_NOTES),
+    ("fcall", Part::KeySpecifications, NO_NOTES),
+    ("fcall_ro", Part::KeySpecifications, NO_NOTES),
+    ("getex", Part::KeySpecifications, NO_NOTES),
+    ("bitfield", Part::KeySpecifications, NO_NOTES),
     ("set", Part::KeySpecifications, NO_NOTES),
     ("xadd", Part::KeySpecifications, NO_NOTES),
 ];
 
+const IN_SCRIPTS: &str = "7.2 and later allow it in scripts";
 const NO_NOTES: &str = "the notes of key specifications are left out";
 const ANY_NODE: &str = "any node answers for the whole cluster, so clients must not ask several";
 
@@ -43,7 +66,8 @@ fn commands_are_described_as_redis_describes_them() {
     let redis = RedisServer::start(&[]);
     let cluster = Cluster::start(1, 1);
     for protocol in ["2", "3"] {
-        let (theirs, ours) = (table(redis.port(), protocol), table(cluster.port(0), protocol));
+        let theirs = table(redis.port(), protocol);
+        let ours = table(cluster.port(0), protocol);
         let mut differing = Vec::new();
         let mut used = Vec::new();
         for (name, row) in ours.iter().filter_map(|(name, row)| Some((name, (row, theirs.get(name)?)))) {
@@ -91,7 +115,9 @@ fn add(described: &Reply, rows: &mut BTreeMap<String, Row>) {
     ];
     let row = row.into_iter().map(|(part, reply)| (part, in_order(part, reply))).collect();
     rows.insert(name.text().expect("a name"), row);
-    subcommands.items().iter().for_each(|subcommand| add(subcommand, rows));
+    for subcommand in subcommands.items().iter() {
+        add(subcommand, rows);
+    }
 }
 
 /// The order of sets and tips has no meaning.

@@ -50,7 +50,8 @@ fn entries(random: &mut StdRng, key: &str, lengths: &[usize]) -> (Vec<Words>, Ve
     let count = *lengths.choose(random).expect("there are some");
     let node = [1, 2, 10, 100, 1000].choose(random).expect("there are some");
     let mut commands = vec![words(&format!("CONFIG SET stream-node-max-entries {node}"))];
-    let (mut ms, mut ids) = (random.random_range(1..1u64 << 41), Vec::new());
+    let mut ms = random.random_range(1..1u64 << 41);
+    let mut ids = Vec::new();
     for _ in 0..count {
         ms += random.random_range(1..1000);
         let id = format!("{ms}-{}", random.random_range(0..3));
@@ -78,7 +79,8 @@ fn groups(random: &mut StdRng, key: &str, ids: &[String], at_least: u32) -> Vec<
         let start = ids.choose(random).filter(|_| random.random()).map_or("0", String::as_str);
         commands.push(words(&format!("XGROUP CREATE {key} {group} {start} MKSTREAM")));
         for consumer in 0..random.random_range(0..4) {
-            let (name, count) = (consumer * 1000, random.random_range(1..200));
+            let name = consumer * 1000;
+            let count = random.random_range(1..200);
             let read = format!("XREADGROUP GROUP {group} {name} COUNT {count} STREAMS {key}");
             commands.push(words(&format!("{read} 0")));
             if random.random() {
@@ -151,7 +153,8 @@ fn restore(redis: &mut Connection, key: &str) -> Words {
 fn streams_are_copied_out_of_redis() {
     let server = RedisServer::start(&[]);
     let cluster = Cluster::start(1, 2);
-    let (mut redis, mut rivermark) = (open(server.port()), open(cluster.port(0)));
+    let mut redis = open(server.port());
+    let mut rivermark = open(cluster.port(0));
     let mut random = StdRng::seed_from_u64(environment_number("COMPAT_SEED", 1));
     for number in 0..environment_number("COMPAT_COPIES", 200) {
         let key = format!("s{number}");
@@ -184,7 +187,8 @@ fn a_whole_server_is_restored_on_three_nodes() {
         run(&mut redis, &[commands, groups(&mut random, key, &ids, 1)].concat());
     }
     let cluster = Cluster::start(3, 3);
-    let (mut writer, mut reader) = (open(cluster.port(0)), open(cluster.port(1)));
+    let mut writer = open(cluster.port(0));
+    let mut reader = open(cluster.port(1));
     for keys in keys.chunks(100) {
         run(&mut writer, &keys.iter().map(|key| restore(&mut redis, key)).collect::<Vec<_>>());
     }

@@ -6,6 +6,9 @@ use rivermark_tests::Reply;
 
 /// Why these two replies may differ, or `None` if they may not.
 pub fn reason(command: &[Vec<u8>], redis: &Reply, ours: &Reply) -> Option<&'static str> {
+    if is_refused(ours) && needs_one_shard(&command[0]) {
+        return Some("a mistyped command on several values has keys without the hash tag");
+    }
     if !command[0].eq_ignore_ascii_case(b"EXEC") {
         return reason_for_reply(redis, ours);
     }
@@ -23,6 +26,16 @@ pub fn reason(command: &[Vec<u8>], redis: &Reply, ours: &Reply) -> Option<&'stat
     reasons?.first().copied()
 }
 
+fn needs_one_shard(name: &[u8]) -> bool {
+    ["MSETNX", "STORE", "MOVE", "MPOP", "ZUNION", "ZINTER"].iter().any(|end| name.ends_with(end.as_bytes()))
+        && name != b"RESTORE"
+}
+
+/// Redis repeats a blocked XREAD after any XADD, and so notices sooner that one of its other keys now holds a value.
+pub fn may_wake_only_theirs(command: &[Vec<u8>], redis: &Reply) -> bool {
+    command[0] == b"XREAD" && matches!(redis, Reply::Error(text) if text.starts_with("WRONGTYPE"))
+}
+
 /// Whether the cluster was too slow: on a busy machine, leaders are elected now and then.
 pub fn is_too_busy(ours: &Reply) -> bool {
     matches!(ours, Reply::Error(text) if ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN"].iter().any(|code| text.starts_with(code)))
@@ -35,7 +48,8 @@ pub fn wakes_only_ours(command: &[Vec<u8>]) -> bool {
 
 /// Whether a blocked read over several shards returned only some of the streams. It may see one shard's part of a transaction first.
 pub fn is_woken_by_one_shard(command: &[Vec<u8>], redis: &Reply, ours: &Reply) -> bool {
-    let (redis, ours) = (streams(redis), streams(ours));
+    let redis = streams(redis);
+    let ours = streams(ours);
     let shares_slot = command.iter().any(|word| word.starts_with(b"{t}"));
     !shares_slot && (1..redis.len()).contains(&ours.len()) && ours.iter().all(|stream| redis.contains(stream))
 }
@@ -43,9 +57,11 @@ pub fn is_woken_by_one_shard(command: &[Vec<u8>], redis: &Reply, ours: &Reply) -
 /// Whether a blocked XREADGROUP returned only the first entries of a stream. While others of the same node wait, each
 /// reader takes one, but in Redis the first reader takes all that a transaction added.
 pub fn is_share(redis: &Reply, ours: &Reply) -> bool {
-    let (redis, ours) = (streams(redis), streams(ours));
+    let redis = streams(redis);
+    let ours = streams(ours);
     redis.iter().zip(&ours).any(|((name, all), (same_name, share))| {
-        let (all, share) = (all.items(), share.items());
+        let all = all.items();
+        let share = share.items();
         name == same_name && !share.is_empty() && share.len() < all.len() && all.starts_with(share)
     })
 }

@@ -116,12 +116,13 @@ impl Run {
 
 #[test]
 fn random_sequences_get_the_replies_of_the_newest_redis() {
-    let (sequences, seed) =
-        (environment_number("COMPAT_SEQUENCES", 2_000), environment_number("COMPAT_SEED", 1));
+    let sequences = environment_number("COMPAT_SEQUENCES", 2_000);
+    let seed = environment_number("COMPAT_SEED", 1);
     let first = environment_number("COMPAT_FIRST", 0);
     let redis = RedisServer::start_flavor(Flavor::Newest, &[]);
     let size = |name, default| u16::try_from(environment_number(name, default)).expect("a small number");
-    let (nodes, shards) = (size("COMPAT_NODES", 3), size("COMPAT_SHARDS", 3));
+    let nodes = size("COMPAT_NODES", 3);
+    let shards = size("COMPAT_SHARDS", 3);
     let cluster = Cluster::start(nodes, shards);
     let run = Run {
         sequences: first..first + sequences,

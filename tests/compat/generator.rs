@@ -65,7 +65,8 @@ pub fn block(read: &mut Vec<String>, ms: &str) {
 impl<'a> Generator<'a> {
     /// A generator for one sequence.
     pub fn new(random: &'a mut StdRng) -> Self {
-        let (tagged, has_values) = (random.random_bool(0.5), random.random_bool(0.4));
+        let tagged = random.random_bool(0.5);
+        let has_values = random.random_bool(0.4);
         let mut generator = Self { random, tagged, has_values, timed: None, newest: 1, added: Vec::new() };
         generator.timed = Some(generator.key());
         generator
@@ -311,7 +312,8 @@ impl<'a> Generator<'a> {
     }
 
     fn xgroup(&mut self) -> Vec<String> {
-        let (key, group) = (self.key(), self.group());
+        let key = self.key();
+        let group = self.group();
         let start = if self.chance(0.3) { "$".to_owned() } else { self.pick(&["0", "0", "1", "3-1"]) };
         let mut command: Vec<String> = match self.random.random_range(0..10) {
             0..6 => vec!["XGROUP".into(), "CREATE".into(), key, group, start],

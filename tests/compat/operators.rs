@@ -176,9 +176,11 @@ fn operators_get_replies_of_the_same_shape() {
     let cluster = Cluster::start(1, 1);
     let mut differing = Vec::new();
     for protocol in ["2", "3"] {
-        let (mut theirs, mut ours) = (open(redis.port(), protocol), open(cluster.port(0), protocol));
+        let mut theirs = open(redis.port(), protocol);
+        let mut ours = open(cluster.port(0), protocol);
         for (line, comparison) in COMMANDS {
-            let (theirs, ours) = (ask(&mut theirs, line), ask(&mut ours, line));
+            let theirs = ask(&mut theirs, line);
+            let ours = ask(&mut ours, line);
             if comparable(&theirs, *comparison) != comparable(&ours, *comparison) {
                 differing
                     .push(format!("RESP{protocol} {line}\n  redis     {theirs:?}\n  rivermark {ours:?}"));
@@ -196,7 +198,8 @@ fn client_list_has_the_fields_of_redis_in_their_order() {
         let line = ask(&mut open(port, "2"), "CLIENT INFO").text().expect("a line");
         line.split_whitespace().map(|word| word.split('=').next().unwrap_or_default().to_owned()).collect()
     };
-    let (theirs, ours) = (fields(redis.port()), fields(cluster.port(0)));
+    let theirs = fields(redis.port());
+    let ours = fields(cluster.port(0));
     let left_out = |name: &&String| !FIELDS_LEFT_OUT.iter().any(|(known, _)| known == name);
     let expected: Vec<&String> = theirs.iter().filter(left_out).collect();
     let known_to_redis: BTreeSet<&String> = theirs.iter().collect();

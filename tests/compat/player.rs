@@ -30,9 +30,9 @@ pub struct Playback {
 pub enum End {
     /// With equal replies.
     Equal,
-    /// They differ in a documented way, and later replies would too.
+    /// The servers differ in a documented way, and later replies would too.
     KnownDifference,
-    /// They differ without a documented reason. Holds what Rivermark replied to the last command.
+    /// The servers differ without a documented reason. Holds what Rivermark replied to the last command.
     Differs(Outcome),
     /// The machine is too busy for a cluster to answer in time.
     Undecided,
@@ -79,9 +79,14 @@ impl Pair {
     /// # Panics
     /// If redis-server does not answer.
     pub fn play(&mut self, sequence: &Sequence) -> Playback {
-        let (theirs, ours) = Default::default();
-        let mut play =
-            Player { pair: self, sequence, waiting: BTreeMap::new(), theirs, ours, transcript: Vec::new() };
+        let mut play = Player {
+            pair: self,
+            sequence,
+            waiting: BTreeMap::new(),
+            theirs: Default::default(),
+            ours: Default::default(),
+            transcript: Vec::new(),
+        };
         let end = play.run().err().unwrap_or(End::Equal);
         let transcript = play.transcript;
         if end != End::Equal {
@@ -105,7 +110,8 @@ struct Side {
 
 impl Side {
     fn new(ports: Vec<u16>, database: usize) -> Self {
-        let (clients, variables) = (BTreeMap::new(), Variables::default());
+        let clients = BTreeMap::new();
+        let variables = Variables::default();
         let database = database.to_string();
         Self { ports, database, clients, spread: false, variables, timeout: TIMEOUT }
     }
@@ -216,7 +222,12 @@ impl Player<'_> {
     fn read_reply(&mut self, client: usize) -> Result<(), End> {
         let command = self.waiting.remove(&client).expect("it waited");
         let theirs = self.pair.redis.client(client).next_outcome(false);
-        let ours = self.pair.rivermark.client(client).next_outcome(false);
+        let may_wait =
+            matches!(&theirs, Outcome::Reply(reply) if differences::may_wake_only_theirs(&command, reply));
+        let ours = self.pair.rivermark.client(client).next_outcome(may_wait);
+        if may_wait && ours == Outcome::Waits {
+            return Err(End::KnownDifference);
+        }
         self.compare(client, None, &command, (theirs, ours))
     }
 

@@ -31,14 +31,17 @@ pub struct Step {
 
 pub fn sequence(random: &mut StdRng) -> Sequence {
     let clients = *[1, 2, 2, 3].choose(random).expect("numbers are given");
-    let (resp3, spread) = (random.random_bool(0.4), clients > 1 && random.random_bool(0.5));
+    let resp3 = random.random_bool(0.4);
+    let spread = clients > 1 && random.random_bool(0.5);
     let scenarios = random.random_range(4..22);
     let mut builder =
         SequenceBuilder { clients, spread, steps: Vec::new(), generator: Generator::new(random) };
     builder.groups();
     // Collections need more commands to fill up.
     let scenarios = if builder.generator.has_values { scenarios * 3 } else { scenarios };
-    (0..scenarios).for_each(|_| builder.scenario());
+    for _ in 0..scenarios {
+        builder.scenario();
+    }
     Sequence { resp3, spread, steps: builder.steps }
 }
 
@@ -108,7 +111,9 @@ impl SequenceBuilder<'_> {
             25..27 => self.deadline(client),
             27..31 => self.idempotence(client),
             31..33 if self.generator.has_values => {
-                self.generator.large_collection().into_iter().for_each(|command| self.send(0, command));
+                for command in self.generator.large_collection().into_iter() {
+                    self.send(0, command);
+                }
             }
             _ => {
                 let command = self.generator.command();

@@ -359,7 +359,8 @@ impl Pair {
         let theirs = self.redis.pipeline(commands).expect("redis answers");
         let ours = self.rivermark.pipeline(commands).expect("rivermark answers");
         commands.iter().zip(theirs).zip(ours).find_map(|((command, theirs), ours)| {
-            let (theirs, ours) = (normalised(command, theirs), normalised(command, ours));
+            let theirs = normalised(command, theirs);
+            let ours = normalised(command, ours);
             (theirs != ours)
                 .then(|| format!("{}\n  redis     {theirs:?}\n  rivermark {ours:?}", shown(command)))
         })
@@ -372,7 +373,8 @@ fn shown(command: &Command) -> String {
 
 #[test]
 fn random_rules_make_equal_users() {
-    let (users, seed) = (environment_number("COMPAT_USERS", 300), environment_number("COMPAT_SEED", 1));
+    let users = environment_number("COMPAT_USERS", 300);
+    let seed = environment_number("COMPAT_SEED", 1);
     let redis = RedisServer::start(&[]);
     let cluster = Cluster::start(3, 3);
     for number in 0..users {

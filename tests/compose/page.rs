@@ -112,7 +112,7 @@ impl<'a> Page<'a> {
 
 impl Drop for Page<'_> {
     fn drop(&mut self) {
-        // It is not part of the project, so Compose would leave it.
+        // The container is not part of the project, so Compose would leave it.
         self.output("docker rm --force --volumes rivermark-dev");
     }
 }

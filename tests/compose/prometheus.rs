@@ -75,7 +75,8 @@ fn deployed(name: &str) -> String {
 
 /// The whole response, including its headers.
 fn get(port: u16, path: &str) -> std::io::Result<String> {
-    let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    let mut response = String::new();
     stream.set_read_timeout(Some(TIMEOUT))?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost:{port}\r\n\r\n")?;
     stream.read_to_string(&mut response).map(|_| response)
@@ -86,7 +87,9 @@ fn the_console_opens_alerts_fire_and_every_panel_has_data() {
     let compose = Compose::start(&image());
     let prometheus = Prometheus::start(&compose);
     let mut router = compose.connect(ROUTER);
-    (0..5).for_each(|number| add(&mut router, number));
+    for number in 0..5 {
+        add(&mut router, number);
+    }
     for line in [
         "XGROUP CREATE orders billing 0",
         "XREADGROUP GROUP billing ann COUNT 1 STREAMS orders >",

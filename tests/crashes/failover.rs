@@ -18,7 +18,8 @@ const ENTRIES: u64 = 20;
 
 #[test]
 fn killing_a_node_only_pauses_clients_of_other_nodes() {
-    let (mut cluster, undisturbed) = (Cluster::start(3, 3), Cluster::start(1, 1));
+    let mut cluster = Cluster::start(3, 3);
+    let undisturbed = Cluster::start(1, 1);
     for victim in [1, 0, 2] {
         let survivors: Vec<u16> = (0..3).filter(|node| *node != victim).collect();
         let ports: Vec<u16> = survivors.iter().map(|node| cluster.port(*node)).collect();

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+pub use crate::binary::binary;
 use crate::ports::free_base;
 use crate::resp::{Connection, Reply};
 
@@ -74,7 +75,10 @@ impl Cluster {
     fn prepare(nodes: u16, tls: bool, program: PathBuf) -> Self {
         let offsets: Vec<u16> = (0..nodes).flat_map(|n| [n, n + 1000, n + 2000, n + 10_000]).collect();
         let directory = TempDir::new().expect("a temporary directory");
-        let (base, dev, restarted, pids) = (free_base(&offsets), None, Vec::new(), Vec::new());
+        let base = free_base(&offsets);
+        let dev = None;
+        let restarted = Vec::new();
+        let pids = Vec::new();
         Self { base, nodes, tls, dev, restarted, pids, directory, program, settings: toml::Table::new() }
     }
 
@@ -141,15 +145,18 @@ impl Cluster {
         // `dev` passes on no settings, and some take effect only at a start.
         if !self.settings.is_empty() {
             self.kill_all();
-            (0..self.nodes)
-                .for_each(|node| self.configure(node, |config| config.extend(self.settings.clone())));
+            for node in 0..self.nodes {
+                self.configure(node, |config| config.extend(self.settings.clone()));
+            }
             self.restart_all();
         }
     }
 
     /// Starts all nodes again after they were stopped, and waits until they are ready.
     pub fn restart_all(&mut self) {
-        (0..self.nodes).for_each(|node| self.start_again(node));
+        for node in 0..self.nodes {
+            self.start_again(node);
+        }
         self.wait_until("all nodes are ready", |cluster| {
             (0..cluster.nodes).all(|node| http_get(cluster.http_port(node), "/readyz").is_ok())
         });
@@ -510,18 +517,6 @@ pub fn http_get(port: u16, route: &str) -> io::Result<String> {
         Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
         _ => Err(io::Error::other(format!("GET {route}: {response}"))),
     }
-}
-
-/// The binary under test: `RIVERMARK_BIN`, or else the one that cargo built with the running program.
-pub fn binary() -> PathBuf {
-    let built = || {
-        let mut directory = std::env::current_exe().expect("the path of this program").with_file_name("");
-        if directory.ends_with("deps") {
-            directory.pop();
-        }
-        directory.join("rivermark")
-    };
-    std::env::var_os("RIVERMARK_BIN").map_or_else(built, PathBuf::from)
 }
 
 /// The standard output of a command that must have succeeded.

@@ -150,8 +150,8 @@ impl Compose {
         output.map_or_else(
             |error| error.to_string(),
             |output| {
-                let (out, err) =
-                    (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+                let out = String::from_utf8_lossy(&output.stdout);
+                let err = String::from_utf8_lossy(&output.stderr);
                 format!("{out}{err}")
             },
         )

@@ -1,6 +1,7 @@
 //! The harness for black-box tests: real servers on free ports, and a client that returns replies exactly as they were
 //! sent. Start reading at [`Cluster`] and [`Connection`].
 
+mod binary;
 mod clock;
 pub mod cluster;
 pub mod compose;

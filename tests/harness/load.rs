@@ -40,8 +40,10 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let writers = (0..streams)
             .map(|number| {
-                let (key, port) = (format!("load:{number}"), ports[number % ports.len()]);
-                let (stop, stream) = (Arc::clone(&stop), key.clone());
+                let key = format!("load:{number}");
+                let port = ports[number % ports.len()];
+                let stop = Arc::clone(&stop);
+                let stream = key.clone();
                 let acknowledged = Arc::<AtomicU64>::default();
                 let counter = Arc::clone(&acknowledged);
                 let thread = std::thread::spawn(move || write(port, &stream, &stop, &counter));

@@ -110,7 +110,8 @@ pub fn number(reply: &Reply) -> i64 {
 
 /// A client for a redis-server, a client for a Rivermark node, and the handles that keep both servers running.
 pub fn both_sides() -> (Client, Client, (RedisServer, Cluster)) {
-    let (server, cluster) = (RedisServer::start(&[]), Cluster::start(1, 2));
+    let server = RedisServer::start(&[]);
+    let cluster = Cluster::start(1, 2);
     (Client::open(server.port()), Client::open(cluster.port(0)), (server, cluster))
 }
 

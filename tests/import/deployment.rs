@@ -85,8 +85,8 @@ impl Deployment {
                     *migration = None;
                 }
                 None => {
-                    let (tag, to) =
-                        (TAGS[random.random_range(0..3)], [3 - *replica, 1, 2][random.random_range(0..3)]);
+                    let tag = TAGS[random.random_range(0..3)];
+                    let to = [3 - *replica, 1, 2][random.random_range(0..3)];
                     *migration = (cluster.owner(tag) != to).then(|| cluster.begin_migration(tag, to));
                 }
             },
@@ -117,14 +117,18 @@ impl Deployment {
                 servers[0].kill();
                 servers.swap(0, 1);
                 Client::open(servers[0].port()).run("REPLICAOF NO ONE");
-                [&address, &replication].into_iter().for_each(|link| link.route_to(servers[0].port()));
+                for link in [&address, &replication].into_iter() {
+                    link.route_to(servers[0].port());
+                }
                 replication.hold(false);
                 servers[1].restart();
                 replicate(&servers[1], replication);
                 "failover"
             }
             (Self::Cluster { cluster, migration, replica }, choice) => {
-                migration.take().into_iter().for_each(|open| cluster.finish_migration(open));
+                for open in migration.take().into_iter() {
+                    cluster.finish_migration(open);
+                }
                 cluster.settle();
                 if choice == 0 {
                     let done = restart(&mut cluster.servers[1], random);

@@ -18,15 +18,19 @@ fn add_other_keys(old: &mut Client) -> i64 {
          HEXPIRE large-fields 9999 FIELDS 1 f;ARSET array 7 a 12 1.5 {long};ARINSERT array z;EXPIRE set 9999;\
          CONFIG SET maxmemory-policy allkeys-lfu"
     );
-    script.split(';').for_each(|line| drop(old.send(line)));
+    for line in script.split(';') {
+        drop(old.send(line));
+    }
     let function = "#!lua name=f\nredis.register_function('f', function() return 1 end)";
     old.connection.command(&["FUNCTION", "LOAD", function]).expect("a reply");
     old.number("DBSIZE")
 }
 
 fn a_dump_is_imported(flavor: Flavor) {
-    let (server, cluster) = (RedisServer::start_flavor(flavor, &[]), Cluster::start(1, 2));
-    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
+    let server = RedisServer::start_flavor(flavor, &[]);
+    let cluster = Cluster::start(1, 2);
+    let mut old = Client::open(server.port());
+    let mut new = Client::open(cluster.port(0));
     let others = add_other_keys(&mut old);
     old.fill("orders", 1..=1500);
     old.run(
@@ -72,8 +76,10 @@ fn a_dump_of_valkey_is_imported() {
 
 #[test]
 fn invalid_files_write_nothing_and_suggest_a_fix() {
-    let (server, cluster) = (RedisServer::start(&[]), Cluster::start(1, 1));
-    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
+    let server = RedisServer::start(&[]);
+    let cluster = Cluster::start(1, 1);
+    let mut old = Client::open(server.port());
+    let mut new = Client::open(cluster.port(0));
     old.run("CONFIG SET rdbcompression no; XADD s 1-0 f precious; SAVE");
     let dump = std::fs::read(server.directory().join("dump.rdb")).unwrap();
     let mut flipped = dump.clone();
@@ -84,7 +90,9 @@ fn invalid_files_write_nothing_and_suggest_a_fix() {
         ("saved", &dump),
         ("a.rdb.gz", b"\x1f\x8b"),
     ];
-    files.into_iter().for_each(|(name, bytes)| std::fs::write(server.directory().join(name), bytes).unwrap());
+    for (name, bytes) in files.into_iter() {
+        std::fs::write(server.directory().join(name), bytes).unwrap();
+    }
     let to = format!("--to=127.0.0.1:{}", new.port);
     let run = |arguments: &[&str]| {
         let output = Command::new(binary()).args(arguments).current_dir(server.directory()).output().unwrap();

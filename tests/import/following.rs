@@ -87,8 +87,9 @@ fn a_running_producer_is_reported_and_awaited() {
 
 /// A random command for one of six streams. Many of these commands fail, which is intended.
 fn random_command(random: &mut StdRng, step: u64) -> String {
-    let (key, group, consumer) =
-        (random.random_range(0..6), random.random_range(0..2), random.random_range(0..3));
+    let key = random.random_range(0..6);
+    let group = random.random_range(0..2);
+    let consumer = random.random_range(0..3);
     let ids = [(); 8].map(|()| format!("{}-0", step.saturating_sub(random.random_range(0..200)))).join(" ");
     match random.random_range(0..200) {
         0 => format!("DEL {key}"),
@@ -107,8 +108,10 @@ fn random_command(random: &mut StdRng, step: u64) -> String {
 
 #[test]
 fn the_target_is_resharded_during_the_copy_and_while_following() {
-    let (server, cluster) = (RedisServer::start(&[]), Cluster::start(3, 2));
-    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
+    let server = RedisServer::start(&[]);
+    let cluster = Cluster::start(3, 2);
+    let mut old = Client::open(server.port());
+    let mut new = Client::open(cluster.port(0));
     let keys: Vec<String> = (0..12).map(|number| format!("s{number}")).collect();
     for key in &keys {
         old.fill(key, 1..=300);
@@ -132,8 +135,10 @@ fn the_target_is_resharded_during_the_copy_and_while_following() {
 
 #[test]
 fn random_changes_survive_a_broken_link_and_a_dead_node() {
-    let (server, cluster) = (RedisServer::start(&[]), Cluster::start(3, 3));
-    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
+    let server = RedisServer::start(&[]);
+    let cluster = Cluster::start(3, 3);
+    let mut old = Client::open(server.port());
+    let mut new = Client::open(cluster.port(0));
     new.run("CONFIG SET cluster-redirects yes");
     old.run("XADD steady 1-0 f v");
     let link = Link::to(old.port);

@@ -35,8 +35,9 @@ impl Link {
         std::thread::spawn(move || {
             for near in listener.incoming().flatten().take_while(|_| !state.is_closed.load(SeqCst)) {
                 let Ok(far) = TcpStream::connect(("127.0.0.1", state.server.load(SeqCst))) else { continue };
-                let (near, far, number) =
-                    (Arc::new(near), Arc::new(far), state.connections.fetch_add(1, SeqCst));
+                let near = Arc::new(near);
+                let far = Arc::new(far);
+                let number = state.connections.fetch_add(1, SeqCst);
                 for (from, to) in [(Arc::clone(&near), Arc::clone(&far)), (far, near)] {
                     let state = Arc::clone(&state);
                     std::thread::spawn(move || forward(&from, &to, &state, number));

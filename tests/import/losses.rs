@@ -20,7 +20,9 @@ fn a_source_that_restarts_empty_or_is_flushed_stops_the_import() {
     let (mut old, mut new, (mut server, _cluster)) = both_sides();
     for (cause, options) in [("has restarted", "--replace"), ("has run FLUSHALL", "")] {
         new.run("FLUSHALL");
-        ["a", "b"].into_iter().for_each(|key| old.fill(key, 1..=5));
+        for key in ["a", "b"].into_iter() {
+            old.fill(key, 1..=5);
+        }
         let running = follow(&old, &new, options);
         if options.is_empty() {
             old.run("FLUSHALL");
@@ -40,8 +42,11 @@ fn a_source_that_restarts_empty_or_is_flushed_stops_the_import() {
 fn without_info_no_stream_is_deleted() {
     let mut server = RedisServer::start(&["--rename-command", "INFO", ""]);
     let cluster = Cluster::start(1, 1);
-    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
-    ["s", "gone"].into_iter().for_each(|key| old.fill(key, 1..=5));
+    let mut old = Client::open(server.port());
+    let mut new = Client::open(cluster.port(0));
+    for key in ["s", "gone"].into_iter() {
+        old.fill(key, 1..=5);
+    }
     let mut running = follow(&old, &new, "");
     old.run("DEL gone");
     running.prints(r#"Left alone: "gone""#);

@@ -34,7 +34,9 @@ fn fill(old: &mut Client, key: &str) {
 
 /// Adds an entry, delivers one and acknowledges an older one, so that the number of pending entries stays constant.
 fn work(client: &mut Client, step: u64, streams: u64) {
-    let (key, group, oldest) = (step % streams, step / streams % 10, step / streams / 10 + 1);
+    let key = step % streams;
+    let group = step / streams % 10;
+    let oldest = step / streams / 10 + 1;
     client.run(&format!(
         "XADD s{key} * n {step:0100}; XREADGROUP GROUP {group} 0 COUNT 1 STREAMS s{key} >; XACK s{key} {group} {oldest}-0"
     ));
@@ -47,14 +49,18 @@ fn the_same_command_resumes_after_the_link_drops() {
     let disabled = ["CONFIG", "PSYNC", "SYNC", "DUMP"].map(|command| ["--rename-command", command, ""]);
     let server = RedisServer::start(disabled.as_flattened());
     let mut old = Client::open(server.port());
-    keys.iter().for_each(|key| fill(&mut old, key));
+    for key in keys.iter() {
+        fill(&mut old, key);
+    }
     let cluster = Cluster::start(3, 3);
     let mut new = Client::open(cluster.port(0));
     let link = Link::to(old.port);
     let line = format!("redis://127.0.0.1:{} --to 127.0.0.1:{} --follow --retry-for 0", link.port, new.port);
     let load = Load::start(old.port, move |client, step| work(client, step - 1, streams));
 
-    let (entries, start, mut copied) = (streams * ENTRIES_PER_STREAM, Instant::now(), 0);
+    let entries = streams * ENTRIES_PER_STREAM;
+    let start = Instant::now();
+    let mut copied = 0;
     for _ in 0..2 {
         link.allow((entries * ENTRY_BYTES / 3) as i64);
         Import::start(&line, &[]).exits_with(2, &["cannot reach the source", "Run the same command again"]);

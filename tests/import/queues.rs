@@ -286,12 +286,14 @@ fn users_need_ximport_only_for_queues() {
 }
 
 #[test]
-fn an_earlier_release_is_a_source_and_is_upgraded_only_for_queues() {
+fn an_earlier_release_is_a_source_and_takes_queues_after_its_upgrade() {
     for_builds(
         |release| release.protocol_version == 8,
         |program| {
-            let (mut earlier, current) = (Cluster::start_build(program, 1, 1), Cluster::start(1, 1));
-            let (mut old, mut new) = (Client::open(earlier.port(0)), Client::open(current.port(0)));
+            let mut earlier = Cluster::start_build(program, 1, 1);
+            let current = Cluster::start(1, 1);
+            let mut old = Client::open(earlier.port(0));
+            let mut new = Client::open(current.port(0));
             add_queue(&mut old);
             import(&old, &new, "").exits_with(0, &["2 policies, 300 delayed entries", "backoff of 1 job"]);
             assert_same(&mut old, &mut new, &["XRANGE jobs - + DELAYED", "XGROUP REDRIVE jobs g COUNT 1"]);
@@ -304,11 +306,8 @@ fn an_earlier_release_is_a_source_and_is_upgraded_only_for_queues() {
             earlier.restart(0);
             let mut old = Client::open(earlier.port(0));
             wait_until("a leader", || old.send("DBSIZE") == Reply::Integer(2));
-            add_plain_stream(&mut new, "plain");
-            import(&new, &old, "--exclude jobs")
-                .exits_with(1, &["default policy for \"p*\"", "finish-upgrade", "1 of 2 streams"]);
-            assert!(old.text("INFO server").contains("rivermark_cluster_version:8"));
-            import(&new, &old, "--exclude plain").exits_with(0, &["300 delayed entries"]);
+            assert!(old.text("INFO server").contains("rivermark_cluster_version:9"));
+            import(&new, &old, "").exits_with(0, &["300 delayed entries"]);
             assert_eq!(old.number("XGROUP REDRIVE jobs g"), 1);
         },
     );

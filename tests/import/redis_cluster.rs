@@ -31,8 +31,9 @@ impl RedisCluster {
                 let slots = (node * 8192..(node + 1) * 8192).map(|slot| slot.to_string());
                 client.run(&format!("CLUSTER ADDSLOTS {}", slots.collect::<Vec<_>>().join(" ")));
             }
-            (0..node)
-                .for_each(|other| client.run(&format!("CLUSTER MEET 127.0.0.1 {}", cluster.port(other))));
+            for other in 0..node {
+                client.run(&format!("CLUSTER MEET 127.0.0.1 {}", cluster.port(other)));
+            }
         }
         cluster.settle();
         cluster
@@ -54,7 +55,8 @@ impl RedisCluster {
     pub fn settle(&self) {
         let view = |node| {
             let mut client = self.client(node);
-            let (info, nodes) = (client.text("CLUSTER INFO"), client.text("CLUSTER NODES"));
+            let info = client.text("CLUSTER INFO");
+            let nodes = client.text("CLUSTER NODES");
             let owners = client.send("CLUSTER SLOTS");
             let owners = owners.items().iter().map(|range| format!("{:?}", &range.items()[..3]));
             let is_whole = nodes.lines().count() == self.servers.len() && !nodes.contains("handshake");
@@ -68,7 +70,8 @@ impl RedisCluster {
 
     /// Follows redirects, as a client of a cluster does.
     pub fn send(&self, line: &str) -> Reply {
-        let (mut client, mut reply) = (self.client(1), Reply::Null);
+        let mut client = self.client(1);
+        let mut reply = Reply::Null;
         wait_until(line, || {
             reply = client.send(line);
             for _ in 0..3 {
@@ -101,7 +104,8 @@ impl RedisCluster {
     }
 
     pub fn begin_migration(&self, tag: &str, to: usize) -> Migration {
-        let (slot, from) = (self.client(1).number(&format!("CLUSTER KEYSLOT {tag}")), self.owner(tag));
+        let slot = self.client(1).number(&format!("CLUSTER KEYSLOT {tag}"));
+        let from = self.owner(tag);
         self.client(to).run(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", self.id(from)));
         self.client(from).run(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", self.id(to)));
         Migration { slot, from, to }
@@ -128,8 +132,8 @@ impl RedisCluster {
 
     /// Leaves the keys that have moved where they are.
     pub fn abort_migration(&self, Migration { slot, from, to }: Migration) {
-        [from, to]
-            .into_iter()
-            .for_each(|node| self.client(node).run(&format!("CLUSTER SETSLOT {slot} STABLE")));
+        for node in [from, to].into_iter() {
+            self.client(node).run(&format!("CLUSTER SETSLOT {slot} STABLE"));
+        }
     }
 }

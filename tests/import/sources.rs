@@ -52,7 +52,9 @@ fn a_cluster_is_read_through_any_node_while_a_slot_migrates() {
 fn databases_used_only_on_another_valkey_node_are_found() {
     let source = RedisCluster::start(Flavor::Valkey, 2, &["--cluster-databases", "32"]);
     let cluster = Cluster::start(1, 1);
-    let (mut low, high, mut new) = (source.client(0), source.client(1), Client::open(cluster.port(0)));
+    let mut low = source.client(0);
+    let high = source.client(1);
+    let mut new = Client::open(cluster.port(0));
     low.run("SELECT 3; XADD {b}three 1-0 f v; SELECT 20; XADD {b}twenty 1-0 f v; SELECT 21; SET b 1");
     let named = [
         r#""{b}twenty" in database 20: Rivermark has no database 20"#,
@@ -140,8 +142,10 @@ fn certificates_are_verified_on_both_sides() {
 
 #[test]
 fn released_entries_and_settings_of_the_newest_redis_are_copied() {
-    let (server, cluster) = (RedisServer::start_flavor(Flavor::Newest, &[]), Cluster::start(1, 1));
-    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
+    let server = RedisServer::start_flavor(Flavor::Newest, &[]);
+    let cluster = Cluster::start(1, 1);
+    let mut old = Client::open(server.port());
+    let mut new = Client::open(cluster.port(0));
     add_stream(&mut old, "s");
     old.run("XNACK s g FATAL IDS 1 1-0; XCFGSET s IDMP-DURATION 5000 IDMP-MAXSIZE 7; XADD s IDMP p 1 * f v");
     import(&old, &new, "").exits_with(0, &[r#""s": 1 idempotent id"#]);

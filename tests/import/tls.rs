@@ -30,8 +30,9 @@ fn certificates_that_redis_cli_accepts_are_verified() {
     assert!(made.status.success(), "{made:?}");
     let file = |name: &str| directory.path().join(name).display().to_string();
     let start = |name: &str, more: &str| {
-        let (port, cert, key) =
-            (free_base(&[0, 10_000]), file(&format!("{name}.crt")), file(&format!("{name}.key")));
+        let port = free_base(&[0, 10_000]);
+        let cert = file(&format!("{name}.crt"));
+        let key = file(&format!("{name}.key"));
         let files =
             format!("--tls-cert-file {cert} --tls-key-file {key} --tls-ca-cert-file {}", file("ca.crt"));
         let settings = format!("--tls-port {port} {files} {more}");

@@ -152,7 +152,8 @@ fn a_source_that_is_flushed_stops_the_import_of_values() {
 #[test]
 fn a_value_that_is_too_large_does_not_stop_the_others() {
     let (mut old, mut new, _servers) = both_sides();
-    let (fitting, limit) = ((16 << 20) - 2048, 16 << 20);
+    let fitting = (16 << 20) - 2048;
+    let limit = 16 << 20;
     old.run(&format!("SETRANGE huge {} x; SETRANGE fits {fitting} x; EXPIRE fits 900", 3 * limit));
     old.run(&format!(
         "RPUSH long a {}; RPUSH queue a {} b; EXPIRE queue 900",
@@ -179,8 +180,10 @@ fn values_come_from_every_node_of_a_cluster_without_memory_usage() {
 
 #[test]
 fn what_rivermark_lacks_is_reported_as_left_behind() {
-    let (server, cluster) = (RedisServer::start_flavor(Flavor::Newest, &[]), Cluster::start(1, 1));
-    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
+    let server = RedisServer::start_flavor(Flavor::Newest, &[]);
+    let cluster = Cluster::start(1, 1);
+    let mut old = Client::open(server.port());
+    let mut new = Client::open(cluster.port(0));
     old.run("HSET fields f v g v; HSET plain f v");
     let mut expected = vec!["2 values"];
     // Older versions refuse these.
@@ -193,4 +196,24 @@ fn what_rivermark_lacks_is_reported_as_left_behind() {
     import(&old, &new, "--values --dry-run").exits_with(0, &expected);
     import(&old, &new, "--values").exits_with(0, &expected);
     assert!(are_copied(&mut old, &mut new, "fields plain"));
+}
+
+#[test]
+fn functions_are_copied_and_missing_commands_are_named() {
+    let (mut old, mut new, _servers) = both_sides();
+    let load = |client: &mut Client, text: &str| {
+        let code =
+            format!("#!lua name=own\nredis.register_function('greet', function() return '{text}' end)");
+        assert!(
+            !client.connection.command(&["FUNCTION", "LOAD", "REPLACE", &code]).expect("a reply").is_error()
+        );
+    };
+    old.run("XADD s 1-0 f v; PFADD visitors a; PFADD visitors b");
+    load(&mut old, "first");
+    import(&old, &new, "").exits_with(0, &["Rivermark does not have: PFADD (2)."]);
+    load(&mut old, "second");
+    import(&old, &new, "").exits_with(0, &["the library own, which differs"]);
+    assert_eq!(new.text("FCALL greet 0"), "first");
+    import(&old, &new, "--replace").exits_with(0, &[]);
+    assert_eq!(new.text("FCALL greet 0"), "second");
 }

@@ -66,8 +66,10 @@ fn state(mut send: impl FnMut(&str) -> Reply) -> BTreeSet<String> {
 
 /// Many of these commands fail, which is intended.
 fn random_change(random: &mut StdRng, step: u64) -> String {
-    let (tag, number) = (TAGS[random.random_range(0..3)], random.random_range(1..3));
-    let (key, consumer) = (format!("{{{tag}}}{number}"), random.random_range(0..2));
+    let tag = TAGS[random.random_range(0..3)];
+    let number = random.random_range(1..3);
+    let key = format!("{{{tag}}}{number}");
+    let consumer = random.random_range(0..2);
     let ids = [(); 6].map(|()| format!("{}-0", step.saturating_sub(random.random_range(0..40)))).join(" ");
     match random.random_range(0..200) {
         0 => format!("DEL {key}"),
@@ -88,7 +90,9 @@ fn run_seed(seed: u64, new: &mut Client, database: u64) -> i32 {
     let mut random = StdRng::seed_from_u64(seed);
     let mut old = Deployment::start(seed, if seed % 8 < 4 { Flavor::Distribution } else { Flavor::Newest });
     new.run(&format!("SELECT {database}; FLUSHDB"));
-    keys().for_each(|key| drop(old.send(&format!("XADD {key} 0-1 step 0"))));
+    for key in keys() {
+        drop(old.send(&format!("XADD {key} 0-1 step 0")));
+    }
     let replace = if random.random() { "--replace" } else { "" };
     let line =
         format!("127.0.0.1:{}/0 --to 127.0.0.1:{}/{database} --follow --retry-for 5s", old.port(), new.port);
@@ -98,7 +102,9 @@ fn run_seed(seed: u64, new: &mut Client, database: u64) -> i32 {
     }
     let disruptions: Vec<u64> =
         (0..random.random_range(0..3)).map(|_| random.random_range(1..=STEPS)).collect();
-    let (mut copied, mut removed, mut events) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let mut copied = BTreeSet::new();
+    let mut removed = BTreeSet::new();
+    let mut events = Vec::new();
     for step in 1..=STEPS {
         let change = random_change(&mut random, step);
         let before =
@@ -107,12 +113,14 @@ fn run_seed(seed: u64, new: &mut Client, database: u64) -> i32 {
         if !before.is_empty() {
             removed.extend(before.difference(&entries(|line| old.send(line))).cloned());
         }
-        events.extend((change.starts_with("EVAL") && replace.is_empty()).then_some("rebuild"));
+        if change.starts_with("EVAL") && replace.is_empty() {
+            events.push("rebuild");
+        }
         // The import keeps a stream that disappears while keys migrate.
         let is_removal = ["DEL", "RENAME", "EVAL"].iter().any(|command| change.starts_with(command));
-        events.extend(
-            (is_removal && matches!(old, Deployment::Cluster { .. })).then_some("removal in a cluster"),
-        );
+        if is_removal && matches!(old, Deployment::Cluster { .. }) {
+            events.push("removal in a cluster");
+        }
         if step % 5 == 0 {
             old.maintain(&mut random);
         }
@@ -130,7 +138,8 @@ fn run_seed(seed: u64, new: &mut Client, database: u64) -> i32 {
         copied.iter().filter(|entry| !removed.contains(*entry) && !kept.contains(*entry)).collect();
     assert!(lost.is_empty(), "{context}: the copy has lost {lost:?}");
     if status == 0 {
-        let (truth, copy) = (state(|line| old.send(line)), state(|line| new.send(line)));
+        let truth = state(|line| old.send(line));
+        let copy = state(|line| new.send(line));
         assert!(
             truth == copy,
             "{context}: {:?} differ",
@@ -147,7 +156,8 @@ fn the_verdict_is_true_and_the_copy_loses_nothing() {
     let seeds = std::sync::Mutex::new(first..first + environment_number("IMPORT_SEEDS", 8));
     let cluster = Cluster::start(1, 2);
     let work = |database| {
-        let (mut new, next) = (Client::open(cluster.port(0)), || seeds.lock().unwrap().next());
+        let mut new = Client::open(cluster.port(0));
+        let next = || seeds.lock().unwrap().next();
         std::iter::from_fn(next).map(|seed| run_seed(seed, &mut new, database)).collect::<Vec<_>>()
     };
     let mut statuses = BTreeMap::new();

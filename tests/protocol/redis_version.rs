@@ -26,9 +26,11 @@ fn with_pending_entry(port: u16) -> Connection {
 #[test]
 #[ignore = "needs Valkey: `cargo xtask test` runs it"]
 fn with_7_2_replies_have_the_fields_of_valkey() {
-    let (mut cluster, valkey) = (Cluster::start(1, 1), RedisServer::start_flavor(Flavor::Valkey, &[]));
+    let mut cluster = Cluster::start(1, 1);
+    let valkey = RedisServer::start_flavor(Flavor::Valkey, &[]);
     let port = router_with(&mut cluster, "redis-version", "7.2".into());
-    let (mut ours, mut theirs) = (with_pending_entry(port), with_pending_entry(valkey.port()));
+    let mut ours = with_pending_entry(port);
+    let mut theirs = with_pending_entry(valkey.port());
     for command in ["XINFO STREAM s", "XINFO STREAM s FULL", "XINFO GROUPS s", "XINFO CONSUMERS s g"] {
         let expected = field_names(&ask(&mut theirs, command));
         assert_eq!(field_names(&ask(&mut ours, command)), expected, "{command}");

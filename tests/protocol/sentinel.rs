@@ -74,7 +74,9 @@ fn subscriber(port: u16, commands: &[&str]) -> Connection {
         assert!(!reply.is_error(), "{command}: {reply:?}");
     }
     let names = commands.last().expect("a subscription").split(' ').count() - 1;
-    (1..names).for_each(|_| drop(connection.reply().expect("each name is confirmed")));
+    for _ in 1..names {
+        drop(connection.reply().expect("each name is confirmed"));
+    }
     connection
 }
 
@@ -196,7 +198,8 @@ struct RealSentinel {
 
 impl RealSentinel {
     fn monitoring(redis: &RedisServer, cluster: &Cluster) -> Self {
-        let (port, file) = (free_base(&[0]), redis.directory().join("sentinel.conf"));
+        let port = free_base(&[0]);
+        let file = redis.directory().join("sentinel.conf");
         let config =
             format!("bind 127.0.0.1\nport {port}\nsentinel monitor mymaster 127.0.0.1 {} 1\n", redis.port());
         std::fs::write(&file, config).expect("the directory is ours");
@@ -234,9 +237,11 @@ fn is_like(ours: &Reply, real: &Reply) -> bool {
 #[test]
 #[ignore = "needs Redis: `cargo xtask test` runs it"]
 fn replies_have_the_form_of_a_sentinel_of_the_newest_redis() {
-    let (cluster, redis) = (Cluster::start(1, 1), RedisServer::start_flavor(Flavor::Newest, &[]));
+    let cluster = Cluster::start(1, 1);
+    let redis = RedisServer::start_flavor(Flavor::Newest, &[]);
     let sentinel = RealSentinel::monitoring(&redis, &cluster);
-    let (mut ours, mut real) = (open(cluster.port(0)), open(sentinel.port));
+    let mut ours = open(cluster.port(0));
+    let mut real = open(sentinel.port);
     for connection in [&mut ours, &mut real] {
         ask(connection, "HELLO 3");
     }

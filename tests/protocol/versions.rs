@@ -35,7 +35,9 @@ fn every_version_of_streams_is_answered_in_both_protocols() {
                 let expected = if protocol == "2" { &step.resp2 } else { &step.resp3 };
                 let actual = render_reply(&mut connection, &step.command);
                 if !matches(expected, &actual) {
-                    let (file, line, command) = (path.display(), step.line, &step.command);
+                    let file = path.display();
+                    let line = step.line;
+                    let command = &step.command;
                     failures.push(format!(
                         "{file}:{line} in RESP{protocol}: {command}\n  {expected}\n  {actual}"
                     ));
@@ -50,15 +52,22 @@ fn steps_of(script: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     for (number, line) in script.lines().enumerate().filter(|(_, line)| !line.starts_with('#')) {
         if let Some(command) = line.strip_prefix("> ") {
-            let (resp2, resp3) = Default::default();
-            steps.push(Step { line: number + 1, command: command.to_owned(), resp2, resp3 });
+            steps.push(Step {
+                line: number + 1,
+                command: command.to_owned(),
+                resp2: Default::default(),
+                resp3: Default::default(),
+            });
             continue;
         }
         let step = steps.last_mut().expect("a script begins with a command");
         match (line.strip_prefix("2: "), line.strip_prefix("3: ")) {
             (Some(reply), _) => step.resp2 = reply.to_owned(),
             (_, Some(reply)) => step.resp3 = reply.to_owned(),
-            _ => (step.resp2, step.resp3) = (line.to_owned(), line.to_owned()),
+            _ => {
+                step.resp2 = line.to_owned();
+                step.resp3 = line.to_owned();
+            }
         }
     }
     steps

@@ -58,7 +58,9 @@ fn workers_share_a_group_and_claim_what_a_dead_one_held() {
         let done = Mutex::new(BTreeMap::<u32, usize>::new());
         std::thread::scope(|scope| {
             for (name, node) in [("alice", 0), ("bob", 1)] {
-                let (client, key, done) = (connect(&cluster, node, ProtocolVersion::RESP3), &key, &done);
+                let client = connect(&cluster, node, ProtocolVersion::RESP3);
+                let key = &key;
+                let done = &done;
                 scope.spawn(move || work(client, key, name, JOBS, done).expect("the worker goes on"));
             }
             for number in 0..JOBS {

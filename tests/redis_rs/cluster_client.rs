@@ -121,8 +121,8 @@ async fn the_async_cluster_client_follows_a_failover() {
         let connection = client_of(&cluster, 100).get_async_connection().await.expect("the cluster answers");
         let writers: Vec<_> = (0..KEYS)
             .map(|n| {
-                let (mut connection, key) =
-                    (connection.clone(), format!("async:{redirects}:{disturbance:?}:{n}"));
+                let mut connection = connection.clone();
+                let key = format!("async:{redirects}:{disturbance:?}:{n}");
                 tokio::spawn(async move {
                     for number in 0..ROUNDS {
                         let _: Option<String> =
@@ -175,7 +175,8 @@ fn a_consumer_follows_a_failover() {
 /// came.
 fn consume(mut client: ReconnectingClient, key: &str, jobs: u32) -> Vec<u32> {
     let options = StreamReadOptions::default().group("workers", "alice").count(5).block(300).claim(2000);
-    let (mut seen, deadline) = (Vec::new(), Deadline::start());
+    let mut seen = Vec::new();
+    let deadline = Deadline::start();
     while !(0..jobs).all(|number| seen.contains(&number)) {
         deadline.check();
         let delivered: Option<StreamReadReply> =

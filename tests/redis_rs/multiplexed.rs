@@ -29,7 +29,8 @@ async fn tasks_share_a_connection() {
         let connection = connect(&cluster, 0).await;
         let writers: Vec<_> = (0..TASKS)
             .map(|task| {
-                let (mut connection, key) = (connection.clone(), format!("{disturbance:?}:{task}"));
+                let mut connection = connection.clone();
+                let key = format!("{disturbance:?}:{task}");
                 tokio::spawn(async move {
                     for number in 0..ENTRIES {
                         let _: Option<String> = connection.xadd(&key, "*", &[("n", number)]).await?;
@@ -117,7 +118,8 @@ async fn write(mut manager: ConnectionManager, key: String, entries: u32) {
 }
 
 async fn read(mut manager: ConnectionManager, key: String, entries: u32) -> Vec<u32> {
-    let (mut last, mut seen) = ("0-0".to_owned(), Vec::new());
+    let mut last = "0-0".to_owned();
+    let mut seen = Vec::new();
     let options = StreamReadOptions::default().block(500);
     let deadline = Deadline::start();
     while seen.len() < entries as usize {

@@ -69,7 +69,11 @@ fn add_fields(prefix: &str, value: &Value, names: &mut Names) {
                 names.insert(path);
             }
         }
-        Value::Array(items) => items.iter().for_each(|item| add_fields(&format!("{prefix}[]"), item, names)),
+        Value::Array(items) => {
+            for item in items {
+                add_fields(&format!("{prefix}[]"), item, names);
+            }
+        }
         _ => {}
     }
 }
@@ -113,7 +117,9 @@ fn every_released_name_still_exists() {
     // Only a shard's leader reports its streams and followers, and it samples them periodically.
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        (0..NODES).for_each(|node| add_http_names(cluster.http_port(node), &routes, &mut names));
+        for node in 0..NODES {
+            add_http_names(cluster.http_port(node), &routes, &mut names);
+        }
         let missing = recorded.iter().filter(|(_, line)| !names.contains(line));
         let missing: Vec<String> = missing.map(|(commit, line)| format!("{commit}: {line}")).collect();
         if missing.is_empty() {

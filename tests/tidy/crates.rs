@@ -12,7 +12,7 @@ pub struct Crate {
 }
 
 impl Crate {
-    /// Its directory, from the repository's root.
+    /// The crate's directory, from the repository's root.
     pub fn directory(&self) -> String {
         format!("crates/{}/{}", self.group, self.name)
     }

@@ -1,17 +1,36 @@
 //! Which way imports go inside a crate. Files that import each other in a cycle can only be understood together.
 
+use regex::Regex;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use crate::tidy::crates::{Crate, crate_named, crates};
 use crate::tidy::sources::{Source, rust_files};
 
 /// How many files each cycle of a crate has, the largest first. Crates that are not here have none. The numbers may only shrink.
-const CYCLES: &[(&str, &[usize])] =
-    &[("acl", &[2]), ("raft-log", &[2]), ("router", &[2]), ("store", &[4, 2]), ("types", &[2])];
+const CYCLES: &[(&str, &[usize])] = &[
+    // The topology refuses a goal by what the planner would do for it.
+    ("cluster", &[6]),
+    // A shard's history creates the writers and markers that work on it.
+    ("history", &[4]),
+    // The hard state is stored as a record, and is updated by every record.
+    ("raft-log", &[2]),
+    // The directory creates a writer, which adds its snapshot to the directory.
+    ("store", &[2]),
+    // A transaction tries its commands on a copy of the machine, so the file of a new command joins the first cycle.
+    // A group and its selector consult each other.
+    ("stream", &[45, 2]),
+    // A replica's history holds the state of the tasks that work on it.
+    ("tiering", &[6]),
+    // A score may be written as a time, and a time stands for a range of scores.
+    ("types", &[2]),
+];
 
 /// The layers of a crate, from the lowest. Files import from their own layer and from those below it. A module in no layer may be
 /// used by all of them, and imports from none.
 const LAYERS: &[(&str, &[&str])] = &[
+    ("control", &["health", "inspect", "erasure", "node", "http", "startup"]),
     ("raft", &["transport", "replica", "node"]),
     (
         "server",
@@ -21,13 +40,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "cluster",
             "clients",
             "telemetry",
-            "health",
-            "inspect",
+            "peer_port",
             "node",
             "execute",
             "connection",
-            "http",
-            "startup",
         ],
     ),
 ];
@@ -47,7 +63,10 @@ fn imports(crate_name: &str) -> BTreeMap<Module, BTreeSet<Module>> {
         (1..=path.len()).rev().map(|length| path[..length].to_vec()).find(|path| of_module.contains_key(path))
     };
     let of_source = |(own, source): (&Module, &&Source)| {
-        let named = named_paths(own, source.without_tests());
+        let children =
+            of_module.keys().filter(|other| other.len() == own.len() + 1 && other.starts_with(own));
+        let children: Vec<&str> = children.map(|child| child[own.len()].as_str()).collect();
+        let named = named_paths(own, &children, source.without_tests());
         let imported = named.iter().filter_map(|path| known(path)).filter(|other| other != own).collect();
         (own.clone(), imported)
     };
@@ -60,12 +79,22 @@ fn module(path: &str) -> Module {
     names
 }
 
-/// The paths that a module's code names, from the crate's root.
-fn named_paths(own: &Module, code: &str) -> Vec<Module> {
+/// The paths that a module's code names, from the crate's root. A module does not use what it only re-exports.
+fn named_paths(own: &Module, children: &[&str], code: &str) -> Vec<Module> {
+    static RE_EXPORT: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"pub\S* use [^;]*;").expect("a pattern"));
     let code: String =
         code.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n");
+    let code = RE_EXPORT.replace_all(&code, "");
     let mut found = Vec::new();
-    for (start, root) in [("crate::", 0), ("super::", own.len().saturating_sub(1))] {
+    for child in children {
+        for (at, _) in code.match_indices(&format!("{child}::")) {
+            if !code[..at].ends_with(|before: char| before.is_alphanumeric() || "_:".contains(before)) {
+                expand(own, &code[at..], &mut found);
+            }
+        }
+    }
+    for (start, root) in [("crate::", 0), ("self::", own.len()), ("super::", own.len().saturating_sub(1))] {
         for (at, _) in code.match_indices(start) {
             let is_whole = !code[..at].ends_with(|before: char| before.is_alphanumeric() || before == '_');
             if is_whole && !code[..at].ends_with("super::") {
@@ -107,9 +136,14 @@ fn cycles(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Vec<BTreeSet<&Module>
     let reached: BTreeMap<&Module, BTreeSet<&Module>> = imports
         .keys()
         .map(|start| {
-            let (mut reached, mut next) = (BTreeSet::new(), vec![start]);
+            let mut reached = BTreeSet::new();
+            let mut next = vec![start];
             while let Some(module) = next.pop() {
-                next.extend(imports[module].iter().filter(|imported| reached.insert(*imported)));
+                for imported in &imports[module] {
+                    if reached.insert(imported) {
+                        next.push(imported);
+                    }
+                }
             }
             (start, reached)
         })
@@ -118,10 +152,15 @@ fn cycles(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Vec<BTreeSet<&Module>
         reached[*start].iter().copied().filter(|module| reached[module].contains(*start)).collect()
     };
     let found: BTreeSet<_> =
-        imports.keys().map(|start| in_cycle(&start)).filter(|cycle| !cycle.is_empty()).collect();
+        imports.keys().map(|start| in_cycle(&start)).filter(|cycle| !is_one_module(cycle)).collect();
     let mut found: Vec<_> = found.into_iter().collect();
     found.sort_by_key(|cycle| std::cmp::Reverse(cycle.len()));
     found
+}
+
+/// A parent that calls its children, which use its types, is one module in several files.
+fn is_one_module(cycle: &BTreeSet<&Module>) -> bool {
+    cycle.first().is_none_or(|parent| cycle.iter().all(|module| module.starts_with(parent)))
 }
 
 #[test]
@@ -152,8 +191,18 @@ fn imports_follow_the_order_of_layers() {
 #[test]
 fn imports_are_found_however_they_are_written() {
     let own = ["net", "listener"].map(str::to_owned).to_vec();
-    let code = "use crate::{a::{self, B as C}, d};\nuse super::socket::Socket; // crate::no\nsuper::super::e::f(); mycrate::g";
-    let found: BTreeSet<String> = named_paths(&own, code).iter().map(|path| path.join("::")).collect();
-    let expected = ["a::B", "a::self", "d", "e::f", "net::socket::Socket"].map(str::to_owned);
+    let code = "use crate::{a::{self, B as C}, d};\nuse super::socket::Socket; // crate::no\nsuper::super::e::f(); mycrate::g; tls::accept(); other::tls::no(); use self::tcp::H; pub use tls::No;";
+    let found: BTreeSet<String> =
+        named_paths(&own, &["tcp", "tls"], code).iter().map(|path| path.join("::")).collect();
+    let expected = [
+        "a::B",
+        "a::self",
+        "d",
+        "e::f",
+        "net::listener::tcp::H",
+        "net::listener::tls::accept",
+        "net::socket::Socket",
+    ]
+    .map(str::to_owned);
     assert_eq!(found, BTreeSet::from(expected));
 }

@@ -6,7 +6,8 @@ use crate::tidy::sources::rust_files;
 
 /// The lines of the default arms, found by the indentation that rustfmt gives the arms of a `match`.
 fn default_arms(text: &str, patterns: &[Regex; 2]) -> Vec<usize> {
-    let ([default, variant], lines) = (patterns, text.lines().collect::<Vec<_>>());
+    let [default, variant] = patterns;
+    let lines = text.lines().collect::<Vec<_>>();
     let is_found = |at: &usize| {
         default.captures(lines[*at]).is_some_and(|found| {
             let mut earlier = lines[..*at].iter().rev().map_while(|line| line.strip_prefix(&found[1]));

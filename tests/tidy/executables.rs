@@ -103,7 +103,8 @@ fn no_executable_is_tracked() {
 #[test]
 fn executables_are_found_in_compressed_files_and_archives() {
     let directory = tempfile::TempDir::new().expect("a temporary directory");
-    let (script, mut program) = (b"#!/bin/sh\n".repeat(100), Vec::new());
+    let script = b"#!/bin/sh\n".repeat(100);
+    let mut program = Vec::new();
     let this_test = File::open(std::env::current_exe().expect("a path")).expect("readable");
     this_test.take(2000).read_to_end(&mut program).expect("readable");
     let compress = |bytes: &[u8]| zstd::encode_all(bytes, 1).expect("compressed");

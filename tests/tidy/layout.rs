@@ -57,12 +57,16 @@ fn the_architecture_page_lists_each_crate_in_its_group() {
 #[test]
 fn the_log_lines_of_a_node_have_the_targets_that_operators_filter_by() {
     let line = Regex::new(r"tracing::(?:error|warn|info|debug|trace)!\(\s*(\w+)?").expect("a pattern");
-    for name in ["shards", "config", "cli"] {
+    for name in ["shards", "config", "cli", "control", "tiering", "tasks"] {
         for source in rust_files(&format!("{}/src", crate_named(name).directory())) {
             let has_target =
                 |found: regex::Captures<'_>| found.get(1).is_some_and(|word| word.as_str() == "target");
             let all_have = line.captures_iter(source.without_tests()).all(has_target);
-            assert!(all_have, "{}: give each log line a `target:` below rivermark_server", source.path);
+            assert!(
+                all_have,
+                "{}: give each log line a `target:` below rivermark_server or rivermark_raft",
+                source.path
+            );
         }
     }
 }

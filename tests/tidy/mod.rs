@@ -1,5 +1,5 @@
 //! The rules of the code that a compiler does not check: who may depend on whom, what pure crates must
-//! not touch, how long files and functions may be, which words have one meaning.
+//! not touch, which tricks to avoid, which words have one meaning.
 
 mod crates;
 mod cycles;
@@ -9,7 +9,7 @@ mod executables;
 mod generated;
 mod layout;
 mod merges;
-mod sizes;
+mod plain_code;
 mod sources;
 mod unused;
 mod vocabulary;

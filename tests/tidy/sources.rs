@@ -9,7 +9,6 @@ use rivermark_tests::root;
 pub struct Source {
     /// Path from the repository's root, with forward slashes.
     pub path: String,
-    /// Its text.
     pub text: String,
 }
 

@@ -9,7 +9,6 @@ use crate::tidy::sources::{Source, rust_files};
 
 /// Files that exist for tests of other crates, or for openraft.
 const FOR_TESTS: &[&str] = &[
-    "crates/replication/openraft-rt/src/",
     "crates/storage/fs/src/simulated.rs",
     "crates/dev/fuzz/src/",
     "crates/tools/oracle/src/builder.rs",
@@ -17,10 +16,11 @@ const FOR_TESTS: &[&str] = &[
 ];
 
 /// Items that only tests use, with the reason. The list only shrinks.
-const EXCUSED: &[(&str, &str)] = &[
-    ("wanted_bytes", "the decoder's memory cannot be seen from outside otherwise"),
-    ("WORDINGS", "every error must be shown by a script"),
-];
+const EXCUSED: &[(&str, &str)] =
+    &[("wanted_bytes", "the decoder's memory cannot be seen from outside otherwise")];
+
+/// Variants that only earlier releases make: 0.4.0 sends the first, and old logs hold the second.
+const FROM_EARLIER_RELEASES: &[&str] = &["TryTrim", "RemoveNode"];
 
 /// Enums whose variants are stored or sent, and the files that only translate them.
 const ENUMS: &[(&str, &str)] = &[
@@ -50,17 +50,17 @@ fn product() -> Vec<(String, String)> {
 
 #[test]
 fn public_items_have_callers() {
-    let (word, item) = (
-        Regex::new(r"[A-Za-z_]\w*").expect("a pattern"),
-        Regex::new(
-            r"(?m)^\s*pub(?:\([a-z]+\))? (?:const |async )*(?:fn|struct|enum|trait|const|static|type) (\w+)",
-        )
-        .expect("a pattern"),
-    );
+    let word = Regex::new(r"[A-Za-z_]\w*").expect("a pattern");
+    let item = Regex::new(
+        r"(?m)^\s*pub(?:\([a-z]+\))? (?:const |async )*(?:fn|struct|enum|trait|const|static|type) (\w+)",
+    )
+    .expect("a pattern");
     let product = product();
     let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
     for (_, code) in &product {
-        word.find_iter(code).for_each(|word| *uses.entry(word.as_str()).or_default() += 1);
+        for word in word.find_iter(code) {
+            *uses.entry(word.as_str()).or_default() += 1;
+        }
     }
     let mut found = BTreeSet::new();
     for (path, code) in &product {
@@ -91,7 +91,9 @@ fn what_is_stored_or_sent_is_also_made() {
         let missing = variant.captures_iter(body).map(|variant| variant[1].to_owned());
         found.extend(
             missing
-                .filter(|variant| !made.contains(variant))
+                .filter(|variant| {
+                    !made.contains(variant) && !FROM_EARLIER_RELEASES.contains(&variant.as_str())
+                })
                 .map(|variant| format!("{path}: {name}::{variant}")),
         );
     }

@@ -48,6 +48,10 @@ const NONSTANDARD: &[(&str, &str)] = &[
     (r"\b(Told|Asked)\b|let (mut )?told\b", "a noun for what it holds"),
     ("Speaker|Audience|Roads|Passages|Addressee|Untouched", "a noun for its role"),
     ("(?i)patience", "timeout"),
+    (r"\bAlarms?\b", "timer"),
+    ("fn foresee|Screened|fn confines", "prefetch plan, dry run, safe to replay"),
+    ("Pursuit", "goal runner"),
+    (r"\b(Add|Take|Held)Letter|\bLetterIndex", "dead letter"),
     ("(?i)folder", "directory"),
 ];
 

@@ -8,6 +8,7 @@ use crate::tidy::sources::rust_files;
 
 /// Commands with the WRITE flag that no workload sends, with the reason.
 const EXCUSED: &[(&str, &str)] = &[
+    ("function|flush", "it is the same command of shard 0 as FUNCTION LOAD"),
     ("restore-asking", "it has the parser and the effect of RESTORE"),
     (
         "xidmprecord",
@@ -19,19 +20,22 @@ const EXCUSED: &[(&str, &str)] = &[
 const WORKLOADS: &[&str] = &[
     "crates/tools/workload/src/commands.rs",
     "crates/tools/workload/src/actor.rs",
-    "crates/tools/workload/src/accounts/choices.rs",
+    "chaos/simulation/workload/accounts/choices.rs",
     "crates/tools/workload/src/queues/wire.rs",
     "chaos/simulation/history/loss.rs",
     "chaos/simulation/queues/policies.rs",
     "chaos/simulation/trials/wire.rs",
+    "chaos/simulation/workload/values/scripts.rs",
 ];
 
 /// The files that send the commands of values and pub/sub.
 const VALUE_WORKLOADS: &[&str] = &[
-    "crates/tools/workload/src/values/counters.rs",
-    "crates/tools/workload/src/values/locks.rs",
-    "crates/tools/workload/src/values/pubsub.rs",
-    "crates/tools/workload/src/values/templates.rs",
+    "chaos/simulation/workload/values/counters.rs",
+    "chaos/simulation/workload/values/locks.rs",
+    "chaos/simulation/workload/values/pops.rs",
+    "chaos/simulation/workload/values/scripts.rs",
+    "chaos/simulation/workload/values/pubsub.rs",
+    "chaos/simulation/workload/values/templates.rs",
 ];
 
 /// The text of a file, without comments and tests.
@@ -71,27 +75,29 @@ fn every_writing_command_is_in_a_workload() {
     );
 }
 
-/// Their tables have rows of another form. Reads count too. The subcommands of SCRIPT and PUBSUB do not, because they change nothing.
+/// These commands' tables have rows of another form. Reads and subcommands do not count.
 #[test]
 fn every_command_of_values_and_pubsub_is_in_a_workload() {
     let workloads: String = VALUE_WORKLOADS.iter().map(|path| code(path)).collect();
-    let tables = ["values", "pubsub"]
+    let tables = ["values", "scripts", "pubsub"]
         .map(|name| code(&format!("crates/core/protocol/src/commands/table/{name}.rs")))
         .concat();
-    let row = Regex::new(r#"\b(?:row|evaluation)\(\s*(?:\w+,\s*)?"([a-z]+)""#).expect("a pattern");
-    let commands: BTreeSet<String> = row.captures_iter(&tables).map(|row| row[1].to_uppercase()).collect();
+    let row = Regex::new(r#"\b(?:row|bitmap|evaluation)\(\s*(?:\w+,\s*)?"([a-z]+)"(, -?\d+, \w*READ)?"#)
+        .expect("a pattern");
+    let writes = row.captures_iter(&tables).filter(|row| row.get(2).is_none());
+    let commands: BTreeSet<String> = writes.map(|row| row[1].to_uppercase()).collect();
     for known in ["SET", "LTRIM", "EVALSHA", "PUBLISH"] {
         assert!(commands.contains(known), "the pattern for rows of the command table misses {known}");
     }
     let unsent: Vec<_> =
         commands.iter().filter(|name| !workloads.contains(&format!("[\"{name}\""))).collect();
-    assert!(unsent.is_empty(), "no client in crates/tools/workload/src/values sends {unsent:?}");
+    assert!(unsent.is_empty(), "no client in chaos/simulation/workload/values sends {unsent:?}");
 }
 
 /// A command that can be encoded is not sent unless some plan chooses it.
 #[test]
 fn every_command_of_a_trial_is_in_a_plan() {
-    let defined = code("crates/tools/oracle/src/keyspace/trial.rs");
+    let defined = code("chaos/checkers/src/keyspace/trial.rs");
     let planned = code("chaos/simulation/trials/plans.rs") + &code("chaos/simulation/trials.rs");
     let variant = Regex::new(r"(?m)^    ([A-Z]\w*)").expect("a pattern");
     let mut unplanned = Vec::new();

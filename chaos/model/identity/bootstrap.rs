@@ -49,7 +49,9 @@ struct State {
 impl State {
     fn stop(mut self, node: usize) -> Self {
         self.nodes[node] = Node { is_running: false, ..Node::started(self.nodes[node].directory) };
-        self.nodes.iter_mut().for_each(|other| other.witnesses[node] = false);
+        for other in &mut self.nodes {
+            other.witnesses[node] = false;
+        }
         self
     }
 
@@ -84,7 +86,8 @@ pub(super) fn run(setup: Setup) -> Outcome {
 }
 
 fn faults(state: &State, node: usize, steps: &mut Vec<Step<State>>) {
-    let (name, own) = (node + 1, state.nodes[node]);
+    let name = node + 1;
+    let own = state.nodes[node];
     if !own.is_running {
         steps.push((format!("{name} starts"), state.start(node, own.directory), None));
     }

@@ -40,7 +40,8 @@ impl State {
     }
 
     fn with_holder(self) -> Self {
-        let (at, peers) = (self.recorded, self.peers);
+        let at = self.recorded;
+        let peers = self.peers;
         let is_alone = self.processes[at].is_running && !self.processes[1 - at].is_running;
         let is_known = self.processes[at].known == at && peers.iter().all(|peer| peer.known == at);
         Self { holder: (is_alone && is_known).then_some(at).or(self.holder), ..self }
@@ -52,22 +53,25 @@ impl State {
 }
 
 pub(super) fn run(setup: Setup) -> Outcome {
-    let (process, peer) =
-        (Process { is_running: false, known: 0, may_claim: false }, Peer { known: 0, follows: None });
+    let process = Process { is_running: false, known: 0, may_claim: false };
+    let peer = Peer { known: 0, follows: None };
     let start = State { recorded: 0, processes: [process; 2], peers: [peer; 2], holder: None };
     search(&[start], |state| {
         let mut steps = Vec::new();
         for index in 0..2 {
             process_steps(setup, state, index, &mut steps);
             peer_steps(state, index, &mut steps);
-            (0..2).for_each(|peer| messages(setup, state, index, peer, &mut steps));
+            for peer in 0..2 {
+                messages(setup, state, index, peer, &mut steps);
+            }
         }
         steps.into_iter().map(|(step, next, violation)| (step, next.with_holder(), violation)).collect()
     })
 }
 
 fn process_steps(setup: Setup, state: &State, index: usize, steps: &mut Vec<Step<State>>) {
-    let (name, own) = (NAMES[index], state.processes[index]);
+    let name = NAMES[index];
+    let own = state.processes[index];
     let changed = |own: Process| {
         let mut next = *state;
         next.processes[index] = own;
@@ -97,7 +101,8 @@ fn process_steps(setup: Setup, state: &State, index: usize, steps: &mut Vec<Step
 /// A peer prefers the process at the address that it knows as the recorded one.
 fn peer_steps(state: &State, index: usize, steps: &mut Vec<Step<State>>) {
     let known = state.peers[index].known;
-    let (mut learned, mut following) = (*state, *state);
+    let mut learned = *state;
+    let mut following = *state;
     learned.peers[index].known = state.recorded;
     following.peers[index].follows =
         [known, 1 - known].into_iter().find(|at| state.processes[*at].is_running);
@@ -106,7 +111,9 @@ fn peer_steps(state: &State, index: usize, steps: &mut Vec<Step<State>>) {
 }
 
 fn messages(setup: Setup, state: &State, index: usize, peer: usize, steps: &mut Vec<Step<State>>) {
-    let (name, own, other) = (NAMES[index], state.processes[index], 1 - index);
+    let name = NAMES[index];
+    let own = state.processes[index];
+    let other = 1 - index;
     let Peer { known, follows } = state.peers[peer];
     if !own.is_running {
         return;

@@ -48,7 +48,8 @@ pub(super) fn run(setup: Setup) -> Outcome {
 }
 
 fn recover(setup: Setup, state: &State) -> Option<(String, State)> {
-    let (mut next, own) = (*state, state.replicas[SURVIVOR]);
+    let mut next = *state;
+    let own = state.replicas[SURVIVOR];
     let term = own.term + if setup.has(Rule::SkipTerms) { TERMS_SKIPPED } else { 1 };
     let id = if setup.has(Rule::NewId) { Replica::default() } else { own };
     next.replicas[SURVIVOR] = Replica { term, is_tagged: true, is_in_new: true, ..id };
@@ -61,15 +62,20 @@ fn recover(setup: Setup, state: &State) -> Option<(String, State)> {
 }
 
 fn steps_of(setup: Setup, state: &State, node: usize) -> Vec<(String, State)> {
-    let (own, name, mut steps) = (state.replicas[node], node + 1, Vec::new());
+    let own = state.replicas[node];
+    let name = node + 1;
+    let mut steps = Vec::new();
     let mut add = |is_enabled: bool, what: &str, change: &dyn Fn(&mut State)| {
         let mut next = *state;
         if is_enabled {
             change(&mut next);
-            steps.extend((next != *state).then(|| (format!("{name} {what}"), next)));
+            if next != *state {
+                steps.push((format!("{name} {what}"), next));
+            }
         }
     };
-    let (is_recovered, runs) = (state.recovery_term.is_some(), !own.is_fenced);
+    let is_recovered = state.recovery_term.is_some();
+    let runs = !own.is_fenced;
     add(is_recovered, "learns of the recovery", &|next| next.knows[node] = true);
     add(state.must_fence(setup, node), "fences its replica", &|next| {
         next.replicas[node].is_fenced = true;
@@ -99,7 +105,8 @@ fn steps_of(setup: Setup, state: &State, node: usize) -> Vec<(String, State)> {
     }
     let may_campaign = runs && own.is_old_voter && !own.is_tagged && state.elections < ELECTIONS_MAX;
     add(may_campaign && state.has_old_majority(), "is elected by the old voters", &|next| {
-        (next.old_leader, next.elections) = (Some(node), state.elections + 1);
+        next.old_leader = Some(node);
+        next.elections = state.elections + 1;
         next.replicas[node].term += 1;
     });
     steps
@@ -117,7 +124,8 @@ impl State {
     }
 
     fn violation(&self, setup: Setup) -> Option<Invariant> {
-        let (leader, recovery_term) = (self.old_leader?, self.recovery_term?);
+        let leader = self.old_leader?;
+        let recovery_term = self.recovery_term?;
         let has_acted = |node: usize| self.knows[node] && !self.must_fence(setup, node);
         if self.replicas[leader].term >= recovery_term {
             return Some(Invariant::NewHistoryWins);

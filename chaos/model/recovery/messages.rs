@@ -97,7 +97,9 @@ fn disturb(setup: Setup, state: &State) -> Vec<Step<State>> {
         if setup.has(Rule::Barrier) {
             next.sender.post(Message::Barrier);
         }
-        steps.extend(state.owed.is_none().then(|| (format!("{which} is recovered"), next, None)));
+        if state.owed.is_none() {
+            steps.push((format!("{which} is recovered"), next, None));
+        }
     }
     steps
 }

@@ -144,8 +144,8 @@ pub(super) fn run_transactions(rules: Rules) -> Outcome {
     run(rules, post_transaction)
 }
 
-pub(super) fn run_letters(rules: Rules) -> Outcome {
-    run(rules, write_letter)
+pub(super) fn run_dead_letters(rules: Rules) -> Outcome {
+    run(rules, write_dead_letter)
 }
 
 fn run(rules: Rules, send: fn(Rules, &State, usize) -> Vec<Step<State>>) -> Outcome {
@@ -165,7 +165,9 @@ fn run(rules: Rules, send: fn(Rules, &State, usize) -> Vec<Step<State>>) -> Outc
         let mut steps: Vec<_> = migrate(rules, state).into_iter().collect();
         drive(rules, state, &mut steps);
         steps.extend([S, T, C].into_iter().filter_map(|shard| set_map(rules, state, shard, state.epoch)));
-        (0..2).for_each(|number| deliver(state, number, &mut steps));
+        for number in 0..2 {
+            deliver(state, number, &mut steps);
+        }
         let unsent = state.messages.iter().position(|message| *message == Message::Unsent);
         steps.extend(unsent.into_iter().flat_map(|number| send(rules, state, number)));
         steps
@@ -200,7 +202,7 @@ fn migrate(rules: Rules, state: &State) -> Option<Step<State>> {
         }
         (Phase::Committed, [false, ..]) => {
             next.has_migrated[usize::from(S)] = true;
-            if rules.has(Rule::CarryHeldLetters) {
+            if rules.has(Rule::CarryHeldDeadLetters) {
                 next.messages =
                     state.messages.map(|it| if it == Message::Held(S) { Message::InImage } else { it });
             }
@@ -283,21 +285,24 @@ fn set_map(rules: Rules, state: &State, shard: u8, epoch: u8) -> Option<Step<Sta
     if !state.exists(shard) || epoch == own || epoch < own && rules.has(Rule::IgnoreOlderMap) {
         return None;
     }
-    let (mut next, mut violation) = (*state, None);
+    let mut next = *state;
+    let mut violation = None;
     next.maps[usize::from(shard)] = epoch;
     for number in (0..2).filter(|number| state.messages[*number] == Message::Held(shard)) {
-        violation = violation.or(address_letter(rules, &mut next, number, shard));
+        violation = violation.or(address_dead_letter(rules, &mut next, number, shard));
     }
     Some((format!("{} applies map {epoch} ({:?})", name(shard), state.phase_at(epoch)), next, violation))
 }
 
 fn post_transaction(rules: Rules, state: &State, number: usize) -> Vec<Step<State>> {
     let post = |planned: Phase| {
-        let (from, to) = (planned.owner(state.keys.0), planned.owner(state.keys.1));
+        let from = planned.owner(state.keys.0);
+        let to = planned.owner(state.keys.1);
         if planned.lists_epoch(from) != state.has_migrated[usize::from(from)] {
             return None;
         }
-        let (mut next, map) = (*state, state.map(from));
+        let mut next = *state;
+        let map = state.map(from);
         if from == to {
             let violation = next.apply(number, from);
             return Some((
@@ -315,10 +320,10 @@ fn post_transaction(rules: Rules, state: &State, number: usize) -> Vec<Step<Stat
     [Phase::Idle, state.phase()].into_iter().filter_map(post).collect()
 }
 
-fn write_letter(rules: Rules, state: &State, number: usize) -> Vec<Step<State>> {
+fn write_dead_letter(rules: Rules, state: &State, number: usize) -> Vec<Step<State>> {
     let write = |shard: u8| {
         let mut next = *state;
-        let violation = address_letter(rules, &mut next, number, shard);
+        let violation = address_dead_letter(rules, &mut next, number, shard);
         let action = match next.messages[number] {
             Message::Posted { to, .. } => format!("posts it to {}", name(to)),
             Message::Held(_) => "holds it".to_owned(),
@@ -329,7 +334,7 @@ fn write_letter(rules: Rules, state: &State, number: usize) -> Vec<Step<State>> 
     [S, T, C].into_iter().filter(|shard| state.owns(*shard, state.keys.0)).map(write).collect()
 }
 
-fn address_letter(rules: Rules, state: &mut State, number: usize, from: u8) -> Option<Invariant> {
+fn address_dead_letter(rules: Rules, state: &mut State, number: usize, from: u8) -> Option<Invariant> {
     let is_behind =
         rules.has(Rule::HoldBehindHeld) && state.messages[..number].contains(&Message::Held(from));
     if state.owns(from, state.keys.1) && !is_behind {

@@ -59,7 +59,7 @@ pub(super) fn run(rules: Rules) -> Outcome {
 
 fn found(rules: Rules, state: &State, steps: &mut Vec<Step<State>>) {
     let own = state.process;
-    // Its topology may be too old to show the founder.
+    // The node's topology may be too old to show the founder.
     if state.log == Log::Empty && own.drawn.is_none() {
         let id = state.ids_drawn + 1;
         let process = Process { drawn: Some(id), ..own };

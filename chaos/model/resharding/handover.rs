@@ -47,10 +47,14 @@ pub(super) fn run(rules: Rules) -> Outcome {
     let start = State { shards: [Shard { owns_slot: true, ..shard }, shard], ..State::default() };
     let disturbances = |state: &State| {
         let mut steps = Vec::new();
-        (0..2).for_each(|shard| write(state, shard, &mut steps));
+        for shard in 0..2 {
+            write(state, shard, &mut steps);
+        }
         for id in (1..=state.committed).filter(|_| !rules.has(Rule::IgnoreRepeats)) {
             let (source, target) = shards_of(id);
-            steps.extend((state.shards[source].slot_epoch >= id).then(|| detach(rules, state, id)));
+            if state.shards[source].slot_epoch >= id {
+                steps.push(detach(rules, state, id));
+            }
             steps.extend(attach(rules, state, id).filter(|_| state.shards[target].slot_epoch >= id));
         }
         if state.committed > state.ended && !rules.has(Rule::CommitIsFinal) {
@@ -85,21 +89,27 @@ fn drive(rules: Rules, state: &State) -> Option<Step<State>> {
 }
 
 fn detach(rules: Rules, state: &State, id: u8) -> Step<State> {
-    let (mut next, (at, _)) = (*state, shards_of(id));
+    let mut next = *state;
+    let (at, _) = shards_of(id);
     let source = &mut next.shards[at];
     let mut passed = Counters { move_balance: 0, ..source.counters };
     if rules.has(Rule::CarryMoveBalance) {
         passed.move_balance = std::mem::take(&mut source.counters.move_balance);
     }
-    (source.slot_epoch, source.owns_slot, source.image) = (id, false, Some((source.key.take(), passed)));
+    source.slot_epoch = id;
+    source.owns_slot = false;
+    source.image = Some((source.key.take(), passed));
     (format!("{} applies Detach {id}", NAMES[at]), next, None)
 }
 
 fn attach(rules: Rules, state: &State, id: u8) -> Option<Step<State>> {
-    let (mut next, (source, at)) = (*state, shards_of(id));
+    let mut next = *state;
+    let (source, at) = shards_of(id);
     let (key, passed) = state.shards[source].image?;
     let target = &mut next.shards[at];
-    (target.slot_epoch, target.owns_slot, target.key) = (id, true, key);
+    target.slot_epoch = id;
+    target.owns_slot = true;
+    target.key = key;
     let counters = &mut target.counters;
     counters.move_balance ^= passed.move_balance;
     if rules.has(Rule::RaiseTime) {
@@ -118,7 +128,8 @@ fn write(state: &State, at: usize, steps: &mut Vec<Step<State>>) {
         return;
     }
     for clock in 0..3 {
-        let (time, version) = (own.counters.time.max(clock), own.counters.version + 1);
+        let time = own.counters.time.max(clock);
+        let version = own.counters.version + 1;
         let mut next = State { writes: state.writes + 1, seen: (time, version), ..*state };
         next.shards[at] =
             Shard { key: Some(version), counters: Counters { time, version, ..own.counters }, ..own };

@@ -55,7 +55,7 @@ struct State {
     phase: Phase,
     sources: [Source; NODES],
     targets: [Target; NODES],
-    /// Of the target.
+    /// The leader of the target.
     leader: Option<u8>,
     /// The members whose reports the planner has, and whether it has proposed the end.
     reported: [bool; NODES],
@@ -160,7 +160,8 @@ fn migrate(rules: Rules, state: &State, steps: &mut Vec<Step<State>>) {
 }
 
 fn source_steps(rules: Rules, state: &State, node: usize, steps: &mut Vec<Step<State>>) {
-    let (own, name) = (state.sources[node], node + 1);
+    let own = state.sources[node];
+    let name = node + 1;
     let is_needed = state.phase < Phase::Ended && state.targets[node] != Target::Left;
     let may_leave = state.is_replaced(node) && !(is_needed && rules.has(Rule::KeepSource));
     if own != Source::Absent && (may_leave || state.phase == Phase::SourceRemoved) {
@@ -210,7 +211,8 @@ fn target_step(rules: Rules, state: &State, node: usize) -> Option<Step<State>> 
 }
 
 fn membership_step(rules: Rules, state: &State, node: usize) -> Option<Step<State>> {
-    let (own, name) = (state.targets[node], node + 1);
+    let own = state.targets[node];
+    let name = node + 1;
     let Some(at_leader) = state.at_leader() else {
         let needed =
             if state.phase >= Phase::AttachCommitted { Target::Waiting } else { Target::BeforeAttach };
@@ -241,8 +243,11 @@ fn report(rules: Rules, state: &State, node: usize) -> Option<Step<State>> {
 }
 
 fn faults(state: &State, node: usize) -> Vec<Step<State>> {
-    let (mut steps, name, stopped) = (Vec::new(), node + 1, state.deposing(node));
-    let (source, target) = (state.sources[node], state.targets[node]);
+    let mut steps = Vec::new();
+    let name = node + 1;
+    let stopped = state.deposing(node);
+    let source = state.sources[node];
+    let target = state.targets[node];
     if !state.has_crashed {
         // What it has applied since its last snapshots is applied again.
         let replaying = if target == Target::Applied { Target::Waiting } else { target };

@@ -105,7 +105,8 @@ impl Connection {
     }
 
     fn migrate(&self, state: &State) -> Option<Step<State>> {
-        let (mut next, id) = (*state, state.switched + 1);
+        let mut next = *state;
+        let id = state.switched + 1;
         let source = usize::from(id == 2);
         let step = if state.switched == LAST_EPOCH {
             let is_unused = state.known == LAST_EPOCH && state.sessions[0][0].is_none();
@@ -145,7 +146,8 @@ impl Connection {
         if !self.may_plan(state, request) {
             return None;
         }
-        let (mut next, epoch) = (*state, state.known);
+        let mut next = *state;
+        let epoch = state.known;
         let awaited = [0, 1].map(|shard| match (self.requests[request], state.statuses[request]) {
             (Request::Add(slot), _) => owns(epoch, shard, slot),
             (_, Status::Planned { refused, .. }) if !self.rules.has(Rule::ReplanForAllShards) => {
@@ -171,7 +173,8 @@ impl Connection {
         if shard == 0 && state.is_removed {
             return None;
         }
-        let (mut next, epoch) = (*state, state.epochs[shard]);
+        let mut next = *state;
+        let epoch = state.epochs[shard];
         let command =
             next.sessions[shard].iter_mut().flatten().find(|command| command.is_refused.is_none())?;
         let at = usize::from(command.request);
@@ -202,7 +205,8 @@ impl Connection {
     /// The router is done with the oldest command of a session.
     fn answer(&self, state: &State, shard: usize) -> Option<Step<State>> {
         let command = state.sessions[shard][0]?;
-        let (mut next, at) = (*state, usize::from(command.request));
+        let mut next = *state;
+        let at = usize::from(command.request);
         let name = self.name(at);
         let is_abandoned =
             shard == 0 && state.known == LAST_EPOCH && !self.rules.has(Rule::ReplanOnlyIfRefused);
@@ -220,7 +224,8 @@ impl Connection {
         next.sessions[shard][0] = None;
         next.sessions[shard].rotate_left(1);
         let Status::Planned { awaited, refused, .. } = &mut next.statuses[at] else { return None };
-        (awaited[shard], refused[shard]) = (false, is_refused);
+        awaited[shard] = false;
+        refused[shard] = is_refused;
         let is_done = *awaited == [false; 2] && *refused == [false; 2];
         if is_done {
             next.statuses[at] = Status::Done;

@@ -1,8 +1,9 @@
 //! The size and the settings of a simulated cluster.
 
-use rivermark_oracle::keyspace::PipelineOrder;
+use rivermark_checkers::keyspace::PipelineOrder;
 use rivermark_types::ShardId;
 
+use crate::features::{Feature, Features};
 use crate::history::HistorySizes;
 
 #[derive(Clone, Copy, Debug)]
@@ -23,20 +24,22 @@ pub struct ClusterSpec {
     pub zones: u64,
     /// Whether replicas are polled and compared all the time, which takes too long with hundreds of shards.
     pub is_observed: bool,
-    /// Whether shards come and go, and slots move between them.
-    pub is_resharded: bool,
+    pub features: Features,
     /// Whether a stream of several chunks is renamed. Each chunk must fit into a segment of the log.
     pub has_large_move: bool,
-    /// Whether disks also hang and crawl.
-    pub has_slow_disks: bool,
+
     /// The version that the nodes support at first.
     pub version: u32,
 }
 
 impl ClusterSpec {
+    pub fn has(self, feature: Feature) -> bool {
+        self.features.has(feature)
+    }
+
     /// Over how many hash tags a client spreads its keys. Each has its own shard, unless the cluster is resharded.
     pub fn tags(self) -> u32 {
-        if self.is_resharded { 3 } else { self.shards }
+        if self.has(Feature::Reshard) { 3 } else { self.shards }
     }
 
     /// Whether resharding has added a shard.

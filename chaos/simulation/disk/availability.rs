@@ -1,13 +1,13 @@
-//! Clients that write to every shard and read the status all the time, for [`rivermark_oracle::availability`].
+//! Clients that write to every shard and read the status all the time, for [`rivermark_checkers::availability`].
 
 use std::cell::RefCell;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use rivermark_checkers::availability::{Availability, StatusSample};
 use rivermark_cluster::Topology;
-use rivermark_oracle::availability::{Availability, StatusSample};
-use rivermark_server::health::Health;
-use rivermark_server::health::status::ClusterStatus;
+use rivermark_control::health::Health;
+use rivermark_control::health::status::ClusterStatus;
 use tokio::time::sleep;
 
 use crate::clients::connect;

@@ -24,11 +24,6 @@ const DIRECTORIES: [&str; 4] = [HISTORY, "/data/log", "/data/snapshots", "/data"
 const OPERATIONS: [Option<Operation>; 4] =
     [Some(Operation::Read), Some(Operation::Write), Some(Operation::Sync), None];
 
-/// Seeds 610 to 649 of every thousand, and some that have work queues or reshard.
-pub fn are_in_seed(seed: u64) -> bool {
-    matches!(seed % 1000, 470..500 | 610..650 | 780..800)
-}
-
 #[derive(Clone, Copy, Debug)]
 pub struct SlowDisk {
     pub directory: &'static str,
@@ -43,7 +38,8 @@ impl SlowDisk {
 
     /// Numbers in a row hang each operation in each directory.
     pub fn hung(number: u64) -> Self {
-        let (operation, directory) = (number as usize % 4, number as usize / 4 % 4);
+        let operation = number as usize % 4;
+        let directory = number as usize / 4 % 4;
         Self { directory: DIRECTORIES[directory], operation: OPERATIONS[operation], delay: None }
     }
 
@@ -78,7 +74,8 @@ impl DiskSpeed {
     }
 
     async fn wait(self, monitor: Arc<DiskMonitor>, operation: Operation, path: Arc<Path>) {
-        let (began, _in_flight) = (Instant::now(), monitor.begin(operation, Arc::clone(&path)));
+        let began = Instant::now();
+        let _in_flight = monitor.begin(operation, Arc::clone(&path));
         while self.delay_of(operation, &path).is_some_and(|delay| began.elapsed() < delay) {
             sleep(POLL_INTERVAL).await;
         }
@@ -86,14 +83,16 @@ impl DiskSpeed {
 
     /// Applies the fault to a node until its process ends.
     pub async fn apply_to(self, raft: Arc<RaftNode>) {
-        let (speed, monitor, weak) = (self.clone(), raft.disk_monitor(), Arc::downgrade(raft.disk_monitor()));
+        let speed = self.clone();
+        let monitor = raft.disk_monitor();
+        let weak = Arc::downgrade(raft.disk_monitor());
         monitor.set_fault(Some(Arc::new(move |operation, path| {
             if let Some(monitor) = speed.delay_of(operation, path).and_then(|_| weak.upgrade()) {
                 delay_inline_work(Box::pin(speed.clone().wait(monitor, operation, Arc::clone(path))));
             }
         })));
-        let (log, segment) =
-            (raft.log().expect("it is no router"), Arc::<Path>::from(Path::new(LOG_SEGMENT)));
+        let log = raft.log().expect("it is no router");
+        let segment = Arc::<Path>::from(Path::new(LOG_SEGMENT));
         loop {
             let is_slow = |operation: &Operation| self.delay_of(*operation, &segment).is_some();
             let slow = [Operation::Write, Operation::Sync].into_iter().find(is_slow);

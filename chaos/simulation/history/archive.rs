@@ -12,7 +12,7 @@ use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 use rivermark_tests::Reply as Wire;
 use rivermark_tests::resp::encode;
-use rivermark_workload::commands::entries;
+use rivermark_workload::replies::entries;
 use rivermark_workload::{Connection, Nodes};
 use tokio::time::sleep;
 
@@ -30,7 +30,7 @@ const ALL: RangeInclusive<u64> = 0..=u64::MAX;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Present,
-    /// Its XADD or its deletion has an unknown outcome, and may still take effect.
+    /// The entry's XADD or its deletion has an unknown outcome, and may still take effect.
     InDoubt,
 }
 
@@ -52,7 +52,8 @@ impl Archive {
     /// # Errors
     /// If the first node does not serve.
     pub async fn new(spec: ClusterSpec, seed: u64) -> Result<Self> {
-        let (mut connection, mut streams) = (connect(1).await?, Vec::new());
+        let mut connection = connect(1).await?;
+        let mut streams = Vec::new();
         for shard in 0..spec.tags() {
             let key = hash_tag(shard, spec.tags()) + "archive";
             let mut stream =
@@ -95,7 +96,8 @@ impl Archive {
         let random = &mut self.random;
         let stream = self.streams.iter_mut().choose(random).context("there is no shard")?;
         // Deletions stay below an acknowledged entry, where no delayed XADD can follow them.
-        let (any, early) = (stream.present().choose(random), stream.present().take(4).choose(random));
+        let any = stream.present().choose(random);
+        let early = stream.present().take(4).choose(random);
         match (random.random_range(0..10), any.zip(early)) {
             (0..=2, Some((id, _))) => stream.read_range(connection, id, random.random()).await,
             (3 | 4, Some(_)) => stream.read_as_new_group(connection).await,
@@ -138,7 +140,9 @@ impl Stream {
         id: u64,
         deleted: RangeInclusive<u64>,
     ) -> Result<()> {
-        self.entries.range_mut(deleted.clone()).for_each(|(_, state)| *state = State::InDoubt);
+        for (_, state) in self.entries.range_mut(deleted.clone()) {
+            *state = State::InDoubt;
+        }
         ask(connection, &[&[command[0], &self.key], &command[1..], &[&id.to_string()]].concat()).await?;
         self.entries.retain(|id, _| !deleted.contains(id));
         Ok(())
@@ -149,7 +153,8 @@ impl Stream {
         let reply =
             ask(connection, &[command, &self.key, &from.to_string(), end, "COUNT", &COUNT.to_string()])
                 .await?;
-        let (mut items, limit) = (reply.items().to_vec(), id_at_limit(reply.items()));
+        let mut items = reply.items().to_vec();
+        let limit = id_at_limit(reply.items());
         if is_forward {
             self.compare(command, &items, from..=limit.unwrap_or(u64::MAX));
         } else {
@@ -161,7 +166,9 @@ impl Stream {
 
     async fn read_as_new_group(&mut self, connection: &mut Connection) -> Result<()> {
         self.groups += 1;
-        let (key, group, count) = (self.key.clone(), format!("late-{}", self.groups), COUNT.to_string());
+        let key = self.key.clone();
+        let group = format!("late-{}", self.groups);
+        let count = COUNT.to_string();
         ask(connection, &["XGROUP", "CREATE", &key, &group, "0"]).await?;
         let read =
             ask(connection, &["XREADGROUP", "GROUP", &group, "first", "COUNT", &count, "STREAMS", &key, ">"])
@@ -192,5 +199,5 @@ impl Stream {
 
 /// The id of the last entry of a reply that has reached its COUNT.
 fn id_at_limit(items: &[Wire]) -> Option<u64> {
-    rivermark_workload::commands::id(items.get(COUNT - 1)?.items().first()?).map(|id| id.ms)
+    rivermark_workload::replies::id(items.get(COUNT - 1)?.items().first()?).map(|id| id.ms)
 }

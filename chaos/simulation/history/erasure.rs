@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rivermark_control::erasure::erase_deleted;
 use rivermark_fs::{CrashOptions, FileSystem, SimulatedFileSystem, Unsynced};
-use rivermark_server::erasure::erase_deleted;
 use rivermark_types::versions::PROTOCOL_VERSION;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -19,8 +19,6 @@ use crate::final_checks::ask;
 use crate::history::blobs::DiskBlobs;
 use crate::operator::{cluster_id, operator};
 
-/// One seed in this many erases.
-pub const ONE_IN: u64 = 10;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(500);
 /// Each replica takes a few seconds, one after the other.
@@ -38,7 +36,7 @@ const REMOVALS: [&str; 7] = [
 ];
 const REMOVED: [u64; 5] = [1, 2, 5, 8, 12];
 
-/// It would complete an upgrade that is the business of a scenario.
+/// An erasure would complete an upgrade that is the business of a scenario.
 pub async fn run(spec: ClusterSpec, is_over: impl Fn() -> bool) {
     let Ok(cluster) = cluster_id().await else { return };
     let operator = operator(cluster, spec.nodes);
@@ -55,7 +53,8 @@ pub async fn run(spec: ClusterSpec, is_over: impl Fn() -> bool) {
 pub async fn check(spec: ClusterSpec, tags: &[String], machines: &[Arc<Machine>], seed: u64) -> Result<()> {
     let [key, other_key] =
         [(0, "people"), (tags.len() - 1, "moved")].map(|(at, name)| tags[at].clone() + name);
-    let (mut client, mut random) = (connect(1).await?, StdRng::seed_from_u64(seed));
+    let mut client = connect(1).await?;
+    let mut random = StdRng::seed_from_u64(seed);
     let values: Vec<String> = (0..ENTRIES).map(|_| format!("{:032x}", random.random::<u128>())).collect();
     ask(&mut client, &["XGROUP", "CREATE", &key, "g", "0", "MKSTREAM"]).await?;
     for (id, value) in (1..).zip(&values) {
@@ -68,7 +67,8 @@ pub async fn check(spec: ClusterSpec, tags: &[String], machines: &[Arc<Machine>]
         let removal = removal.replace('#', &other_key).replace('$', &key);
         ask(&mut client, &removal.split(' ').collect::<Vec<_>>()).await?;
     }
-    let (operator, deadline) = (operator(cluster_id().await?, spec.nodes), Instant::now() + TIMEOUT);
+    let operator = operator(cluster_id().await?, spec.nodes);
+    let deadline = Instant::now() + TIMEOUT;
     // Repairs and moves from the time of the faults may still be going on.
     while let Err(cause) = erase_deleted(&operator, deadline - Instant::now(), &drop).await {
         ensure!(Instant::now() < deadline, "{cause}");
@@ -91,7 +91,8 @@ pub async fn check(spec: ClusterSpec, tags: &[String], machines: &[Arc<Machine>]
 
 /// All files, and the blobs in those that are compressed.
 fn contents(disk: &SimulatedFileSystem) -> Vec<u8> {
-    let (mut paths, mut bytes) = (vec![Path::new(DATA_DIRECTORY).to_owned()], Vec::new());
+    let mut paths = vec![Path::new(DATA_DIRECTORY).to_owned()];
+    let mut bytes = Vec::new();
     while let Some(path) = paths.pop() {
         match disk.file_bytes(&path) {
             Some(file) => bytes.extend(file),

@@ -72,14 +72,17 @@ impl HistoryFile {
 
     fn parse(bytes: Vec<u8>, path: PathBuf) -> Option<Self> {
         let mut trailer = &bytes.last_chunk::<TRAILER_BYTES>()?[..];
-        let (table, _blob_bytes, entries) =
-            (trailer.get_u64_le() as usize, trailer.get_u64_le(), trailer.get_u32_le() as usize);
+        let table = trailer.get_u64_le() as usize;
+        let _blob_bytes = trailer.get_u64_le();
+        let entries = trailer.get_u32_le() as usize;
         let mut frames = BTreeMap::new();
         for position in 0..entries {
             let at = position * ENTRY_BYTES + position / PAGE_ENTRIES * CRC_BYTES;
             let mut entry = bytes.get(table..)?.get(at..at + ENTRY_BYTES)?;
-            let (id, _fingerprint) = (entry.get_u64_le(), entry.get_u64_le());
-            let (start, length) = (entry.get_u32_le() as usize, entry.get_u32_le() as usize);
+            let id = entry.get_u64_le();
+            let _fingerprint = entry.get_u64_le();
+            let start = entry.get_u32_le() as usize;
+            let length = entry.get_u32_le() as usize;
             frames
                 .entry(start)
                 .or_insert_with(|| Frame { range: start..start + length, blobs: Vec::new() })

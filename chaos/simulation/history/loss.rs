@@ -22,8 +22,6 @@ use crate::cluster::{ClusterSpec, Machine, RESP_PORT, RETRY_MS_MAX, host};
 use crate::final_checks::{ask, minorities, run_doctor};
 use crate::network::SimulatedSocket;
 
-/// One seed in this many has the check.
-pub const ONE_IN: u64 = 10;
 /// Entries are added and written out in three runs of this many. No frame spans two, so the first and the last stay intact.
 const RUN_ENTRIES: u64 = 12;
 const LOST: u64 = 18;
@@ -62,7 +60,8 @@ pub async fn check(
     let [key, other_key] =
         [(0, "lost"), (tags.len() - 1, "other")].map(|(shard, name)| format!("{}{name}", tags[shard]));
     let spec = ClusterSpec { shards: tags.len() as u32, ..spec };
-    let (random, entries) = (StdRng::seed_from_u64(seed), BTreeMap::new());
+    let random = StdRng::seed_from_u64(seed);
+    let entries = BTreeMap::new();
     let mut loss = Loss { spec, machines, down, random, key, other_key, entries };
     let checked = loss.run().await;
     down.take();
@@ -82,7 +81,9 @@ impl Loss<'_> {
             return self.check_replay_is_exact().await;
         }
         for disk in self.machines.iter().map(|machine| machine.files()) {
-            files::replay_copies(&disk).iter().try_for_each(|path| disk.remove(path))?;
+            for path in &files::replay_copies(&disk) {
+                disk.remove(path)?;
+            }
         }
         match self.random.random_range(0..3) {
             _ if is_replayed && self.is_amended().await? => return self.check_amended().await,
@@ -141,7 +142,7 @@ impl Loss<'_> {
         Ok(())
     }
 
-    /// It is not if a snapshot has covered the log entry in time.
+    /// No amendment is needed if a snapshot has covered the log entry in time.
     async fn is_amended(&self) -> Result<bool> {
         let length = ask(&mut self.without(BTreeSet::new()).await?, &["XLEN", &self.key]).await?;
         Ok(length != Wire::Integer(self.entries.len() as i64))
@@ -150,7 +151,7 @@ impl Loss<'_> {
     /// Only the damaged entries may be gone, also after another replay.
     async fn check_amended(&mut self) -> Result<()> {
         let left = ask(&mut self.without(BTreeSet::new()).await?, &["XRANGE", &self.key, "-", "+"]).await?;
-        let id_of = |entry: &Wire| rivermark_workload::commands::id(entry.items().first()?).map(|id| id.ms);
+        let id_of = |entry: &Wire| rivermark_workload::replies::id(entry.items().first()?).map(|id| id.ms);
         let left: BTreeSet<u64> = left.items().iter().filter_map(id_of).collect();
         let gone: Vec<u64> =
             self.entries.extract_if(.., |id, _| !left.contains(id)).map(|(id, _)| id).collect();
@@ -185,7 +186,8 @@ impl Loss<'_> {
     async fn damage(&self) -> Result<Vec<u64>> {
         self.down.replace((1..=self.spec.nodes).collect());
         sleep(SETTLE_TIME).await;
-        let (value, mut hosts) = (&self.entries[&LOST][..16], BTreeSet::new());
+        let value = &self.entries[&LOST][..16];
+        let mut hosts = BTreeSet::new();
         for machine in self.machines {
             let disk = machine.files();
             for path in files::all_paths(&disk) {
@@ -222,7 +224,8 @@ impl Loss<'_> {
 
     /// If the read were committed, the shard would stop once the absent replica turns out to lack the entry too.
     async fn read_before_the_loss_is_certain(&self, hosts: &[u64]) -> Result<()> {
-        let (mut client, deadline) = (self.without([hosts[0]].into()).await?, Instant::now() + TIMEOUT);
+        let mut client = self.without([hosts[0]].into()).await?;
+        let deadline = Instant::now() + TIMEOUT;
         while !self.all_report(&hosts[1..], &self.key) {
             let reply = client.command(&["XRANGE", &self.key, "-", "+"]).await?;
             ensure!(reply.is_error() && Instant::now() < deadline, "no finding yet; XRANGE got {reply:?}");
@@ -244,7 +247,8 @@ impl Loss<'_> {
 
     /// Returns the first and the last entry that the error names, once every replica knows of them.
     async fn await_detection(&self, hosts: &[u64]) -> Result<(u64, u64)> {
-        let (mut client, deadline) = (self.without(BTreeSet::new()).await?, Instant::now() + TIMEOUT);
+        let mut client = self.without(BTreeSet::new()).await?;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let Wire::Error(error) = client.command(&["XRANGE", &self.key, "-", "+"]).await? else {
                 bail!("XRANGE has returned the damaged entries, or left them out");
@@ -263,7 +267,8 @@ impl Loss<'_> {
     }
 
     async fn send_commands(&mut self, client: &mut Connection, first: u64, last: u64) -> Result<()> {
-        let (key, other_key) = (self.key.clone(), self.other_key.clone());
+        let key = self.key.clone();
+        let other_key = self.other_key.clone();
         let groups = ask(client, &["XPENDING", &key, "early"]).await?;
         for command in [
             format!("XREADGROUP GROUP late c STREAMS {key} >"),
@@ -306,7 +311,8 @@ impl Loss<'_> {
     }
 
     async fn add(&mut self, client: &mut Connection) -> Result<Wire> {
-        let (id, mut value) = (self.entries.len() as u64 + 1, vec![0; VALUE_BYTES]);
+        let id = self.entries.len() as u64 + 1;
+        let mut value = vec![0; VALUE_BYTES];
         self.random.fill_bytes(&mut value);
         let reply =
             client.command(&[b"XADD", self.key.as_bytes(), id.to_string().as_bytes(), b"f", &value]).await?;

@@ -14,8 +14,6 @@ use crate::clients::connect;
 use crate::cluster::ClusterSpec;
 use crate::final_checks::{ask, retry, run_doctor, send};
 
-/// One seed in this many has the check.
-pub const ONE_IN: u64 = 10;
 const ENTRIES: u64 = 60;
 const VALUE_BYTES: usize = 400;
 const MOVES: usize = 4;
@@ -45,7 +43,9 @@ pub async fn check(
     let entries = ask(&mut client, &["XRANGE", &key(0), "-", "+"]).await?;
     let mut at = 0;
     for next in 1..=MOVES {
-        let (from, to, is_copy) = (key(at), key(next), random.random());
+        let from = key(at);
+        let to = key(next);
+        let is_copy = random.random();
         let stopped = match random.random_range(0..3) {
             0 => BTreeSet::new(),
             1 => [random.random_range(1..=spec.nodes)].into(),

@@ -1,31 +1,30 @@
 //! Audits of the groups' accounts under faults, and what backups and their restores must keep of them.
 
 use std::cell::RefCell;
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::try_join_all;
+use rivermark_checkers::accounts::Audit;
 use rivermark_commands::{NoBlobs, Outcome, Query};
-use rivermark_oracle::accounts::{Account, Audit};
+use rivermark_oracle::Account;
 use rivermark_stream::Machine;
 use rivermark_types::GroupName;
-use rivermark_workload::commands::account;
-use rivermark_workload::{AUDITED_GROUPS, Auditor, Connection, QueueOptions, Recorder};
+use rivermark_workload::replies::account;
+use rivermark_workload::{Connection, QueueOptions, Recorder};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
-use super::backup::key;
 use crate::clients::SimulatedNodes;
 use crate::cluster::ClusterSpec;
+use crate::features::Feature;
 use crate::final_checks::ask;
-use crate::scenario::Scenario;
+use crate::queues::backup::key;
 use crate::trials::hash_tag;
+use crate::workload::accounts::{AUDITED_GROUPS, Auditor};
 
-/// These of every thousand seeds have audits. The second range also reshards.
-const SEEDS: [Range<u64>; 2] = [500..600, 700..800];
 const START_INTERVAL: Duration = Duration::from_millis(700);
 /// In a repaired cluster, a dead letter reaches its stream within this time.
 const TRANSIT_TIME: Duration = Duration::from_secs(2);
@@ -76,17 +75,14 @@ impl Audits {
     }
 }
 
-/// `Rollback` has none, because it loses acknowledged writes.
 fn auditors(recorder: &Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Vec<Auditor> {
-    if !SEEDS.iter().any(|seeds| seeds.contains(&(seed % 1_000)))
-        || Scenario::of(seed) == Some(Scenario::Rollback)
-    {
+    if !spec.has(Feature::Audits) {
         return Vec::new();
     }
-    let clock = Arc::clone(recorder);
+
     let options = QueueOptions {
         nodes: Rc::new(SimulatedNodes(spec.nodes)),
-        now: Rc::new(move || clock.now_ns()),
+        recorder: Arc::clone(recorder),
         seed,
         pause_ms_max: PAUSE_MS_MAX,
         has_keys: true,

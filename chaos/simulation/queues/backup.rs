@@ -13,7 +13,7 @@ use rivermark_stream::Machine;
 use rivermark_tests::Reply as Wire;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey};
 use rivermark_workload::Connection;
-use rivermark_workload::commands::field;
+use rivermark_workload::replies::field;
 use tokio::time::{Instant, sleep};
 
 use crate::final_checks;
@@ -44,8 +44,10 @@ pub fn violations(contents: &Machine, span_ns: &Range<u64>, queue: &Queue) -> Re
         saved.extend(entries.iter().map(|entry| entry.id));
     }
     for call in calls().filter(is_before) {
-        if let (Request::Add { .. }, Some(Reply::Added { id })) = (&call.request, &call.reply) {
-            found.extend((!saved.contains(id)).then(|| format!("lacks {id} of {}", queue.key)));
+        if let (Request::Add { .. }, Some(Reply::Added { id })) = (&call.request, &call.reply)
+            && !saved.contains(id)
+        {
+            found.push(format!("lacks {id} of {}", queue.key));
         }
     }
     for (group, policy) in &queue.groups {
@@ -99,7 +101,8 @@ fn unfinished(
     group: GroupName,
     dead: Option<&str>,
 ) -> Result<BTreeSet<EntryId>> {
-    let (start, end) = (EntryId::MIN, EntryId::MAX);
+    let start = EntryId::MIN;
+    let end = EntryId::MAX;
     let range =
         PendingRange { key: key(stream), group, start, end, count: u64::MAX, min_idle_ms: 0, consumer: None };
     let Outcome::PendingRange(pending) = ask(contents, &Query::XPendingRange(range))? else {

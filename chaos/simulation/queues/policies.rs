@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rivermark_tests::Reply as Wire;
-use rivermark_workload::commands::field;
+use rivermark_workload::replies::field;
 use rivermark_workload::{Connection, Nodes};
 use tokio::time::sleep;
 

@@ -12,8 +12,8 @@ use crate::final_checks::ask;
 /// # Errors
 /// Says what the cluster did wrong.
 pub async fn check(tags: &[String]) -> Result<()> {
-    let (plain, queue) =
-        (&*format!("{}routed:plain", tags[0]), &*format!("{}routed:queue", tags[tags.len() - 1]));
+    let plain = &*format!("{}routed:plain", tags[0]);
+    let queue = &*format!("{}routed:queue", tags[tags.len() - 1]);
     let mut client = connect(1).await?;
     for key in [plain, queue] {
         ask(&mut client, &["XADD", key, "1", "customer", "ann"]).await?;
@@ -26,7 +26,8 @@ pub async fn check(tags: &[String]) -> Result<()> {
         encode(&[&["XREADGROUP", "GROUP", "g", "c"], option, &["STREAMS", plain, queue, ">", ">"]].concat())
     };
     client.send(&[read(&["NOACK"]), read(&[])].concat()).await?;
-    let (refused, delivered) = (client.reply().await?, client.reply().await?);
+    let refused = client.reply().await?;
+    let delivered = client.reply().await?;
     ensure!(
         refused.is_error() && delivered.items().len() == 2,
         "a read with NOACK returned {refused:?}, and the next read {delivered:?}"
@@ -39,8 +40,8 @@ pub async fn check(tags: &[String]) -> Result<()> {
         &["XADD", queue, "MAXLEN", "1", "2", "customer", "ann"],
     ];
     client.send(&pipeline.map(encode).concat()).await?;
-    let (replies, added) =
-        ([client.reply().await?, client.reply().await?, client.reply().await?], Wire::Bulk("2-0".into()));
+    let replies = [client.reply().await?, client.reply().await?, client.reply().await?];
+    let added = Wire::Bulk("2-0".into());
     ensure!(replies == [added.clone(), Wire::Integer(1), added], "{pipeline:?} returned {replies:?}");
     Ok(())
 }

@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use rivermark_oracle::accounts::Account;
+use rivermark_oracle::Account;
 use rivermark_tests::Reply as Wire;
 use rivermark_tests::resp::encode;
 use rivermark_types::limits::LIGHT_STEPS_MAX;
-use rivermark_workload::commands::account;
+use rivermark_workload::replies::account;
 use tokio::time::sleep;
 
-use super::CHECKED_ONE_IN;
 use crate::clients::connect;
 use crate::cluster::ClusterSpec;
 use crate::final_checks::{ask, retry};
@@ -33,11 +32,14 @@ pub async fn check(
     down: &RefCell<BTreeSet<u64>>,
     seed: u64,
 ) -> Result<()> {
-    let (key, dead) = (format!("{}stuck", tags[0]), format!("{}stuck:dead", tags[tags.len() - 1]));
+    let key = format!("{}stuck", tags[0]);
+    let dead = format!("{}stuck:dead", tags[tags.len() - 1]);
     fill(&key, &dead).await?;
     sleep(SETTLE_TIME).await;
-    let (mut watcher, trim) = (connect(1).await?, ["XTRIM", &key, "MAXLEN", "0"]);
-    let (variant, next_id) = (seed / CHECKED_ONE_IN, format!("{}-0", ENTRIES + 1));
+    let mut watcher = connect(1).await?;
+    let trim = ["XTRIM", &key, "MAXLEN", "0"];
+    let variant = seed;
+    let next_id = format!("{}-0", ENTRIES + 1);
     let (first, reply, added) = match variant % 4 {
         0 | 1 => (
             vec!["XADD", &key, "MAXLEN", "0", &next_id, "customer", "ann"],
@@ -67,7 +69,8 @@ pub async fn check(
     }
     sleep(SETTLE_TIME).await;
     // The first entry is still on lease.
-    let (ended, open) = (ENTRIES - 1, Account { offered: ENTRIES + added, open: 1, ..Account::default() });
+    let ended = ENTRIES - 1;
+    let open = Account { offered: ENTRIES + added, open: 1, ..Account::default() };
     for (group, expected) in [
         ("0", Account { dead_lettered: ended - 1, lost: added + 1, ..open }),
         ("1", Account { lost: ended + added, ..open }),
@@ -101,7 +104,8 @@ async fn fill(key: &str, dead: &str) -> Result<()> {
         ask(&mut client, &["XADD", key, &id.to_string(), "customer", "ann"]).await?;
     }
     for number in 0..GROUPS {
-        let (group, dead) = (&*number.to_string(), if number == 0 { dead } else { "" });
+        let group = &*number.to_string();
+        let dead = if number == 0 { dead } else { "" };
         let policy = ["ACKWAIT", "1h", "ORDERFIELD", "customer", "DEADLETTER", dead];
         ask(&mut client, &["XGROUP", "CREATE", key, group, "0"]).await?;
         ask(&mut client, &[&["XGROUP", "SETPOLICY", key, group][..], &policy].concat()).await?;

@@ -20,7 +20,8 @@ const WRITES_MAX: usize = 100;
 
 /// Returns a finding for each pipeline whose entries were added out of order.
 pub async fn run(machines: &[Arc<Machine>], is_over: impl Fn() -> bool) -> Vec<String> {
-    let (mut findings, mut last) = (Vec::new(), 0);
+    let mut findings = Vec::new();
+    let mut last = 0;
     while !is_over() {
         sleep(POLL_INTERVAL).await;
         let topology = latest_topology(machines);
@@ -52,7 +53,9 @@ async fn write_during(migration: &Migration, machines: &[Arc<Machine>]) -> Vec<E
         };
         machines.iter().all(is_over)
     };
-    let (add, mut sent, mut ids) = (encode(&["XADD", &key, "*", "f", "v"]), 0, Vec::new());
+    let add = encode(&["XADD", &key, "*", "f", "v"]);
+    let mut sent = 0;
+    let mut ids = Vec::new();
     while sent < WRITES_MAX && !is_known_everywhere() && connection.send(&add).await.is_ok() {
         sent += 1;
         sleep(WRITE_INTERVAL).await;

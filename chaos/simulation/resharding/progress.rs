@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rivermark_cluster::{Migration, MigrationPhase, Topology};
-use rivermark_commands::{ImageLookup, StateMachine};
+use rivermark_commands::{ImageLookup, Tiered};
 use rivermark_raft::RaftNode;
 use rivermark_types::ShardId;
 
@@ -53,7 +53,8 @@ impl MigrationLog {
             return Vec::new();
         }
         let before = std::mem::replace(&mut self.last, topology);
-        let (now, mut lines) = (&self.last, Vec::new());
+        let now = &self.last;
+        let mut lines = Vec::new();
         if before.stream_shards().next().is_none() {
             return lines;
         }

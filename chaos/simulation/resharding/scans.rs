@@ -11,14 +11,14 @@ use futures_util::future::join3;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
-use rivermark_oracle::scans::{Change, KeyLifetime, Scan, Scans};
+use rivermark_checkers::scans::{Change, KeyLifetime, Scan, Scans};
 use rivermark_tests::Reply as Wire;
-use rivermark_workload::{Connection, Nodes, Recorder};
+use rivermark_workload::{Recorder, Session};
 use tokio::time::sleep;
 
 use crate::clients::SimulatedNodes;
 use crate::cluster::ClusterSpec;
-use crate::final_checks::ask;
+use crate::features::Feature;
 
 const PREFIX: &str = "scanned:";
 const PATTERN: &str = "scanned:*";
@@ -42,41 +42,41 @@ impl Scanner {
     /// # Errors
     /// If the cluster does not serve.
     pub async fn new(recorder: Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Result<Option<Rc<Self>>> {
-        if !spec.is_resharded {
+        if !spec.has(Feature::Reshard) {
             return Ok(None);
         }
         let random = RefCell::new(StdRng::seed_from_u64(seed.rotate_left(59)));
         let scanner = Self { recorder, nodes: spec.nodes, random, recorded: RefCell::default() };
-        let mut connection = None;
+        let mut session = scanner.session();
         for _ in 0..FIRST_KEYS {
-            scanner.create(&mut connection).await.context("cannot create a key to scan")?;
+            scanner.create(&mut session).await.context("cannot create a key to scan")?;
         }
         Ok(Some(Rc::new(scanner)))
     }
 
     pub async fn run(self: Rc<Self>, is_over: impl Fn() -> bool) {
         let scanning = async {
-            let mut connection = None;
+            let mut session = self.session();
             while !is_over() {
-                self.scan(&mut connection, &is_over).await;
+                self.scan(&mut session, &is_over).await;
             }
         };
         let listing = async {
-            let mut connection = None;
+            let mut session = self.session();
             while !is_over() {
                 self.pause(KEYS_PAUSE_MS_MAX).await;
                 let invoked_ns = self.recorder.now_ns();
-                if let Some(listed) = self.send(&mut connection, &["KEYS", PATTERN]).await {
+                if let Some(listed) = self.send(&mut session, &["KEYS", PATTERN]).await {
                     self.record_scan(invoked_ns, names(&listed).collect());
                 }
             }
         };
         let changing = async {
-            let mut connection = None;
+            let mut session = self.session();
             while !is_over() {
                 self.pause(CHANGE_PAUSE_MS_MAX).await;
-                if self.create(&mut connection).await.is_some() {
-                    self.delete(&mut connection).await;
+                if self.create(&mut session).await.is_some() {
+                    self.delete(&mut session).await;
                 }
             }
         };
@@ -88,13 +88,15 @@ impl Scanner {
     }
 
     /// After a failure, the scan continues with the same cursor, often at another node.
-    async fn scan(&self, connection: &mut Option<Connection>, is_over: impl Fn() -> bool) {
-        let (invoked_ns, mut cursor, mut keys) = (self.recorder.now_ns(), "0".to_owned(), BTreeSet::new());
+    async fn scan(&self, session: &mut Session, is_over: impl Fn() -> bool) {
+        let invoked_ns = self.recorder.now_ns();
+        let mut cursor = "0".to_owned();
+        let mut keys = BTreeSet::new();
         let count = self.random.borrow_mut().random_range(2..=COUNT_MAX).to_string();
         while !is_over() {
             self.pause(PAGE_PAUSE_MS_MAX).await;
             let scan = ["SCAN", &cursor, "MATCH", PATTERN, "COUNT", &count];
-            let Some(reply) = self.send(connection, &scan).await else { continue };
+            let Some(reply) = self.send(session, &scan).await else { continue };
             let [next, page] = reply.items() else { panic!("SCAN got the reply {reply:?}") };
             keys.extend(names(page));
             cursor = next.text().expect("a cursor is a string");
@@ -109,14 +111,14 @@ impl Scanner {
     }
 
     /// Returns the key if its creation was acknowledged.
-    async fn create(&self, connection: &mut Option<Connection>) -> Option<String> {
+    async fn create(&self, session: &mut Session) -> Option<String> {
         let key = format!("{PREFIX}{}", self.recorded.borrow().keys.len());
-        let creation = self.change(connection, &["XADD", &key, "*", "field", "value"]).await;
+        let creation = self.change(session, &["XADD", &key, "*", "field", "value"]).await;
         self.recorded.borrow_mut().keys.insert(key.clone(), KeyLifetime { creation, deletion: None });
         creation.acknowledged_ns.map(|_| key)
     }
 
-    async fn delete(&self, connection: &mut Option<Connection>) {
+    async fn delete(&self, session: &mut Session) {
         let chosen = {
             let recorded = self.recorded.borrow();
             let exists = |of: &KeyLifetime| of.creation.acknowledged_ns.is_some() && of.deletion.is_none();
@@ -124,27 +126,32 @@ impl Scanner {
             existing.choose(&mut *self.random.borrow_mut()).map(|(key, lifetime)| (key.clone(), *lifetime))
         };
         let Some((key, lifetime)) = chosen else { return };
-        let deletion = Some(self.change(connection, &["DEL", &key]).await);
+        let deletion = Some(self.change(session, &["DEL", &key]).await);
         self.recorded.borrow_mut().keys.insert(key, KeyLifetime { deletion, ..lifetime });
     }
 
     /// A refusal counts as an unknown outcome, since trials check those.
-    async fn change(&self, connection: &mut Option<Connection>, words: &[&str]) -> Change {
+    async fn change(&self, session: &mut Session, words: &[&str]) -> Change {
         let invoked_ns = self.recorder.now_ns();
-        let reply = self.send(connection, words).await;
+        let reply = self.send(session, words).await;
         Change { invoked_ns, acknowledged_ns: reply.map(|_| self.recorder.now_ns()) }
     }
 
     /// Connects to a random node if need be. After any failure, it closes the connection.
-    async fn send(&self, kept: &mut Option<Connection>, words: &[&str]) -> Option<Wire> {
-        let home = self.random.borrow_mut().random_range(0..self.nodes);
-        let mut connection = match kept.take() {
-            Some(connection) => connection,
-            None => SimulatedNodes(self.nodes).connect_any(home).await?,
-        };
-        let reply = ask(&mut connection, words).await.ok()?;
-        *kept = Some(connection);
-        Some(reply)
+    async fn send(&self, session: &mut Session, words: &[&str]) -> Option<Wire> {
+        session.home = self.random.borrow_mut().random_range(0..self.nodes);
+        if !session.connect().await {
+            return None;
+        }
+        let reply = session.call(words).await.success().cloned();
+        if reply.is_none() {
+            session.close();
+        }
+        reply
+    }
+
+    fn session(&self) -> Session {
+        Session::new(&self.recorder, Rc::new(SimulatedNodes(self.nodes)), 0)
     }
 
     async fn pause(&self, ms_max: u64) {

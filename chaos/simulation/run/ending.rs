@@ -11,11 +11,12 @@ use super::Shared;
 use crate::backup::Backups;
 use crate::clients::REPLY_TIMEOUT;
 use crate::cluster::latest_topology;
+use crate::features::Feature;
 use crate::history::{check_files_are_freed, disk_limit, erasure, loss, sharing};
 use crate::queues::{reports, routing, trimming};
 use crate::trials::{Trials, hash_tags, refusals};
 use crate::world::TICK;
-use crate::{final_checks, memory_limit, redundancy, shortcuts, values};
+use crate::{fast_paths, final_checks, memory_limit, redundancy, values};
 
 /// A node votes this long after it started.
 const VOTE_DELAY: Duration = Duration::from_secs(1);
@@ -40,17 +41,21 @@ pub(super) async fn run_final_checks(
     }
     final_checks::check_invariants(&shared.machines, "after the repair");
     if let Some(backups) = backups {
-        let (queues, audits) = (shared.recorded_queues(), shared.audits.recorded());
+        let queues = shared.recorded_queues();
+        let audits = shared.audits.recorded();
         let found = backups.check(&queues, &audits, values.as_deref(), &shared.machines).await?;
         shared.findings.borrow_mut().extend(found);
     }
-    let found = shortcuts::check(shared.plan.spec.nodes).await?;
+    let found = fast_paths::check(shared.plan.spec.nodes).await?;
+    shared.findings.borrow_mut().extend(found);
+    let found = fast_paths::pipelines::check(shared.plan.spec.nodes).await?;
     shared.findings.borrow_mut().extend(found);
     if values.is_some() && shared.plan.spec.version >= WHOLE_REFUSALS {
         let found = [
             refusals::check(shared.plan.spec).await?,
-            shortcuts::noack::check(shared.plan.spec.nodes).await?,
-            shortcuts::assumptions::check(shared.plan.spec).await.err().map(|error| format!("{error:#}")),
+            fast_paths::late_replies::check(shared.plan.spec.nodes).await?,
+            fast_paths::noack::check(shared.plan.spec.nodes).await?,
+            fast_paths::assumptions::check(shared.plan.spec).await.err().map(|error| format!("{error:#}")),
         ];
         shared.findings.borrow_mut().extend(found.into_iter().flatten());
     }
@@ -88,11 +93,13 @@ async fn run_planned_checks(shared: &Shared) -> turmoil::Result {
         let found = disk_limit::check(shared.plan.spec.nodes, shared.plan.seed).await?;
         shared.findings.borrow_mut().extend(found);
     }
-    if shared.plan.shares_files {
+    if shared.plan.spec.has(Feature::SharedFiles) && shared.plan.spec.shards > 1 {
         let found = sharing::check(shared.plan.spec, &tags, &shared.down, shared.plan.seed).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("shared files: {error:#}")));
     }
-    if shared.plan.checks_queues && latest_topology(&shared.machines).version() >= versions::SELECTION {
+    if shared.plan.spec.has(Feature::QueueChecks)
+        && latest_topology(&shared.machines).version() >= versions::SELECTION
+    {
         let found = routing::check(&tags).await;
         shared
             .findings
@@ -101,15 +108,17 @@ async fn run_planned_checks(shared: &Shared) -> turmoil::Result {
         let found = trimming::check(shared.plan.spec, &tags, &shared.down, shared.plan.seed).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("trimmed queue: {error:#}")));
     }
-    if shared.plan.checks_queues && latest_topology(&shared.machines).version() >= versions::FIELD_COUNTS {
+    if shared.plan.spec.has(Feature::QueueChecks)
+        && latest_topology(&shared.machines).version() >= versions::FIELD_COUNTS
+    {
         let found = reports::check(shared.plan.spec.nodes).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("reports: {error:#}")));
     }
-    if shared.plan.erases {
+    if shared.plan.spec.has(Feature::Erasure) {
         let found = erasure::check(shared.plan.spec, &tags, &shared.machines, shared.plan.seed).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("erasure: {error:#}")));
     }
-    if shared.plan.loses_entries {
+    if shared.plan.spec.has(Feature::LostEntries) {
         let found =
             loss::check(shared.plan.spec, &tags, &shared.machines, &shared.down, shared.plan.seed).await;
         shared.findings.borrow_mut().extend(found.err().map(|error| format!("lost entries: {error:#}")));

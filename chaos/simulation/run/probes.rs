@@ -13,7 +13,7 @@ use crate::scenario::Scenario;
 use crate::world::{Requests, TICK};
 
 pub(super) async fn run(shared: Rc<Shared>, recorder: Arc<Recorder>, requests: Rc<Requests>) {
-    let goes_on = || shared.stage.get() == Stage::Scenario(Scenario::SlowDisks);
+    let goes_on = || shared.stage.get() == Stage::Scenario(Scenario::HungDisks);
     if goes_on() {
         availability::record(&requests.availability, &latest_topology(&shared.machines), goes_on).await;
     }

@@ -72,7 +72,9 @@ pub(super) fn leave_a_learner_ahead(world: &mut World, spec: ClusterSpec) -> Sce
 
     links.extend(to_voters);
     world.repair(Repair::Links(links));
-    (0..world.machines.len()).for_each(|index| world.repair(Repair::Latency(index)));
+    for index in 0..world.machines.len() {
+        world.repair(Repair::Latency(index));
+    }
     expect(world, &format!("shard {shard} elects a leader without {}", world.name(second)), |world| {
         leader_of(world, shard).filter(|(_, leader)| leader.term > successor.term).map(drop)
     })

@@ -52,7 +52,7 @@ pub(super) async fn retry(node: u64, words: &[&str]) -> Reply {
     }
 }
 
-/// It has to be called by the client that uses it.
+/// This function has to be called by the client that uses it.
 pub(super) fn operator(world: &World) -> impl FnOnce() -> AdminClient + use<> {
     let cluster_id =
         latest_topology(&world.machines).cluster_id().expect("the cluster has been bootstrapped");
@@ -79,7 +79,8 @@ pub(super) fn lost_writes(world: &World, index: usize) -> Vec<PathBuf> {
 
 /// Clears their findings, as an operator would.
 pub(super) fn remove_lost_writes(world: &World, index: usize) -> ScenarioResult {
-    let (disk, directory) = (world.machines[index].files(), Path::new(DATA_DIRECTORY).join("dropped"));
+    let disk = world.machines[index].files();
+    let directory = Path::new(DATA_DIRECTORY).join("dropped");
     let remove = |path: &PathBuf| disk.remove(path).and_then(|()| disk.sync_directory(&directory));
     lost_writes(world, index).iter().try_for_each(remove).map_err(|error| error.to_string())
 }

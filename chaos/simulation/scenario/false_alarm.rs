@@ -32,10 +32,13 @@ pub(super) fn depose_live_leaders(world: &mut World) -> ScenarioResult {
     for round in 0..ROUNDS {
         let (index, _) = expect(world, "the shard has a leader", |world| leader_of(world, shard))?;
         world.log(&format!("{} rejects connections", world.name(index)));
-        let (leader, nodes) = (world.machines[index].id, world.machines.len() as u64);
+        let leader = world.machines[index].id;
+        let nodes = world.machines.len() as u64;
         let stale = run_client(world, &format!("reader-{round}"), read_at(leader, nodes, round));
         REJECTING.set(None);
-        stale?.into_iter().for_each(|what| world.machines[index].report(what));
+        if let Some(what) = stale? {
+            world.machines[index].report(what);
+        }
         wait(world, ROUND)?;
     }
     Ok(())
@@ -43,7 +46,9 @@ pub(super) fn depose_live_leaders(world: &mut World) -> ScenarioResult {
 
 /// Reads through the leader while the other nodes take writes. Returns a stale read, if there is one.
 async fn read_at(leader: u64, nodes: u64, round: u32) -> Option<String> {
-    let (key, acknowledged, end) = (format!("{{{KEY}}}{round}"), Cell::new(0), Instant::now() + ROUND);
+    let key = format!("{{{KEY}}}{round}");
+    let acknowledged = Cell::new(0);
+    let end = Instant::now() + ROUND;
     let write = async |node| -> Result<()> {
         let mut connection = connect(node).await?;
         // The replication of an earlier write could tell the old leader about the new one.

@@ -12,13 +12,9 @@ use super::recovery::recover_all;
 use super::{SETTLE_TIME, ScenarioResult, random_machines, wait};
 use crate::world::{Repair, World};
 
-pub(super) fn drop_replicas(world: &mut World, seed: u64) -> ScenarioResult {
-    // Their reads would find the damage, and a recovery could lose their last writes.
+pub(super) fn lower_replication(world: &mut World) -> ScenarioResult {
+    // The clients' reads would find the damage, and a recovery could lose their last writes.
     cut_off_the_usual_clients(world)?;
-    if seed.is_multiple_of(2) { lower_replication(world) } else { recover_from_damaged_replicas(world) }
-}
-
-fn lower_replication(world: &mut World) -> ScenarioResult {
     flip_frames(world, &[0, 1, 2])?;
     for replication in [1, 3] {
         set_goal(world, &format!("operator-{replication}"), GoalChange::Replicate(replication))?;
@@ -29,7 +25,9 @@ fn lower_replication(world: &mut World) -> ScenarioResult {
     Ok(())
 }
 
-fn recover_from_damaged_replicas(world: &mut World) -> ScenarioResult {
+pub(super) fn recover_from_damaged_replicas(world: &mut World) -> ScenarioResult {
+    // The clients' reads would find the damage, and a recovery could lose their last writes.
+    cut_off_the_usual_clients(world)?;
     let order = random_machines(world, 3);
     let (survivor, lost) = order.split_at(1);
     for &index in lost {

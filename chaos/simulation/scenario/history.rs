@@ -90,7 +90,9 @@ struct Victim {
 /// Damages history files on every replica of every stream shard. Each blob is damaged on one replica at most, and only if
 /// another has it. The replicas must repair each other without being rebuilt.
 pub(super) fn rot_all_replicas(world: &mut World) -> ScenarioResult {
-    world.machines.iter().for_each(|machine| machine.history.lock().expects_damage = true);
+    for machine in &world.machines {
+        machine.history.lock().expects_damage = true;
+    }
     // A deleted file may go unnoticed for longer than a round.
     let mut spent = BTreeSet::new();
     for _ in 0..ROT_ROUNDS {
@@ -103,7 +105,9 @@ pub(super) fn rot_all_replicas(world: &mut World) -> ScenarioResult {
         let kinds = [Rot::Deleted, Rot::Truncated, Rot::FlippedTable, Rot::ReplacedFrame, Rot::FlippedFrame];
         for kind in kinds.into_iter().chain([Rot::ReplacedFrame, Rot::FlippedFrame].repeat(3)) {
             victims.shuffle(&mut world.random);
-            (0..victims.len()).for_each(|victim| rot(world, &mut victims, victim, kind, &mut spent));
+            for victim in 0..victims.len() {
+                rot(world, &mut victims, victim, kind, &mut spent);
+            }
         }
         if victims.iter().all(|victim| victim.damaged.is_empty()) {
             return Err("no blob is in the history files of two replicas".to_owned());
@@ -116,7 +120,9 @@ pub(super) fn rot_all_replicas(world: &mut World) -> ScenarioResult {
 /// Damages frames of each replica on these machines, each of which another replica has intact.
 pub(super) fn flip_frames(world: &mut World, machines: &[usize]) -> ScenarioResult {
     const FRAMES_PER_REPLICA: usize = 8;
-    world.machines.iter().for_each(|machine| machine.history.lock().expects_damage = true);
+    for machine in &world.machines {
+        machine.history.lock().expects_damage = true;
+    }
     let mut victims = victims(world);
     let mut spent = BTreeSet::new();
     for victim in (0..victims.len()).cycle().take(victims.len() * FRAMES_PER_REPLICA) {
@@ -160,7 +166,9 @@ fn rot(
         .filter(|(_, frame)| !matches!(kind, Rot::ReplacedFrame) || twin_of(frame).is_some())
         .collect();
     let Some(&(file, frame)) = candidates.choose(&mut world.random) else { return };
-    let (disk, path, blobs) = (world.machines[machine].files(), file.path.clone(), hit((file, frame)));
+    let disk = world.machines[machine].files();
+    let path = file.path.clone();
+    let blobs = hit((file, frame));
     let mut flip =
         |start: usize, end: usize| disk.flip_bit(&path, world.random.random_range(8 * start..8 * end) as u64);
     match kind {

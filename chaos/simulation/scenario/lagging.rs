@@ -68,7 +68,8 @@ pub(super) fn cut_off_a_router(world: &mut World) -> ScenarioResult {
     let index = (0..world.machines.len()).find(is_outside).expect("there are more nodes than replicas");
     world.log(&format!("{} is cut off", world.name(index)));
     world.cut(world.links_of(index), Duration::MAX);
-    let (node, slot) = (world.machines[index].id, slots.iter().next().expect("slots migrate"));
+    let node = world.machines[index].id;
+    let slot = slots.iter().next().expect("slots migrate");
     world.requests.resharding.set(Some(Request::Write { node, slot }));
     wait_for(world, CUT_OFF_MAX, |world| is_removed(world, source))?;
     world.heal();

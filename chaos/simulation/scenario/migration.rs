@@ -88,10 +88,11 @@ pub(super) fn grow_and_shrink(world: &mut World) -> ScenarioResult {
 /// Consecutive values of `number` go through all pairs of a step and an interruption, since their counts are coprime.
 pub(super) fn interrupt_steps(world: &mut World, spec: ClusterSpec, number: u64) -> ScenarioResult {
     slow_down(world, Duration::from_millis(LATENCY_MS));
-    let (few, mut shards) = (spec.shards.min(2), spec.shards);
+    let few = spec.shards.min(2);
+    let mut shards = spec.shards;
     for turn in (0..ROUNDS).map(|round| (number.wrapping_mul(ROUNDS).wrapping_add(round)) as usize) {
-        let (step, interruption) =
-            (Step::ALL[turn % Step::ALL.len()], Interruption::ALL[turn % Interruption::ALL.len()]);
+        let step = Step::ALL[turn % Step::ALL.len()];
+        let interruption = Interruption::ALL[turn % Interruption::ALL.len()];
         let splits = step == Step::Create || (step != Step::Remove && shards == few);
         let (from, to) = if splits { (few, few + 1) } else { (few + 1, few) };
         if shards != from {
@@ -104,7 +105,9 @@ pub(super) fn interrupt_steps(world: &mut World, spec: ClusterSpec, number: u64)
             Interruption::SourceLeaderDies => stop_leader(world, pair.source),
             Interruption::TargetLeaderDies => stop_leader(world, pair.target),
             Interruption::AllNodesDie => {
-                (0..world.machines.len()).for_each(|index| world.stop(index, Unsynced::Random))
+                for index in 0..world.machines.len() {
+                    world.stop(index, Unsynced::Random);
+                }
             }
             Interruption::DiskIsLost => {
                 let index = random_holder(world, pair);

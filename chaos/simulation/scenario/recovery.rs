@@ -21,6 +21,7 @@ use super::deaths::expect_copies;
 use super::goal::interrupt_moves;
 use super::{SETTLE_TIME, ScenarioResult, random_machines, wait};
 use crate::cluster::{ClusterSpec, latest_topology};
+use crate::features::Feature;
 use crate::trials::hash_tags;
 use crate::world::{Repair, World};
 
@@ -31,11 +32,12 @@ pub(super) fn recover_shards(world: &mut World, spec: ClusterSpec) -> ScenarioRe
     let ledger = Rc::new(Ledger::new(hash_tags(&latest_topology(&world.machines))));
     let drawn = random_machines(world, spec.minority() + 2);
     let (&lagging, victims) = drawn.split_first().expect("several were drawn");
-    let (survivor, victim) = (world.machines[lagging].id, world.machines[victims[0]].id);
+    let survivor = world.machines[lagging].id;
+    let victim = world.machines[victims[0]].id;
     run_client(world, "first-writer", Rc::clone(&ledger).write(victim, Phase::Before))?;
     wait(world, SETTLE_TIME)?;
 
-    if spec.is_resharded {
+    if spec.has(Feature::Reshard) {
         let shards = if spec.shards > 1 && world.random.random() { spec.shards - 1 } else { spec.shards + 1 };
         set_goal(world, "resharder", GoalChange::Reshard(shards))?;
         let pause = world.random_duration(1_500);
@@ -63,7 +65,7 @@ pub(super) fn recover_shards(world: &mut World, spec: ClusterSpec) -> ScenarioRe
     // Slots may have moved from a recovered shard to any other.
     let topology = latest_topology(&world.machines);
     ledger.allow_loss(|slot| {
-        spec.is_resharded || topology.shard_of(slot).is_none_or(|it| recovered.contains(&it))
+        spec.has(Feature::Reshard) || topology.shard_of(slot).is_none_or(|it| recovered.contains(&it))
     });
     interrupt_moves(world, 1)?;
     run_client(world, "third-writer", Rc::clone(&ledger).write(survivor, Phase::After))?;
@@ -78,7 +80,8 @@ pub(super) fn recover_shards(world: &mut World, spec: ClusterSpec) -> ScenarioRe
 
 /// Shard 0 comes first, and its recovery may bring back others that the newest topology lacked.
 pub(super) fn recover_all(world: &mut World) -> ScenarioResult<BTreeSet<ShardId>> {
-    let (mut recovered, mut shard) = (BTreeSet::new(), ShardId::METADATA);
+    let mut recovered = BTreeSet::new();
+    let mut shard = ShardId::METADATA;
     loop {
         let operator = operator(world);
         if run_client(world, &format!("operator-{shard}"), async move { recover(&operator(), shard).await })?

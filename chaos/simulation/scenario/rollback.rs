@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rand::RngExt;
+use rivermark_control::health::status::ClusterStatus;
 use rivermark_fs::{FileSystem, SimulatedFileSystem, Unsynced};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
-use rivermark_server::health::status::ClusterStatus;
 
 use super::client::{cut_off_the_usual_clients, lost_writes, remove_lost_writes, retry, run_client};
 use super::{SETTLE_TIME, ScenarioResult, expect, is_healthy, leaders, random_machines, replicas, wait};
@@ -43,11 +43,15 @@ pub(super) fn lose_acknowledged_writes(world: &mut World, spec: ClusterSpec) -> 
         wait(world, COMMIT_SAVED)?;
     }
 
-    [witness, restored].into_iter().for_each(|index| world.go_down(index, Unsynced::Lost));
+    for index in [witness, restored] {
+        world.go_down(index, Unsynced::Lost);
+    }
     let rolled_back = world.machines[restored].replicas().iter().map(|of| (of.shard, of.id)).collect();
     world.machines[restored].disk.lock().restore(copy, rolled_back);
     world.log(&format!("{} is restored from a copy", world.name(restored)));
-    [restored, absent].into_iter().for_each(|index| world.repair(Repair::Start(index)));
+    for index in [restored, absent] {
+        world.repair(Repair::Start(index));
+    }
     let later = run_client(world, "second-writer", add(world.machines[absent].id, "second"))?;
     expect(world, "every shard has a leader", |world| {
         (leaders(world).count() > spec.shards as usize).then_some(())
@@ -91,7 +95,8 @@ fn check_files(world: &mut World, witness: usize, lost: &[Added], must_be_report
             .iter()
             .any(|finding| finding.kind == "writes-lost" && finding.what.contains(&*path.to_string_lossy()))
     };
-    let (disk, files) = (world.machines[witness].files(), lost_writes(world, witness));
+    let disk = world.machines[witness].files();
+    let files = lost_writes(world, witness);
     for Added { key, id, value } in lost {
         if !files.iter().any(|path| contains(&disk, path, value) && (!must_be_reported || is_reported(path)))
         {
@@ -116,7 +121,8 @@ fn contains(disk: &SimulatedFileSystem, path: &Path, value: &str) -> bool {
 async fn add(node: u64, name: &'static str) -> Vec<Added> {
     let mut added = Vec::new();
     for stream in STREAMS {
-        let (key, value) = (format!("{{{stream}}}:rollback"), format!("{name} history of {stream}"));
+        let key = format!("{{{stream}}}:rollback");
+        let value = format!("{name} history of {stream}");
         let id = retry(node, &["XADD", &key, "*", "f", &value]).await.text().unwrap_or_default();
         added.push(Added { key, id, value });
     }

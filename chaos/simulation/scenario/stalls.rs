@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use rivermark_oracle::availability::MinorityFault;
+use rivermark_checkers::availability::MinorityFault;
 use rivermark_types::ShardId;
 
-use super::{ScenarioResult, expect, is_healthy, leader_of, replicas, wait};
 use crate::disk::slow::{HISTORY, SlowDisk};
+use crate::scenario::{ScenarioResult, expect, is_healthy, leader_of, replicas, wait};
 use crate::world::World;
 
 const SHARD: ShardId = ShardId::new(1);
@@ -20,7 +20,8 @@ const MAJORITY_FOR: Duration = Duration::from_secs(9);
 
 pub(super) fn slow_down_disks(world: &mut World, seed: u64) -> ScenarioResult {
     let history = SlowDisk { directory: HISTORY, ..SlowDisk::HUNG };
-    let (first, random) = (SlowDisk::hung(seed), SlowDisk::random(&mut world.random));
+    let first = SlowDisk::hung(seed);
+    let random = SlowDisk::random(&mut world.random);
     for (fault, hits_leader) in [(first, true), (random, seed.is_multiple_of(2)), (history, true)] {
         let (leader, _) = expect(world, "the shard has a leader", |world| leader_of(world, SHARD))?;
         let mut hosts = replicas(world).filter(|(_, replica)| replica.shard == SHARD).map(|(index, _)| index);

@@ -3,12 +3,12 @@
 
 use rand::RngExt;
 use rand::rngs::StdRng;
-use rivermark_oracle::keyspace::{Action, Command, ExpireForm, Key, Layout, MoveKind};
+use rivermark_checkers::keyspace::{Action, Command, ExpireForm, Key, Layout, MoveKind};
 use rivermark_types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
 /// The longest pause between the pipelines of a script: about one commit, so that the commands of a trial overlap.
 const PAUSE_MS_MAX: u64 = 30;
-/// The same for scripts that must fit several commands into one commit of another client.
+/// The longest pause for scripts that must fit several commands into one commit of another client.
 const SHORT_PAUSE_MS_MAX: u64 = 3;
 /// Commands name entries up to this id, which most streams of a trial have.
 const NAMED_ID_MAX: u64 = 3;
@@ -19,7 +19,7 @@ const SET_ID: u64 = 1_000;
 pub enum TrialKind {
     /// RENAME and COPY between shards, while others write, delete and count both keys.
     Move,
-    /// The same with a stream of several chunks.
+    /// Moves with a stream of several chunks.
     LargeMove,
     /// The same with FLUSHDB, DBSIZE and KEYS.
     Flush,
@@ -113,7 +113,8 @@ impl Planner<'_> {
             _ => Command::Exists(vec![old, new]),
         };
         let counter = one_by_one([count.clone(), count.clone(), count]);
-        let (to_new, to_old) = (Command::Stream(new, self.add()), Command::Stream(old, self.add()));
+        let to_new = Command::Stream(new, self.add());
+        let to_old = Command::Stream(old, self.add());
         let write = match kind {
             TrialKind::Flush => Command::Flushdb,
             TrialKind::FlushAll => Command::Flushall,
@@ -155,7 +156,8 @@ impl Planner<'_> {
 
     fn pipelines(&mut self) -> Scripts {
         let [results, jobs, audit] = self.keys;
-        let (mut pipeline, expires) = (Vec::new(), self.random.random_ratio(1, 3));
+        let mut pipeline = Vec::new();
+        let expires = self.random.random_ratio(1, 3);
         for job in 1..=2 {
             pipeline.push(Command::Stream(results, self.add()));
             if self.random.random() {
@@ -226,7 +228,8 @@ impl Planner<'_> {
 
     fn any_command(&mut self) -> Command {
         let place = self.random.random_range(0..self.keys.len());
-        let (key, next) = (self.keys[place], self.keys[(place + 1) % self.keys.len()]);
+        let key = self.keys[place];
+        let next = self.keys[(place + 1) % self.keys.len()];
         match self.random.random_range(0..16) {
             0 => self.move_between(key, next),
             1 => self.pick([Command::Del(vec![key, next]), Command::Exists(vec![key, next])]),
@@ -256,9 +259,11 @@ impl Planner<'_> {
     /// An action that may change a stream's entries or its deadline.
     fn change(&mut self) -> Action {
         use ExpireForm::{AtMillis, AtSeconds, Millis, Seconds};
-        let (id, length) = (self.random.random_range(1..=NAMED_ID_MAX), self.random.random_range(1..=3));
-        let (add, form, replace) =
-            (self.add(), self.pick([Seconds, Millis, AtSeconds, AtMillis]), self.random.random());
+        let id = self.random.random_range(1..=NAMED_ID_MAX);
+        let length = self.random.random_range(1..=3);
+        let add = self.add();
+        let form = self.pick([Seconds, Millis, AtSeconds, AtMillis]);
+        let replace = self.random.random();
         self.pick([
             add,
             Action::Xadd { id: None, payload: self.payloads, max_len: Some(length), padding: 0 },

@@ -15,7 +15,7 @@ use crate::cluster::ClusterSpec;
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 const FAULTS: [&str; 6] = ["CLUSTERDOWN", "TRYAGAIN", "TIMEOUT", "LOADING", "OOM", "ERR entries"];
 /// Pipelines, each with how its last reply begins. `@j` are the jobs, and `@r` the results, which have room for two.
-const SCRIPT: [(&str, &str); 17] = [
+const SCRIPT: [(&str, &str); 21] = [
     ("XGROUP CREATE @j g 0 MKSTREAM; XADD @j 1 n 1; XADD @j 2 n 2; XADD @j 3 n 3", "3-0"),
     ("XREADGROUP GROUP g c STREAMS @j >; XGROUP CREATE @r g 0 MKSTREAM; XCFGSET @r FULL-ERROR 1", "OK"),
     ("MULTI; XACK @j g 1; XADD @r MAXLEN 2 1 n 1; EXEC", "1"),
@@ -26,6 +26,10 @@ const SCRIPT: [(&str, &str); 17] = [
     ("EXISTS @j:done", "0"),
     ("XADD @r MAXLEN 2 3 n 3; XACK @j g 3", "TRYAGAIN"),
     ("PERSIST @r; XADD @r MAXLEN 2 3 n 3; XACKDEL @j g IDS 1 3", "TRYAGAIN"),
+    ("XADD @r MAXLEN ~ 0 3 n 3; XLEN @r; XACK @j g 3", "TRYAGAIN"),
+    ("MULTI; XADD @r MAXLEN 2 3 n 3; EXEC; XACK @j g 3", "TRYAGAIN"),
+    ("XADD @r MAXLEN 2 3 n 3; MULTI; XACK @j g 3; EXEC", "TRYAGAIN"),
+    ("XADD @r MAXLEN 2 3 n 3; XLEN @r", "2"),
     ("XPENDING @j g", "1"),
     ("XREADGROUP GROUP g c STREAMS @r >; XADD @r MAXLEN 2 3 n 3; XACK @r g 1 2", "2"),
     ("MULTI; XACK @j g 3; XADD @r MAXLEN 2 3 n 3; EXEC", "1"),
@@ -45,7 +49,7 @@ pub async fn run(spec: ClusterSpec, is_over: impl Fn() -> bool) -> Vec<String> {
     findings
 }
 
-/// The same in the repaired cluster, where no round may fail: on one shard, and on two.
+/// Runs the rounds in the repaired cluster, where no round may fail: on one shard, and on two.
 pub async fn check(spec: ClusterSpec) -> Result<Option<String>> {
     Ok(round(spec, 0).await?.or(round(spec, 1).await?))
 }
@@ -55,11 +59,12 @@ async fn round(spec: ClusterSpec, number: u32) -> Result<Option<String>> {
         .connect_any(number.into())
         .await
         .context("no node is up")?
-        // It expects TRYAGAIN also without faults.
+        // This client expects TRYAGAIN also without faults.
         .observed_by(|_| {});
     let key =
         |tag: u32, name| format!("{}refusals-{number}-{name}", hash_tag(tag % spec.tags(), spec.tags()));
-    let (jobs, results) = (key(number / 2, "jobs"), key(number.div_ceil(2), "results"));
+    let jobs = key(number / 2, "jobs");
+    let results = key(number.div_ceil(2), "results");
     for (lines, expected) in SCRIPT {
         let lines = lines.replace("@j", &jobs).replace("@r", &results);
         let last = last_reply(&mut connection, &lines).await?;

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use rivermark_oracle::keyspace::{Action, Command, ExpireForm, Key, MoveKind, Outcome, Value};
+use rivermark_checkers::keyspace::{Action, Command, ExpireForm, Key, MoveKind, Outcome, Value};
 use rivermark_tests::Reply as Wire;
+use rivermark_workload::replies::{entries_with, payload_field};
+use rivermark_workload::words;
 
 const GROUP: &str = "group";
 /// Errors which guarantee that the command was not applied, whatever the keys hold.
@@ -17,10 +19,6 @@ const SHORT_TTL_MS: &str = "300";
 /// The year 2100.
 const FAR_UNIX_S: &str = "4102444800";
 const FAR_UNIX_MS: &str = "4102444800000";
-
-pub fn words(texts: &[&str]) -> Vec<Vec<u8>> {
-    texts.iter().map(|text| text.as_bytes().to_vec()).collect()
-}
 
 /// The names of a trial's keys.
 pub struct Names {
@@ -104,7 +102,9 @@ impl Names {
             Action::Restore { replace } => {
                 let mut all = words(&["RESTORE", key, "0"]);
                 all.push(self.dump.to_vec());
-                all.extend(replace.then(|| b"REPLACE".to_vec()));
+                if replace {
+                    all.push(b"REPLACE".to_vec());
+                }
                 all
             }
             Action::XgroupCreate => words(&["XGROUP", "CREATE", key, GROUP, "0"]),
@@ -202,9 +202,12 @@ fn ids<'a>(list: impl Iterator<Item = &'a Wire>) -> Option<Value> {
 }
 
 fn entries(list: &Wire) -> Option<Value> {
-    let entry = |entry: &Wire| {
-        let [id, fields] = entry.items() else { return None };
-        Some((sequence(id)?, fields.items().get(1)?.text()?.parse().ok()?))
-    };
-    list.items().iter().map(entry).collect::<Option<_>>().map(Value::Entries)
+    let mut entries = Vec::new();
+    for entry in entries_with(list, payload_field)? {
+        if entry.id.ms != 0 {
+            return None;
+        }
+        entries.push((entry.id.seq, entry.payload.parse().ok()?));
+    }
+    Some(Value::Entries(entries))
 }

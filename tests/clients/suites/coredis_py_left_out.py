@@ -4,15 +4,6 @@ from suite import LeftOut
 
 LEFT_OUT = (
     LeftOut(
-        "needs a command for values that Rivermark does not have",
-        (
-            "cluster/test_pipeline.py::TestPipeline::test_multi_key_non_cross_slot",
-            "cluster/test_pipeline.py::TestPipeline::test_pipeline_simple",
-            "commands/test_connection.py::TestConnection::test_client_unblock",
-            "test_pipeline.py::TestPipeline::test_pipeline",
-        ),
-    ),
-    LeftOut(
         "uses WATCH with keys of several shards",
         (
             "test_pipeline.py::TestPipeline::test_transaction_callable",
@@ -22,7 +13,6 @@ LEFT_OUT = (
         ),
     ),
     LeftOut("needs CLUSTER SETSLOT", ("cluster/test_pipeline.py::TestPipeline::test_moved_error_retried",)),
-    LeftOut("needs Lua", ("cluster/test_pipeline.py::TestPipeline::test_pipeline_eval",)),
     LeftOut(
         "needs client-side caching",
         (

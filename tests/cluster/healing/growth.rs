@@ -23,7 +23,9 @@ fn members(cluster: &Cluster) -> Vec<u64> {
 fn one_node_grows_to_three_copies_and_shrinks_again_under_load() {
     let mut cluster = Cluster::start(1, 3);
     let load = Load::start(6, &[cluster.port(0)]);
-    (2..=3).for_each(|id| _ = cluster.start_node(id));
+    for id in 2..=3 {
+        cluster.start_node(id);
+    }
     let printed = expect_success(&cluster.operate(&["scale", "--nodes", "3"]));
     assert!(printed.contains("run `rivermark cluster set-replication 3`"), "{printed}");
     assert_eq!(kinds(&cluster.status(0)["hints"]), ["few-replicas"]);
@@ -44,10 +46,12 @@ fn one_node_grows_to_three_copies_and_shrinks_again_under_load() {
 fn one_node_with_a_disk_that_is_three_quarters_full_grows_to_three_and_six_and_refuses_no_write() {
     let mut cluster =
         Cluster::start_with(1, 3, "history-memory = '16mb'\nsnapshot-log-mib = 8\nlog-spare-mib = 0");
-    let (mut connection, mut random) = (cluster.connect(0), StdRng::seed_from_u64(1));
+    let mut connection = cluster.connect(0);
+    let mut random = StdRng::seed_from_u64(1);
     let tags = [1, 2, 3].map(|shard| key_in(&mut connection, shard, 3));
     for number in 0..1800 {
-        let (key, mut value) = (format!("{}{}", tags[number % 3], number % 30), vec![0; 64 << 10]);
+        let key = format!("{}{}", tags[number % 3], number % 30);
+        let mut value = vec![0; 64 << 10];
         random.fill_bytes(&mut value);
         let added = connection.command(&[b"XADD", key.as_bytes(), b"*", b"f", &value]).expect("a reply");
         assert!(!added.is_error(), "{added:?}");
@@ -66,9 +70,9 @@ fn one_node_with_a_disk_that_is_three_quarters_full_grows_to_three_and_six_and_r
 
     let load = Load::start(3, &[cluster.port(0)]);
     for (new, nodes) in [(2..=3, "3"), (4..=6, "6")] {
-        new.for_each(|id| {
-            _ = cluster.start_node_with(id, |config| _ = config.insert("maxdisk".to_owned(), limit.into()))
-        });
+        for id in new {
+            _ = cluster.start_node_with(id, |config| _ = config.insert("maxdisk".to_owned(), limit.into()));
+        }
         let goal = format!("scale --nodes {nodes} --replication 3 --wait-seconds 100");
         expect_success(&cluster.operate(&goal.split(' ').collect::<Vec<_>>()));
         assert!(has_copies(&cluster, 3));
@@ -104,7 +108,9 @@ fn a_sign_a_lost_zone_and_keys_that_were_watched_before_a_restart_are_refused() 
 fn a_dead_node_is_replaced_while_the_cluster_scales_and_is_not_awaited_later() {
     let mut cluster = Cluster::start(3, 3);
     cluster.kill(1);
-    (4..=6).for_each(|id| _ = cluster.start_node(id));
+    for id in 4..=6 {
+        cluster.start_node(id);
+    }
     assert!(
         refusal(&cluster.operate(&["scale", "--nodes", "5", "--wait-seconds", "4"]))
             .contains("replace or remove it")
@@ -122,7 +128,9 @@ fn the_cluster_follows_its_goal_file_but_removes_no_node() {
     let state = |text: &str| fs::write(&path, text).expect("a file of ours");
     state("nodes = 1");
     let mut cluster = Cluster::start_with(1, 1, &format!("goal-file = {path:?}"));
-    (2..=3).for_each(|id| _ = cluster.start_node(id));
+    for id in 2..=3 {
+        cluster.start_node(id);
+    }
     state("nodes = 3\nshards = 2\nreplication = 3");
     let owners = |status: &Value| items(&status["shards"]).filter(|shard| shard["slots"] != "").count();
     cluster.wait_until("it has the goal", |it| has_copies(it, 3) && owners(&it.status(0)) == 2);

@@ -39,12 +39,15 @@ fn shards_that_have_lost_two_disks_are_saved_around_and_then_recovered_with_all_
     let mut cluster = Cluster::start(6, 6);
     let mut connection = cluster.connect(0);
     let keys: Vec<String> = (1..=6).map(|shard| key_in(&mut connection, shard, 6)).collect();
-    (0..6).for_each(|at| add_to_both(&mut connection, [&keys[at], &keys[(at + 1) % 6]]));
+    for at in 0..6 {
+        add_to_both(&mut connection, [&keys[at], &keys[(at + 1) % 6]]);
+    }
     assert!(refusal(&cluster.operate(&["recover", "3", "--accept-data-loss"])).contains("needs no recovery"));
     let old = cluster.data().join("backups/rivermark-20200101T000000Z.backup");
     fs::create_dir(cluster.data().join("backups")).and_then(|()| fs::write(&old, "")).expect("files of ours");
     let full = cluster.data().join("backups/rivermark-20200102T000000Z.backup");
-    let (address, full) = (format!("127.0.0.1:{}", cluster.http_port(0)), full.to_str().expect("UTF-8"));
+    let address = format!("127.0.0.1:{}", cluster.http_port(0));
+    let full = full.to_str().expect("UTF-8");
     let back_up = |arguments: &[&str]| {
         Command::new(binary())
             .args(["backup", "--address", &address])
@@ -56,7 +59,9 @@ fn shards_that_have_lost_two_disks_are_saved_around_and_then_recovered_with_all_
     let last_backup = cluster.status(0)["last_backup_ms"].clone();
     cluster.assert_replicas_agree();
     // Node 5 loses its disk, and node 6 its machine.
-    (4..6).for_each(|node| cluster.kill(node));
+    for node in 4..6 {
+        cluster.kill(node);
+    }
     cluster.wait_for_exit(4);
     fs::remove_dir_all(cluster.data().join("node-5")).expect("a data directory");
     cluster.start_again(4);
@@ -80,9 +85,15 @@ fn shards_that_have_lost_two_disks_are_saved_around_and_then_recovered_with_all_
 
     let warning = refusal(&cluster.operate(&["recover", "3"]));
     assert!(warning.contains("is on node 4") && warning.contains("explicit ids can recur"), "{warning}");
-    ["3", "4"].into_iter().for_each(|shard| drop(recover(&cluster, shard)));
-    (0..6).for_each(|at| add_to_both(&mut connection, [&keys[at], &keys[(at + 1) % 6]]));
-    keys.iter().for_each(|key| assert_eq!(length(&cluster, key), Reply::Integer(4), "{key}"));
+    for shard in ["3", "4"].into_iter() {
+        drop(recover(&cluster, shard));
+    }
+    for at in 0..6 {
+        add_to_both(&mut connection, [&keys[at], &keys[(at + 1) % 6]]);
+    }
+    for key in keys.iter() {
+        assert_eq!(length(&cluster, key), Reply::Integer(4), "{key}");
+    }
     expect_success(&cluster.operate(&["remove-node", "6"]));
     cluster.wait_until("all shards have three copies", |it| has_copies(it, 3));
     cluster.wait_until_healthy();
@@ -101,18 +112,24 @@ fn old_voters_that_return_save_what_the_survivor_lacked_and_are_rebuilt() {
     add_to_both(&mut connection, [&keys[0], &keys[1]]);
     let lost = ok(&mut connection, &format!("XADD {} * f lost", keys[0]));
     ok(&mut connection, "CONFIG SET stream-idmp-maxsize 7");
-    (1..3).for_each(|node| cluster.kill(node));
+    for node in 1..3 {
+        cluster.kill(node);
+    }
     cluster.start_again(0);
 
     assert!(refusal(&cluster.operate(&["recover", "1", "--accept-data-loss"])).contains("recover 0` first"));
-    ["0", "1", "2"].into_iter().for_each(|shard| drop(recover(&cluster, shard)));
+    for shard in ["0", "1", "2"].into_iter() {
+        drop(recover(&cluster, shard));
+    }
     cluster.wait_for_service(0);
     let mut connection = cluster.connect(0);
     assert!(ok(&mut connection, &format!("XADD {} * f new", keys[0])).text() > lost.text());
     add_to_both(&mut connection, [&keys[1], &keys[0]]);
     assert!(kinds(&cluster.status(0)["findings"]).contains(&"replicas-missing"));
 
-    (1..3).for_each(|node| cluster.start_again(node));
+    for node in 1..3 {
+        cluster.start_again(node);
+    }
     cluster.wait_until("they have replicas again", |it| has_copies(it, 3));
     cluster.assert_replicas_agree();
     assert_eq!(keys.each_ref().map(|key| length(&cluster, key)), [3, 2].map(Reply::Integer));
@@ -135,7 +152,8 @@ fn old_voters_that_return_save_what_the_survivor_lacked_and_are_rebuilt() {
 #[test]
 fn a_shard_that_the_recovered_metadata_has_forgotten_is_saved_and_its_id_is_not_reused() {
     let mut cluster = Cluster::start(3, 1);
-    let (directory, copy) = (cluster.data().join("node-1"), cluster.data().join("copy"));
+    let directory = cluster.data().join("node-1");
+    let copy = cluster.data().join("copy");
     cluster.assert_replicas_agree();
     cluster.kill(0);
     cluster.wait_for_exit(0);
@@ -144,13 +162,19 @@ fn a_shard_that_the_recovered_metadata_has_forgotten_is_saved_and_its_id_is_not_
     expect_success(&cluster.operate(&["reshard", "2"]));
     let key = key_in(&mut cluster.connect(1), 2, 2);
     ok(&mut cluster.connect(1), &format!("XADD {key} * f lost"));
-    (0..3).for_each(|node| cluster.kill(node));
+    for node in 0..3 {
+        cluster.kill(node);
+    }
     cluster.wait_for_exit(0);
     fs::remove_dir_all(&directory).and_then(|()| fs::rename(&copy, &directory)).expect("files of ours");
     cluster.start_again(0);
-    ["0", "1"].into_iter().for_each(|shard| drop(recover(&cluster, shard)));
+    for shard in ["0", "1"].into_iter() {
+        drop(recover(&cluster, shard));
+    }
 
-    (1..3).for_each(|node| cluster.start_again(node));
+    for node in 1..3 {
+        cluster.start_again(node);
+    }
     cluster.wait_until("its writes are saved", |it| {
         let status = it.status(0);
         items(&status["nodes"]).flat_map(|node| items(&node["lost_files"])).any(|file| file["shard"] == 2)
@@ -172,8 +196,12 @@ fn a_retired_shard_that_has_lost_its_majority_is_a_finding_until_it_is_recovered
         cluster.wait_for_exit(node);
         fs::remove_dir_all(cluster.data().join(format!("node-{}", node + 1))).expect("a data directory");
     }
-    (1..3).for_each(|node| cluster.start_again(node));
-    ["0", active].into_iter().for_each(|shard| drop(recover(&cluster, shard)));
+    for node in 1..3 {
+        cluster.start_again(node);
+    }
+    for shard in ["0", active].into_iter() {
+        drop(recover(&cluster, shard));
+    }
     cluster.wait_until("the status names the fix", |it| {
         kinds(&it.status(0)["findings"]) == ["retired-shard-down"]
     });
@@ -186,7 +214,9 @@ fn a_retired_shard_that_has_lost_its_majority_is_a_finding_until_it_is_recovered
 fn of_two_recoveries_that_know_nothing_of_each_other_the_later_prevails() {
     let mut cluster = Cluster::start(3, 1);
     cluster.assert_replicas_agree();
-    (0..3).for_each(|node| cluster.kill(node));
+    for node in 0..3 {
+        cluster.kill(node);
+    }
     // The earlier one has more epochs.
     for (node, changes) in [(1, 20), (0, 1)] {
         cluster.start_again(node);
@@ -199,14 +229,17 @@ fn of_two_recoveries_that_know_nothing_of_each_other_the_later_prevails() {
         }
         cluster.wait_for_service(node);
         let mut connection = cluster.connect(node);
-        (1..=changes)
-            .for_each(|size| drop(ok(&mut connection, &format!("CONFIG SET stream-idmp-maxsize {size}"))));
+        for size in 1..=changes {
+            drop(ok(&mut connection, &format!("CONFIG SET stream-idmp-maxsize {size}")));
+        }
         ok(&mut connection, &format!("XADD through-{node} * f v"));
         if node == 1 {
             cluster.kill(node);
         }
     }
-    (1..3).for_each(|node| cluster.start_again(node));
+    for node in 1..3 {
+        cluster.start_again(node);
+    }
     cluster.wait_until("all have replicas again", |it| has_copies(it, 3));
     assert_eq!(["through-0", "through-1"].map(|key| length(&cluster, key)), [1, 0].map(Reply::Integer));
     let status = cluster.status(0);

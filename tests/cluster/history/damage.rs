@@ -20,7 +20,8 @@ const LOST: u64 = 500;
 #[test]
 fn damaged_history_is_repaired_from_peers_or_named() {
     let mut cluster = start(MIB);
-    let (mut stream, mut other) = (Stream::new("rotting"), Stream::new("other"));
+    let mut stream = Stream::new("rotting");
+    let mut other = Stream::new("other");
     stream.add(&cluster, 3000);
     other.add(&cluster, 100);
     ok(&mut cluster.connect(1), &format!("XGROUP CREATE {} late 0", stream.key));
@@ -34,7 +35,9 @@ fn damaged_history_is_repaired_from_peers_or_named() {
     repair_different_frames(&mut cluster, &stream);
 
     stop(&mut cluster);
-    (0..NODES).for_each(|node| flip(&cluster, node, &stream, LOST));
+    for node in 0..NODES {
+        flip(&cluster, node, &stream, LOST);
+    }
     let backup = back_up_directories(&cluster);
     cluster.restart_all();
     let (first, last) = assert_only_a_range_is_refused(&cluster, &mut stream);
@@ -74,7 +77,9 @@ fn wait_for_suspension(cluster: &Cluster, stream: &Stream, is_suspended: bool) {
 /// Kills all nodes once their entries are in files, so that a restart does not need the damaged ones.
 pub(super) fn stop(cluster: &mut Cluster) {
     cluster.assert_replicas_agree();
-    (0..NODES).for_each(|node| save(cluster, node));
+    for node in 0..NODES {
+        save(cluster, node);
+    }
     cluster.kill_all();
 }
 
@@ -147,7 +152,8 @@ fn names_an_entry_near(text: &str, number: u64) -> bool {
 
 /// Returns the first and the last entry that the error names.
 fn assert_only_a_range_is_refused(cluster: &Cluster, stream: &mut Stream) -> (u64, u64) {
-    let (mut connection, key) = (cluster.connect(1), stream.key);
+    let mut connection = cluster.connect(1);
+    let key = stream.key;
     let reply = format!("{:?}", run(&mut connection, &format!("XRANGE {key} {LOST} {LOST}")));
     let pattern = r"^-ERR entries (\d+)-0 to (\d+)-0 are damaged on every replica: restore or trim them";
     let found = regex::Regex::new(pattern).expect("a pattern").captures(&reply).expect(&reply);
@@ -155,7 +161,8 @@ fn assert_only_a_range_is_refused(cluster: &Cluster, stream: &mut Stream) -> (u6
     assert!((first..=last).contains(&LOST) && last - first < 40, "{reply}");
     stream.add(cluster, 10);
     // A frame holds about 32 of these entries.
-    let (before, after) = (LOST - 40, LOST + 40);
+    let before = LOST - 40;
+    let after = LOST + 40;
     stream.assert_entries(
         &ok(&mut connection, &format!("XRANGE {key} - {before}")),
         stream.live.range(..=before),
@@ -184,7 +191,8 @@ fn a_trim_that_is_the_first_to_meet_damaged_jobs_loses_only_those() {
     let removals =
         [("a", "XTRIM a MINID 1000"), ("b", "XADD b MAXLEN ~ 10 * f v"), ("c", "XCFGSET c RETAIN-BYTES 1")];
     let streams = removals.map(|(key, _)| {
-        let (mut stream, mut connection) = (Stream::new(key), cluster.connect(0));
+        let mut stream = Stream::new(key);
+        let mut connection = cluster.connect(0);
         stream.add(&cluster, 1200);
         ok(&mut connection, &format!("XGROUP CREATE {key} g $"));
         ok(&mut connection, &format!("XGROUP SETPOLICY {key} g ACKWAIT 1d DEADLETTER dead"));
@@ -192,10 +200,16 @@ fn a_trim_that_is_the_first_to_meet_damaged_jobs_loses_only_those() {
         stream
     });
     stop(&mut cluster);
-    streams.iter().for_each(|stream| (0..NODES).for_each(|node| flip(&cluster, node, stream, LOST)));
+    for stream in streams.iter() {
+        for node in 0..NODES {
+            flip(&cluster, node, stream, LOST);
+        }
+    }
     cluster.restart_all();
     let mut connection = cluster.connect(0);
-    removals.iter().for_each(|(_, removal)| drop(ok(&mut connection, removal)));
+    for (_, removal) in removals.iter() {
+        drop(ok(&mut connection, removal));
+    }
     // Retention rests while a stream has damaged entries.
     wait_for_suspension(&cluster, &streams[2], true);
     ok(&mut connection, "XTRIM c MINID 1000");

@@ -15,7 +15,7 @@ fn erase(cluster: &Cluster) -> Output {
     Command::new(binary()).args(["erase-deleted", "--address", &address]).output().expect("the binary runs")
 }
 
-/// Those of these entries whose labels are in any file of any node.
+/// The ones of these entries whose labels are in any file of any node.
 fn on_disk(cluster: &Cluster, key: &str, numbers: &[u64]) -> Vec<u64> {
     let mut grep = Command::new("grep");
     grep.env("LC_ALL", "C").args(["-rhoaF"]).args(numbers.iter().map(|number| format!("-e<{key} {number}>")));
@@ -27,10 +27,13 @@ fn on_disk(cluster: &Cluster, key: &str, numbers: &[u64]) -> Vec<u64> {
 #[test]
 fn removed_values_leave_all_files_and_copies_are_named() {
     let mut cluster = start(MIB);
-    let (mut stream, mut jobs) = (Stream::new("people"), Stream::new("jobs"));
+    let mut stream = Stream::new("people");
+    let mut jobs = Stream::new("jobs");
     stream.add(&cluster, 2000);
     jobs.add(&cluster, 3);
-    (0..NODES).for_each(|node| save(&cluster, node));
+    for node in 0..NODES {
+        save(&cluster, node);
+    }
     stream.add(&cluster, 10);
     for command in [
         "XGROUP CREATE jobs workers 0",

@@ -22,7 +22,9 @@ fn cluster_with_history() -> (Cluster, u16) {
     let cluster = start(MIB);
     Stream::new("old").add(&cluster, 3000);
     ok(&mut cluster.connect(0), "XGROUP CREATE old g 0");
-    (0..NODES).for_each(|node| save(&cluster, node));
+    for node in 0..NODES {
+        save(&cluster, node);
+    }
     cluster.wait_until("the preferred node leads", |cluster| {
         let status = cluster.status(0);
         status["healthy"] == true
@@ -60,7 +62,8 @@ fn wait_for_write(cluster: &Cluster, node: u16) {
 #[test]
 fn a_leader_whose_disk_hangs_hands_over_and_stops_in_time() {
     let (mut cluster, hung) = cluster_with_history();
-    let (other, began) = ((hung + 1) % NODES, Instant::now());
+    let other = (hung + 1) % NODES;
+    let began = Instant::now();
     ok(&mut cluster.connect(hung), HANG);
     let mut reader = cluster.connect(other);
     assert!(matches!(run(&mut reader, READ_OLD_ENTRIES), Reply::Array(_)));
@@ -78,7 +81,8 @@ fn a_leader_whose_disk_hangs_hands_over_and_stops_in_time() {
 #[test]
 fn a_follower_that_applies_nothing_still_votes_but_does_not_lead() {
     let (cluster, first) = cluster_with_history();
-    let (stuck, healthy) = ((first + 1) % NODES, (first + 2) % NODES);
+    let stuck = (first + 1) % NODES;
+    let healthy = (first + 2) % NODES;
     ok(&mut cluster.connect(stuck), &format!("{HANG} READ .history"));
     let mut client = cluster.connect(healthy);
     ok(&mut client, READ_OLD_ENTRIES);
@@ -98,7 +102,9 @@ fn a_follower_that_applies_nothing_still_votes_but_does_not_lead() {
 #[test]
 fn a_shard_whose_disks_all_hang_is_down_until_they_return() {
     let (cluster, first) = cluster_with_history();
-    (0..NODES).for_each(|node| _ = ok(&mut cluster.connect(node), &format!("{HANG} READ .history")));
+    for node in 0..NODES {
+        ok(&mut cluster.connect(node), &format!("{HANG} READ .history"));
+    }
     thread::scope(|threads| {
         threads.spawn(|| run(&mut cluster.connect(first), READ_OLD_ENTRIES));
         cluster.wait_until("the status says down", |cluster| {
@@ -107,7 +113,9 @@ fn a_shard_whose_disks_all_hang_is_down_until_they_return() {
         });
         cluster.wait_until("no node is ready", |cluster| (0..NODES).all(|node| !probes(cluster, node)[2]));
         assert!((0..NODES).all(|node| probes(&cluster, node)[0]));
-        (0..NODES).for_each(|node| _ = ok(&mut cluster.connect(node), "DEBUG SET-DISK-DELAY 0"));
+        for node in 0..NODES {
+            ok(&mut cluster.connect(node), "DEBUG SET-DISK-DELAY 0");
+        }
     });
     wait_for_write(&cluster, first);
     cluster.wait_until_healthy();
@@ -117,7 +125,8 @@ fn a_shard_whose_disks_all_hang_is_down_until_they_return() {
 fn a_leader_whose_reads_are_slow_hands_over() {
     let (cluster, slow) = cluster_with_history();
     ok(&mut cluster.connect(slow), "DEBUG SET-DISK-DELAY 400 READ .history");
-    let (is_over, began) = (AtomicBool::new(false), Instant::now());
+    let is_over = AtomicBool::new(false);
+    let began = Instant::now();
     thread::scope(|threads| {
         threads.spawn(|| {
             let mut reader = cluster.connect(slow);
@@ -159,7 +168,8 @@ fn a_node_whose_disk_hangs_can_be_replaced() {
 #[test]
 fn a_scan_by_score_holds_up_no_other_large_read() {
     let mut cluster = Cluster::start_with(1, 1, "history-memory = '32mb'\nenable-debug-command = 'local'");
-    let (mut scanned, mut other) = (Stream::new("scanned"), Stream::new("other"));
+    let mut scanned = Stream::new("scanned");
+    let mut other = Stream::new("other");
     scanned.add(&cluster, 3000);
     save(&cluster, 0);
     cluster.kill_all();

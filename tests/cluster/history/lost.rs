@@ -30,7 +30,9 @@ fn a_group_that_meets_damage_first_is_refused_until_the_entries_are_given_up() {
     let mut cluster = start(MIB);
     let mut stream = with_group(&cluster);
     stop(&mut cluster);
-    (0..NODES).for_each(|node| flip(&cluster, node, &stream, LOST));
+    for node in 0..NODES {
+        flip(&cluster, node, &stream, LOST);
+    }
     cluster.restart_all();
     let mut connection = cluster.connect(1);
     let refusal = std::iter::repeat_with(|| run(&mut connection, READ)).take(9).find(Reply::is_error);
@@ -57,7 +59,9 @@ fn a_replay_that_needs_lost_entries_gives_up_only_those() {
     let mut cluster = Cluster::start_with(1, 1, "history-memory = '16mb'");
     let mut stream = with_group(&cluster);
     save(&cluster, 0);
-    (0..6).for_each(|_| drop(ok(&mut cluster.connect(0), READ)));
+    for _ in 0..6 {
+        drop(ok(&mut cluster.connect(0), READ));
+    }
     ok(&mut cluster.connect(0), "XADD unrelated 1 f v");
     cluster.kill_all();
     flip(&cluster, 0, &stream, LOST);
@@ -88,13 +92,21 @@ fn a_replay_that_needs_lost_entries_gives_up_only_those() {
 fn nodes_that_all_meet_damage_in_their_replay_do_not_wait_for_each_other() {
     let mut cluster = Cluster::start_with(NODES, 1, "history-memory = '16mb'");
     let stream = with_group(&cluster);
-    (0..NODES).for_each(|node| save(&cluster, node));
-    (0..6).for_each(|_| drop(ok(&mut cluster.connect(0), READ)));
+    for node in 0..NODES {
+        save(&cluster, node);
+    }
+    for _ in 0..6 {
+        drop(ok(&mut cluster.connect(0), READ));
+    }
     ok(&mut cluster.connect(0), "XADD unrelated 1 f v");
     cluster.assert_replicas_agree();
     cluster.kill_all();
-    (0..NODES).for_each(|node| flip(&cluster, node, &stream, LOST));
-    (0..NODES).for_each(|node| remove_replay_copies(&cluster, node));
+    for node in 0..NODES {
+        flip(&cluster, node, &stream, LOST);
+    }
+    for node in 0..NODES {
+        remove_replay_copies(&cluster, node);
+    }
     let began = Instant::now();
     cluster.restart_all();
     assert!(began.elapsed() < Duration::from_secs(19), "a request to a peer has timed out");
@@ -162,12 +174,14 @@ fn a_replay_needs_no_history_file() {
         write(4);
     });
     cluster.kill_all();
-    history_files(&cluster, 0)
-        .iter()
-        .for_each(|path| std::fs::remove_file(path).expect("a file of the node"));
+    for path in history_files(&cluster, 0).iter() {
+        std::fs::remove_file(path).expect("a file of the node");
+    }
     cluster.restart_all();
     let mut connection = cluster.connect(0);
-    (0..STREAMS).for_each(|it| assert_eq!(ok(&mut connection, &format!("XLEN s{it}")), Reply::Integer(3)));
+    for it in 0..STREAMS {
+        assert_eq!(ok(&mut connection, &format!("XLEN s{it}")), Reply::Integer(3));
+    }
 }
 
 /// The replay would post fewer dead letters than the other shard has received, which would then take later ones for repeats.

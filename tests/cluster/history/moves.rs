@@ -13,7 +13,9 @@ pub(super) fn large_stream(cluster: &Cluster) -> (Stream, String) {
     let [from, to] = [1, 2].map(|shard| key_in(&mut cluster.connect(0), shard, 2));
     let mut stream = Stream::new(from.leak());
     stream.add(cluster, ENTRIES);
-    (0..NODES).for_each(|node| save(cluster, node));
+    for node in 0..NODES {
+        save(cluster, node);
+    }
     (stream, to)
 }
 
@@ -23,7 +25,8 @@ fn a_large_stream_shares_its_files_or_is_refused_for_lack_of_space() {
     let (stream, renamed) = large_stream(&cluster);
     let written =
         |cluster: &Cluster| (0..NODES).map(|node| history(cluster, node, "written_bytes_total")).sum::<u64>();
-    let (before, key) = (written(&cluster), stream.key);
+    let before = written(&cluster);
+    let key = stream.key;
     let mut connection = cluster.connect(0);
     ok(&mut connection, &format!("RENAME {key} {renamed}"));
     cluster.wait_until("the first shard has no files", |cluster| {
@@ -41,7 +44,8 @@ fn a_large_stream_shares_its_files_or_is_refused_for_lack_of_space() {
     let used = cluster.metric(1, "rivermark_disk_used_bytes") as u64;
     let maxdisk = (used + ENTRIES * VALUE_BYTES / 2) * 3 / 2;
     ok(&mut cluster.connect(1), &format!("CONFIG SET maxdisk {maxdisk}"));
-    let (mut connection, back) = (cluster.connect(0), format!("RENAME {renamed} {key}"));
+    let mut connection = cluster.connect(0);
+    let back = format!("RENAME {renamed} {key}");
     cluster.wait_until("both shards serve", |_| {
         !run(&mut connection, &format!("EXISTS {key} {renamed}")).is_error()
     });

@@ -25,7 +25,9 @@ fn the_survivor_of_a_recovery_is_repaired_from_the_nodes_that_return() {
         shard += 1;
     }
     assert!(warnings.contains("fencing tokens") && warnings.contains("must stay stopped"), "{warnings}");
-    (1..NODES).for_each(|node| cluster.start_again(node));
+    for node in 1..NODES {
+        cluster.start_again(node);
+    }
     cluster.wait_until_healthy();
     stream.verify(&cluster, 1);
 }
@@ -36,7 +38,9 @@ fn the_replication_is_not_lowered_until_damaged_entries_are_given_up() {
     let mut stream = Stream::new("old");
     stream.add(&cluster, 2000);
     stop(&mut cluster);
-    (0..NODES).for_each(|node| flip(&cluster, node, &stream, 500));
+    for node in 0..NODES {
+        flip(&cluster, node, &stream, 500);
+    }
     cluster.restart_all();
     cluster.operate(&["set-replication", "1", "--force", "--wait-seconds", "0"]);
     cluster.wait_until("the status says why the copies stay", |cluster| {

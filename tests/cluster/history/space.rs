@@ -15,7 +15,8 @@ fn space_comes_back_and_a_full_disk_refuses_only_producers() {
 }
 
 fn trim_and_delete(cluster: &Cluster) {
-    let (mut kept, mut trimmed) = (Stream::new("kept"), Stream::new("trimmed"));
+    let mut kept = Stream::new("kept");
+    let mut trimmed = Stream::new("trimmed");
     // Every file has entries of both.
     for _ in 0..40 {
         kept.add(cluster, 10);
@@ -75,6 +76,8 @@ fn fill_and_drain(cluster: &Cluster) {
     assert_eq!([value("GET kept"), value("DEL kept")], [Reply::Bulk("1".into()), Reply::Integer(1)]);
     stream.trim_before(cluster, *stream.live.last().expect("there are entries") - 100);
     cluster.wait_until("XADD works again", |cluster| stream.try_add(cluster, 1).is_ok());
-    (0..NODES).for_each(|node| stream.verify(cluster, node));
+    for node in 0..NODES {
+        stream.verify(cluster, node);
+    }
     cluster.assert_replicas_agree();
 }

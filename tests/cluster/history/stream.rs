@@ -57,9 +57,11 @@ impl Stream {
         let mut connection = cluster.connect(0);
         let numbers: Vec<u64> = (self.last + 1..=self.last + count).collect();
         for batch in numbers.chunks(BATCH) {
-            let (mut request, mut result) = (Vec::new(), Ok(()));
+            let mut request = Vec::new();
+            let mut result = Ok(());
             for number in batch {
-                let (id, value) = (format!("{number}-0"), self.value(*number));
+                let id = format!("{number}-0");
+                let value = self.value(*number);
                 request.extend_from_slice(&encode(&[
                     b"XADD",
                     self.key.as_bytes(),
@@ -103,7 +105,8 @@ impl Stream {
 
     /// Reads the whole stream through a node.
     pub fn verify(&self, cluster: &Cluster, node: u16) {
-        let (mut connection, key) = (cluster.connect(node), self.key);
+        let mut connection = cluster.connect(node);
+        let key = self.key;
         let mut after = 0;
         for batch in Vec::from_iter(self.live.iter().copied()).chunks(BATCH).chain([&[][..]]) {
             self.assert_entries(
@@ -134,7 +137,8 @@ impl Stream {
 
     /// The newest history file of a node in which an entry is intact, and the position of its value.
     pub fn find(&self, cluster: &Cluster, node: u16, number: u64) -> Option<(PathBuf, usize)> {
-        let (label, value) = (regex::escape(&self.label(number)), self.value(number));
+        let label = regex::escape(&self.label(number));
+        let value = self.value(number);
         let label = regex::bytes::Regex::new(&label).expect("a pattern");
         history_files(cluster, node).into_iter().rev().find_map(|path| {
             let bytes = fs::read(&path).ok()?;

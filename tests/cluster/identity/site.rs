@@ -27,15 +27,17 @@ pub struct Site {
 
 impl Site {
     pub fn new(initial: &[usize]) -> Self {
-        let (directory, ports) =
-            (tempfile::tempdir().expect("a directory"), [(); NODES_MAX].map(|()| free_ports()));
+        let directory = tempfile::tempdir().expect("a directory");
+        let ports = [(); NODES_MAX].map(|()| free_ports());
         Self { directory, ports, initial: initial.to_vec(), processes: BTreeMap::new() }
     }
 
     /// A healthy cluster of these nodes, with one entry in the stream `orders`.
     pub fn bootstrap(initial: &[usize]) -> Self {
         let mut site = Self::new(initial);
-        initial.iter().for_each(|node| site.start(*node));
+        for node in initial.iter() {
+            site.start(*node);
+        }
         site.wait_until_healthy(initial[0]);
         site.add_order(initial[0]);
         site
@@ -65,7 +67,9 @@ impl Site {
                 self.http(node)
             )
         };
-        let (data, port, replication) = (self.data(node), self.ports[node - 1][0], self.initial.len().min(3));
+        let data = self.data(node);
+        let port = self.ports[node - 1][0];
+        let replication = self.initial.len().min(3);
         let mut config = format!("node-id = {node}\ndata-dir = {data:?}\nport = {port}\n{}", addresses(node));
         config += &format!("shards = 2\nreplication = {replication}\n");
         for id in &self.initial {

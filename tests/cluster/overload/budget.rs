@@ -52,7 +52,7 @@ fn call_with_data(connection: &mut Connection, name: &str) -> Option<String> {
         format!("{name} BLOCK 1 STREAMS stream 0"),
         format!("{name} GROUP g c COUNT 1 STREAMS stream 0"),
     ];
-    // Those with NX come first, because they leave the value as it is.
+    // The operands with NX come first, because they leave the value as it is.
     for operands in OPERANDS.iter().rev() {
         for key in FILLING.iter().filter_map(|line| line.split(' ').nth(1)) {
             calls.extend(keywords.iter().map(|keyword| format!("{name} {key} {operands} {keyword}")));
@@ -77,7 +77,12 @@ fn no_command_lets_stalled_clients_grow_a_node_beyond_twice_the_budget() {
     let cluster = Cluster::start(1, 1);
     let connection = &mut cluster.connect(0);
     let names = names_with_keys(run(connection, "COMMAND").items());
-    let calls: Vec<_> = names.iter().filter_map(|name| call_with_data(connection, name)).collect();
+    // A blocking pop would wait forever with some of the operands.
+    let tried = names.iter().filter(|name| !["BL", "BR", "BZ"].iter().any(|start| name.starts_with(start)));
+    let mut calls: Vec<_> = tried.filter_map(|name| call_with_data(connection, name)).collect();
+    calls.extend(
+        ["BRPOPLPUSH list list 0", "EVAL return(redis.call([[GET]],KEYS[1])) 1 string"].map(String::from),
+    );
     assert!(calls.len() >= 20 && calls.contains(&"SET string 1 NX GET".into()), "{calls:?}");
     for call in calls {
         fill(connection, MIB);
@@ -89,8 +94,8 @@ fn no_command_lets_stalled_clients_grow_a_node_beyond_twice_the_budget() {
         }
         for _ in 0..10 {
             sleep(Duration::from_millis(80));
-            let (held, grown) =
-                (held_bytes(connection) / MIB, resident_mib(cluster.pid(0)).saturating_sub(before));
+            let held = held_bytes(connection) / MIB;
+            let grown = resident_mib(cluster.pid(0)).saturating_sub(before);
             assert!(
                 held.max(grown) <= 2 * BUDGET_MIB + 1,
                 "{call}: {held} MiB are held, and the node grew by {grown}"
@@ -104,7 +109,8 @@ fn no_command_lets_stalled_clients_grow_a_node_beyond_twice_the_budget() {
 #[test]
 fn a_shared_message_counts_once_and_only_stalled_subscribers_are_disconnected() {
     let cluster = Cluster::start(1, 1);
-    let (connection, payload) = (&mut cluster.connect(0), "x".repeat(MIB));
+    let connection = &mut cluster.connect(0);
+    let payload = "x".repeat(MIB);
     let mut subscribers: Vec<_> = (0..20).map(|_| cluster.connect(0)).collect();
     for subscriber in &mut subscribers {
         run(subscriber, "SUBSCRIBE video");
@@ -113,8 +119,8 @@ fn a_shared_message_counts_once_and_only_stalled_subscribers_are_disconnected() 
         assert_eq!(expect(connection, &["PUBLISH", "video", &payload]), Reply::Integer(20));
     }
     cluster.wait_until("all reports agree", |_| {
-        let (listed, held) =
-            (numbers_after(connection, "CLIENT LIST TYPE pubsub", "omem="), held_bytes(connection));
+        let listed = numbers_after(connection, "CLIENT LIST TYPE pubsub", "omem=");
+        let held = held_bytes(connection);
         let exported = cluster.metric(0, "rivermark_client_output_buffer_bytes") as usize;
         held > 16 * MIB
             && held == exported
@@ -124,9 +130,13 @@ fn a_shared_message_counts_once_and_only_stalled_subscribers_are_disconnected() 
         subscribers[0].stream().read_exact(&mut vec![0; MIB / 16]).expect("it stays connected");
         sleep(Duration::from_millis(20));
     };
-    (0..100).for_each(|_| read_slowly());
+    for _ in 0..100 {
+        read_slowly();
+    }
     run(connection, "CONFIG SET maxmemory-clients 10mb");
-    (0..100).for_each(|_| read_slowly());
+    for _ in 0..100 {
+        read_slowly();
+    }
     let reader = subscribers[0].stream().local_addr().expect("an address").to_string();
     assert!(run(connection, "CLIENT LIST").text().is_some_and(|list| list.contains(&reader)));
     cluster.wait_until("stalled ones are disconnected", |_| disconnections(connection) > 0);
@@ -135,7 +145,8 @@ fn a_shared_message_counts_once_and_only_stalled_subscribers_are_disconnected() 
 #[test]
 fn the_lines_of_a_stalled_monitor_count() {
     let cluster = Cluster::start_with(1, 1, "maxmemory-clients = 1000000");
-    let (connection, mut monitors) = (&mut cluster.connect(0), [(); 3].map(|()| cluster.connect(0)));
+    let connection = &mut cluster.connect(0);
+    let mut monitors = [(); 3].map(|()| cluster.connect(0));
     for monitor in &mut monitors {
         run(monitor, "MONITOR");
     }
@@ -158,7 +169,8 @@ fn one_large_entry_reaches_many_blocked_groups_within_the_budget() {
             .expect("sent");
     }
     cluster.wait_until("all wait", |it| it.metric(0, "rivermark_blocked_readers_parked") == 100.0);
-    let (pid, before) = (cluster.pid(0), resident_mib(cluster.pid(0)));
+    let pid = cluster.pid(0);
+    let before = resident_mib(cluster.pid(0));
     std::thread::scope(|scope| {
         for mut consumer in consumers {
             scope.spawn(move || {

@@ -22,7 +22,9 @@ type Round = fn(&mut [Connection; 2], i64);
 /// Runs `change` while the clients work through the first two nodes. None of them may see an error.
 pub fn with_clients(cluster: &mut Cluster, change: impl FnOnce(&mut Cluster)) {
     let mut connection = cluster.connect(0);
-    (0..SCANNED_KEYS).for_each(|key| _ = ok(&mut connection, &format!("XADD scanned:{key} * f v")));
+    for key in 0..SCANNED_KEYS {
+        ok(&mut connection, &format!("XADD scanned:{key} * f v"));
+    }
     for line in [
         "XADD renamed:0 * f v",
         "XGROUP CREATE jobs workers 0 MKSTREAM",
@@ -31,10 +33,11 @@ pub fn with_clients(cluster: &mut Cluster, change: impl FnOnce(&mut Cluster)) {
     ] {
         ok(&mut connection, line);
     }
-    let (load, is_over) = (Load::start(8, &[cluster.port(0), cluster.port(1)]), &AtomicBool::new(false));
+    let load = Load::start(8, &[cluster.port(0), cluster.port(1)]);
+    let is_over = &AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(is_over);
-        let rounds: [Round; 7] = [transact, work, read_blocking, watch, scan, rename, give_up];
+        let rounds: [Round; 7] = [transact, work, read_blocking, watch, scan, rename, make_dead_letter];
         for round in rounds {
             let mut connections = [cluster.connect(0), cluster.connect(1)];
             scope.spawn(move || {
@@ -73,7 +76,9 @@ fn transact([one, other]: &mut [Connection; 2], round: i64) {
     let reply = one.pipeline(&commands).expect("answers").pop();
     let id = Reply::Bulk(format!("{round}-0").into_bytes());
     assert_eq!(reply, Some(Reply::Array(vec![id; TRANSACTION_KEYS])));
-    (0..TRANSACTION_KEYS).for_each(|key| assert_length(other, &format!("part:{key}"), round));
+    for key in 0..TRANSACTION_KEYS {
+        assert_length(other, &format!("part:{key}"), round);
+    }
 }
 
 fn work([producer, worker]: &mut [Connection; 2], round: i64) {
@@ -106,7 +111,8 @@ fn watch([watcher, writer]: &mut [Connection; 2], round: i64) {
 }
 
 fn scan([connection, _]: &mut [Connection; 2], _: i64) {
-    let (mut cursor, mut keys) = ("0".to_owned(), BTreeSet::new());
+    let mut cursor = "0".to_owned();
+    let mut keys = BTreeSet::new();
     loop {
         let page = ok(connection, &format!("SCAN {cursor} MATCH scanned:* COUNT 20"));
         keys.extend(page.items()[1].items().iter().filter_map(Reply::text));
@@ -120,14 +126,15 @@ fn scan([connection, _]: &mut [Connection; 2], _: i64) {
 }
 
 fn rename([one, other]: &mut [Connection; 2], round: i64) {
-    let (from, to) = (format!("renamed:{}", round - 1), format!("renamed:{round}"));
+    let from = format!("renamed:{}", round - 1);
+    let to = format!("renamed:{round}");
     ok(one, &format!("RENAME {from} {to}"));
     assert_length(other, &from, 0);
     assert_length(other, &to, 1);
 }
 
 /// An entry becomes exactly one dead letter.
-fn give_up([worker, observer]: &mut [Connection; 2], round: i64) {
+fn make_dead_letter([worker, observer]: &mut [Connection; 2], round: i64) {
     ok(worker, &format!("XADD mail {round}-0 f v"));
     assert_entry(&ok(worker, "XREADGROUP GROUP senders one STREAMS mail >"), round);
     ok(worker, &format!("XNACK mail senders FATAL IDS 1 {round}-0"));

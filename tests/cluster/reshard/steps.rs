@@ -52,7 +52,8 @@ fn at_each_step(cluster: &mut Cluster, rotation: usize, mut fault: impl FnMut(&m
 
 /// A step takes a few milliseconds, so this polls much more often than the harness does.
 fn wait_for_text(log: &mut File, wanted: &str) {
-    let (mut text, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(30));
+    let mut text = Vec::new();
+    let deadline = Instant::now() + Duration::from_secs(30);
     while !String::from_utf8_lossy(&text).contains(wanted) {
         assert!(Instant::now() < deadline, "no {wanted:?} in: {}", String::from_utf8_lossy(&text));
         std::thread::sleep(Duration::from_micros(200));

@@ -28,7 +28,9 @@ fn stay_at_version_9(old: &Path) {
     assert!(cluster.connect(0).command(&with_path).expect("a reply").is_error());
     wait_for_version(&cluster, 9);
 
-    (0..3).for_each(|node| save(&cluster, node));
+    for node in 0..3 {
+        save(&cluster, node);
+    }
     replace_all(&mut cluster, old);
     cluster.assert_replicas_agree();
     replace_all(&mut cluster, &binary());
@@ -56,4 +58,30 @@ fn a_time_that_0_4_0_has_left_ahead_is_reset() {
             crate::cluster::clocks::assert_time_is_reset(&cluster);
         },
     );
+}
+
+#[test]
+fn no_job_is_acknowledged_behind_a_transaction_whose_step_was_refused() {
+    for_builds(is_previous, |previous| {
+        let cluster = upgraded(previous, &binary());
+        let mut connection = cluster.connect(0);
+        for line in [
+            "XADD jobs 1 f v",
+            "XGROUP CREATE jobs g 0",
+            "XREADGROUP GROUP g c STREAMS jobs >",
+            "XADD full * f v",
+            "XCFGSET full FULL-ERROR 1",
+        ] {
+            ok(&mut connection, line);
+        }
+        // TIME keeps the transaction out of the pipeline's commit.
+        for other in ["PING", "TIME"] {
+            let lines = ["MULTI", "XADD full MAXLEN 1 * f v", other, "EXEC", "XACK jobs g 1"];
+            let replies = keys::pipeline(&mut connection, &lines.map(String::from));
+            assert!(
+                is_error(&replies[3].items()[0], "FULL") && is_error(&replies[4], "TRYAGAIN"),
+                "{replies:?}"
+            );
+        }
+    });
 }

@@ -59,7 +59,8 @@ impl Generator<'_> {
     pub fn idempotent_command(&mut self) -> Vec<String> {
         let tag = if self.tagged { "{t}" } else { "" };
         let key = format!("{tag}{}", self.pick(&["once", "once", "copy"]));
-        let (number, value) = (self.random.random_range(0..4), self.pick(&["1", "2"]));
+        let number = self.random.random_range(0..4);
+        let value = self.pick(&["1", "2"]);
         let text = match self.random.random_range(0..12) {
             0..3 => return self.words(&format!("XADD {tag}once {FUTURE_MS}-* f v")),
             3..6 => {

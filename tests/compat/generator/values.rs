@@ -25,6 +25,15 @@ const STRING: &[&str] = &[
     "INCR|DECR K",
     "INCRBY|DECRBY K N",
     "DELEX K |IFEQ_T|IFNE_T",
+    "APPEND|GETSET K T",
+    "STRLEN|BITCOUNT K",
+    "GETRANGE K I I",
+    "SETRANGE K 0|1|30 T",
+    "INCRBYFLOAT K S",
+    "GETEX K |PERSIST|EX_1000",
+    "MSET K T K T",
+    "SETBIT K 7|15 0|1",
+    "BITFIELD K |OVERFLOW_SAT|OVERFLOW_FAIL SET|INCRBY u3|i3 5|13 I",
 ];
 const HASH: &[&str] = &[
     "HSET|HSET|HMSET K M T |M_T",
@@ -33,10 +42,18 @@ const HASH: &[&str] = &[
     "HMGET|HDEL K M M",
     "HGETALL|HLEN K",
     "HINCRBY K M N",
+    "HINCRBYFLOAT K M S",
+    "HSETNX K M T",
+    "HSTRLEN K M",
     "HSCAN K 0 |MATCH_[mn] |COUNT_100 ||NOVALUES",
 ];
-const SET: &[&str] =
-    &["SADD|SADD|SREM K M |M |M", "SMEMBERS|SCARD K", "SISMEMBER K M", "SSCAN K 0 |MATCH_[mn] |COUNT_100"];
+const SET: &[&str] = &[
+    "SADD|SADD|SREM K M |M |M",
+    "SMEMBERS|SCARD K",
+    "SISMEMBER K M",
+    "SMISMEMBER K M M",
+    "SSCAN K 0 |MATCH_[mn] |COUNT_100",
+];
 const SORTED_SET: &[&str] = &[
     "ZADD K S M S M",
     "ZADD K ||NX|XX ||GT|LT |CH |INCR S M ||S_M",
@@ -47,7 +64,13 @@ const SORTED_SET: &[&str] = &[
     "ZRANGE K I I |REV |WITHSCORES |||LIMIT_I_I",
     "ZRANGE K B B BYSCORE |REV |LIMIT_I_I |WITHSCORES",
     "ZRANGEBYSCORE K B B |WITHSCORES |LIMIT_I_I",
-    "ZPOPMIN K ||I",
+    "ZPOPMIN|ZPOPMAX K ||I",
+    "ZINCRBY K S M",
+    "ZMSCORE K M M",
+    "ZRANK|ZREVRANK K M |WITHSCORE",
+    "ZREVRANGE K I I |WITHSCORES",
+    "ZREVRANGEBYSCORE K B B |LIMIT_I_I",
+    "ZREMRANGEBYRANK K I I",
 ];
 const LIST: &[&str] = &[
     "LPUSH|RPUSH K M |M |M",
@@ -56,6 +79,22 @@ const LIST: &[&str] = &[
     "LRANGE|LRANGE|LTRIM K I I",
     "LINDEX K I",
     "LSET|LREM K I M",
+    "LPUSHX|RPUSHX K M",
+    "LPOP|RPOP K ||I",
+    "LINSERT K BEFORE|AFTER M M",
+    "LPOS K M |RANK_I |COUNT_I |MAXLEN_I",
+];
+/// Commands whose keys must be on one shard, each with its type.
+const WITH_SEVERAL_KEYS: &[(&str, &str)] = &[
+    ("string", "MSETNX K T K T"),
+    ("set", "SUNIONSTORE|SINTERSTORE|SDIFFSTORE K K K"),
+    ("set", "SMOVE K K M"),
+    ("zset", "ZUNION|ZINTER 2 K K |WEIGHTS_S_S |AGGREGATE_MIN|AGGREGATE_MAX WITHSCORES"),
+    ("zset", "ZUNIONSTORE|ZINTERSTORE|ZDIFFSTORE K 2 K K"),
+    ("zset", "ZRANGESTORE K K I I |REV"),
+    ("zset", "ZMPOP 2 K K MIN|MAX |COUNT_2"),
+    ("list", "LMOVE K K LEFT|RIGHT LEFT|RIGHT"),
+    ("list", "LMPOP 2 K K LEFT|RIGHT |COUNT_2"),
 ];
 const LARGE: &str = "large";
 const TYPES: [(&str, &[&str]); 5] =
@@ -64,6 +103,10 @@ const TYPES: [(&str, &[&str]); 5] =
 impl Generator<'_> {
     /// Most go to a key that is named after their type.
     pub(super) fn value_command(&mut self) -> Vec<String> {
+        if self.tagged && self.chance(0.15) {
+            let (kind, template) = WITH_SEVERAL_KEYS[self.random.random_range(0..WITH_SEVERAL_KEYS.len())];
+            return self.fill(template, kind);
+        }
         let (kind, templates) = TYPES[self.random.random_range(0..TYPES.len())];
         let template = self.pick(templates);
         self.fill(&template, kind)
@@ -83,7 +126,7 @@ impl Generator<'_> {
         chosen.iter().map(|template| self.fill(template, LARGE)).collect()
     }
 
-    /// It may or may not change the key, and never removes it.
+    /// The command may or may not change the key, and never removes it.
     pub fn value_addition(&mut self) -> Vec<String> {
         let template =
             self.pick(&["SETNX K T", "INCR K", "HSET K M T", "SADD K M", "ZADD K S M", "RPUSH K M"]);

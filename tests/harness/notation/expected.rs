@@ -151,7 +151,9 @@ impl Expected {
             Self::Double(text) => format!(",{text}"),
             Self::Sequence(kind, items, more) => {
                 let mut shown: Vec<String> = items.iter().map(Self::on_one_line).collect::<Option<_>>()?;
-                shown.extend((*more == Rest::Any).then(|| "...".to_owned()));
+                if *more == Rest::Any {
+                    shown.push("...".to_owned());
+                }
                 format!("{}{}]", kind.opening(), shown.join(" "))
             }
             Self::Map(kind, pairs, more) => {
@@ -159,7 +161,9 @@ impl Expected {
                     Some(format!("{}{} {}", name.on_one_line()?, kind.separator(), value.on_one_line()?))
                 };
                 let mut shown: Vec<String> = pairs.iter().map(pair).collect::<Option<_>>()?;
-                shown.extend((*more == Rest::Any).then(|| "...".to_owned()));
+                if *more == Rest::Any {
+                    shown.push("...".to_owned());
+                }
                 format!("{{{}}}", shown.join(" "))
             }
             Self::Pattern(pattern, name) => {
@@ -213,7 +217,8 @@ impl Pattern {
 
 /// Puts as many items on each line as fit. `None` if an item contains others.
 fn filled(items: &[Expected], indentation: &str) -> Option<String> {
-    let (mut filled, mut line) = (String::new(), indentation.to_owned());
+    let mut filled = String::new();
+    let mut line = indentation.to_owned();
     for item in items {
         if matches!(item, Expected::Sequence(..) | Expected::Map(..)) {
             return None;

@@ -171,7 +171,8 @@ fn sequence(rest: &mut Text, kind: SequenceKind) -> Result<Expected> {
 
 fn map(rest: &mut Text) -> Result<Expected> {
     rest.next();
-    let (mut kind, mut pairs) = (MapKind::Flat, Vec::new());
+    let mut kind = MapKind::Flat;
+    let mut pairs = Vec::new();
     loop {
         match skip_blanks(rest).context("{ is not closed")? {
             '}' => {

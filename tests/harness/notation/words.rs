@@ -159,7 +159,9 @@ pub fn quote(bytes: &[u8]) -> String {
                 c => text.push(c),
             }
         }
-        chunk.invalid().iter().for_each(|byte| text.push_str(&format!("\\x{byte:02x}")));
+        for byte in chunk.invalid() {
+            text.push_str(&format!("\\x{byte:02x}"));
+        }
     }
     text + "\""
 }

@@ -98,7 +98,8 @@ fn trials_of(name: &str, path: &Path, servers: &Servers) -> Result<Vec<Trial>> {
             if !script.sections.iter().any(|section| applies(section, target, protocol)) {
                 continue;
             }
-            let (path, servers) = (path.to_owned(), servers.clone());
+            let path = path.to_owned();
+            let servers = servers.clone();
             let name = format!("{name} [{target}, RESP{}]", protocol.number());
             let trial = Trial::test(name, move || {
                 let script = Script::read(&path).map_err(failed)?;

@@ -12,11 +12,9 @@ use rivermark_tests::notation::words::{Word, split};
 /// One file.
 #[derive(Debug)]
 pub struct Script {
-    /// Its path.
     pub path: PathBuf,
-    /// Its text, as lines.
     pub lines: Vec<String>,
-    /// Its sections. Each begins on an empty server.
+    /// The script's sections. Each begins on an empty server.
     pub sections: Vec<Section>,
 }
 

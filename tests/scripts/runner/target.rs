@@ -165,7 +165,7 @@ pub struct Client {
     /// The index of the connection that has the unanswered commands.
     current: usize,
     unanswered: usize,
-    /// Its current protocol.
+    /// The connection's current protocol.
     pub protocol: Protocol,
 }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
 use rivermark_types::{EntryId, Slot};
-use rivermark_workload::commands::id;
+use rivermark_workload::replies::id;
 use tokio::time::sleep;
 
 use crate::clients::connect;
@@ -45,8 +45,7 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) fn new(tags: Vec<String>) -> Self {
-        let (added, values, is_stopped) = Default::default();
-        Self { tags, added, values, is_stopped }
+        Self { tags, added: Default::default(), values: Default::default(), is_stopped: Default::default() }
     }
 
     /// Each shard sends transactions and moves to the next. `AtRisk` goes on until it is stopped.
@@ -68,8 +67,8 @@ impl Ledger {
     }
 
     async fn round(&self, node: u64, [from, to]: [&str; 2], phase: Phase) -> Result<()> {
-        let (mut client, value) =
-            (connect(node).await?, self.values.replace(self.values.get() + 1).to_string());
+        let mut client = connect(node).await?;
+        let value = self.values.replace(self.values.get() + 1).to_string();
         let keys = [format!("{from}ledger-from"), format!("{to}ledger-to")];
         ask(&mut client, &["MULTI"]).await?;
         for key in &keys {
@@ -82,7 +81,8 @@ impl Ledger {
             self.added.borrow_mut().push(Added { key, id, value: value.clone(), may_be_lost: false, phase });
         }
         // A reservation that a recovery has left behind would block this for ever.
-        let (source, target) = (format!("{from}ledger-source"), format!("{to}ledger-target"));
+        let source = format!("{from}ledger-source");
+        let target = format!("{to}ledger-target");
         ask(&mut client, &["XADD", &source, "*", "f", &value]).await?;
         ask(&mut client, &["RENAME", &source, &target]).await.map(drop)
     }
@@ -103,7 +103,8 @@ impl Ledger {
     pub(super) async fn check(self: Rc<Self>, node: u64) -> Result<(), String> {
         let keys: BTreeSet<String> = self.added.borrow().iter().map(|added| added.key.clone()).collect();
         for key in keys {
-            let (reply, mut stored) = (retry(node, &["XRANGE", &key, "-", "+"]).await, Vec::new());
+            let reply = retry(node, &["XRANGE", &key, "-", "+"]).await;
+            let mut stored = Vec::new();
             for entry in reply.items() {
                 let value = entry.items()[1].items()[1].text().unwrap_or_default();
                 if value != "first" && stored.iter().any(|(_, other)| *other == value) {

@@ -14,10 +14,13 @@ pub mod describe;
 mod name_set;
 pub mod password;
 mod permissions;
+mod rule_fault;
 pub mod rules;
 mod selector_rules;
+
+pub use crate::permissions::{AllowedKeys, Denial, Permissions};
+pub use crate::rule_fault::RuleFault;
+pub use crate::rules::RuleError;
+
 #[cfg(test)]
 mod tests;
-
-pub use permissions::{AllowedKeys, Denial, Permissions};
-pub use rules::{RuleError, RuleFault};

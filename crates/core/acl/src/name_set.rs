@@ -29,7 +29,7 @@ impl NameSet {
         Self(parts)
     }
 
-    /// It may deny what is true, but never the reverse.
+    /// The result may deny what is true, but never the reverse.
     pub fn is_within(&self, pattern: &[u8]) -> bool {
         let prefix: Vec<u8> = self.0.iter().map_while(|part| *part).collect();
         if prefix.len() == self.0.len() {
@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn no_name_of_a_set_escapes_a_pattern_that_it_is_within() {
-        let (patterns, names) = (words(b"a*?[]^\\\0"), words(b"ab*\\\0"));
+        let patterns = words(b"a*?[]^\\\0");
+        let names = words(b"ab*\\\0");
         for inner in &patterns {
             let set = NameSet::matching(inner);
             for outer in patterns.iter().filter(|outer| set.is_within(outer)) {

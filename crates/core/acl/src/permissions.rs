@@ -14,7 +14,7 @@ use rivermark_protocol::commands::channels::{includes_events, is_for_events_only
 use rivermark_protocol::commands::parsed::{ConnectionCommand, Topic};
 use rivermark_protocol::commands::scripts::commands_of_script;
 use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandGroup, CommandSpec, table};
-use rivermark_protocol::{Parsed, Request};
+use rivermark_protocol::{Parsed, ReplyError, Request};
 use rivermark_types::DatabaseIndex;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::DATABASES;
@@ -36,6 +36,19 @@ pub enum Denial {
     Channel(usize),
     /// The script may be called, but would send this command, which is not allowed on its keys.
     ScriptCommand(&'static str),
+}
+
+impl Denial {
+    /// The reply to a request that was denied on arrival.
+    pub fn reply(self, user: &Bytes, spec: &CommandSpec) -> ReplyError {
+        match self {
+            Self::Command => ReplyError::CommandForbidden(user.clone(), spec.name.into()),
+            Self::ScriptCommand(name) => ReplyError::CommandForbidden(user.clone(), name.into()),
+            Self::Key(_) => ReplyError::KeyForbidden,
+            Self::Channel(_) => ReplyError::ChannelForbidden,
+            Self::Database => ReplyError::DatabaseForbidden,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -108,6 +121,16 @@ impl Permissions {
     /// Whether every command may run on every key, so that requests need not be checked.
     pub fn is_unrestricted(&self) -> bool {
         self.unrestricted
+    }
+
+    /// Like [`Self::is_unrestricted`], and for every channel too.
+    pub fn allows_everything(&self) -> bool {
+        self.selectors.iter().any(|it| it.allows_everything() && it.channels == Patterns::All)
+    }
+
+    /// Such a user may have any DEADLETTER written.
+    pub fn may_add_to_every_stream(&self) -> bool {
+        table::find(b"xadd").is_some_and(|add| self.keys_for(add).is_all())
     }
 
     /// For a command with at most one key. A command without keys is allowed for all keys or for none.
@@ -251,9 +274,7 @@ impl CompiledSelector {
         // If the keys cannot be found, the command will not run anyway, because its grammar rejects it.
         let Ok(keys) = spec.keys_of(request) else { return Ok(()) };
         let indirect = spec.indirect_key(request).map(|index| (index, spec.key_access));
-        for (index, access) in
-            keys.clone().map(|index| (index, spec.access_to(request, index, &keys))).chain(indirect)
-        {
+        for (index, access) in keys.map(|index| (index, spec.access_to(request, index))).chain(indirect) {
             let key = request.get(index).unwrap_or_default();
             let allows =
                 |pattern: &KeyPattern| grants(pattern.access, access) && glob_matches(&pattern.pattern, key);

@@ -8,7 +8,7 @@ use rivermark_cluster::users::{
 };
 use rivermark_protocol::commands::{AclCategories, CommandSpec, table};
 
-use crate::rules::{RuleFault, has_blanks};
+use crate::rule_fault::{RuleFault, has_blanks};
 
 /// The commands that Valkey 9.1 has and Redis does not.
 const VALKEY_COMMANDS: [&str; 15] = [
@@ -155,7 +155,8 @@ pub(crate) fn resolve(subject: &[u8]) -> Result<Subject<'_>, RuleFault> {
         return Ok(Subject::Command(command));
     }
     let bar = subject.iter().rposition(|byte| *byte == b'|').ok_or(RuleFault::Unknown)?;
-    let (name, argument) = (&subject[..bar], &subject[bar + 1..]);
+    let name = &subject[..bar];
+    let argument = &subject[bar + 1..];
     let command = find_command(name).ok_or(RuleFault::Unknown)?;
     if name.contains(&b'|') {
         return Err(RuleFault::FirstArgumentOfSubcommand);

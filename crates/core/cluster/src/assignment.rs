@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
-use rivermark_types::{NodeId, SLOT_COUNT, ShardId};
+use rivermark_types::{NodeId, SLOT_COUNT, ShardId, versions};
 
 use crate::command::Bootstrap;
 use crate::outcome::Rejection;
@@ -14,7 +14,7 @@ use crate::slots::{SlotRange, SlotRanges};
 use crate::topology::{Shard, Topology};
 
 /// The topology that a bootstrap creates, still at epoch zero.
-pub(crate) fn initial_topology(bootstrap: &Bootstrap) -> Result<Topology, Rejection> {
+pub(crate) fn initial_topology(bootstrap: &Bootstrap, version: u32) -> Result<Topology, Rejection> {
     let Bootstrap { cluster_id, nodes, shards, replication } = bootstrap;
     if !(1..=NODES_MAX).contains(&nodes.len()) {
         return Err(Rejection::NodeCount);
@@ -26,7 +26,7 @@ pub(crate) fn initial_topology(bootstrap: &Bootstrap) -> Result<Topology, Reject
     if !(1..=SHARD_REPLICAS_MAX.min(nodes.len())).contains(&replication) {
         return Err(Rejection::ReplicaCount);
     }
-    let mut topology = Topology { cluster_id: Some(*cluster_id), ..Topology::default() };
+    let mut topology = Topology { cluster_id: Some(*cluster_id), version, ..Topology::default() };
     for node in nodes {
         node.check()?;
         if topology.nodes.insert(node.id, node.clone()).is_some() {
@@ -43,7 +43,11 @@ pub(crate) fn initial_topology(bootstrap: &Bootstrap) -> Result<Topology, Reject
         topology.owners.set(&slots, id);
         // This command is in the metadata shard's own log, so that shard has already been bootstrapped.
         let is_bootstrapped = id == ShardId::METADATA;
-        let replicas = assign_replicas(&ids, id, replication);
+        let mut replicas = assign_replicas(&ids, id, replication);
+        if *shards == 1 && version >= versions::SINGLE_SHARD {
+            // Most clients connect to the first node, which then forwards nothing.
+            replicas.sort_unstable();
+        }
         topology.shards.insert(id, Shard { is_bootstrapped, ..Shard::new(id, replicas, slots) });
     }
     Ok(topology)

@@ -12,6 +12,7 @@ use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis, versions};
 use crate::colocation::Colocation;
 use crate::goal::{ConfiguredGoal, GoalChange, GoalRequest, Step};
 use crate::recovery::record::Recovery;
+use crate::scripts::{AddLibraries, CachedScript};
 use crate::settings::{Setting, SettingError};
 use crate::topology::{Node, NodeState, Topology};
 use crate::users::User;
@@ -70,7 +71,7 @@ pub enum Command {
     SetDefaultPolicy(DefaultPolicy),
     /// Removes the default policy with this pattern, if there is one. Needs `versions::QUEUES`.
     RemoveDefaultPolicy(Bytes),
-    /// It has no guards, because earlier releases have applied theirs before they send it. Needs `versions::GOALS`, like the commands below.
+    /// This command has no guards, because earlier releases have applied theirs before they send it. Needs `versions::GOALS`, like the commands below.
     SetGoal(GoalChange),
     /// Takes all of these steps, or none.
     TakeSteps {
@@ -111,9 +112,25 @@ pub enum Command {
     ResetTime(UnixMillis),
     /// Like [`Command::SetGoal`], but a risky goal is rejected unless it is forced. Needs `versions::GUARDED_GOALS`.
     RequestGoal(GoalRequest),
+    /// Changes no topology. Needs `versions::SCRIPTS`, like the commands below.
+    CacheScript(CachedScript),
+    /// Changes nothing: a node without a current replica reads the cache this way.
+    FindScript(Bytes),
+    FlushScripts,
+    AddLibraries(AddLibraries),
+    RemoveLibrary(String),
 }
 
 impl Command {
+    /// The command for a request. Until the upgrade is finished, only its proposer applies [`Topology::with_request`].
+    pub fn for_goal(topology: &Topology, request: GoalRequest) -> Self {
+        if topology.version >= versions::GUARDED_GOALS {
+            Self::RequestGoal(request)
+        } else {
+            Self::SetGoal(request.change)
+        }
+    }
+
     /// A command that changes nothing, whatever the state. Its outcome has the current epoch, and its log entry is a
     /// checkpoint at which replicas can be compared. Every release supports it.
     pub fn noop() -> Self {
@@ -135,23 +152,16 @@ impl Command {
             Self::Recover(_) | Self::RecordConfiguredGoal(_) | Self::RecordColocation(_) => {
                 versions::ACCOUNTS
             }
+            Self::CacheScript(_)
+            | Self::FindScript(_)
+            | Self::FlushScripts
+            | Self::AddLibraries(_)
+            | Self::RemoveLibrary(_) => versions::SCRIPTS,
             Self::RequestGoal(_) => versions::GUARDED_GOALS,
             Self::ResetTime(_) => versions::TIME_RESET,
             Self::SetGoal(change) if change.version() >= versions::RESHARDING => change.version(),
             Self::TakeSteps { steps, .. } => steps.iter().map(Step::version).max().unwrap_or(versions::FIRST),
             _ => versions::FIRST,
-        }
-    }
-}
-
-impl Step {
-    /// The command that every release has for this step, for a cluster that cannot store goals yet. `None` if the step only
-    /// changes the goal, or is one that such a cluster never takes.
-    pub fn into_command(self) -> Option<Command> {
-        match self {
-            Self::Move { shard, replicas } => Some(Command::SetReplicas { shard, replicas }),
-            Self::Remove(node) => Some(Command::RemoveNode(node)),
-            _ => None,
         }
     }
 }

@@ -10,7 +10,7 @@ use rivermark_types::{NodeId, ShardId, Slot, versions};
 
 use crate::slots::SlotRanges;
 
-/// Its parts are independent, so that a dead node can be replaced while the cluster grows.
+/// A goal's parts are independent, so that a dead node can be replaced while the cluster grows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Goal {
     /// The members are to be this many nodes, with the lowest ids that are not `gaps`.
@@ -37,10 +37,10 @@ pub struct Goal {
 /// What becomes of a node once its replicas have moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Departure {
-    /// It stays a member.
+    /// The node stays a member.
     Drain,
     Remove,
-    /// It is removed, and this node is the first choice for its replicas.
+    /// The node is removed, and this node is the first choice for its replicas.
     ReplaceWith(NodeId),
 }
 

@@ -13,44 +13,39 @@ mod assignment;
 mod codec;
 mod colocation;
 pub mod command;
-mod configured_goal;
+mod encoding;
 pub mod goal;
-mod goal_change;
 pub mod invariants;
 mod leaders;
 mod machine;
-mod migration;
 mod outcome;
 pub mod planner;
 mod preferred_leader;
 pub mod preview;
 mod recovery;
-mod redundancy;
+mod replicated;
+pub mod scripts;
 pub mod settings;
 mod slots;
 pub mod topology;
 pub mod users;
 
-mod encoding;
-mod fork;
-mod replicated;
-
-pub use assignment::{assign_replicas, assign_slots};
-pub use codec::DecodeError;
-pub use colocation::Colocation;
-pub use command::Command;
-pub use configured_goal::Adoption;
-pub use fork::{fork_id, is_fork};
-pub use goal::{ConfiguredGoal, Departure, Goal, GoalChange, GoalRequest, Step};
-
-pub use leaders::leader_targets;
-pub use machine::Machine;
-pub use outcome::{Outcome, Rejection, Risk};
-pub use preferred_leader::prefer_leader;
-pub use recovery::record::Recovery;
-pub use replicated::METADATA;
 pub use rivermark_types::versions;
-pub use settings::{ClusterSettings, Setting, SettingError};
-pub use slots::{SlotRange, SlotRanges};
-pub use topology::{Migration, MigrationPhase, Node, NodeState, Shard, Topology};
-pub use users::{DEFAULT_USER, User, UserRecord, Users};
+
+pub use crate::assignment::{assign_replicas, assign_slots};
+pub use crate::codec::DecodeError;
+pub use crate::colocation::Colocation;
+pub use crate::command::Command;
+pub use crate::goal::{ConfiguredGoal, Departure, Goal, GoalChange, GoalRequest, Step};
+pub use crate::leaders::leader_targets;
+pub use crate::machine::Machine;
+pub use crate::outcome::{Outcome, Rejection, Risk};
+pub use crate::preferred_leader::prefer_leader;
+pub use crate::recovery::record::Recovery;
+pub use crate::replicated::METADATA;
+pub use crate::settings::{ClusterSettings, Setting, SettingError};
+pub use crate::slots::{SlotRange, SlotRanges};
+pub use crate::topology::{
+    Adoption, Migration, MigrationPhase, Node, NodeState, Shard, Topology, fork_id, is_fork,
+};
+pub use crate::users::{DEFAULT_USER, User, UserRecord, Users};

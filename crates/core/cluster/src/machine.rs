@@ -6,31 +6,34 @@
 //!
 //! The machine does not know which nodes are alive or which ones lead: it holds decisions, not observations.
 
-mod guards;
-mod nodes;
-mod recovery;
-mod resharding;
-mod users;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::policy::DefaultPolicy;
-use rivermark_types::limits::{DEFAULT_POLICIES_MAX, SHARD_REPLICAS_MAX};
-use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis, versions};
+use rivermark_types::limits::{DEFAULT_POLICIES_MAX, NODES_MAX, SHARD_REPLICAS_MAX, ZONE_BYTES_MAX};
+use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis, versions};
 
 use crate::assignment::initial_topology;
 use crate::codec::DecodeError;
 use crate::colocation::Colocation;
-use crate::command::{Bootstrap, Command};
+use crate::command::{Bootstrap, Command, Recover, SetUser, UpdateNode};
 use crate::encoding;
 use crate::goal::{Departure, GoalChange, GoalRequest, Step};
 use crate::outcome::{Outcome, Rejection};
+use crate::recovery::SHARD_IDS_SKIPPED;
+use crate::recovery::record::Recovery;
+use crate::scripts::{Library, ScriptCache};
 use crate::settings::Setting;
-use crate::topology::{FIRST_VERSION, Node, NodeState, Shard, Topology};
+use crate::slots::SlotRanges;
+use crate::topology::{
+    FIRST_VERSION, Migration, MigrationPhase, Node, NodeState, STREAM_SHARDS_MAX, Shard, Topology,
+};
+use crate::users::{DEFAULT_USER, UserRecord};
 
 const DIGEST: crc::Crc<u64> = crc::Crc::<u64>::new(&crc::CRC_64_XZ);
+/// Nodes adopt the topology with the greatest epoch, and the old voters of the metadata shard may return with later ones.
+const EPOCHS_SKIPPED: u64 = 1 << 20;
 
 /// Whether a command found something to change.
 enum Change {
@@ -48,11 +51,12 @@ impl Change {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
     topology: Arc<Topology>,
+    scripts: Arc<ScriptCache>,
 }
 
 impl Machine {
     pub(crate) fn at(topology: Topology) -> Self {
-        Self { topology: Arc::new(topology) }
+        Self { topology: Arc::new(topology), scripts: Arc::default() }
     }
 
     /// The machine of a cluster that is not bootstrapped.
@@ -65,8 +69,17 @@ impl Machine {
         Arc::clone(&self.topology)
     }
 
+    pub fn scripts(&self) -> &ScriptCache {
+        &self.scripts
+    }
+
     /// Applies a committed command.
     pub fn apply(&mut self, command: &Command) -> Outcome {
+        if let Command::FindScript(hash) = command
+            && let Some(script) = self.scripts.get(hash)
+        {
+            return Outcome::Found { epoch: self.topology.epoch, script };
+        }
         match self.transition(command) {
             Ok(Change::Made) => {
                 let topology = Arc::make_mut(&mut self.topology);
@@ -80,7 +93,7 @@ impl Machine {
 
     /// Encodes the whole state. Equal machines give equal bytes.
     pub fn snapshot(&self) -> Bytes {
-        encoding::snapshot::encode(&self.topology)
+        encoding::encode_snapshot(&self.topology, &self.scripts)
     }
 
     /// Restores the machine from a snapshot.
@@ -88,8 +101,8 @@ impl Machine {
     /// # Errors
     /// The bytes are not a snapshot, have a newer format, or describe a state that no machine can reach.
     pub fn restore(snapshot: &[u8]) -> Result<Self, DecodeError> {
-        let topology = encoding::snapshot::decode(snapshot)?;
-        Ok(Self { topology: Arc::new(topology) })
+        let (topology, scripts) = encoding::decode_snapshot(snapshot)?;
+        Ok(Self { topology: Arc::new(topology), scripts: Arc::new(scripts) })
     }
 
     /// A checksum of the whole state. It is equal on all replicas that applied the same log.
@@ -117,6 +130,20 @@ impl Machine {
             }
             Command::RecordColocation(colocation) => Ok(self.record_colocation(colocation)),
             Command::ResetTime(now) => Ok(self.reset_time(*now)),
+            Command::CacheScript(script) => {
+                let has_room = Arc::make_mut(&mut self.scripts).insert(script.clone());
+                if has_room { Ok(Change::None) } else { Err(Rejection::ScriptCacheFull) }
+            }
+            Command::FindScript(_) => Ok(Change::None),
+            Command::FlushScripts => Ok(self.flush_scripts()),
+            Command::AddLibraries(change) => {
+                let libraries = change.apply_to(&self.topology.libraries);
+                Ok(self.set_libraries(libraries.map_err(|reason| Rejection::LibraryRefused { reason })?))
+            }
+            Command::RemoveLibrary(name) => {
+                let others = self.topology.libraries.iter().filter(|library| library.name != *name);
+                Ok(self.set_libraries(others.cloned().collect()))
+            }
             Command::AddNode(node) => self.add_node(node),
             Command::UpdateNode(update) => self.update_node(update),
             Command::SetNodeState { node, state } => self.set_node_state(*node, *state),
@@ -152,14 +179,29 @@ impl Machine {
         }
     }
 
+    fn flush_scripts(&mut self) -> Change {
+        if std::mem::take(&mut self.scripts).count() == 0 {
+            return Change::None;
+        }
+        self.change().script_flushes += 1;
+        Change::Made
+    }
+
+    fn set_libraries(&mut self, libraries: Vec<Library>) -> Change {
+        if libraries == self.topology.libraries {
+            return Change::None;
+        }
+        self.change().libraries = libraries;
+        Change::Made
+    }
+
     fn bootstrap(&mut self, bootstrap: &Bootstrap, version: u32) -> Result<Change, Rejection> {
         match self.topology.cluster_id {
             Some(cluster_id) if cluster_id == bootstrap.cluster_id => return Ok(Change::None),
             Some(cluster_id) => return Err(Rejection::AlreadyBootstrapped { cluster_id }),
             None => {}
         }
-        self.topology =
-            Arc::new(Topology { version: version.max(FIRST_VERSION), ..initial_topology(bootstrap)? });
+        self.topology = Arc::new(initial_topology(bootstrap, version.max(FIRST_VERSION))?);
         Ok(Change::Made)
     }
 
@@ -255,11 +297,9 @@ impl Machine {
             return Ok(Change::None);
         }
         let topology = self.change();
-        topology
-            .shards
-            .values_mut()
-            .filter(|shard| shards.contains(&shard.id))
-            .for_each(|shard| shard.is_bootstrapped = true);
+        for shard in topology.shards.values_mut().filter(|shard| shards.contains(&shard.id)) {
+            shard.is_bootstrapped = true;
+        }
         Ok(Change::Made)
     }
 
@@ -352,5 +392,370 @@ impl Machine {
     /// The topology for writing. It is copied first if a reader holds it.
     fn change(&mut self) -> &mut Topology {
         Arc::make_mut(&mut self.topology)
+    }
+}
+
+/// The transitions that add, change and remove members.
+impl Machine {
+    fn add_node(&mut self, node: &Node) -> Result<Change, Rejection> {
+        node.check()?;
+        if self.topology.is_removed(node.id) && self.topology.version < versions::GOALS {
+            return Err(Rejection::NodeRemoved { node: node.id });
+        }
+        let mut changed = (*self.topology).clone();
+        changed.let_stay(node.id)?;
+        match self.topology.node(node.id) {
+            Some(known) if known == node => return Ok(Change::None),
+            Some(_) => return Err(Rejection::NodeExists { node: node.id }),
+            None if self.topology.nodes.len() >= NODES_MAX => return Err(Rejection::NodeCount),
+            None => {}
+        }
+        changed.removed_nodes.remove(&node.id);
+        changed.nodes.insert(node.id, node.clone());
+        self.topology = changed.into();
+        Ok(Change::Made)
+    }
+
+    fn join(&mut self, node: &Node, zone: &str) -> Result<(), Rejection> {
+        if self.topology.node(node.id).is_none() && !self.topology.goal.includes(node.id) {
+            return Err(Rejection::NodeUnknown { node: node.id });
+        }
+        self.add_node(node)?;
+        self.set_zone(node.id, zone).map(drop)
+    }
+
+    fn set_zone(&mut self, node: NodeId, zone: &str) -> Result<Change, Rejection> {
+        self.known_node(node)?;
+        if zone.len() > ZONE_BYTES_MAX {
+            return Err(Rejection::ZoneTooLong { node });
+        }
+        let change = Change::made_if(self.topology.zone(node) != zone);
+        let zones = &mut self.change().zones;
+        zones.remove(&node);
+        if !zone.is_empty() {
+            zones.insert(node, zone.to_owned());
+        }
+        Ok(change)
+    }
+
+    fn update_node(&mut self, update: &UpdateNode) -> Result<Change, Rejection> {
+        let known = self.known_node(update.node)?;
+        let updated = Node {
+            id: known.id,
+            rpc_address: update.rpc_address.clone(),
+            resp_address: update.resp_address.clone(),
+            resp_tls_address: update.resp_tls_address.clone(),
+            http_address: update.http_address.clone(),
+            state: known.state,
+        };
+        updated.check()?;
+        self.replace_node(updated)
+    }
+
+    fn set_node_state(&mut self, node: NodeId, state: NodeState) -> Result<Change, Rejection> {
+        let updated = Node { state, ..self.known_node(node)?.clone() };
+        self.all_or_nothing(|machine| {
+            if state == NodeState::Active {
+                machine.change().let_stay(node)?;
+                machine.change().goal.departures.remove(&node);
+            }
+            machine.replace_node(updated).map(drop)
+        })
+    }
+
+    fn remove_node(&mut self, node: NodeId) -> Result<Change, Rejection> {
+        if self.topology.is_removed(node) {
+            return Ok(Change::None);
+        }
+        self.known_node(node)?;
+        if let Some(shard) = self.topology.shards_on(node).next() {
+            return Err(Rejection::NodeHoldsReplica { node, shard: shard.id });
+        }
+        let topology = self.change();
+        topology.nodes.remove(&node);
+        topology.zones.remove(&node);
+        topology.dead.remove(&node);
+        topology.goal.departures.remove(&node);
+        topology.removed_nodes.insert(node);
+        Ok(Change::Made)
+    }
+
+    fn replace_node(&mut self, node: Node) -> Result<Change, Rejection> {
+        if self.topology.node(node.id) == Some(&node) {
+            return Ok(Change::None);
+        }
+        self.change().nodes.insert(node.id, node);
+        Ok(Change::Made)
+    }
+
+    fn mark_dead(&mut self, node: NodeId) -> Result<(), Rejection> {
+        self.known_node(node)?;
+        self.change().dead.insert(node);
+        Ok(())
+    }
+
+    fn mark_alive(&mut self, node: NodeId) {
+        let topology = self.change();
+        topology.goal.rebalance |=
+            topology.dead.remove(&node) && topology.active_nodes().any(|it| it == node);
+    }
+}
+
+/// The transitions that change users.
+impl Machine {
+    fn set_user(&mut self, set: &SetUser) -> Result<Change, Rejection> {
+        let known = self.topology.users.get(&set.name);
+        if known.is_some_and(|known| known.user == set.user) {
+            return Ok(Change::None);
+        }
+        if known.map_or(0, |known| known.revision) != set.replaces {
+            return Err(Rejection::UserChanged);
+        }
+        let epoch = self.topology.epoch + 1;
+        let created = known.map_or(epoch, |known| known.created);
+        if !set.user.fits(&set.name) {
+            return Err(Rejection::UserTooLarge);
+        }
+        let record = UserRecord { user: set.user.clone(), created, revision: epoch };
+        let mut users = (*self.topology.users).clone();
+        users.records.insert(Bytes::copy_from_slice(&set.name), Arc::new(record));
+        if !users.fit() {
+            return Err(Rejection::UsersTooLarge);
+        }
+        users.version = epoch;
+        self.change().users = Arc::new(users);
+        Ok(Change::Made)
+    }
+
+    fn remove_users(&mut self, names: &BTreeSet<Bytes>) -> Result<Change, Rejection> {
+        if names.contains(DEFAULT_USER) {
+            return Err(Rejection::CannotRemoveDefaultUser);
+        }
+        let mut users = (*self.topology.users).clone();
+        users.records.retain(|name, _| !names.contains(name));
+        if users.records.len() == self.topology.users.records.len() {
+            return Ok(Change::None);
+        }
+        users.version = self.topology.epoch + 1;
+        self.change().users = Arc::new(users);
+        Ok(Change::Made)
+    }
+}
+
+/// The transitions that add and remove shards, and that take a migration through its phases.
+impl Machine {
+    fn add_shard(&mut self, shard: ShardId, replicas: &[NodeId]) -> Result<(), Rejection> {
+        if shard < self.topology.next_shard_id() {
+            return Err(Rejection::ShardIdTaken { shard });
+        }
+        if self.topology.shards.len() > STREAM_SHARDS_MAX || shard.get() == u32::MAX {
+            return Err(Rejection::ShardCount);
+        }
+        // A new shard has to be beside its source, even on a draining node.
+        self.check_replicas(replicas, replicas)?;
+        let topology = self.change();
+        topology.last_shard = shard.get();
+        topology.shards.insert(shard, Shard::new(shard, replicas.to_vec(), SlotRanges::default()));
+        Ok(())
+    }
+
+    fn found_shard(&mut self, shard: ShardId, replica: ReplicaId) -> Result<Change, Rejection> {
+        let known = self.known_shard(shard)?;
+        if known.founder == Some(replica) {
+            return Ok(Change::None);
+        }
+        if known.founder.is_some() || known.is_bootstrapped || !known.is_unused() {
+            return Err(Rejection::ShardFounded { shard });
+        }
+        if !known.replicas.contains(&replica.node()) {
+            return Err(Rejection::NotAReplica { shard, node: replica.node() });
+        }
+        self.change_shard(shard).founder = Some(replica);
+        Ok(Change::Made)
+    }
+
+    fn remove_shard(&mut self, shard: ShardId) -> Result<Change, Rejection> {
+        if self.topology.is_shard_removed(shard) {
+            return Ok(Change::None);
+        }
+        if !self.topology.is_idle(self.known_shard(shard)?) {
+            return Err(Rejection::ShardInUse { shard });
+        }
+        let topology = self.change();
+        topology.last_shard = topology.next_shard_id().get() - 1;
+        topology.shards.remove(&shard);
+        Ok(Change::Made)
+    }
+
+    /// Unlike a retired shard, an unused one has nothing that a router could still ask for.
+    fn drop_shard(&mut self, shard: ShardId) -> Result<(), Rejection> {
+        if self.topology.shard(shard).is_some_and(|known| !known.is_unused()) {
+            return Err(Rejection::ShardInUse { shard });
+        }
+        self.remove_shard(shard).map(drop)
+    }
+
+    fn begin_migration(
+        &mut self,
+        source: ShardId,
+        target: ShardId,
+        slots: &SlotRanges,
+    ) -> Result<(), Rejection> {
+        let from = self.known_shard(source)?;
+        let to = self.known_shard(target)?;
+        if let Some(shard) = [source, target].into_iter().find(|id| self.topology.migration_of(*id).is_some())
+        {
+            return Err(Rejection::ShardInUse { shard });
+        }
+        let can_give = !slots.is_empty() && slots.without(&from.slots).is_empty();
+        let can_take = target != source && target != ShardId::METADATA && !to.is_retired();
+        if !(can_give && can_take && from.is_on(&to.replicas)) {
+            return Err(Rejection::BadMigration { from: source, to: target });
+        }
+        let topology = self.change();
+        // Each migration that one command begins takes an epoch, so that its id is unique.
+        topology.epoch = topology.epoch.max(topology.last_migration);
+        let id = topology.epoch + 1;
+        topology.last_migration = id;
+        let phase = MigrationPhase::Fencing;
+        topology.migrations.push(Migration { id, source, target, slots: slots.clone(), phase });
+        // Both have a leader by now, and a shard that may hold keys must never be started again.
+        for shard in [source, target] {
+            self.change_shard(shard).is_bootstrapped = true;
+        }
+        Ok(())
+    }
+
+    fn commit_migration(&mut self, id: u64) -> Result<Change, Rejection> {
+        match self.phase(id)? {
+            MigrationPhase::Fencing => Ok(self.set_phase(id, MigrationPhase::Committed)),
+            MigrationPhase::Committed | MigrationPhase::Switched => Ok(Change::None),
+        }
+    }
+
+    fn abort_migration(&mut self, id: u64) -> Result<Change, Rejection> {
+        match self.phase(id) {
+            Ok(MigrationPhase::Fencing) => Ok(self.forget_migration(id)),
+            Ok(_) => Err(Rejection::MigrationPhase { id }),
+            Err(_) => Ok(Change::None),
+        }
+    }
+
+    fn switch_slots(&mut self, id: u64) -> Result<Change, Rejection> {
+        match self.phase(id)? {
+            MigrationPhase::Fencing => return Err(Rejection::MigrationPhase { id }),
+            MigrationPhase::Switched => return Ok(Change::None),
+            MigrationPhase::Committed => {}
+        }
+        let Migration { source, target, slots, .. } = self.migration(id).expect("it is committed").clone();
+        let from = self.change_shard(source);
+        from.slots = from.slots.without(&slots);
+        from.slot_epoch = id;
+        let to = self.change_shard(target);
+        to.slots = to.slots.union(&slots);
+        to.slot_epoch = id;
+        let topology = self.change();
+        topology.owners.set(&slots, target);
+        topology.isolated.retain(|slot| topology.owners.get(*slot) != Some(target));
+        topology.slot_map_epoch = topology.epoch + 1;
+        Ok(self.set_phase(id, MigrationPhase::Switched))
+    }
+
+    fn end_migration(&mut self, id: u64) -> Result<Change, Rejection> {
+        match self.phase(id)? {
+            MigrationPhase::Switched => Ok(self.forget_migration(id)),
+            MigrationPhase::Fencing | MigrationPhase::Committed => Err(Rejection::MigrationPhase { id }),
+        }
+    }
+
+    fn finish_isolation(&mut self, slot: Slot) {
+        let topology = self.change();
+        topology.goal.unisolate.remove(&slot);
+        if topology.goal.isolate.remove(&slot) && topology.is_alone(slot) {
+            topology.isolated.insert(slot);
+        }
+    }
+
+    /// Puts the other shard of a migration on the nodes to which this one has moved. It keeps its order, and so its preferred
+    /// leader unless that node is replaced.
+    fn move_partner(&mut self, moved: ShardId, nodes: &[NodeId]) {
+        let Some(partner) = self.topology.partner_of(moved) else { return };
+        let partner = self.change_shard(partner);
+        let mut added = nodes.iter().copied().filter(|node| !partner.replicas.contains(node));
+        let stays_or_is_replaced =
+            |node: &NodeId| if nodes.contains(node) { Some(*node) } else { added.next() };
+        let mut replicas: Vec<NodeId> = partner.replicas.iter().filter_map(stays_or_is_replaced).collect();
+        replicas.extend(added);
+        partner.replicas = replicas;
+    }
+
+    fn migration(&self, id: u64) -> Option<&Migration> {
+        self.topology.migrations.iter().find(|migration| migration.id == id)
+    }
+
+    /// A migration that has ended counts as switched for as long as a shard has its id as the slot epoch.
+    fn phase(&self, id: u64) -> Result<MigrationPhase, Rejection> {
+        let has_ended = || id != 0 && self.topology.stream_shards().any(|shard| shard.slot_epoch == id);
+        match self.migration(id) {
+            Some(migration) => Ok(migration.phase),
+            None if has_ended() => Ok(MigrationPhase::Switched),
+            None => Err(Rejection::MigrationUnknown { id }),
+        }
+    }
+
+    fn set_phase(&mut self, id: u64, phase: MigrationPhase) -> Change {
+        let migrations = self.change().migrations.iter_mut();
+        for migration in migrations.filter(|migration| migration.id == id) {
+            migration.phase = phase;
+        }
+        Change::Made
+    }
+
+    fn forget_migration(&mut self, id: u64) -> Change {
+        let change = Change::made_if(self.migration(id).is_some());
+        self.change().migrations.retain(|migration| migration.id != id);
+        change
+    }
+}
+
+/// The transition that records the recovery of a shard.
+impl Machine {
+    fn recover(&mut self, Recover { recovery, replicas, latest }: &Recover) -> Result<(), Rejection> {
+        let shard = recovery.shard;
+        if self.topology.recovery(shard).is_some_and(|known| known.survivor == recovery.survivor) {
+            return Ok(());
+        }
+        if let Some(latest) = latest.as_ref().filter(|latest| latest.epoch >= self.topology.epoch) {
+            // The log of a fork has its parent's id.
+            let cluster_id = self.topology.cluster_id.or(latest.cluster_id);
+            self.topology = Topology { cluster_id, ..latest.clone() }.into();
+        }
+        if self.topology.version < versions::ACCOUNTS {
+            return Err(Rejection::VersionTooLow { needed: versions::ACCOUNTS });
+        }
+        self.known_shard(shard)?;
+        self.check_replicas(replicas, replicas)?;
+        let number = self.topology.next_recovery_number();
+        // The survivor of the metadata shard leads by now, whatever the outcome.
+        if shard != ShardId::METADATA && recovery.number != number {
+            return Err(Rejection::RecoveredMeanwhile);
+        }
+        let topology = self.change();
+        topology.record_replication();
+        let mut recovery = Recovery { number, ..recovery.clone() };
+        if shard == ShardId::METADATA {
+            recovery.last_shard = topology.next_shard_id().get() - 1;
+            topology.last_shard = recovery.last_shard.saturating_add(SHARD_IDS_SKIPPED);
+            // Two recoveries may know nothing of each other. The clock lets the later one prevail.
+            topology.epoch = (topology.epoch + EPOCHS_SKIPPED).max(recovery.at.get());
+        }
+        topology.recoveries.insert(shard, recovery);
+        // The operator has given these nodes up, so their other shards need not wait for the delay.
+        let lost: Vec<_> =
+            topology.replicas(shard).iter().filter(|it| !replicas.contains(it)).copied().collect();
+        topology.dead.extend(lost);
+        self.place(shard, replicas);
+        self.change_shard(shard).is_bootstrapped = true;
+        Ok(())
     }
 }

@@ -5,6 +5,8 @@ use rivermark_types::limits::{
 };
 use rivermark_types::{NodeId, ShardId};
 
+use crate::scripts::CachedScript;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The topology changed.
@@ -17,6 +19,8 @@ pub enum Outcome {
         /// The current epoch.
         epoch: u64,
     },
+    /// Like [`Self::Unchanged`], with the script that was looked for.
+    Found { epoch: u64, script: CachedScript },
     /// Nothing changed, and things are not as requested.
     Rejected(Rejection),
 }
@@ -137,6 +141,12 @@ pub enum Rejection {
         "the goal was refused, because {0}. To go ahead anyway, pass --force, or set `force = true` in the goal file (`scaling.force` in the chart)"
     )]
     NeedsForce(Risk),
+    #[error(
+        "The loaded scripts fill the cache of 32 MiB: pass data as arguments, and empty it with SCRIPT FLUSH"
+    )]
+    ScriptCacheFull,
+    #[error("{reason}")]
+    LibraryRefused { reason: String },
 }
 
 /// Why a goal must be forced.
@@ -161,7 +171,7 @@ impl Outcome {
     /// The rejection.
     pub fn into_result(self) -> Result<u64, Rejection> {
         match self {
-            Self::Changed { epoch } | Self::Unchanged { epoch } => Ok(epoch),
+            Self::Changed { epoch } | Self::Unchanged { epoch } | Self::Found { epoch, .. } => Ok(epoch),
             Self::Rejected(rejection) => Err(rejection),
         }
     }

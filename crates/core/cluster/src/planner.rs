@@ -98,18 +98,23 @@ pub fn plan(topology: &Topology, statistics: &Statistics) -> Plan {
         if !moving.is_empty()
             || !schedule::start(topology, statistics, &balanced.moves, &mut BTreeSet::new()).is_empty()
         {
-            (placement, migrations) = (balanced, Scheduler::run(topology, statistics, &[]));
+            placement = balanced;
+            migrations = Scheduler::run(topology, statistics, &[]);
         }
     }
     blockers.append(&mut migrations.blockers);
-    migrations.merges.iter().for_each(|(shard, recipient)| placement.gather(*shard, *recipient));
+    for (shard, recipient) in &migrations.merges {
+        placement.gather(*shard, *recipient);
+    }
     let are_slots_final = transfers.is_empty() && topology.migrations().is_empty();
     let isolating = || goal.isolate.iter().filter_map(|slot| topology.shard_of(*slot));
     if goal.rebalance && joins.is_empty() && are_slots_final {
         placement.spread();
         placement.balance();
     } else if are_nodes_final && are_slots_final {
-        isolating().for_each(|shard| placement.relieve(shard));
+        for shard in isolating() {
+            placement.relieve(shard);
+        }
     }
     let moves = placement.moves;
     let mut steps = schedule::start(topology, statistics, &moves, &mut blockers);
@@ -122,11 +127,15 @@ pub fn plan(topology: &Topology, statistics: &Statistics) -> Plan {
     let removals =
         departures.iter().filter(|(_, departure)| *departure != Departure::Drain).map(|(node, _)| *node);
     let is_replicated = topology.shards_to_resize().next().is_none() && moving.is_empty();
-    steps.extend((goal.replication.is_some() && is_replicated).then_some(Step::FinishReplication));
+    if goal.replication.is_some() && is_replicated {
+        steps.push(Step::FinishReplication);
+    }
     let has_surplus = topology.nodes().keys().any(|node| goal.excludes(*node));
     if are_slots_final && moves.is_empty() && moving.is_empty() {
         steps.extend(goal.isolate.union(&goal.unisolate).copied().map(Step::FinishIsolation));
-        steps.extend((goal.rebalance && joins.is_empty() && !has_surplus).then_some(Step::FinishRebalance));
+        if goal.rebalance && joins.is_empty() && !has_surplus {
+            steps.push(Step::FinishRebalance);
+        }
     }
     let (bytes_left, seconds) = schedule::estimate(statistics, &moves);
     Plan {
@@ -152,8 +161,11 @@ fn restore_redundancy(
     have_all_joined: bool,
     blockers: &mut BTreeSet<Blocker>,
 ) {
-    let (goal, wanted) = (topology.goal(), topology.replication());
-    topology.shards_to_resize().for_each(|shard| placement.shrink(shard.id, wanted));
+    let goal = topology.goal();
+    let wanted = topology.replication();
+    for shard in topology.shards_to_resize() {
+        placement.shrink(shard.id, wanted);
+    }
     // Without a node that can take them, nothing remains to do until an operator adds one.
     for node in topology.dead_nodes().filter(|node| !goal.departures.contains_key(node)) {
         placement.evacuate(node, Departure::Drain);
@@ -208,10 +220,9 @@ fn finish_departure(
 fn longest_series(transfers: &[Transfer]) -> u64 {
     let mut counts = BTreeMap::<ShardId, u64>::new();
     for Transfer { source, target, .. } in transfers {
-        [Some(*source), target.shard()]
-            .into_iter()
-            .flatten()
-            .for_each(|shard| *counts.entry(shard).or_default() += 1);
+        for shard in [Some(*source), target.shard()].into_iter().flatten() {
+            *counts.entry(shard).or_default() += 1;
+        }
     }
     counts.into_values().max().unwrap_or(0)
 }

@@ -24,7 +24,7 @@ pub enum Action {
         shard: ShardId,
         replicas: Vec<NodeId>,
     },
-    /// Its bytes stay on their nodes.
+    /// A migration's bytes stay on their nodes.
     Migrate {
         source: ShardId,
         target: ShardId,
@@ -40,7 +40,7 @@ pub struct Preview {
     /// What the moves copy.
     pub bytes: u64,
     pub seconds: u64,
-    /// Those of the first steps.
+    /// The blockers of the first steps.
     pub blockers: BTreeSet<Blocker>,
 }
 
@@ -83,7 +83,9 @@ impl Rehearsal {
     fn round(&mut self) -> bool {
         let before = self.machine.topology();
         let steps = plan(&before, &self.statistics(&before)).steps;
-        steps.iter().for_each(|step| self.record(&before, step));
+        for step in &steps {
+            self.record(&before, step);
+        }
         if !steps.is_empty() {
             self.machine.apply(&Command::TakeSteps { epoch: before.epoch(), steps });
         }
@@ -141,10 +143,8 @@ impl Rehearsal {
             }
             Step::BeginMigration { source, target, slots } => {
                 let owned = topology.shard(*source).map_or(0, |shard| shard.slots.count());
-                let (moved, kept) = (
-                    size(source).part(slots.count(), owned),
-                    size(source).part(owned - slots.count(), owned),
-                );
+                let moved = size(source).part(slots.count(), owned);
+                let kept = size(source).part(owned - slots.count(), owned);
                 self.sizes.extend([(*source, kept), (*target, size(target) + moved)]);
                 self.actions.push(Action::Migrate {
                     source: *source,

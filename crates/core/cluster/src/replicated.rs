@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
+use rivermark_commands::Tiered;
 use rivermark_commands::{
     Answer, Applied, ApplyError, Blobs, Image, MachineKind, Pieces, StateMachine, Tally,
 };
@@ -20,7 +21,8 @@ impl StateMachine for Machine {
         let undecodable = |_| rivermark_commands::DecodeError::Invalid("metadata command");
         let command = Command::decode(payload).map_err(undecodable)?;
         let answer = Answer::Encoded(self.apply(&command).encode());
-        let (effects, tally) = (Vec::new(), Tally::default());
+        let effects = Vec::new();
+        let tally = Tally::default();
         Ok(Applied { answer, effects, tally, is_checkpoint: command.is_noop() })
     }
 
@@ -32,6 +34,8 @@ impl StateMachine for Machine {
         Box::new(EncodedMachine(self.snapshot()))
     }
 }
+
+impl Tiered for Machine {}
 
 struct EncodedMachine(Bytes);
 

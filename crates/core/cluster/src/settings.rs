@@ -341,9 +341,9 @@ pub enum PipelineOrder {
 /// What a node does with a request for a shard it does not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Redirects {
-    /// It forwards the request to the leader.
+    /// The node forwards the request to the leader.
     Forward,
-    /// It replies with MOVED.
+    /// The node replies with MOVED.
     Redirect,
 }
 

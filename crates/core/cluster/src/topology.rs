@@ -3,15 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crc::{CRC_64_XZ, Crc};
+use rivermark_commands::command::{ClusterInfo, MigrationCommand, OutboxCommand, Resume, SlotMap};
 use rivermark_commands::policy::DefaultPolicy;
-use rivermark_types::limits::SHARDS_MAX;
-use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis};
+use rivermark_commands::script::FunctionInfo;
+use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
+use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis, versions};
 
 use crate::address;
 use crate::colocation::Colocation;
-use crate::goal::{ConfiguredGoal, Goal};
-use crate::outcome::Rejection;
-use crate::recovery::record::Recovery;
+use crate::goal::{ConfiguredGoal, Departure, Goal, GoalChange, GoalRequest};
+use crate::outcome::{Rejection, Risk};
+use crate::planner::splits;
+use crate::recovery::SHARD_IDS_SKIPPED;
+use crate::recovery::record::{Recovery, TAG_MASK};
+use crate::scripts::Library;
 use crate::settings::{ClusterSettings, PipelineOrder, Setting};
 use crate::slots::{SlotOwners, SlotRanges};
 use crate::users::Users;
@@ -21,6 +27,12 @@ pub const FIRST_VERSION: u32 = rivermark_types::versions::FIRST;
 
 /// The most stream shards that a topology has. A goal asks for at most `SHARDS_MAX`; the others are temporary or retired.
 pub const STREAM_SHARDS_MAX: usize = SHARDS_MAX + 256;
+const LOW_HALF: u128 = u64::MAX as u128;
+/// The lowest 24 bits of every fork's id. A bootstrap sets the lowest bit.
+const MARK: u64 = 0xf0_f0f0;
+const MARK_BITS: u32 = 24;
+/// With fewer replicas, a shard does not survive the loss of a node.
+const SAFE_REPLICATION: usize = 3;
 
 /// A member of the cluster: one server process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -178,6 +190,9 @@ pub struct Topology {
     pub(crate) colocation: Option<Colocation>,
     /// The number of nodes that was last asked for, from `versions::ACCOUNTS` on.
     pub(crate) requested_nodes: Option<u64>,
+    /// In the order of their names.
+    pub(crate) libraries: Vec<Library>,
+    pub(crate) script_flushes: u64,
 }
 
 impl Default for Topology {
@@ -210,6 +225,8 @@ impl Default for Topology {
             configured_goal: ConfiguredGoal::default(),
             colocation: None,
             requested_nodes: None,
+            libraries: Vec::new(),
+            script_flushes: 0,
         }
     }
 }
@@ -223,6 +240,22 @@ impl Topology {
     /// Chosen at Bootstrap and never changed. `None` before that.
     pub fn cluster_id(&self) -> Option<u128> {
         self.cluster_id
+    }
+
+    pub fn libraries(&self) -> &[Library] {
+        &self.libraries
+    }
+
+    /// Ignores case.
+    pub fn function(&self, name: &[u8]) -> Option<(&Library, &FunctionInfo)> {
+        self.libraries.iter().find_map(|library| {
+            Some((library, library.functions.iter().find(|it| it.name.eq_ignore_ascii_case(name))?))
+        })
+    }
+
+    /// Increases with every SCRIPT FLUSH, so that nodes empty their own caches.
+    pub fn script_flushes(&self) -> u64 {
+        self.script_flushes
     }
 
     /// The protocol version that every node supports, including those that are down. A command of a later version must
@@ -382,5 +415,606 @@ impl Topology {
             settings.set(Setting::PipelineOrder, PipelineOrder::Default as u64);
         }
         Self { users: Arc::new(self.users.without_newer_rules()), settings, ..self.clone() }
+    }
+}
+
+/// The goal that the nodes' configuration states. Each number is adopted once, when it changes, so that operators can still cancel
+/// it or set another one.
+impl Topology {
+    /// The last two arguments are those of a [`GoalRequest`].
+    pub fn adopt(&self, configured: ConfiguredGoal, is_forced: bool, colocation: Option<&str>) -> Adoption {
+        let mut wanted = self.clone();
+        let mut record = self.configured_goal;
+        let mut adoption = Adoption::default();
+        let nodes = configured.nodes.filter(|it| Some(*it) != record.nodes).map(GoalChange::Scale);
+        let shards = configured.shards.filter(|it| Some(*it) != record.shards).map(GoalChange::Reshard);
+        let replication = configured.replication.filter(|it| Some(*it) != record.replication);
+        for change in self.in_order(nodes, replication).into_iter().chain(shards) {
+            let request = GoalRequest { change, is_forced, colocation: colocation.map(str::to_owned) };
+            match wanted.try_configured(&request) {
+                Ok(changed) => {
+                    if let Some(changed) = changed {
+                        adoption.changes.push(request);
+                        wanted = changed;
+                    }
+                    match change {
+                        GoalChange::Scale(_) => record.nodes = configured.nodes,
+                        GoalChange::Reshard(_) => record.shards = configured.shards,
+                        _ => record.replication = configured.replication,
+                    }
+                }
+                Err(reason) => adoption.refusals.push(reason),
+            }
+        }
+        Adoption { record: Some(record).filter(|record| *record != self.configured_goal), ..adoption }
+    }
+
+    /// `None` if the cluster has or pursues that number already.
+    fn try_configured(&self, request: &GoalRequest) -> Result<Option<Self>, String> {
+        let highest = self.nodes.keys().next_back().map_or(0, |node| node.get());
+        let members = (highest == self.nodes.len() as u64).then_some(highest);
+        match request.change {
+            GoalChange::Scale(count) if self.goal.nodes.or(members) == Some(count) => return Ok(None),
+            // Only an operator can stop the nodes once they are removed.
+            GoalChange::Scale(count) if highest > count => {
+                return Err(format!("it removes no nodes: run `rivermark cluster scale --nodes {count}`"));
+            }
+            GoalChange::Reshard(count) if self.goal.shards.unwrap_or(self.shard_count()) == count => {
+                return Ok(None);
+            }
+            GoalChange::Replicate(count) if self.replication() == count as usize => return Ok(None),
+            _ => {}
+        }
+        self.with_request(request).map(Some).map_err(|rejection| rejection.to_string())
+    }
+}
+
+/// The id of a fork: a copy of a cluster's data directories that runs as a separate cluster.
+///
+/// A fork keeps the high half of its parent's id and replaces the low half, which is the half that messages between nodes carry.
+/// Its metadata log still has the parent's id, and the shared high half shows that the log is the fork's own.
+impl Topology {
+    /// Returns this topology under the id `cluster`, if that is the id of a fork of its cluster.
+    pub fn forked_as(&self, cluster: u128) -> Option<Self> {
+        let is_parent =
+            self.cluster_id.is_some_and(|own| own != cluster && own | LOW_HALF == cluster | LOW_HALF);
+        is_parent.then(|| Self { cluster_id: Some(cluster), ..self.clone() })
+    }
+}
+
+/// The standing goal: every shard has the cluster's number of replicas, on members that are alive.
+impl Topology {
+    /// The number of replicas that each shard is to have.
+    pub fn replication(&self) -> usize {
+        self.goal.replication.map_or_else(|| self.standing_replication(), |count| count as usize)
+    }
+
+    /// The number that a `cancel` returns to. Until it is recorded, all shards have that of the bootstrap.
+    pub(crate) fn standing_replication(&self) -> usize {
+        self.replication.map_or_else(|| self.replicas(ShardId::METADATA).len(), |count| count as usize)
+    }
+
+    /// Must be called before any shard gets another number of replicas.
+    pub(crate) fn record_replication(&mut self) {
+        self.replication = Some(self.standing_replication() as u32);
+    }
+
+    /// How long a member may be unreachable before its replicas are rebuilt on others; `None` if they never are.
+    pub fn rebuild_after_ms(&self) -> Option<u64> {
+        let seconds = self.settings.get(Setting::RebuildAfterSeconds);
+        (seconds > 0 && self.version >= Setting::RebuildAfterSeconds.version(seconds))
+            .then_some(seconds * 1000)
+    }
+
+    /// The members whose replicas belong on other nodes, because they have been unreachable for too long.
+    pub fn dead_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.dead.iter().copied().filter(|_| self.rebuild_after_ms().is_some())
+    }
+
+    pub fn is_dead(&self, node: NodeId) -> bool {
+        self.dead.contains(&node) && self.rebuild_after_ms().is_some()
+    }
+
+    /// The shards whose number of replicas is not the cluster's.
+    pub(crate) fn shards_to_resize(&self) -> impl Iterator<Item = &Shard> {
+        let wanted = self.replication();
+        let is_resized = move |shard: &&Shard| shard.replicas.len() != wanted && !self.is_idle(shard);
+        // Without a record, there is no standing number to differ from.
+        self.shards.values().filter(|_| self.replication.is_some()).filter(is_resized)
+    }
+
+    /// Whether the planner has anything to do.
+    pub fn needs_coordinator(&self) -> bool {
+        !self.goal.is_empty() || !self.migrations.is_empty() || self.stream_shards().any(Shard::is_unused)
+    }
+
+    /// Whether it may have work that no operator has asked for. Only a plan can tell, because that depends on which nodes are up.
+    pub fn may_need_repair(&self) -> bool {
+        self.dead_nodes().next().is_some() || self.shards_to_resize().next().is_some()
+    }
+}
+
+/// Migrations: slots on their way from one shard to another on the same nodes, and what the shards are told about them.
+impl Topology {
+    /// The migrations that have begun and not ended, ordered by id. No shard is in two.
+    pub fn migrations(&self) -> &[Migration] {
+        &self.migrations
+    }
+
+    /// The migration of which a shard is the source or the target.
+    pub fn migration_of(&self, shard: ShardId) -> Option<&Migration> {
+        self.migrations.iter().find(|migration| migration.shards().contains(&shard))
+    }
+
+    /// Whether a migration has ever begun, even one that was aborted. From then on, shards need a slot map.
+    pub fn has_migrated(&self) -> bool {
+        self.last_migration != 0
+    }
+
+    /// See [`crate::Shard::slot_epoch`]. Zero for an unknown shard.
+    pub fn slot_epoch(&self, shard: ShardId) -> u64 {
+        self.shard(shard).map_or(0, |shard| shard.slot_epoch)
+    }
+
+    /// The epoch at which slots last changed their owner, or zero.
+    pub fn slot_map_epoch(&self) -> u64 {
+        self.slot_map_epoch
+    }
+
+    /// The first slot of each range with its owner, in order.
+    pub fn range_owners(&self) -> Vec<(Slot, ShardId)> {
+        let mut owners: Vec<(Slot, ShardId)> = self
+            .slot_owners()
+            .flat_map(|shard| shard.slots.as_slice().iter().map(|range| (range.first(), shard.id)))
+            .collect();
+        owners.sort_unstable();
+        owners
+    }
+
+    /// What a shard needs to know to apply policies.
+    pub fn cluster_info(&self) -> ClusterInfo {
+        ClusterInfo {
+            epoch: self.epoch,
+            owners: self.range_owners(),
+            defaults: self.default_policies.clone(),
+        }
+    }
+
+    /// What a shard needs to know about the others at this epoch.
+    pub fn slot_map(&self, shard: ShardId) -> SlotMap {
+        let migrated = self.stream_shards().filter(|shard| shard.slot_epoch != 0);
+        let unswitched =
+            self.migrations.iter().filter(|migration| migration.phase != MigrationPhase::Switched);
+        let mut fenced: Vec<ShardId> = unswitched.flat_map(Migration::shards).collect();
+        fenced.sort_unstable();
+        SlotMap {
+            shard,
+            epoch: self.epoch,
+            owners: self.range_owners(),
+            slot_epochs: migrated.map(|shard| (shard.id, shard.slot_epoch)).collect(),
+            fenced,
+            migrations: self.migrations.iter().map(|migration| migration.id).collect(),
+        }
+    }
+
+    /// The command for the source of one of this topology's migrations. It is the same in every phase.
+    pub fn detach_command(&self, migration: &Migration) -> MigrationCommand {
+        let kept = self.slots_of(migration.source).without(&migration.slots);
+        MigrationCommand::Detach { id: migration.id, kept: kept.bounds() }
+    }
+
+    /// The command for the target of one of this topology's migrations. It is the same in every phase.
+    pub fn attach_command(&self, migration: &Migration) -> MigrationCommand {
+        let owned = self.slots_of(migration.target).union(&migration.slots);
+        MigrationCommand::Attach { id: migration.id, source: migration.source, owned: owned.bounds() }
+    }
+
+    fn slots_of(&self, shard: ShardId) -> SlotRanges {
+        self.shard(shard).map(|shard| shard.slots.clone()).unwrap_or_default()
+    }
+}
+
+/// Checks what an operator asks for, and records it in the topology.
+impl Topology {
+    /// The change for `scale`. Without a number of shards, shards are only added, up to one for each node, and only if the
+    /// cluster's version allows.
+    pub fn scale_change(&self, nodes: u64, shards: Option<u32>) -> GoalChange {
+        let current = self.goal.shards.unwrap_or_else(|| self.shard_count());
+        let added = u32::try_from(nodes)
+            .ok()
+            .filter(|count| *count > current && self.version >= versions::RESHARDING);
+        shards
+            .or(added)
+            .map_or(GoalChange::Scale(nodes), |shards| GoalChange::ScaleWithShards { nodes, shards })
+    }
+
+    /// A change of the number of nodes and one of the number of replicas, in the order in which each is possible.
+    pub fn in_order(&self, scale: Option<GoalChange>, replication: Option<u32>) -> Vec<GoalChange> {
+        let mut changes: Vec<_> = scale.into_iter().chain(replication.map(GoalChange::Replicate)).collect();
+        if replication.is_some_and(|count| (count as usize) < self.replication()) {
+            changes.reverse();
+        }
+        changes
+    }
+
+    /// The number of nodes that was last asked for. It tells a command that waits whether its number was replaced.
+    pub fn requested_nodes(&self) -> Option<u64> {
+        self.requested_nodes
+    }
+
+    /// Returns the topology with the changed goal, in which the nodes that are to leave are draining.
+    ///
+    /// # Errors
+    /// The goal cannot be reached, or contradicts the current one.
+    pub fn with_goal(&self, change: GoalChange) -> Result<Self, Rejection> {
+        let mut goal = self.goal.clone();
+        match change {
+            GoalChange::Scale(count) => self.scale(&mut goal, count)?,
+            GoalChange::ScaleWithShards { nodes, shards } => {
+                self.scale(&mut goal, nodes)?;
+                goal.shards = Some(shards);
+            }
+            GoalChange::Reshard(count) => {
+                goal.shards = Some(count);
+                goal.rebalance = true;
+            }
+            GoalChange::Isolate(slot) => {
+                // The merge of a cancelled undo still finishes.
+                let is_migrating = self.migrations.iter().any(|migration| migration.slots.contains(slot));
+                if goal.unisolate.remove(&slot) || !self.isolated.contains(&slot) || is_migrating {
+                    goal.isolate.insert(slot);
+                }
+            }
+            GoalChange::Unisolate(slot) => {
+                if goal.isolate.remove(&slot) || self.isolated.contains(&slot) {
+                    goal.unisolate.insert(slot);
+                }
+            }
+            GoalChange::Rebalance => goal.rebalance = true,
+            GoalChange::Replicate(count) => goal.replication = Some(self.check_replication(count)?),
+            GoalChange::Depart(node, departure) => {
+                self.check_departure(node, departure)?;
+                if departure != Departure::Drain && goal.includes(node) {
+                    self.exempt(&mut goal, node)?;
+                }
+                // The node's replicas are on the others by now, so its successor would get none.
+                goal.rebalance |= matches!(departure, Departure::ReplaceWith(_)) && self.dead.contains(&node);
+                // A drain is the first half of a removal.
+                if departure != Departure::Drain || !goal.departures.contains_key(&node) {
+                    goal.departures.insert(node, departure);
+                }
+            }
+            GoalChange::Cancel => goal = Goal::default(),
+        }
+        if change.version() == versions::RESHARDING && !matches!(change, GoalChange::Unisolate(_)) {
+            self.check_shard_count(&goal)?;
+        }
+        let mut changed = self.clone();
+        if goal.replication.is_some() {
+            changed.record_replication();
+        }
+        changed.set_goal(goal);
+        if change == GoalChange::Cancel && !self.goal.is_empty() {
+            changed.cancelled_at = self.epoch + 1;
+        }
+        changed.check_replicas_can_move().map(|()| changed)
+    }
+
+    fn set_goal(&mut self, goal: Goal) {
+        let before = std::mem::replace(&mut self.goal, goal);
+        for node in self.nodes.values_mut() {
+            if self.goal.departure(node.id).is_some() {
+                node.state = NodeState::Draining;
+            } else if before.departure(node.id).is_some() {
+                node.state = NodeState::Active;
+            }
+        }
+        if self.version >= versions::ACCOUNTS {
+            self.requested_nodes = self.goal.nodes.or(self.requested_nodes);
+        }
+    }
+
+    /// Makes room in the goal for a node that joins, or that an operator puts back into service.
+    pub(crate) fn let_stay(&mut self, node: NodeId) -> Result<(), Rejection> {
+        let mut goal = self.goal.clone();
+        if goal.excludes(node) {
+            self.exempt(&mut goal, node)?;
+        } else if goal.includes(node) && goal.gaps.remove(&node) {
+            while let Some(highest) = goal.highest_id() {
+                if !goal.gaps.remove(&NodeId::new(highest)) {
+                    break;
+                }
+            }
+        }
+        self.set_goal(goal);
+        Ok(())
+    }
+
+    fn exempt(&self, goal: &mut Goal, node: NodeId) -> Result<(), Rejection> {
+        if self.version < versions::ACCOUNTS {
+            return Err(Rejection::ConflictsWithGoal { node });
+        }
+        goal.exempt.insert(node);
+        Ok(())
+    }
+
+    /// The nodes that the goal includes, and that are not members yet.
+    pub fn missing_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let is_awaited = |node: &NodeId| self.goal.includes(*node) && !self.goal.gaps.contains(node);
+        let ids = (1..=self.goal.highest_id().unwrap_or(0)).map(NodeId::new);
+        ids.filter(is_awaited).filter(|node| !self.nodes.contains_key(node))
+    }
+
+    /// The topology as it would be if the missing nodes joined, each in the zone that has the fewest nodes. It is for
+    /// previews: their addresses are made up.
+    pub fn with_missing_nodes(&self) -> Self {
+        let mut joined = self.clone();
+        for id in self.missing_nodes() {
+            let size =
+                |zone: &&String| joined.active_nodes().filter(|node| joined.zone(*node) == *zone).count();
+            let zone = self.zones.values().min_by_key(size).cloned();
+            joined.zones.extend(zone.map(|zone| (id, zone)));
+            joined.nodes.extend(
+                self.nodes
+                    .values()
+                    .next()
+                    .map(|like| (id, Node { id, state: NodeState::Active, ..like.clone() })),
+            );
+        }
+        joined
+    }
+
+    fn scale(&self, goal: &mut Goal, count: u64) -> Result<(), Rejection> {
+        self.check_node_count(count)?;
+        // A command that is repeated only resumes its wait.
+        if self.version >= versions::ACCOUNTS && goal.nodes == Some(count) {
+            return Ok(());
+        }
+        goal.nodes = Some(count);
+        goal.rebalance = true;
+        if self.version >= versions::ACCOUNTS {
+            self.skip_gaps(goal);
+        }
+        // The newer request wins.
+        let asked = goal.clone();
+        goal.departures.retain(|node, departure| !asked.includes(*node) || *departure == Departure::Drain);
+        Ok(())
+    }
+
+    /// A node that is being replaced is a gap already. Its process may still run, and must not join again.
+    fn skip_gaps(&self, goal: &mut Goal) {
+        let is_replaced =
+            |id: &NodeId| matches!(self.goal.departures.get(id), Some(Departure::ReplaceWith(_)));
+        let last_member = self.nodes.keys().next_back().map_or(0, |node| node.get());
+        (goal.gaps, goal.exempt) = Default::default();
+        for id in (1..=last_member).map(NodeId::new).filter(|id| self.is_removed(*id) || is_replaced(id)) {
+            if !goal.includes(id) {
+                break;
+            }
+            goal.gaps.insert(id);
+            if is_replaced(&id) {
+                goal.exempt.insert(id);
+            }
+        }
+    }
+
+    fn check_replication(&self, count: u32) -> Result<u32, Rejection> {
+        let nodes = self.active_nodes().chain(self.missing_nodes()).count();
+        match count as usize {
+            replicas if !(1..=SHARD_REPLICAS_MAX).contains(&replicas) => Err(Rejection::ReplicaCount),
+            replicas if replicas > nodes => Err(Rejection::ReplicationAboveNodes { nodes: nodes as u64 }),
+            _ => Ok(count),
+        }
+    }
+
+    /// The limit includes the shards of isolated slots.
+    fn check_shard_count(&self, goal: &Goal) -> Result<(), Rejection> {
+        let shared = goal.shards.unwrap_or_else(|| self.shard_count()) as usize;
+        let total = shared + self.isolated.union(&goal.isolate).count();
+        if shared == 0 || total > SHARDS_MAX { Err(Rejection::ShardCount) } else { Ok(()) }
+    }
+
+    fn check_node_count(&self, count: u64) -> Result<(), Rejection> {
+        let most = self.shards.values().map(|shard| shard.replicas.len()).max().unwrap_or(1);
+        let replicas = self.replication.map_or(most, |_| self.replication()) as u64;
+        match count {
+            _ if !(1..=NODES_MAX as u64).contains(&count) => Err(Rejection::NodeCount),
+            _ if count < replicas => Err(Rejection::TooFewNodes { replicas }),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_departure(&self, node: NodeId, departure: Departure) -> Result<(), Rejection> {
+        let state = |node| self.node(node).map(|known| known.state).ok_or(Rejection::NodeUnknown { node });
+        state(node)?;
+        if let Departure::ReplaceWith(successor) = departure {
+            if successor == node {
+                return Err(Rejection::SameNode { node });
+            }
+            if state(successor)? == NodeState::Draining {
+                return Err(Rejection::NodeDraining { node: successor });
+            }
+        }
+        Ok(())
+    }
+
+    fn check_replicas_can_move(&self) -> Result<(), Rejection> {
+        let joining = self.missing_nodes().count();
+        if let Some(count) =
+            self.goal.replication.filter(|it| *it as usize > self.active_nodes().count() + joining)
+        {
+            return Err(Rejection::TooFewNodes { replicas: count.into() });
+        }
+        for shard in self.shards.values().filter(|shard| !self.is_idle(shard)) {
+            let surplus =
+                self.replication.map_or(0, |_| shard.replicas.len().saturating_sub(self.replication()));
+            let spare =
+                self.active_nodes().filter(|node| !shard.replicas.contains(node)).count() + joining + surplus;
+            let mut leaving = shard.replicas.iter().filter(|node| self.goal.departure(**node).is_some());
+            if let Some(&node) = leaving.nth(spare) {
+                return Err(Rejection::NoEligibleNode { shard: shard.id, node });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The goals that are possible but risky, and so must be forced. Whoever sets a goal gets these refusals.
+impl Topology {
+    /// Like [`Self::with_goal`], with the guards.
+    ///
+    /// # Errors
+    /// Also if the goal is risky and not forced.
+    pub fn with_request(&self, request: &GoalRequest) -> Result<Self, Rejection> {
+        let wanted = self.with_goal(request.change)?;
+        match self.risk_of(request, &wanted) {
+            Some(risk) if !request.is_forced => Err(Rejection::NeedsForce(risk)),
+            _ => Ok(wanted),
+        }
+    }
+
+    /// Whether the goal of `wanted` separates slots. One that only repeats the pending goal does not begin that.
+    pub fn begins_split(&self, wanted: &Self) -> bool {
+        let old = self.goal();
+        let new = wanted.goal();
+        (old.shards != new.shards || !new.isolate.is_subset(&old.isolate)) && splits(wanted)
+    }
+
+    fn risk_of(&self, request: &GoalRequest, wanted: &Self) -> Option<Risk> {
+        let split = || request.colocation.clone().filter(|_| self.begins_split(wanted)).map(Risk::Split);
+        match request.change {
+            GoalChange::Replicate(count) => ((count as usize) < self.replication().min(SAFE_REPLICATION))
+                .then_some(Risk::FewReplicas(count)),
+            GoalChange::Scale(_) | GoalChange::ScaleWithShards { .. } => {
+                self.lost_zones(wanted).or_else(split)
+            }
+            GoalChange::Reshard(_) | GoalChange::Isolate(_) | GoalChange::Unisolate(_) => split(),
+            // An operator who names a node has chosen it.
+            GoalChange::Depart(..) | GoalChange::Rebalance | GoalChange::Cancel => None,
+        }
+    }
+
+    /// Nodes that have yet to join may be in any zone, and do not count.
+    fn lost_zones(&self, wanted: &Self) -> Option<Risk> {
+        let mut zones = BTreeMap::<&str, Vec<NodeId>>::new();
+        for node in self.active_nodes().filter(|node| !self.is_dead(*node)) {
+            zones.entry(self.zone(node)).or_default().push(node);
+        }
+        let kept: BTreeSet<&str> = wanted.active_nodes().map(|node| wanted.zone(node)).collect();
+        let lost: Vec<&str> =
+            zones.keys().copied().filter(|zone| !zone.is_empty() && !kept.contains(zone)).collect();
+        if lost.is_empty() {
+            return None;
+        }
+        let surplus = self.active_nodes().count().saturating_sub(wanted.active_nodes().count());
+        let take_from_largest =
+            || zones.values_mut().filter(|nodes| nodes.len() > 1).max_by_key(|nodes| nodes.len())?.pop();
+        let instead: Vec<String> =
+            std::iter::from_fn(take_from_largest).take(surplus).map(|node| node.to_string()).collect();
+        let advice = if instead.len() == surplus {
+            format!("Remove nodes {} with `rivermark cluster remove-node` instead", instead.join(", "))
+        } else {
+            "Keep more nodes".to_owned()
+        };
+        Some(Risk::LostZones(format!("{}. {advice}", lost.join(" and of zone "))))
+    }
+}
+
+impl Topology {
+    /// The latest one of each shard that has had any.
+    pub fn recoveries(&self) -> impl Iterator<Item = &Recovery> {
+        self.recoveries.values()
+    }
+
+    pub fn recovery(&self, shard: ShardId) -> Option<&Recovery> {
+        self.recoveries.get(&shard)
+    }
+
+    pub fn next_recovery_number(&self) -> u64 {
+        self.recoveries().map(|recovery| recovery.number).max().unwrap_or(0) + 1
+    }
+
+    /// Whether a shard can only have been added by log entries that the metadata shard has lost.
+    pub fn is_shard_forgotten(&self, shard: ShardId) -> bool {
+        let known = self.recovery(ShardId::METADATA).and_then(|it| shard.get().checked_sub(it.last_shard));
+        known.is_some_and(|beyond| (1..=SHARD_IDS_SKIPPED).contains(&beyond))
+    }
+
+    /// Whether a replica may be a member of its shard. None from before a recovery may.
+    pub fn admits_replica(&self, shard: ShardId, replica: ReplicaId) -> bool {
+        self.recovery(shard).is_none_or(|recovery| Recovery::share_tag(recovery.survivor, replica))
+    }
+
+    /// Makes a random number that of a replica which its shard admits.
+    pub fn tag_number(&self, shard: ShardId, drawn: u64) -> u64 {
+        self.recovery(shard).map_or(drawn, |it| drawn & !TAG_MASK | it.survivor.number() & TAG_MASK)
+    }
+
+    /// The first commands of a recovered stream shard. Its survivor may have missed any change of the topology.
+    pub fn commands_after(&self, recovery: &Recovery, now: UnixMillis) -> Vec<rivermark_commands::Command> {
+        let shard = recovery.shard;
+        let settled = self.shard(shard).filter(|_| self.migration_of(shard).is_none());
+        let peers = self.stream_shards().filter(|peer| peer.id != shard && !peer.is_unused());
+        let resume = Resume {
+            shard,
+            recovery: recovery.number,
+            now,
+            peers: peers.map(|peer| peer.id).collect(),
+            slot_epoch: settled.map_or(0, |shard| shard.slot_epoch),
+            slots: settled.map(|shard| shard.slots.bounds()).unwrap_or_default(),
+        };
+        let map = self.has_migrated().then(|| MigrationCommand::SetMap(self.slot_map(shard)).into());
+        let info = rivermark_commands::Command::ClusterInfo(Box::new(self.cluster_info()));
+        [rivermark_commands::Command::Version(self.version), OutboxCommand::Resume(resume).into(), info]
+            .into_iter()
+            .chain(map)
+            .collect()
+    }
+}
+
+/// What follows from a configured goal.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Adoption {
+    /// To be proposed in this order.
+    pub changes: Vec<GoalRequest>,
+    /// To be recorded afterwards; `None` if it is recorded already.
+    pub record: Option<ConfiguredGoal>,
+    /// Why the other numbers are not adopted, and how to fix that.
+    pub refusals: Vec<String>,
+}
+
+/// Deterministic and idempotent, so that each node can be forked without contacting the others.
+pub fn fork_id(parent: u128, name: &str) -> u128 {
+    let high = parent & !LOW_HALF;
+    let low = Crc::<u64>::new(&CRC_64_XZ).checksum(&[&high.to_be_bytes(), name.as_bytes()].concat());
+    high | u128::from(low << MARK_BITS | MARK)
+}
+
+pub fn is_fork(cluster: u128) -> bool {
+    cluster % (1 << MARK_BITS) == u128::from(MARK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PARENT: u128 = 0x0123_4567_89ab_cdef_0000_0000_0000_0007;
+
+    #[test]
+    fn the_name_alone_distinguishes_forks() {
+        let staging = fork_id(PARENT, "staging");
+        assert_eq!(fork_id(staging, "staging"), staging);
+        assert!(is_fork(staging) && !is_fork(PARENT));
+        assert!(
+            ![PARENT, fork_id(PARENT, "drill")].iter().any(|other| other & LOW_HALF == staging & LOW_HALF)
+        );
+    }
+
+    #[test]
+    fn only_a_fork_renames_a_topology() {
+        let topology = Topology { cluster_id: Some(PARENT), ..Topology::default() };
+        let renamed = |cluster| topology.forked_as(cluster).and_then(|topology| topology.cluster_id());
+        let fork = fork_id(PARENT, "staging");
+        assert_eq!([fork, PARENT, fork_id(!PARENT, "staging")].map(renamed), [Some(fork), None, None]);
     }
 }

@@ -18,10 +18,12 @@ mod lock;
 mod merge;
 mod migration;
 mod moves;
+mod multi_key;
 mod outbox;
 mod properties;
 mod queue;
 mod reading;
+mod script;
 mod settings;
 mod slice;
 mod transaction;
@@ -44,10 +46,12 @@ pub use lock::{Extension, Lock, LockAction};
 pub use merge::{Cursors, Merge, MergeMode, MergeRefusal, MergeResult, Merged, RestoredGroup};
 pub use migration::{MigrationCommand, Route, SlotMap};
 pub use moves::{MemoryCheck, Move, MoveKind, MoveTarget, MoveWatermarks, Reservation, Scope};
+pub use multi_key::{MultiKeyWrite, Pop};
 pub use outbox::{DeliveryPath, InboxMessage, MessageId, OutboxCommand, Resume, ShardPair};
 pub use properties::{CommandSpread, Fence, Slicing};
 pub use queue::{ClusterInfo, QueueCommand, QueueTable};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
+pub use script::{Caller, Evaluated, ScriptCall};
 pub use settings::{ResetTime, Settings};
 pub use slice::{ReadProgress, Slice};
 pub use transaction::{Step, Transaction};
@@ -84,7 +88,10 @@ pub enum Command {
     XDelDamaged(XDelDamaged),
     /// SET, HSET and all others that change a value.
     Value(Box<ValueCommand>),
-    /// EVAL or EVALSHA of a known lock script.
+    MultiKey(Box<MultiKeyWrite>),
+    Script(Box<ScriptCall>),
+    Evaluated(Box<Evaluated>),
+    /// EVAL or EVALSHA of a lock script that release 0.4.0 knows.
     Lock(Box<Lock>),
     /// DEL and UNLINK. The outcome is how many of the keys existed.
     Delete(Vec<StreamKey>),
@@ -177,6 +184,9 @@ wire_enum! {
         53 => Value(command),
         54 => Lock(arguments),
 55 => ResetTime(arguments),
+        56 => MultiKey(write),
+        57 => Script(call),
+        58 => Evaluated(evaluated),
         19 => XDelDamaged(arguments),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),

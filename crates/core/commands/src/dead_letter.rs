@@ -54,7 +54,8 @@ wire_struct! { Origin { dead_letter, stream, ids } }
 impl Failure<'_> {
     /// The fields of the dead letter.
     pub fn letter(&self, entry: &[Pair<'_>]) -> Fields {
-        let (id, deliveries) = (self.id.to_string(), self.deliveries.to_string());
+        let id = self.id.to_string();
+        let deliveries = self.deliveries.to_string();
         let reason = match self.reason {
             Reason::MaxDeliver => "max-deliver",
             Reason::Fatal => "fatal",
@@ -112,7 +113,8 @@ pub fn job_id<'a>(
     origins: &[Origin],
 ) -> Option<EntryId> {
     let added = letter.clone().skip(own_count(letter)?);
-    let (stream, id) = (value(added.clone(), STREAM)?, EntryId::parse(value(added.clone(), ID)?, 0).ok()?);
+    let stream = value(added.clone(), STREAM)?;
+    let id = EntryId::parse(value(added.clone(), ID)?, 0).ok()?;
     let is_former = |origin: &Origin| origin.stream == stream && (origin.ids.0..=origin.ids.1).contains(&id);
     let is_of_stream = stream == source.key.name() || origins.iter().any(is_former);
     (is_of_stream && value(added, GROUP)? == source.group.as_bytes()).then_some(id)

@@ -5,7 +5,8 @@ use rivermark_types::{DatabaseIndex, GroupName, StreamKey};
 /// A change that a blocked reader or the outbox relay may be waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// The stream has entries it did not have before the batch, or the key now holds a different stream.
+    /// The stream has entries it did not have before the batch, or the key now holds a different stream. Likewise for the elements of a
+    /// list or a sorted set.
     EntriesAdded(StreamKey),
     /// The key is gone: deleted or expired. Blocked XREADGROUPs answer NOGROUP.
     KeyRemoved(StreamKey),

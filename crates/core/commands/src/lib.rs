@@ -14,6 +14,8 @@ pub mod outcome;
 pub mod path;
 pub mod policy;
 pub mod query;
+pub mod script;
+mod tiered;
 pub mod value;
 pub mod varint;
 
@@ -32,11 +34,12 @@ pub use command::Command;
 pub use effect::Effect;
 pub use fields::{Entries, Fields};
 pub use outcome::{Outcome, Rejection};
-pub use preflight::{InFlight, Needs, Screened, Unreadable};
+pub use preflight::{InFlight, PrefetchPlan, Substitute, Unreadable};
 pub use query::Query;
 pub use request_keys::{Reach, RequestKeys};
 pub use state_machine::{
-    Answer, Applied, ApplyError, Attempt, DeferredDrop, Image, ImageLookup, MachineKind, Pieces, SlotImage,
+    Answer, Applied, ApplyError, Attempt, DeferredDrop, Image, MachineKind, Pieces, ScriptRunner,
     StateMachine,
 };
 pub use tally::Tally;
+pub use tiered::{ImageLookup, SlotImage, Tiered};

@@ -3,17 +3,16 @@
 
 mod policy;
 mod rejection;
-mod size;
 
 use bytes::Bytes;
 use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, StreamKey};
 
+pub use self::policy::{Account, AccountInfo, GroupPolicyInfo, PassedEntries, StreamPolicyInfo};
+pub use self::rejection::Rejection;
 use crate::command::{MoveWatermarks, Slice};
 use crate::fields::Entries;
+use crate::script::ScriptOutcome;
 use crate::value::{ValueOutcome, ValueType};
-
-pub use policy::{Account, AccountInfo, GroupPolicyInfo, PassedEntries, StreamPolicyInfo};
-pub use rejection::Rejection;
 
 /// The result of one command or query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,6 +77,7 @@ pub enum Outcome {
     /// Reply of XDELDAMAGED.
     Loss(Box<Loss>),
     Value(ValueOutcome),
+    Script(Box<ScriptOutcome>),
 }
 
 impl From<ValueOutcome> for Outcome {
@@ -114,6 +114,7 @@ impl Outcome {
             | Self::StreamInfo(_)
             | Self::StreamFull(_)
             | Self::Value(_)
+            | Self::Script(_)
             | Self::Bytes(_) => true,
             Self::Transaction(outcomes) | Self::Posted { own: outcomes, .. } => {
                 outcomes.iter().any(Self::has_values)
@@ -161,6 +162,37 @@ impl Outcome {
     #[inline]
     pub fn suspends_session(&self) -> bool {
         self.is_deferred() || matches!(self, Self::PartialTrim(_))
+    }
+}
+
+/// How large an outcome is.
+impl Outcome {
+    /// The memory of the lists and texts that may be long.
+    pub fn bulk_bytes(&self) -> usize {
+        let of_group = |group: &GroupFull| size_of_val(group) + size_of_val(&group.pending[..]);
+        match self {
+            Self::Entries(entries) => entries.packed().len(),
+            Self::Streams(read) => read.streams.iter().map(|stream| stream.entries.packed().len()).sum(),
+            Self::StreamsClaimed(read) | Self::Unfinished { read, .. } => {
+                read.iter().map(|stream| stream.read.entries.packed().len()).sum()
+            }
+            Self::AutoClaimed(auto) if let Claimed::Entries(entries) = &auto.claimed => {
+                entries.packed().len()
+            }
+            Self::StreamInfo(info) => info.first_entry.packed().len() + info.last_entry.packed().len(),
+            Self::StreamFull(full) => {
+                full.entries.packed().len() + full.groups.iter().map(of_group).sum::<usize>()
+            }
+            Self::PendingRange(pending) => size_of_val(&pending[..]),
+            Self::Keys(keys) => size_of_val(&keys[..]),
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Script(outcome) => outcome.reply.len(),
+            Self::Value(outcome) => outcome.text_bytes(),
+            Self::Transaction(steps) | Self::Posted { own: steps, .. } => {
+                size_of_val(&steps[..]) + steps.iter().map(Self::bulk_bytes).sum::<usize>()
+            }
+            _ => 0,
+        }
     }
 }
 

@@ -9,13 +9,14 @@ use bytes::Bytes;
 use rivermark_types::{BlobRef, Stamp};
 
 use crate::batch::Part;
+use crate::blobs::{BlobResult, MissingBlob};
 
 /// The cold blobs that a payload may read.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Needs {
-    /// Those that are not in memory. Sections among them may list more.
+pub enum PrefetchPlan {
+    /// The blobs that are not in memory. Sections among them may list more.
     Blobs(Vec<BlobRef>),
-    /// They are too many, or cannot be foreseen.
+    /// The blobs are too many, or cannot be predicted.
     Unknown,
 }
 
@@ -30,15 +31,26 @@ pub struct InFlight {
 /// The blobs that a replica can neither read nor fetch.
 #[derive(Clone, Debug, Default)]
 pub struct Unreadable {
-    /// Those that no replica has.
+    /// The blobs that no replica has.
     pub lost: Arc<BTreeSet<BlobRef>>,
-    /// Those that a replica which does not answer may have.
+    /// The blobs that a replica which does not answer may have.
     pub suspected: Arc<BTreeSet<BlobRef>>,
+}
+
+impl Unreadable {
+    /// False for a blob that is only suspected.
+    ///
+    /// # Errors
+    /// The blob is neither.
+    pub fn is_lost(&self, missing: MissingBlob) -> BlobResult<bool> {
+        let is_lost = self.lost.contains(&missing.0);
+        if is_lost || self.suspected.contains(&missing.0) { Ok(is_lost) } else { Err(missing) }
+    }
 }
 
 /// What to propose in place of a payload that needs unreadable blobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Screened {
+pub struct Substitute {
     /// A payload to propose first. It records the damage, and so suspends the timers that would need the blobs.
     pub record: Option<Bytes>,
     pub stamp: Stamp,

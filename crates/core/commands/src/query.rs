@@ -14,12 +14,16 @@ use rivermark_types::{DatabaseIndex, EntryId, GroupName, ShardId, Slot, StreamKe
 
 use crate::codec::wire_enum;
 use crate::command::{FirstEntry, MemoryCheck, MessageId, QueueTable, XTrim};
+use crate::value::Combination;
 
 pub use inspecting::{PendingRange, PendingSummary, XInfoConsumers, XInfoStreamFull};
 pub use keyspace::{DeadlineForm, KeyProperty, Keys, KeysInSlot, Property, Scan, TimeToLive};
-pub use properties::{QuerySpread, Total};
+pub use properties::{QuerySpread, ReplySize, Total};
 pub use reading::{Direction, GroupsExist, ReadFrom, XRange, XRangeByScore, XRead};
-pub use value::{HashRead, ListRead, MemberScan, Selection, SetRead, SortedSetRead, ValueQuery, ValueRead};
+pub use value::{
+    CombinationReply, FindItem, HashRead, ListRead, MemberScan, RandomMembers, SetRead, SortedSetRead,
+    StringRead, ValueQuery, ValueRead,
+};
 
 /// The version of a missing key is this plus the version that its shard has issued last. It is 0 while the shard does not remember
 /// removed keys.
@@ -51,14 +55,16 @@ pub enum Query {
     /// Whether every stream has the group. An XREADGROUP over several shards checks this before it reads
     /// anywhere. The outcome is `Done`, or the rejection that XREADGROUP would give.
     GroupsExist(GroupsExist),
-    /// The same for an XREADGROUP with NOACK.
+    /// Like [`Self::GroupsExist`], for an XREADGROUP with NOACK.
     GroupsAllowNoAck(GroupsExist),
-    /// The outcome of the XTRIM if it would change nothing. Otherwise `Nil`.
+    /// Routers of 0.4.0 ask whether an XTRIM would change anything. The outcome is always `Nil`, so that they propose it.
     TryTrim(XTrim),
     /// GET, HGET and all others that read one value.
     Value(Box<ValueQuery>),
     /// MGET.
     Strings(Vec<StreamKey>),
+    /// SUNION, ZUNION and the like.
+    Combine(Box<Combination>, CombinationReply),
     /// EXISTS: how many of the keys exist, with repeats counted.
     Exists(Vec<StreamKey>),
     /// TYPE.
@@ -94,7 +100,7 @@ pub enum Query {
         keys: Vec<StreamKey>,
         memory: MemoryCheck,
     },
-    /// The same for a packed part of a transaction that adds entries, for which a stream may be too full.
+    /// Like [`Self::Admission`], for a packed part of a transaction that adds entries, for which a stream may be too full.
     PartAdmission {
         shard: ShardId,
         keys: Vec<StreamKey>,
@@ -116,6 +122,8 @@ pub enum Query {
         wanted: u64,
         timeout_ms: u64,
     },
+    /// What another replica must have applied to answer reads itself, and the shard's time. The host answers it.
+    ReadIndex,
 }
 
 wire_enum! {
@@ -139,6 +147,7 @@ wire_enum! {
         20 => XInfoExport(key, table, start),
         21 => Value(query),
         22 => Strings(keys),
+        23 => Combine(combination, reply),
         32 => Exists(keys),
         33 => KeyType(key),
         34 => TimeToLive(arguments),
@@ -160,5 +169,6 @@ wire_enum! {
         70 => SlotEpoch(epoch),
         71 => PartAdmission { shard, keys, part },
         72 => Followers { wanted, timeout_ms },
+        73 => ReadIndex,
     }
 }

@@ -9,13 +9,13 @@ use crate::query::ReadFrom;
 
 /// The keys that a request may read or change. It waits while a move has reserved one of them.
 pub enum Reach<'a> {
-    /// Those that it names.
+    /// The keys that the request names.
     Named,
     /// The watched keys, and those of each step.
     Steps(&'a Transaction),
     /// All of a database, or of every database.
     Database(Option<DatabaseIndex>),
-    /// Those of a database that match a pattern, from a position on.
+    /// The keys of a database that match a pattern, from a position on.
     Matching(DatabaseIndex, KeyPosition, Option<&'a [u8]>),
     InSlot(Slot),
 }

@@ -2,23 +2,22 @@
 //! it, and replication depends on neither.
 
 use std::any::Any;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use rivermark_types::{BlobId, BlobRef, Roots, ShardId, Stamp, StreamKey, UnixMillis};
+use rivermark_types::{BlobRef, ShardId, Stamp, UnixMillis};
 
 use crate::batch::PartOutcome;
-use crate::blobs::{BlobLocation, BlobResult, Blobs, Footprint, FreshBlob, MissingBlob};
+use crate::blobs::{BlobResult, Blobs, MissingBlob};
 use crate::codec::DecodeError;
-use crate::command::Amend;
 use crate::effect::Effect;
-use crate::preflight::{InFlight, Needs, Screened, Unreadable};
+use crate::preflight::Unreadable;
 use crate::tally::Tally;
+use crate::tiered::Tiered;
 
 /// A deterministic machine: replicas that applied the same log entries hold the same state.
-pub trait StateMachine: Any + Send + Sync {
+pub trait StateMachine: Tiered + Any + Send + Sync {
     /// Applies the payload of a log entry.
     ///
     /// # Errors
@@ -29,54 +28,9 @@ pub trait StateMachine: Any + Send + Sync {
     /// has once returned as cached.
     ///
     /// # Errors
-    /// Those of [`Self::apply_payload`].
+    /// The errors of [`Self::apply_payload`].
     fn apply_if_light(&mut self, payload: &Bytes, blobs: &dyn Blobs) -> Result<Attempt, ApplyError> {
         self.apply_payload(payload, blobs).map(|applied| Attempt::Applied { applied, steps: 1 })
-    }
-
-    /// What a leader must read before it proposes a payload behind others. It does not block. The summary is set by this call.
-    fn foresee(&self, _next: &mut InFlight, _earlier: &[InFlight], _blobs: &dyn Blobs) -> Needs {
-        Needs::Blobs(Vec::new())
-    }
-
-    /// Tries a payload on a copy, behind others. `None` if it can be proposed as it is.
-    ///
-    /// # Errors
-    /// It needs a blob that is missing, and not known to be unreadable.
-    fn dry_run(
-        &self,
-        _payload: &Bytes,
-        _earlier: &[InFlight],
-        _unreadable: &Unreadable,
-        _blobs: &dyn Blobs,
-    ) -> BlobResult<Option<Screened>> {
-        Ok(None)
-    }
-
-    /// The amendment that lets the log entry at `index`, which is the next one, do without a blob. It gives up the lost neighbours
-    /// of that blob too. `None` if there is no such amendment yet.
-    fn amendment(
-        &self,
-        _index: u64,
-        _blob: BlobRef,
-        _lost: &BTreeSet<BlobRef>,
-        _blobs: &dyn Blobs,
-    ) -> Option<Amend> {
-        None
-    }
-
-    /// Whether a payload, from the amended one on, may be replayed without those entries although it was once applied with them.
-    /// That must change no other stream, and nothing that another shard has seen.
-    fn confines(&self, _amendment: &Amend, _payload: &Bytes) -> bool {
-        false
-    }
-
-    /// Removes the entries that a committed amendment gives up. Must be called just before the amended log entry is applied.
-    ///
-    /// # Errors
-    /// A blob is missing, and the machine must be dropped.
-    fn amend(&mut self, _amendment: &Amend, _blobs: &dyn Blobs) -> BlobResult<()> {
-        Ok(())
     }
 
     /// Applies the blank log entry with which a leader begins its term.
@@ -103,6 +57,11 @@ pub trait StateMachine: Any + Send + Sync {
         None
     }
 
+    /// Counts the payloads and terms since the machine was first sent a script, and is 0 before that.
+    fn position(&self) -> u64 {
+        0
+    }
+
     /// Increases whenever a key is changed or removed. Only differences are meaningful.
     fn changes(&self) -> u64 {
         0
@@ -111,85 +70,6 @@ pub trait StateMachine: Any + Send + Sync {
     fn key_count(&self) -> usize {
         0
     }
-
-    fn footprint(&self) -> Footprint {
-        Footprint::default()
-    }
-
-    /// The id that was issued last.
-    fn last_blob(&self) -> BlobId {
-        BlobId::default()
-    }
-
-    /// Passes every fresh blob to `take`, stream by stream. A blob that streams share is passed once for each.
-    ///
-    /// # Errors
-    /// The first of `take`.
-    fn fresh_blobs(&self, _take: &mut dyn FnMut(FreshBlob) -> io::Result<()>) -> io::Result<()> {
-        Ok(())
-    }
-
-    /// Drops fresh blobs up to an id, which the host must have written out. It takes a short time: if there may be more, it
-    /// returns the key to continue from. It does nothing if the machine has attached a slot image since that id was its last.
-    fn release_blobs(&mut self, _upto: BlobId, _from: Option<&StreamKey>) -> Option<StreamKey> {
-        None
-    }
-
-    fn roots(&self) -> Roots {
-        Roots::default()
-    }
-
-    /// `None` if the machine does not need the blob.
-    fn locate(&self, blob: BlobRef, blobs: &dyn Blobs) -> Option<BlobLocation> {
-        self.locate_all(&BTreeSet::from([blob]), blobs).into_iter().next()
-    }
-
-    /// The entries of those blobs that the machine needs. Neighbours are joined.
-    fn locate_all(&self, _wanted: &BTreeSet<BlobRef>, _blobs: &dyn Blobs) -> Vec<BlobLocation> {
-        Vec::new()
-    }
-
-    /// The keys that this machine has detached for a migration.
-    fn slot_image(&self, _id: u64) -> ImageLookup {
-        ImageLookup::NotYet
-    }
-
-    /// Provides the image that [`ApplyError::NeedsImage`] asked for. It is not replicated state until it is attached. A fork
-    /// keeps it.
-    fn offer_image(&mut self, _image: SlotImage) {}
-
-    /// Increases whenever the machine takes over blobs of another shard, with a slot image or a staged stream.
-    fn last_attach(&self) -> u64 {
-        0
-    }
-
-    /// What [`Self::last_attach`] will be once the image of this migration is attached.
-    fn attach_of(&self, migration: u64) -> u64 {
-        migration
-    }
-
-    /// The blobs of the stream that this attempt has staged, unless it is no longer staged.
-    fn staged_roots(&self, _attempt: u64) -> Option<Roots> {
-        None
-    }
-
-    /// The attempts whose staged streams a payload commits. The host must have their blobs first.
-    fn committed_by(&self, _payload: &Bytes) -> Vec<u64> {
-        Vec::new()
-    }
-}
-
-/// The keys of a migration, as the source's machine hands them to the target's on the same node.
-#[derive(Clone, Debug)]
-pub struct SlotImage(pub Arc<dyn Any + Send + Sync>);
-
-#[derive(Clone, Debug)]
-pub enum ImageLookup {
-    Found(SlotImage),
-    /// The machine has not detached the keys yet.
-    NotYet,
-    /// The migration has ended, so the target's log no longer has the entry that needs the image.
-    Released,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,7 +78,7 @@ pub enum ApplyError {
     Unknown(DecodeError),
     /// A part of the payload may have been applied, so the machine must be dropped.
     Missing(MissingBlob),
-    /// Nothing was applied. The host must call [`StateMachine::offer_image`] and try again.
+    /// Nothing was applied. The host must call [`Tiered::offer_image`] and try again.
     NeedsImage { source: ShardId, id: u64 },
 }
 
@@ -230,10 +110,10 @@ impl From<MissingBlob> for ApplyError {
 }
 
 pub enum Attempt {
-    /// It took about this many steps.
+    /// The payload took about this many steps.
     Applied { applied: Applied, steps: u64 },
     /// Nothing was applied. The host should fetch these blobs and try again.
-    Needs(Vec<BlobRef>),
+    PrefetchPlan(Vec<BlobRef>),
     /// Nothing was applied. The payload can be applied to a fork in the background, which then replaces the machine.
     Heavy,
 }
@@ -282,4 +162,22 @@ pub struct MachineKind {
     pub restore: fn(&mut Pieces<'_>) -> io::Result<Box<dyn StateMachine>>,
     /// The blocks that a section lists; `None` if the blob is no section.
     pub blocks_of: fn(&Bytes) -> Option<Vec<BlobRef>>,
+}
+
+/// Runs scripts for a leader, which proposes their writes in their place.
+pub trait ScriptRunner: Send + Sync {
+    /// Whether the payload needs [`Self::evaluate`].
+    fn has_scripts(&self, payload: &Bytes) -> bool;
+
+    /// Returns a payload that is valid only as the next one of this machine. It may block for as long as a script may run.
+    ///
+    /// # Errors
+    /// A blob is missing that is not known to be unreadable.
+    fn evaluate(
+        &self,
+        machine: &dyn StateMachine,
+        payload: &Bytes,
+        unreadable: &Unreadable,
+        blobs: &dyn Blobs,
+    ) -> BlobResult<Bytes>;
 }

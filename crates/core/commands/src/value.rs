@@ -1,7 +1,7 @@
 //! Values: strings, hashes, sets, sorted sets and lists. This file has what commands, queries and outcomes share.
 
 use bytes::Bytes;
-use rivermark_types::Score;
+use rivermark_types::{Score, StreamKey};
 
 use crate::codec::{wire_enum, wire_struct};
 
@@ -26,6 +26,10 @@ impl ValueType {
             Self::SortedSet => "zset",
             Self::List => "list",
         }
+    }
+
+    pub const fn has_blocking_pops(self) -> bool {
+        matches!(self, Self::List | Self::SortedSet)
     }
 
     /// Ignores case.
@@ -60,6 +64,94 @@ impl IndexRange {
     }
 }
 
+/// The front of a list is its left, and that of a sorted set has the lowest score.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    Front,
+    Back,
+}
+
+impl End {
+    /// The positions of up to `count` among so many items.
+    pub fn positions(self, count: u64, length: usize) -> std::ops::Range<usize> {
+        let count = count.min(length as u64) as usize;
+        if self == Self::Front { 0..count } else { length - count..length }
+    }
+}
+
+/// A place between two names of a sorted set, as `-`, `[name`, `(name` and `+` give it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NameBound {
+    Lowest,
+    Before(Bytes),
+    After(Bytes),
+    Highest,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NameRange {
+    pub min: NameBound,
+    pub max: NameBound,
+}
+
+/// Members of a sorted set. Ranks and offsets count in the direction of the read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Selection {
+    ByRank(IndexRange),
+    ByScore { range: ScoreRange, offset: u64, count: u64 },
+    ByName { range: NameRange, offset: u64, count: u64 },
+}
+
+/// The union, intersection or difference of sets. For a sorted set, the sources may be of both types.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Combination {
+    pub kind: ValueType,
+    pub operator: SetOperator,
+    /// At least one.
+    pub keys: Vec<StreamKey>,
+    /// A key without a weight has 1.
+    pub weights: Vec<Score>,
+    pub aggregate: Aggregate,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SetOperator {
+    Union,
+    Intersection,
+    Difference,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+/// One operation of BITFIELD.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BitField {
+    pub offset: u32,
+    /// From 1 to 64, and below 64 if it is unsigned.
+    pub width: u8,
+    pub is_signed: bool,
+    pub action: BitAction,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BitAction {
+    Get,
+    Set(i64, Overflow),
+    Increment(i64, Overflow),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overflow {
+    Wrap,
+    Saturate,
+    Fail,
+}
+
 /// The outcomes of commands on values that no command on streams has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ValueOutcome {
@@ -71,11 +163,18 @@ pub enum ValueOutcome {
     Scored(Vec<(Bytes, Score)>),
     /// ZPOPMIN without a count, whose array is flat in both protocols.
     Popped(Option<(Bytes, Score)>),
-    /// HSCAN and SSCAN. The cursor is 0 after the last page.
+    /// HSCAN, SSCAN and ZSCAN. The cursor is 0 after the last page.
     Page {
         cursor: u64,
         items: Vec<Bytes>,
     },
+    /// Like [`Self::Scored`], for fields and their values.
+    Pairs(Vec<(Bytes, Bytes)>),
+    Text(Bytes),
+    Integer(i64),
+    Nil,
+    /// An array whose items differ in type.
+    Mixed(Vec<Self>),
 }
 
 impl ValueOutcome {
@@ -83,10 +182,14 @@ impl ValueOutcome {
         match self {
             Self::Array(items) => items.iter().flatten().map(Bytes::len).sum(),
             Self::Set(items) | Self::Page { items, .. } => items.iter().map(Bytes::len).sum(),
-            Self::Map(pairs) => pairs.iter().map(|(field, value)| field.len() + value.len()).sum(),
+            Self::Map(pairs) | Self::Pairs(pairs) => {
+                pairs.iter().map(|(field, value)| field.len() + value.len()).sum()
+            }
             Self::Scored(members) => members.iter().map(|(name, _)| name.len()).sum(),
             Self::Popped(member) => member.as_ref().map_or(0, |(name, _)| name.len()),
-            Self::Score(_) => 0,
+            Self::Text(text) => text.len(),
+            Self::Mixed(items) => items.iter().map(Self::text_bytes).sum(),
+            Self::Score(_) | Self::Integer(_) | Self::Nil => 0,
         }
     }
 }
@@ -101,10 +204,25 @@ wire_enum! {
         4 => Scored(members),
         5 => Popped(member),
         6 => Page { cursor, items },
+        7 => Pairs(pairs),
+        8 => Text(text),
+        9 => Integer(value),
+        10 => Nil,
+        11 => Mixed(items),
     }
+    End { 0 => Front, 1 => Back }
+    NameBound { 0 => Lowest, 1 => Before(name), 2 => After(name), 3 => Highest }
+    Selection { 0 => ByRank(range), 1 => ByScore { range, offset, count }, 2 => ByName { range, offset, count } }
+    SetOperator { 0 => Union, 1 => Intersection, 2 => Difference }
+    Aggregate { 0 => Sum, 1 => Min, 2 => Max }
+    BitAction { 0 => Get, 1 => Set(value, overflow), 2 => Increment(by, overflow) }
+    Overflow { 0 => Wrap, 1 => Saturate, 2 => Fail }
 }
 
 wire_struct! {
     ScoreRange { min, max }
     IndexRange { start, stop }
+    NameRange { min, max }
+    Combination { kind, operator, keys, weights, aggregate }
+    BitField { offset, width, is_signed, action }
 }

@@ -44,6 +44,7 @@ pub fn write_outcome(outcome: Outcome, version: RedisVersion, writer: &mut Reply
         Outcome::Loss(loss) => writer.frame(&policy::loss(&loss)),
         Outcome::KeyType(kind) => writer.simple(kind.name()),
         Outcome::Value(outcome) => value::write(outcome, writer),
+        Outcome::Script(outcome) => writer.encoded(&outcome.reply),
         Outcome::Keys(keys) => write_keys(keys, writer),
         Outcome::ScanPage(page) => scan_page(page, writer),
         Outcome::KeyspaceCounts(counts) => {
@@ -57,16 +58,22 @@ pub fn write_outcome(outcome: Outcome, version: RedisVersion, writer: &mut Reply
         }
         Outcome::KeyVersions(versions) => {
             writer.array(versions.len());
-            versions.iter().for_each(|version| writer.unsigned(*version));
+            for version in &versions {
+                writer.unsigned(*version);
+            }
         }
         Outcome::Integers(values) => {
             writer.array(values.len());
-            values.iter().for_each(|value| writer.integer(*value));
+            for value in &values {
+                writer.integer(*value);
+            }
         }
         Outcome::Bytes(bytes) => writer.bulk(&bytes),
         Outcome::Transaction(outcomes) | Outcome::Posted { own: outcomes, .. } => {
             writer.array(outcomes.len());
-            outcomes.into_iter().for_each(|outcome| write_outcome(outcome, version, writer));
+            for outcome in outcomes {
+                write_outcome(outcome, version, writer);
+            }
         }
         Outcome::Waiting { .. } | Outcome::MoveWatermarks(_) | Outcome::PartialTrim(_) => {
             writer.error(&ReplyError::OutcomeUnknown)

@@ -176,12 +176,51 @@ reply_errors! {
     IncrementOfSeveral => "ERR INCR option supports a single increment-element pair",
     ScoreNotANumber => "ERR resulting score is not a number (NaN)",
     LimitWithRanks => "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
-    ByLexUnsupported => "ERR Rivermark does not have BYLEX: select by rank or with BYSCORE",
+    ScoresWithNames => "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
+    InvalidNameBound => "ERR min or max not valid string range item",
+    WeightNotAFloat => "ERR weight value is not a float",
+    InputKeyMissing(command) => "ERR at least 1 input key is needed for '{}' command",
+    NotAboveZero(what) => "ERR {} should be greater than 0",
+    OptionNegative(option) => "ERR {} can't be negative",
+    RankZero => "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
+    TooManyRepeats => "ERR value is out of range: a negative count may ask for at most 1000000 members",
+    TimeoutNotAFloat => "ERR timeout is not a float or out of range",
+    FieldNotAFloat => "ERR hash value is not a float",
+    IncrementNotFinite => "ERR value is NaN or Infinity",
+    SumNotFinite => "ERR increment would produce NaN or Infinity",
+    OffsetOutOfRange => "ERR offset is out of range",
+    StringTooLong => "ERR string exceeds maximum allowed size, which is 16711680 bytes together with its key: split it over several keys",
+    InvalidBitOffset => "ERR bit offset is not an integer or out of range",
+    InvalidBit => "ERR bit is not an integer or out of range",
+    InvalidBitFieldType => "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
+    InvalidOverflow => "ERR Invalid OVERFLOW type specified",
+    BitFieldReadOnly => "ERR BITFIELD_RO only supports the GET subcommand",
     IndexOutOfRange => "ERR index out of range",
 
     // Scripts.
     NoScript => "NOSCRIPT No matching script. Please use EVAL.",
-    UnknownScript(hash) => "ERR Rivermark runs only the lock scripts of known libraries, and {} is not one of them: use SET with NX or IFEQ, DELEX or MULTI instead",
+    /// The interpreter or the cluster has refused a script or a library.
+    ScriptInvalid(reason) => "ERR {}",
+    ScriptTooLarge => "ERR A script or library may have at most 1 MiB: pass data as arguments",
+    ScriptTimedOut => "ERR The script exceeded its time limit, and nothing was written: let it do less at once, or raise script-timeout-ms",
+    ScriptOutOfMemory => "ERR The script exceeded its memory limit, and nothing was written: let it do less at once, or raise script-max-memory",
+    ScriptOutputTooLarge => "ERR The writes and the reply of the script exceed 15 MiB, and nothing was written: let it do less at once",
+    ScriptReplyTooDeep => "ERR The reply of the script is circular or has more than 128 levels, and nothing was written: return a flatter table",
+    UnknownInScript(name) => "ERR Unknown Redis command called from script: '{}'",
+    WrongArityInScript => "ERR Wrong number of args calling Redis command from script",
+    NotAllowedInScript => "ERR This Redis command is not allowed from script",
+    WriteInReadOnlyScript => "ERR Write commands are not allowed from read-only scripts.",
+    ForbiddenInScript(reason) => "ERR ACL failure in script: {}",
+    ScriptNotReadOnly => "ERR Can not execute a script with write flag using *_ro command.",
+    NothingToKill => "NOTBUSY No scripts in execution can be killed: each ends by itself within script-timeout-ms",
+    NoFunction => "ERR Function not found",
+    NoLibrary => "ERR Library not found",
+    KeyCountNotAnInteger => "ERR Bad number of keys provided",
+    UnknownLoadOption(option) => "ERR Unknown option given: {}",
+    UnknownListOption(option) => "ERR Unknown argument {}",
+    LibraryNameMissing => "ERR library name argument was not given",
+    FunctionFlushMode => "ERR FUNCTION FLUSH only supports SYNC|ASYNC option",
+    RestorePolicy => "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
     KeyCountNegative => "ERR Number of keys can't be negative",
     KeyCountTooLarge => "ERR Number of keys can't be greater than number of args",
     LockArgumentsMissing => "ERR The lock script needs a key, a token and, unless it releases, a time in milliseconds",
@@ -312,8 +351,8 @@ reply_errors! {
     GetKeysInvalid => "ERR Invalid arguments specified for command",
     Moved(slot, address) => "MOVED {} {}",
     CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot",
+    CrossShard => "CROSSSLOT Keys in request don't hash to the same slot. Give them the same hash tag, as in {order}:new and {order}:done, or run the cluster with one shard: rivermark cluster reshard 1",
     /// Cross-shard operations need commands that some node does not support yet.
-    CrossShardUnsupported(reason) => "CROSSSLOT Keys of this request must belong to the same shard until all nodes are upgraded: {}",
     OutboxFull(shard) => "TRYAGAIN Too many transactions are waiting for shard {}, none of this one was applied",
     Displaced(key) => "ERR Both keys were created while the stream was being renamed. It is kept as '{}'",
     KeyReserved(shard) => "TRYAGAIN A stream that RENAME or COPY is moving from shard {} has not arrived in time, this command was not applied",
@@ -332,7 +371,7 @@ reply_errors! {
     ShuttingDown => "CLUSTERDOWN The node is shutting down, none of this command was applied",
     /// Proposed but not confirmed in time, so it may or may not have been applied.
     OutcomeUnknown => "TIMEOUT The command was not confirmed in time, it may or may not be applied",
-    /// The same for a cross-shard command, with the status of each shard.
+    /// An unknown outcome for a cross-shard command, with the status of each shard.
     PartlyApplied(shards) => "TIMEOUT The command was not confirmed in time, it may or may not be applied: {}",
     /// A bug or a damaged disk. The details are in the log.
     Internal(what) => "ERR internal error: {}",
@@ -343,6 +382,13 @@ impl ReplyError {
     pub fn code(&self) -> &'static str {
         let (wording, _) = self.wording();
         wording.split_once(' ').map_or(wording, |(code, _)| code)
+    }
+
+    /// The code of an encoded reply, if that is an error. One that a script has made up counts as `ERR`.
+    pub fn code_of_encoded(reply: &[u8]) -> Option<&'static str> {
+        let code = reply.strip_prefix(b"-")?.split(u8::is_ascii_whitespace).next()?;
+        let mut codes = Self::WORDINGS.iter().filter_map(|wording| wording.split(' ').next());
+        Some(codes.find(|known| known.as_bytes() == code).unwrap_or("ERR"))
     }
 
     /// Writes the error without the leading `-` and the line end.

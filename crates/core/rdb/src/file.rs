@@ -26,10 +26,10 @@ pub enum FileError {
     /// Reading failed.
     #[error("cannot be read: {0}")]
     Unreadable(io::Error),
-    /// It ends before its checksum.
+    /// The file ends before its checksum.
     #[error("is truncated or damaged: it ends in the middle of the data")]
     Truncated,
-    /// It violates the format.
+    /// The file violates the format.
     #[error("is damaged before byte {offset}: {what} is invalid")]
     Damaged {
         /// The number of bytes read so far.
@@ -37,12 +37,12 @@ pub enum FileError {
         /// The invalid item.
         what: &'static str,
     },
-    /// It has a record whose length is unknown, so nothing after it can be read.
+    /// The file has a record whose length is unknown, so nothing after it can be read.
     #[error("has a record of type {kind} at byte {offset}, which this release does not support")]
     UnknownType {
         /// Where the record begins.
         offset: u64,
-        /// Its first byte.
+        /// The record's first byte.
         kind: u8,
     },
     /// Valkey saved it while it held only some keys of a slot.
@@ -60,6 +60,7 @@ pub struct FileInfo {
     pub saved: Option<UnixMillis>,
     /// Whether a cluster node saved it. Redis before 7.4 does not record that.
     pub is_from_cluster: bool,
+    pub has_functions: bool,
 }
 
 /// A key of a file.
@@ -67,11 +68,9 @@ pub struct FileInfo {
 pub struct Record {
     /// The number of its database.
     pub database: u64,
-    /// Its name.
     pub key: Vec<u8>,
     /// When it expires.
     pub deadline: Option<UnixMillis>,
-    /// Its value.
     pub value: Value,
 }
 
@@ -173,12 +172,15 @@ impl<R: BufRead> Scanner<R> {
                 }
                 [252] => self.deadline = self.reader.time()?,
                 [250] => self.auxiliary_field()?,
-                // Sizes of tables, eviction statistics, data of modules, and functions.
+                // Sizes of tables, eviction statistics, and data of modules.
                 [251] => self.skip(&[Length, Length])?,
                 [249] => self.skip(&[Bytes(1)])?,
                 [248] => self.skip(&[Length])?,
                 [247] => self.skip(&[Length, ModuleData])?,
-                [245] => self.skip(&[String])?,
+                [245] => {
+                    self.info.has_functions = true;
+                    self.skip(&[String])?;
+                }
                 [244] => {
                     self.info.is_from_cluster = true;
                     self.skip(&[Length, Length, Length])?;
@@ -186,8 +188,11 @@ impl<R: BufRead> Scanner<R> {
                 [243] if is_valkey => return Err(ScanError::Refused(FileError::SlotImport)),
                 [243] => self.skip(&[Each(&[Bytes(4), ModuleData])])?,
                 [242] if !is_valkey => {
-                    let (id, fields) = (self.reader.length()?, self.reader.length()?);
-                    (0..fields).try_for_each(|_| self.reader.skip_string())?;
+                    let id = self.reader.length()?;
+                    let fields = self.reader.length()?;
+                    for _ in 0..fields {
+                        self.reader.skip_string()?;
+                    }
                     self.templates.insert(id, fields);
                 }
                 [kind] => visit(self.record(kind)?),
@@ -200,7 +205,8 @@ impl<R: BufRead> Scanner<R> {
     }
 
     fn auxiliary_field(&mut self) -> Result<(), ScanError> {
-        let (name, value) = (self.reader.string()?, self.reader.string()?);
+        let name = self.reader.string()?;
+        let value = self.reader.string()?;
         match &name[..] {
             b"ctime" => {
                 let seconds = str::from_utf8(&value).ok().and_then(|text| text.parse::<u64>().ok());
@@ -229,11 +235,13 @@ impl<R: BufRead> Scanner<R> {
     }
 
     fn stream(&mut self, encoding: Encoding) -> Result<Stream<'static, NodeLocation>, Error> {
-        let (mut nodes, mut last) = (Vec::new(), EntryId::MIN);
+        let mut nodes = Vec::new();
+        let mut last = EntryId::MIN;
         for _ in 0..self.reader.count(2)? {
             let offset = self.reader.offset();
             let node = read_node(&mut self.reader)?;
-            let (mut first, mut live) = (None, 0);
+            let mut first = None;
+            let mut live = 0;
             for entry in node.entries()? {
                 let entry = entry?;
                 if entry.is_deleted {
@@ -242,7 +250,9 @@ impl<R: BufRead> Scanner<R> {
                 if entry.id <= last {
                     return Err(Error::Malformed("the order of a stream's entries"));
                 }
-                (first, last, live) = (first.or(Some(entry.id)), entry.id, live + 1);
+                first = first.or(Some(entry.id));
+                last = entry.id;
+                live += 1;
             }
             let bytes = u32::try_from(self.reader.offset() - offset).map_err(|_| Error::TooLarge)?;
             nodes.extend(first.map(|first| NodeLocation { offset, bytes, live, first, last }));

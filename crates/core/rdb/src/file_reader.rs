@@ -84,7 +84,8 @@ impl<R: BufRead> Reader<'static> for FileReader<R> {
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
-        let (mut array, mut filled) = ([0; N], 0);
+        let mut array = [0; N];
+        let mut filled = 0;
         self.consume(N as u64, |chunk| {
             array[filled..filled + chunk.len()].copy_from_slice(chunk);
             filled += chunk.len();

@@ -34,15 +34,22 @@ pub(crate) enum Encoding {
 /// An unknown newer version is accepted: most versions change other types than streams, and a new encoding gets its own
 /// type byte. A checksum of 0 means none, as in Redis 8.6 and later.
 pub(crate) fn split_payload(payload: &[u8]) -> Result<(Encoding, &[u8]), Error> {
+    let (value, version) = split_footer(payload)?;
+    let (&kind, value) = value.split_first().ok_or(Error::InvalidFooter)?;
+    Ok((encoding(kind, version)?, value))
+}
+
+/// Returns what precedes a valid footer, and its version.
+pub(crate) fn split_footer(payload: &[u8]) -> Result<(&[u8], u16), Error> {
     let (checksummed, checksum) = payload.split_last_chunk::<CHECKSUM_BYTES>().ok_or(Error::InvalidFooter)?;
     let (value, version) = checksummed.split_last_chunk::<VERSION_BYTES>().ok_or(Error::InvalidFooter)?;
-    let (version, checksum) = (u16::from_le_bytes(*version), u64::from_le_bytes(*checksum));
+    let version = u16::from_le_bytes(*version);
+    let checksum = u64::from_le_bytes(*checksum);
     let known = (1..=VERSION_MAX).contains(&version);
     if !known || (checksum != 0 && checksum != CHECKSUM.checksum(checksummed)) {
         return Err(Error::InvalidFooter);
     }
-    let (&kind, value) = value.split_first().ok_or(Error::InvalidFooter)?;
-    Ok((encoding(kind, version)?, value))
+    Ok((value, version))
 }
 
 pub(crate) fn encoding(kind: u8, version: u16) -> Result<Encoding, Error> {

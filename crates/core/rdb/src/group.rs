@@ -17,13 +17,11 @@ const TIME_BYTES: usize = size_of::<UnixMillis>();
 /// A consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group<'a> {
-    /// Its name.
     pub name: Cow<'a, [u8]>,
     /// The last id delivered.
     pub last_id: EntryId,
     /// How many entries it has read since the stream was created.
     pub entries_read: EntriesRead,
-    /// Its consumers.
     pub consumers: Vec<Consumer<'a>>,
     /// The pending entries that have an owner, sorted by id.
     pub pending: Vec<Pending>,
@@ -45,7 +43,6 @@ pub enum EntriesRead {
 /// A consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consumer<'a> {
-    /// Its name.
     pub name: Cow<'a, [u8]>,
     /// The time of its last attempted read or claim.
     pub seen_time: UnixMillis,
@@ -56,7 +53,6 @@ pub struct Consumer<'a> {
 /// A pending entry that a consumer owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// Its id.
     pub id: EntryId,
     /// The owner's index in the group's list of consumers.
     pub consumer: usize,
@@ -69,7 +65,6 @@ pub struct Pending {
 /// A pending entry that XNACK has released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Released {
-    /// Its id.
     pub id: EntryId,
     /// How often it was delivered.
     pub delivery_count: u64,
@@ -91,7 +86,8 @@ enum Owner {
 }
 
 pub(crate) fn read_group<'a>(reader: &mut impl Reader<'a>, encoding: Encoding) -> Result<Group<'a>, Error> {
-    let (name, last_id) = (reader.string()?, reader.id()?);
+    let name = reader.string()?;
+    let last_id = reader.id()?;
     let entries_read = match encoding {
         Encoding::Plain => EntriesRead::NotCounted,
         _ => match reader.length()? {
@@ -121,7 +117,8 @@ fn read_pel<'a>(reader: &mut impl Reader<'a>) -> Result<Vec<PelEntry>, Error> {
     let count = reader.count(ID_BYTES + TIME_BYTES + 1)?;
     let mut pel: Vec<PelEntry> = Vec::with_capacity(count);
     for _ in 0..count {
-        let (id, time) = (reader.raw_id()?, reader.time()?.unwrap_or_default());
+        let id = reader.raw_id()?;
+        let time = reader.time()?.unwrap_or_default();
         if pel.last().is_some_and(|last| last.id >= id) {
             return Err(Error::Malformed("the order of a group's pending entries"));
         }
@@ -136,7 +133,8 @@ fn read_consumer<'a>(
     number: usize,
     pel: &mut [PelEntry],
 ) -> Result<Consumer<'a>, Error> {
-    let (name, seen_time) = (reader.string()?, reader.time()?);
+    let name = reader.string()?;
+    let seen_time = reader.time()?;
     let active_time = if encoding >= Encoding::ActiveTimes { reader.time()? } else { seen_time };
     for _ in 0..reader.count(ID_BYTES)? {
         assign_owner(pel, reader.raw_id()?, Owner::Consumer(number))?;

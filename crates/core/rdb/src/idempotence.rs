@@ -25,16 +25,17 @@ pub struct Idempotence<'a> {
 /// A producer and its ids, each with the entry it stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Producer<'a> {
-    /// Its name.
     pub name: Cow<'a, [u8]>,
     /// Oldest first.
     pub ids: Vec<(Cow<'a, [u8]>, EntryId)>,
 }
 
 pub(crate) fn read_idempotence<'a>(reader: &mut impl Reader<'a>) -> Result<Idempotence<'a>, Error> {
-    let (duration_s, ids_max) = (reader.length()?, reader.length()?);
+    let duration_s = reader.length()?;
+    let ids_max = reader.length()?;
     let producers = (0..reader.count(2)?).map(|_| read_producer(reader)).collect::<Result<_, _>>()?;
-    let (added, duplicates) = (reader.length()?, reader.length()?);
+    let added = reader.length()?;
+    let duplicates = reader.length()?;
     Ok(Idempotence { duration_s, ids_max, producers, added, duplicates })
 }
 

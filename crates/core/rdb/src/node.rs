@@ -38,7 +38,6 @@ pub struct NodeEntries<'a> {
 /// An entry, live or not.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// Its id.
     pub id: EntryId,
     /// Whether the entry is a tombstone.
     pub is_deleted: bool,
@@ -69,7 +68,8 @@ impl Node<'_> {
     /// [`Error::Malformed`], which the iterator can also yield for each entry.
     pub fn entries(&self) -> Result<NodeEntries<'_>, Error> {
         let mut rest = contents(&self.listpack)?;
-        let (live, deleted) = (take_count(&mut rest)?, take_count(&mut rest)?);
+        let live = take_count(&mut rest)?;
+        let deleted = take_count(&mut rest)?;
         let count = take_count(&mut rest)?;
         let fields = Elements::take(&mut rest, count)?;
         take_number(&mut rest)?;
@@ -93,7 +93,8 @@ impl<'a> NodeEntries<'a> {
     fn take(&mut self) -> Result<Entry<'a>, Error> {
         let rest = &mut self.rest;
         let flags = take_number(rest)?;
-        let (ms, seq) = (take_number(rest)?, take_number(rest)?);
+        let ms = take_number(rest)?;
+        let seq = take_number(rest)?;
         let id =
             EntryId::new(self.node_id.ms.wrapping_add_signed(ms), self.node_id.seq.wrapping_add_signed(seq));
         let is_first = std::mem::take(&mut self.is_first);

@@ -53,7 +53,8 @@ pub(crate) trait Reader<'a> {
                 Ok(Cow::Owned(itoa::Buffer::new().format(number).as_bytes().to_vec()))
             }
             Prefix::Compressed => {
-                let (compressed, length) = (self.length()?, self.length()?);
+                let compressed = self.length()?;
+                let length = self.length()?;
                 let compressed = self.take(compressed)?;
                 let length = usize::try_from(length).map_err(|_| Error::TooLarge)?;
                 self.reserve(length)?;
@@ -146,6 +147,8 @@ pub(crate) fn id_of_key(key: [u8; 16]) -> EntryId {
 pub(crate) fn little_endian(bytes: &[u8]) -> i64 {
     let negative = bytes.last().is_some_and(|byte| byte >> 7 == 1);
     let mut all = if negative { [0xff; 8] } else { [0; 8] };
-    all.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
+    for (to, from) in all.iter_mut().zip(bytes) {
+        *to = *from;
+    }
     i64::from_le_bytes(all)
 }

@@ -75,7 +75,9 @@ pub(crate) fn skip<R: BufRead>(
             Part::TemplateValues => {
                 let fields =
                     templates.get(&reader.length()?).ok_or(Error::Malformed("a hash template's id"))?;
-                (0..*fields).try_for_each(|_| reader.skip_string())?;
+                for _ in 0..*fields {
+                    reader.skip_string()?;
+                }
             }
         }
     }
@@ -96,7 +98,8 @@ fn skip_module_data<R: BufRead>(reader: &mut FileReader<R>) -> Result<(), Error>
 }
 
 fn skip_array<R: BufRead>(reader: &mut FileReader<R>) -> Result<(), Error> {
-    let (count, has_insert_index) = (reader.length()?, reader.length()? != 0);
+    let count = reader.length()?;
+    let has_insert_index = reader.length()? != 0;
     if has_insert_index {
         reader.length()?;
     }

@@ -12,7 +12,7 @@ use crate::reader::{Reader, SliceReader, id_of_key};
 /// The stream in a payload. A stream in a file has the locations of its nodes instead of the nodes.
 #[derive(Clone, Debug)]
 pub struct Stream<'a, N = Node<'a>> {
-    /// Its entries.
+    /// The stream's entries.
     pub nodes: Vec<N>,
     /// The greatest id ever generated.
     pub last_id: EntryId,
@@ -22,7 +22,6 @@ pub struct Stream<'a, N = Node<'a>> {
     pub max_deleted_id: EntryId,
     /// The total number of entries ever added. Before Redis 7.0, the stream's length.
     pub entries_added: u64,
-    /// Its consumer groups.
     pub groups: Vec<Group<'a>>,
     /// `None` before Redis 8.6.
     pub idempotence: Option<Idempotence<'a>>,
@@ -48,8 +47,10 @@ pub(crate) fn read_after_nodes<'a, N>(
     nodes: Vec<N>,
     first_id: EntryId,
 ) -> Result<Stream<'a, N>, Error> {
-    let (length, last_id) = (reader.length()?, reader.id()?);
-    let (mut max_deleted_id, mut entries_added) = (EntryId::MIN, length);
+    let length = reader.length()?;
+    let last_id = reader.id()?;
+    let mut max_deleted_id = EntryId::MIN;
+    let mut entries_added = length;
     if encoding >= Encoding::Counters {
         // Skip the first id, which is derived from the entries.
         reader.id()?;

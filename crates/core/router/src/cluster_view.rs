@@ -227,7 +227,8 @@ fn leader_first<'t>(
 }
 
 pub(crate) fn endpoint(topology: &Topology, node: &Node, transport: Transport) -> Endpoint {
-    let (plain, tls) = (address::split(&node.resp_address), address::split(&node.resp_tls_address));
+    let plain = address::split(&node.resp_address);
+    let tls = address::split(&node.resp_tls_address);
     let (preferred, other) = match transport {
         Transport::Plain => (plain, tls),
         Transport::Tls => (tls, plain),
@@ -486,7 +487,8 @@ mod tests {
 
     #[test]
     fn before_bootstrap_views_are_empty_and_the_state_is_fail() {
-        let (topology, observation) = (Topology::default(), observe(1, &[], &[]));
+        let topology = Topology::default();
+        let observation = observe(1, &[], &[]);
         assert_eq!(slots(&topology, &observation, Transport::Plain), []);
         assert_eq!(shards(&topology, &observation, Transport::Plain), []);
         assert_eq!(nodes(&topology, &observation, Transport::Plain), []);

@@ -20,8 +20,8 @@ pub use node_name::NodeName;
 pub use observation::Observation;
 pub use plan::{
     ApplyReport, GroupReadSequence, IncompleteWrite, Join, PartResult, Plan, TransactionPlan, Unroutable,
-    by_shard, colocated_keys, needs_new_plan, plan_command, plan_move, plan_query, plan_transaction,
-    route_of, sole_owner,
+    by_shard, colocated_keys, needs_new_plan, owner_of, plan_command, plan_move, plan_query,
+    plan_transaction, route_of, sole_owner,
 };
 pub use redirect::Redirect;
 pub use transport::Transport;

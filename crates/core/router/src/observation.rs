@@ -116,7 +116,7 @@ mod tests {
         check(&[], &[], 2);
         check(&[], &[2], 3);
         check(&[(1, 2)], &[2], 3);
-        // Its replica is moving away.
+        // The leader's replica is moving away.
         check(&[(1, 1)], &[], 1);
         check(&[(1, 9)], &[], 2);
         check(&[], &[2, 3, 4], 2);

@@ -9,23 +9,20 @@ mod outbox;
 pub(crate) mod route;
 mod sequence;
 pub(crate) mod streams;
-mod writes;
 
 use std::collections::BTreeSet;
 
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{CommandSpread, ReadBudget, XReadGroup};
+use rivermark_commands::command::{CommandSpread, MultiKeyWrite, ReadBudget, XReadGroup};
 use rivermark_commands::query::{GroupsExist, QuerySpread, Total, XRead};
 use rivermark_commands::{Command, Query};
 use rivermark_types::{ShardId, Slot, StreamKey};
 
-use join::Rule;
-
-pub use join::Join;
-pub use outbox::{TransactionPlan, colocated_keys, plan_move, plan_transaction};
-pub use route::{needs_new_plan, route_of};
-pub use sequence::GroupReadSequence;
-pub use writes::{ApplyReport, IncompleteWrite, PartResult};
+use self::join::Rule;
+pub use self::join::{ApplyReport, IncompleteWrite, Join, PartResult};
+pub use self::outbox::{TransactionPlan, colocated_keys, plan_move, plan_transaction};
+pub use self::route::{needs_new_plan, route_of};
+pub use self::sequence::GroupReadSequence;
 
 /// A request, split by shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +63,10 @@ pub fn plan_command(command: Command, topology: &Topology) -> Result<Plan<Comman
         CommandSpread::Delete(keys) => {
             Ok(join(by_shard(keys.iter().cloned(), topology)?, Command::Delete, |_| Rule::Sum))
         }
+        CommandSpread::Strings(pairs) => {
+            let part = |pairs| Command::MultiKey(Box::new(MultiKeyWrite::SetStrings(pairs)));
+            Ok(join(by_shard(pairs.iter().cloned(), topology)?, part, |_| Rule::AllDone { keys: Vec::new() }))
+        }
         CommandSpread::ReadGroup(read) => plan_group_read(read, topology),
         CommandSpread::Everywhere => {
             // A shard that is about to get its first slots must have the settings by then.
@@ -79,20 +80,26 @@ pub fn plan_command(command: Command, topology: &Topology) -> Result<Plan<Comman
 
 /// The shard that owns all keys of a command. `None` if there are several, or if it has no keys.
 pub fn sole_owner(command: &Command, topology: &Topology) -> Option<ShardId> {
+    owner_of(command.keys(), topology)
+}
+
+/// The shard that owns all of these keys. `None` if there are several, or no keys.
+pub fn owner_of<'a>(mut keys: impl Iterator<Item = &'a StreamKey>, topology: &Topology) -> Option<ShardId> {
     let owner = |key: &StreamKey| topology.shard_of(key.slot());
-    let mut keys = command.keys();
     keys.next().and_then(owner).filter(|first| keys.all(|key| owner(key) == Some(*first)))
 }
 
 /// A budget cannot be divided among shards beforehand.
 fn plan_group_read(read: &XReadGroup, topology: &Topology) -> Result<Plan<Command>, Unroutable> {
     let keys = read.streams.iter().map(|(key, _)| key.clone()).collect();
-    let (shares, budget) = (by_shard(read.streams.iter().cloned(), topology)?, read.budget);
+    let shares = by_shard(read.streams.iter().cloned(), topology)?;
+    let budget = read.budget;
     if shares.len() > 1 && budget != ReadBudget::UNLIMITED {
         return Err(Unroutable::CrossShard);
     }
     let part = |streams| {
-        let (group, consumer) = (read.group.clone(), read.consumer.clone());
+        let group = read.group.clone();
+        let consumer = read.consumer.clone();
         Command::XReadGroup(XReadGroup { group, consumer, streams, ..*read })
     };
     Ok(join(shares, part, |positions| Rule::Streams { positions, keys, budget }))

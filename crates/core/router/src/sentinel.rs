@@ -1,11 +1,11 @@
 //! Chooses the node that Sentinel clients see as the master.
 //!
 //! Any node can serve them, but clients listen to several sentinels and close their connections whenever one names
-//! another master. So all nodes name the leader of the metadata shard: they agree on it, it belongs to the majority,
-//! and it transfers leadership before it stops.
+//! another master. So all nodes name the leader of one shard: they agree on it, it belongs to the majority, and it transfers
+//! leadership before it stops.
 
-use rivermark_cluster::Topology;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_cluster::{Shard, Topology};
+use rivermark_types::{NodeId, ShardId, versions};
 
 use crate::cluster_view::{Endpoint, endpoint};
 use crate::observation::Observation;
@@ -39,13 +39,26 @@ pub fn master(
     if !has_quorum(topology, observation) {
         return find(previous);
     }
-    let leader = topology.shard(ShardId::METADATA).and_then(|shard| observation.leader_of(shard));
+    let leader = shard_of_master(topology).and_then(|shard| observation.leader_of(shard));
     let is_up = |node: &Endpoint| observation.is_reachable(node.node);
     find(leader.or(previous)).filter(is_up).or_else(|| sentinels(topology, transport).find(is_up))
 }
 
+/// The only stream shard, whose leader forwards no command, or else the metadata shard. Nodes of 0.4.0 always go by the latter, and
+/// all nodes must agree.
+fn shard_of_master(topology: &Topology) -> Option<&Shard> {
+    let mut owners = topology.slot_owners();
+    match (owners.next(), owners.next()) {
+        (Some(only), None) if topology.version() >= versions::SINGLE_SHARD => Some(only),
+        _ => topology.shard(ShardId::METADATA),
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use rivermark_cluster::command::Bootstrap;
+    use rivermark_cluster::{Command, Machine};
+
     use super::*;
     use crate::observation::fixtures::{cluster, cluster_with_tls_at, observe};
 
@@ -83,5 +96,23 @@ mod tests {
         assert_eq!((chosen.host.as_str(), chosen.port), ("10.0.0.3", 6380));
         assert_eq!(sentinels(&topology, Transport::Tls).count(), 1);
         assert_eq!(master(&topology, &observe(1, &[(0, 1)], &[3]), Transport::Tls, None), None);
+    }
+
+    #[test]
+    fn a_single_shard_prefers_the_first_node_and_its_leader_is_the_master() {
+        for (shards, version, preferred, expected) in [(1, 10, 1, 3), (1, 9, 2, 2), (2, 10, 2, 2)] {
+            let nodes = cluster(3, 1).nodes().values().cloned().collect();
+            let bootstrap = Bootstrap { cluster_id: 1, nodes, shards, replication: 3 };
+            let mut machine = Machine::new();
+            machine.apply(&Command::BootstrapAt { bootstrap, version });
+            let topology = machine.topology();
+            assert_eq!(topology.replicas(ShardId::new(1))[0], NodeId::new(preferred));
+            let chosen = master(&topology, &observe(1, &[(0, 2), (1, 3)], &[]), Transport::Plain, None);
+            assert_eq!(
+                chosen.expect("a master").node,
+                NodeId::new(expected),
+                "{shards} shards at version {version}"
+            );
+        }
     }
 }

@@ -4,18 +4,16 @@
 //! Each slice is a command that continues where the previous one stopped, and their outcomes are joined into that of
 //! the whole command. So shards keep no state for unfinished work, and nothing is left to clean up if the client or its
 //! node dies.
+//!
+//! Only its shard knows whether a trim is long. The shard stops such a trim, and [`finish_trim`] executes the rest.
 
+mod claiming;
 mod deletion;
-mod ordinary;
 
-use rivermark_cluster::versions;
-use rivermark_commands::command::{
-    ReadBudget, ReadProgress, References, Slice, Slicing, Trim, TrimPrecision, XAdd, XReadGroup, XTrim,
-};
+use rivermark_commands::command::{ReadProgress, Slice, Slicing, XReadGroup};
 use rivermark_commands::fields::EntriesBuilder;
 use rivermark_commands::outcome::{PartialTrim, StreamClaims, StreamEntries};
 use rivermark_commands::{Command, Outcome, Rejection};
-use rivermark_types::EntryId;
 
 use crate::plan::route::needs_new_plan;
 use crate::plan::streams::{joined, unclaimed};
@@ -44,34 +42,17 @@ pub enum SliceError<E> {
 /// [`SliceError`].
 pub async fn in_slices<E, F>(
     command: Command,
-    cluster_version: u32,
     propose: impl Fn(Command) -> F,
 ) -> Result<Outcome, SliceError<E>>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    let supports_slices = cluster_version >= versions::SLICES;
     let result = match command.slicing() {
-        Slicing::Claim(whole) => ordinary::claim(whole.clone(), propose).await,
-        Slicing::Ids if cluster_version >= versions::HISTORY => {
-            return deletion::delete(command, propose).await;
-        }
-        Slicing::Read(whole) if supports_slices => read(whole.clone(), propose).await,
-        Slicing::Read(whole @ XReadGroup { budget: ReadBudget::UNLIMITED, claim_min_idle_ms: None, .. }) => {
-            ordinary::read(whole.clone(), propose).await
-        }
-        // The shard itself stops a long trim.
-        Slicing::Add(_) | Slicing::Removal(Slice::Trim { .. }) if cluster_version >= versions::ACCOUNTS => {
-            propose(command).await
-        }
-        Slicing::Add(whole) if supports_slices => add(whole.clone(), propose).await,
-        Slicing::Removal(first) if supports_slices => return remove(first, None, propose).await,
-        Slicing::Removal(Slice::Trim { trim, .. }) if drops_without_limit(&trim.trim) => {
-            return ordinary::trim(trim, propose).await;
-        }
-        Slicing::Whole | Slicing::Ids | Slicing::Read(_) | Slicing::Add(_) | Slicing::Removal(_) => {
-            propose(command).await
-        }
+        Slicing::Whole => propose(command).await,
+        Slicing::Claim(whole) => claiming::claim(whole.clone(), propose).await,
+        Slicing::Read(whole) => finish_read(propose(begin_read(whole.clone())).await, propose).await,
+        Slicing::Ids => return deletion::delete(command, propose).await,
+        Slicing::Removal(first) => return remove(first, None, propose).await,
     };
     result.map_err(SliceError::FirstSlice)
 }
@@ -86,30 +67,24 @@ where
     partial.added.map(Outcome::EntryId).or(outcome)
 }
 
-fn drops_without_limit(trim: &Trim) -> bool {
-    trim.references == References::Drop
-        && matches!(trim.precision, TrimPrecision::Exact | TrimPrecision::Blocks { limit: Some(0) })
+/// The command with which an XREADGROUP begins: its first slice, or all of it. [`finish_read`] takes the outcome.
+pub fn begin_read(read: XReadGroup) -> Command {
+    let whole = Command::XReadGroup(read);
+    let Slicing::Read(read) = whole.slicing() else { return whole };
+    Command::Slice(Box::new(Slice::Read { read: read.clone(), progress: ReadProgress::START }))
 }
 
-async fn add<E, F>(mut whole: XAdd, propose: impl Fn(Command) -> F) -> Result<Outcome, E>
+/// Executes the slices that follow the first one through `propose`.
+///
+/// # Errors
+/// The first slice has failed.
+pub async fn finish_read<E, F>(
+    mut outcome: Result<Outcome, E>,
+    propose: impl Fn(Command) -> F,
+) -> Result<Outcome, E>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    let trim = whole.trim.take().map(|trim| XTrim { key: whole.key.clone(), trim });
-    let added = propose(Command::XAdd(whole)).await?;
-    if let (Outcome::EntryId(id), Some(trim)) = (&added, trim) {
-        let rest = Slice::Trim { trim, from: EntryId::MIN };
-        finish_trim(PartialTrim { added: Some(*id), removed: 0, rest }, propose).await;
-    }
-    Ok(added)
-}
-
-async fn read<E, F>(whole: XReadGroup, propose: impl Fn(Command) -> F) -> Result<Outcome, E>
-where
-    F: Future<Output = Result<Outcome, E>>,
-{
-    let first = Slice::Read { read: whole, progress: ReadProgress::START };
-    let mut outcome = propose(Command::Slice(Box::new(first))).await;
     if !matches!(outcome, Ok(Outcome::Unfinished { .. })) {
         return outcome;
     }
@@ -162,12 +137,14 @@ async fn remove<E, F>(
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    let (mut command, mut total, mut slices) =
-        (Command::Slice(Box::new(first)), earlier.unwrap_or(0), u32::from(earlier.is_some()));
+    let mut command = Command::Slice(Box::new(first));
+    let mut total = earlier.unwrap_or(0);
+    let mut slices = u32::from(earlier.is_some());
     loop {
         match propose(command).await {
             Ok(Outcome::Unfinished { removed, next, .. }) => {
-                (total, slices) = (total + removed, slices + 1);
+                total += removed;
+                slices += 1;
                 command =
                     if slices < REMOVAL_SLICES_MAX { Command::Slice(next) } else { last_removal(*next) };
             }
@@ -190,8 +167,7 @@ where
 fn last_removal(next: Slice) -> Command {
     match next {
         Slice::DeleteConsumer(target) => Command::XGroupDelConsumer(target),
-        Slice::Trim { trim, .. } => Command::XTrim(trim),
-        Slice::BoundedTrim { .. } | Slice::Flush { .. } | Slice::Read { .. } => {
+        Slice::Trim { .. } | Slice::BoundedTrim { .. } | Slice::Flush { .. } | Slice::Read { .. } => {
             Command::Slice(Box::new(next))
         }
     }

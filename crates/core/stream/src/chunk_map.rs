@@ -1,41 +1,55 @@
-//! An ordered map made of small sorted runs, which makes it cheap to clone.
+//! An ordered map whose clones share their memory: a B-tree with small sorted runs as leaves.
 //!
-//! A clone copies pointers to the runs, not the runs themselves; a shared run is copied when it is changed
-//! (`Arc::make_mut`). So a snapshot is a clone, and apply continues while it is written out. Appending at the
-//! end and removing at the front, the most frequent changes of streams and pending lists, touch only one run.
+//! A clone copies one pointer, and a change copies the shared nodes on its path (`Arc::make_mut`). So a snapshot is a clone, and so
+//! is the copy on which a leader runs scripts. Each subtree knows its size, so positions and ranks take logarithmic time. With `()`
+//! as its key, it is a list.
 //!
-//! Invariants: no run is empty; keys ascend within a run and from run to run; a run's key in the outer map is
-//! not above the run's first key, and is above every key of the previous run. Where runs are cut is not part
-//! of a map's value, since it depends on the order of changes.
+//! Invariants: no node is empty; all runs have the same depth; keys ascend; a subtree's `first` and `len` agree with its node. Where
+//! runs are cut is not part of a map's value, since it depends on the order of changes.
 
-use std::collections::BTreeMap;
-use std::ops::{Bound, Range};
+use std::ops::Range;
+use std::slice;
 use std::sync::Arc;
 
-/// The most items a run may hold.
-const RUN_MAX: usize = 64;
-/// A run with fewer items than this is joined with a neighbour if the result is not too long.
-const RUN_SHORT: usize = 16;
-/// The most items a joined run may have. This leaves room to grow before it splits again.
-const RUN_JOINED_MAX: usize = 48;
+/// The most items that a run may hold, and the most children of a branch.
+const NODE_MAX: usize = 64;
+
+/// A node with fewer is joined with a neighbour if the result is not too long.
+const NODE_SHORT: usize = 16;
+
+/// The most that a joined node may have. This leaves room to grow before it splits again.
+const NODE_JOINED_MAX: usize = 48;
+
 /// For how many more items a run gets room when one is inserted into it.
 const RUN_GROWTH: usize = 4;
 
-type Run<K, V> = Arc<Vec<(K, V)>>;
-
-/// `K` and `V` are cloned when a shared run is changed, so both should be cheap to clone.
+/// `K` and `V` are cloned when a shared node is changed, so both should be cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct ChunkMap<K, V> {
-    runs: BTreeMap<K, Run<K, V>>,
+    root: Option<Arc<Node<K, V>>>,
     len: usize,
+}
+
+#[derive(Clone, Debug)]
+enum Node<K, V> {
+    Run(Vec<(K, V)>),
+    Branch(Vec<Subtree<K, V>>),
+}
+
+#[derive(Clone, Debug)]
+struct Subtree<K, V> {
+    first: K,
+    len: usize,
+    node: Arc<Node<K, V>>,
 }
 
 impl<K, V> Default for ChunkMap<K, V> {
     fn default() -> Self {
-        Self { runs: BTreeMap::new(), len: 0 }
+        Self { root: None, len: 0 }
     }
 }
 
+/// Access by key.
 impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     pub fn len(&self) -> usize {
         self.len
@@ -46,11 +60,8 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     }
 
     pub fn get(&self, key: &K) -> Option<&V> {
-        // Most maps have one run, and most keys are recent. The last run is found much faster than a range.
-        let last = self.runs.last_key_value().filter(|(outer, _)| *outer <= key);
-        let (_, run) = last.or_else(|| self.runs.range(..=key).next_back())?;
-        let at = find(run, key).ok()?;
-        Some(&run[at].1)
+        let run = self.run_of(key)?;
+        Some(&run[find(run, key).ok()?].1)
     }
 
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
@@ -58,13 +69,14 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     }
 
     pub fn get_key_value_mut(&mut self, key: &K) -> Option<(&K, &mut V)> {
-        let run = if self.runs.last_key_value()?.0 <= key {
-            self.runs.last_entry()?.into_mut()
-        } else {
-            self.runs.range_mut(..=key).next_back()?.1
-        };
-        let at = find(run, key).ok()?;
-        let (key, value) = &mut Arc::make_mut(run)[at];
+        let mut node = self.root.as_mut()?;
+        while let Node::Branch(children) = &**node {
+            let index = child_of(children, key)?;
+            node = &mut Arc::make_mut(node).children_mut()[index].node;
+        }
+        let at = find(node.items(), key).ok()?;
+        let Node::Run(items) = Arc::make_mut(node) else { unreachable!("the loop ends at a run") };
+        let (key, value) = &mut items[at];
         Some((key, value))
     }
 
@@ -74,64 +86,39 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
 
     /// The item with the greatest key not above `key`.
     pub fn floor(&self, key: &K) -> Option<&(K, V)> {
-        // A run's outer key may be below its first key, so the item may be the last one of the previous run.
-        self.runs.range(..=key).rev().find_map(|(_, run)| {
-            let above = run.partition_point(|(k, _)| k <= key);
-            above.checked_sub(1).map(|at| &run[at])
-        })
+        let run = self.run_of(key)?;
+        run[..run.partition_point(|(own, _)| own <= key)].last()
     }
 
     /// The item with the lowest key above `key`.
     pub fn above(&self, key: &K) -> Option<&(K, V)> {
-        // Runs are not empty, so the item is in the key's run or is the first one of the next run.
-        let own = self.runs.range(..=key).next_back();
-        let within = own.and_then(|(_, run)| run.get(run.partition_point(|(k, _)| k <= key)));
-        within.or_else(|| {
-            let after = (Bound::Excluded(key), Bound::Unbounded);
-            self.runs.range(after).next().and_then(|(_, run)| run.first())
-        })
+        self.nth(self.count_up_to(key))
     }
 
     pub fn first(&self) -> Option<&(K, V)> {
-        self.runs.first_key_value().and_then(|(_, run)| run.first())
+        self.nth(0)
     }
 
     pub fn last(&self) -> Option<&(K, V)> {
-        self.runs.last_key_value().and_then(|(_, run)| run.last())
+        self.nth(self.len.checked_sub(1)?)
     }
 
     /// Changes the values that match the predicate. The runs without any stay shared with clones.
     pub fn change_where(&mut self, predicate: impl Fn(&V) -> bool, mut change: impl FnMut(&mut V)) {
-        for run in self.runs.values_mut().filter(|run| run.iter().any(|(_, value)| predicate(value))) {
-            let values = Arc::make_mut(run).iter_mut().map(|(_, value)| value);
-            values.filter(|value| predicate(value)).for_each(&mut change);
+        let keys: Vec<K> =
+            self.iter().filter(|(_, value)| predicate(value)).map(|(key, _)| key.clone()).collect();
+        for key in keys {
+            change(self.get_mut(&key).expect("the key was just found"));
         }
     }
 
     /// Sets the value of `key` and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        if self.last().is_none_or(|(last, _)| *last < key) {
-            self.append(key, value);
-            return None;
-        }
-        let Some((outer, run)) = self.runs.range_mut(..=&key).next_back() else {
-            self.insert_below_all(key, value);
-            return None;
-        };
-        match find(run, &key) {
-            Ok(at) => Some(std::mem::replace(&mut Arc::make_mut(run)[at].1, value)),
-            Err(at) => {
-                let items = Arc::make_mut(run);
-                // With doubling, most of the memory of a large keyspace would be spare capacity.
-                if items.len() == items.capacity() {
-                    items.reserve_exact(RUN_GROWTH);
-                }
-                items.insert(at, (key, value));
-                self.len += 1;
-                if run.len() > RUN_MAX {
-                    let outer = outer.clone();
-                    self.split(&outer);
-                }
+        let is_last = self.last().is_none_or(|(last, _)| *last < key);
+        match if is_last { Err(self.len) } else { self.search(&key) } {
+            Ok(_) => self.get_mut(&key).map(|old| std::mem::replace(old, value)),
+            Err(position) => {
+                self.insert_at(position, (key, value));
                 None
             }
         }
@@ -139,216 +126,462 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
         // Entries are mostly acknowledged in the order of their delivery.
-        if self.first()?.0 == *key {
-            return self.pop_first().map(|(_, value)| value);
-        }
-        let (outer, run) = self.runs.range_mut(..=key).next_back()?;
-        let at = find(run, key).ok()?;
-        let (_, value) = Arc::make_mut(run).remove(at);
-        self.len -= 1;
-        // Once is enough: a neighbour that becomes short later triggers its own check.
-        if run.len() == RUN_SHORT - 1 || run.is_empty() {
-            let outer = outer.clone();
-            self.rebalance(&outer);
-        }
-        Some(value)
+        let position = if self.first()?.0 == *key { 0 } else { self.search(key).ok()? };
+        Some(self.remove_at(position).1)
     }
 
     pub fn pop_first(&mut self) -> Option<(K, V)> {
-        let mut entry = self.runs.first_entry()?;
-        let item = Arc::make_mut(entry.get_mut()).remove(0);
-        self.len -= 1;
-        if entry.get().is_empty() {
-            entry.remove();
-        }
-        Some(item)
+        if self.is_empty() { None } else { Some(self.remove_at(0)) }
     }
 
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &(K, V)> {
-        self.runs.values().flat_map(|run| run.iter())
+    pub fn iter(&self) -> Iter<'_, K, V> {
+        self.at(0..self.len)
     }
 
     /// Items with `from <= key <= to`, in order; none if `from > to`.
-    pub fn range<'a>(&'a self, from: &'a K, to: &'a K) -> impl DoubleEndedIterator<Item = &'a (K, V)> {
-        // The run that may hold `from` has an outer key at or below it.
-        let lower = self.runs.range(..=from).next_back().map_or(from, |(outer, _)| outer);
-        self.runs.range(lower..=to.max(lower)).flat_map(move |(_, run)| {
-            let start = run.partition_point(|(key, _)| key < from);
-            let end = run.partition_point(|(key, _)| key <= to);
-            run[start..end.max(start)].iter()
-        })
+    pub fn range(&self, from: &K, to: &K) -> Iter<'_, K, V> {
+        self.at(self.rank(from)..self.count_up_to(to))
     }
 
     /// Items with `from <= key`, in order.
-    pub fn range_from<'a>(&'a self, from: &'a K) -> impl DoubleEndedIterator<Item = &'a (K, V)> {
-        let lower = self.runs.range(..=from).next_back().map_or(from, |(outer, _)| outer);
-        self.runs.range(lower..).flat_map(move |(_, run)| {
-            let start = run.partition_point(|(key, _)| key < from);
-            run[start..].iter()
-        })
+    pub fn range_from(&self, from: &K) -> Iter<'_, K, V> {
+        self.at(self.rank(from)..self.len)
     }
 
     /// Items with `from <= key < below`, in order.
-    pub fn between(&self, from: K, below: Option<K>) -> impl DoubleEndedIterator<Item = &(K, V)> {
-        let lower = self.runs.range(..=&from).next_back().map_or(&from, |(outer, _)| outer);
-        let upper = below.as_ref().map_or(Bound::Unbounded, |below| Bound::Included(below.max(lower)));
-        let runs = self.runs.range((Bound::Included(lower), upper)).map(|(_, run)| run);
-        // Only these are searched, so counting or skipping the items takes no look into the runs between them.
-        let (first, last) = (runs.clone().next(), runs.clone().next_back());
-        let start = first.map_or(0, |run| run.partition_point(|(key, _)| *key < from));
-        let end = last.zip(below).map(|(run, below)| run.partition_point(|(key, _)| *key < below));
-        runs.flat_map(move |run| {
-            let is = |edge: Option<&Run<K, V>>| edge.is_some_and(|edge| Arc::ptr_eq(edge, run));
-            let start = if is(first) { start } else { 0 };
-            run[start..end.filter(|_| is(last)).unwrap_or(run.len()).max(start)].iter()
-        })
+    pub fn between(&self, from: K, below: Option<K>) -> Iter<'_, K, V> {
+        self.at(self.rank(&from)..below.map_or(self.len, |below| self.rank(&below)))
     }
 
-    /// The items at these positions, which must exist. Whole runs are skipped, from the nearer end.
-    pub fn at(&self, positions: Range<usize>) -> Vec<&(K, V)> {
-        let behind = self.len - positions.end;
-        if positions.start <= behind {
-            return self.iter().skip(positions.start).take(positions.len()).collect();
+    /// How many keys are below this one.
+    pub fn rank(&self, key: &K) -> usize {
+        self.search(key).unwrap_or_else(|position| position)
+    }
+
+    /// How many keys are not above this one.
+    pub fn count_up_to(&self, key: &K) -> usize {
+        self.search(key).map_or_else(|position| position, |position| position + 1)
+    }
+
+    /// Like a slice's `binary_search`.
+    fn search(&self, key: &K) -> Result<usize, usize> {
+        let mut node = self.root.as_deref().ok_or(0_usize)?;
+        let mut before = 0;
+        while let Node::Branch(children) = node {
+            let index = child_of(children, key).ok_or(before)?;
+            before += total_len(&children[..index]);
+            node = &children[index].node;
         }
-        let mut items: Vec<_> = self.iter().rev().skip(behind).take(positions.len()).collect();
-        items.reverse();
-        items
+        find(node.items(), key).map(|at| before + at).map_err(|at| before + at)
     }
 
-    /// Like [`Self::range_from`], for a key that does not outlive the call.
-    pub fn iter_from(&self, from: K) -> impl Iterator<Item = &(K, V)> {
-        let lower = self.runs.range(..=&from).next_back().map_or(&from, |(outer, _)| outer).clone();
-        self.runs
-            .range(lower..)
-            .flat_map(move |(_, run)| run[run.partition_point(|(key, _)| *key < from)..].iter())
+    /// The only run that may hold the key.
+    fn run_of(&self, key: &K) -> Option<&[(K, V)]> {
+        let mut node = self.root.as_deref()?;
+        while let Node::Branch(children) = node {
+            node = &children[child_of(children, key)?].node;
+        }
+        Some(node.items())
+    }
+}
+
+/// Access by position.
+impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
+    pub fn nth(&self, position: usize) -> Option<&(K, V)> {
+        let (run, offset) = self.run_at(position)?;
+        run.items().get(offset)
+    }
+
+    /// The items at these positions, which must exist.
+    pub fn at(&self, positions: Range<usize>) -> Iter<'_, K, V> {
+        Iter { map: self, front: [].iter(), middle: positions, back: [].iter() }
+    }
+
+    /// The key must belong at this position.
+    pub fn insert_at(&mut self, position: usize, item: (K, V)) {
+        match &mut self.root {
+            None => self.root = Some(Arc::new(Node::Run(vec![item]))),
+            Some(root) => {
+                if let Some(upper) = Arc::make_mut(root).insert(position, self.len, item) {
+                    *root = Arc::new(Node::Branch(vec![Subtree::of(Arc::clone(root)), upper]));
+                }
+            }
+        }
+        self.len += 1;
+    }
+
+    /// # Panics
+    /// If there is no such position.
+    pub fn remove_at(&mut self, position: usize) -> (K, V) {
+        let root = self.root.as_mut().expect("the position exists");
+        let item = Arc::make_mut(root).remove(position, self.len);
+        self.len -= 1;
+        while let Node::Branch(children) = &**root
+            && let [only] = &children[..]
+        {
+            *root = Arc::clone(&only.node);
+        }
+        if self.len == 0 {
+            self.root = None;
+        }
+        item
+    }
+
+    /// A long range takes time for each run that stays, and none for its items.
+    pub fn remove_range(&mut self, positions: Range<usize>) {
+        if positions.len() * NODE_MAX <= self.len.max(NODE_MAX * NODE_SHORT) {
+            for position in positions.rev() {
+                self.remove_at(position);
+            }
+            return;
+        }
+        let mut kept = Builder::default();
+        kept.copy(self, 0..positions.start);
+        kept.copy(self, positions.end..self.len);
+        *self = kept.finish();
+    }
+
+    /// Also returns the position within the run.
+    fn run_at(&self, mut position: usize) -> Option<(&Arc<Node<K, V>>, usize)> {
+        let mut node = self.root.as_ref().filter(|_| position < self.len)?;
+        let mut len = self.len;
+        while let Node::Branch(children) = &**node {
+            let (index, offset) = child_at(children, position, len);
+            position = offset;
+            len = children[index].len;
+            node = &children[index].node;
+        }
+        Some((node, position))
+    }
+}
+
+/// Work on whole maps.
+impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
+    /// The keys must ascend.
+    pub fn from_sorted(items: impl Iterator<Item = (K, V)>) -> Self {
+        let mut builder = Builder::default();
+        for item in items {
+            builder.push(item);
+        }
+        builder.finish()
     }
 
     /// Removes the items whose keys match the predicate. A run is copied only if some of its keys match and others do not.
     pub fn extract(&mut self, predicate: impl Fn(&K) -> bool) -> Self {
-        let mut extracted = Self::default();
-        for run in std::mem::take(self).runs.into_values() {
-            match run.iter().filter(|(key, _)| predicate(key)).count() {
-                0 => self.append_run(run),
-                matching if matching == run.len() => extracted.append_run(run),
-                _ => {
-                    for (key, value) in Arc::unwrap_or_clone(run) {
-                        if predicate(&key) { extracted.append(key, value) } else { self.append(key, value) }
-                    }
-                }
-            }
+        let mut kept = Builder::default();
+        let mut extracted = Builder::default();
+        let mut start = 0;
+        while let Some((first, _)) = self.nth(start) {
+            let matches = predicate(first);
+            let end =
+                start + self.at(start..self.len).take_while(|(key, _)| predicate(key) == matches).count();
+            let target = if matches { &mut extracted } else { &mut kept };
+            target.copy(self, start..end);
+            start = end;
         }
-        extracted
+        *self = kept.finish();
+        extracted.finish()
     }
 
     /// Adds the items of a map that has none of these keys. A run is copied only if keys of the other map lie within it.
     pub fn merge(&mut self, other: &Self) {
-        let own = std::mem::take(self);
-        // For each map, its remaining runs and the position in the first of them.
-        let mut sides = [(own.runs.values().peekable(), 0), (other.runs.values().peekable(), 0)];
-        loop {
-            let [left, right] =
-                sides.each_mut().map(|(runs, at)| runs.peek().copied().map(|run| &run[*at].0));
-            let is_left = right.is_none_or(|right| left.is_some_and(|left| left < right));
-            let ((runs, at), limit) = if is_left { (&mut sides[0], right) } else { (&mut sides[1], left) };
-            let Some(run) = runs.peek().copied() else { return };
-            let end = run.partition_point(|(key, _)| limit.is_none_or(|limit| key <= limit));
-            if end - *at == run.len() {
-                self.append_run(Arc::clone(run));
-            } else {
-                run[*at..end].iter().for_each(|(key, value)| self.append(key.clone(), value.clone()));
-            }
-            *at = end % run.len();
-            runs.next_if(|_| end == run.len());
+        let mut merged = Builder::default();
+        // Each map, with the number of its items that are copied.
+        let mut sides = [(&*self, 0), (other, 0)];
+        while sides.iter().any(|(map, copied)| *copied < map.len) {
+            let [(map, start), (waiting, next)] = sides;
+            let end = waiting.nth(next).map_or(map.len, |(key, _)| map.count_up_to(key));
+            merged.copy(map, start..end);
+            sides = [(waiting, next), (map, end)];
         }
-    }
-
-    fn append_run(&mut self, run: Run<K, V>) {
-        self.len += run.len();
-        self.runs.insert(run[0].0.clone(), run);
-    }
-
-    fn append(&mut self, key: K, value: V) {
-        self.len += 1;
-        if let Some(mut entry) = self.runs.last_entry()
-            && entry.get().len() < RUN_MAX
-        {
-            Arc::make_mut(entry.get_mut()).push((key, value));
-            return;
-        }
-        self.runs.insert(key.clone(), Arc::new(vec![(key, value)]));
-    }
-
-    fn insert_below_all(&mut self, key: K, value: V) {
-        self.len += 1;
-        match self.runs.pop_first() {
-            Some((_, mut run)) if run.len() < RUN_MAX => {
-                Arc::make_mut(&mut run).insert(0, (key.clone(), value));
-                self.runs.insert(key, run);
-            }
-            full => {
-                self.runs.extend(full);
-                self.runs.insert(key.clone(), Arc::new(vec![(key, value)]));
-            }
-        }
-    }
-
-    fn split(&mut self, outer: &K) {
-        let run = Arc::make_mut(self.runs.get_mut(outer).expect("the caller found the run"));
-        let upper = run.split_off(run.len() / 2);
-        run.shrink_to(run.len() + RUN_GROWTH);
-        self.runs.insert(upper[0].0.clone(), Arc::new(upper));
-    }
-
-    /// Drops an empty run, or joins a short one with a neighbour.
-    fn rebalance(&mut self, outer: &K) {
-        if self.runs[outer].is_empty() {
-            self.runs.remove(outer);
-            return;
-        }
-        let before = self.runs.range(..outer).next_back().map(|(before, _)| before.clone());
-        let joined = before.is_some_and(|before| self.join_next(&before));
-        if !joined {
-            self.join_next(outer);
-        }
-    }
-
-    /// Joins a run with the next one if the result is not too long. Returns whether it did.
-    fn join_next(&mut self, outer: &K) -> bool {
-        let mut runs = self.runs.range(outer..);
-        let (Some((_, run)), Some((next, next_run))) = (runs.next(), runs.next()) else { return false };
-        if run.len() + next_run.len() > RUN_JOINED_MAX {
-            return false;
-        }
-        let next = next.clone();
-        let joined = self.runs.remove(&next).expect("the run was just found");
-        let run = self.runs.get_mut(outer).expect("the run was just found");
-        Arc::make_mut(run).extend(joined.iter().cloned());
-        true
+        *self = merged.finish();
     }
 
     /// Whether the invariants hold; for tests and [`crate::invariants`].
     pub fn is_valid(&self) -> bool {
-        let ascending = self.iter().map(|(key, _)| key).is_sorted_by(|a, b| a < b);
-        let outer_fits =
-            self.runs.iter().all(|(outer, run)| run.first().is_some_and(|(key, _)| outer <= key));
-        let mut runs = self.runs.iter().peekable();
-        let mut apart = true;
-        while let Some((_, run)) = runs.next() {
-            if let (Some((last, _)), Some((next, _))) = (run.last(), runs.peek()) {
-                apart &= last < *next;
+        self.root.as_ref().map_or(self.len == 0, |root| root.is_valid() && root.len() == self.len)
+            && self.iter().map(|(key, _)| key).is_sorted_by(|a, b| a < b)
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> Node<K, V> {
+    /// `len` is the node's. Returns its upper part if it has become too long.
+    fn insert(&mut self, position: usize, len: usize, item: (K, V)) -> Option<Subtree<K, V>> {
+        let upper = match self {
+            Self::Run(items) => Self::Run(insert_or_split(items, position, item)?),
+            Self::Branch(children) => {
+                let (index, offset) = child_at(children, position, len);
+                let child = &mut children[index];
+                if offset == 0 {
+                    child.first = item.0.clone();
+                }
+                let upper = Arc::make_mut(&mut child.node).insert(offset, child.len, item);
+                child.len += 1;
+                let upper = upper?;
+                child.len -= upper.len;
+                Self::Branch(insert_or_split(children, index + 1, upper)?)
             }
+        };
+        Some(Subtree::of(Arc::new(upper)))
+    }
+
+    /// `len` is the node's. Its parent must drop it if it has become empty.
+    fn remove(&mut self, position: usize, len: usize) -> (K, V) {
+        let children = match self {
+            Self::Run(items) => return items.remove(position),
+            Self::Branch(children) => children,
+        };
+        let (index, offset) = child_at(children, position, len);
+        let child = &mut children[index];
+        let item = Arc::make_mut(&mut child.node).remove(offset, child.len);
+        child.len -= 1;
+        if child.len == 0 {
+            children.remove(index);
+            return item;
         }
-        let counted = self.runs.values().map(|run| run.len()).sum::<usize>() == self.len;
-        ascending && outer_fits && apart && counted && self.runs.values().all(|run| run.len() <= RUN_MAX)
+        if offset == 0 {
+            child.first = child.node.first_key().clone();
+        }
+        if child.node.width() < NODE_SHORT {
+            join_with_neighbour(children, index);
+        }
+        item
+    }
+
+    fn items(&self) -> &[(K, V)] {
+        let Self::Run(items) = self else { unreachable!("the caller has descended to a run") };
+        items
+    }
+
+    fn children_mut(&mut self) -> &mut Vec<Subtree<K, V>> {
+        let Self::Branch(children) = self else { unreachable!("the caller has seen a branch") };
+        children
+    }
+
+    fn first_key(&self) -> &K {
+        match self {
+            Self::Run(items) => &items[0].0,
+            Self::Branch(children) => &children[0].first,
+        }
+    }
+
+    fn width(&self) -> usize {
+        match self {
+            Self::Run(items) => items.len(),
+            Self::Branch(children) => children.len(),
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Self::Run(items) => items.len(),
+            Self::Branch(children) => total_len(children),
+        }
+    }
+
+    fn is_valid(&self) -> bool {
+        let agrees = |it: &Subtree<K, V>| {
+            it.node.is_valid() && it.len == it.node.len() && it.first == *it.node.first_key()
+        };
+        let children = if let Self::Branch(children) = self { &children[..] } else { &[] };
+        (1..=NODE_MAX).contains(&self.width()) && children.iter().all(agrees)
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> Subtree<K, V> {
+    fn of(node: Arc<Node<K, V>>) -> Self {
+        Self { first: node.first_key().clone(), len: node.len(), node }
     }
 }
 
 fn find<K: Ord, V>(run: &[(K, V)], key: &K) -> Result<usize, usize> {
-    run.binary_search_by(|(k, _)| k.cmp(key))
+    run.binary_search_by(|(own, _)| own.cmp(key))
 }
+
+fn total_len<K, V>(children: &[Subtree<K, V>]) -> usize {
+    children.iter().map(|child| child.len).sum()
+}
+
+/// `None` if the key is below all.
+fn child_of<K: Ord, V>(children: &[Subtree<K, V>], key: &K) -> Option<usize> {
+    // Most keys are recent ids.
+    if children.last()?.first <= *key {
+        return Some(children.len() - 1);
+    }
+    children.partition_point(|child| child.first <= *key).checked_sub(1)
+}
+
+/// The child that has a position, and the position within it. The search begins at the nearer end. `len` belongs to the last child.
+fn child_at<K, V>(children: &[Subtree<K, V>], position: usize, len: usize) -> (usize, usize) {
+    let mut index = 0;
+    let mut start = 0;
+    if position < len / 2 {
+        while start + children[index].len <= position {
+            start += children[index].len;
+            index += 1;
+        }
+    } else {
+        index = children.len() - 1;
+        start = len - children[index].len;
+        while start > position {
+            index -= 1;
+            start -= children[index].len;
+        }
+    }
+    (index, position - start)
+}
+
+/// Returns the upper part if the node was full. Growth at either end leaves full nodes behind.
+fn insert_or_split<T>(node: &mut Vec<T>, index: usize, new: T) -> Option<Vec<T>> {
+    if index == NODE_MAX {
+        return Some(vec![new]);
+    }
+    if index == 0 && node.len() == NODE_MAX {
+        return Some(std::mem::replace(node, vec![new]));
+    }
+    // With doubling, most of the memory of a large keyspace would be spare capacity.
+    if node.len() == node.capacity() && index < node.len() {
+        node.reserve_exact(RUN_GROWTH);
+    }
+    node.insert(index, new);
+    if node.len() <= NODE_MAX {
+        return None;
+    }
+    let upper = node.split_off(node.len() / 2);
+    node.shrink_to(node.len() + RUN_GROWTH);
+    Some(upper)
+}
+
+fn join_with_neighbour<K: Ord + Clone, V: Clone>(children: &mut Vec<Subtree<K, V>>, index: usize) {
+    let fits =
+        |upper: &usize| children[upper - 1].node.width() + children[*upper].node.width() <= NODE_JOINED_MAX;
+    let Some(index) = (index.max(1)..children.len().min(index + 2)).find(fits) else { return };
+    let upper = children.remove(index);
+    let lower = &mut children[index - 1];
+    lower.len += upper.len;
+    match (Arc::make_mut(&mut lower.node), Arc::unwrap_or_clone(upper.node)) {
+        (Node::Run(items), Node::Run(mut more)) => items.append(&mut more),
+        (branch, mut other) => branch.children_mut().append(other.children_mut()),
+    }
+}
+
+/// Builds a map from items and whole runs, which arrive in order.
+struct Builder<K, V> {
+    runs: Vec<Subtree<K, V>>,
+    open: Vec<(K, V)>,
+}
+
+impl<K, V> Default for Builder<K, V> {
+    fn default() -> Self {
+        Self { runs: Vec::new(), open: Vec::new() }
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> Builder<K, V> {
+    fn push(&mut self, item: (K, V)) {
+        self.open.push(item);
+        if self.open.len() == NODE_MAX {
+            self.close_run();
+        }
+    }
+
+    fn copy(&mut self, map: &ChunkMap<K, V>, mut positions: Range<usize>) {
+        while !positions.is_empty() {
+            let (run, offset) = map.run_at(positions.start).expect("the positions exist");
+            let items = &run.items()[offset..run.width().min(offset + positions.len())];
+            positions.start += items.len();
+            if items.len() == run.width() {
+                self.close_run();
+                self.runs.push(Subtree::of(Arc::clone(run)));
+            } else {
+                for item in items {
+                    self.push(item.clone());
+                }
+            }
+        }
+    }
+
+    fn close_run(&mut self) {
+        if !self.open.is_empty() {
+            self.runs.push(Subtree::of(Arc::new(Node::Run(std::mem::take(&mut self.open)))));
+        }
+    }
+
+    fn finish(mut self) -> ChunkMap<K, V> {
+        self.close_run();
+        let mut level = self.runs;
+        while level.len() > 1 {
+            level = level
+                .chunks(NODE_MAX)
+                .map(|children| Subtree::of(Arc::new(Node::Branch(children.to_vec()))))
+                .collect();
+        }
+        ChunkMap { len: total_len(&level), root: level.pop().map(|only| only.node) }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Iter<'a, K, V> {
+    map: &'a ChunkMap<K, V>,
+    front: slice::Iter<'a, (K, V)>,
+    /// The positions that are neither in `front` nor in `back`.
+    middle: Range<usize>,
+    back: slice::Iter<'a, (K, V)>,
+}
+
+impl<'a, K: Ord + Clone, V: Clone> Iter<'a, K, V> {
+    fn next_run(&mut self) -> Option<&'a (K, V)> {
+        if self.middle.is_empty() {
+            return self.back.next();
+        }
+        let (run, offset) = self.map.run_at(self.middle.start)?;
+        self.front = run.items()[offset..run.width().min(offset + self.middle.len())].iter();
+        self.middle.start += self.front.len();
+        self.front.next()
+    }
+
+    fn previous_run(&mut self) -> Option<&'a (K, V)> {
+        if self.middle.is_empty() {
+            return self.front.next_back();
+        }
+        let (run, offset) = self.map.run_at(self.middle.end - 1)?;
+        self.back = run.items()[(offset + 1).saturating_sub(self.middle.len())..=offset].iter();
+        self.middle.end -= self.back.len();
+        self.back.next_back()
+    }
+}
+
+impl<'a, K: Ord + Clone, V: Clone> Iterator for Iter<'a, K, V> {
+    type Item = &'a (K, V);
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.front.next().or_else(|| self.next_run())
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let len = self.front.len() + self.middle.len() + self.back.len();
+        (len, Some(len))
+    }
+
+    fn count(self) -> usize {
+        self.len()
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> DoubleEndedIterator for Iter<'_, K, V> {
+    #[inline]
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.back.next_back().or_else(|| self.previous_run())
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> ExactSizeIterator for Iter<'_, K, V> {}
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use proptest::prelude::*;
 
@@ -444,12 +677,13 @@ mod tests {
     #[test]
     fn extracting_and_merging_a_range_copies_only_the_runs_at_its_ends() {
         let mut map = ChunkMap::default();
-        (0..6400u32).for_each(|key| _ = map.insert(key, ()));
+        for key in 0..6400u32 {
+            map.insert(key, ());
+        }
         let before = map.clone();
         let extracted = map.extract(|key| (1000..5000).contains(key));
         map.merge(&extracted);
-        let is_shared = |run: &&Run<u32, ()>| map.runs.values().any(|own| Arc::ptr_eq(own, run));
-        assert_eq!(before.runs.values().filter(is_shared).count(), 98);
+        assert_eq!(shared_runs(&map, &before), 98);
     }
 
     #[test]
@@ -459,12 +693,12 @@ mod tests {
             for key in 0..6400u32 {
                 map.insert(key, ());
             }
-            assert_eq!(map.runs.len(), 100);
+            assert_eq!(runs(&map).len(), 100);
             for key in (0..6400).map(|step| step * stride % 6400).filter(|key| key % 16 != 0) {
                 map.remove(&key);
             }
             assert!(map.is_valid());
-            assert!(map.runs.len() <= 40, "{} runs for 400 items", map.runs.len());
+            assert!(runs(&map).len() <= 40, "{} runs for 400 items", runs(&map).len());
         }
     }
 
@@ -507,8 +741,7 @@ mod tests {
             let last = Counted(u64::MAX);
             let middle = key(items / 2);
             let ranged = compared(&mut || assert_eq!(map.range(&middle, &last).take(20).count(), 20));
-            // A range searches for both its ends in each run it touches, and twenty items span only a few
-            // runs.
+
             assert!(ranged <= 20 * logarithm, "{ranged} comparisons to range over {items}");
             let changed = compared(&mut || {
                 map.insert(key(items + 1), ());
@@ -516,5 +749,50 @@ mod tests {
             });
             assert!(changed <= 20 * logarithm, "{changed} comparisons to change {items}");
         }
+    }
+
+    fn runs<K: Ord + Clone, V: Clone>(map: &ChunkMap<K, V>) -> Vec<*const Node<K, V>> {
+        let starts =
+            (0..map.len).filter_map(|position| map.run_at(position)).filter(|(_, offset)| *offset == 0);
+        starts.map(|(run, _)| Arc::as_ptr(run)).collect()
+    }
+
+    fn shared_runs(one: &ChunkMap<u32, ()>, other: &ChunkMap<u32, ()>) -> usize {
+        let own = runs(one);
+        runs(other).iter().filter(|run| own.contains(run)).count()
+    }
+
+    #[test]
+    fn a_change_of_a_clone_copies_one_run() {
+        let map = ChunkMap::from_sorted((0..64_000).map(|key| (key, ())));
+        let mut clone = map.clone();
+        clone.remove(&30_000);
+        assert_eq!((shared_runs(&map, &clone), map.len(), clone.len()), (999, 64_000, 63_999));
+    }
+
+    #[test]
+    fn a_deep_tree_grows_and_shrinks_like_a_vector() {
+        let mut random = rivermark_types::Random::new(7);
+        let mut list = ChunkMap::default();
+        let mut model = Vec::new();
+        for step in 0..60_000_u32 {
+            let position = [0, model.len(), random.below(model.len() + 1)][random.below(3)];
+            if step % 5000 == 4999 {
+                let range = position..model.len().min(position + random.below(2000));
+                list.remove_range(range.clone());
+                model.drain(range);
+            } else if step < 20_000 || random.below(5) == 0 {
+                list.insert_at(position, ((), step));
+                model.insert(position, ((), step));
+            } else if !model.is_empty() {
+                let position = position.min(model.len() - 1);
+                assert_eq!(list.remove_at(position), model.remove(position));
+            }
+            if step % 1000 == 0 {
+                assert!(list.root.as_ref().is_none_or(|root| root.is_valid()));
+                assert!(list.iter().eq(&model) && list.iter().rev().eq(model.iter().rev()));
+            }
+        }
+        assert!(list.len() < 10);
     }
 }

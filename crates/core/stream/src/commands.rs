@@ -34,6 +34,8 @@ use rivermark_commands::{BlobResult, Tally, table};
 use rivermark_types::limits::{KEPT_JOBS_BYTES_MAX, KEPT_JOBS_BYTES_MAX_WHEN_SHORT, SLICE_ENTRIES};
 use rivermark_types::{BlobId, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
 
+use self::transaction::evaluated;
+use self::value::multi_key;
 use self::xtrim::TrimBudget;
 use crate::bounds::Bounds;
 use crate::cost;
@@ -41,11 +43,12 @@ use crate::effect::Effects;
 use crate::keyspace::object::wrong_type;
 use crate::keyspace::{Keyspace, StreamMut, Watchers};
 use crate::migration::MigrationState;
-use crate::needs::demand::Demands;
+use crate::needs::access::Accesses;
 use crate::outbox::CrossShardState;
 use crate::outbox::sharing::Sharing;
-use crate::queries::View;
+use crate::queries::{QuerySource, View};
 use crate::queues::QueueState;
+use crate::sizes::{steps_of_bytes, steps_of_records};
 use crate::stream::blob::BlobContext;
 use crate::stream::jobs::CopyLimits;
 use crate::version::Version;
@@ -77,6 +80,21 @@ pub(crate) struct Change<'a> {
 impl Change<'_> {
     pub fn version(&self) -> u32 {
         self.version.get(self.bounds)
+    }
+
+    /// For a query that is a step of a command.
+    pub fn view(&self) -> View<'_> {
+        View {
+            keyspace: self.keyspace,
+            cross_shard: self.cross_shard,
+            queues: self.queues,
+            bounds: self.bounds,
+            migration: self.migration,
+            settings: self.settings,
+            blobs: self.context.blobs,
+            now: self.stamp,
+            source: QuerySource::Transaction { version: self.version() },
+        }
     }
 
     /// Must be called whenever two streams may come to have the same blocks.
@@ -152,7 +170,7 @@ impl Change<'_> {
     pub fn expire(&mut self, key: &StreamKey) {
         if self.keyspace.object(key).is_some_and(|object| !object.is_alive_at(self.stamp)) {
             keys::remove(self, key);
-            queue::letters::deliver_freed(self);
+            queue::dead_letters::deliver_freed(self);
             self.tally.expired += 1;
         }
     }
@@ -167,7 +185,9 @@ impl Change<'_> {
 /// Applies one command. Neither before nor after it does any of its keys have a deadline at or before the stamp.
 pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> BlobResult<Outcome> {
     if change.keyspace.first_expired(change.stamp).is_some() {
-        command.keys().for_each(|key| change.expire(key));
+        for key in command.keys() {
+            change.expire(key);
+        }
     }
     if change.keyspace.has_values() && command.needs_streams() {
         let group = if let Command::XReadGroup(read) = command { Some(&read.group) } else { None };
@@ -176,7 +196,7 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> BlobResult<Ou
         }
     }
     let outcome = execute(change, command);
-    queue::letters::deliver_freed(change);
+    queue::dead_letters::deliver_freed(change);
     outcome
 }
 
@@ -186,68 +206,72 @@ table! {
         /// The estimated work, in [steps](crate::cost).
         pub(crate) fn steps(view: &View<'_>, command: &Command) -> u64;
         /// Adds the entries that it may read, so that cold ones can be fetched first.
-        pub(crate) fn demand<'a>(view: &View<'_>, demands: &mut Demands<'a>, command: &'a Command) -> ();
+        pub(crate) fn access<'a>(view: &View<'_>, accesses: &mut Accesses<'a>, command: &'a Command) -> ();
     }
     match command {
         Command::XAdd(it) =>
-            xadd::apply(change, it), it.trim.map_or(0, |trim| cost::of_trim(view, &it.key, &trim)), demands.on(&it.key).add(it);
+            xadd::apply(change, it), it.trim.map_or(0, |trim| cost::of_trim(view, &it.key, &trim)), accesses.on(&it.key).add(it);
         Command::XTrim(it) =>
-            xtrim::apply(change, it), cost::of_trim(view, &it.key, &it.trim), demands.on(&it.key).trim(&it.trim);
-        Command::XDel(it) => xdel::apply(change, it), it.ids.len() as u64, demands.on(&it.key).delete(&it.ids);
+            xtrim::apply(change, it), cost::of_trim(view, &it.key, &it.trim), accesses.on(&it.key).trim(&it.trim);
+        Command::XDel(it) => xdel::apply(change, it), it.ids.len() as u64, accesses.on(&it.key).delete(&it.ids);
         Command::XDelEx(it) =>
             xdelex::delete(change, it), cost::of_deletion(view, &it.key, &it.ids, it.references),
-            demands.on(&it.key).delete(&it.ids);
+            accesses.on(&it.key).delete(&it.ids);
         Command::XAckDel(it) =>
             xdelex::acknowledge(change, it), cost::of_deletion(view, &it.target.key, &it.ids, it.references),
-            demands.on(&it.target.key).delete(&it.ids);
-        Command::XSetId(it) => xsetid::apply(change, it), 1, demands.on(&it.key).set_last_id(it.last_id);
-        Command::XGroupCreate(it) => xgroup::create(change, it), 1, demands.on(&it.target.key).set_cursor(&it.start);
+            accesses.on(&it.target.key).delete(&it.ids);
+        Command::XSetId(it) => xsetid::apply(change, it), 1, accesses.on(&it.key).set_last_id(it.last_id);
+        Command::XGroupCreate(it) => xgroup::create(change, it), 1, accesses.on(&it.target.key).set_cursor(&it.start);
         Command::XGroupSetId(it) =>
-            xgroup::set_id(change, it), cost::of_ordered(view, &it.target), demands.on(&it.target.key).set_cursor(&it.start);
-        Command::XGroupDestroy(it) => Ok(xgroup::destroy(change, it)), 1, demands.on(&it.key).changes_groups = true;
+            xgroup::set_id(change, it), cost::of_ordered(view, &it.target), accesses.on(&it.target.key).set_cursor(&it.start);
+        Command::XGroupDestroy(it) => Ok(xgroup::destroy(change, it)), 1, accesses.on(&it.key).changes_groups = true;
         Command::XGroupCreateConsumer(it) => Ok(xgroup::create_consumer(change, it)), 1, ();
         Command::XGroupDelConsumer(it) =>
-            Ok(xgroup::delete_consumer(change, it)), cost::of_pending(view, it), demands.on(&it.key).changes_groups = true;
+            Ok(xgroup::delete_consumer(change, it)), cost::of_pending(view, it), accesses.on(&it.key).changes_groups = true;
         Command::XReadGroup(it) =>
-            xreadgroup::apply(change, it), cost::of_group_read(view, it, u64::MAX), demands.group_read(it, u64::MAX);
-        Command::XAck(it) => xack::apply(change, it), it.ids.len() as u64, demands.on(&it.target.key).acknowledge(&it.ids);
-        Command::XClaim(it) => xclaim::apply(change, it), it.ids.len() as u64, demands.on(&it.target.key).claim(it);
+            xreadgroup::apply(change, it), cost::of_group_read(view, it, u64::MAX), accesses.group_read(it, u64::MAX);
+        Command::XAck(it) => xack::apply(change, it), it.ids.len() as u64, accesses.on(&it.target.key).acknowledge(&it.ids);
+        Command::XClaim(it) => xclaim::apply(change, it), it.ids.len() as u64, accesses.on(&it.target.key).claim(it);
         Command::XAutoClaim(it) =>
-            xautoclaim::apply(change, it), it.count.min(cost::of_pending(view, &it.target)), xautoclaim::demand(demands, it);
+            xautoclaim::apply(change, it), it.count.min(cost::of_pending(view, &it.target)), xautoclaim::access(accesses, it);
         Command::XNack(it) =>
-            xnack::apply(change, it), it.ids.len() as u64, demands.on(&it.target.key).fail(&it.target.group, &it.ids);
+            xnack::apply(change, it), it.ids.len() as u64, accesses.on(&it.target.key).fail(&it.target.group, &it.ids);
         Command::XCfgSet(it) => Ok(xcfgset::configure(change, it)), 1, ();
-        Command::XIdmpRecord(it) => xcfgset::record(change, it), 1, demands.on(&it.key).ids.push(from_ref(&it.entry));
-        Command::XDelDamaged(it) => damaged::delete(change, it), cost::of_all_pending(view, &it.key), demands.is_unknown = true;
-        Command::Value(it) => value::apply(change, it), value::steps(view, it), value::demand(demands, it);
+        Command::XIdmpRecord(it) => xcfgset::record(change, it), 1, accesses.on(&it.key).ids.push(from_ref(&it.entry));
+        Command::XDelDamaged(it) => damaged::delete(change, it), cost::of_all_pending(view, &it.key), accesses.is_unknown = true;
+        Command::Value(it) => value::apply(change, it), value::steps(view, it), value::access(accesses, it);
+        Command::MultiKey(it) => multi_key::apply(change, it), multi_key::steps(view, it), multi_key::access(accesses, it);
+        // Only a message of another shard could bring one here, and no router posts such a message.
+        Command::Script(_) => Ok(Outcome::Rejected(Rejection::ScriptCrossesShards { first_key: None })), 1, ();
+        Command::Evaluated(it) => evaluated::apply(change, it), evaluated::steps(view, it), evaluated::access(view, accesses, it);
         Command::Lock(it) => Ok(value::lock::apply(change, it).unwrap_or_else(Outcome::Rejected)), it.keys.len() as u64, ();
-        Command::Rename(it) => Ok(rename::rename(change, it)), 1, demands.replaced.push(&it.to);
-        Command::Copy(it) => Ok(rename::copy(change, it)), 1, demands.replaced.push(&it.to);
-        Command::Restore(it) => Ok(rename::restore(change, it)), 1, ();
-        Command::Load(it) => load::apply(change, it), 1, demands.on(&it.key).load(it);
-        Command::Merge(it) => merge::apply(change, it), SLICE_ENTRIES, demands.is_unknown = true;
+        Command::Rename(it) => Ok(rename::rename(change, it)), 1, accesses.replaced.push(&it.to);
+        Command::Copy(it) => Ok(rename::copy(change, it)), 1, accesses.replaced.push(&it.to);
+        Command::Restore(it) => Ok(rename::restore(change, it)), steps_of_records(it.payload.len()), ();
+        Command::Load(it) => load::apply(change, it), 1, accesses.on(&it.key).load(it);
+        Command::Merge(it) => merge::apply(change, it), SLICE_ENTRIES, accesses.is_unknown = true;
         Command::Delete(keys) => Ok(keys::delete(change, keys)), keys.len() as u64, ();
         Command::Expire(it) => Ok(expire::expire(change, it)), 1, ();
         Command::Persist(key) => Ok(expire::persist(change, key)), 1, ();
         Command::FlushDatabase(it) => Ok(keys::flush_database(change, *it)), cost::of_flush(view, *it), ();
         Command::FlushAll => Ok(keys::flush_all(change)), 1, ();
         // The sizes of blocks may change.
-        Command::Configure(it) => { *change.settings = *it; Ok(Outcome::Done) }, 1, demands.is_unknown = true;
+        Command::Configure(it) => { *change.settings = *it; Ok(Outcome::Done) }, 1, accesses.is_unknown = true;
         Command::Bound(it) => { change.bounds.set(it, change.stamp); Ok(Outcome::Done) }, 1, ();
         Command::Refused(first, last) => Ok(Outcome::Rejected(Rejection::EntriesDamaged(*first, *last))), 1, ();
-        Command::Amend(it) => damaged::rewind(change, it), 1, demands.is_unknown = true;
-        Command::Erase(it) => erase::apply(change, it), it.blocks.len() as u64, demands.is_unknown = true;
-        // It may visit every block and every group.
-        Command::Version(it) => version::raise_version(change, *it), cost::of_bytes(view.keyspace.memory_bytes()), ();
-        Command::ResetTime(it) => Ok(expire::reset_time::apply(change, *it)), cost::of_bytes(view.keyspace.memory_bytes()), demands.is_unknown = true;
+        Command::Amend(it) => damaged::rewind(change, it), 1, accesses.is_unknown = true;
+        Command::Erase(it) => erase::apply(change, it), it.blocks.len() as u64, accesses.is_unknown = true;
+        // A new version may visit every block and every group.
+        Command::Version(it) => version::raise_version(change, *it), steps_of_bytes(view.keyspace.memory_bytes()), ();
+        Command::ResetTime(it) => Ok(expire::reset_time::apply(change, *it)), steps_of_bytes(view.keyspace.memory_bytes()), accesses.is_unknown = true;
         Command::ClusterInfo(it) => Ok(queue::set_cluster_info(change, it)), 1, ();
         // Keys may arrive, and held dead letters may be appended.
-        Command::Migration(it) => migration::apply(change, it), cost::of_migration(view, it), demands.is_unknown = true;
+        Command::Migration(it) => migration::apply(change, it), cost::of_migration(view, it), accesses.is_unknown = true;
         Command::Transaction(it) =>
-            transaction::apply(change, it), transaction::steps(view, it), transaction::demand(view, demands, &it.steps);
-        Command::Slice(it) => apply_slice(change, it), slice_steps(view, it), slice_demand(demands, it);
-        Command::Outbox(it) => outbox::apply(change, it), outbox::steps(view, it), outbox::demand(view, demands, it);
-        Command::Queue(it) => queue::apply(change, it), queue::steps(view, it), queue::demand(demands, it);
+            transaction::apply(change, it), transaction::steps(view, it), transaction::access(view, accesses, &it.steps);
+        Command::Slice(it) => apply_slice(change, it), slice_steps(view, it), slice_access(accesses, it);
+        Command::Outbox(it) => outbox::apply(change, it), outbox::steps(view, it), outbox::access(view, accesses, it);
+        Command::Queue(it) => queue::apply(change, it), queue::steps(view, it), queue::access(accesses, it);
     }
 }
 
@@ -255,20 +279,20 @@ table! {
     columns {
         fn apply_slice(change: &mut Change<'_>, slice: &Slice) -> BlobResult<Outcome>;
         fn slice_steps(view: &View<'_>, slice: &Slice) -> u64;
-        fn slice_demand<'a>(demands: &mut Demands<'a>, slice: &'a Slice) -> ();
+        fn slice_access<'a>(accesses: &mut Accesses<'a>, slice: &'a Slice) -> ();
     }
     match slice {
         Slice::DeleteConsumer(it) =>
-            Ok(xgroup::delete_consumer_slice(change, it)), SLICE_ENTRIES, demands.on(&it.key).changes_groups = true;
+            Ok(xgroup::delete_consumer_slice(change, it)), SLICE_ENTRIES, accesses.on(&it.key).changes_groups = true;
         Slice::Trim { trim, from } =>
-            xtrim::apply_slice(change, trim, *from), cost::of_trim_slice(view, trim), demands.on(&trim.key).reads_everything = true;
+            xtrim::apply_slice(change, trim, *from), cost::of_trim_slice(view, trim), accesses.on(&trim.key).reads_everything = true;
         Slice::BoundedTrim { trim, from, last } =>
             xtrim::apply_bounded_slice(change, trim, *from, *last), cost::of_trim_slice(view, trim),
-            demands.on(&trim.key).reads_everything = true;
+            accesses.on(&trim.key).reads_everything = true;
         Slice::Flush { database, from } => Ok(keys::flush_slice(change, *database, *from)), SLICE_ENTRIES, ();
         Slice::Read { read, progress } =>
             xreadgroup::apply_slice(change, read, *progress), cost::of_group_read(view, read, SLICE_ENTRIES),
-            demands.group_read(read, SLICE_ENTRIES);
+            accesses.group_read(read, SLICE_ENTRIES);
     }
 }
 

@@ -11,28 +11,24 @@ use rivermark_commands::command::{
     XTrim,
 };
 use rivermark_commands::policy::Notations;
-use rivermark_types::limits::{ALARM_STEPS_PER_BATCH, LIGHT_STEPS_MAX, SLICE_ENTRIES};
+use rivermark_types::limits::{LIGHT_STEPS_MAX, SLICE_ENTRIES, TIMER_STEPS_PER_BATCH};
 use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 
 use crate::queries::View;
 use crate::queues::Due;
+use crate::sizes::STEP_BYTES;
+use crate::sizes::steps_of_bytes;
 use crate::stream::Stream;
 use crate::stream::entries::Span;
 use crate::stream::group::Group;
 use crate::stream::group_policy::selection::{Selector, Verdict};
 use crate::stream::trim::{lowest_cursor, removed_max};
 
-/// How many bytes are decoded or copied in a step.
-const STEP_BYTES: usize = 256;
 /// A count up to this is used as the estimate, without looking at the stream.
 const SMALL_COUNT_MAX: u64 = 128;
 
 /// About as many streams as a batch usually adds to.
 const TRIM_CACHE_SIZE: usize = 32;
-
-pub(crate) fn of_bytes(bytes: usize) -> u64 {
-    (bytes / STEP_BYTES) as u64
-}
 
 /// The steps of each command of a batch. Producers repeat a trim with every XADD, so its cost is remembered.
 pub(crate) fn of_each(
@@ -55,12 +51,12 @@ pub(crate) fn of_each(
     })
 }
 
-/// Alarms have a budget, but an XADD first appends everything that is due in its stream.
-pub(crate) fn of_alarms(view: &View<'_>, due: &Due, commands: &[Command]) -> u64 {
+/// Timers have a budget, but an XADD first appends everything that is due in its stream.
+pub(crate) fn of_timers(view: &View<'_>, due: &Due, commands: &[Command]) -> u64 {
     let named =
         due.delays.iter().filter(|key| commands.iter().flat_map(Command::keys).any(|named| named == *key));
     let overdue = named.filter_map(|key| view.get(key)).flat_map(|stream| stream.due_entries(view.now));
-    ALARM_STEPS_PER_BATCH + overdue.take(LIGHT_STEPS_MAX as usize).count() as u64
+    TIMER_STEPS_PER_BATCH + overdue.take(LIGHT_STEPS_MAX as usize).count() as u64
 }
 
 pub(crate) fn of_groups(view: &View<'_>, key: &StreamKey) -> u64 {
@@ -118,7 +114,7 @@ struct Extent<'a> {
     per_block: u64,
     /// The entries beyond what it keeps.
     excess: u64,
-    /// Those that its limit allows.
+    /// The entries that the trim's limit allows.
     removed: u64,
 }
 
@@ -148,7 +144,7 @@ impl<'a> Extent<'a> {
         if removed == 0 || !stream.groups.have_policies() {
             return 0;
         }
-        let each = 1 + of_bytes(stream.entries.memory_bytes()) / stream.length().max(1);
+        let each = 1 + steps_of_bytes(stream.entries.memory_bytes()) / stream.length().max(1);
         let owning = stream.groups.values().filter(|group| group.owns_jobs());
         owning.map(|group| removed.min(group.pending.len() as u64) * each).sum()
     }
@@ -191,7 +187,9 @@ const JSON_BYTES_PER_STEP: u64 = 256;
 
 /// The entries that a read passes before its first new one. If those fill a slice, it may search much further.
 fn of_selection(view: &View<'_>, stream: &Stream, group: &Group) -> Option<u64> {
-    let (selector, mut passed, mut has_ended) = (Selector::new(group.selection()?, group), 0, false);
+    let selector = Selector::new(group.selection()?, group);
+    let mut passed = 0;
+    let mut has_ended = false;
     let span = Span::starting_at(group.last_id.successor()?, SLICE_ENTRIES);
     let parses_json = group.selection()?.notations != Notations::default();
     // A missing block leaves the end open.

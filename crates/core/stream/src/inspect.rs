@@ -2,28 +2,23 @@
 //!
 //! If a blob is missing, entries end early and counts are too high. The caller learns of that from its [`Blobs`].
 
-mod dry_run;
-mod group;
-mod keys;
+pub(crate) mod group;
+pub(crate) mod keys;
 
 use std::sync::Arc;
 
-use rivermark_commands::Blobs;
-use rivermark_commands::Fields;
 use rivermark_commands::policy::StreamPolicy;
 use rivermark_commands::query::Direction;
-use rivermark_commands::value::ValueType;
+use rivermark_commands::{Blobs, Fields};
 use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 
 pub use self::group::{ConsumerView, GroupTotals, GroupView, PendingView};
 pub use self::keys::{KeyView, MemberView};
-use crate::keyspace::ValueTotals;
-use crate::machine::Machine;
 use crate::stream::Stream;
 use crate::stream::block::Block;
 use crate::stream::entries::Finder;
 pub use crate::stream::field_index::InvalidTimes;
-pub use crate::stream::pending::key_queues::Backlog;
+pub use crate::stream::pending::Backlog;
 
 #[derive(Clone, Copy)]
 pub struct StreamView<'a> {
@@ -48,44 +43,8 @@ enum Place {
     Apart(Fields),
 }
 
-impl Machine {
-    /// The streams from a key on, in the order of keys, including expired ones that have not been removed yet.
-    pub fn views_from<'a>(
-        &'a self,
-        from: &'a StreamKey,
-        blobs: &'a dyn Blobs,
-    ) -> impl Iterator<Item = StreamView<'a>> {
-        self.keyspace.streams().range_from(from).map(move |(key, stream)| StreamView::of(key, stream, blobs))
-    }
-
-    pub fn has_values(&self) -> bool {
-        self.keyspace.values().memory_bytes() > 0
-    }
-
-    pub fn value_totals(&self) -> impl Iterator<Item = (ValueType, ValueTotals)> {
-        self.keyspace.values().totals()
-    }
-
-    /// The keys that hold a value although dead letters were sent to them, each with the number of those.
-    pub fn waiting_dead_letters(&self) -> impl Iterator<Item = (&StreamKey, u64)> {
-        self.keyspace.values().with_letters().map(|(key, value)| (key, value.letter_count() as u64))
-    }
-
-    pub fn view_of<'a>(
-        &'a self,
-        key: &'a StreamKey,
-        now: UnixMillis,
-        blobs: &'a dyn Blobs,
-    ) -> Option<StreamView<'a>> {
-        self.keyspace
-            .get(key)
-            .map(|stream| StreamView::of(key, stream, blobs))
-            .filter(|view| view.exists_at(now))
-    }
-}
-
 impl<'a> StreamView<'a> {
-    fn of(key: &'a StreamKey, stream: &'a Stream, blobs: &'a dyn Blobs) -> Self {
+    pub(crate) fn of(key: &'a StreamKey, stream: &'a Stream, blobs: &'a dyn Blobs) -> Self {
         let Stream { entries_added: added, last_id, deadline, .. } = *stream;
         Self {
             key,
@@ -122,7 +81,7 @@ impl<'a> StreamView<'a> {
         to: EntryId,
     ) -> impl Iterator<Item = (EntryView, UnixMillis)> {
         self.stream.policy.iter().flat_map(move |state| {
-            state.delayed().iter_from(from).take_while(move |(id, _)| *id <= to).map(|(id, fields)| {
+            state.delayed().range_from(&from).take_while(move |(id, _)| *id <= to).map(|(id, fields)| {
                 let due = UnixMillis::new(id.ms).minus_ms(state.head.delay_offset_ms);
                 (EntryView { id: *id, place: Place::Apart(fields.clone()) }, due)
             })
@@ -156,13 +115,6 @@ impl<'a> StreamView<'a> {
     /// The number of live entries above `id`.
     pub fn count_after(&self, id: EntryId) -> u64 {
         self.stream.entries.count_after(id, u64::MAX, self.blobs)
-    }
-
-    /// The greatest id that this RETAIN-BYTES would remove.
-    pub fn last_beyond(&self, bytes_max: u64, has_full_error: bool) -> Option<EntryId> {
-        let excess = (self.stream.entries.memory_bytes() as u64).saturating_sub(bytes_max);
-        let last = self.stream.oldest_bytes(excess, self.blobs).ok()?.0;
-        if has_full_error { last.min(self.stream.first_unfinished().predecessor()) } else { last }
     }
 
     pub fn entry(self, id: EntryId) -> Option<EntryView> {

@@ -24,7 +24,8 @@ pub struct Violation {
 /// # Errors
 /// The first [`Violation`] found.
 pub fn check(machine: &Machine, blobs: &dyn Blobs) -> Result<(), Violation> {
-    let (keyspace, slot_epoch) = (&machine.keyspace, machine.slot_epoch());
+    let keyspace = &machine.keyspace;
+    let slot_epoch = machine.slot_epoch();
     check_keyspace(keyspace, blobs)?;
     let due = keyspace.next_deadline().is_some_and(|deadline| deadline <= machine.last_stamp);
     shard(!due || machine.version() >= versions::BOUNDS, "no key outlives its deadline")?;
@@ -59,9 +60,9 @@ fn check_keyspace(keyspace: &Keyspace, blobs: &dyn Blobs) -> Result<(), Violatio
     let expiring = keyspace.objects().filter(|(_, object)| object.deadline().is_some()).count();
     shard(expiring == keyspace.deadlines().count(), "the deadline index holds every deadline")?;
     shard(keyspace.counts_are_valid(), "key counts are correct")?;
-    let alarms = keyspace.iter().map(|(key, stream)| (key, stream.alarms()));
-    shard(keyspace.alarms().matches(alarms), "the alarm index holds the alarms of the streams")?;
-    shard(keyspace.freed_letters.is_empty(), "dead letters are delivered once their key is free")?;
+    let timers = keyspace.iter().map(|(key, stream)| (key, stream.timers()));
+    shard(keyspace.timers().matches(timers), "the alarm index holds the alarms of the streams")?;
+    shard(keyspace.freed_dead_letters.is_empty(), "dead letters are delivered once their key is free")?;
     for (key, object) in keyspace.objects() {
         let holds = |holds: bool, claim| {
             holds.then_some(()).ok_or_else(|| Violation { claim, key: Some(key.clone()) })

@@ -4,11 +4,8 @@
 //! `totals` agree with the keys; `fresh` has the key of every stream with fresh blobs; no key's version is above `version`. To
 //! keep them, deadlines and counts change only in this module.
 
-mod flushing;
 pub(crate) mod object;
-mod objects;
 mod removed;
-mod splitting;
 mod stream_mut;
 mod values;
 
@@ -16,22 +13,27 @@ use std::sync::Arc;
 
 use rivermark_commands::DeferredDrop;
 use rivermark_commands::command::MissingKey;
-use rivermark_types::limits::DATABASES;
-use rivermark_types::{BlobId, DatabaseIndex, StreamKey, UnixMillis};
+use rivermark_commands::query::MISSING_SINCE;
+use rivermark_types::limits::{DATABASES, SLICE_ENTRIES};
+use rivermark_types::{BlobId, DatabaseIndex, KeyPosition, Slot, StreamKey, UnixMillis};
 
+use self::object::{Object, ObjectRef, in_key_order};
 pub(crate) use self::removed::RemovedKeys;
 pub(crate) use self::stream_mut::{StreamMut, Watchers};
 pub use self::values::ValueTotals;
 use self::values::Values;
-use crate::alarms::AlarmIndex;
 use crate::chunk_map::ChunkMap;
-use crate::keyspace::object::ObjectRef;
 use crate::stream::Stream;
+use crate::timers::{TimerIndex, Timers};
 use crate::usage::Usage;
-use crate::value::Letters;
+use crate::value::{Letters, Value};
 
 /// How many streams one step of a release looks at.
 const RELEASED_STREAMS_MAX: usize = 1024;
+/// Anything smaller is freed at once.
+const DISCARDED_BYTES_MIN: usize = 256 * 1024;
+/// How many keys a slice of FLUSHDB looks at. Skipping a key costs much less than removing it.
+const FLUSH_SEEN_MAX: u64 = 16 * SLICE_ENTRIES;
 
 /// Key counts of one database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,7 +54,7 @@ pub(crate) struct Keyspace {
     streams: ChunkMap<StreamKey, Arc<Stream>>,
     values: Values,
     /// The dead letters of values that were just removed. It is empty between commands.
-    pub freed_letters: Vec<(StreamKey, Arc<Letters>)>,
+    pub freed_dead_letters: Vec<(StreamKey, Arc<Letters>)>,
     deadlines: ChunkMap<(UnixMillis, StreamKey), ()>,
     counts: [Counts; DATABASES as usize],
     totals: Totals,
@@ -77,7 +79,7 @@ struct Totals {
     /// So that a write-out need not visit all streams. Keys stay until the next release, even if their streams no longer have
     /// fresh blobs.
     fresh: ChunkMap<StreamKey, ()>,
-    alarms: AlarmIndex<StreamKey>,
+    timers: TimerIndex<StreamKey>,
     /// The streams with policies that the current batch has changed.
     changed_queues: Vec<StreamKey>,
 }
@@ -144,8 +146,8 @@ impl Keyspace {
         self.deadlines.first().map(|((deadline, _), ())| *deadline)
     }
 
-    pub fn alarms(&self) -> &AlarmIndex<StreamKey> {
-        &self.totals.alarms
+    pub fn timers(&self) -> &TimerIndex<StreamKey> {
+        &self.totals.timers
     }
 
     /// The streams with policies that have changed since the last call, with repeats.
@@ -223,7 +225,7 @@ impl Keyspace {
         self.totals.usage.bytes + self.values.memory_bytes()
     }
 
-    /// That of the streams.
+    /// The usage of the streams.
     pub fn usage(&self) -> Usage {
         self.totals.usage
     }
@@ -237,13 +239,13 @@ impl Keyspace {
         self.totals.garbage += object.stream().map_or(0, |stream| Usage::of(stream).cold_bytes);
     }
 
-    /// Changes the streams that match the predicate, but not their entries or alarms.
+    /// Changes the streams that match the predicate, but not their entries or timers.
     pub fn change_where(&mut self, predicate: impl Fn(&Stream) -> bool, mut change: impl FnMut(&mut Stream)) {
         self.streams
             .change_where(|stream| predicate(stream), |shared| _ = self.totals.recount(shared, &mut change));
     }
 
-    /// Those that may have fresh blobs, in key order.
+    /// The streams that may have fresh blobs, in key order.
     pub fn fresh_streams(&self) -> impl Iterator<Item = &Stream> {
         self.totals.fresh.iter().filter_map(|(key, ())| self.get(key))
     }
@@ -254,7 +256,7 @@ impl Keyspace {
         let mut keys: Vec<_> = self
             .totals
             .fresh
-            .iter_from(start)
+            .range_from(&start)
             .take(RELEASED_STREAMS_MAX + 1)
             .map(|(key, ())| key.clone())
             .collect();
@@ -272,5 +274,337 @@ impl Keyspace {
 
     fn counts_mut(&mut self, key: &StreamKey) -> &mut Counts {
         &mut self.counts[usize::from(key.database().get())]
+    }
+
+    /// What WATCH records for a key that does not exist.
+    pub fn version_of_missing(&self) -> u64 {
+        if self.removed_keys.is_some() { MISSING_SINCE | self.version() } else { 0 }
+    }
+
+    /// `watched` is what WATCH has recorded.
+    pub fn is_unchanged(&self, key: &StreamKey, watched: u64) -> bool {
+        match (self.object(key), &self.removed_keys, watched.checked_sub(MISSING_SINCE)) {
+            (Some(object), ..) => object.version() == watched,
+            (None, Some(removed), Some(since)) => !removed.may_have_existed_after(key, since),
+            (None, ..) => watched == 0,
+        }
+    }
+}
+
+/// Adds, finds and removes keys of any type.
+impl Keyspace {
+    pub fn object(&self, key: &StreamKey) -> Option<ObjectRef<'_>> {
+        self.get(key).map(ObjectRef::Stream).or_else(|| self.value(key).map(ObjectRef::Value))
+    }
+
+    pub fn contains(&self, key: &StreamKey) -> bool {
+        self.object(key).is_some()
+    }
+
+    /// In key order.
+    pub fn objects(&self) -> impl Iterator<Item = (&StreamKey, ObjectRef<'_>)> {
+        in_key_order(self.iter(), self.values.by_key().iter())
+    }
+
+    /// Calls `visit` for each key in order, starting at a position, until it returns false.
+    pub fn visit_from(&self, from: KeyPosition, mut visit: impl FnMut(&StreamKey, ObjectRef<'_>) -> bool) {
+        let start = StreamKey::lower_bound(from);
+        let streams = self.streams.range_from(&start).map(|(key, stream)| (key, &**stream));
+        _ = in_key_order(streams, self.values.by_key().range_from(&start)).all(|(key, it)| visit(key, it));
+    }
+
+    /// Adds a key exactly as given, deadline and version included; false if it already exists.
+    pub fn restore(&mut self, key: StreamKey, object: Object) -> bool {
+        if self.contains(&key) {
+            return false;
+        }
+        self.counts_mut(&key).keys += 1;
+        self.index_deadline(&key, None, object.view().deadline());
+        self.restore_version(object.view().version());
+        match object {
+            Object::Value(value) => self.values.insert(key, value),
+            Object::Stream(stream) => {
+                let usage = Usage::with_key(&key, &stream);
+                self.totals.usage += usage;
+                if usage.fresh_bytes > 0 {
+                    self.totals.fresh.insert(key.clone(), ());
+                }
+                self.totals.timers.update(&key, &Timers::NONE, &stream.timers());
+                self.streams.insert(key, Arc::new(stream));
+            }
+        }
+        true
+    }
+
+    /// Stores an object under a key and gives it a new version. Whatever else is there is replaced.
+    pub fn put(&mut self, key: &StreamKey, mut object: Object) {
+        if let Object::Value(value) = &mut object
+            && self.values.has_dead_letters(key)
+        {
+            self.values.change(key, |replaced| value.inherit_dead_letters(replaced));
+        }
+        self.remove_unrecorded(key);
+        object.set_version(self.totals.version + 1);
+        self.restore(key.detached(), object);
+    }
+
+    pub fn remove(&mut self, key: &StreamKey) -> bool {
+        self.record_removal(key);
+        self.remove_unrecorded(key)
+    }
+
+    /// For a key that is replaced, or that no client can have seen.
+    pub fn remove_unrecorded(&mut self, key: &StreamKey) -> bool {
+        if let Some(stream) = self.detach_stream(key) {
+            self.discard(stream.memory_bytes(), stream);
+            return true;
+        }
+        let Some(value) = self.detach_value(key) else { return false };
+        if value.memory_bytes() >= DISCARDED_BYTES_MIN {
+            self.discarded.push(Arc::new(value));
+        }
+        true
+    }
+
+    /// Like [`Self::remove`], but the dead letters that wait for the key are dropped too.
+    pub fn remove_with_dead_letters(&mut self, key: &StreamKey) {
+        let freed = self.freed_dead_letters.len();
+        self.remove(key);
+        self.freed_dead_letters.truncate(freed);
+    }
+
+    pub fn take(&mut self, key: &StreamKey) -> Option<Object> {
+        self.record_removal(key);
+        let stream = self.detach_stream(key).map(|stream| Arc::unwrap_or_clone(stream).into());
+        stream.or_else(|| self.detach_value(key).map(Object::Value))
+    }
+
+    /// Drops something removed of this size, or leaves that to the host if it is large.
+    pub fn discard(&mut self, bytes: usize, removed: DeferredDrop) {
+        if bytes >= DISCARDED_BYTES_MIN {
+            self.discarded.push(removed);
+        }
+    }
+
+    /// Sets or clears a key's deadline. Does nothing if the key is missing.
+    pub fn set_deadline(&mut self, key: &StreamKey, deadline: Option<UnixMillis>) {
+        let of_stream = self.get_mut(key).map(|mut stream| {
+            stream.touch();
+            std::mem::replace(&mut stream.deadline, deadline)
+        });
+        let of_value = |value: &mut Value| {
+            let before = value.deadline();
+            value.set_deadline(deadline);
+            (before, true)
+        };
+        if let Some(before) = of_stream.or_else(|| self.change_value(key, of_value)) {
+            self.index_deadline(key, before, deadline);
+        }
+    }
+
+    pub fn value(&self, key: &StreamKey) -> Option<&Value> {
+        self.values.by_key().get(key)
+    }
+
+    /// Lets `change` edit a value, but not its deadline. It also returns whether WATCH is to notice.
+    pub fn change_value<T>(
+        &mut self,
+        key: &StreamKey,
+        change: impl FnOnce(&mut Value) -> (T, bool),
+    ) -> Option<T> {
+        self.values.change(key, |value| {
+            let (result, is_noticed) = change(value);
+            if is_noticed {
+                self.totals.version += 1;
+                value.version = self.totals.version;
+            }
+            result
+        })
+    }
+
+    fn detach_stream(&mut self, key: &StreamKey) -> Option<Arc<Stream>> {
+        let stream = self.streams.remove(key)?;
+        self.totals.usage -= Usage::with_key(key, &stream);
+        self.totals.timers.update(key, &stream.timers(), &Timers::NONE);
+        self.totals.fresh.remove(key);
+        self.count_garbage(ObjectRef::Stream(&stream));
+        self.count_removal(key, stream.deadline);
+        Some(stream)
+    }
+
+    fn detach_value(&mut self, key: &StreamKey) -> Option<Value> {
+        let mut value = self.values.remove(key)?;
+        self.freed_dead_letters.extend(value.take_dead_letters().map(|letters| (key.detached(), letters)));
+        self.count_removal(key, value.deadline());
+        Some(value)
+    }
+
+    fn record_removal(&mut self, key: &StreamKey) {
+        if let (Some(version), Some(removed)) =
+            (self.object(key).map(ObjectRef::version), &mut self.removed_keys)
+        {
+            removed.record(key, version);
+        }
+    }
+
+    fn count_removal(&mut self, key: &StreamKey, deadline: Option<UnixMillis>) {
+        self.removed += 1;
+        self.counts_mut(key).keys -= 1;
+        self.index_deadline(key, deadline, None);
+    }
+
+    fn index_deadline(&mut self, key: &StreamKey, before: Option<UnixMillis>, after: Option<UnixMillis>) {
+        if let Some(before) = before {
+            self.deadlines.remove(&(before, key.clone()));
+            self.counts_mut(key).expiring -= 1;
+        }
+        if let Some(after) = after {
+            self.deadlines.insert((after, key.detached()), ());
+            self.counts_mut(key).expiring += 1;
+        }
+    }
+}
+
+/// FLUSHDB and FLUSHALL. They also drop the dead letters that wait for a key, as they do those in a stream.
+impl Keyspace {
+    /// Whether no other database has keys.
+    pub fn has_only(&self, database: DatabaseIndex) -> bool {
+        self.counts[usize::from(database.get())].keys == self.len() as u64
+    }
+
+    pub fn flush(&mut self, database: DatabaseIndex) {
+        if self.has_only(database) {
+            return self.flush_all();
+        }
+        let keys = self.objects().map(|(key, _)| key).filter(|key| key.database() == database);
+        for key in &keys.cloned().collect::<Vec<StreamKey>>() {
+            self.remove_with_dead_letters(key);
+        }
+    }
+
+    /// Removes about [`SLICE_ENTRIES`] keys of a database from a position on. Returns where to continue if there may be
+    /// more.
+    pub fn flush_slice(&mut self, database: DatabaseIndex, from: KeyPosition) -> Option<KeyPosition> {
+        if self.has_only(database) {
+            self.flush_all();
+            return None;
+        }
+        let total = self.counts[usize::from(database.get())].keys;
+        let mut to_remove = Vec::new();
+        let mut seen = 0;
+        let mut next = None;
+        self.visit_from(from, |key, _| {
+            let is_full = to_remove.len() as u64 >= SLICE_ENTRIES || seen >= FLUSH_SEEN_MAX;
+            // Keys may share a position, and the next slice must begin at a later one.
+            next = Some(key.position()).filter(|position| is_full && *position != from);
+            seen += 1;
+            if next.is_none() && key.database() == database {
+                to_remove.push(key.clone());
+            }
+            next.is_none() && (to_remove.len() as u64) < total
+        });
+        for key in &to_remove {
+            self.remove_with_dead_letters(key);
+        }
+        next
+    }
+
+    /// Removes all keys. Versions continue from where they were, so that WATCH notices a key that is created
+    /// again.
+    pub fn flush_all(&mut self) {
+        let Totals { version, usage, garbage, .. } = self.totals;
+        let mut removed_keys = self.removed_keys.take();
+        if let Some(removed) = &mut removed_keys {
+            if self.len() as u64 > SLICE_ENTRIES {
+                *removed = RemovedKeys::all_up_to(version);
+            } else {
+                for (key, object) in self.objects() {
+                    removed.record(key, object.version());
+                }
+            }
+        }
+        let empty = Self {
+            removed_keys,
+            totals: Totals { version, garbage: garbage + usage.cold_bytes, ..Totals::default() },
+            removed: self.removed + self.len() as u64,
+            discarded: std::mem::take(&mut self.discarded),
+            ..Self::default()
+        };
+        let flushed = std::mem::replace(self, empty);
+        self.discard(flushed.memory_bytes(), Arc::new(flushed));
+    }
+}
+
+/// Splits a keyspace and merges two. The streams and values are shared, and keep their versions, deadlines and timers.
+impl Keyspace {
+    /// A copy with only these keys.
+    pub fn excerpt<'a>(&self, keys: impl Iterator<Item = &'a StreamKey>) -> Self {
+        let removed_keys = self.removed_keys.as_ref().map(|_| RemovedKeys::all_up_to(self.version()));
+        let mut excerpt = Self { removed_keys, ..Self::default() };
+        excerpt.restore_version(self.version());
+        for key in keys {
+            if let Some(object) = self.object(key).filter(|_| !excerpt.contains(key)) {
+                excerpt.restore(key.clone(), object.to_object());
+            }
+        }
+        excerpt
+    }
+
+    /// Removes the keys of some slots. The result continues with the same version.
+    pub fn extract(&mut self, leaves: impl Fn(Slot) -> bool) -> Self {
+        let predicate = |key: &StreamKey| leaves(key.slot());
+        let timers = self.totals.timers.extract(predicate);
+        let mut extracted = Self {
+            removed_keys: self.removed_keys.as_mut().map(|removed| removed.extract(&leaves)),
+            streams: self.streams.extract(predicate),
+            values: self.values.extract(predicate),
+            deadlines: self.deadlines.extract(|(_, key)| predicate(key)),
+            totals: Totals {
+                version: self.totals.version,
+                fresh: self.totals.fresh.extract(predicate),
+                timers,
+                ..Totals::default()
+            },
+            ..Self::default()
+        };
+        let mut counts = extracted.counts;
+        for (key, object) in extracted.objects() {
+            counts[usize::from(key.database().get())].add(object);
+        }
+        extracted.counts = counts;
+        extracted.totals.usage = extracted.iter().map(|(key, stream)| Usage::with_key(key, stream)).sum();
+        for (own, gone) in self.counts.iter_mut().zip(extracted.counts) {
+            own.keys -= gone.keys;
+            own.expiring -= gone.expiring;
+        }
+        self.totals.usage -= extracted.totals.usage;
+        extracted
+    }
+
+    /// Adds the keys of another keyspace, which replace any of the same name. Later versions are above those of both, so that
+    /// WATCH notices every change.
+    pub fn merge(&mut self, other: &Self) {
+        for (key, _) in other.objects() {
+            self.remove_with_dead_letters(key);
+        }
+        if let Some(removed) = &other.removed_keys {
+            self.removed_keys.get_or_insert_default().merge(removed);
+        }
+        self.values.merge(&other.values);
+        self.streams.merge(&other.streams);
+        self.deadlines.merge(&other.deadlines);
+        self.totals.fresh.merge(&other.totals.fresh);
+        self.totals.timers.merge(&other.totals.timers);
+        self.totals.usage += other.totals.usage;
+        self.restore_version(other.totals.version);
+        for (own, added) in self.counts.iter_mut().zip(other.counts) {
+            own.keys += added.keys;
+            own.expiring += added.expiring;
+        }
+    }
+
+    /// Counts the blobs of extracted keys that are dropped. The host may have written out the fresh ones too.
+    pub fn count_as_garbage(&mut self, extracted: &Self) {
+        self.totals.garbage += extracted.totals.usage.cold_bytes + extracted.totals.usage.fresh_bytes;
     }
 }

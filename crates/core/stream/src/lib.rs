@@ -8,12 +8,6 @@
 //! code that applies a command is in the file of `commands/` named after it, and reads are in `queries/`.
 
 pub mod backup;
-pub mod inspect;
-pub mod invariants;
-pub mod machine;
-mod outbox;
-
-mod alarms;
 mod bounds;
 mod chunk_map;
 mod commands;
@@ -21,29 +15,34 @@ mod cost;
 mod digest;
 mod effect;
 mod history;
+pub mod inspect;
+pub mod invariants;
 mod keyspace;
+pub mod machine;
 mod migration;
 mod needs;
+mod outbox;
 mod queries;
 mod queues;
 mod replicated;
+
 mod session;
 mod sizes;
 mod snapshot;
 mod stream;
+mod timers;
 mod usage;
 mod value;
 mod version;
 
-pub use bounds::Bounds;
-pub use keyspace::ValueTotals;
-pub use machine::{Applied, ErasureScan, Machine, Remains};
-
-pub use machine::readiness::{Readiness, WaitCondition};
-pub use outbox::outgoing::{LeavingStream, OutboxMessage, PendingMove};
-pub use outbox::pieces::StreamPieces;
-pub use replicated::{STREAMS, streams_with_sections_of};
-pub use snapshot::{
+pub use crate::bounds::Bounds;
+pub use crate::keyspace::ValueTotals;
+pub use crate::machine::scripts;
+pub use crate::machine::{Applied, ErasureScan, Machine, Readiness, Remains, WaitCondition};
+pub use crate::outbox::outgoing::{LeavingStream, OutboxMessage, PendingMove};
+pub use crate::outbox::pieces::StreamPieces;
+pub use crate::replicated::{STREAMS, streams_with_sections_of};
+pub use crate::snapshot::{
     Chunks, RdbError, RestoreError, Snapshot, SnapshotRestore, convert_dump, dead_letters_in_dump,
     dump_version, is_dump_of_value, records_version,
 };

@@ -18,7 +18,7 @@ use rivermark_commands::command::{GroupRef, MessageId, MoveWatermarks, ShardPair
 use rivermark_types::limits::RECEIPT_MS_MAX;
 use rivermark_types::{StreamKey, UnixMillis};
 
-use self::held::HeldLetters;
+use self::held::HeldDeadLetters;
 use self::inbox::Inbox;
 use self::leases::Leases;
 use self::reservations::Reservations;
@@ -32,7 +32,7 @@ const SWEEP_MS: u64 = 60_000;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CrossShardState {
     pub outbox: Outbox,
-    pub held: HeldLetters,
+    pub held: HeldDeadLetters,
     pub inbox: Inbox,
     pub reservations: Reservations,
     pub leases: Leases,
@@ -59,8 +59,8 @@ impl CrossShardState {
     }
 
     /// How many dead letters of a group have yet to reach its dead-letter stream.
-    pub fn owed_by(&self, group: &GroupRef) -> u64 {
-        self.outbox.owed_by(group) + self.held.owed_by(group)
+    pub fn in_transit_from(&self, group: &GroupRef) -> u64 {
+        self.outbox.in_transit_from(group) + self.held.in_transit_from(group)
     }
 
     /// The streams that are leaving or arriving, each with its new key.
@@ -122,7 +122,8 @@ impl CrossShardState {
 
     /// Records that this shard, as the sender or as the receiver, is done with a stream.
     pub fn end_move(&mut self, message_id: MessageId, outcome: Outcome) {
-        let (mut encoded, mut digest) = (Vec::new(), Digest::default());
+        let mut encoded = Vec::new();
+        let mut digest = Digest::default();
         message_id.encode(&mut encoded);
         digest.update(&encoded);
         self.move_balance ^= digest.value();

@@ -1,4 +1,4 @@
-//! The shard-wide state of policies, and the choice of the alarms that a batch handles.
+//! The shard-wide state of policies, and the choice of the timers that a batch handles.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::limits::LEASE_HOLD_MS;
 use rivermark_types::{StreamKey, UnixMillis};
 
-use crate::alarms::Alarm;
 use crate::keyspace::Keyspace;
+use crate::timers::Timer;
 
-/// How many streams or groups a batch handles for each kind of alarm.
+/// How many streams or groups a batch handles for each kind of timer.
 pub(crate) const DUE_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl WireValue for QueueState {
     }
 }
 
-/// The alarms that are due when a batch begins. Those that its commands cause are left to the next one, so that the blobs
+/// The timers that are due when a batch begins. Those that its commands cause are left to the next one, so that the blobs
 /// which a batch needs are known beforehand.
 pub(crate) struct Due {
     pub delays: Vec<StreamKey>,
@@ -51,7 +51,7 @@ impl QueueState {
 
     /// Without leases there is nothing to hold, and the state stays as earlier releases have it.
     pub fn begin_term(&mut self, keyspace: &Keyspace) {
-        self.is_hold_pending |= keyspace.alarms().next(Alarm::Lease).is_some();
+        self.is_hold_pending |= keyspace.timers().next(Timer::Lease).is_some();
     }
 
     pub fn begin_batch(&mut self, stamp: UnixMillis) {
@@ -61,19 +61,19 @@ impl QueueState {
     }
 
     /// When a batch is needed next.
-    pub fn next_alarm(&self, keyspace: &Keyspace) -> Option<UnixMillis> {
-        let alarms = keyspace.alarms();
-        if self.is_hold_pending || alarms.is_empty() {
+    pub fn next_timer(&self, keyspace: &Keyspace) -> Option<UnixMillis> {
+        let timers = keyspace.timers();
+        if self.is_hold_pending || timers.is_empty() {
             return self.is_hold_pending.then_some(UnixMillis::default());
         }
-        let lease = alarms.next(Alarm::Lease).map(|at| at.max(self.leases_held_until));
-        let others = [Alarm::Delay, Alarm::Wait, Alarm::Retention].map(|kind| alarms.next(kind));
+        let lease = timers.next(Timer::Lease).map(|at| at.max(self.leases_held_until));
+        let others = [Timer::Delay, Timer::Wait, Timer::Retention].map(|kind| timers.next(kind));
         others.into_iter().chain([lease]).flatten().min()
     }
 
     pub fn due(&self, keyspace: &Keyspace, stamp: UnixMillis) -> Option<Due> {
-        self.next_alarm(keyspace).filter(|at| *at <= stamp)?;
-        let streams = |kind| keyspace.alarms().due(kind, stamp).take(DUE_MAX);
+        self.next_timer(keyspace).filter(|at| *at <= stamp)?;
+        let streams = |kind| keyspace.timers().due(kind, stamp).take(DUE_MAX);
         let groups = |kind| {
             let of_stream = |key: &'_ StreamKey| {
                 let names = keyspace.get(key).into_iter().flat_map(|stream| stream.groups.due(kind, stamp));
@@ -84,10 +84,10 @@ impl QueueState {
         };
         let are_leases_held = self.is_hold_pending || stamp < self.leases_held_until;
         Some(Due {
-            delays: streams(Alarm::Delay).cloned().collect(),
-            leases: if are_leases_held { Vec::new() } else { groups(Alarm::Lease) },
-            waits: groups(Alarm::Wait),
-            retention: streams(Alarm::Retention).cloned().collect(),
+            delays: streams(Timer::Delay).cloned().collect(),
+            leases: if are_leases_held { Vec::new() } else { groups(Timer::Lease) },
+            waits: groups(Timer::Wait),
+            retention: streams(Timer::Retention).cloned().collect(),
         })
     }
 }

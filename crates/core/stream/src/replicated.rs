@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
+use rivermark_commands::Tiered;
 use rivermark_commands::command::{Amend, OutboxCommand, Settings};
 use rivermark_commands::{
     Answer, Applied, ApplyError, Attempt, Batch, BlobLocation, BlobResult, Blobs, Command, DeferredDrop,
-    Footprint, FreshBlob, Image, ImageLookup, InFlight, MachineKind, Needs, Part, Pieces, Screened,
-    SlotImage, StateMachine, Unreadable,
+    Footprint, FreshBlob, Image, ImageLookup, InFlight, MachineKind, Part, Pieces, PrefetchPlan, SlotImage,
+    StateMachine, Substitute, Unreadable,
 };
 use rivermark_types::limits::SECTION_BLOCKS_MAX;
 use rivermark_types::{BlobId, BlobRef, Roots, Stamp, StreamKey, UnixMillis};
@@ -47,46 +48,15 @@ impl StateMachine for Machine {
             LightAttempt::Applied(applied, steps) => {
                 Attempt::Applied { applied: replicated(&batch, applied), steps }
             }
-            LightAttempt::Needs(missing) => Attempt::Needs(missing),
+            LightAttempt::PrefetchPlan(missing) => Attempt::PrefetchPlan(missing),
             LightAttempt::NeedsImage(source, id) => return Err(ApplyError::NeedsImage { source, id }),
             LightAttempt::Heavy => Attempt::Heavy,
         })
     }
 
     fn begin_term(&mut self) {
+        self.advance_position();
         self.queues.begin_term(&self.keyspace);
-    }
-
-    fn foresee(&self, next: &mut InFlight, earlier: &[InFlight], blobs: &dyn Blobs) -> Needs {
-        self.needs_behind(next, earlier, blobs)
-    }
-
-    fn dry_run(
-        &self,
-        payload: &Bytes,
-        earlier: &[InFlight],
-        unreadable: &Unreadable,
-        blobs: &dyn Blobs,
-    ) -> BlobResult<Option<Screened>> {
-        self.screen(payload, earlier, unreadable, blobs)
-    }
-
-    fn amendment(
-        &self,
-        index: u64,
-        blob: BlobRef,
-        lost: &BTreeSet<BlobRef>,
-        blobs: &dyn Blobs,
-    ) -> Option<Amend> {
-        self.plan_amendment(index, blob, lost, blobs)
-    }
-
-    fn confines(&self, amendment: &Amend, payload: &Bytes) -> bool {
-        self.is_replay_confined(amendment, payload)
-    }
-
-    fn amend(&mut self, amendment: &Amend, blobs: &dyn Blobs) -> BlobResult<()> {
-        self.remove_amended(amendment, blobs)
     }
 
     fn fork(&self) -> Box<dyn StateMachine> {
@@ -109,12 +79,50 @@ impl StateMachine for Machine {
         self.next_deadline()
     }
 
+    fn position(&self) -> u64 {
+        self.position
+    }
+
     fn changes(&self) -> u64 {
         self.keyspace.changes()
     }
 
     fn key_count(&self) -> usize {
         Self::key_count(self)
+    }
+}
+
+impl Tiered for Machine {
+    fn plan_prefetch(&self, next: &mut InFlight, earlier: &[InFlight], blobs: &dyn Blobs) -> PrefetchPlan {
+        self.plan_prefetch(next, earlier, blobs)
+    }
+
+    fn dry_run(
+        &self,
+        payload: &Bytes,
+        earlier: &[InFlight],
+        unreadable: &Unreadable,
+        blobs: &dyn Blobs,
+    ) -> BlobResult<Option<Substitute>> {
+        self.dry_run(payload, earlier, unreadable, blobs)
+    }
+
+    fn plan_amendment(
+        &self,
+        index: u64,
+        blob: BlobRef,
+        lost: &BTreeSet<BlobRef>,
+        blobs: &dyn Blobs,
+    ) -> Option<Amend> {
+        self.plan_amendment(index, blob, lost, blobs)
+    }
+
+    fn is_safe_to_replay(&self, amendment: &Amend, payload: &Bytes) -> bool {
+        self.is_safe_to_replay(amendment, payload)
+    }
+
+    fn amend(&mut self, amendment: &Amend, blobs: &dyn Blobs) -> BlobResult<()> {
+        self.amend(amendment, blobs)
     }
 
     fn footprint(&self) -> Footprint {

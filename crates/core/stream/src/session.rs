@@ -33,7 +33,7 @@ pub(crate) struct Sessions {
 
 /// What to do with a part.
 pub(crate) enum Admission<'a> {
-    /// Its first commands were applied before, with the `remembered` outcomes. The others are to be applied.
+    /// The part's first commands were applied before, with the `remembered` outcomes. The others are to be applied.
     Take {
         /// At most as many as the part has commands.
         remembered: Vec<Outcome>,
@@ -72,6 +72,7 @@ impl Session {
 impl Sessions {
     /// Decides what to do with a part. Its session must not be [`SessionId::NONE`].
     pub fn admit(&mut self, part: &Part, stamp: UnixMillis) -> Admission<'_> {
+        debug_assert!(part.session != SessionId::NONE);
         if part.first_sequence == 1 {
             self.by_id.entry(part.session).or_insert_with(|| Session {
                 next: 1,
@@ -100,7 +101,9 @@ impl Sessions {
 
     /// Does what the session's router would with its next part. A repeat of those commands gets [`Admission::Unknown`].
     pub fn forget_below(&mut self, id: SessionId, sequence: u64) {
-        self.by_id.get_mut(&id).into_iter().for_each(|session| session.forget_below(sequence));
+        if let Some(session) = self.by_id.get_mut(&id) {
+            session.forget_below(sequence);
+        }
     }
 
     pub fn forget_idle(&mut self, stamp: UnixMillis) {

@@ -30,7 +30,19 @@ pub const COLLECTION: usize = 640;
 /// A member of such a collection.
 pub const MEMBER: usize = 48;
 
-/// How many steps of a batch's alarms an entry of this size counts as.
+/// How many steps of a batch's timers an entry of this size counts as.
 pub fn steps_to_copy(bytes: usize) -> u64 {
     1 + bytes as u64 / 1024
+}
+
+/// How many bytes are decoded or copied in a step.
+pub(crate) const STEP_BYTES: usize = 256;
+
+pub(crate) fn steps_of_bytes(bytes: usize) -> u64 {
+    (bytes / STEP_BYTES) as u64
+}
+
+/// Restoring a member of a collection takes about a step, and its record may be very short.
+pub(crate) fn steps_of_records(bytes: usize) -> u64 {
+    (bytes / 16) as u64
 }

@@ -4,12 +4,17 @@
 //! size follow from its members, however a replica came by them.
 
 pub(crate) mod collection;
+pub(crate) mod combination;
+pub(crate) mod float;
 mod hash;
 mod list;
 pub(crate) mod member;
 pub(crate) mod reply;
+mod sample;
+mod scan;
 mod set;
 mod sorted_set;
+pub(crate) mod substring;
 mod table;
 
 use std::borrow::Cow;
@@ -73,6 +78,12 @@ impl Value {
         Self { contents: Contents::String(text.into()), ..Self::empty(ValueType::String) }
     }
 
+    pub fn of(collection: Collection) -> Self {
+        let contents =
+            if is_small(&collection) { pack(&collection) } else { Contents::Unpacked(Arc::new(collection)) };
+        Self { contents, ..Self::empty(ValueType::String) }
+    }
+
     pub fn value_type(&self) -> ValueType {
         match &self.contents {
             Contents::String(_) => ValueType::String,
@@ -110,6 +121,18 @@ impl Value {
         if let Contents::String(text) = &self.contents { Some(text) } else { None }
     }
 
+    /// The bytes of a string, padded with zeros to at least this length.
+    pub fn padded_string(&mut self, length: usize) -> &mut [u8] {
+        let Contents::String(text) = &mut self.contents else {
+            unreachable!("the caller has checked the type")
+        };
+        // `make_mut` fails to copy a shared text, so it would also change the copies of the key, and those of the machine.
+        let mut padded = text.to_vec();
+        padded.resize(length.max(text.len()), 0);
+        *text = padded[..].into();
+        text.make_mut()
+    }
+
     /// The collection, unless it is small enough to be packed.
     pub fn as_large(&self) -> Option<&Collection> {
         if let Contents::Unpacked(collection) = &self.contents { Some(collection) } else { None }
@@ -121,7 +144,9 @@ impl Value {
             return Some(Cow::Borrowed(large));
         }
         let mut collection = Collection::new(self.value_type())?;
-        self.members_from(0).for_each(|member| _ = collection.push(member));
+        for member in self.members_from(0) {
+            collection.push(member);
+        }
         Some(Cow::Owned(collection))
     }
 
@@ -133,7 +158,7 @@ impl Value {
         let Contents::Unpacked(shared) = &mut self.contents else { unreachable!("it was just unpacked") };
         let collection = Arc::make_mut(shared);
         let result = change(collection);
-        if collection.length() <= PACKED_MEMBERS_MAX && collection.text_bytes() <= PACKED_BYTES_MAX {
+        if is_small(collection) {
             self.contents = pack(collection);
         }
         Some(result)
@@ -154,7 +179,14 @@ impl Value {
             return true;
         }
         if self.value_type() != ValueType::String {
-            let push_all = |it: &mut Collection| members.into_iter().all(|member| it.push(member));
+            let push_all = |it: &mut Collection| {
+                for member in members {
+                    if !it.push(member) {
+                        return false;
+                    }
+                }
+                true
+            };
             return self.change_collection(push_all) == Some(true);
         }
         let is_only = self.length() + members.len() == 1;
@@ -166,22 +198,29 @@ impl Value {
         self.letters.iter().flat_map(|letters| letters.iter())
     }
 
-    pub fn letter_count(&self) -> usize {
+    pub fn dead_letter_count(&self) -> usize {
         self.letters.as_ref().map_or(0, |letters| letters.in_order.len())
     }
 
-    pub fn keep_letter(&mut self, letter: &Fields) {
+    pub fn keep_dead_letter(&mut self, letter: &Fields) {
         let letters = Arc::make_mut(self.letters.get_or_insert_default());
         letters.bytes += sizes::DELAYED + letter.packed().len();
         letters.in_order.insert(letters.in_order.len(), letter.detached());
     }
 
-    pub fn take_letters(&mut self) -> Option<Arc<Letters>> {
+    pub fn take_dead_letters(&mut self) -> Option<Arc<Letters>> {
         self.letters.take()
     }
 
+    /// Takes over the dead letters of the value that it replaces, unless it has some of its own.
+    pub fn inherit_dead_letters(&mut self, replaced: &mut Self) {
+        if self.letters.is_none() {
+            self.letters = replaced.letters.take();
+        }
+    }
+
     /// Dead letters belong to the key, so no copy has them.
-    pub fn without_letters(&self) -> Self {
+    pub fn without_dead_letters(&self) -> Self {
         Self { letters: None, ..self.clone() }
     }
 
@@ -192,6 +231,10 @@ impl Value {
             && rebuilt.extend(self.members_from(0).collect())
             && (rebuilt.length(), rebuilt.memory_bytes()) == (self.length(), self.memory_bytes())
     }
+}
+
+fn is_small(collection: &Collection) -> bool {
+    collection.length() <= PACKED_MEMBERS_MAX && collection.text_bytes() <= PACKED_BYTES_MAX
 }
 
 fn pack(collection: &Collection) -> Contents {

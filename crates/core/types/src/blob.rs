@@ -30,6 +30,6 @@ pub struct Roots {
     pub shared_upto: BlobId,
     pub tails: Vec<BlobRef>,
     pub sections: Vec<SectionRef>,
-    /// Those of streams whose files are still being linked from another shard. They must be kept, but need not be here yet.
+    /// The roots of streams whose files are still being linked from another shard. They must be kept, but need not be here yet.
     pub staged: Vec<Roots>,
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 pub fn parse(text: &str) -> Result<Duration, String> {
     let invalid = || format!("`{text}` is not a duration such as 30s, 10m, 1h30m or 2d");
     let whole = text.trim().to_ascii_lowercase();
-    let (mut rest, mut total) = (whole.as_str(), Duration::ZERO);
+    let mut rest = whole.as_str();
+    let mut total = Duration::ZERO;
     loop {
         let (number, after) = split_after(rest, |c| c.is_ascii_digit() || c == '.');
         let (unit, after) = split_after(after.trim_start(), char::is_alphabetic);
@@ -36,7 +37,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
 /// version.
 ///
 /// # Errors
-/// Those of [`parse`], and `M` as the largest unit, which other brokers read as months.
+/// The errors of [`parse`], and `M` as the largest unit, which other brokers read as months.
 pub fn parse_unambiguous(text: &str) -> Result<Duration, String> {
     let (number, after) = split_after(text.trim(), |c| c.is_ascii_digit() || c == '.');
     match (split_after(after.trim_start(), char::is_alphabetic).0, number.parse::<f64>()) {
@@ -51,7 +52,7 @@ pub fn parse_unambiguous(text: &str) -> Result<Duration, String> {
 /// For flags that count whole seconds. Rounds up.
 ///
 /// # Errors
-/// Those of [`parse`].
+/// The errors of [`parse`].
 pub fn parse_seconds(text: &str) -> Result<u64, String> {
     parse(text).map(|duration| duration.as_secs().saturating_add(u64::from(duration.subsec_nanos() > 0)))
 }

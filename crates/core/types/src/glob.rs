@@ -21,7 +21,8 @@ pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
     while let Some((part, rest)) = after_star.map(Part::split) {
         let start = if rest.is_some() { part.find_in(text) } else { text.len().checked_sub(part.width) };
         let Some(left) = start.and_then(|start| part.strip_from(&text[start..])) else { return false };
-        (text, after_star) = (left, rest);
+        text = left;
+        after_star = rest;
     }
     text.is_empty()
 }
@@ -75,16 +76,21 @@ impl<'a> Part<'a> {
     fn shift_and(self, text: &[u8]) -> Option<usize> {
         let mut state = vec![0u64; self.width.div_ceil(WORD_BITS)];
         let mut masks = vec![None; usize::from(u8::MAX) + 1];
-        let (last_word, last_bit) = ((self.width - 1) / WORD_BITS, (self.width - 1) % WORD_BITS);
-        let end = text.iter().position(|byte| {
+        let last_word = (self.width - 1) / WORD_BITS;
+        let last_bit = (self.width - 1) % WORD_BITS;
+        for (end, byte) in text.iter().enumerate() {
             let mask = masks[usize::from(*byte)].get_or_insert_with(|| self.mask_of(*byte));
             let mut carry = 1;
             for (word, mask) in state.iter_mut().zip(mask.iter()) {
-                (*word, carry) = ((*word << 1 | carry) & mask, *word >> (WORD_BITS - 1));
+                let top_bit = *word >> (WORD_BITS - 1);
+                *word = (*word << 1 | carry) & mask;
+                carry = top_bit;
             }
-            state[last_word] >> last_bit & 1 == 1
-        })?;
-        Some(end + 1 - self.width)
+            if state[last_word] >> last_bit & 1 == 1 {
+                return Some(end + 1 - self.width);
+            }
+        }
+        None
     }
 
     /// A bit for each element that matches the byte.
@@ -196,7 +202,8 @@ mod tests {
 
     #[test]
     fn a_long_literal_is_found_in_linear_time() {
-        let (literal, text) = ([b"a".repeat(100_000), b"b".to_vec()].concat(), b"a".repeat(4_000_000));
+        let literal = [b"a".repeat(100_000), b"b".to_vec()].concat();
+        let text = b"a".repeat(4_000_000);
         assert!(!glob_matches(&[b"*", &literal[..]].concat(), &text));
         assert!(glob_matches(&[b"*", &literal[..], b"?"].concat(), &[&text[..], b"bc"].concat()));
     }
@@ -204,7 +211,8 @@ mod tests {
     /// Trying each position would take minutes.
     #[test]
     fn many_wildcards_behind_a_star_stay_cheap() {
-        let (wildcards, text) = (b"?".repeat(4000), b"a".repeat(400_000));
+        let wildcards = b"?".repeat(4000);
+        let text = b"a".repeat(400_000);
         for end in [&b"b"[..], b"b*"] {
             let pattern = [b"*", &wildcards[..], end].concat();
             assert!(!glob_matches(&pattern, &text));

@@ -38,6 +38,10 @@ impl DatabaseIndex {
 pub struct KeyPosition(u64);
 
 impl KeyPosition {
+    /// A cursor lacks these bits of its position, because some clients keep it in a double or a signed integer. So many are left out
+    /// that a whole position, which is a cursor from before the upgrade, is all but certain to be greater than any cursor.
+    pub const BITS_OMITTED_IN_CURSOR: u32 = 18;
+
     /// No key is before this position.
     pub const START: Self = Self(0);
 

@@ -46,6 +46,8 @@ pub const EXPIRED_PER_BATCH: usize = 96;
 /// How many bytes of responses a leader returns for a run of reads at once. A single read that is larger waits for
 /// capacity in `maxmemory-clients`, and is answered on a thread of its own.
 pub const LIGHT_ANSWERS_BYTES_MAX: usize = MIB;
+/// A read with a larger reply does not share the commit of the writes in its pipeline.
+pub const SMALL_ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 /// How many bytes of encoded parts may wait for a shard's proposer. More are refused as overload.
 pub const PROPOSE_QUEUE_BYTES_MAX: usize = 64 * MIB;
@@ -145,7 +147,7 @@ pub const DUE_MS_MAX: u64 = 253_402_300_799_999;
 pub const PLAUSIBLE_TIMES_MS: std::ops::Range<u64> = 1_000_000_000_000..10_000_000_000_000;
 /// The fields of trimmed jobs that a group keeps until they are dead letters, and separately those of redriven jobs.
 pub const KEPT_JOBS_BYTES_MAX: usize = 256 * MIB;
-/// The same for trimmed jobs while a node is short of memory or disk space.
+/// The limit for trimmed jobs while a node is short of memory or disk space.
 pub const KEPT_JOBS_BYTES_MAX_WHEN_SHORT: usize = 16 * MIB;
 /// The REASON of an XNACK.
 pub const NACK_REASON_BYTES_MAX: usize = 16 * 1024;
@@ -153,9 +155,9 @@ pub const NACK_REASON_BYTES_MAX: usize = 16 * 1024;
 pub const DEAD_LETTER_ORIGINS_MAX: usize = 64;
 /// After a change of leader, no lease ends for this long, so that workers can reconnect and acknowledge.
 pub const LEASE_HOLD_MS: u64 = 15_000;
-/// About how many entries a batch handles for each kind of alarm. Each of its commands adds one, so that alarms keep up with
+/// About how many entries a batch handles for each kind of timer. Each of its commands adds one, so that timers keep up with
 /// clients.
-pub const ALARM_STEPS_PER_BATCH: u64 = 1000;
+pub const TIMER_STEPS_PER_BATCH: u64 = 1000;
 /// A group with a policy deletes a consumer that has no pending entries and was not seen for this long.
 pub const CONSUMER_IDLE_MS_MAX: u64 = DAY_MS;
 /// For how many pairs of stream and consumer a connection's close is reported (CLOSEWAIT).
@@ -185,7 +187,7 @@ pub const HTTP_EVICTION_MS_MIN: u64 = 100;
 pub const HTTP_KEEPALIVE_S: u64 = 30;
 /// How many requests of a connection may be in progress. No more are decoded until some finish.
 pub const CONNECTION_REQUESTS_IN_FLIGHT_MAX: usize = 16 * 1024;
-/// The same for their bytes. The commands of other clients queue up behind them.
+/// How many bytes of commands a connection may have in flight. The commands of other clients queue up behind them.
 pub const CONNECTION_BYTES_IN_FLIGHT_MAX: usize = MIB;
 /// How much input of a connection is read ahead of decoding, unless a single request needs more.
 pub const CONNECTION_INPUT_BYTES_MAX: usize = MIB;
@@ -205,6 +207,30 @@ pub const ACL_LOG_TEXT_BYTES_MAX: usize = KIB;
 /// The most bytes that the commands of a transaction may take. This holds for their arguments between MULTI and
 /// EXEC, and for their encoding at EXEC, because a transaction is one command of a log entry.
 pub const TRANSACTION_BYTES_MAX: usize = COMMAND_BYTES_MAX;
+
+/// How long APPEND, SETRANGE, SETBIT and BITFIELD may make a string together with its key. It must fit a command to be restored.
+pub const STRING_BYTES_MAX: usize = RESTORE_PAYLOAD_BYTES_MAX;
+
+/// The most members that SRANDMEMBER, HRANDFIELD and ZRANDMEMBER return with repeats.
+pub const RANDOM_MEMBERS_MAX: u64 = 1_000_000;
+
+/// The source of one script or library.
+pub const SCRIPT_BYTES_MAX: usize = MIB;
+
+/// The sources of all libraries.
+pub const LIBRARIES_BYTES_MAX: usize = 4 * MIB;
+
+/// The sources of all cached scripts. Those from EVAL are evicted to stay below it.
+pub const SCRIPT_CACHE_BYTES_MAX: usize = 32 * MIB;
+
+/// How many scripts from EVAL are cached, as in Redis 7.4.
+pub const EVAL_SCRIPTS_MAX: usize = 500;
+
+/// The writes, the messages and the reply of one script. They become one command of a log entry.
+pub const SCRIPT_OUTPUT_BYTES_MAX: usize = COMMAND_BYTES_MAX - MIB;
+
+/// How deep the tables in a script's reply may be nested.
+pub const SCRIPT_REPLY_DEPTH_MAX: usize = 128;
 
 /// How many removed keys a shard remembers. If more are written and removed while a missing key is watched, EXEC aborts.
 pub const REMOVED_KEYS_MAX: usize = 65_536;

@@ -34,13 +34,13 @@ impl Score {
     /// Whether a text is a score for shards below [`PRINTED_TIMES`](crate::versions::PRINTED_TIMES). If so, [`Self::parse`]
     /// returns the same score as they do.
     pub fn is_strict(text: &[u8]) -> bool {
-        Self::parse_number(text).is_some() || IsoTime::parse_strict(text).is_some()
+        text.len() <= SCORE_BYTES_MAX && Self::parse_number(text).is_some()
+            || IsoTime::parse_strict(text).is_some()
     }
 
-    /// Reads a decimal number. Returns `None` if the text is anything else, too long or out of range, as
-    /// [`Self::parse`] does.
+    /// Reads a decimal number of any length. Returns `None` if the text is anything else, or beyond the range of a double.
     pub fn parse_number(text: &[u8]) -> Option<Self> {
-        let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= SCORE_BYTES_MAX)?;
+        let text = std::str::from_utf8(text).ok()?;
         let value: f64 = text.parse().ok()?;
         let overflowed = value.is_infinite() && text.bytes().any(|byte| byte.is_ascii_digit());
         if overflowed { None } else { Self::new(value) }
@@ -81,6 +81,19 @@ impl Ord for Score {
     }
 }
 
+/// The shortest text that reads as the same number, with an exponent where Redis 7.2 and later use one.
+pub fn number_text(value: f64) -> String {
+    if value.fract() == 0.0 && value.abs() <= (i64::MAX / 2) as f64 {
+        return (value as i64).to_string();
+    }
+    let scientific = format!("{value:e}");
+    let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific.to_lowercase() };
+    let exponent: i32 = exponent.parse().expect("Rust writes an integer");
+    let last_digit = exponent + 1 - mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+    let is_plain = if last_digit >= 0 { last_digit < 8 } else { last_digit > -7 || exponent.abs() < 4 };
+    if is_plain { value.to_string() } else { format!("{mantissa}e{exponent:+}") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -111,11 +124,11 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_is_no_number() {
+    fn a_long_text_is_a_number_only_for_a_sorted_set() {
         let number = |zeros: usize| [b"1".to_vec(), b"0".repeat(zeros)].concat();
         assert!(Score::parse(&number(SCORE_BYTES_MAX - 1)).is_some());
         assert_eq!(Score::parse(&number(SCORE_BYTES_MAX)), None);
-        assert_eq!(Score::parse_number(&number(SCORE_BYTES_MAX)), None);
+        assert!(Score::parse_number(&number(SCORE_BYTES_MAX)).is_some());
     }
 
     #[test]

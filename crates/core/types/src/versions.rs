@@ -4,20 +4,12 @@
 //! metadata. Machines use their log, so that all replicas change their behaviour at the same entry.
 
 /// The protocol version of this release, which nodes report to each other. Raise it once for a release that has a new message,
-/// command or setting, or changes the digests of machines, and keep the former one in [`RELEASED`].
+/// command or setting, or changes the digests of machines, and keep the former one in [`PREVIOUS`].
 pub const PROTOCOL_VERSION: u32 = 10;
-
-/// The versions to which a cluster is raised: at most one for each release. Release 0.3.0 has also recorded 3 to 7, so machines
-/// still tell those apart. Every node that supports one of them supports 8.
-pub const RELEASED: [u32; 5] = [1, 2, 8, 9, PROTOCOL_VERSION];
-
-/// The last version to which a command that needs it raises a cluster. Only `finish-upgrade` raises it further.
-pub const LAST_ON_DEMAND: u32 = 9;
-
-/// The version of the first release that has the features of this one.
-pub fn first_release_with(version: u32) -> u32 {
-    RELEASED.into_iter().find(|released| *released >= version).unwrap_or(version)
-}
+/// The version of the previous release. A node serves no client below it, so only machines, which replay old logs, need to know
+/// the versions before it.
+pub const PREVIOUS: u32 = 9;
+pub const PREVIOUS_RELEASE: &str = "0.4.0";
 
 /// The first release, which added replica numbers.
 pub const FIRST: u32 = 1;
@@ -85,3 +77,12 @@ pub const FIELD_COUNTS: u32 = 10;
 
 /// A merge gives saved policies and cursors to groups that exist, and has a dry run.
 pub const MERGED_GROUPS: u32 = 10;
+/// A new cluster's only stream shard prefers the first node, and Sentinel names that shard's leader.
+pub const SINGLE_SHARD: u32 = 10;
+/// Leaders tell other replicas their read index.
+pub const READ_INDEX: u32 = 10;
+
+/// All commands of the five types of values, and blocking pops.
+pub const WHOLE_TYPES: u32 = 10;
+/// Lua scripts and functions.
+pub const SCRIPTS: u32 = 10;

@@ -106,11 +106,14 @@ pub fn damage(valid: impl Strategy<Value = Vec<u8>> + 'static) -> impl Strategy<
     let valid = valid.boxed();
     let spliced =
         (valid.clone(), valid.clone(), any::<Index>(), any::<Index>()).prop_map(|(a, b, end, start)| {
-            let (end, start) = (end.index(a.len() + 1), start.index(b.len() + 1));
+            let end = end.index(a.len() + 1);
+            let start = start.index(b.len() + 1);
             [&a[..end], &b[start..]].concat()
         });
     (prop_oneof![4 => valid, 1 => spliced], vec(mutation(), 0..5)).prop_map(|(mut bytes, mutations)| {
-        mutations.iter().for_each(|mutation| mutation.apply(&mut bytes));
+        for mutation in &mutations {
+            mutation.apply(&mut bytes);
+        }
         bytes
     })
 }

@@ -1,4 +1,4 @@
-//! Builds programs for tests, with the profile and the features of `cargo test`, so that nothing is compiled twice.
+//! Builds programs for tests, each with one set of features, so that nothing is compiled twice.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -87,17 +87,30 @@ pub fn test_program(name: &str) -> Result<Artifact> {
     build_for_tests(&["--test", name])?.find(Kind::Test, name).cloned()
 }
 
+/// Builds the binary and the simulation in the profile `checked`. Either alone would give their dependencies other features.
+pub fn build_checked() -> Result<Artifacts> {
+    Artifacts::of(cargo(&root()).args([
+        "build",
+        "--profile",
+        "checked",
+        "--bin",
+        "rivermark",
+        "--test",
+        "simulation",
+    ]))
+}
+
 /// Where [`build_binary`] puts the binary.
 pub fn binary() -> PathBuf {
     target_directory().join("static/rivermark")
 }
 
 /// Builds the binary for tests, with the C library linked into it as in packages and images. Cargo would compile everything again
-/// for that, so the compiler alone links it from the libraries that `cargo test` uses.
+/// for that, so the compiler alone links it from the libraries of [`build_checked`].
 pub fn build_binary() -> Result<PathBuf> {
-    let artifacts = build_for_tests(&["--test", "quick"])?;
+    let artifacts = build_checked()?;
     let library = artifacts.find(Kind::Library, "rivermark")?;
-    let libraries = artifacts.find(Kind::Test, "quick")?.path.with_file_name("");
+    let libraries = artifacts.find(Kind::Test, "simulation")?.path.with_file_name("");
     let binary = binary();
     std::fs::create_dir_all(binary.with_file_name(""))?;
     let mut compiler = Command::new("rustc");

@@ -12,10 +12,13 @@ use crate::measure::servers::{rivermark_target, start_rivermark};
 use crate::workspace::{remove_directory, root, static_cargo, target_directory};
 
 /// The loads that the first build serves, as arguments of `rivermark bench`.
-const LOADS: [&str; 3] = [
+const LOADS: [&str; 6] = [
     "--workload write --seconds 10",
     "--workload group --shape 16x16 --seconds 5",
     "--workload range --shape 16x4 --seconds 2",
+    "--workload mixed --seconds 2",
+    "--workload stages --seconds 2",
+    "--workload request-reply --seconds 2",
 ];
 
 /// Splits off the code that the load never reached, so that the rest takes fewer pages. By default LLVM would also split off code
@@ -52,7 +55,8 @@ pub fn build_with_profile(
     train: impl Fn(&Path) -> Result<()>,
 ) -> Result<PathBuf> {
     let merger = profile_merger()?;
-    let (raw_profiles, profile) = (directory.join("counts"), directory.join("profile"));
+    let raw_profiles = directory.join("counts");
+    let profile = directory.join("profile");
     remove_directory(&raw_profiles)?;
     train(&compile(&format!("-Cprofile-generate={}", raw_profiles.display()))?)?;
     if !Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&raw_profiles).status()?.success() {

@@ -25,7 +25,7 @@ mod workspace;
 
 use clap::{Parser, Subcommand};
 
-use crate::measure::{bench, failover, footprint, growth, history, instructions, soak};
+use crate::measure::{bench, failover, instructions, soak};
 
 /// Rivermark's developer commands.
 #[derive(Parser)]
@@ -48,14 +48,6 @@ enum Command {
     ReleaseCheck,
     /// Measure Rivermark beside redis-server or NATS, in one run: docs/performance.md.
     Bench(bench::BenchArguments),
-    /// Measure throughput as shards, streams, connections and so on grow: docs/performance.md.
-    Growth(growth::GrowthArguments),
-    /// Measure an idle cluster's CPU time, and the memory and disk writes that entries take:
-    /// docs/performance.md.
-    Footprint(footprint::FootprintArguments),
-    /// Measure memory, disk, restarts and cold reads with more history than memory, beside redis-server and
-    /// JetStream: docs/contributing/testing.md.
-    History(history::HistoryArguments),
     /// Count the instructions, task polls, allocations, system calls and context switches of a write:
     /// docs/contributing/benchmarks.md.
     Instructions(instructions::InstructionsArguments),
@@ -94,9 +86,6 @@ fn main() -> anyhow::Result<()> {
         Command::Releases => releases::run(),
         Command::ReleaseCheck => release_check::run(),
         Command::Bench(arguments) => bench::run(&arguments),
-        Command::Growth(arguments) => growth::run(&arguments),
-        Command::Footprint(arguments) => footprint::run(&arguments),
-        Command::History(arguments) => history::run(&arguments),
         Command::Instructions(arguments) => instructions::run(&arguments),
         Command::BuildGuided => guided::run(),
         Command::Proto => proto::run(),

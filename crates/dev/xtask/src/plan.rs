@@ -116,7 +116,9 @@ impl Plan {
     pub fn finish(self, out: &mut impl Write, repeat: impl FnOnce(&[&str]) -> String) -> Result<()> {
         writeln!(out, "\n=== report: seconds elapsed, and seconds of CPU time")?;
         let results = self.results.into_inner().expect("no lane panics");
-        let (mut passed, mut failed, mut skipped) = (0, Vec::new(), 0);
+        let mut passed = 0;
+        let mut failed = Vec::new();
+        let mut skipped = 0;
         for (name, verdict, cost) in &results {
             let word = match verdict {
                 Verdict::Passed => {

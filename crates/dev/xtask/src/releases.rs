@@ -72,7 +72,9 @@ impl Releases {
     fn build_missing(&self) -> Result<()> {
         let missing = self.missing()?;
         // Before the first build, which takes a long time.
-        missing.iter().try_for_each(|commit| self.require_commit(commit))?;
+        for commit in &missing {
+            self.require_commit(commit)?;
+        }
         for commit in &missing {
             println!("=== building release {commit}");
             self.build(commit).with_context(|| format!("cannot build release {commit}"))?;
@@ -97,7 +99,8 @@ impl Releases {
         // Releases cannot share cargo's output: exported files have their commit's time, so cargo would take
         // the crates of one release for up to date in the next. After a failure it stays, for the next attempt.
         let scratch = self.builds.join(commit).join("build");
-        let (source, target) = (scratch.join("source"), scratch.join("target"));
+        let source = scratch.join("source");
+        let target = scratch.join("target");
         self.export(commit, &source)?;
         let mut command = static_cargo(&source, &[]);
         command.args(["build", "--release", "--locked", "--bin", PROGRAM, "--target-dir"]).arg(&target);

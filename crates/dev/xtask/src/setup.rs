@@ -65,7 +65,9 @@ pub fn run(arguments: &SetupArguments) -> Result<()> {
         missing.iter().partition(|tool| matches!(tool.source, Source::Debian { .. }));
     let mut errors = Vec::from_iter(install_debian(&debian).err());
     errors.extend(others.into_iter().filter_map(|tool| install(tool).context(tool.name).err()));
-    errors.iter().for_each(|error| eprintln!("{error:#}"));
+    for error in &errors {
+        eprintln!("{error:#}");
+    }
     missing.retain(|tool| !tool.is_installed());
     let names: Vec<&str> = missing.iter().map(|tool| tool.name).collect();
     ensure!(names.is_empty(), "could not install {}; `--skip TOOL` leaves a tool out", names.join(", "));
@@ -182,7 +184,7 @@ mod tests {
             }
             std::os::unix::fs::symlink("/lib/old.service", wants.join("old.service")).expect("a link");
             let log = r#"echo "${0##*/} $*" >>"$ETC/calls""#;
-            // It disables the service in systemd too.
+            // This command disables the service in systemd too.
             let update = format!("{log}; rm -f {}/new.service", wants.display());
             let programs = [
                 ("apt-get", APT_GET),

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::Result;
 use clap::Args;
 
-use crate::compile::{Kind, test_program};
+use crate::compile::{Kind, build_checked};
 use crate::guided::{build_as_shipped, build_with_profile};
 use crate::workspace::{root, target_directory};
 
@@ -14,83 +14,164 @@ pub const PROGRAM: &str = "simulation";
 /// The `getrandom` crate has to call the C library's function directly, because the simulation replaces that
 /// function. By default it looks the function up at run time, which fails in a statically linked program.
 const DIRECT_GETRANDOM: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
-/// The seeds that a change must pass, together with those in `chaos/simulation/quick.rs`: most of the first 20, one for each
-/// scenario that those lack, three with work queues, five that reshard, and two upgrades. They are two steps, because one would approach its timeout while the other tests take the CPU.
-const SEEDS: [&str; 2] = [
-    "1,3,4,6,7,8,9,11,12,13,14,658,662,800,830,850",
-    "15,16,17,18,19,21,26,31,36,38,41,46,355,363,660,668,853",
+/// The runs that a change must pass, by the name of their step. Together they have every feature and every scenario.
+const RUNS: [(&str, &[&str]); 7] = [
+    (
+        "faults",
+        &[
+            "3:backups+relaxed+erasure",
+            "4:goals+shared-files",
+            "7:lost-entries",
+            "8:plain",
+            "12:backups+relaxed",
+            "14:goals+large-move+shared-files",
+            "15:backups+relaxed",
+            "17:lost-entries",
+            "18:backups+relaxed",
+        ],
+    ),
+    (
+        "scenarios",
+        &[
+            "1:interrupted-change",
+            "6:learner-ahead+backups+relaxed+large-move",
+            "9:interrupted-goal+backups+relaxed",
+            "11:corruption",
+            "13:history-power-cuts+erasure",
+            "16:damaged-majority",
+            "19:interrupted-goal",
+            "21:missing-disks+backups+relaxed",
+            "26:foreign-disk",
+            "31:repeated-loss",
+            "36:shard-outage+backups+relaxed",
+            "38:history-rot+large-move",
+            "41:rollback",
+            "46:new-addresses+large-move",
+            "800:wrong-clocks",
+            "830:false-alarm+large-move",
+        ],
+    ),
+    (
+        "queues and upgrades",
+        &[
+            "354:queues+backups+goals+relaxed+shared-files",
+            "355:queues",
+            "363:history-power-cuts+queues+backups+relaxed+queue-checks+erasure",
+            "850:upgrade",
+            "853:old-cluster+erasure",
+        ],
+    ),
+    (
+        "resharding",
+        &[
+            "654:backups+reshard+goals+relaxed+large-move+shared-files",
+            "658:withheld-image",
+            "660:interrupted-migration+backups+relaxed",
+            "662:calm-resharding+large-move",
+            "668:cut-off-router",
+        ],
+    ),
+    (
+        "slow disks",
+        &[
+            "623:hung-disks+erasure",
+            "627:hung-disks+backups+relaxed+lost-entries",
+            "632:hung-disks",
+            "472:queues+slow-disks",
+            "783:queues+audits+backups+reshard+slow-disks+relaxed+queue-checks+erasure",
+        ],
+    ),
+    (
+        "dead nodes",
+        &[
+            "815:recovery-with-hidden-damage",
+            "816:hidden-damage+backups+relaxed",
+            "941:dead-nodes",
+            "962:recovery",
+            "965:recovery",
+            "986:recovery+reshard",
+        ],
+    ),
+    (
+        "values",
+        &[
+            "1000650:interrupted-migration+scripts+backups+relaxed",
+            "1000653:scripts+backups+reshard+relaxed+erasure",
+            "1000860:upgrade+values+backups+relaxed",
+        ],
+    ),
 ];
-/// Audits with backups, without them and with resharding, and work queues during an upgrade.
-const ACCOUNT_SEEDS: &str = "507,502,705,900";
-/// Disks that hang and crawl: in the scenario, and among random faults with work queues and with resharding.
-const SLOW_DISK_SEEDS: &str = "623,627,632,472,783";
-/// Replicas that are dropped beside hidden damage, nodes that stay dead, and recoveries of shards, one of them during a migration.
-const DEATH_SEEDS: &str = "815,816,941,962,965,986";
-/// Values, locks and pub/sub, each time with backups: with migrations that faults interrupt, and in an upgrade.
-const VALUE_SEEDS: &str = "1000650,1000860";
+/// Together, these runs must meet every way in which an account changes.
+const AUDITS: &[&str] = &[
+    "507:audits+backups+relaxed+lost-entries",
+    "502:audits+large-move",
+    "705:interrupted-migration+audits+backups+relaxed",
+    "900:upgrade+queues+backups+relaxed",
+];
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
-const EVERY_SEED: &str = "1";
-/// Seeds that are this far apart end with the same checks.
-const EVERY_TENTH_SEED: &str = "10";
-/// Seeds that are this far apart have the same scenario.
-const SAME_SCENARIO: &str = "50";
-/// The same for the two scenarios in which a node lags behind a merge.
-const SAME_LAGGING_SCENARIO: &str = "20";
-/// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
-/// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 51] = [
-    ("skip-fsync", "13", EVERY_SEED),
-    ("answer-before-commit", "5", EVERY_SEED),
-    ("forget-vote", "22", EVERY_SEED),
-    ("drop-sessions", "10", EVERY_SEED),
-    ("half-snapshot", "5", EVERY_SEED),
-    ("skip-completion", "6", EVERY_SEED),
-    ("collect-before-snapshot", "163", SAME_SCENARIO),
-    ("purge-before-write-out", "63", SAME_SCENARIO),
-    ("skip-fingerprint", "88", SAME_SCENARIO),
-    ("resume-from-older-snapshot", "63", SAME_SCENARIO),
-    ("log-lost-commands", "27", EVERY_TENTH_SEED),
-    ("never-amend", "47", EVERY_TENTH_SEED),
-    ("no-replay-copies", "7", EVERY_TENTH_SEED),
-    ("confirm-before-link", "14", EVERY_TENTH_SEED),
-    ("erase-only-history", "3", EVERY_TENTH_SEED),
-    ("keep-silent", "177", EVERY_SEED),
-    ("reuse-replica-ids", "2", EVERY_SEED),
-    ("answer-for-others", "15", EVERY_SEED),
-    ("remove-log-first", "1311", SAME_SCENARIO),
-    ("skip-leave", "66", SAME_SCENARIO),
-    ("leave-changes-half-done", "201", SAME_SCENARIO),
-    ("keep-learners-out", "256", SAME_SCENARIO),
-    ("ignore-cluster", "76", SAME_SCENARIO),
-    ("found-by-majority", "121", SAME_SCENARIO),
-    ("count-starts-from-one", "181", SAME_SCENARIO),
-    ("lead-while-stalled", "620", EVERY_SEED),
-    ("hide-stalls", "620", EVERY_SEED),
-    ("relax-every-pipeline", "86", EVERY_SEED),
-    ("trust-stale-vote", "830", EVERY_SEED),
-    ("trust-local-trim", "2", EVERY_SEED),
-    ("trust-early-wakeup", "2", EVERY_SEED),
-    ("join-sent-read", "11", EVERY_SEED),
-    ("hide-missed-messages", "1000654", EVERY_SEED),
-    ("ignore-order-field", "364", EVERY_SEED),
-    ("overtake-own-ack", "373", EVERY_TENTH_SEED),
-    ("wake-noack-early", "1000002", EVERY_SEED),
-    ("admit-full-receiver", "1000004", EVERY_SEED),
-    ("ack-behind-refusal", "1000002", EVERY_SEED),
-    ("trust-own-clock", "800", EVERY_SEED),
-    ("ignore-heartbeat-delay", "800", EVERY_SEED),
-    ("drop-unverified", "816", EVERY_SEED),
-    ("never-rebuild", "940", EVERY_SEED),
-    ("recover-without-fence", "963", EVERY_SEED),
-    ("recover-without-resuming", "960", EVERY_SEED),
-    ("ignore-slot-epoch", "662", EVERY_SEED),
-    ("skip-drain", "702", EVERY_SEED),
-    ("found-shard-again", "651", EVERY_SEED),
-    ("overtake-refused", "672", SAME_SCENARIO),
-    ("remove-retired-at-once", "668", SAME_LAGGING_SCENARIO),
-    ("end-before-purge", "658", SAME_LAGGING_SCENARIO),
-    ("wait-for-released-image", "678", SAME_LAGGING_SCENARIO),
+/// Each mutant with the seed at which its search begins, and the features of the search. Most changes to the product change what
+/// a seed does, so the search goes on with the next seeds.
+const MUTANTS: [(&str, &str, &str); 59] = [
+    ("skip-fsync", "13", "history-power-cuts+erasure"),
+    ("answer-before-commit", "5", "plain"),
+    ("forget-vote", "22", "large-move"),
+    ("drop-sessions", "10", "plain"),
+    ("half-snapshot", "5", "plain"),
+    ("skip-completion", "6", "learner-ahead+backups+relaxed+large-move"),
+    ("collect-before-snapshot", "163", "history-power-cuts+erasure"),
+    ("purge-before-write-out", "63", "history-power-cuts+backups+relaxed+erasure"),
+    ("skip-fingerprint", "88", "history-rot"),
+    ("resume-from-older-snapshot", "63", "history-power-cuts+backups+relaxed+erasure"),
+    ("log-lost-commands", "27", "backups+relaxed+lost-entries"),
+    ("never-amend", "47", "lost-entries"),
+    ("no-replay-copies", "7", "lost-entries"),
+    ("confirm-before-link", "14", "goals+large-move+shared-files"),
+    ("erase-only-history", "3", "backups+relaxed+erasure"),
+    ("keep-silent", "177", "backups+relaxed+lost-entries"),
+    ("reuse-replica-ids", "2", "plain"),
+    ("answer-for-others", "15", "backups+relaxed"),
+    ("remove-log-first", "1311", "corruption+backups+relaxed"),
+    ("skip-leave", "66", "damaged-majority+backups+relaxed"),
+    ("leave-changes-half-done", "201", "interrupted-change+backups+relaxed"),
+    ("keep-learners-out", "256", "learner-ahead"),
+    ("ignore-cluster", "76", "foreign-disk"),
+    ("found-by-majority", "121", "missing-disks"),
+    ("count-starts-from-one", "181", "repeated-loss"),
+    ("lead-while-stalled", "620", "hung-disks"),
+    ("hide-stalls", "620", "hung-disks"),
+    ("relax-every-pipeline", "86", "shard-outage+large-move"),
+    ("trust-stale-vote", "830", "false-alarm+large-move"),
+    ("trust-early-wakeup", "2", "plain"),
+    ("join-sent-read", "1000002", "values"),
+    ("read-before-acks", "2", "plain"),
+    ("forget-first-attempt", "2", "plain"),
+    ("read-unconfirmed-replica", "3", "plain"),
+    ("ignore-read-index", "1000002", "values"),
+    ("join-sent-read-index", "1000002", "values"),
+    ("ignore-transaction-steps", "1000002", "values"),
+    ("merge-without-transaction", "1000002", "values"),
+    ("hide-missed-messages", "1000654", "values+reshard+goals+large-move+shared-files"),
+    ("ignore-order-field", "364", "queues+goals+shared-files"),
+    ("overtake-own-ack", "373", "queues+queue-checks+erasure"),
+    ("wake-noack-early", "1000002", "values+backups+relaxed"),
+    ("admit-full-receiver", "1000004", "values+goals+shared-files"),
+    ("ack-behind-refusal", "1000002", "values+backups+relaxed"),
+    ("accept-misplaced-script", "1", "scripts"),
+    ("repeat-resent-pop", "1", "scripts"),
+    ("trust-own-clock", "800", "wrong-clocks"),
+    ("ignore-heartbeat-delay", "800", "wrong-clocks"),
+    ("drop-unverified", "816", "hidden-damage+backups+relaxed"),
+    ("never-rebuild", "940", "dead-nodes"),
+    ("recover-without-fence", "963", "recovery+backups+relaxed+erasure"),
+    ("recover-without-resuming", "960", "recovery+backups+relaxed"),
+    ("ignore-slot-epoch", "662", "calm-resharding+large-move"),
+    ("skip-drain", "702", "calm-resharding+audits+backups+relaxed+large-move"),
+    ("found-shard-again", "651", "interrupted-change+backups+reshard+relaxed"),
+    ("overtake-refused", "672", "calm-resharding+backups+relaxed"),
+    ("remove-retired-at-once", "668", "cut-off-router"),
+    ("end-before-purge", "658", "withheld-image"),
+    ("wait-for-released-image", "678", "withheld-image+backups+relaxed+large-move"),
 ];
 
 #[derive(Args)]
@@ -104,9 +185,12 @@ pub struct SimulateArguments {
     /// Start no further seed after this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
-    /// Replay one seed, and keep its history in target/simulation.
+    /// Replay one seed, as in `7` or `7:queues+reshard`, and keep its history in target/simulation.
     #[arg(long, conflicts_with_all = ["seeds", "first", "minutes"])]
-    seed: Option<u64>,
+    seed: Option<String>,
+    /// The features and the scenario of every seed, as in `queues,reshard`. By default, each seed draws its own.
+    #[arg(long, conflicts_with = "seed")]
+    with: Option<String>,
     /// With --seed: what the nodes log, as a tracing filter.
     #[arg(long, requires = "seed")]
     log: Option<String>,
@@ -124,18 +208,23 @@ pub struct SimulateArguments {
 /// Builds the simulation and runs it. The exit code says how a seed failed: 11 if a node's code panicked, 12
 /// if something was late or never done, 13 if a promise to clients was broken.
 pub fn run(arguments: &SimulateArguments) -> Result<()> {
-    let program = if arguments.guided { build_guided()? } else { test_program(PROGRAM)?.path };
+    let program = if arguments.guided {
+        build_guided()?
+    } else {
+        build_checked()?.find(Kind::Test, PROGRAM)?.path.clone()
+    };
     let mut command = Command::new(program);
-    match arguments.seed {
+    match &arguments.seed {
         _ if arguments.growth => _ = command.arg("grow"),
         Some(seed) => {
-            command.args(["one", "--seed", &seed.to_string()]);
-            command.arg("--out").arg(output_directory().join(seed.to_string()));
+            command.args(["one", "--seed", seed]);
+            command.arg("--out").arg(output_directory().join(seed));
             command.args(arguments.log.iter().flat_map(|filter| ["--log", filter]));
         }
         None => {
             command.args(["many", "--seeds", &arguments.seeds.to_string()]);
             command.args(["--first", &arguments.first.to_string()]).arg("--out").arg(output_directory());
+            command.args(arguments.with.iter().flat_map(|features| ["--with", features]));
             if let Some(minutes) = arguments.minutes {
                 command.args(["--minutes", &minutes.to_string()]);
             }
@@ -161,7 +250,7 @@ fn build_guided() -> Result<PathBuf> {
     build_with_profile(&directory, compile, |instrumented| {
         // A failing seed is as good for profiling as any other.
         Command::new(instrumented)
-            .args(["many", "--only", &SEEDS.join(","), "--out"])
+            .args(["many", "--only", &RUNS.map(|(_, runs)| runs.join(",")).join(","), "--out"])
             .arg(output_directory())
             .status()?;
         Ok(())
@@ -178,28 +267,26 @@ pub fn steps() -> Vec<(String, Vec<String>)> {
         (name.to_owned(), arguments.into_iter().map(str::to_owned).collect())
     };
     let mut steps = vec![
-        step("simulation repeats", &["--twice", "--seeds", "1"]),
-        step("simulation of seeds", &["--only", SEEDS[0]]),
-        step("simulation of more seeds", &["--only", SEEDS[1]]),
-        step("simulation of accounts", &["--every-case", "--only", ACCOUNT_SEEDS]),
-        step("simulation of slow disks", &["--only", SLOW_DISK_SEEDS]),
-        step("simulation of dead nodes", &["--only", DEATH_SEEDS]),
-        step("simulation of values", &["--only", VALUE_SEEDS]),
+        step("simulation repeats", &["--twice", "--only", "1:interrupted-change"]),
+        step("simulation of accounts", &["--every-case", "--only", &AUDITS.join(",")]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];
-    steps.extend(MUTANTS.map(|(mutant, first, stride)| {
-        let search = ["--mutant", mutant, "--first", first, "--stride", stride, "--seeds", MUTANT_SEEDS];
+    steps.extend(
+        RUNS.map(|(name, runs)| step(&format!("simulation of {name}"), &["--only", &runs.join(",")])),
+    );
+    steps.extend(MUTANTS.map(|(mutant, first, features)| {
+        let search = ["--mutant", mutant, "--first", first, "--with", features, "--seeds", MUTANT_SEEDS];
         // The first seed usually finds it, so a second one beside it would be wasted.
         step(&format!("simulation finds {mutant}"), &[&search[..], &["--jobs", "1"]].concat())
     }));
     steps
 }
 
-/// Seeds that once found a bug: the names of the files in chaos/seeds.
+/// The runs that once found a bug: the headings of the files in chaos/seeds.
 fn regression_seeds() -> Vec<String> {
     let files = std::fs::read_dir(root().join("chaos/seeds")).into_iter().flatten().flatten();
-    let names = files.filter_map(|file| Some(file.path().file_stem()?.to_str()?.to_owned()));
-    names.filter(|name| name.parse::<u64>().is_ok()).collect()
+    let texts = files.filter_map(|file| std::fs::read_to_string(file.path()).ok());
+    texts.filter_map(|text| Some(text.lines().next()?.strip_prefix("# Seed ")?.to_owned())).collect()
 }
 
 fn output_directory() -> PathBuf {

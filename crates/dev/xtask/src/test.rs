@@ -13,7 +13,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 
 use self::steps::{Definition, Lane, Target};
-use crate::compile::{Artifacts, build_binary, build_for_tests};
+use crate::compile::{Artifacts, build_binary, build_checked, build_for_tests};
 use crate::plan::{Plan, Step};
 use crate::workspace::target_directory;
 
@@ -55,7 +55,9 @@ pub fn run(arguments: &TestArguments) -> Result<()> {
     let (mut wanted, skipped) = arguments.select(steps::all())?;
     let plan =
         Plan::new(target_directory().join("steps"), Duration::from_secs(60 * arguments.timeout_minutes));
-    skipped.iter().for_each(|step| plan.skip(&step.name));
+    for step in &skipped {
+        plan.skip(&step.name);
+    }
     // Before the build, so that nobody waits for it to learn what is missing.
     wanted.retain(|step| step.check().map_err(|reason| plan.fail(&step.name, &reason)).is_ok());
     let artifacts = build(&wanted)?;
@@ -81,10 +83,12 @@ pub fn run(arguments: &TestArguments) -> Result<()> {
 fn build(steps: &[Definition]) -> Result<Artifacts> {
     let start = Instant::now();
     let targets: Vec<Target> = steps.iter().flat_map(|step| step.targets.iter().copied()).collect();
-    let mut artifacts = Artifacts::default();
+    // The optimised simulation comes first, so that it is found instead of that of `cargo test`.
+    let mut artifacts =
+        if targets.contains(&Target::Simulation) { build_checked()? } else { Artifacts::default() };
     let named = targets.iter().flat_map(|target| match target {
         Target::Test(name) => vec!["--test", name],
-        Target::AllTests | Target::Binary => Vec::new(),
+        Target::AllTests | Target::Binary | Target::Simulation => Vec::new(),
     });
     // Cargo ignores the names of tests beside `--tests`.
     let all = targets.contains(&Target::AllTests).then_some("--tests");

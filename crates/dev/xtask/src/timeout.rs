@@ -44,7 +44,8 @@ pub fn stat_fields(pid: Pid) -> Option<Vec<String>> {
 
 /// Returns a line for each killed process.
 fn kill_tree(root: Pid) -> String {
-    let (mut tree, mut lines) = (vec![root], String::new());
+    let mut tree = vec![root];
+    let mut lines = String::new();
     let mut visited = 0;
     while let Some(&pid) = tree.get(visited) {
         // A stopped process starts no more children, and its children are not reparented before they are found.

@@ -135,7 +135,7 @@ impl Tool {
         directory().join(self.name)
     }
 
-    /// Its program, or its directory if it has none.
+    /// The tool's program, or its directory if it has none.
     pub fn path(self) -> PathBuf {
         match self.source {
             Source::Debian { .. } => self.name.into(),

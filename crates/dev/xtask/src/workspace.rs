@@ -39,9 +39,9 @@ pub fn cargo(root: &Path) -> Command {
         name.to_str()
             .is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_"))
     };
-    std::env::vars_os().map(|(name, _)| name).filter(is_package_variable).for_each(|name| {
+    for name in std::env::vars_os().map(|(name, _)| name).filter(is_package_variable) {
         command.env_remove(name);
-    });
+    }
     command
 }
 

@@ -12,6 +12,10 @@ impl Clock {
         Self(Instant::now())
     }
 
+    pub fn origin(self) -> Instant {
+        self.0
+    }
+
     pub fn now_ns(self) -> u64 {
         nanoseconds(self.0.elapsed())
     }

@@ -65,16 +65,18 @@ impl Cluster {
         clock: Clock,
     ) -> Result<Self> {
         let network = Rc::new(Network::default());
-        let (peer_proxy, closed) = (Rc::new(PeerProxy::new(Rc::clone(&network))), CancellationToken::new());
+        let peer_proxy = Rc::new(PeerProxy::new(Rc::clone(&network)));
+        let closed = CancellationToken::new();
         let wiring = Wiring { network, peer_proxy, recording, clock, closed };
-        let (ids, bind) = (1..=arguments.nodes, arguments.bind);
+        let ids = 1..=arguments.nodes;
+        let bind = arguments.bind;
         let public = |id: u16| PublicAddresses { bind, port: arguments.port + id - 1 };
         let shared_config = Config {
             initial_nodes: ids.clone().map(|id| public(id).advertised(id)).collect(),
             // So that every node leads a shard.
             shards: arguments.nodes.into(),
             replication: REPLICATION,
-            // Its changes would not pass the proxies.
+            // The console's changes would not pass the proxies.
             console: ConsoleMode::ReadOnly,
             // For `slow-disk`.
             enable_debug_command: DebugAccess::Local,
@@ -217,7 +219,9 @@ impl Cluster {
 
     pub async fn kill_all(&mut self) {
         // Otherwise the last nodes would have time to elect new leaders.
-        self.nodes.iter().chain(&self.extra_node).for_each(|node| node.signal(Signal::STOP));
+        for node in self.nodes.iter().chain(&self.extra_node) {
+            node.signal(Signal::STOP);
+        }
         for node in self.nodes.iter_mut().chain(&mut self.extra_node) {
             node.kill().await;
         }
@@ -242,7 +246,8 @@ impl Cluster {
     }
 
     async fn restore_directory(&mut self, index: usize) -> Result<()> {
-        let (copy, data_dir) = (self.directory.join("copy"), self.nodes[index].data_dir.clone());
+        let copy = self.directory.join("copy");
+        let data_dir = self.nodes[index].data_dir.clone();
         self.nodes[index].terminate().await?;
         disk::replace(&copy, &data_dir)?;
         self.start_all().await?;
@@ -252,7 +257,8 @@ impl Cluster {
     }
 
     async fn transfer_leaders(&mut self, index: usize) -> Result<()> {
-        let (id, status) = (self.nodes[index].id, status::status(&self.http_addresses()[index]).await?);
+        let id = self.nodes[index].id;
+        let status = status::status(&self.http_addresses()[index]).await?;
         // A retired shard may be gone by the time that its leadership is to return.
         let is_led = |shard: &&serde_json::Value| shard["leader"] == id && shard["state"] != "retired";
         for shard in status::items(&status["shards"]).iter().filter(is_led) {

@@ -44,7 +44,8 @@ impl Nodes for ProxiedNodes {
     fn connect(&self, node: u64) -> LocalBoxFuture<'_, io::Result<Connection>> {
         Box::pin(async move {
             let proxy = Rc::clone(&self.proxies[node as usize - 1]);
-            let (server, (near, far)) = (proxy.connect().await?, tokio::io::duplex(64 * 1024));
+            let server = proxy.connect().await?;
+            let (near, far) = tokio::io::duplex(64 * 1024);
             let origin = self.origin;
             spawn_local(async move { proxy.serve(far, server, origin).await });
             Ok(Connection::new(near, self.reply_timeout))
@@ -63,7 +64,8 @@ impl Load {
         let nodes: Rc<dyn Nodes> =
             Rc::new(ProxiedNodes { proxies, reply_timeout: REPLY_TIMEOUT, origin: Origin::Tool });
         // The proxies record.
-        let (recorder, stop) = (Arc::new(Recorder::discarding()), CancellationToken::new());
+        let recorder = Arc::new(Recorder::discarding());
+        let stop = CancellationToken::new();
         let stopping = stop.clone();
         let task = spawn_local(async move {
             let mut operator = Client::new(Arc::clone(&recorder), Rc::clone(&nodes), 0);
@@ -74,7 +76,7 @@ impl Load {
                 }
             };
             join_all(WORKLOAD.actors(&recorder, &nodes, seed).into_iter().map(&run)).await;
-            // Its connection is from before the faults.
+            // The operator's connection is from before the faults.
             operator.drop_connection();
             for key in WORKLOAD.streams {
                 drain(&mut operator, key).await?;
@@ -88,13 +90,14 @@ impl Load {
     pub fn queues(proxies: Vec<Rc<ClientProxy>>, seed: u64, clock: Clock) -> (Self, Rc<Queues>) {
         let queues = Rc::new(Queues::new(&QueueOptions {
             nodes: Rc::new(ProxiedNodes { proxies, reply_timeout: REPLY_TIMEOUT, origin: Origin::Queue }),
-            now: Rc::new(move || clock.now_ns()),
+            recorder: Arc::new(Recorder::starting_at(clock.origin().into())),
             seed,
             pause_ms_max: QUEUE_PAUSE_MS_MAX,
             has_keys: true,
             prefix: &|number| format!("chaos:{{{number}}}:"),
         }));
-        let (stop, running) = (CancellationToken::new(), Rc::clone(&queues));
+        let stop = CancellationToken::new();
+        let running = Rc::clone(&queues);
         let stopping = stop.clone();
         let task = spawn_local(async move {
             running.run(|| stopping.is_cancelled()).await?;
@@ -111,20 +114,21 @@ impl Load {
         payload: Payload,
         unique: Option<String>,
     ) -> Self {
-        let (nodes, stop) = (
-            ProxiedNodes { proxies, reply_timeout: FEED_TIMEOUT, origin: Origin::Tool },
-            CancellationToken::new(),
-        );
+        let nodes = ProxiedNodes { proxies, reply_timeout: FEED_TIMEOUT, origin: Origin::Tool };
+        let stop = CancellationToken::new();
         let stopping = stop.clone();
         let task = spawn_local(async move {
-            let (mut number, mut home, mut connection) = (first, 0, None::<Connection>);
+            let mut number = first;
+            let mut home = 0;
+            let mut connection = None::<Connection>;
             while stopping.run_until_cancelled(tokio::time::sleep(FEED_INTERVAL)).await.is_some() {
                 let Some(open) = &mut connection else {
                     home += 1;
                     connection = nodes.connect_any(home).await;
                     continue;
                 };
-                let (id, fields) = (number.to_string(), payload.numbered(number, unique.as_deref()));
+                let id = number.to_string();
+                let fields = payload.numbered(number, unique.as_deref());
                 let head = ["XADD", &key, "IDMP", "chaos", &id, "*"].map(str::as_bytes).into_iter();
                 let words: Vec<&[u8]> =
                     head.chain(fields.iter().flat_map(|(name, value)| [&name[..], value])).collect();

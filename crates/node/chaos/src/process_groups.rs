@@ -9,7 +9,9 @@ pub fn signal_tree(group: Pid, signal: Signal) -> Vec<Pid> {
         let _ = kill_process_group(group, Signal::STOP);
     }
     let others = groups_below(group);
-    others.iter().chain([&group]).for_each(|group| _ = kill_process_group(*group, signal));
+    for group in others.iter().chain([&group]) {
+        let _ = kill_process_group(*group, signal);
+    }
     others
 }
 

@@ -70,7 +70,9 @@ impl Program {
 
     fn signal(&mut self, signal: Signal) {
         // A group may have become empty since the last look.
-        self.other_groups.iter().for_each(|group| _ = kill_process_group(*group, signal));
+        for group in &self.other_groups {
+            let _ = kill_process_group(*group, signal);
+        }
         self.other_groups.extend(self.group().into_iter().flat_map(|group| signal_tree(group, signal)));
     }
 }

@@ -40,7 +40,8 @@ impl Listener {
             let listener = retry(|| TcpListener::bind(public)).await;
             opened.set(true);
             loop {
-                let ((near, _), serve) = (retry(|| listener.accept()).await, serve.clone());
+                let (near, _) = retry(|| listener.accept()).await;
+                let serve = serve.clone();
                 spawn_local(async move {
                     if let (Ok(()), Ok(far)) = (near.set_nodelay(true), connect(private).await) {
                         serve(near, far).await;

@@ -3,6 +3,7 @@
 //! An entry is kept as a digest of its fields. Commands that the oracle knows become [`Record`]s. Others become [`Note`]s,
 //! which say what can no longer be checked, so that no command of a program leads to a false verdict.
 
+mod lua;
 mod names;
 mod policies;
 mod replies;
@@ -11,12 +12,15 @@ mod requests;
 pub mod script;
 mod session;
 mod subscriptions;
+pub mod values;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use rivermark_oracle::{Call, End, Operation, Reply};
 use rivermark_types::{DatabaseIndex, StreamKey};
+
+use self::values::{Access, ValueEvent};
 
 pub use names::name;
 pub use policies::{Automation, Policies};
@@ -26,6 +30,8 @@ pub use subscriptions::Subscriptions;
 
 /// A run ends early once it has recorded this many commands and returned entries, because all of them stay in memory.
 pub const ITEMS_MAX: usize = 2_000_000;
+/// Stands for all values where the report names a stream.
+pub const VALUES: &str = "values and scripts";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
@@ -109,16 +115,16 @@ impl From<Call> for Record {
 /// What a command that the oracle does not know may have done to a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It removed no more entries than this operation would.
+    /// The command removed no more entries than this operation would.
     Removal(Operation),
     Deletion,
     /// The stream expires this many milliseconds later.
     Expiry(u64),
     /// The stream forgot its idempotent ids.
     IdempotenceReset,
-    /// It changed groups, in a way that only the command's name describes.
+    /// The command changed groups, in a way that only the command's name describes.
     GroupChange(&'static str),
-    /// It changed entries, likewise.
+    /// The command changed entries, likewise.
     EntryChange(&'static str),
 }
 
@@ -157,14 +163,19 @@ pub struct Recording {
     pub order_keys: HashMap<(String, String), String>,
     /// Some of the fields that the program wrote, for the error about a misspelt `--unique`.
     pub field_names: BTreeSet<String>,
-    /// When the program's first command on a stream ended.
+    /// When the program's first command on a stream or a value ended.
     pub program_began_ns: Option<u64>,
     /// By stream and group: the longest idle time from which the program claims entries, or looks for some to claim.
     pub claim_idle_ms: BTreeMap<(String, String), u64>,
     pub policies: Policies,
-    /// Whether a client has used a value or a lock. The oracle knows neither.
-    pub has_values: bool,
-    /// Likewise for pub/sub, apart from Sentinel's events.
+    pub values: BTreeMap<StreamKey, Vec<ValueEvent>>,
+    /// For stalls and failures, each of the program's commands on values counts as a read of the stream [`VALUES`].
+    pub value_records: Vec<Record>,
+    /// What may have changed values without naming their keys.
+    pub changes_any_value: Option<&'static str>,
+    /// The time and the name of each pop whose elements did not reach the program.
+    pub lost_pops: Vec<(u64, &'static str)>,
+    /// Whether a client has used pub/sub, apart from Sentinel's events.
     pub has_messages: bool,
     notes: BTreeMap<Target, Vec<Note>>,
     transactions: u64,
@@ -186,9 +197,11 @@ impl Recording {
 
     /// The nodes that the program has used in the time before its latest command.
     pub fn nodes_in_use(&self, window_ns: u64) -> BTreeSet<u16> {
-        let latest_ns = self.of_program().next_back().map_or(0, |record| record.exchange.ended_ns);
-        let recent =
-            self.of_program().rev().take_while(|record| record.exchange.ended_ns + window_ns >= latest_ns);
+        let latest = self.of_program().next_back().into_iter().chain(self.value_records.last());
+        let latest_ns = latest.map(|record| record.exchange.ended_ns).max().unwrap_or(0);
+        let is_recent = |record: &&Record| record.exchange.ended_ns + window_ns >= latest_ns;
+        let of_values = self.value_records.iter().rev().take_while(is_recent);
+        let recent = self.of_program().rev().take_while(is_recent).chain(of_values);
         recent.filter(|record| record.exchange.was_received).map(|record| record.exchange.node).collect()
     }
 
@@ -199,10 +212,36 @@ impl Recording {
         targets.into_iter().filter_map(|target| self.notes.get(&target)).flatten()
     }
 
-    /// A restore does not pass the proxies for clients, and may create any stream.
+    /// The keys that commands on values have written. DEL, EXPIRE and RENAME also apply to streams.
+    pub fn value_keys(&self) -> Vec<StreamKey> {
+        let is_value = |(key, events): &(&StreamKey, &Vec<ValueEvent>)| {
+            let is_stream = self.streams.contains_key(&stream_name(key.database(), key.name()));
+            events.iter().any(|event| {
+                matches!(event.access, Access::Write(..) | Access::Add(..))
+                    || (event.access == Access::Other && !is_stream)
+            })
+        };
+        self.values.iter().filter(is_value).map(|(key, _)| key.clone()).collect()
+    }
+
+    pub fn flushes(&self, database: DatabaseIndex) -> impl Iterator<Item = &Note> {
+        let targets = [Target::Database(Some(database)), Target::Database(None)];
+        let notes = targets.into_iter().filter_map(|target| self.notes.get(&target)).flatten();
+        notes.filter(|note| note.effect == Effect::Deletion)
+    }
+
+    /// A restore does not pass the proxies for clients, and may create any key.
     pub fn note_restore(&mut self) {
-        let effect = Effect::EntryChange("`rivermark restore`");
-        self.note(Target::Database(None), Note { sent_ns: 0, applied_by_ns: u64::MAX, effect });
+        self.note_change_anywhere("`rivermark restore`");
+    }
+
+    fn note_change_anywhere(&mut self, cause: &'static str) {
+        if self.changes_any_value.replace(cause).is_none() {
+            self.note(
+                Target::Database(None),
+                Note { sent_ns: 0, applied_by_ns: u64::MAX, effect: Effect::EntryChange(cause) },
+            );
+        }
     }
 
     pub fn streams_without_unique_field(&self) -> BTreeSet<&str> {
@@ -247,7 +286,7 @@ impl Recording {
     }
 }
 
-fn stream_name(database: DatabaseIndex, key: &[u8]) -> String {
+pub fn stream_name(database: DatabaseIndex, key: &[u8]) -> String {
     match database.get() {
         0 => name(key),
         index => format!("{} (database {index})", name(key)),
@@ -257,6 +296,8 @@ fn stream_name(database: DatabaseIndex, key: &[u8]) -> String {
 /// The digest of an entry's fields and values.
 fn digest<'a>(words: impl Iterator<Item = &'a [u8]>) -> String {
     let mut hasher = DefaultHasher::new();
-    words.for_each(|word| word.hash(&mut hasher));
+    for word in words {
+        word.hash(&mut hasher);
+    }
     format!("{:016x}", hasher.finish())
 }

@@ -190,30 +190,41 @@ impl Report {
     }
 
     fn rivermark_verdict(&self) -> String {
-        let (counts, is_complete) = (self.rivermark.oracle.counts, self.not_checked().is_empty());
+        let counts = self.rivermark.oracle.counts;
+        let is_complete = self.not_checked().is_empty();
         let writes = plural(counts.acknowledged as u64, "write");
         let commands = plural((counts.answered + counts.refused) as u64, "command");
         if !self.rivermark.has_passed() {
             return "This is a bug in Rivermark: please report it.".to_owned();
         }
-        if counts.answered == 0 && !is_complete {
+        if counts.answered == 0 && self.rivermark.values == 0 && !is_complete {
             return "Its replicas are equal, but no stream could be checked; the notes say why.".to_owned();
         }
+        let values = plural(self.rivermark.values, "value");
+        let checked = match (counts.answered, self.rivermark.values) {
+            (_, 0) => format!("{writes} among {commands}"),
+            (0, _) => values,
+            _ => format!("{writes} among {commands}, and {values}"),
+        };
         let rest = if is_complete { "" } else { "; the notes say what was left out" };
         let queues = self.rivermark.queues.map(|counts| {
-            let (retries, letters) = (count(counts.redeliveries), count(counts.dead_lettered));
+            let retries = count(counts.redeliveries);
+            let letters = count(counts.dead_lettered);
             format!(
                 " Work queues kept their promises through {retries} redeliveries and {letters} dead letters."
             )
         });
         format!(
-            "No acknowledged write was lost or applied twice. Checked {writes} among {commands}{rest}.{}",
+            "No acknowledged write was lost or applied twice. Checked {checked}{rest}.{}",
             queues.unwrap_or_default()
         )
     }
 
     fn program_verdict(&self) -> String {
         let Traffic { written, delivered, acknowledged, .. } = self.traffic;
+        if written + delivered == 0 {
+            return format!("It sent {}.", plural(self.traffic.commands, "command"));
+        }
         let entries = if written == 1 { "entry" } else { "entries" };
         let [written, delivered, acknowledged] = [written, delivered, acknowledged].map(count);
         format!("It wrote {written} {entries}, received {delivered} and acknowledged {acknowledged}.")
@@ -335,8 +346,10 @@ mod tests {
     fn names_and_values_stay_text() {
         let add = "XADD <script>\x1b * <i> \"><img>\x1b";
         let recording = record(Some("<i>"), &format!("{add} => !1-0; {add} => 2-0; {add} => -TIMEOUT <u>"));
-        let (state, records): (_, Vec<_>) = (final_state("", ""), recording.records.iter().collect());
-        let (command, notes) = ("<script>".to_owned(), vec!["<script>".to_owned()]);
+        let state = final_state("", "");
+        let records: Vec<_> = recording.records.iter().collect();
+        let command = "<script>".to_owned();
+        let notes = vec!["<script>".to_owned()];
         let run = RunSummary {
             command,
             seed: 1,

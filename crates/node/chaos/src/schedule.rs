@@ -37,7 +37,8 @@ pub struct Schedule {
 
 impl Schedule {
     pub fn new(seed: u64, kinds: &[FaultKind], nodes: u16) -> Self {
-        let (random, kinds) = (StdRng::seed_from_u64(seed), kinds.to_vec());
+        let random = StdRng::seed_from_u64(seed);
+        let kinds = kinds.to_vec();
         Self { random, kinds, nodes, round: Vec::new(), rounds: 0 }
     }
 }
@@ -66,7 +67,7 @@ impl Iterator for Schedule {
 #[derive(Debug, Default)]
 pub struct Usage {
     pub connected: BTreeSet<u16>,
-    /// Those that lead the shards of its streams.
+    /// The nodes that lead the shards of its streams.
     pub leaders: BTreeSet<u16>,
 }
 
@@ -96,7 +97,8 @@ mod tests {
 
     #[test]
     fn faults_go_to_the_nodes_in_use_in_turn() {
-        let (usage, mut spans) = (Usage { connected: [2, 3].into(), leaders: [4].into() }, Vec::new());
+        let usage = Usage { connected: [2, 3].into(), leaders: [4].into() };
+        let mut spans = Vec::new();
         use FaultKind::*;
         for (kind, expected) in [(Pause, 2), (Partition, 3), (LostDisk, 4), (Pause, 3), (Pause, 4)] {
             let node = usage.aim(Fault { kind, node: Some(1) }, &spans).node;

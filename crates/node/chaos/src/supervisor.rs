@@ -59,7 +59,7 @@ impl Programs {
             ("REDIS_URL", cluster.urls().remove(0)),
             ("RIVERMARK_URLS", cluster.urls().join(",")),
             (ADDRESS_VARIABLE, cluster.http_addresses().join(",")),
-            // It would win over the address, and may name a cluster in production.
+            // A context would win over the address, and may name a cluster in production.
             (CONTEXT_VARIABLE, String::new()),
             (PORT_VARIABLE, arguments.port.to_string()),
         ];

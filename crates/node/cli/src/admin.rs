@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use rivermark_config::Config;
+use rivermark_control::health::Health;
+use rivermark_control::health::checks::check_health;
+use rivermark_control::health::doctor::DoctorReport;
+use rivermark_control::health::status::{ClusterStatus, LocalNodeInfo};
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles};
 use rivermark_output::say;
-use rivermark_server::health::Health;
-use rivermark_server::health::checks::check_health;
-use rivermark_server::health::doctor::DoctorReport;
-use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo};
 use serde::de::DeserializeOwned;
 
 use crate::args::{HealthArguments, StatusArguments};
@@ -112,7 +112,8 @@ pub fn endpoint(file: &Path) -> anyhow::Result<Endpoint> {
 /// The node cannot be reached, or is not ready. The error has its reason.
 pub async fn health(arguments: &HealthArguments) -> anyhow::Result<()> {
     let client = Client::open(&arguments.connection, endpoint).await?;
-    let (began, wait_max) = (Instant::now(), Duration::from_secs(arguments.wait_seconds));
+    let began = Instant::now();
+    let wait_max = Duration::from_secs(arguments.wait_seconds);
     let (path, state) = if arguments.serving { ("/servingz", "serving") } else { ("/readyz", "ready") };
     while let Err(error) = probe(&client, path, state).await {
         if began.elapsed() >= wait_max {

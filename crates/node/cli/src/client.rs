@@ -133,7 +133,9 @@ impl Client {
 
     /// Prefers a node that serves to one that merely responds, beginning with the current one. Returns whether any responds.
     async fn choose_node(&self) -> bool {
-        let (count, first, mut responding) = (self.addresses.len(), self.current.load(Relaxed), None);
+        let count = self.addresses.len();
+        let first = self.current.load(Relaxed);
+        let mut responding = None;
         for position in (first..first + count).map(|position| position % count).filter(|_| count > 1) {
             match self.send_to(&self.addresses[position], None, None, "/servingz", SERVING_TIMEOUT).await {
                 Ok((StatusCode::OK, _)) => {
@@ -144,7 +146,9 @@ impl Client {
                 Err(_) => {}
             }
         }
-        responding.inspect(|position| self.current.store(*position, Relaxed)).is_some()
+        let Some(position) = responding else { return false };
+        self.current.store(position, Relaxed);
+        true
     }
 
     async fn with_login(mut self, arguments: &ConnectionArguments) -> anyhow::Result<Self> {
@@ -238,7 +242,8 @@ impl Client {
         path: &str,
         limit: Duration,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let (used, is_get) = (self.current.load(Relaxed), body.is_none());
+        let used = self.current.load(Relaxed);
+        let is_get = body.is_none();
         let response = self.send_to(self.address(), body, login, path, limit).await;
         if response.as_ref().is_ok_and(|(status, _)| !status.is_server_error()) || self.addresses.len() == 1 {
             return response;
@@ -260,7 +265,8 @@ impl Client {
         path: &str,
         limit: Duration,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let (host_port, path) = (address.to_string(), format!("{}{path}", address.prefix));
+        let host_port = address.to_string();
+        let path = format!("{}{path}", address.prefix);
         let destination = rivermark_dial::resolve(&host_port).await?;
         let exchange = async {
             let stream = destination.connect().await.context(NO_NODE)?;

@@ -88,7 +88,7 @@ pub fn resolve(given: &ConnectionArguments) -> anyhow::Result<ConnectionArgument
 }
 
 /// # Errors
-/// Those of [`resolve`].
+/// The errors of [`resolve`].
 pub fn applies() -> anyhow::Result<bool> {
     Ok(selected(&ConnectionArguments::default())?.is_some())
 }
@@ -235,7 +235,8 @@ pub fn run(command: &ContextCommand) -> anyhow::Result<()> {
             );
             merged.given_addresses().map_err(anyhow::Error::msg)?;
             if *save_password {
-                (merged.password, merged.password_file) = (Some(password_to_save()?), None);
+                merged.password = Some(password_to_save()?);
+                merged.password_file = None;
             }
             let absolute = |file| Ok(std::path::absolute(path::expand(file).map_err(anyhow::Error::msg)?)?);
             all.contexts.insert(name.clone(), Context::of(merged).with_paths(absolute)?);

@@ -132,7 +132,8 @@ impl Cluster {
             Some((index, status)) = self.exits.next() => {
                 let node = &self.running[index].node;
                 let tail = local::log_tail(&node.log);
-                let (id, log) = (node.id, node.log.display());
+                let id = node.id;
+                let log = node.log.display();
                 bail!("node {id} exited before it was ready ({status}). Last lines of {log}:\n{tail}");
             }
         }

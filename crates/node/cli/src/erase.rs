@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use anyhow::anyhow;
+use rivermark_control::erasure::{Erased, KeptCopies, erase_deleted};
 use rivermark_output::{human, say, say_err};
-use rivermark_server::erasure::{Erased, KeptCopies, erase_deleted};
 
 use crate::admin::endpoint;
 use crate::args::OperateTarget;
@@ -36,7 +36,8 @@ fn print(erased: &Erased) {
         let group = group.as_ref().map(|group| format!(", group \"{group}\"")).unwrap_or_default();
         format!("\"{stream}\" in database {database}{group}: {}", human::count(*count))
     };
-    let (jobs, letters) = (erased.kept_jobs.iter().map(describe), erased.dead_letters.iter().map(describe));
+    let jobs = erased.kept_jobs.iter().map(describe);
+    let letters = erased.dead_letters.iter().map(describe);
     list("Groups keep their own copies of these trimmed jobs. Acknowledge them, and erase again:", jobs);
     list(
         "These streams have dead letters, which are copies of entries. Delete those that must go, and erase again:",
@@ -52,6 +53,8 @@ fn print(erased: &Erased) {
 fn list(heading: &str, lines: impl ExactSizeIterator<Item = String>) {
     if lines.len() > 0 {
         say!("{heading}");
-        lines.for_each(|line| say!("  {line}"));
+        for line in lines {
+            say!("  {line}");
+        }
     }
 }

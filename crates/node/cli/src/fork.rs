@@ -27,7 +27,8 @@ pub fn run(name: &str, directories: &[PathBuf]) -> anyhow::Result<()> {
     }
     let fork = ClusterId::new(forks[0]);
     for (directory, (_lock, mut identity, parent)) in directories.iter().zip(copies) {
-        let (node, path) = (identity.node, directory.display());
+        let node = identity.node;
+        let path = directory.display();
         if parent == fork {
             say!(
                 "{path}: node {node} already belongs to cluster {fork}. For a copy of that cluster, choose another --name"

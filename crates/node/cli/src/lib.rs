@@ -31,9 +31,9 @@ mod users;
 
 use std::process::ExitCode;
 
+use rivermark_control::health::Health;
 use rivermark_import::ImportArguments;
 use rivermark_output::{say_err, with_causes};
-use rivermark_server::health::Health;
 use rivermark_server::process::sighup;
 
 use crate::args::{Action, Arguments, ClusterAction};
@@ -42,8 +42,7 @@ use crate::process::runtime::{on_one_thread, runtime};
 
 // The unit tests link an allocator that counts.
 #[cfg(not(test))]
-#[global_allocator]
-static ALLOCATOR: process::allocator::Allocator = process::allocator::Allocator;
+use rivermark_allocator as _;
 
 /// Runs the process's command line. `is_static` says whether the C library is linked into the program.
 pub fn run(is_static: bool) -> ExitCode {

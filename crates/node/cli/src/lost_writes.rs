@@ -24,7 +24,8 @@ const DESCRIPTION_CHARS_MAX: usize = 400;
 pub(crate) fn print(file: &Path) -> anyhow::Result<()> {
     let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     let DroppedEntries { shard, entries } = DroppedEntries::decode(file, bytes.into())?;
-    let (mut script, mut seen) = (Script::default(), BTreeSet::new());
+    let mut script = Script::default();
+    let mut seen = BTreeSet::new();
     for (index, payload) in entries {
         let unknown = || format!("cannot decode log entry {index}; use the release that wrote the file");
         if shard == ShardId::METADATA {
@@ -45,7 +46,9 @@ pub(crate) fn print(file: &Path) -> anyhow::Result<()> {
                 }
             }
         }
-        script.lines.drain(..).for_each(|line| say!("{line}"));
+        for line in script.lines.drain(..) {
+            say!("{line}");
+        }
         for other in script.others.drain(..) {
             say_err!("log entry {index} of {} UTC, not printed: {other}", utc(batch.stamp.at.get()));
         }
@@ -57,7 +60,7 @@ pub(crate) fn print(file: &Path) -> anyhow::Result<()> {
 struct Script {
     /// The database that the lines so far have selected.
     database: DatabaseIndex,
-    /// That of the current log entry.
+    /// The stamp of the current log entry.
     stamp: UnixMillis,
     lines: Vec<String>,
     /// Descriptions of the commands that are left out.
@@ -70,7 +73,11 @@ impl Script {
         if let Command::XAdd(add) = &command {
             self.push_add(add);
         } else if command.change_transaction(|transaction| steps = std::mem::take(&mut transaction.steps)) {
-            // Its steps follow.
+            // A transaction's steps follow.
+        } else if let Command::Evaluated(script) = command {
+            steps.extend(script.writes.into_iter().map(Step::Command));
+        } else if command.has_script() {
+            // No replica applies it, and its router has sent it again.
         } else if let Some(line) = values::line(&command, self.stamp) {
             let database = command.keys().next().map_or(0, |key| key.database().get());
             self.others.push(format!("in database {database}: {line}"));

@@ -3,25 +3,24 @@
 mod goal;
 mod preview;
 mod progress;
-mod recover;
-mod reset_time;
 pub mod rpc;
 mod split;
 
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
-use rivermark_cluster::{Command, Departure, GoalChange, Node, NodeState, prefer_leader};
+use anyhow::{Context, anyhow, bail, ensure};
+use futures_util::future::join_all;
+use rivermark_cluster::{Command, Departure, GoalChange, Node, NodeState, Shard, Topology, prefer_leader};
 use rivermark_config::{InitialNode, Role};
+use rivermark_control::health::status::{ClusterStatus, LocalNodeInfo};
 use rivermark_input::{ConnectionArguments, HttpAddress};
-use rivermark_output::say;
-use rivermark_raft::{AdminClient, Need, Upgradable, complete_upgrade};
-use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo};
-use rivermark_types::versions::PROTOCOL_VERSION;
-use rivermark_types::{NodeId, ShardId, Slot};
-use tokio::time::Instant;
+use rivermark_output::{human, say};
+use rivermark_raft::{AdminClient, RecoveryPlan, RecoveryRefusal};
+use rivermark_types::versions::{self, PROTOCOL_VERSION};
+use rivermark_types::{NodeId, ShardId, Slot, UnixMillis};
+use tokio::time::{Instant, sleep};
 
-use self::goal::Pursuit;
+use self::goal::GoalRunner;
 use self::rpc::{POLL_INTERVAL, operator, status, try_connecting};
 use self::split::Requester;
 use crate::admin::{RESPONSE_TIMEOUT, ask, endpoint};
@@ -29,6 +28,8 @@ use crate::args::{OperateArguments, OperateTarget, WaitFor};
 use crate::client::Client;
 
 const SHARDS_UPGRADED_WITHIN: Duration = Duration::from_secs(30);
+/// Long enough for an election, or for most moves between shards.
+const RETRY_FOR: Duration = Duration::from_secs(15);
 
 /// # Errors
 /// The cluster cannot be reached or refuses, or the change takes longer than the caller wants to wait.
@@ -108,7 +109,7 @@ impl Operation {
                 // A chart passes the current number before every upgrade, which must not be completed by that.
                 let replication =
                     replication.filter(|wanted| *wanted as usize != requester.topology.replication());
-                (requester.add_scale((*nodes).into(), *shards, replication, goal.dry_run).await?, replication)
+                (requester.add_scale((*nodes).into(), *shards, replication).await?, replication)
             } else {
                 requester.add(change).await?;
                 (change, None)
@@ -118,7 +119,7 @@ impl Operation {
         if goal.dry_run {
             return preview::print(&operator.topology().await?, &status(client).await?, change, replication);
         }
-        Pursuit { operator, client, wait_max: *wait_max, change, replication, ends_at_removal }
+        GoalRunner { operator, client, wait_max: *wait_max, change, replication, ends_at_removal }
             .run(requester.requests)
             .await?;
         self.mention_few_replicas().await;
@@ -128,10 +129,9 @@ impl Operation {
     /// More nodes do not make a cluster any safer by themselves.
     async fn mention_few_replicas(&self) {
         let hints = status(&self.client).await.map(|status| status.hints).unwrap_or_default();
-        hints
-            .iter()
-            .filter(|hint| hint.kind == "few-replicas")
-            .for_each(|hint| say!("{}; {}", hint.what, hint.advice));
+        for hint in hints.iter().filter(|hint| hint.kind == "few-replicas") {
+            say!("{}; {}", hint.what, hint.advice);
+        }
     }
 
     async fn add_node(&self, address: &str, connection: &ConnectionArguments) -> anyhow::Result<()> {
@@ -146,7 +146,8 @@ impl Operation {
         }
         // If this program cannot talk to the cluster either, the new node is not to blame.
         let topology = self.operator.topology().await?;
-        let (id, node) = (NodeId::new(info.node.id), as_member(info.reachable().clone()));
+        let id = NodeId::new(info.node.id);
+        let node = as_member(info.reachable().clone());
         try_connecting(&node.rpc_address).await.map_err(|reason| {
             anyhow!(
                 "node {id} was not added: this machine cannot connect to its RPC address {}: {reason}. Check its \
@@ -194,19 +195,13 @@ impl Operation {
             say!("the upgrade is already complete: the cluster has version {}", topology.version());
             return Ok(());
         }
-        anyhow::ensure!(
-            status(&self.client).await?.cluster_version.is_some(),
-            "the node at this address runs an earlier release: upgrade it, or give the --address of an upgraded node"
-        );
         self.raise_version().await?;
         say!("the upgrade is complete: the cluster has version {PROTOCOL_VERSION}");
         Ok(())
     }
 
     async fn raise_version(&self) -> anyhow::Result<()> {
-        complete_upgrade(&self.operator, Need::Explicit(PROTOCOL_VERSION))
-            .await
-            .map_err(anyhow::Error::msg)?;
+        self.operator.finish_upgrade().await.map_err(anyhow::Error::msg)?;
         self.wait_for_shards_to_upgrade().await
     }
 
@@ -295,6 +290,102 @@ impl Operation {
     }
 }
 
+/// `rivermark cluster reset-time`: returns shards to real time.
+///
+/// The cluster does not do that by itself, because it cannot tell whether its clocks were wrong before or are wrong now. In the second
+/// case, their correction would expire every key that has a deadline.
+impl Operation {
+    async fn reset_time(&self) -> anyhow::Result<()> {
+        let topology = self.operator.current_topology().await?;
+        ensure!(
+            topology.version() >= versions::TIME_RESET,
+            "this needs cluster version {}: upgrade all nodes, and run `rivermark cluster finish-upgrade`",
+            versions::TIME_RESET
+        );
+        // All at once, because a key that is renamed to a shard which is still ahead would expire there.
+        let shards: Vec<ShardId> = topology.slot_owners().map(|shard| shard.id).collect();
+        let results = join_all(shards.iter().map(|shard| self.reset_shard(&topology, *shard))).await;
+        let mut failures = Vec::new();
+        for (shard, result) in shards.iter().zip(&results) {
+            match result {
+                Ok((0, _)) => say!("the time of shard {shard} is not ahead"),
+                Ok((back_ms, now)) => say!(
+                    "the time of shard {shard} went back by {}, to {} UTC",
+                    human::duration(*back_ms),
+                    human::utc(now.get())
+                ),
+                Err(reason) => failures.push(format!("shard {shard} was not reset, because {reason}")),
+            }
+        }
+        if let Some(now) = results.iter().flatten().map(|(_, now)| *now).max() {
+            self.operator.change(&Command::ResetTime(now)).await?;
+        }
+        if !failures.is_empty() {
+            bail!("{}. Run the command again", failures.join("; "));
+        }
+        Ok(())
+    }
+
+    async fn reset_shard(&self, topology: &Topology, shard: ShardId) -> Result<(u64, UnixMillis), String> {
+        let deadline = Instant::now() + RETRY_FOR.min(self.wait_max);
+        loop {
+            match self.operator.reset_time(topology, shard).await {
+                Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+                result => return result,
+            }
+        }
+    }
+}
+
+/// `rivermark cluster recover`: says what a recovery may lose, and carries it out.
+impl Operation {
+    async fn recover(&self, shard: ShardId, accepts_data_loss: bool) -> anyhow::Result<()> {
+        let topology = self.operator.topology().await?;
+        let is_spent =
+            topology.shard(shard).is_some_and(Shard::is_retired) && topology.migration_of(shard).is_none();
+        let plan = match self.operator.plan_recovery(&topology, shard).await {
+            Err(RecoveryRefusal::NoSurvivor(_)) if is_spent => {
+                return self.remove(shard, accepts_data_loss).await;
+            }
+            planned => planned?,
+        };
+        for line in &describe(&plan) {
+            say!("{line}");
+        }
+        if shard != ShardId::METADATA && !has_leader(&status(&self.client).await?, ShardId::METADATA) {
+            bail!(
+                "nothing was changed: shard 0 has no leader either. Run `rivermark cluster recover 0` first"
+            );
+        }
+        confirm(shard, accepts_data_loss)?;
+        if topology.version() < versions::PREVIOUS {
+            bail!(
+                "nothing was changed: a recovery needs a complete upgrade, and that needs shard 0. Start a majority of the nodes on this \
+                 release, or rescue the data directories with `rivermark backup --folder`"
+            );
+        }
+        let recovery = &plan.recover.recovery;
+        self.operator.recover(&plan).await?;
+        let serves = |status: &ClusterStatus| status.epoch > topology.epoch() && has_leader(status, shard);
+        self.wait_until("the shard has no leader yet", serves).await?;
+        say!(
+            "shard {shard} serves again, from node {}. It gets its other replicas back by itself: see `rivermark cluster status`",
+            recovery.survivor.node()
+        );
+        Ok(())
+    }
+
+    async fn remove(&self, shard: ShardId, accepts_data_loss: bool) -> anyhow::Result<()> {
+        say!(
+            "shard {shard} is retired and has no streams, so it can be removed. Dead letters that it had yet to send are lost"
+        );
+        confirm(shard, accepts_data_loss)?;
+        self.operator.change(&Command::RemoveShard(shard)).await?;
+        say!("shard {shard} is removed");
+        Ok(())
+    }
+}
+
 fn as_member(node: InitialNode) -> Node {
     Node {
         id: NodeId::new(node.id),
@@ -304,4 +395,58 @@ fn as_member(node: InitialNode) -> Node {
         http_address: node.http_address,
         state: NodeState::Active,
     }
+}
+
+fn has_leader(status: &ClusterStatus, shard: ShardId) -> bool {
+    status.shards.iter().any(|known| known.id == shard.get() && known.leader.is_some())
+}
+
+fn confirm(shard: ShardId, accepts_data_loss: bool) -> anyhow::Result<()> {
+    if !accepts_data_loss {
+        bail!("nothing was changed. To go on, run `rivermark cluster recover {shard} --accept-data-loss`");
+    }
+    Ok(())
+}
+
+fn describe(plan: &RecoveryPlan) -> Vec<String> {
+    let recovery = &plan.recover.recovery;
+    let behind = plan.entries_behind;
+    let shard = recovery.shard;
+    let node = recovery.survivor.node();
+    let index = recovery.last_entry.1;
+    let mut lines = vec![format!(
+        "the best replica of shard {shard} is on node {node}, and its log ends at entry {index}"
+    )];
+    let silent = |node| {
+        format!(
+            "node {node} does not respond. If it still has its data, start it instead: then nothing is lost"
+        )
+    };
+    lines.extend(plan.silent.iter().map(silent));
+    lines.push(format!(
+"the lost nodes must stay stopped while they cannot reach node {node}: among themselves they would serve the old shard, and lose \
+         the writes that they take"
+));
+    if shard == ShardId::METADATA {
+        lines.push("shard 0 goes on from the latest users, settings and placement that any node knows. Later changes may be lost".to_owned());
+        return lines;
+    }
+    lines.push(match recovery.entries_lost {
+        0 if behind == 0 => "no replica is known to have had more. That knowledge is a second old, or as old as this replica's last \
+            contact with its leader".to_owned(),
+        0 => format!("another replica is known to have had {} more log entries, which may have been acknowledged", human::count(behind)),
+        lost => format!("at least {} log entries with acknowledged writes are lost", human::count(lost)),
+    });
+    lines.push(match recovery.last_write_at {
+        Some(at) => format!("it has every write until {} UTC: later ones may be lost", human::utc(at.get())),
+        None => "it has every write until its last snapshot: later ones may be lost".to_owned(),
+    });
+    lines.push("locks can be granted a second time, and counters and fencing tokens can repeat: stop the programs that rely on them".to_owned());
+    lines.push("`*` reuses no id, but lost explicit ids can recur. Jobs whose acknowledgement is lost are delivered again".to_owned());
+    lines.push(
+        "other shards keep their part of a lost transaction or move. So what has come from them since then is lost whole: dead \
+         letters, and streams that were renamed or migrated, with their older entries"
+            .to_owned(),
+    );
+    lines
 }

@@ -2,7 +2,7 @@
 
 mod arguments;
 mod consent;
-mod letters;
+mod dead_letters;
 mod report;
 
 use std::process::ExitCode;
@@ -57,9 +57,9 @@ pub fn run_dead_letters(command: &DeadLettersCommand, read_endpoint: ReadEndpoin
     };
     with_client(&group.access.connection, read_endpoint, async |client| {
         match command {
-            DeadLettersCommand::List(arguments) => letters::list(client, arguments).await?,
-            DeadLettersCommand::Redrive(arguments) => letters::redrive(client, arguments).await?,
-            DeadLettersCommand::Discard(arguments) => letters::discard(client, arguments).await?,
+            DeadLettersCommand::List(arguments) => dead_letters::list(client, arguments).await?,
+            DeadLettersCommand::Redrive(arguments) => dead_letters::redrive(client, arguments).await?,
+            DeadLettersCommand::Discard(arguments) => dead_letters::discard(client, arguments).await?,
         }
         Ok(Verdict::Done)
     })
@@ -103,7 +103,9 @@ fn with_hint(error: anyhow::Error, change: &PolicyChange) -> anyhow::Error {
 
 async fn show(client: &Client, target: &PolicyTarget, format: ReportFormat) -> anyhow::Result<()> {
     let report: PolicyReport = client.ask(&target.path()).await?;
-    report.gaps.iter().for_each(|gap| say_err!("rivermark: {}", table::gap(gap)));
+    for gap in &report.gaps {
+        say_err!("rivermark: {}", table::gap(gap));
+    }
     let text = match (format, report.groups.first().filter(|_| target.group.is_some())) {
         (ReportFormat::Json, _) => table::json(&report)?,
         (ReportFormat::Table, Some(group)) => report::of_group(&report, group),

@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use rivermark_config::{Config, logs};
+use rivermark_control::startup::start;
 use rivermark_server::process::disk::{self, WaitOutcome};
 use rivermark_server::process::open_files;
-use rivermark_server::startup::start;
 use rivermark_types::limits::DISK_FREE_BYTES_MIN;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 

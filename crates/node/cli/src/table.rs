@@ -69,7 +69,9 @@ impl Table {
         for column in (0..self.header.len()).rev() {
             if self.rows.iter().all(|row| row[column].is_empty()) {
                 self.header.remove(column);
-                self.rows.iter_mut().for_each(|row| drop(row.remove(column)));
+                for row in &mut self.rows {
+                    row.remove(column);
+                }
                 self.text_columns -= usize::from(column < self.text_columns);
             }
         }
@@ -157,12 +159,16 @@ fn shortened(name: &str, width: usize) -> Cow<'_, str> {
 /// The length in bytes of as many characters as fit into a width.
 fn bytes_within(characters: impl Iterator<Item = char>, width: usize) -> usize {
     let mut used = 0;
+    let mut bytes = 0;
     // Combining characters count too, because some of them widen the character before them.
-    let fitting = characters.take_while(|character| {
+    for character in characters {
         used += character.width().unwrap_or(1).max(1);
-        used <= width
-    });
-    fitting.map(char::len_utf8).sum()
+        if used > width {
+            break;
+        }
+        bytes += character.len_utf8();
+    }
+    bytes
 }
 
 #[cfg(test)]

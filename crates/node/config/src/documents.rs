@@ -101,8 +101,11 @@ fn page() -> String {
             let default = defaults[setting.name].to_string();
             let default = if default == "\"\"" { String::new() } else { format!("`{default}`") };
             let mark = |is_so: bool| if is_so { "yes" } else { "" };
-            let (live, flag) = (mark(setting.is_live), mark(setting.flag.is_some()));
-            let (name, values, summary) = (setting.name, values(setting), setting.summary());
+            let live = mark(setting.is_live);
+            let flag = mark(setting.flag.is_some());
+            let name = setting.name;
+            let values = values(setting);
+            let summary = setting.summary();
             let _ = writeln!(text, "| `{name}` | {default} | {values} | {live} | {flag} | {summary} |");
         }
     }
@@ -114,7 +117,8 @@ fn page() -> String {
             Unit::PipelineOrder => "`default`, `strict`, `relaxed`".to_owned(),
             Unit::Bytes | Unit::Entries | Unit::Seconds => format!("{} to {}", spec.min, spec.max),
         };
-        let (default, summary) = (setting.render(spec.default), spec.summary.trim_end_matches('.'));
+        let default = setting.render(spec.default);
+        let summary = spec.summary.trim_end_matches('.');
         let _ = writeln!(text, "| `{}` | `{default}` | {values} | {summary} |", spec.name);
     }
     text

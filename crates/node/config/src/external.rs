@@ -103,7 +103,8 @@ mod tests {
     #[test]
     fn only_listed_addresses_are_translated_and_only_for_external_clients() {
         let config = config("node-1:6379=127.0.0.1:7000 [fd00::2]:6379=[::1]:7001");
-        let (external, internal) = (config.address_view_at(6378), config.address_view_at(6379));
+        let external = config.address_view_at(6378);
+        let internal = config.address_view_at(6379);
         assert_eq!(external.translate("node-1:6379"), "127.0.0.1:7000");
         assert_eq!(external.translate_parts("fd00::2", 6379), Some(("::1", 7001)));
         for unchanged in ["node-1:8379", "node-2:6379", ""] {

@@ -18,7 +18,7 @@ const LOOKALIKES: [&str; 8] = [
     "VALKEY_PASSWORD",
     "RIVERMARK_PASSWORD",
 ];
-/// They hold flags for the server.
+/// These variables hold flags for the server.
 const FLAG_VARIABLES: [&str; 3] = ["REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"];
 
 impl Config {

@@ -25,7 +25,8 @@ fn rewritten(text: &str, config: &Config) -> anyhow::Result<String> {
     // The error itself would show the line, which may contain a password.
     let unreadable = |error: TomlError| anyhow!("the file is no TOML any more: {}", error.message());
     let mut document: DocumentMut = text.parse().map_err(unreadable)?;
-    let (mut values, defaults) = (config.values(), Config::default().values());
+    let mut values = config.values();
+    let defaults = Config::default().values();
     if !config.requirepass_file.as_os_str().is_empty() {
         values.remove("requirepass");
     }
@@ -119,7 +120,8 @@ mod tests {
         std::fs::write(file.path(), format!("replication = 1\n[[initial-nodes]]\n{node}\n"))
             .expect("written");
         let mut config = Config::load(Some(file.path()), &[]).expect("valid");
-        let unusual = ["se\"cr\\et ", "18446744073709551615", "-1", "yes", "no", "7", "2mb", "normal 1 2 3"];
+        let unusual =
+            ["se\"cr\\et ", "18446744073709551615", "-1", "yes", "no", "7", "70", "2mb", "normal 1 2 3"];
         for setting in SETTINGS.iter().filter(|setting| setting.is_live) {
             let default = config.clone();
             let is_changed =

@@ -41,8 +41,7 @@ settings! {
     /// A "replica" holds shards and serves clients. A "router" only serves clients.
     "role" role: Role = Role::Replica, flag("ROLE");
     /// The failure domain of this node, such as an availability zone or a rack; empty: none.
-    /// Once every node has one, the cluster spreads the replicas of each shard over the zones. Setting it completes the upgrade
-    /// of a cluster, after which nodes cannot go back to an earlier release.
+    /// Once every node has one, the cluster spreads the replicas of each shard over the zones.
     "zone" zone: String = String::new(), flag("NAME");
     /// The directory where this node keeps its data.
     /// Each node needs its own directory.
@@ -129,7 +128,7 @@ settings! {
     /// protects a cluster whose initial nodes have all lost their disks while the others are starting.
     "discovery-name" discovery_name: String = String::new(), flag("HOST:PORT");
     /// The number of stream shards in a new cluster.
-    /// Have one for each node. An existing cluster ignores it: use `rivermark cluster reshard`.
+    /// Have 1 or one per node. An existing cluster ignores it: use `rivermark cluster reshard`.
     "shards" shards: u32 = 3, min(1), flag("N");
     /// The number of replicas of each shard in a new cluster.
     /// Three replicas survive the loss of one node, and five the loss of two. An existing cluster ignores it: use
@@ -157,12 +156,10 @@ settings! {
 
     ["Memory and disk"]
     /// How many bytes of entries this node keeps in memory; 0: a quarter of the machine's or container's memory.
-    /// The other entries are read from the disk, so reaching it refuses nothing. It must be at least 16mb. Setting it
-    /// switches history on in an upgraded cluster, after which nodes cannot go back to an earlier release.
+    /// The other entries are read from the disk, so reaching it refuses nothing. It must be at least 16mb.
     "history-memory" history_memory: Live<u64> = Live::new(0), unit(Unit::Bytes), flag("SIZE");
     /// How many bytes the data directory may take; 0: as many as its file system has.
-    /// Near that limit, commands that need more are refused. Leave about 1gb for the log and the reserve. Setting it
-    /// switches history on, as `history-memory` does.
+    /// Near that limit, commands that need more are refused. Leave about 1gb for the log and the reserve.
     "maxdisk" maxdisk: Live<u64> = Live::new(0), unit(Unit::Bytes), flag("SIZE");
     /// A shard takes a snapshot and purges its log once the log has grown by this many MiB.
     "snapshot-log-mib" snapshot_log_mib: u64 = 64, min(1), unit(Unit::Mebibytes);
@@ -196,6 +193,10 @@ settings! {
     /// How many bytes of replies and messages all clients together may leave unread; 0: no limit.
     /// Above that, large reads wait for their turn, and clients that have stopped reading are disconnected.
     "maxmemory-clients" maxmemory_clients: Live<u64> = Live::new(64 << 20), unit(Unit::Bytes);
+    /// A script of this node's clients that runs longer fails, and writes nothing. The other writes of its shard wait meanwhile.
+    "script-timeout-ms" script_timeout_ms: Live<u64> = Live::new(1000), min(10), max(5000), unit(Unit::Milliseconds);
+    /// A script of this node's clients that needs more memory, or stores more, fails and writes nothing.
+    "script-max-memory" script_max_memory: Live<u64> = Live::new(64 << 20), min(1 << 20), max(1 << 30), unit(Unit::Bytes);
     /// The longest bulk string in a request, in bytes.
     "proto-max-bulk-len" proto_max_bulk_len: Live<usize> = Live::new(limits::REQUEST_BULK_BYTES_MAX), unit(Unit::Bytes),
         min(1024), max(limits::REQUEST_BULK_BYTES_MAX as u64);

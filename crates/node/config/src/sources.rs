@@ -120,7 +120,8 @@ impl RawSettings {
     /// # Errors
     /// A value is invalid for its setting.
     pub fn into_config(self) -> Result<(Config, BTreeMap<&'static str, Location>), ConfigError> {
-        let (mut config, mut places) = (Config::default(), BTreeMap::new());
+        let mut config = Config::default();
+        let mut places = BTreeMap::new();
         for setting in SETTINGS {
             let Some((text, place)) = self.0.get(setting.name) else { continue };
             setting.read(&mut config, text).map_err(|refusal| ConfigError::Invalid {

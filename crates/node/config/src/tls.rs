@@ -11,11 +11,11 @@ use super::{Config, Conflict};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum AuthClients {
-    /// They must, and the CA must have signed it.
+    /// Clients must present a certificate, and the CA must have signed it.
     Yes,
-    /// They are not asked for one.
+    /// Clients are not asked for a certificate.
     No,
-    /// They may; one that is presented must be signed by the CA.
+    /// Clients may present a certificate, which the CA must have signed.
     Optional,
 }
 

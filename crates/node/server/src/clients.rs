@@ -3,23 +3,19 @@
 //! A [`Client`] is the part of a connection that other tasks can see, and through which they can close or unblock it.
 //! Everything else belongs to the connection's own task (`ConnectionState`).
 
-pub(crate) mod access;
+pub mod access;
 pub(crate) mod connection_state;
 pub(crate) mod consumers;
 mod io_stats;
-mod line;
 pub(crate) mod monitors;
 pub(crate) mod pauses;
-pub(crate) mod pubsub;
+pub mod pubsub;
 mod registry;
 pub(crate) mod reply_budget;
-pub(crate) mod sentinel;
+pub mod sentinel;
 mod written;
 
-pub use io_stats::{BufferUsage, IoStats};
-pub use registry::{ClientRegistration, Clients};
-
-use rivermark_protocol::commands::parsed::Topic;
+use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rivermark_protocol::commands::parsed::{ClientKill, ClientKind, OptInTracking, UnblockReason};
+use rivermark_protocol::commands::parsed::{ClientKill, ClientKind, OptInTracking, Topic, UnblockReason};
 use rivermark_protocol::{Protocol, RedisVersion};
 use rivermark_router::Transport;
 use rivermark_types::ConnectionId;
@@ -35,7 +31,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::clients::access::Account;
+use self::access::Principal;
+pub use self::io_stats::{BufferUsage, IoStats};
+pub use self::registry::{ClientRegistration, Clients};
 
 #[derive(Debug)]
 pub struct Client {
@@ -49,7 +47,7 @@ pub struct Client {
     connection_bytes: usize,
     /// Buffer usage and bytes transferred.
     pub io_stats: IoStats,
-    /// That of the node.
+    /// The budget of the node.
     pub budget: Arc<reply_budget::ReplyBudget>,
     pub written: written::WrittenShards,
     info: Mutex<ClientInfo>,
@@ -80,7 +78,7 @@ pub struct ClientInfo {
     pub database: u8,
     /// Commands queued by MULTI; -1 outside of one.
     pub queued: i64,
-    pub account: Arc<Account>,
+    pub account: Arc<Principal>,
     /// Full name of the last command.
     pub command: &'static str,
     pub commands: u64,
@@ -178,7 +176,7 @@ impl Client {
         self.killed.is_cancelled() && !self.retired.load(Ordering::Acquire)
     }
 
-    pub fn account(&self) -> Arc<Account> {
+    pub fn account(&self) -> Arc<Principal> {
         Arc::clone(&self.info.lock().account)
     }
 
@@ -228,6 +226,91 @@ impl Client {
     }
 }
 
+/// A connection as CLIENT LIST and CLIENT INFO show it.
+///
+/// The fields and their order are those of Redis 8. Fields for which this server has no value (`argv-mem`, `rbs`,
+/// `rbp`, `io-thread`) are omitted. Redis documents that any field may be missing.
+impl Client {
+    /// One line of CLIENT LIST, without the line break.
+    pub fn line(&self) -> String {
+        let info = self.info();
+        let input = self.io_stats.input();
+        let output = self.io_stats.output();
+        let (total_input, total_output) = self.io_stats.totals();
+        let (watch, totals) = if self.redis_version.has_newer_fields() {
+            let totals =
+                format!(" tot-net-in={total_input} tot-net-out={total_output} tot-cmds={}", info.commands);
+            (format!(" watch={}", info.watched), totals)
+        } else {
+            Default::default()
+        };
+        let mut line = String::with_capacity(384);
+        let _ = write!(
+            line,
+            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={}{watch} \
+             qbuf={} qbuf-free={} multi-mem={} obl={} oll=0 omem={} tot-mem={} events={} cmd={} \
+             user={} redir={} resp={} lib-name={} lib-ver={}{totals}",
+            self.id,
+            self.peer,
+            self.local,
+            self.io_stats.descriptor(),
+            text(&info.name),
+            self.age().as_secs(),
+            self.idle().as_secs(),
+            self.flags(&info),
+            info.database,
+            info.subscriptions[Topic::Channel as usize],
+            info.subscriptions[Topic::Pattern as usize],
+            info.subscriptions[Topic::ShardChannel as usize],
+            info.queued,
+            input.bytes,
+            input.capacity.saturating_sub(input.bytes),
+            info.queued_bytes,
+            output.bytes,
+            self.io_stats.waiting_bytes(),
+            self.memory_bytes(),
+            self.io_stats.events(),
+            info.command,
+            text(info.account.name()),
+            info.tracking_redirect(),
+            match info.protocol {
+                Protocol::Resp2 => 2,
+                Protocol::Resp3 => 3,
+            },
+            text(&info.library_name),
+            text(&info.library_version),
+        );
+        line
+    }
+
+    /// The memory of the connection: its buffers, its queued commands and the connection itself.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes_without_output() + self.io_stats.waiting_bytes()
+    }
+
+    fn memory_bytes_without_output(&self) -> usize {
+        let own = size_of::<Self>() + self.connection_bytes;
+        let queued = self.info.lock().queued_bytes;
+        own + self.io_stats.input().capacity + queued
+    }
+
+    fn flags(&self, info: &ClientInfo) -> String {
+        let flags: String = [
+            (info.monitors, 'O'),
+            (info.is_subscriber(), 'P'),
+            (self.is_blocked(), 'b'),
+            (info.queued >= 0, 'x'),
+            (info.tracking.is_some(), 't'),
+            (info.no_evict, 'e'),
+            (info.no_touch, 'T'),
+        ]
+        .into_iter()
+        .filter_map(|(is, flag)| is.then_some(flag))
+        .collect();
+        if flags.is_empty() { "N".to_owned() } else { flags }
+    }
+}
+
 /// While this guard lives, the connection counts as blocked and can be unblocked.
 pub struct BlockedGuard<'a> {
     client: &'a Client,
@@ -252,4 +335,8 @@ impl Drop for BlockedGuard<'_> {
         let waited = u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.client.waited_us.fetch_add(waited, Ordering::Relaxed);
     }
+}
+
+fn text(bytes: &Bytes) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
 }

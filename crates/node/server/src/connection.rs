@@ -1,26 +1,24 @@
 //! A client connection, which performs the actions that its [`Pipeline`] decides on.
 //!
-//! `requests` takes requests from the input to the shards and back, `io` moves bytes between the buffers and the
-//! socket, and [`CloseSignals`] reports when another task wants the connection closed. An idle connection holds no buffer.
+//! Start at `serve_until`. A request passes through `read`, `decode`, `place`, `start`, `finish` and `write`.
+//! [`CloseSignals`] reports when another task wants the connection closed. An idle connection holds no buffer.
 
-mod budget;
 mod close_signals;
-mod io;
-pub(crate) mod listener;
-mod messages;
+pub mod listener;
+mod merge;
 pub(crate) mod offload;
 pub(crate) mod order;
 pub(crate) mod pace;
 pub(crate) mod pipeline;
-pub(crate) mod read_batch;
 mod refused_adds;
 mod replan;
-mod requests;
 pub(crate) mod run;
+pub(crate) mod shard_outcomes;
 mod stall;
 pub(crate) mod stream;
 pub(crate) mod writes;
 
+use std::io::{self, ErrorKind};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,41 +27,77 @@ use bytes::BytesMut;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
-use rivermark_protocol::{Authentication, Output, RequestDecoder};
+use rivermark_cluster::Topology;
+use rivermark_commands::script::Publish;
+use rivermark_commands::{Command, Outcome, Query};
+use rivermark_protocol::{Authentication, Frame, Output, ReplyError, RequestDecoder};
+use rivermark_raft::mutants::{self, Mutant};
 use rivermark_shards::Origin;
-use rivermark_types::StreamKey;
-use rivermark_types::limits::{LIGHT_TRANSACTION_COMMANDS_MAX, SENTINEL_ARGUMENTS_MAX};
-use tokio::io::Interest;
+use rivermark_types::limits::{
+    CONNECTION_INPUT_BYTES_MAX, LIGHT_ANSWERS_BYTES_MAX, LIGHT_TRANSACTION_COMMANDS_MAX,
+    SENTINEL_ARGUMENTS_MAX,
+};
+use rivermark_types::{ShardId, StreamKey};
+use tokio::io::{Interest, Ready};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use self::budget::Gate;
-use self::messages::{MESSAGE_CHUNK_BYTES, has_messages, monitored};
-use self::refused_adds::RefusedAdds;
+use self::close_signals::CloseSignals;
+use self::offload::poll_offloaded;
+use self::order::OrderScope;
+use self::pipeline::{Action, CloseMode, Event, Kind, Pipeline};
+use self::refused_adds::{RefusedAdds, unacknowledged_adds};
+use self::replan::Replanner;
+use self::run::{FinishedRun, PendingReply, Run, Source, Work};
 use self::stall::Stall;
-use crate::clients::ClientRegistration;
-use crate::clients::connection_state::ConnectionState;
-use crate::clients::reply_budget::Share;
-use crate::connection::close_signals::CloseSignals;
-use crate::connection::offload::poll_offloaded;
-use crate::connection::pipeline::{Action, CloseMode, Event, Pipeline};
-use crate::connection::run::{FinishedRun, Run};
-use crate::connection::stream::ClientStream;
+use self::stream::ClientStream;
+use crate::clients::connection_state::{ConnectionState, Subscriber};
+use crate::clients::monitors::MonitorHandle;
+use crate::clients::reply_budget::{RESERVED_BYTES_MIN, Share};
+use crate::clients::{BufferUsage, ClientRegistration};
+use crate::execute::blocking::FirstAttempt;
 use crate::execute::connection;
-use crate::execute::exclusive::FinishedTask;
+use crate::execute::dispatch::dispatch;
+use crate::execute::exclusive::{FinishedTask, TaskResult, perform};
 use crate::execute::queue::close_wait;
-use crate::execute::task::DispatchedRequest;
+use crate::execute::scripts::report;
+use crate::execute::task::{DispatchedRequest, Merged, Next, ReplyContext, Task};
 use crate::node::Node;
 use crate::process::linger::linger;
 
 /// A connection yields to other tasks after it has decoded this many requests, or done equivalent work on replies.
 const YIELD_BUDGET: usize = 1024;
+/// A read reserves twice the size of the last one, within these bounds, because a request keeps its whole buffer alive
+/// until it is answered.
+const READ_BYTES_MIN: usize = 512;
+const READ_BYTES_MAX: usize = 16 * 1024;
+/// Encoding and sending this many bytes takes about as long as decoding a request.
+const BYTES_PER_WORK_UNIT: usize = 256;
+/// How much a connection encodes ahead of its socket. The rest stays in its mailbox, where subscribers share it.
+const MESSAGE_CHUNK_BYTES: usize = 32 * 1024;
+/// A smaller output is counted only once the socket has refused it.
+const COUNTED_BYTES_MIN: usize = 64 * 1024;
 
 enum Completion {
     /// Includes the share of the reply budget that was reserved for its replies.
     Run(FinishedRun, Option<Share>),
     /// Includes the streams of the XADDs on which later XACKs may depend.
     Exclusive(Box<FinishedTask>, Vec<StreamKey>),
+}
+
+impl Completion {
+    fn outcomes_mut(&mut self) -> Vec<&mut Outcome> {
+        match self {
+            Self::Run(run, _) => run.outcomes_mut().collect(),
+            Self::Exclusive(task, _) => {
+                if let TaskResult::Answer(answer) = &mut task.answer {
+                    answer.outcomes_mut()
+                } else {
+                    Vec::new()
+                }
+            }
+        }
+    }
 }
 
 pub struct Connection {
@@ -99,6 +133,12 @@ pub struct Connection {
     refused_adds: RefusedAdds,
     /// The request that was dispatched and must wait.
     held: Option<DispatchedRequest>,
+    /// The result of the first attempt of the request that is held back.
+    first_attempt: Option<FirstAttempt>,
+    /// How many reads have become commands since the last write.
+    reads_in_a_row: usize,
+    /// Whether outcomes may have the reports of scripts.
+    has_sent_script: bool,
     /// Resolves when the shards and the budget have capacity, or when a pause ends.
     gate: Option<Gate>,
     in_flight: FuturesOrdered<BoxFuture<'static, Completion>>,
@@ -139,6 +179,9 @@ impl Connection {
             origin: Origin::default(),
             refused_adds: RefusedAdds::default(),
             held: None,
+            first_attempt: None,
+            reads_in_a_row: 0,
+            has_sent_script: false,
             gate: None,
             in_flight: FuturesOrdered::new(),
 
@@ -275,8 +318,8 @@ impl Connection {
             self.above_soft_since = None;
             return false;
         }
-        let (limit, waiting) =
-            (self.node.config.client_output_buffer_limit.get().normal(), self.output.len() as u64);
+        let limit = self.node.config.client_output_buffer_limit.get().normal();
+        let waiting = self.output.len() as u64;
         self.above_soft_since =
             limit.is_above_soft(waiting).then(|| self.above_soft_since.unwrap_or_else(Instant::now));
         let is_too_slow = limit.is_exceeded(waiting, self.above_soft_since.map(|since| since.elapsed()));
@@ -287,3 +330,628 @@ impl Connection {
         is_too_slow
     }
 }
+
+/// Takes requests from the input to the shards, and their answers to the output.
+impl Connection {
+    /// Decodes and dispatches the next request.
+    fn decode(&mut self) {
+        // A subscriber that sends a PING expects the earlier messages before its reply.
+        self.write_messages(self.pipeline.output_max);
+        let before = self.input.len();
+        let decoded = self.decoder.decode(&mut self.input);
+        self.pipeline.observe(Event::Decoded(before - self.input.len()));
+        match decoded {
+            Ok(Some(request)) => {
+                let mut dispatched = dispatch(&self.node, &mut self.state, &self.client, request);
+                self.order_messages(&dispatched);
+                self.has_sent_script |= dispatched.has_script();
+                merge::exec(&self.node, &mut dispatched);
+                self.is_state_dirty = true;
+                self.work += 1;
+                if self.state.may_run_commands() {
+                    self.decoder.set_authentication(Authentication::Done);
+                }
+                self.place(dispatched);
+            }
+            Ok(None) => {
+                self.pipeline.observe(Event::NeedsInput);
+                self.shrink();
+            }
+            Err(error) => {
+                self.pipeline.observe(Event::End(CloseMode::Linger));
+                self.input.clear();
+                if let Some(reply) = error.reply() {
+                    self.place(DispatchedRequest::frame(
+                        self.state.protocol,
+                        Frame::Error(reply),
+                        self.node.cluster.topology(),
+                    ));
+                }
+            }
+        }
+    }
+
+    /// Offers the request that was held back once more.
+    fn retry(&mut self) {
+        let held = self.held.take().expect("the pipeline knows whether a request is held back");
+        self.place(held);
+    }
+
+    /// Puts a request into the run, begins it if it is a task, or holds it back.
+    fn place(&mut self, mut dispatched: DispatchedRequest) {
+        let is_write = dispatched.is_write();
+        // A read whose first attempt was sent has begun, so it is neither skipped nor paused.
+        let has_begun = self.first_attempt.is_some();
+        let skips_writes = !has_begun && (self.origin.has_failed() || self.pipeline.is_behind_failure());
+        if self.refused_adds.forbids_request(&dispatched.next) || is_write && skips_writes {
+            dispatched.next = Next::Reply(Frame::Error(ReplyError::Skipped));
+        }
+        let pause = self.node.clients.pauses.holds(is_write);
+        // The client that asks for a pause must learn immediately that it has begun.
+        let pause = pause.filter(|_| !dispatched.begins_pause() && !has_begun);
+        if pause.is_none() && !skips_writes {
+            self.share_commit(&mut dispatched);
+        }
+        let kind = kind(&dispatched);
+        if !self.pipeline.admit(kind, pause.is_some()) {
+            if self.pipeline.fits_only_if_relaxed(kind) {
+                self.node.telemetry.note_avoidable_wait();
+            }
+            if self.pipeline.crosses_shards(kind) {
+                self.node.telemetry.note_cross_shard_wait();
+            }
+            self.gate = pause.map(|pause| pause.map(|()| None).boxed());
+            self.held = Some(dispatched);
+            return;
+        }
+        let DispatchedRequest { context, next, topology } = dispatched;
+        match next {
+            Next::Reply(frame) => {
+                self.pipeline.observe(Event::Promised(frame.memory_bytes()));
+                self.run.replies.push(PendingReply { context, source: Source::Frame(frame) })
+            }
+            Next::RefusedAdd(key, error) => {
+                self.refused_adds.insert(key);
+                self.run.replies.push(PendingReply { context, source: Source::Frame(Frame::Error(error)) })
+            }
+            Next::Propose(shard, command) => {
+                let Kind::Propose(scope) = kind else { unreachable!("it is a write") };
+                self.expect_reply(shard, &command);
+                if is_write {
+                    self.reads_in_a_row = 0;
+                    self.client.written.add(shard);
+                } else {
+                    self.reads_in_a_row += 1;
+                }
+                let source = self.run.propose(&self.origin, topology, shard, &command, scope);
+                self.run.replies.push(PendingReply { context, source });
+            }
+            Next::Query(plan, whole) => {
+                let source = self.run.query(topology, plan, whole);
+                self.run.replies.push(PendingReply { context, source });
+            }
+            Next::Publish(message) => {
+                let source = self.run.publish(message);
+                self.run.replies.push(PendingReply { context, source });
+            }
+            Next::Exclusive(task) => self.begin(context, task, is_write),
+        }
+        if self.state.quit {
+            self.pipeline.observe(Event::End(CloseMode::Drain));
+        }
+    }
+
+    fn expect_reply(&mut self, shard: ShardId, command: &Command) {
+        if !command.returns_data() {
+            return;
+        }
+        let cluster = &self.node.cluster;
+        self.pipeline.observe(Event::DataWrite(cluster.reply_bytes_at(shard, command)));
+        // A follower may not have applied the latest writes.
+        if matches!(command, Command::Transaction(_))
+            && (cluster.raft.leader_of(shard) != Some(cluster.id()) || self.pipeline.may_enlarge_replies())
+        {
+            self.pipeline.observe(Event::GuessedReply);
+        }
+    }
+
+    /// Lets reads share a commit with the writes beside them, where [`merge`] allows it.
+    fn share_commit(&mut self, request: &mut DispatchedRequest) {
+        match &request.next {
+            Next::Propose(shard, _) if self.pipeline.begins_with_reads() => {
+                self.merge_earlier_reads(*shard, &request.topology)
+            }
+            Next::Query(..)
+                if self.pipeline.has_writes() && self.reads_in_a_row < merge::READS_IN_A_ROW_MAX =>
+            {
+                merge::read(&self.node, &self.pipeline, request)
+            }
+            Next::Exclusive(task) if self.pipeline.has_writes() => self.merge_first_attempt(request, task),
+            _ => {}
+        }
+    }
+
+    /// Converts the collected reads into commands, because a write to their shard follows.
+    fn merge_earlier_reads(&mut self, shard: ShardId, topology: &Topology) {
+        let Some(reads) = self.run.reads_for(shard, topology) else { return };
+        if reads.len() > pace::GUESSED_REPLIES_MAX {
+            return;
+        }
+        let commands = reads.iter().map(|read| merge::as_command(&self.node, &self.pipeline, shard, read));
+        let Some(commands) = commands.collect::<Option<Vec<_>>>() else { return };
+        let scope = OrderScope::planned(shard, &commands[0], topology);
+        self.run.convert_reads(&self.origin, shard, &commands, scope);
+        self.pipeline.convert_reads(scope);
+        for command in &commands {
+            self.expect_reply(shard, command);
+        }
+    }
+
+    /// Adds the first attempt of a read to the run. The read itself is held back until the run is answered.
+    fn merge_first_attempt(&mut self, request: &DispatchedRequest, task: &Task) {
+        let Some((shard, command)) = merge::first_attempt(&self.node, &self.pipeline, request) else {
+            return;
+        };
+        let scope = OrderScope::planned(shard, &command, &request.topology);
+        if !self.pipeline.follows_writes(scope) {
+            return;
+        }
+        let is_admitted = self.pipeline.admit(Kind::Propose(scope), false);
+        debug_assert!(is_admitted);
+        self.pipeline.observe(Event::DataWrite(self.expected_bytes(task)));
+        let source = self.run.propose(&self.origin, Arc::clone(&request.topology), shard, &command, scope);
+        let context =
+            ReplyContext { merged: Merged::FirstAttempt, ..ReplyContext::uncounted(self.state.protocol) };
+        self.run.replies.push(PendingReply { context, source });
+    }
+
+    /// Starts a task that has exclusive use of the connection.
+    fn begin(&mut self, context: ReplyContext, mut task: Task, is_write: bool) {
+        // A transaction behind a WATCH that failed would run unguarded.
+        let guards_writes = is_write || matches!(task, Task::Watch(_));
+        if is_write {
+            self.client.written.add_all();
+        }
+        let mut added = Vec::new();
+        let mut unsubscribes = Vec::new();
+        if let Task::Exec(prepared) = &mut task {
+            added = unacknowledged_adds(&prepared.transaction);
+            unsubscribes = std::mem::take(&mut prepared.unsubscribes);
+        } else if let Task::Script(pending) = &task {
+            added.clone_from(&pending.request.keys);
+        }
+        let first_attempt = self.first_attempt.take().filter(|_| !mutants::is_on(Mutant::ForgetFirstAttempt));
+        let may_be_answered =
+            first_attempt.as_deref().is_some_and(|result| !matches!(result, Ok(Outcome::Unfinished { .. })));
+        let client = Arc::clone(&self.client);
+        // The run has reserved for the reply to a first attempt.
+        let bytes = if may_be_answered { 0 } else { self.expected_bytes(&task) };
+        let execution = perform(Arc::clone(&self.node), Arc::clone(&self.client), task, first_attempt);
+        let started = Instant::now();
+        let origin = guards_writes.then(|| self.origin.clone());
+        self.in_flight.push_back(Box::pin(async move {
+            if let Some(reserved) = client.budget.reserve(bytes).await {
+                *client.reserved.lock() = Some(reserved);
+            }
+            let answer = execution.await;
+            if let (Some(origin), TaskResult::Answer(answer)) = (origin, &answer)
+                && answer.is_unavailable()
+            {
+                origin.fail();
+            }
+            Completion::Exclusive(Box::new(FinishedTask { context, started, answer, unsubscribes }), added)
+        }));
+        // The reply then leaves together with those of the run.
+        if may_be_answered && let Some(Some(answered)) = self.in_flight.next().now_or_never() {
+            self.finish(answered);
+        }
+    }
+
+    /// Writes the replies of a run that needs no shard.
+    fn answer(&mut self) {
+        self.pipeline.observe(Event::Started);
+        let run = std::mem::take(&mut self.run).start(&self.node);
+        let finished = run.now_or_never().expect("a run without work for shards is answered at once");
+        self.finish(Completion::Run(finished, None));
+    }
+
+    /// Sends the run to its shards if all of them have capacity.
+    fn start(&mut self) {
+        if self.waits_for_room() || self.waits_for_budget() {
+            self.pipeline.observe(Event::Backpressure);
+            return;
+        }
+        self.pipeline.observe(Event::Started);
+        // A leader under a lease answers reads immediately.
+        let may_be_answered = self.in_flight.is_empty() && matches!(self.run.work, Work::Query(_));
+        let finished = std::mem::take(&mut self.run).start(&self.node);
+        let reserved = self.reserved.take();
+        self.in_flight.push_back(Box::pin(async move { Completion::Run(finished.await, reserved) }));
+        if may_be_answered && let Some(Some(answered)) = self.in_flight.next().now_or_never() {
+            self.finish(answered);
+        }
+    }
+
+    /// Closes the gate if a shard of the run has no capacity. It reopens when all of them have capacity.
+    fn waits_for_room(&mut self) -> bool {
+        let Work::Propose(writes) = &self.run.work else { return false };
+        let clients = &self.node.shards.clients;
+        if writes.shards().all(|shard| clients.has_room(shard)) {
+            return false;
+        }
+        let shards: Vec<_> = writes.shards().collect();
+        let clients = Arc::clone(clients);
+        self.gate = Some(Box::pin(async move {
+            for shard in shards {
+                clients.room(shard).await;
+            }
+            None
+        }));
+        true
+    }
+
+    fn finish(&mut self, mut answered: Completion) {
+        if self.has_sent_script {
+            let messages = report::take(&self.node, &self.client, answered.outcomes_mut());
+            if !messages.is_empty() {
+                return self.publish_first(messages, answered);
+            }
+        }
+        let telemetry = &self.node.telemetry;
+        let before = self.output.len();
+        match answered {
+            Completion::Run(run, _) if run.is_refused() => return self.replan(run),
+            Completion::Run(mut run, reserved) => {
+                run.write(telemetry, &self.client, &mut self.output);
+                self.refused_adds.append(&mut run.refused_adds);
+                self.first_attempt = run.first_attempt.take();
+                self.count_replies(reserved);
+                match run.missing_bytes() {
+                    Some(bytes) => self.resume_later(run, bytes),
+                    None => {
+                        self.pipeline.observe(Event::Completion { requests: run.written, bytes: run.bytes })
+                    }
+                }
+            }
+            Completion::Exclusive(mut done, added) => {
+                if matches!(&done.answer, TaskResult::Answer(answer) if answer.is_refused_for_load()) {
+                    self.refused_adds.extend(added);
+                }
+                if matches!(done.answer, TaskResult::Abandoned) {
+                    self.pipeline.observe(Event::End(CloseMode::Drain));
+                }
+                done.unsubscribe(&self.node, &mut self.state, &self.client, &mut self.output);
+                done.write(telemetry, &mut self.state, &self.client, &mut self.output);
+                let reserved = self.client.reserved.lock().take();
+                self.count_replies(reserved);
+                self.is_state_dirty = true;
+                self.last_task_bytes = self.output.len() - before;
+                self.pipeline.observe(Event::Completion { requests: 1, bytes: self.last_task_bytes });
+            }
+        }
+        self.write_messages(self.pipeline.output_max);
+        if self.origin.has_failed() {
+            self.pipeline.observe(Event::WriteFailed { unread: self.input.len() });
+            if !self.pipeline.has_writes() {
+                self.origin = Origin::default();
+            }
+        }
+    }
+
+    /// Publishes the messages of scripts before their replies. The scripts are committed, so that goes on if the client leaves.
+    fn publish_first(&mut self, messages: Vec<Publish>, answered: Completion) {
+        let pubsub = Arc::clone(&self.node.pubsub);
+        let publishing = tokio::spawn(async move { pubsub.publish(messages).await }.boxed());
+        self.in_flight.push_front(Box::pin(publishing.map(|_| answered)));
+    }
+
+    /// Later runs stay behind it, so runs are planned again one at a time, in order.
+    fn replan(&mut self, mut run: FinishedRun) {
+        let node = Arc::clone(&self.node);
+        let client = Arc::clone(&self.client);
+        let origin = self.origin.clone();
+        self.in_flight.push_front(Box::pin(async move {
+            Replanner { node, client, origin }.complete(&mut run).await;
+            Completion::Run(run, None)
+        }));
+    }
+
+    /// Lets a run fetch its next read batch once the client has read the replies so far and the reply budget has
+    /// capacity.
+    fn resume_later(&mut self, mut run: FinishedRun, bytes: usize) {
+        let (until_drained, drained) = oneshot::channel();
+        self.until_drained = (!self.output.is_empty()).then_some(until_drained);
+        self.pipeline.observe(Event::Postponed);
+        let shards = Arc::clone(&self.node.shards);
+        let budget = Arc::clone(&self.node.clients.reply_budget);
+        self.in_flight.push_front(Box::pin(async move {
+            let _ = drained.await;
+            let reserved = budget.reserve(bytes.max(LIGHT_ANSWERS_BYTES_MAX)).await;
+            run.refill(&shards).await;
+            Completion::Run(run, reserved)
+        }));
+    }
+}
+
+/// Moves bytes between a connection's buffers and its socket, and publishes the buffer usage for CLIENT LIST.
+impl Connection {
+    /// Whether every reply has reached the socket.
+    fn is_written(&self) -> bool {
+        self.output.is_empty() && !self.stream.holds_output()
+    }
+
+    /// The socket events to wait for.
+    fn interest(&self) -> Option<Interest> {
+        let wants_input = self.pipeline.wants_input(self.input.len(), self.output.len());
+        match (wants_input, !self.is_written()) {
+            (true, true) => Some(Interest::READABLE | Interest::WRITABLE),
+            (true, false) => Some(Interest::READABLE),
+            (false, true) => Some(Interest::WRITABLE),
+            (false, false) => None,
+        }
+    }
+
+    /// Performs the I/O that the socket is ready for.
+    fn transfer(&mut self, ready: io::Result<Ready>) {
+        let Ok(ready) = ready else { return self.pipeline.observe(self.socket_failed()) };
+        if ready.is_writable() {
+            self.pipeline.observe(Event::SocketWritable);
+        }
+        if ready.is_readable() {
+            let event = self.read().unwrap_or_else(|_| self.socket_failed());
+            self.pipeline.observe(event);
+        }
+    }
+
+    /// Reads the available bytes.
+    fn read(&mut self) -> io::Result<Event> {
+        let mut wanted = (2 * self.last_read_bytes).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+        loop {
+            self.input.reserve(wanted);
+            let room = self.input.capacity() - self.input.len();
+            match self.stream.try_read_buf(&mut self.input) {
+                Ok(0) => return Ok(self.input_closed()),
+                Ok(read) => {
+                    let stats = &self.node.telemetry.stats;
+                    stats.input_bytes.add(read as u64);
+                    stats.reads.increase();
+                    self.client.io_stats.add_input(read as u64);
+                    self.last_read_bytes = read;
+                    wanted = READ_BYTES_MAX;
+                    // If there is more after all, the socket is still readable.
+                    if read < room || self.input.len() >= CONNECTION_INPUT_BYTES_MAX {
+                        break;
+                    }
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error),
+            }
+        }
+        self.touch();
+        Ok(Event::Input)
+    }
+
+    /// Handles the end of input. Earlier requests are still answered, but nothing blocks on the client's behalf.
+    fn input_closed(&self) -> Event {
+        self.client.set_gone();
+        if self.client.is_blocked() { Event::End(CloseMode::Now) } else { Event::InputClosed }
+    }
+
+    /// A client that dies with unread replies resets its connection instead of closing it.
+    fn socket_failed(&self) -> Event {
+        self.client.set_gone();
+        Event::End(CloseMode::Now)
+    }
+
+    /// Writes as much as the socket accepts.
+    fn write(&mut self) {
+        let written = self.push();
+        self.shrink();
+        match written {
+            Err(_) => self.pipeline.observe(self.socket_failed()),
+            Ok(()) if self.work >= YIELD_BUDGET => {}
+            Ok(()) if !self.is_written() => {
+                self.stall.note_refused(Instant::now());
+                self.pipeline.observe(Event::SocketFull);
+            }
+            Ok(()) => self.stall.note_accepted(),
+        }
+        self.client.io_stats.set_stalled_for(self.stall.duration());
+        self.count_output();
+    }
+
+    fn push(&mut self) -> io::Result<()> {
+        while !self.output.is_empty() && self.work < YIELD_BUDGET {
+            match self.stream.try_write(self.output.front()) {
+                Ok(written) => {
+                    let stats = &self.node.telemetry.stats;
+                    stats.output_bytes.add(written as u64);
+                    stats.writes.increase();
+                    self.client.io_stats.add_output(written as u64);
+                    self.output.advance(written);
+                    self.stall.note_accepted();
+                    self.work += written / BYTES_PER_WORK_UNIT;
+                    self.touch();
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error),
+            }
+        }
+        self.stream.try_flush()
+    }
+
+    /// Frees an empty input buffer. In-flight requests keep the parts that they need alive.
+    fn shrink(&mut self) {
+        if self.input.is_empty() && self.input.capacity() > 0 {
+            self.input = BytesMut::new();
+        }
+    }
+
+    /// Records socket activity, which resets the idle time.
+    fn touch(&mut self) {
+        self.last_active = Instant::now();
+        self.client.touch(self.last_active);
+    }
+
+    /// Publishes the buffer usage for CLIENT LIST.
+    fn publish_io_stats(&self) {
+        let interest = self.interest();
+        let waits_to = |what: fn(Interest) -> bool| interest.is_some_and(what);
+        let io_stats = &self.client.io_stats;
+        io_stats.set_interest(waits_to(Interest::is_readable), waits_to(Interest::is_writable));
+        let bytes = self.output.len();
+        let capacity = self.share.bytes() + self.output.shared_len();
+        io_stats.set_buffers(BufferUsage::of(&self.input), BufferUsage { bytes, capacity });
+    }
+
+    /// Publishes the connection state for CLIENT LIST, if it may have changed.
+    fn publish_state(&mut self) {
+        if !std::mem::take(&mut self.is_state_dirty) {
+            return;
+        }
+        let queue = self.state.transaction.as_ref();
+        self.client.update_info(|info| {
+            info.queued = queue.map_or(-1, |queue| queue.commands.len() as i64);
+            info.queued_bytes = queue.map_or(0, |queue| queue.memory_bytes);
+            info.watched = self.state.watches.len();
+            info.monitors = self.state.monitor.is_some();
+        });
+    }
+}
+
+/// Writes what a connection gets besides replies: published messages, Sentinel's events and MONITOR's lines.
+impl Connection {
+    /// Holds messages back if they must follow the reply to this request. As in Redis, so must a monitor's own line.
+    fn order_messages(&mut self, request: &DispatchedRequest) {
+        let may_block =
+            matches!(request.next, Next::Exclusive(Task::Read(..) | Task::ReadGroup(..) | Task::Pop(..)));
+        if self.state.subscriber.is_some() && request.precedes_messages()
+            || self.state.monitor.is_some() && !may_block
+        {
+            self.pipeline.observe(Event::PrecedesMessages);
+        }
+    }
+
+    fn write_events(&mut self) {
+        let Some(subscriber) = &mut self.state.subscriber else { return };
+        let view = self.node.config.address_view_at(self.client.local().port());
+        let Subscriber { subscriptions, events } = &mut **subscriber;
+        for message in self.node.sentinel.take_messages(events, subscriptions, &self.client, view) {
+            self.output.writer(self.state.protocol).frame(&message);
+        }
+    }
+
+    /// Writes until the output has about this size.
+    #[inline]
+    fn write_messages(&mut self, output_max: usize) {
+        let has_any = self.state.subscriber.is_some() || self.state.monitor.is_some();
+        if has_any && self.pipeline.takes_messages() && self.output.len() < output_max {
+            self.take_messages(output_max - self.output.len());
+        }
+    }
+
+    fn take_messages(&mut self, bytes_max: usize) {
+        if let Some(monitor) = &self.state.monitor {
+            self.output.push_encoded(&monitor.take());
+        }
+        if let Some(Subscriber { subscriptions, .. }) = self.state.subscriber.as_deref_mut() {
+            for message in
+                subscriptions.take_messages(bytes_max).into_iter().chain(subscriptions.remove_moved())
+            {
+                self.output.writer(self.state.protocol).frame(&message);
+                self.work += 1;
+            }
+        }
+        self.state.subscriber.take_if(|subscriber| subscriber.subscriptions.is_empty());
+        self.count_output();
+    }
+}
+
+/// A connection's part in `maxmemory-clients`: it counts its output, and reserves for large replies.
+impl Connection {
+    /// Keeps the connection's share of the budget in step with its output. A long reply is freed only when all of it is sent.
+    fn count_output(&mut self) {
+        let bytes = self.output.len() - self.output.shared_len();
+        if self.output.is_empty() {
+            self.share.resize(0);
+            self.until_drained = None;
+        } else if bytes > self.share.bytes()
+            && (bytes > COUNTED_BYTES_MIN || self.stall.next_probe().is_some())
+        {
+            self.share.resize(bytes);
+        }
+    }
+
+    /// Counts the replies that were just written in place of their reservation.
+    fn count_replies(&mut self, reserved: Option<Share>) {
+        if let Some(reserved) = reserved {
+            self.share
+                .replace(reserved, self.share.bytes().max(self.output.len() - self.output.shared_len()));
+        }
+        self.count_output();
+    }
+
+    /// Closes the gate if the replies of the run are expected to be large, and have no reservation yet.
+    fn waits_for_budget(&mut self) -> bool {
+        let bytes = self.pipeline.expected_bytes();
+        if bytes < RESERVED_BYTES_MIN || self.reserved.is_some() {
+            return false;
+        }
+        let budget = Arc::clone(&self.client.budget);
+        self.gate = Some(Box::pin(async move { budget.reserve(bytes).await }));
+        true
+    }
+
+    /// About how large the reply is, unless the task blocks first.
+    fn expected_bytes(&self, task: &Task) -> usize {
+        let cluster = &self.node.cluster;
+        let estimate = match task {
+            Task::Read(read, _) => cluster.query_reply_bytes(&Query::XRead(read.read.clone())),
+            Task::ReadGroup(read, _) => cluster.command_reply_bytes(&Command::XReadGroup(read.read.clone())),
+            Task::Pop(write, ..) => cluster.command_reply_bytes(&Command::MultiKey(write.clone())),
+            Task::Write(command) => cluster.command_reply_bytes(command),
+            Task::Exec(prepared) => {
+                prepared.transaction.steps.iter().map(|step| cluster.step_reply_bytes(step)).sum()
+            }
+            _ => return 0,
+        };
+        estimate.max(self.last_task_bytes)
+    }
+}
+
+fn kind(DispatchedRequest { next, topology, .. }: &DispatchedRequest) -> Kind {
+    let order = topology.settings().pipeline_order();
+    let slot_map = topology.slot_map_epoch();
+    match next {
+        Next::Reply(_) | Next::RefusedAdd(..) => Kind::Known,
+        Next::Propose(shard, command) => Kind::Propose(OrderScope::planned(*shard, command, topology)),
+        Next::Query(plan, _) => Kind::Query(
+            OrderScope::of_read(plan.parts.iter().map(|(shard, _)| *shard), order).under(slot_map),
+        ),
+        Next::Publish(_) => Kind::Publish,
+        Next::Exclusive(_) => Kind::Exclusive,
+    }
+}
+
+/// Resolves when there are MONITOR lines.
+async fn monitored(monitor: Option<&MonitorHandle>) {
+    match monitor {
+        Some(watching) => watching.ready().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Resolves when there are published messages or events of Sentinel.
+async fn has_messages(subscriber: &mut Option<Box<Subscriber>>) {
+    let Some(Subscriber { subscriptions, events }) = subscriber.as_deref_mut() else {
+        return std::future::pending().await;
+    };
+    tokio::select! {
+        biased;
+        () = events.changed() => {}
+        () = subscriptions.ready() => {}
+    }
+}
+
+/// Resolves when requests may start, with what was reserved for their replies.
+type Gate = BoxFuture<'static, Option<Share>>;

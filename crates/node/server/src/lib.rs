@@ -1,6 +1,6 @@
-//! A Rivermark node: it serves Redis clients and operators on top of the replicated shards.
+//! The data path of a node: it serves Redis clients on top of the replicated shards.
 //!
-//! Start at [`connection`] for the path of a request, and at [`startup::start`] for how a node is assembled. Each module imports
+//! Start at [`connection`] for the path of a request. `rivermark_control` assembles and starts a node. Each module imports
 //! only from those above it:
 //!
 //! | module | contains |
@@ -10,27 +10,23 @@
 //! | [`cluster`] | the metadata and the shards as requests use them, and the outbox relay |
 //! | [`clients`] | the registry of connections, their state and their permissions |
 //! | [`telemetry`] | command statistics, the latency monitor and the slow log |
-//! | [`health`] | status, health checks, readiness and `doctor` |
-//! | [`inspect`] | statistics of streams and groups |
 //! | [`node`] | the services above, put together |
 //! | [`execute`] | dispatch, and the handlers of commands |
 //! | [`connection`] | listeners, pipelining and the I/O of a connection |
-//! | [`http`] | probes, metrics and the console |
-//! | [`startup`] | start, background tasks, the RPC port and shutdown |
+//! | [`peer_port`] | the listener for other nodes |
+//!
+//! An async function is compiled in the crate that polls it, and `rivermark_control` is not optimised. So this crate spawns or boxes
+//! the futures that serve commands.
 
 // These macros panic at a closed pipe: use `rivermark_output`.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
-mod clients;
-mod cluster;
-mod connection;
-pub mod erasure;
-mod execute;
-pub mod health;
-mod http;
-mod inspect;
-mod node;
+pub mod clients;
+pub mod cluster;
+pub mod connection;
+pub mod execute;
+pub mod node;
+pub mod peer_port;
 pub mod process;
 pub mod security;
-pub mod startup;
-mod telemetry;
+pub mod telemetry;

@@ -2,11 +2,11 @@
 
 pub(crate) mod colocation;
 pub(crate) mod durations;
-pub(crate) mod latency;
-pub(crate) mod rates;
+pub mod latency;
+pub mod rates;
 pub(crate) mod slot_load;
 pub(crate) mod slow_log;
-pub(crate) mod stats;
+pub mod stats;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,6 +35,8 @@ pub struct Telemetry {
     pub colocation: Colocation,
     /// How often a pipeline has waited for a commit that `pipeline-order relaxed` would spare it, since this was last taken.
     avoidable_waits: AtomicU64,
+    /// How often a pipeline or a transaction has waited for one shard after another, since this was last taken.
+    cross_shard_waits: AtomicU64,
     /// The connections that ran MONITOR.
     pub monitors: Arc<Monitors>,
 }
@@ -50,6 +52,7 @@ impl Telemetry {
             slot_load: SlotLoad::default(),
             colocation: Colocation::default(),
             avoidable_waits: AtomicU64::default(),
+            cross_shard_waits: AtomicU64::default(),
             monitors: Arc::default(),
         }
     }
@@ -60,6 +63,14 @@ impl Telemetry {
 
     pub fn take_avoidable_waits(&self) -> u64 {
         self.avoidable_waits.swap(0, Ordering::Relaxed)
+    }
+
+    pub fn note_cross_shard_wait(&self) {
+        self.cross_shard_waits.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn take_cross_shard_waits(&self) -> u64 {
+        self.cross_shard_waits.swap(0, Ordering::Relaxed)
     }
 
     /// Whether requests must be kept until they are answered, in case they turn out to be slow.
@@ -99,10 +110,12 @@ impl Telemetry {
         if self.config.latency_threshold().is_none_or(|threshold| elapsed < threshold) {
             return;
         }
-        let (mut fast, mut other) = (false, false);
+        let mut fast = false;
+        let mut other = false;
         for spec in specs {
             let is_fast = spec.flags.contains(CommandFlags::FAST);
-            (fast, other) = (fast || is_fast, other || !is_fast);
+            fast = fast || is_fast;
+            other = other || !is_fast;
         }
         for (occurred, event) in [(fast, LatencyEvent::FastCommand), (other, LatencyEvent::Command)] {
             if occurred {

@@ -66,7 +66,8 @@ impl Destination {
         connect: impl Fn(SocketAddr) -> F,
     ) -> io::Result<T> {
         let mut untried = self.addresses.iter().copied();
-        let (mut attempts, mut failures) = (FuturesUnordered::new(), Vec::new());
+        let mut attempts = FuturesUnordered::new();
+        let mut failures = Vec::new();
         loop {
             if let Some(address) = untried.next() {
                 let mut unanswered = self.unanswered.lock();
@@ -192,7 +193,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_caller_with_a_short_timeout_reaches_the_last_address_and_starts_there_next_time() {
-        let (addresses, unanswered) = ([1, 2, 3, 4, 5, 6, 200].map(v4), Unanswered::default());
+        let addresses = [1, 2, 3, 4, 5, 6, 200].map(v4);
+        let unanswered = Unanswered::default();
         let destination = || Destination::new("node:1", &addresses, Arc::clone(&unanswered));
         let limit = Duration::from_millis(550);
         assert!(timeout(limit, destination().race(network)).await.is_err());

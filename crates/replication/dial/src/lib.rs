@@ -32,7 +32,7 @@ pub async fn resolve(address: &str) -> io::Result<Destination> {
 /// Connects to `host:port`. Only the name lookup has a timeout.
 ///
 /// # Errors
-/// Those of [`resolve`] and [`Destination::connect`].
+/// The errors of [`resolve`] and [`Destination::connect`].
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     resolve(address).await?.connect().await
 }

@@ -79,12 +79,15 @@ impl Resolver {
 
     fn start(&self, address: &str) -> io::Result<SharedLookup> {
         let (sender, receiver) = watch::channel(None);
-        let (look_up, log, address) = (Arc::clone(&self.look_up), Arc::clone(&self.log), address.to_owned());
+        let look_up = Arc::clone(&self.look_up);
+        let log = Arc::clone(&self.log);
+        let address = address.to_owned();
         // Not a blocking task: a runtime waits for those at shutdown, and a lookup cannot be cancelled.
         std::thread::Builder::new().name("name-lookup".to_owned()).spawn(move || {
             let started = Instant::now();
             let addresses = look_up(&address).map_err(|cause| Arc::new(explain(&address, &cause)));
-            let (now, elapsed) = (Instant::now(), started.elapsed());
+            let now = Instant::now();
+            let elapsed = started.elapsed();
             let is_notable = addresses.is_err() || elapsed >= SLOW_LOOKUP;
             if is_notable && let Some(suppressed) = log.admit((address.clone(), addresses.is_ok()), now) {
                 match &addresses {

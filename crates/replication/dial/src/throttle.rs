@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn each_key_is_admitted_once_a_minute() {
-        let (throttle, start) = (LogThrottle::default(), Instant::now());
+        let throttle = LogThrottle::default();
+        let start = Instant::now();
         for (key, second, expected) in [
             ('a', 0, Some(0)),
             ('a', 1, None),

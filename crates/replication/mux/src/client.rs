@@ -23,7 +23,7 @@ use crate::source::{Outgoing, Source, source};
 use crate::streams::{Role, StreamHandle, Streams};
 
 type Dial = Box<dyn Fn() -> BoxFuture<'static, io::Result<Connection>> + Send + Sync>;
-type Attempt = Shared<BoxFuture<'static, Result<Option<Calls>, Status>>>;
+type Attempt = Shared<BoxFuture<'static, Result<Calls, Status>>>;
 type NewCall = (Method, StreamHandle, Box<dyn Source>);
 
 /// Connects to one peer when that is first needed, and again after a failure.
@@ -52,15 +52,13 @@ impl Client {
         Self { dial: Box::new(move || dial().boxed()), timeout, silence, attempt: Mutex::default() }
     }
 
-    /// Returns `None` if the peer only has gRPC. That is not remembered, because the peer may be upgraded at any time.
-    ///
     /// # Errors
     /// The peer cannot be reached.
-    pub async fn connect(&self) -> Result<Option<Calls>, Status> {
+    pub async fn connect(&self) -> Result<Calls, Status> {
         let is_usable = |attempt: &Attempt| match attempt.peek() {
             None => true,
-            Some(Ok(Some(calls))) => !calls.calls.is_closed(),
-            Some(Ok(None) | Err(_)) => false,
+            Some(Ok(calls)) => !calls.calls.is_closed(),
+            Some(Err(_)) => false,
         };
         let attempt = {
             let mut current = self.attempt.lock();
@@ -71,9 +69,9 @@ impl Client {
     }
 
     fn attempt(&self) -> Attempt {
-        let (dialing, silence) = ((self.dial)(), self.silence);
-        let connecting =
-            async move { Ok(handshake(dialing.await?).await.map(|it| Calls::start(it, silence))) };
+        let dialing = (self.dial)();
+        let silence = self.silence;
+        let connecting = async move { Ok(Calls::start(handshake(dialing.await?).await?, silence)) };
         let connecting = tokio::time::timeout(self.timeout, connecting);
         let unreachable =
             |error: io::Error| Status::unavailable(format!("cannot connect to the peer: {error}"));
@@ -84,13 +82,15 @@ impl Client {
     }
 }
 
-/// A gRPC server responds with its settings, or only closes the connection.
-async fn handshake(mut connection: Connection) -> Option<Connection> {
-    connection.write_all(PREFACE).await.ok()?;
-    connection.flush().await.ok()?;
+async fn handshake(mut connection: Connection) -> io::Result<Connection> {
+    connection.write_all(PREFACE).await?;
+    connection.flush().await?;
     let mut preface = [0; PREFACE.len()];
-    connection.read_exact(&mut preface).await.ok()?;
-    (&preface == PREFACE).then_some(connection)
+    connection.read_exact(&mut preface).await?;
+    if &preface != PREFACE {
+        return Err(io::Error::other("it speaks another protocol"));
+    }
+    Ok(connection)
 }
 
 impl Calls {

@@ -64,7 +64,9 @@ impl Received {
         change(&mut state);
         let reader = state.reader.take();
         drop(state);
-        reader.into_iter().for_each(Waker::wake);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
     }
 
     /// Returns the credit that is due, which may be zero, and whether the inbox has been dropped.

@@ -6,8 +6,7 @@
 //!
 //! * Each stream has a flow control window, so a stalled call delays no other one.
 //! * Long messages are sent in chunks, and the streams take turns.
-//! * The connection shares the RPC port with gRPC, and begins with a preface of its own. [`Client::connect`] tells if the peer
-//!   is of an earlier release, which only has gRPC.
+//! * The connection shares the RPC port with gRPC, and begins with a preface of its own.
 //!
 //! `frame` is the encoding, `streams` the protocol without any I/O, and `driver` the task. Start at [`Client`] and [`Server`].
 

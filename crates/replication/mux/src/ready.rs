@@ -65,6 +65,8 @@ impl Wake for StreamWaker {
         state.streams.push_back(self.stream);
         let task = state.task.take();
         drop(state);
-        task.into_iter().for_each(Waker::wake);
+        if let Some(task) = task {
+            task.wake();
+        }
     }
 }

@@ -104,7 +104,8 @@ impl Server {
     async fn admit(self: Arc<Self>, mut connection: Connection) -> io::Result<Option<Prefixed<Connection>>> {
         // The first byte that differs decides. A peer that offers a cluster secret to a node without one sends less than a
         // preface, and tries without the secret only once it has been disconnected.
-        let (mut buffer, mut length) = ([0; PREFACE.len()], 0);
+        let mut buffer = [0; PREFACE.len()];
+        let mut length = 0;
         while length < PREFACE.len() {
             let read = connection.read(&mut buffer[length..]).await?;
             length += read;

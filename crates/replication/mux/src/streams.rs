@@ -65,7 +65,7 @@ struct OpenStream {
     /// The bytes that the peer has not credited back yet.
     sent: usize,
     /// The bytes that have not been credited back to the peer yet.
-    owed: usize,
+    unacknowledged: usize,
 }
 
 #[derive(PartialEq, Eq)]
@@ -102,8 +102,15 @@ impl Streams {
         // A wake-up that came before the stream was known has been discarded.
         handle.waker.dequeued();
         waker.wake_by_ref();
-        let (unsent, partial) = Default::default();
-        let stream = OpenStream { handle, waker, source: Some(source), unsent, partial, sent: 0, owed: 0 };
+        let stream = OpenStream {
+            handle,
+            waker,
+            source: Some(source),
+            unsent: Default::default(),
+            partial: Default::default(),
+            sent: 0,
+            unacknowledged: 0,
+        };
         self.open.insert(stream.handle.id, stream);
     }
 
@@ -164,7 +171,7 @@ impl Streams {
 
 impl OpenStream {
     fn receive(&mut self, kind: Kind, payload: Bytes) -> Result<(), Violation> {
-        if self.owed >= WINDOW_BYTES {
+        if self.unacknowledged >= WINDOW_BYTES {
             return Err(Violation("a stream exceeds its window"));
         }
         if self.partial.len() + payload.len() > PEER_MESSAGE_BYTES_MAX {
@@ -180,7 +187,7 @@ impl OpenStream {
             // A log entry keeps its message in memory, and the log counts only its length.
             std::mem::take(&mut self.partial).into_boxed_slice().into()
         };
-        self.owed += window_cost(message.len());
+        self.unacknowledged += window_cost(message.len());
         self.handle.received.push(message);
         Ok(())
     }
@@ -193,7 +200,7 @@ impl OpenStream {
             return self.reset(Status::cancelled("the call was cancelled"), out);
         }
         if credit > 0 {
-            self.owed -= credit;
+            self.unacknowledged -= credit;
             frame::put(out, Kind::Credit, id, &(credit as u32).to_le_bytes());
         }
         if !self.unsent.is_empty() {
@@ -204,7 +211,9 @@ impl OpenStream {
         let Some(source) = self.source.as_mut().filter(|_| self.sent < WINDOW_BYTES) else {
             return Turn::Waiting;
         };
-        let (mut end, sent, unsent) = (None, &mut self.sent, &mut self.unsent);
+        let mut end = None;
+        let sent = &mut self.sent;
+        let unsent = &mut self.unsent;
         let polled = source.poll_send(&mut Context::from_waker(&self.waker), &mut |item| match item {
             Outgoing::Accept => frame::put(out, Kind::Accept, id, &[]),
             Outgoing::Message(message) => match put_message(out, id, message, unsent) {

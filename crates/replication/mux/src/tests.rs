@@ -58,15 +58,18 @@ struct Pair {
 }
 
 fn pair() -> Pair {
-    let ((accept, incoming), (to_readers, readers)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+    let (accept, incoming) = mpsc::unbounded_channel();
+    let (to_readers, readers) = mpsc::unbounded_channel();
     let (to_grpc, for_grpc) = mpsc::unbounded_channel();
-    let (server, dialed) = (Server::new(routes(to_readers), Silence::Closes), Arc::<AtomicUsize>::default());
+    let server = Server::new(routes(to_readers), Silence::Closes);
+    let dialed = Arc::<AtomicUsize>::default();
     let others = Arc::clone(&server).intercept(UnboundedReceiverStream::new(incoming).map(|it| (it, None)));
     let accepting = tokio::spawn(others.for_each(move |other| {
         drop(to_grpc.send(other.unwrap()));
         ready(())
     }));
-    let (count, to_server) = (Arc::clone(&dialed), accept.clone());
+    let count = Arc::clone(&dialed);
+    let to_server = accept.clone();
     let client = client(move |far| {
         count.fetch_add(1, Ordering::Relaxed);
         drop(to_server.send(Box::new(far) as Connection));
@@ -84,14 +87,14 @@ fn client(serve: impl Fn(DuplexStream) + Send + Sync + 'static) -> Client {
 }
 
 async fn connect(client: &Client) -> Calls {
-    client.connect().await.unwrap().unwrap()
+    client.connect().await.unwrap()
 }
 
 async fn echo(calls: &Calls, messages: Vec<Bytes>) -> Result<Vec<Bytes>, Status> {
     calls.call(Method::Link, stream::iter(messages)).await?.try_collect().await
 }
 
-/// Its encoding has exactly this length.
+/// The message's encoding has exactly this length.
 fn message_of(encoded_bytes: usize) -> Bytes {
     let header = 1 + prost::length_delimiter_len(encoded_bytes - 4);
     (0..encoded_bytes - header).map(|at| (at % 251) as u8).collect()
@@ -125,7 +128,8 @@ async fn a_short_message_overtakes_a_long_one_of_another_call() {
     let pair = pair();
     let calls = connect(&pair.client).await;
     let long = stream::iter([Bytes::from_static(b"keep"), vec![0; 16 * MIB].into()]);
-    let (mut pair, _responses) = (pair, calls.call::<_, Bytes>(Method::Append, long).await.unwrap());
+    let mut pair = pair;
+    let _responses = calls.call::<_, Bytes>(Method::Append, long).await.unwrap();
     let mut requests = pair.readers.recv().await.unwrap();
     assert_eq!(echo(&calls, vec!["short".into()]).await.unwrap(), ["short"]);
     assert!(requests.next().now_or_never().is_none(), "the long message is still on its way");
@@ -135,7 +139,8 @@ async fn a_short_message_overtakes_a_long_one_of_another_call() {
 #[tokio::test(start_paused = true)]
 async fn a_stalled_reader_stops_its_sender_and_no_other() {
     let mut pair = pair();
-    let (calls, taken) = (connect(&pair.client).await, Arc::<AtomicUsize>::default());
+    let calls = connect(&pair.client).await;
+    let taken = Arc::<AtomicUsize>::default();
     let count = Arc::clone(&taken);
     let requests =
         stream::repeat(message_of(MIB)).take(40).inspect(move |_| _ = count.fetch_add(1, Ordering::Relaxed));
@@ -201,10 +206,10 @@ async fn a_silent_peer_is_given_up_within_four_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_without_the_preface_only_has_grpc_and_a_mute_one_is_unreachable() {
+async fn a_peer_without_the_preface_or_a_mute_one_is_unreachable() {
     for response in [&[0; 40][..], &[0; 9], &[]] {
         let earlier = client(move |mut far| drop(tokio::spawn(async move { far.write_all(response).await })));
-        assert!(earlier.connect().await.unwrap().is_none());
+        assert_eq!(earlier.connect().await.err().unwrap().code(), Code::Unavailable);
     }
     let (keep, _kept) = mpsc::unbounded_channel();
     let mute = client(move |far| keep.send(far).unwrap());
@@ -214,11 +219,15 @@ async fn a_peer_without_the_preface_only_has_grpc_and_a_mute_one_is_unreachable(
 #[tokio::test(start_paused = true)]
 async fn other_connections_are_passed_on_whole_even_behind_a_mute_one() {
     let mut pair = pair();
-    let ((_mute, first), (mut near, second)) = (duplex(64), duplex(64));
-    [first, second].into_iter().for_each(|far| pair.accept.send(Box::new(far)).unwrap());
+    let (_mute, first) = duplex(64);
+    let (mut near, second) = duplex(64);
+    for far in [first, second] {
+        pair.accept.send(Box::new(far)).unwrap();
+    }
     near.write_all(&[&HTTP2_PREFACE[..], b"more"].concat()).await.unwrap();
     drop(near);
-    let (start, mut read) = (Instant::now(), Vec::new());
+    let start = Instant::now();
+    let mut read = Vec::new();
     pair.for_grpc.recv().await.unwrap().read_to_end(&mut read).await.unwrap();
     assert_eq!((read.split_at(24), start.elapsed()), ((&HTTP2_PREFACE[..], &b"more"[..]), Duration::ZERO));
 }
@@ -253,7 +262,9 @@ fn a_peer_cannot_exceed_the_limits() {
     ] {
         let mut streams = server_streams();
         streams.receive(frame(Kind::Open, vec![1])).unwrap();
-        (0..accepted).for_each(|_| streams.receive(frame(kind, payload.clone())).unwrap());
+        for _ in 0..accepted {
+            streams.receive(frame(kind, payload.clone())).unwrap();
+        }
         assert_eq!(streams.receive(frame(kind, payload)), Err(Violation(violation)));
     }
 }
@@ -279,12 +290,17 @@ fn damaged_frames_cause_no_panic() {
     let frames = (prop::sample::select(kinds.to_vec()), 0..3_u32, prop::collection::vec(any::<u8>(), 0..5));
     let valid = prop::collection::vec(frames, 0..12).prop_map(|frames| {
         let mut out = Vec::new();
-        (0..2).for_each(|stream| frame::put(&mut out, Kind::Open, stream, &[1]));
-        frames.iter().for_each(|(kind, stream, payload)| frame::put(&mut out, *kind, *stream, payload));
+        for stream in 0..2 {
+            frame::put(&mut out, Kind::Open, stream, &[1]);
+        }
+        for (kind, stream, payload) in &frames {
+            frame::put(&mut out, *kind, *stream, payload);
+        }
         out
     });
     rivermark_fuzz::decoder("corpus/frames", valid, |bytes| {
-        let (mut input, mut streams) = (BytesMut::from(bytes), server_streams());
+        let mut input = BytesMut::from(bytes);
+        let mut streams = server_streams();
         while let Ok(Some(frame)) = frame::take(&mut input)
             && streams.receive(frame).is_ok()
         {

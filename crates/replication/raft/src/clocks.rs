@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::{Clock, NodeId, ReplicaId, UnixMillis};
 use tokio::time::Instant;
 
 use self::bounds::Bounds;
-use crate::mutants::{self, Mutant};
 
 /// The greatest skew of a node's clock that is not reported.
 pub const CLOCK_DIFFERENCE_MAX_MS: u64 = 1_000;

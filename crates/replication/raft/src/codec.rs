@@ -60,11 +60,15 @@ pub(crate) fn encode_membership(membership: &Membership) -> Bytes {
     put_count(&mut out, configs.len());
     for config in configs {
         put_count(&mut out, config.len());
-        config.iter().for_each(|replica| out.put_u64_le(replica.get()));
+        for replica in config {
+            out.put_u64_le(replica.get());
+        }
     }
     let replicas: Vec<ReplicaId> = membership.nodes().map(|(replica, _)| *replica).collect();
     put_count(&mut out, replicas.len());
-    replicas.iter().for_each(|replica| out.put_u64_le(replica.get()));
+    for replica in &replicas {
+        out.put_u64_le(replica.get());
+    }
     out.into()
 }
 

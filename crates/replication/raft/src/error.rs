@@ -58,6 +58,9 @@ pub enum StartError {
     /// Another process is running with this node's id.
     #[error(transparent)]
     Duplicate(FatalError),
+    /// The cluster is too old for a rolling upgrade to this release.
+    #[error(transparent)]
+    OldCluster(FatalError),
     /// The data directory belongs to another node, or is damaged.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -73,14 +76,14 @@ pub enum StartError {
 /// A replica's failure. Some failures leave the replica running.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReplicaError {
-    /// Its data is damaged, and it must be rebuilt from its peers.
+    /// The replica's data is damaged, and it must be rebuilt from its peers.
     #[error("corrupt: {0}")]
     Corrupt(String),
-    /// It is inconsistent with other replicas, and it is unknown which are correct. It has stopped, and its data is
+    /// The replica is inconsistent with other replicas, and it is unknown which are correct. It has stopped, and its data is
     /// kept.
     #[error("stopped, with its data kept: {0}")]
     Inconsistent(String),
-    /// Its shard's leader lacks entries that are committed here. It refuses that leader, and its data is kept.
+    /// The replica's shard's leader lacks entries that are committed here. It refuses that leader, and its data is kept.
     #[error("diverged: {0}")]
     Diverged(String),
     /// A majority of its shard's replicas is permanently lost.
@@ -89,7 +92,7 @@ pub enum ReplicaError {
     /// A membership change of its shard is taking too long.
     #[error("{0}")]
     MembershipChangeStuck(String),
-    /// It is not a member of its shard yet.
+    /// The replica is not a member of its shard yet.
     #[error("waiting to join its shard: {0}")]
     NotJoined(String),
     /// Some of its entries are damaged, and no other replica has sent them. It serves everything else.

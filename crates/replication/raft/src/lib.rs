@@ -9,7 +9,7 @@
 //!   the topology, and the other tasks are in `bootstrap/`, `peers/`, `leadership/`, `repair/` and `rpc/`. `offline/` reads the
 //!   data directory of a stopped node.
 //! * [`replica`]: one shard on this node. Writes go through `propose.rs` and `apply.rs`, linearizable reads through
-//!   `read.rs` and `confirm.rs`. `snapshot/` keeps the log short, `history.rs` keeps entries in files, `membership/` plans membership changes, `watermarks.rs`
+//!   `read.rs` and `confirm.rs`. `snapshot/` keeps the log short, `rivermark_tiering` keeps entries in files, `membership/` plans membership changes, `watermarks.rs`
 //!   detects replicas whose data directory was restored from a copy, and `divergence.rs` detects the lost writes if that fails.
 //! * [`transport`]: the connections to other nodes. `relay.rs` routes around a broken link, and `heartbeats.rs` sends the
 //!   heartbeats of all shards together.
@@ -20,48 +20,45 @@
 mod clocks;
 mod codec;
 mod error;
-pub mod mutants;
 mod node;
-mod offload;
 mod replica;
 mod runtime;
-mod ticker;
 mod timing;
 mod transport;
 mod type_config;
 
-pub use clocks::CLOCK_DIFFERENCE_MAX_MS;
-pub use error::{FatalError, MembershipError, ProposeError, ReadError, ReplicaError, StartError};
-pub use node::RaftNode;
-pub use node::admin_client::{AdminClient, AdminError};
-pub use node::bootstrap::discovery::rules::ClusterConflict;
-pub use node::disk_space::DiskUsage;
-pub use node::erasure::EraseError;
-pub use node::offline::reader::{ApplyPayload, LogEnd, OfflineReader};
-pub use node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_BYTES_DEFAULT, ScrubOptions};
-pub use node::recovery::assessment::{RecoveryPlan, RecoveryRefusal};
-pub use node::recovery::client::RecoveryError;
-pub use node::repair::comparison::Comparison;
-pub use node::repair::damage::ScrubCounters;
-pub use node::session_seed::SESSION_SEED_FREE_BITS;
-pub use node::version::{Need, ROUTERS_KNOWN_AFTER, Upgradable, Versions, complete_upgrade};
-pub use offload::{
-    delay_inline_work, disable_offloading, drop_in_background, is_offloading_disabled, offload,
+pub use rivermark_mux::Connection;
+pub use rivermark_tasks::{
+    delay_inline_work, disable_offloading, drop_in_background, is_offloading_disabled, mutants, offload,
     offload_detached,
 };
-pub use replica::Replica;
-pub use replica::apply::EffectSink;
-pub use replica::history::LostEntries;
-pub use replica::history::budget::{DiskPressure, HistoryOptions, HistoryStats};
-pub use replica::history::reading::{PinnedBlobs, ReadColdError};
-pub use replica::leadership::Leadership;
-pub use replica::propose::pause::{AppliedCount, WritePause};
-pub use replica::propose::queue::EncodedPart;
-pub use replica::read::votes::FollowerVote;
-pub use replica::stamps::TIME_AHEAD_MAX_MS;
-pub use replica::status::stall::StallReport;
-pub use replica::status::{FollowerStatus, RaftRole, ReplicaStatus};
-pub use rivermark_mux::Connection;
-pub use timing::Timing;
-pub use transport::Peers;
-pub use transport::dialer::{Dialer, TcpDialer};
+pub use rivermark_tiering::{
+    DiskPressure, HistoryOptions, HistoryStats, LostEntries, PinnedBlobs, ReadColdError,
+};
+
+pub use crate::clocks::CLOCK_DIFFERENCE_MAX_MS;
+pub use crate::error::{FatalError, MembershipError, ProposeError, ReadError, ReplicaError, StartError};
+pub use crate::node::RaftNode;
+pub use crate::node::admin_client::{AdminClient, AdminError, RecoveryError};
+pub use crate::node::bootstrap::discovery::rules::ClusterConflict;
+pub use crate::node::disk_space::DiskUsage;
+pub use crate::node::erasure::EraseError;
+pub use crate::node::offline::reader::{ApplyPayload, LogEnd, OfflineReader};
+pub use crate::node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_BYTES_DEFAULT, ScrubOptions};
+pub use crate::node::recovery::assessment::{RecoveryPlan, RecoveryRefusal};
+pub use crate::node::repair::comparison::Comparison;
+pub use crate::node::repair::damage::ScrubCounters;
+pub use crate::node::session_seed::SESSION_SEED_FREE_BITS;
+pub use crate::node::version::{ROUTERS_KNOWN_AFTER, check_upgrade_window};
+pub use crate::replica::Replica;
+pub use crate::replica::apply::EffectSink;
+pub use crate::replica::leadership::Leadership;
+pub use crate::replica::propose::pause::{AppliedCount, WritePause};
+pub use crate::replica::propose::queue::EncodedPart;
+pub use crate::replica::read::votes::FollowerVote;
+pub use crate::replica::stamps::TIME_AHEAD_MAX_MS;
+pub use crate::replica::status::stall::StallReport;
+pub use crate::replica::status::{FollowerStatus, RaftRole, ReplicaStatus};
+pub use crate::timing::Timing;
+pub use crate::transport::Peers;
+pub use crate::transport::dialer::{Dialer, TcpDialer};

@@ -10,26 +10,19 @@ pub(crate) mod watch;
 
 use std::cell::Cell;
 use std::future::{Future, Ready, ready};
-use std::pin::Pin;
 use std::time::Duration;
 
 use futures_util::future::Either;
-use openraft::OptionalSend;
-use openraft::rt::{AsyncRuntime, TokioRuntime};
-use tokio::task::JoinHandle;
+use openraft::rt::AsyncRuntime;
+use openraft::{Instant as _, OptionalSend};
+use openraft_rt_tokio::TokioRuntime;
+use rivermark_tasks::spawn;
 
 /// Sleeps shorter than this end at once.
 const SLEEP_MIN: Duration = Duration::from_micros(10);
 /// How many sleeps at the same instant may end at once; the next one is a real sleep. In a simulation, the clock stands still
 /// while any task is ready, and the engine would ask again and again for the little time that is left.
 const SKIPPED_AT_ONE_INSTANT_MAX: u32 = 100;
-
-/// Starts a task. Its future is boxed, because tokio's code around a task is compiled once for each type of future, which took a
-/// twelfth of this crate's compile time.
-pub(crate) fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-    let future: Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(future);
-    tokio::spawn(future)
-}
 
 type EngineInstant = <TokioRuntime as AsyncRuntime>::Instant;
 
@@ -147,5 +140,10 @@ mod tests {
             sleeps += 1;
         }
         assert_eq!(sleeps, SKIPPED_AT_ONE_INSTANT_MAX + 1);
+    }
+
+    #[test]
+    fn passes_the_conformance_suite_of_openraft() {
+        openraft::rt::testing::Suite::<Runtime>::test_all();
     }
 }

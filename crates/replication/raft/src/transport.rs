@@ -2,8 +2,8 @@
 //!
 //! Each peer has three connections, so that a heartbeat never waits behind megabytes. The gRPC control channel is for elections,
 //! heartbeats and other small calls. The gRPC bulk channel is for snapshots and the server's own traffic. The multiplexed
-//! connection ([`rivermark_mux`]) is for log entries and forwarded commands, which take the bulk channel if the peer is of an
-//! earlier release. All connect when they are first used, and again after a failure, directly or through another node
+//! connection ([`rivermark_mux`]) is for log entries and forwarded commands.
+//! All connect when they are first used, and again after a failure, directly or through another node
 //! ([`crate::transport::relay`]). All send pings or keepalives even when idle. Without them, a connection that is half-open after
 //! a network failure would stay dead for good.
 //!
@@ -108,9 +108,13 @@ impl Peers {
     }
 
     fn direct(&self, endpoint: &Endpoint, address: &str, name: &str) -> Channel {
-        let (relay, address, name) = (Arc::clone(&self.relay), address.to_owned(), name.to_owned());
+        let relay = Arc::clone(&self.relay);
+        let address = address.to_owned();
+        let name = name.to_owned();
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let (relay, address, name) = (Arc::clone(&relay), address.clone(), name.clone());
+            let relay = Arc::clone(&relay);
+            let address = address.clone();
+            let name = name.clone();
             async move { relay.connect_direct(address, name).await.map(TokioIo::new) }
         }))
     }
@@ -118,7 +122,9 @@ impl Peers {
     /// Closes the connections to a node's address, at which another node has responded. A name may have been reassigned
     /// since.
     pub(crate) fn disconnect(&self, node: NodeId) {
-        self.links.read().get(&node).into_iter().for_each(Link::disconnect);
+        if let Some(link) = self.links.read().get(&node) {
+            link.disconnect();
+        }
     }
 
     /// Closes the bulk and the multiplexed connection to a node that no longer responds.
@@ -151,7 +157,9 @@ impl Peers {
             };
             links.extend(link.map(|link| (node, link)));
         }
-        known.into_keys().filter(|node| !links.contains_key(node)).for_each(|node| self.relay.forget(node));
+        for node in known.into_keys().filter(|node| !links.contains_key(node)) {
+            self.relay.forget(node);
+        }
     }
 
     fn link(&self, node: NodeId, address: &str) -> Option<Link> {
@@ -174,10 +182,12 @@ impl Peers {
         }
         let [reset, reset_control] = [(); 2].map(watch::Sender::new);
         let dial = |reset: &watch::Sender<()>| {
-            let (relay, address, reset) = (Arc::clone(&self.relay), address.to_owned(), reset.clone());
+            let relay = Arc::clone(&self.relay);
+            let address = address.to_owned();
+            let reset = reset.clone();
             move || {
-                let (connecting, reset) =
-                    (Arc::clone(&relay).connect(node, address.clone()), reset.subscribe());
+                let connecting = Arc::clone(&relay).connect(node, address.clone());
+                let reset = reset.subscribe();
                 connecting.map_ok(|connection| severable(connection, reset))
             }
         };

@@ -7,6 +7,7 @@ pub(crate) mod leader_tracker;
 pub(crate) mod origin;
 pub(crate) mod polling;
 pub(crate) mod queries;
+mod replica_reads;
 pub(crate) mod session;
 pub(crate) mod session_ids;
 pub(crate) mod submitted;
@@ -24,6 +25,7 @@ use rivermark_commands::{Command, Outcome, Query};
 use rivermark_types::ShardId;
 use tokio::time::Instant;
 
+use self::replica_reads::ReplicaReads;
 use super::counters::Counters;
 use super::endpoint::WaitCondition;
 use crate::blocking::waits::Wait;
@@ -48,6 +50,7 @@ pub struct ShardClients {
 struct ShardClient {
     tracker: Arc<LeaderTracker>,
     session: Session,
+    reads: Arc<ReplicaReads>,
 }
 
 impl ShardClients {
@@ -140,15 +143,14 @@ impl ShardClients {
         self.options.retry_timeout()
     }
 
-    /// Answers all queries from one linearizable state of the shard, which includes every command that was
-    /// answered before the call.
+    /// Answers the queries in order, behind one read barrier: each sees every command that was answered before the call. Other
+    /// commands may be applied between them.
     pub fn query<Q: Into<Arc<[Query]>>>(
         &self,
         shard: ShardId,
         queries: Q,
     ) -> impl Future<Output = Result<Vec<Outcome>, Unavailable>> + Send + use<Q> {
-        let client = self.client(shard);
-        queries::query(Arc::clone(&client.tracker), queries.into(), self.options, Arc::clone(&self.counters))
+        Arc::clone(&self.client(shard).reads).query(queries.into())
     }
 
     /// Starts waiting until one of the conditions holds. Several may refer to the same shard. Dropping the [`Wait`]
@@ -179,7 +181,8 @@ impl ShardClients {
                 Arc::clone(&self.counters),
                 Arc::clone(&self.finish_trim),
             );
-            Arc::new(ShardClient { tracker, session })
+            let reads = ReplicaReads::new(Arc::clone(&tracker), self.options, Arc::clone(&self.counters));
+            Arc::new(ShardClient { tracker, session, reads: Arc::new(reads) })
         });
         Arc::clone(client)
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rivermark_commands::batch::PartOutcome;
 use rivermark_commands::command::Acknowledgement;
+use rivermark_commands::value::ValueType;
 use rivermark_commands::{Outcome, Query};
 use rivermark_raft::FollowerVote;
 use rivermark_types::{ConsumerName, EntryId, GroupName, NodeId, ShardId, StreamKey};
@@ -22,7 +23,7 @@ pub trait LeaderEndpoint: Send + Sync + 'static {
     /// the answer, not the proposal.
     fn propose(&self, shard: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer>;
 
-    /// Answers all queries from one linearizable state of the shard. `vote` is that of the caller's replica, taken after the
+    /// Answers the queries in order, behind one read barrier. `vote` is that of the caller's replica, taken after the
     /// queries began. `arrived` is incremented for each chunk of a long answer.
     fn query(
         &self,
@@ -98,6 +99,33 @@ pub enum WaitCondition {
     /// XREADGROUP: one of the streams has an entry that was never delivered to the group, or with CLAIM an
     /// entry that has been pending for long enough. Also if the group was deleted.
     Group(GroupWait),
+    /// A blocking pop: one of the keys holds a value of its type.
+    Pop(PopWait),
+}
+
+impl WaitCondition {
+    /// The queue in which it waits at each of its keys, if it takes what it reads away from other readers.
+    pub(crate) fn queues(&self) -> Option<(QueueName, &[StreamKey])> {
+        match self {
+            Self::Entries(_) => None,
+            Self::Group(wait) => Some((QueueName::Group(wait.group.clone()), &wait.keys)),
+            Self::Pop(wait) => Some((QueueName::Elements(wait.kind), &wait.keys)),
+        }
+    }
+}
+
+/// What the readers in one queue of a key compete for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum QueueName {
+    Group(GroupName),
+    Elements(ValueType),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PopWait {
+    pub keys: Vec<StreamKey>,
+    pub kind: ValueType,
+    pub count: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,7 +144,8 @@ pub struct GroupWait {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitEvent {
-    /// The condition holds. The reader keeps its queue position until it is rearmed or dropped. A group's entries are
+    /// The condition holds, or should once a submitted XADD is applied.
+    /// The reader keeps its queue position until it is rearmed or dropped. A group's entries are
     /// reserved for it during that time, but only briefly, and have about this many bytes.
     Woken(usize),
     /// Like `Woken`: the group of the stream with this index in the wait was removed. It may have been created again.

@@ -3,7 +3,9 @@
 //! While this node leads a shard, blocked readers wait in its [`LeaderWaiters`].
 
 mod confirmation;
+pub(crate) mod local_read;
 pub(crate) mod queries;
+pub(crate) mod read_index;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,22 +16,25 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 use rivermark_commands::codec::Reader;
-use rivermark_commands::{Command, Effect, Outcome, Part, Query, Rejection, Tally};
+use rivermark_commands::{Command, Effect, Outcome, Part, Query, Rejection, ScriptRunner, Tally};
 use rivermark_raft::{
     EffectSink, EncodedPart, FollowerVote, LostEntries, ProposeError, RaftNode, ReadError, Replica,
 };
+use rivermark_script::Runner;
 use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
+use self::local_read::LocalRead;
+use self::read_index::ReadIndex;
 use super::counters::Counters;
 use super::endpoint::{
     LeaderEndpoint, ProposeAnswer, QueryAnswer, Refusal, TaggedWaitEvent, WaitCondition, WaitEvent, WaitGuard,
 };
 use crate::blocking::leader_waiters::LeaderWaiters;
 use crate::leader::confirmation::read_barrier;
-use crate::leader::queries::answer;
+use crate::leader::queries::{Effort, answer};
 use crate::link::Links;
 
 pub struct ShardHost {
@@ -45,12 +50,15 @@ pub struct ShardHost {
     pub parts_overdue: Notify,
     /// The setting `maxmemory` as of a moment ago.
     pub memory_max: AtomicU64,
+    pub scripts: Arc<Runner>,
 }
 
 impl ShardHost {
     /// The host leads nothing until [`Self::attach`].
     pub fn new(counters: Arc<Counters>) -> Arc<Self> {
+        let started = Instant::now();
         Arc::new(Self {
+            scripts: Arc::new(Runner::new(Arc::new(move || started.elapsed()))),
             node: OnceLock::new(),
             links: OnceLock::new(),
             waiters_by_shard: RwLock::default(),
@@ -83,6 +91,11 @@ impl ShardHost {
             self.node.get().and_then(Weak::upgrade).map(|node| node.replicas()).unwrap_or_default();
         replicas.retain(|replica| replica.leadership().borrow().is_local_leader);
         replicas
+    }
+
+    /// Call this when a blocking XREAD begins. `None` if this node has no replica of the shard.
+    pub fn begin_local_read(&self, shard: ShardId) -> Option<LocalRead> {
+        Some(LocalRead::begin(&self.replica(shard).ok()?, &self.counters))
     }
 
     /// A shard learns the usage of the other shards on its node only every 100 ms, and moves can reserve any amount in
@@ -133,7 +146,9 @@ fn record_damage(replica: &Replica, part: &Bytes) -> Result<(), Refusal> {
             let record =
                 replica.with_machine(|machine: &Machine| machine.unrecorded_damage(&lost, replica.blobs()));
             // Without a session, because that of this node may be the one that waits for it.
-            record.iter().for_each(|record| drop(replica.submit(EncodedPart::new(record))));
+            if let Some(record) = &record {
+                drop(replica.submit(EncodedPart::new(record)));
+            }
             Ok(())
         }
     }
@@ -151,7 +166,9 @@ impl LeaderEndpoint for ShardHost {
             let part = EncodedPart { bytes: part, count };
             let answer = replica.submit(part.clone());
             let waiters = self.waiters_by_shard.read().get(&shard).cloned();
-            waiters.inspect(|waiters| waiters.submitted(&replica, &part));
+            if let Some(waiters) = &waiters {
+                waiters.submitted(&replica, &part);
+            }
             Ok(answer)
         });
         Box::pin(async move {
@@ -171,26 +188,36 @@ impl LeaderEndpoint for ShardHost {
         vote: Option<FollowerVote>,
         _: Arc<AtomicU64>,
     ) -> BoxFuture<'static, QueryAnswer> {
-        let (counters, links) = (Arc::clone(&self.counters), self.links.get().and_then(Weak::upgrade));
+        let counters = Arc::clone(&self.counters);
+        let links = self.links.get().and_then(Weak::upgrade);
         let lacks_memory = self.lacks_memory_for(&queries);
         let node =
             self.node.get().filter(|_| matches!(*queries, [Query::Followers { .. }])).and_then(Weak::upgrade);
         let up = node.map(|node| (node.peers_up().borrow().clone(), Instant::now()));
-        let begun = self
-            .replica(shard)
-            .map(|replica| (read_barrier(Arc::clone(&replica), links.as_deref(), vote), replica));
+        let begun = self.replica(shard).map(|replica| {
+            // A forwarded vote was taken earlier, and says nothing about the reads that have begun here since.
+            let is_forwarded = vote.is_some_and(|vote| vote.replica != replica.id());
+            let number = if is_forwarded { None } else { Some(replica.begin_read()) };
+            (number, read_barrier(Arc::clone(&replica), links.as_deref(), vote), replica)
+        });
         Box::pin(async move {
-            let (barrier, replica) = begun?;
+            let (number, barrier, replica) = begun?;
             barrier.await?;
+            if let Some(number) = number {
+                replica.note_confirmed_read(number);
+            }
             if let ([Query::Followers { wanted, timeout_ms }], Some((up, asked_at))) = (&*queries, up) {
                 let count =
                     replica.wait_for_followers(*wanted, &up, asked_at + Duration::from_millis(*timeout_ms));
                 return Ok(vec![Outcome::Integer(Box::pin(count).await.cast_signed())]);
             }
+            if let [Query::ReadIndex] = *queries {
+                return Ok(vec![ReadIndex::of(&replica).map_or(Outcome::Nil, ReadIndex::to_outcome)]);
+            }
             if lacks_memory {
                 return Ok(vec![Outcome::Rejected(Rejection::OutOfMemory)]);
             }
-            answer(&replica, &queries, &counters).await
+            answer(&replica, &queries, replica.stamp(), Effort::Any, &counters).await
         })
     }
 
@@ -252,6 +279,10 @@ impl EffectSink for ShardHost {
         if let Some(waiters) = self.waiters_by_shard.read().get(&shard) {
             waiters.redirect_all();
         }
+    }
+
+    fn script_runner(&self) -> Option<Arc<dyn ScriptRunner>> {
+        Some(Arc::clone(&self.scripts) as _)
     }
 }
 

@@ -24,13 +24,10 @@ use parking_lot::RwLock;
 use rivermark_commands::Query;
 use rivermark_mux as mux;
 use rivermark_raft::FollowerVote;
-use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer as wire;
-use rivermark_wire::peer::peer_client::PeerClient;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
-use tonic::transport::Channel;
 
 use super::counters::Counters;
 use super::endpoint::{
@@ -52,16 +49,9 @@ pub struct LinkOptions {
     pub node: NodeId,
     /// `None` until the cluster is known.
     pub cluster_id: Box<dyn Fn() -> Option<u128> + Send + Sync>,
-    /// The connections to the RPC address of a node, which are made when they are first used. `None` if the topology
+    /// The connection to the RPC address of a node, which is made when it is first used. `None` if the topology
     /// does not contain the node.
-    pub connections: Box<dyn Fn(NodeId) -> Option<Connections> + Send + Sync>,
-}
-
-/// The ways to a peer.
-pub struct Connections {
-    pub mux: Arc<mux::Client>,
-    /// For a peer of an earlier release.
-    pub grpc: Channel,
+    pub connections: Box<dyn Fn(NodeId) -> Option<Arc<mux::Client>> + Send + Sync>,
 }
 
 /// The links of this node, one to each peer.
@@ -216,7 +206,7 @@ impl LinkTask {
 
     async fn connect(&self) -> Result<Responses, Status> {
         let unknown = || Status::unavailable("the node is not in the cluster topology");
-        let Connections { mux, grpc } = (self.options.connections)(self.node).ok_or_else(unknown)?;
+        let mux = (self.options.connections)(self.node).ok_or_else(unknown)?;
         let calls = mux.connect().await?;
         let hello = wire::Hello {
             from_node: self.options.node.get(),
@@ -225,13 +215,7 @@ impl LinkTask {
                 .map_or_else(Bytes::new, |id| Bytes::copy_from_slice(&id.to_be_bytes())),
         };
         let requests = Requests::new(Arc::clone(&self.exchange), hello);
-        if let Some(calls) = calls {
-            return Ok(calls.call(mux::Method::Link, requests).await?.boxed());
-        }
-        let mut client = PeerClient::new(grpc)
-            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
-        Ok(client.link(requests).await?.into_inner().boxed())
+        Ok(calls.call(mux::Method::Link, requests).await?.boxed())
     }
 
     async fn read(&self, mut answers: Responses) -> String {
@@ -242,7 +226,9 @@ impl LinkTask {
             };
             match message {
                 Ok(Some(response)) => {
-                    response.answers.into_iter().for_each(|answer| self.exchange.answered(answer))
+                    for answer in response.answers {
+                        self.exchange.answered(answer);
+                    }
                 }
                 Ok(None) => return "closed by peer".to_owned(),
                 Err(status) => return status.to_string(),

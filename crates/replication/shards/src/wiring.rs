@@ -10,7 +10,7 @@ use tokio_stream::wrappers::WatchStream;
 use super::client::ShardClients;
 use super::counters::Counters;
 use super::endpoint::LeaderEndpoint;
-use super::link::{Connections, LinkOptions, Links};
+use super::link::{LinkOptions, Links};
 use crate::client::leader_tracker::ShardDirectory;
 use crate::client::submitted::ClientOptions;
 use crate::leader::ShardHost;
@@ -31,13 +31,12 @@ impl ShardClients {
 
 impl LinkOptions {
     fn of_node(raft: &RaftNode) -> Self {
-        let (topology, peers) = (raft.topology(), raft.peers());
+        let topology = raft.topology();
+        let peers = raft.peers();
         Self {
             node: raft.node_id(),
             cluster_id: Box::new(move || topology.borrow().cluster_id()),
-            connections: Box::new(move |node| {
-                Some(Connections { mux: peers.mux(node)?, grpc: peers.channel(node)? })
-            }),
+            connections: Box::new(move |node| peers.mux(node)),
         }
     }
 }
@@ -45,9 +44,14 @@ impl LinkOptions {
 impl ShardDirectory {
     fn of_node(raft: &Arc<RaftNode>, host: &Arc<ShardHost>, links: Arc<Links>) -> Self {
         let local = raft.node_id();
-        let (topology, known, removals) = (raft.topology(), raft.topology(), raft.topology());
-        let (hinting, diagnosing, leaders) = (Arc::clone(raft), Arc::clone(raft), raft.leaders());
-        let (host, voting) = (Arc::clone(host), Arc::clone(raft));
+        let topology = raft.topology();
+        let known = raft.topology();
+        let removals = raft.topology();
+        let hinting = Arc::clone(raft);
+        let diagnosing = Arc::clone(raft);
+        let leaders = raft.leaders();
+        let host = Arc::clone(host);
+        let hosting = Arc::clone(raft);
         Self {
             replicas: Box::new(move |shard| topology.borrow().replicas(shard).to_vec()),
             is_removed: Box::new(move |shard| removals.borrow().is_shard_removed(shard)),
@@ -57,7 +61,7 @@ impl ShardDirectory {
                 Some(of_shard.boxed())
             }),
             no_leader_reason: Box::new(move |shard| diagnosing.why_leaderless(shard)),
-            vote: Box::new(move |shard| voting.replica(shard)?.saved_vote()),
+            local_replica: Box::new(move |shard| hosting.replica(shard)),
             endpoint: Box::new(move |node| {
                 if node == local {
                     return Some(Arc::clone(&host) as Arc<dyn LeaderEndpoint>);

@@ -33,7 +33,9 @@ pub(crate) fn with_descriptor<T>(mut open: impl FnMut() -> io::Result<T>) -> io:
             opened => return opened,
         }
         let caches: Vec<_> = CACHES.lock().iter().filter_map(Weak::upgrade).collect();
-        caches.iter().for_each(|cache| cache.close_all());
+        for cache in &caches {
+            cache.close_all();
+        }
         if !std::mem::take(&mut is_first) {
             std::thread::sleep(RETRY_PAUSE);
         }

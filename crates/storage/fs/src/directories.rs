@@ -28,10 +28,12 @@ pub fn create_durably(fs: &dyn FileSystem, path: &Path) -> io::Result<()> {
 /// Removes a directory and the files in it, if it exists. A power cut may bring them back.
 ///
 /// # Errors
-/// It cannot be listed, or something cannot be removed.
+/// The directory cannot be listed, or something cannot be removed.
 pub fn remove_with_files(fs: &dyn FileSystem, directory: &Path) -> io::Result<()> {
     let removed = fs.list(directory).and_then(|files| {
-        files.iter().try_for_each(|file| fs.remove(file))?;
+        for file in &files {
+            fs.remove(file)?;
+        }
         fs.remove_directory(directory)
     });
     match removed {

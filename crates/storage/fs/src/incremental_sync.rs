@@ -42,7 +42,8 @@ mod tests {
     #[test]
     fn unsynced_bytes_stay_bounded() {
         let fs = SimulatedFileSystem::new();
-        let (directory, path) = (Path::new("/data"), Path::new("/data/large"));
+        let directory = Path::new("/data");
+        let path = Path::new("/data/large");
         fs.create_directory(directory).expect("a new directory");
         let file = fs.create(path).expect("a new file");
         fs.sync_directory(directory).expect("its names are durable");

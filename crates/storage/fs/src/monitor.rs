@@ -108,7 +108,9 @@ impl DiskMonitor {
     fn run<T>(&self, operation: Operation, path: &Arc<Path>, work: impl FnOnce() -> T) -> T {
         let _in_flight = self.begin(operation, Arc::clone(path));
         let fault = self.0.lock().fault.clone();
-        fault.inspect(|fault| fault(operation, path));
+        if let Some(fault) = &fault {
+            fault(operation, path);
+        }
         work()
     }
 }
@@ -231,7 +233,8 @@ mod tests {
     fn the_oldest_operation_is_known_until_it_returns() {
         let monitor = Arc::new(DiskMonitor::default());
         let fs = monitor.watch(Arc::new(SimulatedFileSystem::new()));
-        let (seen, watching) = (Arc::new(Mutex::new(Vec::new())), Arc::downgrade(&monitor));
+        let seen = Arc::new(Mutex::new(Vec::new()));
+        let watching = Arc::downgrade(&monitor);
         let record = Arc::clone(&seen);
         monitor.set_fault(Some(Arc::new(move |_, _| {
             let oldest = watching.upgrade().and_then(|monitor| monitor.oldest()).expect("pending");

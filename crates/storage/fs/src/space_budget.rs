@@ -23,7 +23,7 @@ impl SpaceBudget {
     /// Must be called before each write.
     ///
     /// # Errors
-    /// That of a full disk.
+    /// The error of a full disk.
     pub fn spend(&mut self, bytes: u64) -> io::Result<()> {
         self.0 = self.0.checked_sub(bytes).ok_or(io::ErrorKind::StorageFull)?;
         Ok(())

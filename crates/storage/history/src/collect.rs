@@ -17,13 +17,12 @@ use self::difference::Difference;
 use self::liveness::Liveness;
 use crate::file::{FileKey, HistoryFile};
 use crate::file_set::FileSet;
-use crate::lookup::covering;
 use crate::mark::{BlocksOf, Marker, SortedBlobs};
-use crate::shard::ShardHistory;
+use crate::shard::{ShardHistory, covering};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
-    /// It is full if the collector cannot build on the last one.
+    /// The collection is full if the collector cannot build on the last one.
     Incremental,
     Full,
 }
@@ -38,7 +37,7 @@ pub enum Threshold {
 }
 
 pub struct Collection {
-    /// Those of a durable snapshot, which is not older than that of the collector's last collection.
+    /// The roots of a durable snapshot, which is not older than that of the collector's last collection.
     pub roots: Roots,
     pub extent: Extent,
     pub threshold: Threshold,
@@ -72,7 +71,7 @@ impl Collector {
         self.previous = Some(difference::sorted(roots));
     }
 
-    /// It ends early once `goes_on` returns false. If that happens before files are borrowed, it leaves those alone. Returns whether
+    /// The collection ends early once `goes_on` returns false. If that happens before files are borrowed, it leaves those alone. Returns whether
     /// it got to the end.
     ///
     /// # Errors
@@ -102,24 +101,27 @@ impl Collector {
 
     /// `None` if it is called off.
     fn mark_all(&mut self, roots: &Roots, goes_on: &dyn Fn() -> bool) -> Option<Touched> {
-        let (files, mut marker) =
-            (self.history.files(), Marker::new(roots.clone(), BlobId::default(), self.blocks_of));
+        let files = self.history.files();
+        let mut marker = Marker::new(roots.clone(), BlobId::default(), self.blocks_of);
         self.marks.clear();
         let touched = self.mark_dead_between(&files, BlobId::default(), roots.last_id);
         while let Some(blobs) = marker.next_window(&self.history) {
-            goes_on().then_some(())?;
+            if !goes_on() {
+                return None;
+            }
             for absent in self.mark_live(&files, &blobs) {
                 // A damaged file may hide the blob.
                 let damaged =
                     files.overlapping(absent.id, absent.id).into_iter().filter(|file| file.is_damaged());
-                damaged.for_each(|file| _ = self.marks.remove(&file.key()));
+                for file in damaged {
+                    self.marks.remove(&file.key());
+                }
             }
         }
         for section in marker.unreadable() {
-            files
-                .overlapping(section.lowest, section.highest)
-                .iter()
-                .for_each(|file| _ = self.marks.remove(&file.key()));
+            for file in &files.overlapping(section.lowest, section.highest) {
+                self.marks.remove(&file.key());
+            }
         }
         Some(touched)
     }
@@ -131,7 +133,8 @@ impl Collector {
         roots: &Roots,
         goes_on: &dyn Fn() -> bool,
     ) -> Option<Touched> {
-        let (history, files) = (Arc::clone(&self.history), self.history.files());
+        let history = Arc::clone(&self.history);
+        let files = self.history.files();
         let Difference { removed, current } = Difference::between(previous, roots);
         let [mut candidates, mut live] = [removed, current].map(|Roots { mut tails, sections, .. }| {
             tails.extend(sections.iter().map(|section| section.blob));
@@ -145,7 +148,9 @@ impl Collector {
         });
         let size = history.shared.options.window_blobs.max(1);
         while let window @ [_, ..] = &Vec::from_iter(dead.by_ref().take(size))[..] {
-            goes_on().then_some(())?;
+            if !goes_on() {
+                return None;
+            }
             for file in covering(&files, window).into_iter().filter(|file| !file.is_borrowed()) {
                 history.list_in(file, window, &mut vec![false; window.len()], |open, position, entry| {
                     touched.insert(file.key());
@@ -158,7 +163,9 @@ impl Collector {
         }
         let mut added = live_blobs.filter(|blob| blob.id > previous.last_id);
         while let window @ [_, ..] = &Vec::from_iter(added.by_ref().take(size))[..] {
-            (goes_on() && self.mark_live(&files, window).is_empty()).then_some(())?;
+            if !goes_on() || !self.mark_live(&files, window).is_empty() {
+                return None;
+            }
         }
         (live.unreadable.is_empty() && !history.has_damaged_files()).then_some(touched)
     }
@@ -186,7 +193,8 @@ impl Collector {
 
     /// A blob that is in several files is live in one: the newest that is intact and durable. Returns those that are in none.
     fn mark_live(&mut self, files: &FileSet, blobs: &[BlobRef]) -> Vec<BlobRef> {
-        let (mut files, mut is_found) = (covering(files, blobs), vec![false; blobs.len()]);
+        let mut files = covering(files, blobs);
+        let mut is_found = vec![false; blobs.len()];
         files.retain(|file| !file.is_borrowed());
         files.sort_by_key(|file| file.is_damaged());
         for file in files {

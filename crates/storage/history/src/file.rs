@@ -62,10 +62,10 @@ pub(crate) struct HistoryFile {
     pub name: FileName,
     /// Unique on this node while it runs; the key in caches.
     pub number: u64,
-    /// Its name in its shard's directory. See [`Self::with_path`] for reading.
+    /// The file's name in its shard's directory. See [`Self::with_path`] for reading.
     pub path: PathBuf,
     pub bytes: u64,
-    /// The other shard's file that stands in for this one until it is [linked](crate::borrow).
+    /// The other shard's file that stands in for this one until it is [linked](crate::shard).
     pub lender: RwLock<Option<Arc<HistoryFile>>>,
     pub space: Mutex<Arc<Space>>,
     /// Set once any read of it has failed. Its other frames are still read.
@@ -131,13 +131,16 @@ impl RawFile {
     /// Rebuilds the table from the intact frames. It ends at the second damaged frame in a row, since the length of the
     /// first was then probably wrong.
     pub fn scan(&self) -> Vec<TableEntry> {
-        let (mut entries, mut offset, mut follows_damage) = (Vec::new(), 0, false);
+        let mut entries = Vec::new();
+        let mut offset = 0;
+        let mut follows_damage = false;
         while let Some(end) = self.end_of_frame(offset) {
             let frame = self.read(offset..end).ok().and_then(Frame::verify);
             if std::mem::replace(&mut follows_damage, frame.is_none()) && frame.is_none() {
                 break;
             }
-            let (frame_offset, frame_bytes) = (offset as u32, (end - offset) as u32);
+            let frame_offset = offset as u32;
+            let frame_bytes = (end - offset) as u32;
             let entry = |(blob, blob_bytes)| TableEntry { blob, frame_offset, frame_bytes, blob_bytes };
             entries.extend(frame.iter().flat_map(Frame::labels).map(entry));
             offset = end;

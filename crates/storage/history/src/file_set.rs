@@ -73,7 +73,9 @@ impl FileSet {
 impl FromIterator<Arc<HistoryFile>> for FileSet {
     fn from_iter<I: IntoIterator<Item = Arc<HistoryFile>>>(files: I) -> Self {
         let mut set = Self::default();
-        files.into_iter().for_each(|file| set.insert(file));
+        for file in files {
+            set.insert(file);
+        }
         set
     }
 }

@@ -47,8 +47,8 @@ impl Frame {
         thread_local! {
             static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
         }
-        let (body, length) =
-            (&self.0[self.body_offset()..], self.labels().map(|(_, length)| length as usize).sum());
+        let body = &self.0[self.body_offset()..];
+        let length = self.labels().map(|(_, length)| length as usize).sum();
         let decompressed;
         let mut rest = if self.0[4] == STORED {
             body

@@ -31,11 +31,13 @@ impl Inventory {
     }
 
     pub fn add(&mut self, file: &HistoryFile) {
-        (self.files, self.checksum) = (self.files + 1, self.checksum.wrapping_add(checksum(file)));
+        self.files += 1;
+        self.checksum = self.checksum.wrapping_add(checksum(file));
     }
 
     pub fn remove(&mut self, file: &HistoryFile) {
-        (self.files, self.checksum) = (self.files - 1, self.checksum.wrapping_sub(checksum(file)));
+        self.files -= 1;
+        self.checksum = self.checksum.wrapping_sub(checksum(file));
     }
 
     pub fn compare(&mut self, fs: &dyn FileSystem) {

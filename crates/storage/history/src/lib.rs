@@ -12,20 +12,15 @@
 //! All methods do blocking I/O unless they say otherwise. The layout is described in `docs/formats.md`.
 
 mod amendments;
-mod borrow;
 mod cache;
 mod collect;
 mod file;
 mod file_set;
 mod frame;
 mod inventory;
-mod lookup;
 mod losses;
 mod mark;
 mod replay_copies;
-mod rewrite;
-mod salvage;
-mod scrub;
 mod shard;
 mod shared;
 mod store;
@@ -34,11 +29,11 @@ mod usage;
 mod words;
 mod writer;
 
-pub use amendments::Amendment;
-pub use collect::{Collection, Collector, Extent, Threshold};
-pub use frame::{Frame, FrameSplitter};
-pub use mark::{BlocksOf, Marker};
-pub use shard::{Pin, ShardHistory};
-pub use shared::{Counters, Options};
-pub use store::HistoryStore;
-pub use writer::HistoryWriter;
+pub use crate::amendments::Amendment;
+pub use crate::collect::{Collection, Collector, Extent, Threshold};
+pub use crate::frame::{Frame, FrameSplitter};
+pub use crate::mark::{BlocksOf, Marker};
+pub use crate::shard::{Pin, ShardHistory};
+pub use crate::shared::{Counters, Options};
+pub use crate::store::HistoryStore;
+pub use crate::writer::HistoryWriter;

@@ -17,7 +17,7 @@ pub type BlocksOf = fn(&Bytes) -> Option<Vec<BlobRef>>;
 /// Lists the roots first, so that the caller can fetch missing sections before they are read. Then it lists their blocks, in
 /// the order of ids.
 pub struct Marker {
-    /// Those not listed yet, highest first.
+    /// The roots not listed yet, highest first.
     roots: Vec<BlobRef>,
     blocks: SortedBlobs,
 }
@@ -59,7 +59,7 @@ impl Marker {
 ///
 /// Streams that grew side by side have sections that all overlap, so this is an external sort.
 pub(crate) struct SortedBlobs {
-    /// Those not listed yet, highest first.
+    /// The blobs not listed yet, highest first.
     others: Vec<BlobRef>,
     /// Ordered by their lowest block.
     sections: Vec<SectionRef>,
@@ -79,8 +79,16 @@ impl SortedBlobs {
         others.sort_unstable_by(|one, other| other.cmp(one));
         sections.sort_unstable_by_key(|section| (section.lowest, section.blob));
         sections.dedup();
-        let (pending, runs, listed, unreadable) = Default::default();
-        Self { others, sections, read: 0, blocks_of, pending, runs, listed, unreadable }
+        Self {
+            others,
+            sections,
+            read: 0,
+            blocks_of,
+            pending: Default::default(),
+            runs: Default::default(),
+            listed: Default::default(),
+            unreadable: Default::default(),
+        }
     }
 
     pub fn next(&mut self, history: &ShardHistory) -> Option<BlobRef> {
@@ -99,7 +107,9 @@ impl SortedBlobs {
             } else if lowest == self.others.last().copied() {
                 self.others.pop();
             } else if self.runs.pop().is_none() {
-                (self.read, self.pending, self.runs) = (0, BinaryHeap::new(), Runs::disabled());
+                self.read = 0;
+                self.pending = BinaryHeap::new();
+                self.runs = Runs::disabled();
             }
             if lowest? > self.listed {
                 self.listed = lowest?;

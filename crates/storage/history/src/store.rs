@@ -40,9 +40,17 @@ impl HistoryStore {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(StorageError::at("list", &directory))?,
         };
-        let (cache, open_files, (counters, usage, last_file_number)) =
-            (byte_cache(cache_bytes), file_cache(options.open_files), Default::default());
-        let shared = Arc::new(Shared { fs, options, cache, open_files, counters, usage, last_file_number });
+        let cache = byte_cache(cache_bytes);
+        let open_files = file_cache(options.open_files);
+        let shared = Arc::new(Shared {
+            fs,
+            options,
+            cache,
+            open_files,
+            counters: Default::default(),
+            usage: Default::default(),
+            last_file_number: Default::default(),
+        });
         register_cache(&shared);
         let store = Self { shared, directory, shards: Mutex::default() };
         for path in listed {
@@ -82,7 +90,7 @@ impl HistoryStore {
     /// Removes the directory of a shard that no longer exists, unless some of its files are still there.
     ///
     /// # Errors
-    /// It cannot be removed.
+    /// The directory cannot be removed.
     pub fn remove_if_empty(&self, shard: &ShardHistory) -> Result<(), StorageError> {
         if shard.usage().0 == 0 {
             let removed = remove_with_files(&*self.shared.fs, &shard.directory);

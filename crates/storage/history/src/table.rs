@@ -40,14 +40,16 @@ pub(crate) fn encode(entries: &[TableEntry], table_offset: u64) -> Vec<u8> {
         let start = out.len();
         for entry in page {
             put_name(&mut out, entry.blob);
-            [entry.frame_offset, entry.frame_bytes, entry.blob_bytes]
-                .into_iter()
-                .for_each(|word| out.put_u32_le(word));
+            for word in [entry.frame_offset, entry.frame_bytes, entry.blob_bytes] {
+                out.put_u32_le(word);
+            }
         }
         seal(&mut out, start);
     }
     let start = out.len();
-    entries.iter().step_by(PAGE_ENTRIES).for_each(|first| put_name(&mut out, first.blob));
+    for first in entries.iter().step_by(PAGE_ENTRIES) {
+        put_name(&mut out, first.blob);
+    }
     out.put_u64_le(table_offset);
     out.put_u64_le(entries.iter().map(|entry| u64::from(entry.blob_bytes)).sum());
     out.put_u32_le(entries.len() as u32);
@@ -67,8 +69,9 @@ impl Footer {
         let (names, mut trailer) = unsealed(bytes)?
             .split_last_chunk::<{ TRAILER_BYTES - CRC_BYTES }>()
             .map(|(names, trailer)| (names, &trailer[..]))?;
-        let (table_offset, blob_bytes, entries) =
-            (trailer.get_u64_le(), trailer.get_u64_le(), trailer.get_u32_le() as usize);
+        let table_offset = trailer.get_u64_le();
+        let blob_bytes = trailer.get_u64_le();
+        let entries = trailer.get_u32_le() as usize;
         let first_of_page: Vec<BlobRef> = names.chunks_exact(NAME_BYTES).map(take_name).collect();
         let after_frames = entries * ENTRY_BYTES + first_of_page.len() * CRC_BYTES + bytes.len();
         let is_valid = trailer == MAGIC
@@ -141,7 +144,8 @@ pub(crate) fn take_name(mut bytes: &[u8]) -> BlobRef {
 
 fn take_entry(bytes: &[u8]) -> TableEntry {
     let mut words = &bytes[NAME_BYTES..];
-    let (frame_offset, frame_bytes, blob_bytes) =
-        (words.get_u32_le(), words.get_u32_le(), words.get_u32_le());
+    let frame_offset = words.get_u32_le();
+    let frame_bytes = words.get_u32_le();
+    let blob_bytes = words.get_u32_le();
     TableEntry { blob: take_name(bytes), frame_offset, frame_bytes, blob_bytes }
 }

@@ -68,7 +68,8 @@ impl HistoryWriter {
             return Ok(());
         }
         let mut file = self.file.take().map_or_else(|| UnfinishedFile::create(&self.history), Ok)?;
-        let (frame_offset, frame_bytes) = (file.length() as u32, frame.bytes().len() as u32);
+        let frame_offset = file.length() as u32;
+        let frame_bytes = frame.bytes().len() as u32;
         file.entries.extend(labels.into_iter().map(|(blob, blob_bytes)| TableEntry {
             blob,
             frame_offset,
@@ -112,7 +113,8 @@ pub(crate) fn create_directory(history: &ShardHistory) -> Result<(), StorageErro
 pub(crate) fn create_temporary(
     history: &ShardHistory,
 ) -> Result<(u64, PathBuf, Arc<dyn File>), StorageError> {
-    let (fs, directory) = (&*history.shared.fs, &history.directory);
+    let fs = &*history.shared.fs;
+    let directory = &history.directory;
     if history.files().is_empty() {
         create_directory(history)?;
     }
@@ -126,9 +128,20 @@ pub(crate) fn create_temporary(
 
 impl UnfinishedFile {
     fn create(history: &ShardHistory) -> Result<Self, StorageError> {
-        let (fs, (sequence, path, file)) = (Arc::clone(&history.shared.fs), create_temporary(history)?);
-        let ((buffer, entries, syncer), budget) = (Default::default(), SpaceBudget::measure(&*fs, &path));
-        Ok(Self { fs, file, temporary: Some(path), sequence, written: 0, buffer, entries, syncer, budget })
+        let fs = Arc::clone(&history.shared.fs);
+        let (sequence, path, file) = create_temporary(history)?;
+        let budget = SpaceBudget::measure(&*fs, &path);
+        Ok(Self {
+            fs,
+            file,
+            temporary: Some(path),
+            sequence,
+            written: 0,
+            buffer: Default::default(),
+            entries: Default::default(),
+            syncer: Default::default(),
+            budget,
+        })
     }
 
     fn length(&self) -> u64 {
@@ -136,8 +149,8 @@ impl UnfinishedFile {
     }
 
     fn flush(&mut self) -> Result<(), StorageError> {
-        let (bytes, path) =
-            (self.buffer.len() as u64, self.temporary.as_ref().expect("it is not renamed yet"));
+        let bytes = self.buffer.len() as u64;
+        let path = self.temporary.as_ref().expect("it is not renamed yet");
         let written =
             self.budget.spend(bytes).and_then(|()| self.file.write_all_at(&self.buffer, self.written));
         written
@@ -158,7 +171,8 @@ impl UnfinishedFile {
         let temporary = self.temporary.clone().expect("it is not renamed yet");
         self.file.sync_data().map_err(StorageError::at("sync", &temporary))?;
         OpenFile::open_uncached(&*self.fs, &temporary)?.verify(&mut |_| true)?;
-        let (first, last) = (self.entries[0].blob.id, self.entries[self.entries.len() - 1].blob.id);
+        let first = self.entries[0].blob.id;
+        let last = self.entries[self.entries.len() - 1].blob.id;
         let name = FileName { first, last, sequence: self.sequence };
         let path = history.directory.join(name.to_string());
         self.fs.rename(&temporary, &path).map_err(StorageError::at("rename", &path))?;

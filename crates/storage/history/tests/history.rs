@@ -51,13 +51,16 @@ fn files(fs: &SimulatedFileSystem) -> Vec<PathBuf> {
 
 fn write(shard: &Arc<ShardHistory>, ids: impl IntoIterator<Item = u64>) -> Result<(), StoreError> {
     let mut writer = HistoryWriter::new(Arc::clone(shard));
-    ids.into_iter().try_for_each(|id| writer.push(name(id), &block(id), true))?;
+    for id in ids {
+        writer.push(name(id), &block(id), true)?;
+    }
     writer.finish()
 }
 
 /// Writes three interleaved sections that list the blocks, and returns their roots.
 fn write_sections(shard: &Arc<ShardHistory>, live: &BTreeSet<u64>) -> Result<Roots, StoreError> {
-    let (mut writer, mut roots) = (HistoryWriter::new(Arc::clone(shard)), Roots::default());
+    let mut writer = HistoryWriter::new(Arc::clone(shard));
+    let mut roots = Roots::default();
     for number in 0..3 {
         let ids: Vec<u64> = live.iter().copied().filter(|id| id % 3 == number).collect();
         let Some((lowest, highest)) = ids.first().zip(ids.last()) else { continue };
@@ -145,7 +148,8 @@ fn a_file_without_a_footer_loses_only_its_damaged_frames_and_is_then_replaced() 
     let damaged = files(&fs).remove(0);
     fs.truncate_file(&damaged, fs.file_bytes(&damaged).expect("there").len() as u64 - 10);
     fs.flip_bit(&damaged, 8 * 200);
-    let ((_, shard), live) = (open(&fs, OPTIONS), BTreeSet::from_iter(6..20));
+    let (_, shard) = open(&fs, OPTIONS);
+    let live = BTreeSet::from_iter(6..20);
     assert_eq!(readable(&shard, 1..20), live);
     assert_eq!(shard.salvage((1..20).map(name).collect()).expect("written").len(), 5);
     collect(&shard, &write_sections(&shard, &live).expect("written")).expect("collected");
@@ -196,9 +200,12 @@ fn recorded_losses_are_known_after_a_power_failure() {
 #[test]
 fn amendments_are_known_after_a_power_failure_until_they_are_forgotten() {
     let fs = SimulatedFileSystem::new();
-    let (shard, all) = (open(&fs, OPTIONS).1, [7, 9].map(|by| Amendment { amended: 5, by }));
+    let shard = open(&fs, OPTIONS).1;
+    let all = [7, 9].map(|by| Amendment { amended: 5, by });
     write(&shard, 1..20).expect("written");
-    all.iter().for_each(|amendment| shard.record_amendment(*amendment).expect("recorded"));
+    for amendment in &all {
+        shard.record_amendment(*amendment).expect("recorded");
+    }
     let fs = fs.crash(CrashOptions::random(1));
     assert_eq!(open(&fs, OPTIONS).1.amendments(), all);
     open(&fs, OPTIONS).1.forget_amendments().expect("forgotten");
@@ -221,8 +228,10 @@ fn the_cache_repairs_a_file_if_it_has_the_last_copy() {
 
 #[test]
 fn the_strictest_collection_leaves_no_byte_of_a_dead_blob() {
-    let (fs, peer_fs) = (SimulatedFileSystem::new(), SimulatedFileSystem::new());
-    let ((_, shard), (_, peer)) = (open(&fs, OPTIONS), open(&peer_fs, OPTIONS));
+    let fs = SimulatedFileSystem::new();
+    let peer_fs = SimulatedFileSystem::new();
+    let (_, shard) = open(&fs, OPTIONS);
+    let (_, peer) = open(&peer_fs, OPTIONS);
     write(&shard, 1..20).and_then(|()| write(&peer, 21..24)).expect("written");
     let mut writer = HistoryWriter::new(Arc::clone(&shard));
     let fetched = peer.frame_with(name(21)).expect("intact");
@@ -248,7 +257,8 @@ fn an_interrupted_scrub_continues_after_a_restart() {
     let scrub = |mut frames_max: u32| {
         let mut frames = 0;
         open(&fs, OPTIONS).1.scrub(&mut |_| {
-            (frames, frames_max) = (frames + 1, frames_max - 1);
+            frames += 1;
+            frames_max -= 1;
             frames_max > 0
         });
         frames
@@ -261,17 +271,21 @@ fn an_interrupted_scrub_continues_after_a_restart() {
 
 #[test]
 fn a_damaged_file_is_replaced_only_once_its_blobs_are_elsewhere() {
-    let (fs, peer_fs, live) =
-        (SimulatedFileSystem::new(), SimulatedFileSystem::new(), BTreeSet::from_iter(1..20));
-    let ((_, shard), (_, peer)) = (open(&fs, OPTIONS), open(&peer_fs, OPTIONS));
+    let fs = SimulatedFileSystem::new();
+    let peer_fs = SimulatedFileSystem::new();
+    let live = BTreeSet::from_iter(1..20);
+    let (_, shard) = open(&fs, OPTIONS);
+    let (_, peer) = open(&peer_fs, OPTIONS);
     write(&shard, 1..20).and_then(|()| write(&peer, 1..20)).expect("written");
-    let (damaged, roots) = (files(&fs).remove(0), write_sections(&shard, &live).expect("written"));
+    let damaged = files(&fs).remove(0);
+    let roots = write_sections(&shard, &live).expect("written");
     fs.flip_bit(&damaged, 8 * 200);
     assert_eq!(readable(&shard, 1..20), BTreeSet::from_iter(6..20));
     collect(&shard, &roots).expect("collected");
     assert!(files(&fs).contains(&damaged));
 
-    let (sent, mut splitter) = (peer.frame_with(name(3)).expect("intact"), FrameSplitter::default());
+    let sent = peer.frame_with(name(3)).expect("intact");
+    let mut splitter = FrameSplitter::default();
     let frames: Vec<_> =
         sent.bytes().chunks(7).flat_map(|piece| splitter.push(piece).expect("intact")).collect();
     let mut writer = HistoryWriter::new(Arc::clone(&shard));
@@ -312,7 +326,8 @@ fn pins_and_later_blobs_survive_a_collection() {
 fn a_file_with_earlier_and_later_blobs_can_be_removed_once_it_is_split() {
     let fs = SimulatedFileSystem::new();
     let (_, shard) = open(&fs, Options { file_bytes: 1 << 20, ..OPTIONS });
-    let (last_id, all) = (BlobId::new(333), BTreeSet::from_iter(1..1000));
+    let last_id = BlobId::new(333);
+    let all = BTreeSet::from_iter(1..1000);
     let remove_all = || {
         collect(&shard, &Roots { last_id, ..Roots::default() }).expect("collected");
         shard.retire_above(last_id);
@@ -342,7 +357,8 @@ fn the_power_may_fail_at_any_operation() {
         collect(shard, &write_sections(shard, &live)?)
     };
     for cut in 1.. {
-        let (fs, mut durable) = (SimulatedFileSystem::new(), 0);
+        let fs = SimulatedFileSystem::new();
+        let mut durable = 0;
         fs.cut_power_at(cut);
         let result = run(&open(&fs, options).1, &mut durable);
         let fs = fs.crash(CrashOptions::random(cut));
@@ -404,7 +420,9 @@ fn borrowed(fs: &SimulatedFileSystem) -> (HistoryStore, Arc<ShardHistory>, Arc<S
     let target = store.shard(TARGET);
     write(&source, 1..200).expect("written");
     let mut writer = HistoryWriter::new(Arc::clone(&target));
-    (1..50).for_each(|id| writer.push(namesake(id), &block(id + 1), true).expect("written"));
+    for id in 1..50 {
+        writer.push(namesake(id), &block(id + 1), true).expect("written");
+    }
     writer.finish().expect("written");
     let operations = fs.operations();
     target.borrow(&source.pin());
@@ -446,7 +464,8 @@ fn borrowed_files_outlast_the_collection_of_their_lender() {
 fn linked_files_take_no_space_and_each_shard_collects_what_is_not_its_own() {
     let fs = SimulatedFileSystem::new();
     let (store, source, target) = borrowed(&fs);
-    let (used, usage) = (fs.used_bytes(), store.usage());
+    let used = fs.used_bytes();
+    let usage = store.usage();
     target.link_borrowed(&|| true).expect("linked");
     assert_eq!((fs.used_bytes(), store.usage()), (used, usage));
     assert_eq!(usage.1, target.usage().1, "a shared file counts once");
@@ -467,7 +486,9 @@ fn a_stream_takes_only_its_own_files_along_and_they_stay_shared_while_space_is_s
     let (store, source) = open(&fs, OPTIONS);
     write(&source, 1..200).expect("written");
     assert!(source.pin_blobs(tails([name(1), name(200)]), blocks_of).is_none());
-    let (target, roots, usage) = (store.shard(TARGET), tails([name(1), name(199)]), store.usage());
+    let target = store.shard(TARGET);
+    let roots = tails([name(1), name(199)]);
+    let usage = store.usage();
     assert!(target.can_link());
     target.borrow(&source.pin_blobs(roots.clone(), blocks_of).expect("they are there"));
     target.link_borrowed(&|| true).expect("linked");

@@ -99,7 +99,8 @@ impl ShardIndex {
 
     /// Applies an operation other than an append.
     pub(crate) fn apply(&mut self, record: Record) {
-        let (places_start, cached_start) = (self.places_start(), self.cached_start());
+        let places_start = self.places_start();
+        let cached_start = self.cached_start();
         self.hard.apply(record);
         match record {
             Record::Forget => *self = Self { next_ticket: self.next_ticket, ..Self::default() },

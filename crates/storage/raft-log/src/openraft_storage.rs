@@ -255,7 +255,9 @@ where
             OnDurable::call(move |result| callback.io_completed(result.map_err(io::Error::from)));
         let last = entries.last().map(|entry| entry.id.index.get());
         self.log.append_from_leader(entries, on_durable)?;
-        last.into_iter().for_each(&*self.on_append);
+        if let Some(last) = last {
+            (self.on_append)(last);
+        }
         Ok(())
     }
 

@@ -14,39 +14,42 @@ use crate::record::Record;
 
 /// Consecutive live entries of one shard in one segment.
 #[derive(Debug)]
-struct Run {
+struct SegmentRange {
     segment: u64,
     first: u64,
     last: u64,
     bytes: u64,
 }
 
-impl Run {
+impl SegmentRange {
     /// Keeps only part of the run and a proportional share of its bytes.
     fn keep(&mut self, first: u64, last: u64) {
         debug_assert!(self.first <= first && first <= last && last <= self.last, "a run only shrinks");
-        let (entries, kept) = (self.last - self.first + 1, last - first + 1);
+        let entries = self.last - self.first + 1;
+        let kept = last - first + 1;
         self.bytes = (u128::from(self.bytes) * u128::from(kept) / u128::from(entries)) as u64;
-        (self.first, self.last) = (first, last);
+        self.first = first;
+        self.last = last;
     }
 }
 
 /// The durable live entries, by shard and segment.
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
-    shards: BTreeMap<ShardId, VecDeque<Run>>,
+    shards: BTreeMap<ShardId, VecDeque<SegmentRange>>,
 }
 
 impl Retention {
     /// Adds an entry that has become durable. Entries must be added in log order.
     pub(crate) fn entry(&mut self, shard: ShardId, index: LogIndex, segment: u64, bytes: u64) {
-        let (runs, index) = (self.shards.entry(shard).or_default(), index.get());
+        let runs = self.shards.entry(shard).or_default();
+        let index = index.get();
         match runs.back_mut() {
             Some(run) if run.segment == segment => {
                 run.last = index;
                 run.bytes += bytes;
             }
-            _ => runs.push_back(Run { segment, first: index, last: index, bytes }),
+            _ => runs.push_back(SegmentRange { segment, first: index, last: index, bytes }),
         }
     }
 

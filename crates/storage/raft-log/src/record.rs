@@ -92,7 +92,9 @@ impl SegmentHeader {
             }
             match u32_at(copy, 8) {
                 VERSION => {
-                    let (id, salt, length) = (u64_at(copy, 16), u64_at(copy, 24), u64_at(copy, 32));
+                    let id = u64_at(copy, 16);
+                    let salt = u64_at(copy, 24);
+                    let length = u64_at(copy, 32);
                     return Ok(Self { id, salt, length });
                 }
                 version => error = HeaderError::Version(version),
@@ -291,6 +293,7 @@ pub(crate) fn size_with_payload(length: usize) -> usize {
 
 /// Offset of the next valid frame at or after `from`, which must be a multiple of 8.
 pub(crate) fn find_frame(bytes: &[u8], from: usize, seed: u32) -> Option<usize> {
+    debug_assert!(from.is_multiple_of(ALIGNMENT));
     (from..bytes.len().saturating_sub(FRAME_BYTES - 1))
         .step_by(ALIGNMENT)
         .find(|at| Frame::decode(&bytes[*at..], seed).is_some())

@@ -1,11 +1,10 @@
 //! Segment files: their names, how they are created and opened, and reading entries from them.
 
-use std::fmt;
 use std::hash::BuildHasher;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fmt, io};
 
 use bytes::Bytes;
 use rivermark_fs::{File, IncrementalSync, SharedFileSystem};
@@ -21,6 +20,8 @@ const SPARE_SUFFIX: &str = "spare";
 /// Linux may cache a file in folios as large as the writes that made it, and scans a whole folio for each later write
 /// and sync.
 const ZERO_CHUNK_BYTES: usize = 64 * 1024;
+/// How much to read at once, unless a frame is larger.
+const READ_BYTES: u64 = 1024 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct Segment {
@@ -44,7 +45,8 @@ pub(crate) enum EntryReadError {
 
 impl Segment {
     fn new(path: PathBuf, file: Arc<dyn File>, header: SegmentHeader, capacity: u64) -> Self {
-        let (id, seed) = (header.id, header.seed());
+        let id = header.id;
+        let seed = header.seed();
         Self { id, path, file, header, seed, capacity, synced_end: AtomicU64::new(SEGMENT_HEADER_BYTES) }
     }
 
@@ -69,6 +71,66 @@ impl Segment {
             return Err(EntryReadError::Mismatch);
         }
         Ok(Bytes::from(bytes).slice(payload))
+    }
+}
+
+impl Segment {
+    /// Returns the offsets at which a frame was written but none can be read; `None` if `pace` ended the pass.
+    pub(crate) fn damaged_locations(
+        &self,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<Vec<u64>>, StorageError> {
+        self.file.drop_cached().map_err(StorageError::at("read", &self.path))?;
+        let end = self.synced_end.load(Ordering::Acquire);
+        let mut damaged = Vec::new();
+        let mut at = SEGMENT_HEADER_BYTES;
+        let mut length = READ_BYTES;
+        while at < end {
+            length = length.min(end - at);
+            let mut bytes = vec![0; length as usize];
+            match self.file.read_exact_at(&mut bytes, at) {
+                Ok(()) => {}
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    damaged.push(at);
+                    break;
+                }
+                Err(error) => return Err(StorageError::at("read", &self.path)(error)),
+            }
+            if !pace(length) {
+                return Ok(None);
+            }
+            let used = self.valid_bytes(&bytes);
+            if used > 0 {
+                at += used;
+                length = READ_BYTES;
+            } else if at + length < end {
+                // The frame may just be longer than the bytes read so far.
+                length *= 2;
+            } else {
+                damaged.push(at);
+                let Some(next) = record::find_frame(&bytes, 8, self.seed) else { break };
+                at += next as u64;
+                length = READ_BYTES;
+            }
+        }
+        Ok(Some(damaged))
+    }
+
+    /// Size of the whole frames at the start of `bytes`.
+    fn valid_bytes(&self, bytes: &[u8]) -> u64 {
+        let mut used = 0;
+        while let Some((frame, _)) = bytes.get(used..).and_then(|rest| Frame::decode(rest, self.seed)) {
+            used += frame.size();
+        }
+        used as u64
+    }
+
+    /// Reads everything up to the synced end, or as much of it as the file still has.
+    pub(crate) fn read_synced(&self) -> Result<Vec<u8>, StorageError> {
+        let length = self.file.length().map_err(StorageError::at("stat", &self.path))?;
+        let mut bytes = vec![0; self.synced_end.load(Ordering::Acquire).min(length) as usize];
+        self.file.read_exact_at(&mut bytes, 0).map_err(StorageError::at("read", &self.path))?;
+        Ok(bytes)
     }
 }
 
@@ -111,7 +173,8 @@ pub(crate) fn create_zeroed(
 ) -> Result<(), StorageError> {
     let file = fs.create(path).map_err(StorageError::at("create", path))?;
     let zeros = vec![0; ZERO_CHUNK_BYTES.min(length as usize)];
-    let (mut offset, mut syncer) = (0, IncrementalSync::default());
+    let mut offset = 0;
+    let mut syncer = IncrementalSync::default();
     while offset < length {
         // If that fails, writing the zeros either works or reports the cause.
         if is_awaited() && file.reserve(length).is_ok() {

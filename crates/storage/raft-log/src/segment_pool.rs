@@ -185,11 +185,13 @@ impl SegmentPool {
         loop {
             let mut state = self.state.lock();
             let Some(path) = state.retiring.front().cloned() else { return };
-            let spare = (state.spares.len() < self.spares_max && state.erasures == 0).then(|| {
+            let spare = if state.spares.len() < self.spares_max && state.erasures == 0 {
                 let number = state.next_spare_number;
                 state.next_spare_number += 1;
-                segment::spare_path(&self.directory, number)
-            });
+                Some(segment::spare_path(&self.directory, number))
+            } else {
+                None
+            };
             drop(state);
             let result = self.retire_one(&path, spare);
             let mut state = self.state.lock();

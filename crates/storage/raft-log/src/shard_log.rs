@@ -339,15 +339,17 @@ impl ShardLog {
 fn locate(index: &ShardIndex, range: &Range<LogIndex>, bytes_max: usize) -> Vec<(LogId, EntrySource)> {
     let first = index.hard.range.first.max(range.start.get());
     let mut bytes = 0;
-    (first..range.end.get())
-        .map_while(|at| index.locate(LogIndex::new(at)))
-        .take_while(|(_, located)| {
-            let fits = bytes < bytes_max || bytes == 0;
-            bytes += match located {
-                EntrySource::Cached(payload) => payload.len(),
-                EntrySource::OnDisk(place) => place.length as usize,
-            };
-            fits
-        })
-        .collect()
+    let mut entries = Vec::new();
+    for at in first..range.end.get() {
+        if bytes >= bytes_max && bytes > 0 {
+            break;
+        }
+        let Some((id, located)) = index.locate(LogIndex::new(at)) else { break };
+        bytes += match &located {
+            EntrySource::Cached(payload) => payload.len(),
+            EntrySource::OnDisk(place) => place.length as usize,
+        };
+        entries.push((id, located));
+    }
+    entries
 }

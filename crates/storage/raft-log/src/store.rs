@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use parking_lot::{Mutex, RwLock};
 use rivermark_fs::{SharedFileSystem, create_durably, spawn_in_background};
@@ -11,12 +11,14 @@ use rivermark_types::ShardId;
 
 use crate::counters::Counters;
 use crate::erasure::Erasure;
-use crate::error::{Corruption, LogFailed, OpenError, StorageError};
+use crate::error::{Corruption, LogError, LogFailed, OpenError, StorageError};
 use crate::handle::Handle;
 use crate::on_durable::OnDurable;
 use crate::options::{Options, SegmentPreparation, WriterMode};
 use crate::queue::{Job, Operation, Queue};
 use crate::recovery::{self, RecoveryReport};
+use crate::scrub::ScrubReport;
+use crate::segment::Segment;
 use crate::segment_pool::SegmentPool;
 use crate::shard_log::ShardLog;
 use crate::shared::Shared;
@@ -185,6 +187,85 @@ impl RaftLog {
     }
 }
 
+impl RaftLog {
+    /// Verifies every synced record. `pace` is called with the number of bytes just read. It may block, and
+    /// it ends the pass early by returning false.
+    ///
+    /// # Errors
+    /// The log failed, a file cannot be read, or a header cannot be written.
+    pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<ScrubReport, LogError> {
+        let segments: Vec<Arc<Segment>> = self.handle.shared.segments.read().values().cloned().collect();
+        let mut scrubbed = ScrubReport::default();
+        let mut first_damaged = None;
+        for segment in segments {
+            if self.repair_header(&segment).map_err(read_failed)? {
+                scrubbed.repaired_headers += 1;
+            }
+            let Some(damaged) = segment.damaged_locations(pace).map_err(read_failed)? else { break };
+            if !damaged.is_empty() && self.holds(&segment) {
+                tracing::error!(target: "rivermark_raft_log::scrub", %segment, offsets = ?damaged, "a raft log segment is damaged");
+                scrubbed.damaged_locations += damaged.len() as u64;
+                first_damaged.get_or_insert(segment.id);
+            }
+        }
+        if let Some(first) = first_damaged {
+            scrubbed.corruptions = self.affected_shards(first)?;
+        }
+        Ok(scrubbed)
+    }
+
+    fn holds(&self, segment: &Arc<Segment>) -> bool {
+        let segments = self.handle.shared.segments.read();
+        segments.get(&segment.id).is_some_and(|held| Arc::ptr_eq(held, segment))
+    }
+
+    /// Rewrites the header if it differs from what it should be. Returns whether it did.
+    fn repair_header(&self, segment: &Arc<Segment>) -> Result<bool, StorageError> {
+        let expected = segment.header.encode();
+        let mut found = vec![0; expected.len()];
+        let is_short = match segment.file.read_exact_at(&mut found, 0) {
+            Ok(()) => false,
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => true,
+            Err(error) => return Err(StorageError::at("read", &segment.path)(error)),
+        };
+        if is_short || found == expected {
+            return Ok(false);
+        }
+        // Holding this lock while writing prevents the segment from being recycled.
+        let segments = self.handle.shared.segments.read();
+        if segments.get(&segment.id).is_none_or(|held| !Arc::ptr_eq(held, segment)) {
+            return Ok(false);
+        }
+        tracing::warn!(target: "rivermark_raft_log::scrub", %segment, "the header of a raft log segment was damaged and will be rewritten");
+        segment.file.write_all_at(&expected, 0).map_err(StorageError::at("write", &segment.path))?;
+        segment.file.sync_data().map_err(StorageError::at("sync", &segment.path))?;
+        Ok(true)
+    }
+
+    fn affected_shards(&self, first: u64) -> Result<Vec<Corruption>, LogError> {
+        let shared = &self.handle.shared;
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let on_durable = OnDurable::call(move |result| drop(sender.send(result)));
+        let shard = Default::default();
+        shared.queue.push(|| Job { shard, operation: Operation::RewriteHardStates, on_durable })?;
+        self.handle.commit_inline();
+        receiver.recv().map_err(|_| LogFailed::Closed)??;
+        let segments: Vec<Arc<Segment>> = {
+            let segments = shared.segments.read();
+            // The previous segment shows which frame of each shard comes next.
+            let before = segments.range(..first).next_back().map_or(first, |(id, _)| *id);
+            segments.range(before..).map(|(_, segment)| Arc::clone(segment)).collect()
+        };
+        let first = segments.first().map_or(first, |segment| segment.id);
+        let read = segments.into_iter().map(|segment| segment.read_synced().map(|bytes| (segment, bytes)));
+        let affected = recovery::affected_shards(first, read).map_err(read_failed)?;
+        let is_new = |corruption: &Corruption| {
+            corruption.shard.is_some_and(|shard| shared.cell(shard).lock().corruption.is_none())
+        };
+        Ok(affected.into_iter().filter(is_new).collect())
+    }
+}
+
 /// Keeps damaged files for later investigation, under names that recovery ignores. This loses nothing: by now
 /// it is durable which shards they affected.
 fn set_aside(fs: &SharedFileSystem, directory: &Path, paths: &[PathBuf]) -> Result<(), StorageError> {
@@ -210,4 +291,8 @@ fn start(handle: &Handle, writer: Writer) -> std::io::Result<()> {
         WriterMode::Inline | WriterMode::Manual => *handle.writer.lock() = Some(writer),
     }
     Ok(())
+}
+
+fn read_failed(error: StorageError) -> LogError {
+    LogError::Read(Arc::new(error))
 }

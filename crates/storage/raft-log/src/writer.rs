@@ -107,7 +107,8 @@ impl Writer {
         let ledger = CacheLedger::default();
         let group = Group::default();
         shared.pool.request(active.id + 1);
-        let (marked, has_inherited_frames) = (false, true);
+        let marked = false;
+        let has_inherited_frames = true;
         Self { shared, active, offset, next_sequence, shards, group, ledger, marked, has_inherited_frames }
     }
 
@@ -252,7 +253,9 @@ impl Writer {
         self.next_sequence += 1;
         self.group.records += 1;
         self.group.push_copied(&frame.encode(self.active.seed));
-        parts.for_each(|part| self.group.push_part(part));
+        for part in parts {
+            self.group.push_part(part);
+        }
         let padding = frame.size() - FRAME_BYTES - frame.payload_length as usize;
         self.group.push_copied(&[0; 8][..padding]);
         frame.size() as u64

@@ -100,7 +100,8 @@ mod tests {
 
     #[test]
     fn the_file_survives_an_interrupted_write_and_damage_is_detected() {
-        let (fs, directory) = (SimulatedFileSystem::new(), Path::new("/data"));
+        let fs = SimulatedFileSystem::new();
+        let directory = Path::new("/data");
         create_directory(&fs, directory).unwrap();
         assert_eq!(load_ack_watermarks(&fs, directory).unwrap(), "");
         save_ack_watermarks(&fs, directory, b"old").unwrap();

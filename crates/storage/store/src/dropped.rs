@@ -85,7 +85,8 @@ impl DroppedStore {
     /// # Errors
     /// The directory exists and cannot be listed.
     pub fn open(fs: &SharedFileSystem, data_dir: &Path) -> Result<Self, StorageError> {
-        let (fs, directory) = (Arc::clone(fs), data_dir.join(DIRECTORY));
+        let fs = Arc::clone(fs);
+        let directory = data_dir.join(DIRECTORY);
         let store = Self { fs, directory, lost: Mutex::default(), writing: Mutex::default() };
         for path in store.list()? {
             if path.extension().is_some_and(|extension| extension == "tmp") {
@@ -132,7 +133,8 @@ impl DroppedStore {
             return Ok(None);
         }
         let _guard = self.writing.lock();
-        let (fs, path) = (&*self.fs, self.directory.join(range.file_name()));
+        let fs = &*self.fs;
+        let path = self.directory.join(range.file_name());
         let temporary = temporary_name(&path);
         create_directory(fs, &self.directory)?;
         if let Err(error) = write(fs, &temporary, range.shard, entries) {
@@ -174,7 +176,8 @@ fn write(
     entries: impl Iterator<Item = io::Result<(LogIndex, Bytes)>>,
 ) -> io::Result<()> {
     let file = fs.create(path)?;
-    let (mut offset, mut checksum) = (0, 0);
+    let mut offset = 0;
+    let mut checksum = 0;
     let mut append = |bytes: &[u8]| {
         file.write_all_at(bytes, offset)?;
         offset += bytes.len() as u64;
@@ -213,7 +216,8 @@ impl DroppedEntries {
         if bytes.split_to(HEAD.len()) != HEAD {
             return Err(StorageError::unknown_version(path).into());
         }
-        let (shard, mut entries) = (ShardId::new(bytes.get_u32_le()), Vec::new());
+        let shard = ShardId::new(bytes.get_u32_le());
+        let mut entries = Vec::new();
         while !bytes.is_empty() {
             entries.push(take_entry(&mut bytes).ok_or_else(|| Corruption::new(path, 0, "truncated entry"))?);
         }
@@ -251,7 +255,8 @@ mod tests {
     }
 
     fn save(store: &DroppedStore, term: u64, reason: DropReason) -> Result<Option<PathBuf>, StorageError> {
-        let (first, last) = (LogIndex::new(7), LogIndex::new(9));
+        let first = LogIndex::new(7);
+        let last = LogIndex::new(9);
         let range = DroppedRange { shard: SHARD, term: Term::new(term), first, last, reason };
         store.save(range, entries().into_iter().map(Ok))
     }
@@ -274,7 +279,9 @@ mod tests {
     fn only_the_newest_unconfirmed_files_are_kept_and_none_is_a_loss() {
         let store = open(&SimulatedFileSystem::new());
         save(&store, 1, DropReason::Lost).unwrap();
-        (7..=12).for_each(|term| drop(save(&store, term, DropReason::Unconfirmed).unwrap()));
+        for term in 7..=12 {
+            drop(save(&store, term, DropReason::Unconfirmed).unwrap());
+        }
         let mut terms: Vec<u64> = store.scan().unwrap().iter().map(|range| range.term.get()).collect();
         terms.sort_unstable();
         assert_eq!((terms, store.lost().len()), (vec![1, 9, 10, 11, 12], 1));

@@ -38,7 +38,6 @@ pub enum StoreError {
     TooLarge {
         /// A name for the data, such as "a snapshot chunk".
         what: &'static str,
-        /// Its size.
         bytes: usize,
         /// The maximum size.
         bytes_max: usize,

@@ -115,7 +115,7 @@ impl NodeIdentity {
         let incarnation = next.max(now.get());
         let identity = Self { incarnation, ..last };
         create_directory(fs, directory).map_err(StoreError::from)?;
-        // It must be durable before it is returned: a crash may then skip a number, but never repeat one.
+        // The number must be durable before it is returned: a crash may then skip a number, but never repeat one.
         identity.repair(fs, directory)?;
         Ok(identity)
     }
@@ -192,7 +192,8 @@ impl NodeIdentity {
     /// # Errors
     /// A file cannot be read, or there is damage and no intact copy.
     pub fn read(fs: &dyn FileSystem, directory: &Path) -> Result<Option<Self>, StoreError> {
-        let (mut latest, mut damage) = (None::<Self>, None);
+        let mut latest = None::<Self>;
+        let mut damage = None;
         for name in FILE_NAMES {
             match Self::read_copy(fs, &directory.join(name)) {
                 Ok(Some(found)) => {
@@ -335,7 +336,9 @@ mod tests {
                 assert!(!identity.repair(&damaged, Path::new("/node")).unwrap(), "{context}");
             }
             let damaged = fs.copy();
-            paths.iter().for_each(|path| damage(&damaged, path));
+            for path in &paths {
+                damage(&damaged, path);
+            }
             let result = start(&damaged);
             let corrupt = matches!(result, Err(IdentityError::Store(StoreError::Corruption(_))));
             assert!(corrupt, "{context}: {result:?}");

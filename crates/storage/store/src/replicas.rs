@@ -153,7 +153,9 @@ impl ReplicaNumbers {
         bytes.put_u32_le(VERSION);
         bytes.put_u64_le(self.directory);
         bytes.put_u32_le(count(self.initial_directories.len()));
-        self.initial_directories.iter().for_each(|directory| bytes.put_u64_le(*directory));
+        for directory in &self.initial_directories {
+            bytes.put_u64_le(*directory);
+        }
         bytes.put_u32_le(count(self.numbers.len()));
         for (shard, number) in &self.numbers {
             bytes.put_u32_le(shard.get());
@@ -298,7 +300,9 @@ mod tests {
                 damaged.flip_bit(path, bit);
                 assert_eq!(start(&damaged, false).1, numbers, "bit {bit} of {}", path.display());
             }
-            paths.iter().for_each(|path| damaged.flip_bit(path, bit));
+            for path in &paths {
+                damaged.flip_bit(path, bit);
+            }
             let read = ReplicaNumbers::read(&damaged, Path::new(DIRECTORY));
             assert!(matches!(read, Err(StoreError::Corruption(_))), "bit {bit}: {read:?}");
         }

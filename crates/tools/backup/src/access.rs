@@ -3,7 +3,6 @@
 use futures_util::future::BoxFuture;
 use rivermark_cluster::Topology;
 use rivermark_commands::{Command, Outcome, Query};
-use rivermark_raft::Need;
 use rivermark_types::ShardId;
 
 /// Sends commands and queries to the leaders of shards. Errors are human-readable, and a failed call may be retried.
@@ -18,8 +17,6 @@ pub trait ShardAccess: Send + Sync + 'static {
     /// Waits until the node knows a later slot map than this topology has. False if that takes too long.
     fn slot_map_changed<'a>(&'a self, topology: &'a Topology) -> BoxFuture<'a, bool>;
     fn query(&self, query: Query) -> BoxFuture<'_, Result<Outcome, String>>;
-    /// See [`rivermark_raft::complete_upgrade`].
-    fn complete_upgrade(&self, need: Need) -> BoxFuture<'_, Result<(), String>>;
 
     /// A shard whose time is ahead of the clocks.
     fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>>;

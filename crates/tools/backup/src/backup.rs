@@ -9,6 +9,7 @@ use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use rivermark_cluster::Command;
 use rivermark_output::{human, say, say_err};
+use rivermark_raft::check_upgrade_window;
 use rivermark_raft::offload;
 
 use crate::arguments::BackupArguments;
@@ -70,7 +71,8 @@ async fn back_up_cluster(
     }
     let name = destination.name.clone();
     let writer = Arc::new(Mutex::new(begin(destination, base.as_ref())));
-    let (rate, partial) = (arguments.mib_per_second, arguments.partial);
+    let rate = arguments.mib_per_second;
+    let partial = arguments.partial;
     let mut source = read_cluster(&remote, known, &writer, &name, rate, partial, Destination::expect).await?;
     // The shards were read later than the topology, so a restore may have begun in between.
     if let Ok(latest) = remote.operator.topology().await
@@ -95,7 +97,8 @@ async fn back_up_cluster(
         return Ok(false);
     }
     let recorded = async {
-        remote.enable().await?;
+        check_upgrade_window(&remote.topology)
+            .map_err(|reason| anyhow::anyhow!("{reason}. To back it up as it is, use its own binary"))?;
         remote.propose(&Command::RecordBackup(source.moment)).await
     };
     if let Err(error) = recorded.await {

@@ -36,8 +36,6 @@ pub(crate) struct Image {
     pub shard: ShardId,
     pub node: NodeId,
     pub info: wire::Image,
-    /// A leader of version 2 takes its image at once, and neither confirms it nor exchanges parts.
-    pub is_legacy: bool,
     /// The parts of transactions that are pending for this shard in the outboxes of other shards.
     incoming: Vec<wire::TransactionPart>,
     requests: mpsc::UnboundedSender<wire::ExportRequest>,
@@ -50,7 +48,8 @@ pub(crate) async fn take_images(
     topology: &mut Topology,
     may_be_partial: bool,
 ) -> anyhow::Result<(Vec<Image>, Coverage)> {
-    let (mut retry_timeout, started) = (remote.retry_timeout(), Instant::now());
+    let mut retry_timeout = remote.retry_timeout();
+    let started = Instant::now();
     loop {
         let mut began = Instant::now();
         let is_partial = may_be_partial && started.elapsed() >= SHARD_AWAITED_FOR.min(remote.wait_max);
@@ -103,8 +102,9 @@ pub(crate) fn missing_shards<'a>(
 }
 
 async fn capture(topology: &Topology, mut images: Vec<Image>) -> Result<(Vec<Image>, Coverage), Status> {
-    try_join_all(images.iter_mut().filter(|image| !image.is_legacy).map(Image::take)).await?;
-    let (missing, unknown) = (missing_shards(topology, &images).collect::<Vec<_>>(), wire::Image::default());
+    try_join_all(images.iter_mut().map(Image::take)).await?;
+    let missing = missing_shards(topology, &images).collect::<Vec<_>>();
+    let unknown = wire::Image::default();
     let described = images.iter().map(|image| (image.shard, &image.info));
     let coverage = Coverage::of(topology, described.chain(missing.iter().map(|shard| (shard.id, &unknown))));
     let coverage = coverage.ok_or_else(|| Status::unavailable(STILL_MIGRATING))?;
@@ -114,20 +114,19 @@ async fn capture(topology: &Topology, mut images: Vec<Image>) -> Result<(Vec<Ima
             "RENAME or COPY was moving a stream between shards at every attempt",
         ));
     }
-    let outboxes =
-        try_join_all(images.iter_mut().filter(|image| !image.is_legacy).map(Image::confirm)).await?;
+    let outboxes = try_join_all(images.iter_mut().map(Image::confirm)).await?;
     let mut by_receiver: BTreeMap<u32, Vec<_>> = BTreeMap::new();
     for part in outboxes.into_iter().flatten() {
         let part = coverage.address(part);
         by_receiver.entry(part.to_shard).or_default().push(part);
     }
-    for image in images.iter_mut().filter(|image| !image.is_legacy) {
+    for image in &mut images {
         image.incoming = by_receiver.remove(&image.shard.get()).unwrap_or_default();
     }
     Ok((images, coverage))
 }
 
-/// The balances may lack the share of a shard that was removed after a migration, is left out, or was recovered. But then no leader is of version 2, so all
+/// The balances may lack the share of a shard that was removed after a migration, is left out, or was recovered. All
 /// images are of one instant, and it is enough that no stream is leaving a shard at that instant.
 fn moves_are_balanced<'a>(
     mut images: impl Iterator<Item = &'a wire::Image> + Clone,
@@ -160,12 +159,8 @@ async fn prepare_at(remote: &RemoteCluster, shard: ShardId, node: NodeId) -> Res
     let (requests, later) = mpsc::unbounded_channel();
     let outgoing = stream::iter([first]).chain(UnboundedReceiverStream::new(later));
     let mut responses = remote.call(node, async |mut client| client.export(outgoing).await).await?;
-    let (info, is_legacy) = match next_part(node, &mut responses).await? {
-        Part::Prepared(_) => (wire::Image::default(), false),
-        Part::Image(info) => (info, true),
-        _ => return Err(bad_response(node)),
-    };
-    Ok(Image { shard, node, info, is_legacy, incoming: Vec::new(), requests, responses })
+    let Part::Prepared(_) = next_part(node, &mut responses).await? else { return Err(bad_response(node)) };
+    Ok(Image { shard, node, info: wire::Image::default(), incoming: Vec::new(), requests, responses })
 }
 
 impl Image {

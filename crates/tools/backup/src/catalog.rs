@@ -101,7 +101,8 @@ impl Catalog {
 
 /// Encodes streams as listings of bounded size.
 pub(crate) fn listings<'a>(streams: impl IntoIterator<Item = &'a ListedStream>) -> Vec<Bytes> {
-    let (mut done, mut open) = (Vec::new(), Vec::new());
+    let mut done = Vec::new();
+    let mut open = Vec::new();
     for ListedStream { key, outline, spans } in streams {
         for spans in spans.chunks(LISTED_SPANS_MAX).chain(spans.is_empty().then_some(&[][..])) {
             if open.len() >= PIECE_BYTES_TARGET {

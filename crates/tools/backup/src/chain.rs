@@ -99,7 +99,9 @@ impl Chain {
     ) -> anyhow::Result<Policies> {
         let total = self.files().map(BackupFile::bytes).chain(streams.clone().map(ListedStream::bytes)).sum();
         let progress = Progress::new("checking", total);
-        self.files().try_for_each(|file| file.check_frames(|bytes| progress.advance(bytes)))?;
+        for file in self.files() {
+            file.check_frames(|bytes| progress.advance(bytes))?;
+        }
         let mut policies = Policies::new();
         for listed in streams {
             let to_error = |error| {

@@ -68,7 +68,7 @@ pub(crate) fn describe(machine: &Machine, moment: UnixMillis) -> wire::Image {
 }
 
 /// Dead letters that are held back during a migration have left their groups, so a backup delivers them like outbox messages.
-pub(crate) fn held_letter_id(sender: ShardId, index: usize) -> MessageId {
+pub(crate) fn held_dead_letter_id(sender: ShardId, index: usize) -> MessageId {
     MessageId { shard_pair: ShardPair { from: sender, to: sender }, number: FIRST_HELD_NUMBER + index as u64 }
 }
 

@@ -26,7 +26,7 @@ use rivermark_types::{ShardId, Slot, StreamKey};
 use self::holders::{Holder, ImageId};
 use self::replay::{Replicas, downcast, streams_of};
 use self::sources::{Source, Sources, lost};
-use crate::coverage::held_letter_id;
+use crate::coverage::held_dead_letter_id;
 use crate::destination::Destination;
 use crate::packing::{Damage, cut};
 use crate::progress::Progress;
@@ -64,8 +64,10 @@ impl Directories {
 
     /// Adds all streams to `writer`. The moment is that of the latest change in any shard.
     pub fn read(self, writer: &mut Writer<Destination>) -> anyhow::Result<BackupSource> {
-        let (replicas, mut sources) = (&self.0, Sources::find(&self.0)?);
-        let (blobs, Sources { ledger, shards, .. }) = (&replicas.blobs(), &mut sources);
+        let replicas = &self.0;
+        let mut sources = Sources::find(&self.0)?;
+        let blobs = &replicas.blobs();
+        let Sources { ledger, shards, .. } = &mut sources;
         let senders: BTreeSet<_> =
             ledger.pairs_with_gaps().iter().map(|shard_pair| shard_pair.from).collect();
         for sender in senders {
@@ -93,9 +95,13 @@ impl Saver<'_> {
             self.save(contents)?;
         }
         for image in unattached {
-            let (machine, (holders, slots, incoming)) =
-                (Machine::new(Settings::default()), Default::default());
-            let mut contents = Contents { machine, holders, slots, incoming };
+            let machine = Machine::new(Settings::default());
+            let mut contents = Contents {
+                machine,
+                holders: Default::default(),
+                slots: Default::default(),
+                incoming: Default::default(),
+            };
             self.attach(&mut contents, image)?;
             self.save(contents)?;
         }
@@ -103,8 +109,10 @@ impl Saver<'_> {
     }
 
     fn read_shard(&mut self, shard: ShardId) -> anyhow::Result<Contents> {
-        let (Sources { ledger, shards, holders, .. }, blobs) = (&self.sources, &self.replicas.blobs());
-        let (source, mut pruner) = (&shards[&shard], Pruner::new(ledger, shard));
+        let Sources { ledger, shards, holders, .. } = &self.sources;
+        let blobs = &self.replicas.blobs();
+        let source = &shards[&shard];
+        let mut pruner = Pruner::new(ledger, shard);
         let machine =
             replay_again(self.replicas, shard, source, |machine, batch| pruner.apply(machine, batch, blobs))?;
         let PrunedShard { machine, removed, kept } = pruner.finish(machine);
@@ -117,7 +125,8 @@ impl Saver<'_> {
         // The slots that the replica has yet to give away are read in a later state than its others.
         let later = source.slots.iter().filter_map(|slot| holders.of(slot)).map(Holder::shard);
         self.torn.extend(later.filter(|to| *to != shard).map(|to| ShardPair { from: shard, to }));
-        let (holders, slots) = (vec![Holder::Shard(shard)], source.slots.clone());
+        let holders = vec![Holder::Shard(shard)];
+        let slots = source.slots.clone();
         Ok(Contents { machine, holders, slots, incoming: ledger.incoming(shard) })
     }
 
@@ -144,12 +153,16 @@ impl Saver<'_> {
     }
 
     fn save(&mut self, Contents { machine, holders, slots, mut incoming }: Contents) -> anyhow::Result<()> {
-        let (sources, blobs) = (&self.sources, &self.replicas.blobs());
+        let sources = &self.sources;
+        let blobs = &self.replicas.blobs();
         let is_here = |slot: Slot| sources.holders.of(slot).map(|holder| holders.contains(&holder));
-        let letters =
-            sources.held_letters.iter().enumerate().filter(|(_, (slot, _))| is_here(*slot) == Some(true));
+        let letters = sources
+            .held_dead_letters
+            .iter()
+            .enumerate()
+            .filter(|(_, (slot, _))| is_here(*slot) == Some(true));
         incoming.extend(letters.map(|(index, (_, packed))| {
-            (held_letter_id(ShardId::METADATA, index), OutboxMessage::Part(packed.clone()))
+            (held_dead_letter_id(ShardId::METADATA, index), OutboxMessage::Part(packed.clone()))
         }));
         let completed = machine.clone().complete(sources.moment, incoming, blobs);
         let completed = completed.map_err(|missing| lost(&Damage::in_machine(&machine, missing, blobs)))?;
@@ -204,8 +217,8 @@ fn replay_again(
     let mut gaps = Vec::new();
     let gaps = source.has_gaps.then_some(&mut gaps);
     let replayed = replicas.replay(source.directory, (shard, STREAMS), gaps, &mut |machine, payload| {
-        let (machine, batch) =
-            (streams_of(machine).expect("the kind makes this machine"), Batch::decode(payload)?);
+        let machine = streams_of(machine).expect("the kind makes this machine");
+        let batch = Batch::decode(payload)?;
         if let Some((source, id)) = machine.missing_image(&batch) {
             return Err(ApplyError::NeedsImage { source, id });
         }

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rivermark_cluster::versions;
 use rivermark_commands::command::{MessageId, OutboxCommand, Scope, ShardPair};
 use rivermark_commands::{Blobs, Outcome, Rejection, StateMachine};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_raft::{Need, PinnedBlobs, RaftNode, ReadColdError, Replica, is_offloading_disabled};
+use rivermark_raft::{PinnedBlobs, RaftNode, ReadColdError, Replica, is_offloading_disabled};
 use rivermark_stream::{Machine, OutboxMessage};
 use rivermark_types::limits::MOVE_LEASE_MS;
 use rivermark_types::{ShardId, Stamp, UnixMillis};
@@ -23,7 +22,7 @@ use tonic::{Status, Streaming};
 
 use crate::access::ShardAccess;
 use crate::catalog::decode_listing;
-use crate::coverage::{STILL_MIGRATING, describe, held_letter_id};
+use crate::coverage::{STILL_MIGRATING, describe, held_dead_letter_id};
 use crate::loads::split_into_calls;
 use crate::packing::{Damage, cut};
 
@@ -90,7 +89,8 @@ impl Export {
         if is_offloading_disabled() {
             return self.send_inline(image, incoming, known).await;
         }
-        let (runtime, Self { mut requests, out, raft, replica, .. }) = (Handle::current(), self);
+        let runtime = Handle::current();
+        let Self { mut requests, out, raft, replica, .. } = self;
         let shard = replica.shard();
         rivermark_fs::spawn_in_background("backup", move || {
             let more = std::iter::from_fn(|| runtime.block_on(requests.message()).ok().flatten());
@@ -105,7 +105,8 @@ impl Export {
     }
 
     async fn capture(&mut self) -> Result<Image, Status> {
-        let (replica, shard) = (Arc::clone(&self.replica), self.replica.shard());
+        let replica = Arc::clone(&self.replica);
+        let shard = self.replica.shard();
         let lease = stop_moves(&self.shards, &replica).await?;
         self.send(Part::Prepared(Prepared {})).await?;
         self.expect(Step::Capture).await?;
@@ -123,10 +124,10 @@ impl Export {
             )));
         }
         let parts = image.machine.pending_messages(usize::MAX).into_iter().filter_map(to_wire);
-        let parts = parts.chain(image.machine.held_letters().into_iter().enumerate().map(
+        let parts = parts.chain(image.machine.held_dead_letters().into_iter().enumerate().map(
             |(index, (slot, packed))| wire::TransactionPart {
                 slot: Some(slot.get().into()),
-                ..part_to_wire(held_letter_id(shard, index), packed)
+                ..part_to_wire(held_dead_letter_id(shard, index), packed)
             },
         ));
         let chunks: Vec<_> = split_into_calls(parts, |part| part.packed.len()).collect();
@@ -153,7 +154,8 @@ impl Export {
         incoming: BTreeMap<MessageId, OutboxMessage>,
         first_known: Bytes,
     ) -> Result<(), Status> {
-        let (mut known, mut parts) = (vec![first_known], Vec::new());
+        let mut known = vec![first_known];
+        let mut parts = Vec::new();
         while let Some(request) = self.requests.message().await? {
             known.push(request.known);
         }
@@ -190,15 +192,13 @@ impl Export {
     }
 }
 
-/// Returns once no stream is moving from or to the shard. Version 2 has no leases, so there the caller must wait for a gap
-/// between moves.
+/// Returns once no stream is moving from or to the shard.
 ///
 /// A migration's fence refuses the lease until the slots have arrived, and the lease keeps the next migration from beginning.
-async fn stop_moves(shards: &Arc<dyn ShardAccess>, replica: &Replica) -> Result<Option<MoveLease>, Status> {
-    if shards.complete_upgrade(Need::Preferred(versions::ORDERED_OUTBOX)).await.is_err() {
-        return Ok(None);
-    }
-    let (shard, id, mut is_migrating) = (replica.shard(), rand::random(), false);
+async fn stop_moves(shards: &Arc<dyn ShardAccess>, replica: &Replica) -> Result<MoveLease, Status> {
+    let shard = replica.shard();
+    let id = rand::random();
+    let mut is_migrating = false;
     let lease = MoveLease { shards: Arc::clone(shards), shard, id };
     let drained = async {
         // A retired shard has no stream that could move.
@@ -217,7 +217,7 @@ async fn stop_moves(shards: &Arc<dyn ShardAccess>, replica: &Replica) -> Result<
         Ok::<(), String>(())
     };
     match timeout(MOVES_TIMEOUT, drained).await {
-        Ok(drained) => drained.map(|()| Some(lease)).map_err(Status::unavailable),
+        Ok(drained) => drained.map(|()| lease).map_err(Status::unavailable),
         Err(_) if is_migrating => Err(Status::unavailable(STILL_MIGRATING)),
         Err(_) => {
             Err(Status::unavailable("RENAME or COPY is still moving a stream into or out of the shard"))
@@ -254,7 +254,7 @@ fn send_pieces(
 async fn failure(error: io::Error, blobs: &PinnedBlobs, raft: &RaftNode, shard: ShardId) -> Status {
     let Some(damage) = Damage::behind(&error) else { return Status::unavailable(error.to_string()) };
     match blobs.read(damage.blob, |blob, blobs| blobs.get(*blob)).await {
-        // Its files were deleted with it, and the entries are on another node or in another shard.
+        // The replica's files were deleted with it, and the entries are on another node or in another shard.
         _ if raft.replica(shard).is_none() => {
             Status::unavailable(format!("a replica of shard {shard} was removed while it was read"))
         }

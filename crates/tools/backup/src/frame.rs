@@ -68,7 +68,8 @@ pub(crate) fn read_preamble(bytes: &[u8]) -> Result<u64, FileError> {
     }
     let mut fields =
         bytes.get(MAGIC.len()..PREAMBLE_BYTES).ok_or(FileError::Truncated(bytes.len() as u64))?;
-    let (version, id) = (fields.get_u32_le(), fields.get_u64_le());
+    let version = fields.get_u32_le();
+    let id = fields.get_u64_le();
     if fields.get_u32_le() != crc32c(&bytes[..PREAMBLE_BYTES - 4]) {
         return Err(FileError::at(0, "the preamble does not match its checksum"));
     }
@@ -92,7 +93,9 @@ impl Header {
 
     pub fn decode(id: u64, offset: u64, bytes: &[u8]) -> Result<Self, FileError> {
         let mut fields = bytes;
-        let (kind, length, checksum) = (fields.get_u8(), fields.get_u32_le() as usize, fields.get_u32_le());
+        let kind = fields.get_u8();
+        let length = fields.get_u32_le() as usize;
+        let checksum = fields.get_u32_le();
         if fields.get_u32_le() != header_checksum(id, offset, &bytes[..HEADER_BYTES - 4]) {
             return Err(FileError::at(offset, "the header of a frame does not match its checksum"));
         }

@@ -45,7 +45,8 @@ impl InMemoryBackup {
     /// # Errors
     /// The backup is damaged.
     pub fn contents(&self) -> anyhow::Result<Machine> {
-        let ((chain, catalog), mut machine) = (self.open()?, Machine::new(Settings::default()));
+        let (chain, catalog) = self.open()?;
+        let mut machine = Machine::new(Settings::default());
         for target in catalog.streams().map(|listed| Target::new(listed, b"")) {
             let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
             // A machine with an earlier version refuses streams with policies or accounts.
@@ -71,14 +72,15 @@ impl InMemoryBackup {
         keys: &[StreamKey],
         prefix: &[u8],
     ) -> anyhow::Result<()> {
-        let ((chain, catalog), remote) = (self.open()?, connect(operator).await?);
+        let (chain, catalog) = self.open()?;
+        let remote = connect(operator).await?;
         Loader::new(&remote, &chain, Mode::Exclusive).load(&targets(&catalog, keys, prefix)).await
     }
 
     /// Merges some streams into those that have their names after a prefix.
     ///
     /// # Errors
-    /// Those of [`Self::restore`].
+    /// The errors of [`Self::restore`].
     pub async fn merge(
         &self,
         operator: AdminClient,
@@ -86,7 +88,8 @@ impl InMemoryBackup {
         prefix: &[u8],
         is_dry_run: bool,
     ) -> anyhow::Result<Vec<MergeResult>> {
-        let ((chain, catalog), remote) = (self.open()?, connect(operator).await?);
+        let (chain, catalog) = self.open()?;
+        let remote = connect(operator).await?;
         merge(&remote, &chain, &targets(&catalog, keys, prefix), mode(&remote, is_dry_run)?).await
     }
 

@@ -4,7 +4,7 @@
 //! images are taken again, so that they stay consistent with each other. Spans that are already in the file count as
 //! known, and are not sent twice.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,9 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
     may_be_partial: bool,
     expect: fn(&mut W, u64),
 ) -> anyhow::Result<BackupSource> {
-    let (mut interruptions, mut listed_max, mut topology) = (0, 0, remote.topology.clone());
+    let mut interruptions = 0;
+    let mut listed_max = 0;
+    let mut topology = remote.topology.clone();
     let is_incremental = known.streams().next().is_some();
     loop {
         let (images, coverage) = take_images(remote, &mut topology, may_be_partial).await?;
@@ -57,24 +59,17 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
         }
         let moment =
             UnixMillis::new(images.iter().map(|image| image.info.moment_ms).min().unwrap_or_default());
-        let legacy: BTreeSet<_> =
-            images.iter().filter(|image| image.is_legacy).map(|image| image.node).collect();
         expect(&mut writer.lock().out, images.iter().map(|image| image.info.bytes).sum());
         writer.lock().has_values = images.iter().any(|image| image.info.has_values);
         let read = read_images(images, &coverage, &known, writer, name, mib_per_second).await?;
         // Only what the next attempt can build on is progress.
         let listed: u64 = writer.lock().catalog.streams().map(ListedStream::bytes).sum();
         if listed > listed_max {
-            (interruptions, listed_max) = (0, listed);
+            interruptions = 0;
+            listed_max = listed;
         }
         match read {
             Ok(()) => {
-                for node in legacy {
-                    say_err!(
-                        "node {node} runs an earlier release, so the backup may hold only part of a transaction over several \
-                         shards: upgrade all nodes, and back up again"
-                    );
-                }
                 return Ok(BackupSource { moment, topology: remote.topology.clone(), missing_shards });
             }
             Err(status) if is_permanent(&status) || interruptions == INTERRUPTIONS_MAX => {
@@ -85,7 +80,9 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
             }
         }
         interruptions += 1;
-        std::mem::take(&mut writer.lock().catalog).streams().for_each(|listed| known.add(listed.clone()));
+        for listed in std::mem::take(&mut writer.lock().catalog).streams() {
+            known.add(listed.clone());
+        }
     }
 }
 
@@ -105,7 +102,8 @@ async fn read_images<W: Write + Send + 'static>(
     let progress = Progress::new("backing up", images.iter().map(|image| image.info.bytes).sum());
     let (pieces, mut arriving) = mpsc::channel::<Piece>(SHARDS_AT_ONCE);
     let writing = async move {
-        let (started, mut read) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut read = 0;
         while let Some(piece) = arriving.recv().await {
             let due = started + time_to_read(read, mib_per_second);
             // Even a timer that is due would wait for the runtime's next tick.
@@ -140,7 +138,8 @@ async fn read_image(
     known: Vec<&ListedStream>,
     pieces: &mpsc::Sender<Piece>,
 ) -> Result<(), Status> {
-    let (node, mut responses) = (image.node, image.read(listings(known)));
+    let node = image.node;
+    let mut responses = image.read(listings(known));
     loop {
         match next_part(node, &mut responses).await? {
             Part::Piece(wire::Piece { data, listing, checksum }) => {

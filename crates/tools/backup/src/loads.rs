@@ -59,7 +59,8 @@ impl<'a> Target<'a> {
 
     /// The spans of which the cluster lacks any record, and the number of records before them.
     fn missing_spans(&self) -> (Peekable<Iter<'a, Span>>, u64) {
-        let (mut spans, mut passed) = (self.listed.spans.iter().peekable(), 0);
+        let mut spans = self.listed.spans.iter().peekable();
+        let mut passed = 0;
         while let Some(span) = spans.next_if(|span| passed + u64::from(span.records) <= self.held) {
             passed += u64::from(span.records);
         }
@@ -78,7 +79,8 @@ impl<'a> Target<'a> {
             if is_done {
                 return Ok(None);
             }
-            let (position, mut records) = (passed.max(self.held), Vec::new());
+            let position = passed.max(self.held);
+            let mut records = Vec::new();
             while let Some(span) = spans
                 .next_if(|span| records.is_empty() || records.len() + span.bytes as usize <= bytes_target)
             {
@@ -103,7 +105,8 @@ pub(crate) fn split_into_calls<T>(
 ) -> impl Iterator<Item = Vec<T>> {
     let mut items = items.fuse();
     std::iter::from_fn(move || {
-        let (mut call, mut size) = (Vec::new(), 0);
+        let mut call = Vec::new();
+        let mut size = 0;
         while size < CALL_BYTES_TARGET
             && call.len() < CALL_ITEMS_MAX
             && let Some(item) = items.next()

@@ -126,8 +126,11 @@ impl Packer<'_> {
         if let Some(known) = cursor.take_known()? {
             return Ok(Some(known));
         }
-        let (records, start) = (cursor.take_new()?, self.data.len());
-        records.iter().try_for_each(|record| record.write(&mut self.data, &mut self.scratch))?;
+        let records = cursor.take_new()?;
+        let start = self.data.len();
+        for record in &records {
+            record.write(&mut self.data, &mut self.scratch)?;
+        }
         Ok(records.first().map(|first| Span {
             start_hash: start_hash(first),
             fingerprint: fingerprint(&records),
@@ -156,7 +159,8 @@ impl<'a, I: Iterator<Item = BlobResult<StreamRecord<'a>>>> Cursor<'a, I> {
     fn take_known(&mut self) -> BlobResult<Option<Span>> {
         let first = self.peek(0)?.map(start_hash);
         let Some(&span) = first.and_then(|first| self.known.get(&first)) else { return Ok(None) };
-        let (count, mut bytes) = (span.records as usize, 0);
+        let count = span.records as usize;
+        let mut bytes = 0;
         for index in 0..count {
             match self.peek(index)? {
                 Some(record) if bytes <= SPAN_BYTES_TARGET => bytes += record.bytes,
@@ -172,10 +176,12 @@ impl<'a, I: Iterator<Item = BlobResult<StreamRecord<'a>>>> Cursor<'a, I> {
 
     /// Takes the records up to the next span boundary; none at the end of the stream.
     fn take_new(&mut self) -> BlobResult<Vec<StreamRecord<'a>>> {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         while let Some(record) = self.peek(count)? {
             bytes += record.bytes;
-            let (is_boundary, start_hash) = (record.is_boundary, start_hash(record));
+            let is_boundary = record.is_boundary;
+            let start_hash = start_hash(record);
             if count > 0 && (is_boundary || bytes > SPAN_BYTES_TARGET || self.known.contains_key(&start_hash))
             {
                 break;

@@ -82,13 +82,16 @@ impl BackupFile {
     }
 
     pub fn catalog(&self) -> anyhow::Result<Catalog> {
-        let (mut catalog, mut offset) = (Catalog::default(), self.listings_offset);
+        let mut catalog = Catalog::default();
+        let mut offset = self.listings_offset;
         while offset < self.frames.length - END_BYTES as u64 {
             let (listing, next) =
                 self.frames.unpack(offset, Kind::Listing).map_err(|error| self.file_error(&error))?;
             let streams =
                 decode_listing(&listing).map_err(|error| self.file_error(&FileError::at(offset, error)))?;
-            streams.into_iter().for_each(|listed| catalog.add(listed));
+            for listed in streams {
+                catalog.add(listed);
+            }
             offset = next;
         }
         Ok(catalog)

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use rivermark_cluster::{Command, Topology, versions};
+use rivermark_cluster::{Command, Topology};
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::command::{Load, Merge, MergeResult};
 use rivermark_raft::AdminClient;
@@ -65,7 +65,8 @@ impl RemoteCluster {
         if !arguments.partial {
             return Self::connect(connecting, &arguments.cluster).await;
         }
-        let (operator, wait_max) = (connecting.await?, Duration::from_secs(arguments.cluster.wait_seconds));
+        let operator = connecting.await?;
+        let wait_max = Duration::from_secs(arguments.cluster.wait_seconds);
         let topology = operator.topology().await?;
         Ok(Self { operator, topology, wait_max, failed_calls: AtomicUsize::new(0) })
     }
@@ -96,7 +97,8 @@ impl RemoteCluster {
         &self,
         call: impl AsyncFn(BackupClient<Channel>) -> Result<Response<T>, Status>,
     ) -> anyhow::Result<T> {
-        let (nodes, mut retry_timeout) = (self.topology.nodes(), self.retry_timeout());
+        let nodes = self.topology.nodes();
+        let mut retry_timeout = self.retry_timeout();
         loop {
             let node = nodes
                 .keys()
@@ -108,17 +110,6 @@ impl RemoteCluster {
             }
             self.failed_calls.fetch_add(1, Ordering::Relaxed);
         }
-    }
-
-    /// Makes sure that all nodes support the backup and restore commands.
-    pub async fn enable(&self) -> anyhow::Result<()> {
-        if self.topology.version() < versions::BACKUPS {
-            self.call_any(async |mut node| {
-                node.enable(wire::EnableRequest { cluster: self.cluster() }).await
-            })
-            .await?;
-        }
-        Ok(())
     }
 
     pub async fn propose(&self, command: &Command) -> anyhow::Result<()> {
@@ -166,7 +157,8 @@ impl RemoteCluster {
 }
 
 fn one_for_each<T: WireValue>(merges: &[Merge], results: &[Bytes]) -> anyhow::Result<Vec<T>> {
-    let (sent, received) = (merges.len(), results.len());
+    let sent = merges.len();
+    let received = results.len();
     anyhow::ensure!(sent == received, "a node returned results for {received} of {sent} streams");
     Ok(results.iter().map(decoded).collect::<Result<_, _>>()?)
 }

@@ -17,11 +17,13 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::command::SetUser;
+use rivermark_cluster::scripts::AddLibraries;
 use rivermark_cluster::{Command, Setting, Topology};
 use rivermark_commands::command::{MergeMode, MergeResult};
 use rivermark_output::{human, say, say_err};
-use rivermark_types::StreamKey;
+use rivermark_raft::check_upgrade_window;
 use rivermark_types::glob::glob_matches;
+use rivermark_types::{StreamKey, versions};
 
 use crate::arguments::RestoreArguments;
 use crate::catalog::{Catalog, ListedStream, encoded};
@@ -65,7 +67,8 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     if let Some(missing) = chain.missing() {
         bail!("{} is incremental and builds on {missing}: specify that file too", latest.name);
     }
-    let (catalog, selection) = (latest.catalog()?, Selection::of(arguments));
+    let catalog = latest.catalog()?;
+    let selection = Selection::of(arguments);
     let mut targets = selection.targets(&catalog)?;
     let policies = chain.check(targets.iter().map(|target| target.listed))?;
     for target in &mut targets {
@@ -123,7 +126,7 @@ async fn run_merge(
     id: u64,
     started: Instant,
 ) -> anyhow::Result<()> {
-    // Those that have expired in the backup are included, because a live stream may have a later expiry.
+    // Streams that have expired in the backup are included, because a live stream may have a later expiry.
     // A cluster that cannot merge must not be left with an unfinished restore.
     remote.prepare_merges(&[]).await?;
     remote.propose(&Command::BeginRestore(id)).await?;
@@ -270,7 +273,7 @@ async fn begin(
         if selection.skip_existing { None } else { find_conflict(remote, selection, targets).await? };
     let mode = Mode::choose(selection.skip_existing, selection.prefix.as_deref(), conflict.is_some())
         .with_context(|| conflict.unwrap_or_default())?;
-    remote.enable().await?;
+    check_upgrade_window(&remote.topology).map_err(anyhow::Error::msg)?;
     // Users come first, so that the streams are never open to more people than they were.
     if selection.includes_metadata(mode) {
         restore_metadata(remote, &chain.latest().topology).await?;
@@ -320,12 +323,23 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
         "the backup has default policies, and the cluster had not completed its upgrade. Upgrade all nodes, run `rivermark cluster \
          finish-upgrade`, and restore again"
     );
+    if !saved.libraries().is_empty() {
+        ensure!(
+            remote.topology.version() >= versions::SCRIPTS,
+            "the backup has functions, and the cluster has not completed its upgrade. Upgrade all nodes, run `rivermark cluster \
+             finish-upgrade`, and restore again"
+        );
+        let libraries =
+            AddLibraries { libraries: saved.libraries().to_vec(), flushes: false, replaces: true };
+        remote.propose(&Command::AddLibraries(libraries)).await?;
+    }
     // A node of an earlier release would stop at a setting that it does not know.
     let settings = Setting::ALL.into_iter().map(|setting| (setting, saved.settings().get(setting)));
     let (settings, newer): (Vec<_>, Vec<_>) =
         settings.partition(|(setting, value)| setting.version(*value) <= remote.topology.version());
     for (setting, value) in newer.into_iter().filter(|(setting, value)| *value != setting.spec().default) {
-        let (name, value) = (setting.spec().name, setting.render(value));
+        let name = setting.spec().name;
+        let value = setting.render(value);
         say_err!(
             "The cluster has not completed its upgrade. Once it has, restore one more setting: CONFIG SET {name} {value}"
         );

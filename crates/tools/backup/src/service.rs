@@ -10,7 +10,8 @@ use rivermark_cluster::{Topology, versions};
 use rivermark_commands::command::{Load, Merge, MergeMode, MergeRefusal, MergeResult};
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
-use rivermark_raft::{Need, RaftNode};
+use rivermark_raft::RaftNode;
+use rivermark_raft::check_upgrade_window;
 use rivermark_stream::records_version;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 use rivermark_types::{EntryId, ShardId};
@@ -44,14 +45,22 @@ pub fn service(raft: Arc<RaftNode>, shards: Arc<dyn ShardAccess>) -> BackupServe
 
 impl Service {
     fn check_cluster(&self, cluster: &[u8]) -> Result<(), Status> {
-        match self.raft.topology().borrow().cluster_id() {
-            Some(own) if own.to_be_bytes() == cluster => Ok(()),
+        let topology = Arc::clone(&self.raft.topology().borrow());
+        match topology.cluster_id() {
+            Some(own) if own.to_be_bytes() == cluster => {
+                check_upgrade_window(&topology).map_err(Status::unavailable)
+            }
             _ => Err(Status::unavailable("the node does not belong to this cluster")),
         }
     }
 
-    async fn require(&self, version: u32) -> Result<(), Status> {
-        self.shards.complete_upgrade(Need::Required(version)).await.map_err(Status::failed_precondition)
+    fn require(&self, version: u32) -> Result<(), Status> {
+        if self.raft.topology().borrow().version() >= version {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "this needs cluster version {version}: upgrade all nodes, and run `rivermark cluster finish-upgrade`"
+        )))
     }
 
     async fn check_time(&self) -> Result<(), Status> {
@@ -69,12 +78,11 @@ impl Service {
         propose_in_order(&*self.shards, || Arc::clone(&self.raft.topology().borrow()), &commands).await
     }
 
-    async fn accept_merges(&self, request: Request<wire::MergeRequest>) -> Result<Vec<Merge>, Status> {
+    fn accept_merges(&self, request: Request<wire::MergeRequest>) -> Result<Vec<Merge>, Status> {
         self.check_cluster(&request.get_ref().cluster)?;
-        self.require(versions::ACCOUNTS).await?;
         let merges: Vec<Merge> =
             request.get_ref().merges.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
-        self.require(merges.iter().map(Merge::version).fold(0, u32::max)).await?;
+        self.require(merges.iter().map(Merge::version).fold(0, u32::max))?;
         Ok(merges)
     }
 }
@@ -97,7 +105,8 @@ impl Backup for Service {
         let began = replica.stamp();
         replica.read_barrier().await.map_err(|_| leaderless())?;
         let (out, responses) = mpsc::channel(PIECES_AHEAD);
-        let (raft, shards) = (Arc::clone(&self.raft), Arc::clone(&self.shards));
+        let raft = Arc::clone(&self.raft);
+        let shards = Arc::clone(&self.shards);
         let export = Export { raft: Arc::clone(&raft), shards, replica, requests, out: out.clone() };
         let event = AuditEvent::of_operator(address, "backup read", &format!("shard {shard}"));
         tokio::spawn(async move {
@@ -119,9 +128,6 @@ impl Backup for Service {
 
     async fn enable(&self, request: Request<wire::EnableRequest>) -> Reply<wire::EnableResponse> {
         self.check_cluster(&request.get_ref().cluster)?;
-        self.require(versions::BACKUPS).await?;
-        // The backup to restore may have default policies.
-        let _ = self.shards.complete_upgrade(Need::Preferred(versions::QUEUES)).await;
         Ok(Response::new(wire::EnableResponse {}))
     }
 
@@ -139,23 +145,24 @@ impl Backup for Service {
     async fn load(&self, request: Request<wire::LoadRequest>) -> Reply<wire::LoadResponse> {
         let wire::LoadRequest { cluster, loads } = request.into_inner();
         self.check_cluster(&cluster)?;
-        self.require(versions::BACKUPS).await.map_err(|status| Status::unavailable(status.message()))?;
         if loads.iter().any(|load| load.len() > LOAD_BYTES_MAX) {
             return Err(invalid(format!(
                 "an entry or a member and the name of its key take more than {LOAD_BYTES_MAX} bytes"
             )));
         }
         let loads: Vec<Load> = loads.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
-        self.require(loads.iter().map(version_of).fold(0, u32::max)).await?;
+        self.require(loads.iter().map(version_of).fold(0, u32::max))?;
         let outcomes = self.propose(loads.into_iter().map(Command::Load)).await?;
         Ok(Response::new(wire::LoadResponse { held: outcomes.iter().map(held).collect::<Result<_, _>>()? }))
     }
 
     async fn prepare_merge(&self, request: Request<wire::MergeRequest>) -> Reply<wire::PrepareMergeResponse> {
-        let merges = self.accept_merges(request).await?;
+        let merges = self.accept_merges(request)?;
         self.propose(merges.iter().map(|merge| Command::Delete(vec![merge.from.clone()]))).await?;
         let first_id = async |merge: Merge| {
-            let (start, end, direction) = (EntryId::MIN, EntryId::MAX, Direction::Forward);
+            let start = EntryId::MIN;
+            let end = EntryId::MAX;
+            let direction = Direction::Forward;
             let first = XRange { key: merge.to, start, end, count: Some(1), direction };
             Ok::<_, Status>(encoded(&match self
                 .shards
@@ -176,7 +183,7 @@ impl Backup for Service {
 
     async fn merge(&self, request: Request<wire::MergeRequest>) -> Reply<wire::MergeResponse> {
         let address = request.remote_addr();
-        let merges = self.accept_merges(request).await?;
+        let merges = self.accept_merges(request)?;
         let is_dry_run = merges.iter().all(|merge| merge.mode == MergeMode::DryRun);
         let event =
             AuditEvent::of_operator(address, "restore merge", if is_dry_run { "dry run" } else { "" });
@@ -240,7 +247,9 @@ pub(crate) async fn propose_in_order(
         };
         let submitted: Vec<_> = pending.iter().map(|(command, _)| submit(command)).collect();
         let responses = try_join_all(submitted).await.map_err(Status::unavailable)?;
-        pending.into_iter().zip(responses).for_each(|((_, outcome), response)| *outcome = response);
+        for ((_, outcome), response) in pending.into_iter().zip(responses) {
+            *outcome = response;
+        }
         if !outcomes.contains(&REFUSED) {
             return Ok(outcomes);
         }

@@ -36,7 +36,9 @@ const NOW: UnixMillis = UnixMillis::new(100);
 
 fn apply(machine: &mut Machine, commands: impl IntoIterator<Item = Command>) -> Vec<Outcome> {
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
-    commands.into_iter().for_each(|command| part.push(&command));
+    for command in commands {
+        part.push(&command);
+    }
     let mut applied = machine.apply(&Batch { stamp: NOW.into(), parts: vec![part.finish()] });
     check(machine, &NoBlobs).expect("the invariants hold");
     let Some(PartOutcome::Applied(outcomes)) = applied.parts.pop() else { panic!("not applied") };

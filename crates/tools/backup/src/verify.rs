@@ -14,7 +14,8 @@ use crate::report::{
 
 pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     let chain = Chain::open(paths)?;
-    let (latest, missing) = (chain.latest(), chain.missing());
+    let latest = chain.latest();
+    let missing = chain.missing();
     let catalog = latest.catalog()?;
     let policies = chain.check(catalog.streams().filter(|_| missing.is_none()))?;
     let (values, streams) = catalog.streams().partition(|listed| listed.is_value());
@@ -25,7 +26,8 @@ pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     }
     for file in chain.files() {
         let kind = if file.summary.earlier.is_empty() { "full" } else { "incremental" };
-        let (moment, size) = (human::utc(file.summary.moment.get()), human::bytes(file.bytes()));
+        let moment = human::utc(file.summary.moment.get());
+        let size = human::bytes(file.bytes());
         say!("{}: {kind} backup {:016x} of {moment} UTC, {size}", file.name, file.id());
     }
     warn_of_missing(&latest.summary.missing_shards);

@@ -49,11 +49,9 @@ impl<W: Write> Writer<W> {
         let mut bytes = 0;
         // The keys in the catalog would otherwise keep the whole message in memory.
         for mut listed in decode_listing(&piece.listing.to_vec().into()).map_err(io::Error::other)? {
-            listed
-                .spans
-                .iter_mut()
-                .filter(|span| span.piece == PieceLocation::ENCLOSED)
-                .for_each(|span| span.piece = place);
+            for span in listed.spans.iter_mut().filter(|span| span.piece == PieceLocation::ENCLOSED) {
+                span.piece = place;
+            }
             bytes += listed.bytes();
             self.catalog.add(listed);
         }
@@ -68,7 +66,8 @@ impl<W: Write> Writer<W> {
             topology: source.topology.encode(),
             missing_shards: source.missing_shards.clone(),
         };
-        let (summary_offset, mut compressor) = (self.offset, Compressor::new()?);
+        let summary_offset = self.offset;
+        let mut compressor = Compressor::new()?;
         self.write(Kind::Summary, &compressor.compress(&encoded(&summary))?)?;
         for listing in listings(self.catalog.streams()) {
             self.write(Kind::Listing, &compressor.compress(&listing)?)?;

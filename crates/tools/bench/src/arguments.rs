@@ -58,6 +58,12 @@ pub struct BenchArguments {
     /// Entries in each stream before it is measured.
     #[arg(long)]
     fill: Option<u64>,
+    /// Options of XGROUP SETPOLICY for the group of `workers`, as in "ACKWAIT 30s ORDERFIELD f".
+    #[arg(long, value_name = "OPTIONS")]
+    pub policy: Option<String>,
+    /// Fill streams with JSON whose member `key` has this many different values, for ORDERFIELD f or ORDERPATH f.key.
+    #[arg(long, value_name = "COUNT")]
+    order_keys: Option<std::num::NonZeroU64>,
     /// Groups of each stream that no consumer reads from.
     #[arg(long, default_value_t = 0)]
     pub groups: u64,
@@ -104,9 +110,23 @@ impl BenchArguments {
         "x".repeat(self.payload_bytes())
     }
 
+    /// The value of the entry with this number when a stream is filled.
+    pub fn filled_value(&self, number: u64) -> String {
+        match self.order_keys {
+            Some(keys) => format!(r#"{{"padding":"{}","key":{}}}"#, self.value(), number % keys),
+            None => self.value(),
+        }
+    }
+
     /// The name of a stream. Numbers past the last stream wrap around.
     pub fn key(&self, number: usize) -> String {
-        format!("{}{}", self.workload.defaults().prefix, number % self.streams())
+        let prefix = self.workload.defaults().prefix;
+        let number = number % self.streams();
+        match self.order_keys {
+            // A stream keeps its entries from one run to the next, so each number of keys has its own.
+            Some(keys) => format!("{prefix}{keys}-keys:{number}"),
+            None => format!("{prefix}{number}"),
+        }
     }
 
     /// The time between the starts of a connection's pipelines with `--rate`. None if each pipeline waits for
@@ -128,13 +148,11 @@ pub enum Protocol {
     Resp,
     /// NATS with JetStream.
     JetStream,
-    /// AMQP 0-9-1 with quorum queues.
-    RabbitMq,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// Its name in the report.
+    /// The target's name in the report.
     pub name: String,
     pub protocol: Protocol,
     /// host:port of each of its nodes. Connections are spread over them.
@@ -170,7 +188,6 @@ impl FromStr for Target {
         let (place, option) = place.split_once('?').unwrap_or((place, ""));
         let (protocol, addresses) = match place.split_once("://") {
             Some(("nats", addresses)) => (Protocol::JetStream, addresses),
-            Some(("amqp", addresses)) => (Protocol::RabbitMq, addresses),
             Some(("redis", addresses)) => (Protocol::Resp, addresses.trim_end_matches('/')),
             _ => (Protocol::Resp, place),
         };
@@ -241,7 +258,6 @@ mod tests {
         assert_eq!((target.addresses, target.wait_replicas), (vec!["h:1".to_owned()], 2));
         let target: Target = "a=nats://h:1?replicas=3".parse().expect("a target");
         assert_eq!((target.protocol, target.replicas, target.address(7)), (Protocol::JetStream, 3, "h:1"));
-        assert_eq!("a=amqp://h:1".parse::<Target>().expect("a target").protocol, Protocol::RabbitMq);
         for bad in ["h:1", "a=h", "a=h:1?wait=", "a=h:1?wait=x", "a=h:1?replicas=3", "a=nats://h:1?wait=1"] {
             assert!(bad.parse::<Target>().is_err(), "{bad}");
         }

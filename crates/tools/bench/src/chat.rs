@@ -22,7 +22,9 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
     for number in 0..shape.connections {
         readers.push((Connection::open(target.address(number)).await?, placement.key(number, 0).to_owned()));
     }
-    let (epoch, window, mut tasks) = (Instant::now(), Window::begin(arguments), JoinSet::new());
+    let epoch = Instant::now();
+    let window = Window::begin(arguments);
+    let mut tasks = JoinSet::new();
     for (connection, key) in readers {
         tasks.spawn(read(connection, key, epoch, window));
     }
@@ -40,7 +42,8 @@ async fn write(
     epoch: Instant,
     window: Window,
 ) -> Result<Part> {
-    let (mut part, mut due) = (Part::default(), Instant::now());
+    let mut part = Part::default();
+    let mut due = Instant::now();
     while !window.is_over() {
         tokio::time::sleep_until(due.into()).await;
         writer.pipeline = 1 + due.elapsed().div_duration_f64(INTERVAL) as usize;
@@ -51,10 +54,12 @@ async fn write(
 }
 
 async fn read(mut connection: Connection, key: String, epoch: Instant, window: Window) -> Result<Part> {
-    let (mut part, mut last) = (Part::default(), "$".to_owned());
+    let mut part = Part::default();
+    let mut last = "$".to_owned();
     while !window.is_over() {
         let reply = connection.call(&["XREAD", "BLOCK", "200", "STREAMS", &key, &last]).await?;
-        let (entries, now) = (entries(&reply), Instant::now());
+        let entries = entries(&reply);
+        let now = Instant::now();
         let Some([id, ..]) = entries.last() else { continue };
         str::from_utf8(id)?.clone_into(&mut last);
         for [_, _, value] in entries.into_iter().filter(|_| window.contains(now, now)) {

@@ -65,7 +65,8 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
     let interval = Duration::from_secs_f64(shape.pipeline as f64 / rate);
     let schedule = Schedule { epoch: window.start - arguments.warm_up(), interval, window };
     let undelivered = Arc::new(AtomicU64::new((schedule.times().count() * shape.pipeline) as u64));
-    let (mut tasks, mut writers) = (JoinSet::new(), Vec::new());
+    let mut tasks = JoinSet::new();
+    let mut writers = Vec::new();
     for (number, (for_writer, for_consumer)) in pairs.into_iter().enumerate() {
         let key = placement.key(number, 0).to_owned();
         let writer = Writer::new(&key, target, shape, arguments);
@@ -78,7 +79,8 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
     let all =
         tokio::time::timeout_at((window.end + DRAIN_TIMEOUT).into(), Measurement::of_all(window, tasks));
     all.await.with_context(|| {
-        let (count, seconds) = (undelivered.load(Ordering::Relaxed), DRAIN_TIMEOUT.as_secs());
+        let count = undelivered.load(Ordering::Relaxed);
+        let seconds = DRAIN_TIMEOUT.as_secs();
         format!("{count} entries were not delivered {seconds} s after the last was due; try a lower --rate")
     })?
 }
@@ -102,7 +104,8 @@ async fn consume(
     schedule: Schedule,
     undelivered: Arc<AtomicU64>,
 ) -> Result<Part> {
-    let (mut part, consumer) = (Part::default(), number.to_string());
+    let mut part = Part::default();
+    let consumer = number.to_string();
     let read = ["XREADGROUP", "GROUP", GROUP, &consumer, "NOACK", "BLOCK", "1000", "STREAMS", &key, ">"];
     while undelivered.load(Ordering::Relaxed) > 0 {
         let reply = connection.call(&read).await?;

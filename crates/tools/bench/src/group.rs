@@ -48,9 +48,11 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
     for number in 0..shape.connections {
         let key = placement.key(number, 0).to_owned();
         let writer = Writer::new(&key, target, shape, arguments);
-        let (address, writer_shared) = (target.address(number).to_owned(), Arc::clone(&shared));
+        let address = target.address(number).to_owned();
+        let writer_shared = Arc::clone(&shared);
         tasks.spawn(async move { write(&writer, &address, &writer_shared).await });
-        let (target, shared) = (target.clone(), Arc::clone(&shared));
+        let target = target.clone();
+        let shared = Arc::clone(&shared);
         tasks.spawn(async move { work(number, &key, &target, &shared).await });
     }
     Measurement::of_all(shared.window, tasks).await
@@ -75,7 +77,8 @@ async fn write(writer: &Writer, address: &str, shared: &Shared) -> Result<Part> 
 async fn work(number: usize, key: &str, target: &Target, shared: &Shared) -> Result<Part> {
     let mut connection = Connection::open(target.address(number)).await?;
     let mut part = Part::default();
-    let (consumer, wait) = (number.to_string(), target.wait());
+    let consumer = number.to_string();
+    let wait = target.wait();
     let read =
         ["XREADGROUP", "GROUP", GROUP, &consumer, "COUNT", COUNT, "BLOCK", BLOCK_MS, "STREAMS", key, ">"];
     while !shared.window.is_over() {

@@ -1,5 +1,5 @@
-//! One load generator for Rivermark and comparable systems: servers that speak RESP and, if built with their features,
-//! NATS JetStream and RabbitMQ. Start reading at [`run()`].
+//! One load generator for Rivermark and comparable systems: servers that speak RESP and, if built with its feature,
+//! NATS JetStream. Start reading at [`run()`].
 //!
 //! Measurements are interleaved (each round measures every target once) and compared as ratios of medians,
 //! because the machine's speed drifts. Nothing here asserts a time.
@@ -18,8 +18,6 @@ mod many_streams;
 mod measurement;
 mod placement;
 mod prepare;
-#[cfg(feature = "rabbitmq")]
-mod rabbitmq;
 mod range;
 mod replay;
 mod reply;

@@ -1,4 +1,4 @@
-//! Measures clients that each choose among many streams at random: an activity log, feeds, and streams that expire.
+//! Measures clients that repeat the same commands, each time on a random stream: an activity log, feeds, and pipelines.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -38,10 +38,25 @@ impl Operation {
     pub fn expiring(arguments: &BenchArguments) -> Self {
         Self { steps: vec![vec![add(arguments), format!("EXPIRE {KEY} {EXPIRE_SECONDS}")]], is_write: true }
     }
+
+    pub fn mixed(arguments: &BenchArguments) -> Self {
+        Self { steps: vec![vec![trimming_add(arguments), format!("XLEN {KEY}")]], is_write: true }
+    }
+
+    pub fn transaction(arguments: &BenchArguments) -> Self {
+        Self {
+            steps: vec![vec!["MULTI".to_owned(), trimming_add(arguments), "EXEC".to_owned()]],
+            is_write: true,
+        }
+    }
 }
 
 fn add(arguments: &BenchArguments) -> String {
     format!("XADD {KEY} * f {}", arguments.value())
+}
+
+fn trimming_add(arguments: &BenchArguments) -> String {
+    format!("XADD {KEY} MAXLEN ~ {} * f {}", arguments.maxlen(), arguments.value())
 }
 
 fn encode_for(key: &str, command: &str) -> Vec<u8> {
@@ -58,15 +73,19 @@ pub async fn measure(
     fill(target, arguments, arguments.fill()).await?;
     let wait = if operation.is_write { target.wait() } else { Vec::new() };
     let shared = Arc::new((Placement::of(target, arguments).await?, operation, wait));
-    let (window, mut clients) = (Window::begin(arguments), JoinSet::new());
+    let window = Window::begin(arguments);
+    let mut clients = JoinSet::new();
     for number in 0..shape.connections {
-        let (mut connection, shared) = (Connection::open(target.address(number)).await?, Arc::clone(&shared));
+        let mut connection = Connection::open(target.address(number)).await?;
+        let shared = Arc::clone(&shared);
         clients.spawn(async move {
-            let ((placement, operation, wait), mut part) = (&*shared, Part::default());
+            let (placement, operation, wait) = &*shared;
+            let mut part = Part::default();
             while !window.is_over() {
                 let random = |_| placement.key(number, rand::random::<u32>() as usize);
                 let keys: Vec<&str> = (0..shape.pipeline).map(random).collect();
-                let (sent_at, mut errors) = (Instant::now(), 0);
+                let sent_at = Instant::now();
+                let mut errors = 0;
                 for step in &operation.steps {
                     let commands = keys.iter().flat_map(|key| step.iter().map(|it| encode_for(key, it)));
                     let commands: Vec<_> = commands.collect();

@@ -77,7 +77,9 @@ impl Measurement {
             let part = part??;
             total.operations += part.operations;
             total.errors += part.errors;
-            part.latencies_us.into_iter().try_for_each(|latency| total.latency_us.record(latency))?;
+            for latency in part.latencies_us {
+                total.latency_us.record(latency)?;
+            }
         }
         Ok(total)
     }

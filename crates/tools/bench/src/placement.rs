@@ -38,7 +38,9 @@ impl Placement {
                 .push(key.clone());
         }
         // A node that leads none of the streams gets all of them, and forwards.
-        led.iter_mut().filter(|streams| streams.is_empty()).for_each(|streams| streams.clone_from(&all));
+        for streams in led.iter_mut().filter(|streams| streams.is_empty()) {
+            streams.clone_from(&all);
+        }
         Ok(Self { connections_per_stream: led.len(), streams: led })
     }
 

@@ -20,28 +20,31 @@ const DELIVERY: u64 = 10_000;
 /// Fills every stream up to `entries`, and creates its idle groups.
 pub async fn fill(target: &Target, arguments: &BenchArguments, entries: u64) -> Result<()> {
     let mut connection = Connection::open(target.address(0)).await?;
-    let (keys, value): (Vec<_>, _) =
-        ((0..arguments.streams()).map(|stream| arguments.key(stream)).collect(), arguments.value());
+    let keys: Vec<_> = (0..arguments.streams()).map(|stream| arguments.key(stream)).collect();
     for keys in keys.chunks(PIPELINE).filter(|_| entries > 0) {
         connection.send(&keys.iter().flat_map(|key| encode(&["XLEN", key])).collect::<Vec<_>>()).await?;
         let mut missing = Vec::new();
         for key in keys {
             let length = number(&connection.reply().await?).context("XLEN did not return a number")?;
-            let add = encode(&["XADD", key, "*", "f", &value]);
-            missing.push(std::iter::repeat_n(add, entries.saturating_sub(length) as usize));
+            missing.push(
+                (length..entries)
+                    .map(|number| encode(&["XADD", key, "*", "f", &arguments.filled_value(number)])),
+            );
         }
         let errors = send_all(&mut connection, missing.into_iter().flatten()).await?;
         ensure!(errors == 0, "the server refused {errors} XADDs while the streams were filled");
     }
     let create = |key, group| encode(&["XGROUP", "CREATE", key, &format!("idle-{group}"), "$", "MKSTREAM"]);
     let groups = keys.iter().flat_map(|key| (0..arguments.groups).map(move |group| create(key, group)));
-    // They may exist from an earlier round.
+    // The groups may exist from an earlier round.
     send_all(&mut connection, groups).await.map(drop)
 }
 
 /// Returns how many of the replies were errors.
 async fn send_all(connection: &mut Connection, commands: impl Iterator<Item = Vec<u8>>) -> Result<u64> {
-    let (mut pipeline, mut count, mut errors) = (Vec::new(), 0, 0);
+    let mut pipeline = Vec::new();
+    let mut count = 0;
+    let mut errors = 0;
     for command in commands {
         pipeline.extend(command);
         count += 1;
@@ -69,11 +72,21 @@ pub async fn make_group(target: &Target, arguments: &BenchArguments, backlog: Ba
         connection.send(&encode(&["XGROUP", "DESTROY", &key, GROUP])).await?;
         connection.skip(1).await?;
         connection.call(&["XGROUP", "CREATE", &key, GROUP, "0", "MKSTREAM"]).await?;
+        if let Some(policy) = &arguments.policy {
+            let set: Vec<&str> =
+                ["XGROUP", "SETPOLICY", &key, GROUP].into_iter().chain(policy.split_whitespace()).collect();
+            connection.call(&set).await?;
+        }
         let mut taken = 0;
         while taken < pending {
             let count = DELIVERY.min(pending - taken).to_string();
             let read = ["XREADGROUP", "GROUP", GROUP, "absent", "COUNT", &count, "STREAMS", &key, ">"];
-            taken += entries(&connection.call(&read).await?).len() as u64;
+            let delivered = entries(&connection.call(&read).await?).len() as u64;
+            ensure!(
+                delivered > 0,
+                "the policy lets only {taken} entries be pending; lower --pending or change --policy"
+            );
+            taken += delivered;
         }
         if backlog == Backlog::Skipped {
             connection.call(&["XGROUP", "SETID", &key, GROUP, "$"]).await?;

@@ -18,7 +18,8 @@ const COUNT: &str = "1000";
 pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> Result<Measurement> {
     fill(target, arguments, arguments.fill()).await?;
     let placement = Placement::of(target, arguments).await?;
-    let (window, mut readers) = (Window::begin(arguments), JoinSet::new());
+    let window = Window::begin(arguments);
+    let mut readers = JoinSet::new();
     for number in 0..shape.connections {
         let connection = Connection::open(target.address(number)).await?;
         readers.spawn(read(connection, placement.key(number, 0).to_owned(), window));
@@ -27,7 +28,8 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
 }
 
 async fn read(mut connection: Connection, key: String, window: Window) -> Result<Part> {
-    let (mut part, mut start) = (Part::default(), "-".to_owned());
+    let mut part = Part::default();
+    let mut start = "-".to_owned();
     while !window.is_over() {
         let sent_at = Instant::now();
         let reply = connection.call(&["XRANGE", &key, &start, "+", "COUNT", COUNT]).await?;

@@ -2,9 +2,11 @@
 
 /// The strings in a whole reply, in their order, whichever arrays contain them.
 pub fn strings(reply: &[u8]) -> Vec<&[u8]> {
-    let (mut found, mut rest) = (Vec::new(), reply);
+    let mut found = Vec::new();
+    let mut rest = reply;
     while let Some(line_end) = rest.iter().position(|byte| *byte == b'\r') {
-        let (line, after) = (&rest[..line_end], &rest[line_end + 2..]);
+        let line = &rest[..line_end];
+        let after = &rest[line_end + 2..];
         let length = line.strip_prefix(b"$").and_then(digits).filter(|length| length + 2 <= after.len());
         rest = match length {
             Some(length) => {

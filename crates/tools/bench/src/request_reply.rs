@@ -26,11 +26,13 @@ struct Side {
 pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> Result<Measurement> {
     let mut pairs = Vec::new();
     for pair in 0..shape.connections {
-        let (requests, replies) = (format!("bench:requests:{pair}"), format!("bench:replies:{pair}"));
+        let requests = format!("bench:requests:{pair}");
+        let replies = format!("bench:replies:{pair}");
         let client = Side::open(target, 2 * pair, arguments, &replies, &requests).await?;
         pairs.push((client, Side::open(target, 2 * pair + 1, arguments, &requests, &replies).await?));
     }
-    let (window, mut tasks) = (Window::begin(arguments), JoinSet::new());
+    let window = Window::begin(arguments);
+    let mut tasks = JoinSet::new();
     for (client, server) in pairs {
         tasks.spawn(client.request(window));
         tasks.spawn(server.reply(window));

@@ -1,5 +1,7 @@
 //! Measures in rounds: each round measures every target once, so that drift affects them all alike.
 
+use std::pin::Pin;
+
 use anyhow::{Context, Result};
 use rivermark_output::say_err;
 
@@ -11,7 +13,12 @@ use crate::workers::Finish;
 use crate::workload::Workload;
 use crate::{chat, delivery, group, many_streams, range, replay, request_reply, workers, write};
 
-pub async fn run(arguments: &BenchArguments) -> Result<()> {
+pub fn run(arguments: &BenchArguments) -> Pin<Box<dyn Future<Output = Result<()>> + '_>> {
+    // An async function is compiled in the crate that polls it, and the command line is not optimised.
+    Box::pin(measure_all(arguments))
+}
+
+async fn measure_all(arguments: &BenchArguments) -> Result<()> {
     let is_paced = matches!(
         arguments.workload,
         Workload::Write | Workload::Large | Workload::Range | Workload::Delivery
@@ -49,11 +56,6 @@ async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> R
         (Protocol::JetStream, _) => anyhow::bail!(
             "JetStream can be measured with writes only, and only if this program was built with the feature `jetstream`"
         ),
-        #[cfg(feature = "rabbitmq")]
-        (Protocol::RabbitMq, Workload::Write) => crate::rabbitmq::measure(target, shape, arguments).await,
-        (Protocol::RabbitMq, _) => anyhow::bail!(
-            "RabbitMQ can be measured with writes only, and only by `cargo xtask bench --against rabbitmq`"
-        ),
     }
 }
 
@@ -67,6 +69,9 @@ async fn measure_resp(target: &Target, shape: Shape, arguments: &BenchArguments)
         Workload::Activity => on_many_streams(Operation::activity(arguments)).await,
         Workload::Feed => on_many_streams(Operation::feed()).await,
         Workload::Expiring => on_many_streams(Operation::expiring(arguments)).await,
+        Workload::Mixed => on_many_streams(Operation::mixed(arguments)).await,
+        Workload::Transactions => on_many_streams(Operation::transaction(arguments)).await,
+        Workload::AckAndRead => workers::measure(target, shape, arguments, Finish::WithNextRead).await,
         Workload::Workers => workers::measure(target, shape, arguments, Finish::Acknowledge).await,
         Workload::Stages => workers::measure(target, shape, arguments, Finish::PassOn).await,
         Workload::RequestReply => request_reply::measure(target, shape, arguments).await,

@@ -22,6 +22,8 @@ pub enum Finish {
     Acknowledge,
     /// In a transaction with an XADD to another stream.
     PassOn,
+    /// With an XACK in the same pipeline as the blocking read of the next job.
+    WithNextRead,
 }
 
 struct Worker {
@@ -42,7 +44,8 @@ pub async fn measure(
 ) -> Result<Measurement> {
     make_group(target, arguments, Backlog::Delivered).await?;
     let placement = Placement::of(target, arguments).await?;
-    let (window, mut workers) = (Window::begin(arguments), JoinSet::new());
+    let window = Window::begin(arguments);
+    let mut workers = JoinSet::new();
     for number in 0..shape.connections {
         let worker = Worker {
             connection: Connection::open(target.address(number)).await?,
@@ -52,7 +55,10 @@ pub async fn measure(
             maxlen: arguments.maxlen().to_string(),
             wait: target.wait(),
         };
-        workers.spawn(worker.run(window));
+        match finish {
+            Finish::Acknowledge | Finish::PassOn => workers.spawn(worker.run(window)),
+            Finish::WithNextRead => workers.spawn(worker.run_pipelined(window)),
+        };
     }
     Measurement::of_all(window, workers).await
 }
@@ -68,8 +74,8 @@ impl Worker {
                 self.connection.call(&["XGROUP", "SETID", &self.key, GROUP, "0"]).await?;
             }
             for [id, _, value] in jobs {
-                let (commands, sent_at) =
-                    (self.commands(str::from_utf8(id)?, str::from_utf8(value)?), Instant::now());
+                let commands = self.commands(str::from_utf8(id)?, str::from_utf8(value)?);
+                let sent_at = Instant::now();
                 let errors = self.connection.write(commands.concat(), commands.len(), &self.wait).await?;
                 part.count(window, 1, errors, sent_at);
             }
@@ -77,10 +83,44 @@ impl Worker {
         Ok(part)
     }
 
+    async fn run_pipelined(mut self, window: Window) -> Result<Part> {
+        let read = encode(&[
+            "XREADGROUP",
+            "GROUP",
+            GROUP,
+            &self.name,
+            "COUNT",
+            "1",
+            "BLOCK",
+            "10",
+            "STREAMS",
+            &self.key,
+            ">",
+        ]);
+        let mut part = Part::default();
+        let mut acks: Vec<Vec<u8>> = Vec::new();
+        while !window.is_over() {
+            let sent_at = Instant::now();
+            self.connection.send(&[&acks.concat()[..], &read, &self.wait].concat()).await?;
+            let errors = self.connection.skip(acks.len()).await?;
+            let reply = self.connection.reply().await?;
+            self.connection.skip(usize::from(!self.wait.is_empty())).await?;
+            part.count(window, acks.len() as u64, errors, sent_at);
+            acks = match entries(&reply).first() {
+                Some([id, _, value]) => self.commands(str::from_utf8(id)?, str::from_utf8(value)?),
+                None => {
+                    self.connection.call(&["XGROUP", "SETID", &self.key, GROUP, "0"]).await?;
+                    Vec::new()
+                }
+            };
+        }
+        Ok(part)
+    }
+
     fn commands(&self, id: &str, value: &str) -> Vec<Vec<u8>> {
         let ack = encode(&["XACK", &self.key, GROUP, id]);
         match self.finish {
-            Finish::Acknowledge => vec![ack],
+            Finish::Acknowledge | Finish::WithNextRead => vec![ack],
             Finish::PassOn => {
                 let results = format!("bench:results:{}", rand::random_range(0..RESULT_STREAMS));
                 let add = encode(&["XADD", &results, "MAXLEN", "~", &self.maxlen, "*", "f", value]);

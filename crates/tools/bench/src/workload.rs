@@ -30,10 +30,16 @@ pub enum Workload {
     Replay,
     /// XADD of 64 kB.
     Large,
+    /// Pipelines of pairs of XADD and XLEN, on one stream.
+    Mixed,
+    /// Pipelines of transactions of one XADD each, on one stream.
+    Transactions,
+    /// Workers that send each XACK together with a blocking XREADGROUP COUNT 1.
+    AckAndRead,
 }
 
 pub struct Defaults {
-    /// Of the names of its streams. Workloads whose streams must have a certain length do not share them.
+    /// The prefix of the names of its streams. Workloads whose streams must have a certain length do not share them.
     pub prefix: &'static str,
     pub shapes: &'static [(usize, usize)],
     pub streams: usize,
@@ -63,7 +69,10 @@ impl Workload {
             Self::Activity => Defaults { maxlen: 1000, ..own("bench:activity:", &[(50, 1)], 100_000) },
             Self::Feed => Defaults { fill: 10, ..own("bench:feed:", &[(50, 1)], 100_000) },
             Self::Expiring => own("bench:expiring:", &[(4, 50)], 5000),
-            Self::Workers | Self::Stages => Defaults { fill: 200_000, ..own("bench:jobs:", &[(16, 1)], 1) },
+            Self::Mixed | Self::Transactions => own("bench:pipelines:", &[(4, 50)], 1),
+            Self::Workers | Self::Stages | Self::AckAndRead => {
+                Defaults { fill: 200_000, ..own("bench:jobs:", &[(16, 1)], 1) }
+            }
             Self::RequestReply => own("bench:requests:", &[(1, 1)], 1),
             Self::Chat => Defaults { maxlen: 1000, ..own("bench:chat:", &[(500, 1)], 5) },
             Self::Replay => Defaults { fill: 500_000, ..own("bench:replay:", &[(2, 1)], 1) },
@@ -89,6 +98,9 @@ impl Workload {
             Self::Activity => "XADDs, each with its XTRIM; latency of both together",
             Self::Feed => "XREVRANGE COUNT 20; latency from sending a pipeline to its last reply",
             Self::Expiring => "pairs of XADD and EXPIRE; latency from sending a pipeline to its last reply",
+            Self::Mixed => "pairs of XADD and XLEN; latency from sending a pipeline to its last reply",
+            Self::Transactions => "transactions; latency from sending a pipeline to its last reply",
+            Self::AckAndRead => "jobs read and acked; latency of an XACK with the next read",
             Self::Workers => "jobs read and acked; latency of an XACK",
             Self::Stages => "jobs read and passed on; latency of a transaction",
             Self::RequestReply => {

@@ -49,7 +49,9 @@ impl Load {
     ) -> Self {
         let wait = target.wait();
         let replies = commands + usize::from(!wait.is_empty());
-        requests.iter_mut().for_each(|request| request.extend(&wait));
+        for request in &mut requests {
+            request.extend(&wait);
+        }
         Self { requests, operations: commands as u64 * operations_per_command, replies }
     }
 }
@@ -63,7 +65,8 @@ fn pipelines(
     arguments: &BenchArguments,
 ) -> Vec<Vec<u8>> {
     const PIPELINES_MAX: usize = 64;
-    let (value, maxlen) = (arguments.value(), arguments.maxlen().to_string());
+    let value = arguments.value();
+    let maxlen = arguments.maxlen().to_string();
     let at_once = shape.connections * shape.pipeline;
     let pipeline = |number: usize| {
         let keys = (0..shape.pipeline).map(|position| placement.key(connection, number * at_once + position));

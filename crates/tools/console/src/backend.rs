@@ -19,6 +19,7 @@ use rivermark_inspect::{
     CommandReply, Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series,
     SeriesRequest, StreamColumn, StreamRow, Text, UserRow,
 };
+use rivermark_wire::peer::NodeStatus;
 use serde::{Deserialize, Serialize};
 
 #[async_trait]
@@ -156,11 +157,13 @@ pub struct Cluster {
     pub since: u64,
     /// What is wrong, and what to do about it. Unreachable nodes and missing leaders are left to the fields below.
     pub findings: Vec<(String, String)>,
-    /// The same for what is not wrong, but could be better.
+    /// What is not wrong but could be better, and what to do about it.
     pub hints: Vec<(String, String)>,
     /// The goal that the cluster is carrying out: what it is and how much is left, then what blocks it and its migrations.
     pub goal: Option<(String, Vec<String>)>,
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<NodeStatus>,
+    /// When each node last responded to this one.
+    pub seen_at: BTreeMap<u64, u64>,
     pub shards: Vec<Shard>,
     /// Newest first.
     pub events: Vec<Event>,
@@ -179,35 +182,6 @@ impl Cluster {
     pub(crate) fn active_shards(&self) -> impl Iterator<Item = &Shard> {
         self.shards.iter().filter(|shard| shard.inactive.is_none())
     }
-}
-
-#[derive(Clone, Debug, Default)]
-pub struct Node {
-    pub id: u64,
-    pub is_up: bool,
-    pub is_draining: bool,
-    /// When it last responded to this node.
-    pub seen_at: Option<u64>,
-    pub resp_address: String,
-    pub version: String,
-    pub clients: u64,
-    /// The memory for entries, the cache's hit ratio, the disk, and when it is full. Earlier releases report none.
-    pub storage: Option<[String; 4]>,
-    pub is_disk_short: bool,
-    pub is_memory_short: bool,
-    /// These are `None` for a node that does not respond, or runs an earlier release.
-    pub cpu_millicores: Option<Gauge>,
-    pub memory_bytes: Option<Gauge>,
-    pub disk_bytes: Option<Gauge>,
-    /// What `maxmemory` limits.
-    pub stored_bytes: Option<Gauge>,
-}
-
-/// How much of a resource is in use.
-#[derive(Clone, Copy, Debug)]
-pub struct Gauge {
-    pub used: u64,
-    pub limit: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -12,7 +12,7 @@ use rivermark_inspect::{EntriesRequest, ErrorBody, Failure, ListRequest, Paramet
 
 use crate::backend::{Backend, User};
 use crate::changes::dialog::Dialog;
-use crate::visit::Visit;
+use crate::context::RequestContext;
 use crate::{commands, policies};
 
 /// How many groups the report of a stream's policy has.
@@ -39,13 +39,16 @@ pub async fn answer(
                     .into_response()
             }
             "preview" => {
-                let (user, now) = (&*user?, backend.now());
-                let visit = Visit { backend, user, query, now, is_read_only: false, is_unlocked: false };
-                Json(Dialog::prepare(&visit, &Parameters::default()).await?.into_preview()?).into_response()
+                let user = &*user?;
+                let now = backend.now();
+                let context =
+                    RequestContext { backend, user, query, now, is_read_only: false, is_unlocked: false };
+                Json(Dialog::prepare(&context, &Parameters::default()).await?.into_preview()?).into_response()
             }
             "default-policies" => Json(user?.default_policies()?).into_response(),
             "dead-letters" => {
-                let (user, request) = (user?, DeadLettersRequest::parse(query)?);
+                let user = user?;
+                let request = DeadLettersRequest::parse(query)?;
                 let report = user.policy(request.source.clone(), 0).await?;
                 Json(policies::letters(&*user, &report, request).await?).into_response()
             }

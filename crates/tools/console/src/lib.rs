@@ -7,6 +7,7 @@ pub mod backend;
 
 mod changes;
 mod commands;
+mod context;
 mod gate;
 mod html;
 mod json;
@@ -16,7 +17,7 @@ mod policies;
 mod routes;
 mod ticket;
 mod views;
-mod visit;
 
 pub use json::refuse;
 pub use routes::Console;
+pub use views::resources::describe_storage;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rivermark_inspect::policy::{
-    DeadLetters, DeadLettersRequest, LETTERS_MAX, LetterAction, PolicyChange, PolicyChangeResult,
+    DEAD_LETTERS_MAX, DeadLetterAction, DeadLetters, DeadLettersRequest, PolicyChange, PolicyChangeResult,
     PolicyReport, PolicyTarget, Removal, RemovalRequest, TrialRequest, TrialWarning,
 };
 use rivermark_inspect::{Failure, Id, Text};
@@ -18,7 +18,8 @@ pub async fn letters(
 ) -> Result<DeadLetters, Failure> {
     let (streams, streams_left_out) = permitted(user, "xrange", report)?;
     let origins = report.groups.first().map(|row| row.origins.clone()).unwrap_or_default();
-    let (request, mut pages) = (DeadLettersRequest { origins, ..request }, Vec::new());
+    let request = DeadLettersRequest { origins, ..request };
+    let mut pages = Vec::new();
     for stream in streams {
         pages.push(match user.dead_letters(stream.clone(), request.clone()).await {
             // The first dead letter creates the stream.
@@ -35,8 +36,8 @@ fn permitted(
     command: &str,
     report: &PolicyReport,
 ) -> Result<(Vec<Text>, Vec<Text>), Failure> {
-    let (streams, may) =
-        (report.dead_letter_streams()?, |stream: &Text| user.may(command, report.db, &stream.0));
+    let streams = report.dead_letter_streams()?;
+    let may = |stream: &Text| user.may(command, report.db, &stream.0);
     match streams.last().filter(|current| !may(current)) {
         Some(current) => Err(Failure::may_not_run_on(command, current)),
         None => Ok(streams.into_iter().partition(may)),
@@ -46,7 +47,7 @@ fn permitted(
 /// Restricts a request to some ids. A node of an earlier release searches from the first one.
 pub fn only(ids: &[Id], request: DeadLettersRequest) -> DeadLettersRequest {
     let ids: Vec<Id> = ids.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
-    DeadLettersRequest { from: ids.first().copied(), limit: LETTERS_MAX, ids, ..request }
+    DeadLettersRequest { from: ids.first().copied(), limit: DEAD_LETTERS_MAX, ids, ..request }
 }
 
 /// Ids that are no dead letters of the group are left alone, because XDEL would delete any entry.
@@ -54,12 +55,12 @@ async fn of_chosen(
     user: &dyn User,
     report: &PolicyReport,
     target: &PolicyTarget,
-    action: LetterAction,
+    action: DeadLetterAction,
     ids: &[Id],
 ) -> Result<Vec<Vec<Text>>, Failure> {
     let request = DeadLettersRequest { fields_max: Some(0), ..DeadLettersRequest::of(target.clone()) };
     let found = letters(user, report, only(ids, request)).await?.letters;
-    let command = if action == LetterAction::Redrive { "xgroup|redrive" } else { "xdel" };
+    let command = if action == DeadLetterAction::Redrive { "xgroup|redrive" } else { "xdel" };
     match found.iter().find(|letter| !user.may(command, report.db, &letter.stream.0)) {
         Some(letter) => Err(Failure::may_not_run_on(command, &letter.stream)),
         None => Ok(action.commands(target, &found)),
@@ -97,7 +98,9 @@ pub async fn commands(user: &dyn User, change: &PolicyChange) -> Result<Vec<Vec<
         }
         _ => change.commands(current.as_ref())?,
     };
-    commands.iter().try_for_each(|command| user.check(db(change), command))?;
+    for command in &commands {
+        user.check(db(change), command)?;
+    }
     // A redrive deletes dead letters, from a stream that the command does not name.
     if let (PolicyChange::Redrive { .. }, Some(report)) = (change, &current)
         && let (mut streams, forbidden) = permitted(user, "xgroup|redrive", report)?
@@ -109,13 +112,14 @@ pub async fn commands(user: &dyn User, change: &PolicyChange) -> Result<Vec<Vec<
 }
 
 pub async fn apply(user: &dyn User, change: &PolicyChange) -> Result<PolicyChangeResult, Failure> {
-    let (commands, mut count) = (commands(user, change).await?, 0);
+    let commands = commands(user, change).await?;
+    let mut count = 0;
     for command in &commands {
         count += user.run(db(change), command).await?.count();
     }
     let (redriven, discarded) = match change {
         PolicyChange::RemoveDefault { pattern } if count == 0 => return Err(no_default(pattern)),
-        PolicyChange::Chosen { action: LetterAction::Discard, .. } => (None, Some(count)),
+        PolicyChange::Chosen { action: DeadLetterAction::Discard, .. } => (None, Some(count)),
         PolicyChange::Chosen { .. } | PolicyChange::Redrive { .. } => (Some(count), None),
         _ => (None, None),
     };

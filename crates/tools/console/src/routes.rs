@@ -12,6 +12,7 @@ use rivermark_output::human;
 
 use crate::backend::{Backend, Policy, Remote, User};
 use crate::changes::dialog::Dialog;
+use crate::context::RequestContext;
 use crate::gate::{Gate, Principal};
 use crate::html::{Banner, Page, Span, Tone, sentence, spans};
 use crate::json;
@@ -19,10 +20,9 @@ use crate::login::{self, link_with_next};
 use crate::origin::Origin;
 use crate::ticket::{Signer, Ticket};
 use crate::views::{
-    channels, clients, cluster, defaults, delayed, entry, frame, group, keys, letters, lists, logs, policy,
-    search, stream,
+    channels, clients, cluster, dead_letters, defaults, delayed, entry, frame, group, keys, lists, logs,
+    policy, search, stream,
 };
-use crate::visit::Visit;
 
 const FORM_BYTES_MAX: usize = 4_000_000;
 /// Limits the memory that a request without a login can use.
@@ -67,7 +67,8 @@ impl Console {
     }
 
     async fn route(&self, remote: Remote, head: &Parts, body: Body) -> Response {
-        let (gate, path) = (&self.0, head.uri.path().trim_start_matches('/'));
+        let gate = &self.0;
+        let path = head.uri.path().trim_start_matches('/');
         let origin = Origin::of(remote, &head.headers, |host| gate.backend.advertises(host));
         let query = Parameters::parse(head.uri.query().unwrap_or_default().as_bytes());
         if let Some(route) = path.strip_prefix("v1/").filter(|_| head.method == Method::POST) {
@@ -130,31 +131,31 @@ impl BrowserRequest<'_> {
     async fn get(&self) -> Result<Response, Failure> {
         let next = login::next(&self.query);
         let page = match self.path {
-            "" => cluster::page(&*self.gate.backend, self.visit()).await,
-            "streams" => lists::streams(&self.visit()?).await?,
-            "groups" => lists::groups(&self.visit()?).await?,
-            "stream" if self.query.word("at").is_some() => entry::page(&self.visit()?).await?,
-            "stream" => match stream::page(&self.visit()?).await {
+            "" => cluster::page(&*self.gate.backend, self.context()).await,
+            "streams" => lists::streams(&self.context()?).await?,
+            "groups" => lists::groups(&self.context()?).await?,
+            "stream" if self.query.word("at").is_some() => entry::page(&self.context()?).await?,
+            "stream" => match stream::page(&self.context()?).await {
                 Err(missing @ Failure::Missing(_)) => {
-                    keys::value(&self.visit()?).await.map_err(|_| missing)?
+                    keys::value(&self.context()?).await.map_err(|_| missing)?
                 }
                 page => page?,
             },
-            "delayed" => delayed::page(&self.visit()?).await?,
-            "keys" => keys::list(&self.visit()?).await?,
-            "key" => keys::value(&self.visit()?).await?,
-            "channels" => channels::page(&self.visit()?).await?,
-            "group" => group::page(&self.visit()?).await?,
-            "failed" => group::failed(&self.visit()?).await?,
-            "search" => search::page(&self.visit()?).await?,
-            "clients" => clients::page(&self.visit()?).await?,
-            "slow" => logs::slow(&self.visit()?).await?,
-            "policy" => policy::page(&self.visit()?).await?,
-            "letters" => letters::page(&self.visit()?).await?,
-            "policies" => defaults::page(&self.visit()?)?,
-            "users" => logs::users(&self.visit()?).await?,
+            "delayed" => delayed::page(&self.context()?).await?,
+            "keys" => keys::list(&self.context()?).await?,
+            "key" => keys::value(&self.context()?).await?,
+            "channels" => channels::page(&self.context()?).await?,
+            "group" => group::page(&self.context()?).await?,
+            "failed" => group::failed(&self.context()?).await?,
+            "search" => search::page(&self.context()?).await?,
+            "clients" => clients::page(&self.context()?).await?,
+            "slow" => logs::slow(&self.context()?).await?,
+            "policy" => policy::page(&self.context()?).await?,
+            "letters" => dead_letters::page(&self.context()?).await?,
+            "policies" => defaults::page(&self.context()?)?,
+            "users" => logs::users(&self.context()?).await?,
             "value" => {
-                let (file, value) = entry::download(&self.visit()?).await?;
+                let (file, value) = entry::download(&self.context()?).await?;
                 let disposition = format!("attachment; filename=\"{file}\"");
                 let headers =
                     [(CONTENT_TYPE, "application/octet-stream"), (CONTENT_DISPOSITION, &disposition)];
@@ -166,8 +167,9 @@ impl BrowserRequest<'_> {
             }
             "unlock" => login::unlock_page(self.origin, &next, self.visit_for_change()?.user, &self.token()),
             "change" => {
-                let (visit, form) = (self.visit_for_change()?, Parameters::default());
-                let dialog = Dialog::prepare(&visit, &form).await?;
+                let context = self.visit_for_change()?;
+                let form = Parameters::default();
+                let dialog = Dialog::prepare(&context, &form).await?;
                 if !self.is_unlocked() {
                     return Ok(Redirect::to(&link_with_next("unlock", &self.here())).into_response());
                 }
@@ -180,7 +182,8 @@ impl BrowserRequest<'_> {
 
     async fn post(&self, body: Body) -> Result<Response, Failure> {
         let form = self.read_form(body).await?;
-        let (next, password) = (login::next(&self.query), form.text("password").unwrap_or_default());
+        let next = login::next(&self.query);
+        let password = form.text("password").unwrap_or_default();
         let redirect = Redirect::to(&next).into_response();
         match self.path {
             "login" => Ok(
@@ -200,8 +203,8 @@ impl BrowserRequest<'_> {
                         .show_failure(login::unlock_page(self.origin, &next, user, &self.token()), &failure),
                 })
             }
-            "lock" => Ok(self.with_ticket(redirect, self.visit()?.user, self.ticket().map(Ticket::locked))),
-            "logout" => Ok(self.with_ticket(redirect, self.visit()?.user, None)),
+            "lock" => Ok(self.with_ticket(redirect, self.context()?.user, self.ticket().map(Ticket::locked))),
+            "logout" => Ok(self.with_ticket(redirect, self.context()?.user, None)),
             _ => self.change(&form).await,
         }
     }
@@ -225,8 +228,8 @@ impl BrowserRequest<'_> {
 
     /// A change that fails shows its form again, with everything that was typed.
     async fn change(&self, form: &Parameters) -> Result<Response, Failure> {
-        let visit = self.visit_for_change()?;
-        let dialog = Dialog::prepare(&visit, form).await?;
+        let context = self.visit_for_change()?;
+        let dialog = Dialog::prepare(&context, form).await?;
         if !self.is_unlocked() {
             let message = "nothing was changed, because changes are locked. To keep what you typed, allow them in another tab";
             let actions = spans![Span::link("Allow changes", link_with_next("unlock", &self.here()))];
@@ -235,14 +238,14 @@ impl BrowserRequest<'_> {
                 &Failure::Forbidden(message.to_owned()),
             ));
         }
-        Ok(match dialog.submit(&visit).await {
+        Ok(match dialog.submit(&context).await {
             Ok(done) => self.show(done.unwrap_or_else(|| dialog.page(&self.token()))),
             Err(failure) => self.show_failure(dialog.page(&self.token()), &failure),
         })
     }
 
-    fn visit(&self) -> Result<Visit<'_>, Failure> {
-        Ok(Visit {
+    fn context(&self) -> Result<RequestContext<'_>, Failure> {
+        Ok(RequestContext {
             backend: &*self.gate.backend,
             user: &*self.principal.as_ref().map_err(Failure::clone)?.user,
             query: &self.query,
@@ -252,9 +255,9 @@ impl BrowserRequest<'_> {
         })
     }
 
-    fn visit_for_change(&self) -> Result<Visit<'_>, Failure> {
+    fn visit_for_change(&self) -> Result<RequestContext<'_>, Failure> {
         self.gate.check_writable()?;
-        self.visit()
+        self.context()
     }
 
     fn ticket(&self) -> Option<Ticket> {
@@ -281,7 +284,8 @@ impl BrowserRequest<'_> {
     }
 
     fn with_ticket(&self, response: Response, user: &dyn User, ticket: Option<Ticket>) -> Response {
-        let (ticket, fingerprint) = (ticket.map(|ticket| ticket.used(self.now)), user.fingerprint());
+        let ticket = ticket.map(|ticket| ticket.used(self.now));
+        let fingerprint = user.fingerprint();
         let cookie = self
             .gate
             .signer

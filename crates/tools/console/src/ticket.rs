@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn a_ticket_ends_when_it_is_idle_or_old() {
-        let (signer, ticket) = (Signer::new(b"key"), Ticket::new(Text::of("ann"), 0));
+        let signer = Signer::new(b"key");
+        let ticket = Ticket::new(Text::of("ann"), 0);
         let idle = signer.sign_ticket(&ticket, b"revision 1");
         assert!(opens(&signer, &idle, IDLE_MS_MAX - 1) && !opens(&signer, &idle, IDLE_MS_MAX));
         let busy = signer.sign_ticket(&Ticket { used_at: AGE_MS_MAX - 1, ..ticket }, b"revision 1");
@@ -120,7 +121,8 @@ mod tests {
 
     #[test]
     fn a_ticket_needs_its_key_its_user_and_every_byte() {
-        let (signer, ticket) = (Signer::new(b"key"), Ticket::new(Text::of("ann"), 5));
+        let signer = Signer::new(b"key");
+        let ticket = Ticket::new(Text::of("ann"), 5);
         let cookie = signer.sign_ticket(&ticket, b"revision 1");
         assert!(opens(&Signer::new(b"key"), &cookie, 5));
         assert!(!opens(&Signer::new(b"other"), &cookie, 5));
@@ -137,7 +139,8 @@ mod tests {
 
     #[test]
     fn a_token_belongs_to_one_login() {
-        let (signer, ticket) = (Signer::new(b"key"), Ticket::new(Text::of("ann"), 5));
+        let signer = Signer::new(b"key");
+        let ticket = Ticket::new(Text::of("ann"), 5);
         let token = signer.token(&ticket);
         assert!(signer.accepts_token(&ticket.unlocked(9), &token));
         assert!(!signer.accepts_token(&Ticket::new(Text::of("ann"), 6), &token));

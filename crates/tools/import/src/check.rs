@@ -111,7 +111,8 @@ fn random_id(oldest: EntryId, newest: EntryId) -> EntryId {
 
 /// The first difference that is visible without reading entries, consumers or pending entries.
 fn difference(source: &Stream, target: &Stream) -> Option<String> {
-    let (wanted, present) = (&source.summary, &target.summary);
+    let wanted = &source.summary;
+    let present = &target.summary;
     let both = |what: &str, source, target| {
         Some(format!("{what} is {source} at the source and {target} at the target"))
     };

@@ -15,7 +15,8 @@ pub(crate) struct Databases(BTreeMap<u32, u32>);
 
 impl Databases {
     pub fn choose(source: DatabaseSelection<'_>, target: DatabaseSelection<'_>) -> anyhow::Result<Self> {
-        let (mut from, mut to) = (numbers(source)?, numbers(target)?);
+        let mut from = numbers(source)?;
+        let mut to = numbers(target)?;
         let is_contradictory = target.1.is_some_and(|named| to.iter().any(|to| i64::from(*to) != named));
         ensure!(!is_contradictory, "--to and --to-db specify different databases: remove one of them");
         // Many URLs end in /0 by convention, so it does not count as a selection.

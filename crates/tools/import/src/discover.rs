@@ -1,5 +1,7 @@
 //! Finds the selected keys, in every database and on every node of a cluster.
 
+pub(crate) mod missing_commands;
+
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
@@ -31,7 +33,8 @@ pub(crate) async fn inventory(job: &Job<'_>) -> anyhow::Result<Inventory> {
 }
 
 async fn take_inventory(job: &Job<'_>, live: &Live) -> Result<Inventory> {
-    let (mut found, mut node_dbs) = (Inventory::default(), live.node_dbs().await?);
+    let mut found = Inventory::default();
+    let mut node_dbs = live.node_dbs().await?;
     found.other_databases = node_dbs
         .extract_if(.., |node_db| !job.databases.selects(node_db.1))
         .map(|node_db| node_db.1)
@@ -80,13 +83,17 @@ pub(crate) async fn values(job: &Job<'_>) -> Result<BTreeSet<Key>> {
     let mut node_dbs = live.node_dbs().await?;
     node_dbs.retain(|node_db| job.databases.selects(node_db.1));
     let mut keys = scan_keys(job, &live.server, &node_dbs, None).await?;
-    streams(job).await?.iter().for_each(|stream| _ = keys.remove(stream));
+    for stream in &streams(job).await? {
+        keys.remove(stream);
+    }
     Ok(keys)
 }
 
 pub(crate) async fn values_of_target(job: &Job<'_>) -> Result<BTreeSet<Key>> {
     let mut keys = keys_of_target(job, None).await?;
-    streams_of_target(job).await?.iter().for_each(|stream| _ = keys.remove(stream));
+    for stream in &streams_of_target(job).await? {
+        keys.remove(stream);
+    }
     Ok(keys)
 }
 

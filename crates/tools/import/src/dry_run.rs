@@ -46,7 +46,8 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     }
     let has_switched = report.left_alone.values().any(Conflict::shows_switch);
     let (found, value_bytes) = values::check::forecast(job, &inventory.values, has_switched).await?;
-    (report.values, bytes) = (found, bytes + value_bytes);
+    report.values = found;
+    bytes += value_bytes;
     queues::report_defaults(job, &mut report).await?;
     report.print_lists();
     if let Some(error) = &job.target_error {
@@ -60,7 +61,8 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
 
 async fn forecast(job: &Job<'_>, key: &Key) -> Result<Option<Forecast>> {
     let Some(source) = job.source_stream(key).await? else { return Ok(None) };
-    let (mut found, mut bytes) = (Findings::of(&source), 0);
+    let mut found = Findings::of(&source);
+    let mut bytes = 0;
     let mut orphans = pending_counts(job, key, &source).await?;
     let mut pages = Pages::new(job, key, &source, EntryId::MIN..=source.summary.last_id);
     while let Some((mut page, _permit)) = pages.read().await? {

@@ -1,5 +1,7 @@
 //! Where a server is and how to log in: URLs, passwords and certificates. No message contains a password.
 
+mod url_options;
+
 use std::fmt;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -9,8 +11,10 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ConnectionAddr, IntoConnectionInfo, RedisConnectionInfo};
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use self::url_options::UrlOptions;
 use crate::arguments::ImportArguments;
 use crate::fault::{Fault, Result, first_error};
+use crate::progress::note;
 use crate::tls::{Tls, TlsOptions, is_certificate_refusal};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +31,8 @@ pub(crate) struct Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (host, port) = (self.host.escape_debug(), self.port);
+        let host = self.host.escape_debug();
+        let port = self.port;
         if self.host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
     }
 }
@@ -56,7 +61,8 @@ pub(crate) struct Endpoint {
 impl Endpoint {
     pub fn source(arguments: &ImportArguments) -> anyhow::Result<Self> {
         let ImportArguments { source, cacert, cert, key, server_name, insecure, .. } = arguments;
-        let (authority, identity) = (cacert.as_ref(), cert.as_ref().zip(key.as_ref()));
+        let authority = cacert.as_ref();
+        let identity = cert.as_ref().zip(key.as_ref());
         let tls =
             TlsOptions { authority, identity, server_name: server_name.as_ref(), is_insecure: *insecure };
         Self::parse(SOURCE, source, &tls)
@@ -64,7 +70,8 @@ impl Endpoint {
 
     pub fn target(arguments: &ImportArguments) -> anyhow::Result<Self> {
         let ImportArguments { to, to_cacert, to_cert, to_key, to_server_name, to_insecure, .. } = arguments;
-        let (authority, identity) = (to_cacert.as_ref(), to_cert.as_ref().zip(to_key.as_ref()));
+        let authority = to_cacert.as_ref();
+        let identity = to_cert.as_ref().zip(to_key.as_ref());
         let server_name = to_server_name.as_ref();
         let to = to.as_deref().unwrap_or("127.0.0.1:6379");
         Self::parse(TARGET, to, &TlsOptions { authority, identity, server_name, is_insecure: *to_insecure })
@@ -80,32 +87,60 @@ impl Endpoint {
             )
         };
         let scheme = if text.contains("://") { "" } else { "redis://" };
-        let url = redis::parse_redis_url(&format!("{scheme}{}", text.trim())).ok_or_else(invalid)?;
+        let mut url = redis::parse_redis_url(&format!("{scheme}{}", text.trim())).ok_or_else(invalid)?;
+        let parameters: Vec<_> = url.query_pairs().into_owned().collect();
+        url.set_query(None);
         let names_database = !url.path().trim_matches('/').is_empty();
+        // The `#` may be part of a password.
+        ensure!(url.fragment().is_none_or(|fragment| fragment == "insecure"), invalid());
         let info = url.into_connection_info().map_err(|_| invalid())?;
-        let (host, port, tls) = match info.addr().clone() {
-            ConnectionAddr::Tcp(host, port) => {
-                let (is_plain, side) = (*options == TlsOptions::default(), side.name);
-                ensure!(is_plain, "TLS options require a TLS URL: start the {side} address with rediss://");
-                (host, port, None)
-            }
+        let (host, port, uses_tls) = match info.addr().clone() {
+            ConnectionAddr::Tcp(host, port) => (host, port, None),
             ConnectionAddr::TcpTls { insecure: true, .. } if !options.is_insecure => {
                 bail!("to skip certificate verification, add {}insecure", side.flag_prefix)
             }
-            ConnectionAddr::TcpTls { host, port, .. } => {
-                let tls = Tls::new(&host, options)?;
-                (host, port, Some(tls))
-            }
+            ConnectionAddr::TcpTls { host, port, .. } => (host, port, Some(true)),
             _ => return Err(invalid()),
         };
+        // A connection string of .NET would pass for a host name, and be printed with its password.
+        ensure!(
+            host.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-:".contains(letter)),
+            invalid()
+        );
+
         let login = info.redis_settings();
+        let mut given = UrlOptions {
+            database: names_database.then(|| login.db()),
+            user: login.username().map(str::to_owned),
+            password: login.password().map(str::to_owned),
+            uses_tls,
+            ignored: Vec::new(),
+        };
+        for (name, value) in parameters {
+            given
+                .add(&name, &value)
+                .with_context(|| format!("cannot use the address of the {}", side.name))?;
+        }
+        if !given.ignored.is_empty() {
+            note(&format!(
+                "Warning: these parameters of the {} have no effect: {}.",
+                side.name,
+                given.ignored.join(", ")
+            ));
+        }
+        let tls = if given.uses_tls == Some(true) { Some(Tls::new(&host, options)?) } else { None };
+        ensure!(
+            tls.is_some() || *options == TlsOptions::default(),
+            "TLS options require a TLS URL: start the {} address with rediss://",
+            side.name
+        );
         Ok(Self {
             side,
             address: Address { host, port },
-            database: names_database.then(|| login.db()),
+            database: given.database,
             // Redis 5 has no users, and takes only a password.
-            user: login.username().filter(|user| *user != "default").map(str::to_owned),
-            password: login.password().map(str::to_owned),
+            user: given.user.filter(|user| user != "default"),
+            password: given.password,
             tls,
         })
     }
@@ -186,7 +221,8 @@ impl Endpoint {
     }
 
     fn dial_fault(&self, node: &Address, error: &io::Error) -> Fault {
-        let (fault, flag) = (self.unreachable(node, error), self.side.flag_prefix);
+        let fault = self.unreachable(node, error);
+        let flag = self.side.flag_prefix;
         if !is_certificate_refusal(error) {
             return fault;
         }
@@ -234,6 +270,31 @@ mod tests {
         for text in ["http://u:hunter2@old", "redis://u:hunter2@old/x", "rediss://:hunter2@old#insecure"] {
             let error = Endpoint::parse(SOURCE, text, &TlsOptions::default()).err().unwrap();
             assert!(!format!("{error:#}").contains("hunter2"), "{error:#}");
+        }
+    }
+
+    #[test]
+    fn a_parameter_is_understood_or_refused_and_no_error_has_the_password() {
+        let insecure = TlsOptions { is_insecure: true, ..TlsOptions::default() };
+        let url = "redis://old?db=3&ssl=True&username=ann&password=a%26b&socket_timeout=5";
+        let Endpoint { database, user, password, tls, .. } =
+            Endpoint::parse(SOURCE, url, &insecure).expect("valid");
+        assert_eq!(
+            (database, user.as_deref(), password.as_deref(), tls.is_some()),
+            (Some(3), Some("ann"), Some("a&b"), true)
+        );
+        for refused in [
+            "redis://old/2?db=3",
+            "rediss://old?ssl=false",
+            "redis://old?db=sesame",
+            "redis://old?ssl_cert_reqs=none",
+            "redis://old?auth[]=sesame",
+            "old,password=sesame,abortConnect=False",
+            "redis://ann:12?sesame@old",
+            "redis://ann:12#sesame@old",
+        ] {
+            let error = Endpoint::parse(SOURCE, refused, &TlsOptions::default()).err().expect(refused);
+            assert!(!format!("{error:#}").contains("sesame"), "{error:#}");
         }
     }
 }

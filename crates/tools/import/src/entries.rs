@@ -19,6 +19,7 @@ use crate::paging::{FEW_ENTRIES, Order, Page, PageRequest, Span};
 use crate::plan::IDS_PER_COMMAND;
 use crate::queues::suspension::{Upgrade, suspend};
 use crate::read;
+use crate::transactions::count_within;
 
 /// Pages start small, because the sizes of the entries are not known yet.
 const FIRST_PAGE_ENTRIES: u64 = 100;
@@ -102,7 +103,9 @@ impl<'a> Pages<'a> {
     /// Compares the next entries of both sides.
     pub async fn compare(&mut self, order: Order) -> Result<Option<Mismatch>> {
         let Some(request) = self.next_request(order) else { return Ok(None) };
-        let (job, key, source_request) = (self.job, self.key, self.for_source(&request).await?);
+        let job = self.job;
+        let key = self.key;
+        let source_request = self.for_source(&request).await?;
         let _permit = job.reserve_entry_bytes(2 * request.count * self.entry_bytes).await;
         let (source, target) = try_join!(
             job.source.page(key, &source_request),
@@ -122,7 +125,8 @@ pub(crate) fn total_bytes(entries: &[Entry]) -> usize {
 
 /// Splits a span into the part that all pages cover, and the rest.
 fn split(span: &Span, order: Order, pages: &[&Page]) -> (Span, Option<Span>) {
-    let (start, end) = (*span.start(), *span.end());
+    let start = *span.start();
+    let end = *span.end();
     let reached = pages
         .iter()
         .filter(|page| !page.is_last)
@@ -169,7 +173,8 @@ pub(crate) async fn append(
     copied: Option<EntryId>,
     on_too_large: impl Fn(),
 ) -> Result<Summary> {
-    let (Writer { job, key, .. }, mut added) = (writer, Summary::default());
+    let Writer { job, key, .. } = writer;
+    let mut added = Summary::default();
     let first = copied.unwrap_or(EntryId::MIN).successor();
     let Some((first, newest)) = first.zip(source.summary.newest) else { return Ok(added) };
     let mut pages = Pages::new(job, key, source, first..=newest);
@@ -197,12 +202,8 @@ pub(crate) async fn append(
 /// Splits a page into transactions. A large entry gets a transaction of its own.
 fn batches(mut page: &[Entry], key_bytes: usize) -> impl Iterator<Item = &[Entry]> {
     std::iter::from_fn(move || {
-        let mut bytes = 0;
-        let fitting = page.iter().take_while(|entry| {
-            bytes += key_bytes + entry.bytes();
-            bytes <= BATCH_BYTES_TARGET
-        });
-        page.split_off(..fitting.count().max(1))
+        let sizes = page.iter().map(|entry| key_bytes + entry.bytes());
+        page.split_off(..count_within(sizes, BATCH_BYTES_TARGET).max(1))
     })
 }
 
@@ -275,7 +276,8 @@ mod tests {
             // Each side lacks an entry (0) or has one of two values.
             let rows: Vec<[usize; 2]> =
                 (0..30).map(|_| [(); 2].map(|()| random.random_range(0..3))).collect();
-            let (mut rest, mut found) = (Some(EntryId::MIN..=EntryId::MAX), Vec::new());
+            let mut rest = Some(EntryId::MIN..=EntryId::MAX);
+            let mut found = Vec::new();
             while let Some(span) = rest {
                 let order = if random.random() { Order::OldestFirst } else { Order::NewestFirst };
                 let [source, target] = [0, 1].map(|side| {

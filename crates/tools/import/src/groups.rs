@@ -64,7 +64,8 @@ impl Groups<'_> {
     pub async fn copy(&self, writer: &Writer<'_>, all: bool) -> Result<u64> {
         let Self { job, key, .. } = self;
         let copy = async |name: &Name, source: GroupDetails, target: GroupDetails| {
-            let (wanted, present) = (&self.source.groups[name], self.target.groups.get(name));
+            let wanted = &self.source.groups[name];
+            let present = self.target.groups.get(name);
             let policy = queues::policy_command(job, key, self.source, name);
             let commands =
                 plan::group(key, name, (wanted, &source), (present, &target), policy, job.target.ahead_ms());

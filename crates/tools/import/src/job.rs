@@ -257,7 +257,9 @@ impl<'a> Job<'a> {
             note(&format!("Retrying: {fault}"));
             *outage = Outage { since: Some(Instant::now()), work_done };
         }
-        self.source.live().inspect(|live| live.reconnect());
+        if let Some(live) = &self.source.live() {
+            live.reconnect();
+        }
         self.target.reconnect(self.target.address().clone());
         tokio::time::sleep(RETRY_PAUSE).await;
         Ok(())

@@ -57,6 +57,7 @@ fn perform(arguments: &ImportArguments) -> anyhow::Result<Verdict> {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?.block_on(async {
         let job = Job::open(arguments).await?;
         let work = async {
+            job.with_retries(async || discover::missing_commands::warn(&job).await).await?;
             match arguments.check {
                 Some(depth) => switch::check_only(&job, depth).await,
                 None if arguments.dry_run => dry_run::run(&job).await,

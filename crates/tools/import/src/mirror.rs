@@ -104,7 +104,8 @@ impl<'a> Mirror<'a> {
 
     /// Returns whether the stream has changed at the source since the last pass.
     pub async fn update(&self, key: &Key, pass: Pass) -> Result<bool> {
-        let (job, owned) = (self.job, self.owned.borrow().get(key).copied());
+        let job = self.job;
+        let owned = self.owned.borrow().get(key).copied();
         let writer = Writer { job, key, epoch: job.source.epoch() };
         let Some(source) = job.source_stream(key).await? else {
             return Box::pin(self.remove(&writer, owned)).await;
@@ -151,7 +152,9 @@ impl<'a> Mirror<'a> {
             writer.verify().await?;
         }
         self.left_alone.borrow_mut().remove(key);
-        let (written, epoch, deadline) = (source.summary.last_id, writer.epoch, source.deadline);
+        let written = source.summary.last_id;
+        let epoch = writer.epoch;
+        let deadline = source.deadline;
         self.update_owned(key, |owned| {
             *owned = OwnedStream { written, fingerprints: None, epoch, deadline, ..*owned }
         });
@@ -272,7 +275,9 @@ impl<'a> Mirror<'a> {
         target: Option<Stream>,
         pass: Pass,
     ) -> Result<Stream> {
-        let (job, key, wanted) = (self.job, writer.key, &source.summary);
+        let job = self.job;
+        let key = writer.key;
+        let wanted = &source.summary;
         let copied = target.as_ref().map(|target| target.summary.last_id);
         let trim = target.as_ref().and_then(|target| plan::trim(key, wanted, &target.summary));
         let target = if trim.is_none() && wanted.newest <= copied {
@@ -315,7 +320,8 @@ impl<'a> Mirror<'a> {
 
     /// Creates a stream that has no entry to copy. If it does have one, the copy has just expired.
     async fn create_empty(&self, writer: &Writer<'_>, source: &Stream) -> Result<Stream> {
-        let (key, all) = (writer.key, self.job.arguments.since..=source.summary.last_id);
+        let key = writer.key;
+        let all = self.job.arguments.since..=source.summary.last_id;
         let oldest = self.job.source.end_entry(key, all, Order::OldestFirst).await?;
         if oldest.iter().any(|entry| !entry.may_be_too_large()) {
             return Err(concurrent_change(key));

@@ -132,7 +132,7 @@ pub(crate) struct Summary {
     /// How long idempotent ids are remembered, and how many. Since Redis 8.6.
     pub idempotence: Option<(u64, u64)>,
     pub groups: BTreeMap<Name, Group>,
-    /// They take more requests, so the target's are read only where they matter.
+    /// Policies take more requests, so the target's are read only where they matter.
     pub policies: Policies,
 }
 
@@ -141,7 +141,9 @@ impl Summary {
     pub fn append(&mut self, entries: &[Entry]) {
         let Some((first, last)) = entries.first().zip(entries.last()) else { return };
         self.length += entries.len() as u64;
-        (self.oldest, self.newest, self.last_id) = (self.oldest.or(Some(first.id)), Some(last.id), last.id);
+        self.oldest = self.oldest.or(Some(first.id));
+        self.newest = Some(last.id);
+        self.last_id = last.id;
         self.counters = Some(Counters { added: self.length, max_deleted: EntryId::MIN });
     }
 
@@ -228,7 +230,8 @@ impl Pending {
     /// Reads a row of XPENDING that was requested at `now`.
     pub fn parse(reply: Value, now: ApproxTime) -> Result<(EntryId, Self)> {
         let [entry_id, owner, idle, deliveries] = tuple(reply)?;
-        let (owner, idle) = (Name(bytes(owner)?), integer(idle)?);
+        let owner = Name(bytes(owner)?);
+        let idle = integer(idle)?;
         let is_released = idle < 0 && owner.0.is_empty();
         let delivered = (!is_released).then(|| now.plus(-idle.max(0)));
         Ok((id(entry_id)?, Self { owner, delivered, deliveries: count(deliveries)? }))

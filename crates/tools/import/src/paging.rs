@@ -57,7 +57,8 @@ pub(crate) struct PageRequest {
 
 impl PageRequest {
     fn command_and_ids(&self) -> (&'static str, [String; 2]) {
-        let (start, end) = (self.span.start().to_string(), self.span.end().to_string());
+        let start = self.span.start().to_string();
+        let end = self.span.end().to_string();
         match self.order {
             Order::OldestFirst => ("XRANGE", [start, end]),
             Order::NewestFirst => ("XREVRANGE", [end, start]),

@@ -60,7 +60,8 @@ pub(crate) fn conflict(source: &Summary, target: &Summary) -> Option<Conflict> {
 
 /// Creates a stream without entries, which no single command does.
 pub(crate) fn create_empty(key: &Key) -> Vec<Cmd> {
-    let (mut create, mut destroy) = (key.command("XGROUP CREATE"), key.command("XGROUP DESTROY"));
+    let mut create = key.command("XGROUP CREATE");
+    let mut destroy = key.command("XGROUP DESTROY");
     create.arg("rivermark-import").arg("$").arg("MKSTREAM");
     destroy.arg("rivermark-import");
     vec![create, destroy]
@@ -111,7 +112,8 @@ pub(crate) fn set_id(key: &Key, source: &Summary, target: &Summary, is_forced: b
 /// Copies the counters, the settings and the deadline, and removes groups that the source has removed.
 /// `ahead_ms` is how far the target's clock is ahead of this machine's.
 pub(crate) fn properties(key: &Key, source: &Stream, target: &Stream, ahead_ms: i64) -> Vec<Cmd> {
-    let (wanted, present) = (&source.summary, &target.summary);
+    let wanted = &source.summary;
+    let present = &target.summary;
     let mut list = CommandList { key, commands: Vec::new() };
     if !counters_agree(wanted, present) {
         list.commands.push(set_id(key, wanted, present, false));
@@ -273,7 +275,9 @@ mod tests {
     #[test]
     fn the_policy_precedes_an_entry_that_may_be_queued() {
         let mut source = group_details(&[(5, "", None)]);
-        source.pending.values_mut().for_each(|pending| pending.deliveries = 0);
+        for pending in source.pending.values_mut() {
+            pending.deliveries = 0;
+        }
         assert_eq!(
             planned((&at(5), &source), (Some(&at(5)), &GroupDetails::default())),
             ["POLICY", "XNACK s g FAIL IDS 1 5-0 RETRYCOUNT 0 FORCE"]

@@ -98,7 +98,8 @@ impl Progress {
     }
 
     pub fn count_entries(&self, entries: usize, bytes: usize) {
-        let (entries, bytes) = (entries as u64, bytes as u64);
+        let entries = entries as u64;
+        let bytes = bytes as u64;
         self.done.update(|done| Counts {
             entries: done.entries + entries,
             bytes: done.bytes + bytes,
@@ -133,7 +134,8 @@ fn statistics(task: &Task, done: Counts, elapsed: Duration) -> String {
     if task.total.entries == 0 || done.entries == 0 {
         return format!(": {streams}");
     }
-    let (entries, seconds) = (task.resumed + done.entries, elapsed.as_secs_f64());
+    let entries = task.resumed + done.entries;
+    let seconds = elapsed.as_secs_f64();
     let left = task.total.entries.saturating_sub(entries) as f64 * seconds / done.entries as f64;
     format!(
         " {}%: {streams}, {}, {}/s, {} left",

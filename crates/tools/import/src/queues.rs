@@ -26,7 +26,8 @@ pub(crate) async fn copy(
     before: &Summary,
     is_thorough: bool,
 ) -> Result<()> {
-    let (Writer { job, key, .. }, wanted) = (writer, &source.policies);
+    let Writer { job, key, .. } = writer;
+    let wanted = &source.policies;
     if wanted.are_known && suspension::is_suspended(job, key) {
         let present = read::policies(&job.target, key, source).await?;
         copy_policies(writer, source, &present).await?;
@@ -53,7 +54,9 @@ pub(crate) fn policy_command(job: &Job<'_>, key: &Key, source: &Summary, group: 
 }
 
 async fn copy_policies(writer: &Writer<'_>, source: &Summary, present: &Policies) -> Result<()> {
-    let (Writer { job, key, .. }, wanted, now_ms) = (writer, &source.policies, local_ms());
+    let Writer { job, key, .. } = writer;
+    let wanted = &source.policies;
+    let now_ms = local_ms();
     let surplus = surplus(job, key, wanted, present).await?.unwrap_or_default();
     for (owner, _) in surplus.iter().filter(|(owner, _)| present.by_owner[*owner].waiting > 0) {
         if let Some((name, group)) = owner.as_ref().and_then(|name| source.groups.get_key_value(name)) {
@@ -80,7 +83,8 @@ async fn copy_policies(writer: &Writer<'_>, source: &Summary, present: &Policies
 async fn end_waits(writer: &Writer<'_>, name: &Name, group: &Group) -> Result<()> {
     let mut pending = read::group_details(&writer.job.target, writer.key, name, group).await?.pending;
     pending.retain(|_, it| it.delivered.is_none());
-    let (unowned, none) = (GroupDetails { pending, ..GroupDetails::default() }, GroupDetails::default());
+    let unowned = GroupDetails { pending, ..GroupDetails::default() };
+    let none = GroupDetails::default();
     for command in plan::group(writer.key, name, (group, &unowned), (Some(group), &none), None, 0) {
         writer.apply(vec![command]).await?;
     }
@@ -205,7 +209,9 @@ pub(crate) async fn forecast(job: &Job<'_>, key: &Key, source: &Summary, found: 
     let wanted = &source.policies;
     if job.target_error.is_none() && !wanted.is_empty() {
         let mut all: Vec<_> = wanted.by_owner.keys().map(|owner| describe(owner.as_ref())).collect();
-        all.extend((wanted.delayed > 0).then(|| counted(wanted.delayed, "delayed entry")));
+        if wanted.delayed > 0 {
+            all.push(counted(wanted.delayed, "delayed entry"));
+        }
         found.omission = omission(job, key, source, &all, found).await?;
     }
     Ok(())

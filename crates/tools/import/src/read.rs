@@ -152,7 +152,9 @@ pub(crate) async fn group_details(
     // Under a policy, an entry that is ready has an idle time although nobody has it.
     if !group_details.consumers.contains(&Name(Vec::new())) {
         let unowned = group_details.pending.values_mut().filter(|pending| pending.owner.0.is_empty());
-        unowned.for_each(|pending| pending.delivered = None);
+        for pending in unowned {
+            pending.delivered = None;
+        }
     }
     Ok(group_details)
 }

@@ -261,7 +261,9 @@ fn unnamed(values: usize) -> Option<String> {
 
 pub(crate) fn print_values_left_alone(values: &BTreeMap<Key, Conflict>, output: fn(&str)) {
     print_left_alone(values.iter().take(VALUES_NAMED), output);
-    unnamed(values.len()).inspect(|rest| output(&format!("Left alone: {rest}.")));
+    if let Some(rest) = &unnamed(values.len()) {
+        output(&format!("Left alone: {rest}."));
+    }
 }
 
 pub(crate) fn print_left_alone<'a>(

@@ -233,7 +233,8 @@ impl Server {
         pool_index: usize,
         commands: Vec<Cmd>,
     ) -> Result<Option<Vec<Value>>> {
-        let (node_db, pool_index) = ((self.seed(), database), 1 + pool_index as u16 % WRITE_CONNECTIONS);
+        let node_db = (self.seed(), database);
+        let pool_index = 1 + pool_index as u16 % WRITE_CONNECTIONS;
         match self.exchange(&node_db, pool_index, &transaction(commands)).await?.pop() {
             Some(Value::ServerError(error)) => match Fault::of_reply(&self.describe(&node_db.0), &error) {
                 fault @ Fault::Unavailable(_) if !is_redirect(&error) => Err(fault),
@@ -248,7 +249,8 @@ impl Server {
         let slot = Slot::of(&key.name.0).get();
         let mut node_db =
             (self.moved.borrow().get(&slot).cloned().unwrap_or_else(|| self.seed()), key.database);
-        let (mut is_migrating, mut redirects) = (false, 0);
+        let mut is_migrating = false;
+        let mut redirects = 0;
         loop {
             let replies = if is_migrating {
                 let asking =
@@ -265,7 +267,9 @@ impl Server {
             else {
                 return Err(self.fault(key, &node_db.0, error));
             };
-            (node_db.0, is_migrating, redirects) = (next, error.code() == "ASK", redirects + 1);
+            node_db.0 = next;
+            is_migrating = error.code() == "ASK";
+            redirects += 1;
             if !is_migrating {
                 self.moved.borrow_mut().insert(slot, node_db.0.clone());
             }
@@ -296,7 +300,8 @@ impl Server {
         pool_index: u16,
         commands: &Pipeline,
     ) -> Result<Vec<Value>> {
-        let (node, database) = (&node_db.0, self.databases.at_target(node_db.1));
+        let node = &node_db.0;
+        let database = self.databases.at_target(node_db.1);
         let shared = Rc::clone(
             self.connections.borrow_mut().entry(((node.clone(), database), pool_index)).or_default(),
         );

@@ -1,5 +1,7 @@
 //! The phases of an import: the first copy, following, and the last pass and check before applications switch over.
 
+mod functions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, stdin};
 use std::time::{Duration, Instant};
@@ -8,6 +10,7 @@ use anyhow::ensure;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::sleep;
 
+use self::functions::Functions;
 use crate::arguments::Depth;
 use crate::job::{Job, ensure_nothing_lost};
 use crate::mirror::{Mirror, Pass};
@@ -94,6 +97,7 @@ struct Import<'a> {
     job: &'a Job<'a>,
     mirror: Mirror<'a>,
     values: Values<'a>,
+    functions: Functions,
     streams: BTreeSet<Key>,
     next_scan: Instant,
     left_behind: Vec<String>,
@@ -112,14 +116,18 @@ impl<'a> Import<'a> {
     async fn copy(job: &'a Job<'a>) -> anyhow::Result<Self> {
         let start = Instant::now();
         let inventory = discover::inventory(job).await?;
-        let (left_behind, streams, generation) =
-            (inventory.left_behind(), inventory.streams, job.source.epoch().generation);
+        let left_behind = inventory.left_behind();
+        let streams = inventory.streams;
+        let generation = job.source.epoch().generation;
         let total = announce_copy(job, &streams).await?;
-        let (mirror, announced, failed) = (Mirror::new(job), BTreeSet::new(), BTreeMap::new());
+        let mirror = Mirror::new(job);
+        let announced = BTreeSet::new();
+        let failed = BTreeMap::new();
         let mut import = Self {
             job,
             mirror,
             values: Values::new(job, BTreeSet::new()),
+            functions: Functions::default(),
             streams,
             next_scan: start,
             left_behind,
@@ -169,6 +177,7 @@ impl<'a> Import<'a> {
         let listed;
         (listed, self.next_scan) = job.with_retries(timed).await?;
         self.values.scan().await?;
+        self.functions.update(job).await?;
         // Streams that no longer exist at the source need one more visit.
         let known = self.mirror.owned().into_iter().chain(self.mirror.left_alone().into_keys());
         self.streams = listed.iter().cloned().chain(known).collect();
@@ -180,7 +189,9 @@ impl<'a> Import<'a> {
     ///
     /// If the source has started a new generation, all streams are verified in it before the import continues.
     async fn pass(&mut self, choose: impl Fn(&Key) -> Option<Pass>) -> anyhow::Result<BTreeSet<Key>> {
-        let (job, mirror, mut changed) = (self.job, &self.mirror, BTreeSet::new());
+        let job = self.job;
+        let mirror = &self.mirror;
+        let mut changed = BTreeSet::new();
         loop {
             let generation = job.source.epoch().generation;
             let choose =
@@ -199,7 +210,11 @@ impl<'a> Import<'a> {
             for (key, result) in results {
                 self.failed.remove(key);
                 match result {
-                    Ok(has_changed) => changed.extend(has_changed.then(|| key.clone())),
+                    Ok(has_changed) => {
+                        if has_changed {
+                            changed.insert(key.clone());
+                        }
+                    }
                     Err(reason) => drop(self.failed.insert(key.clone(), reason)),
                 }
             }
@@ -219,7 +234,8 @@ impl<'a> Import<'a> {
             None => "stop producers and consumers, then press Enter".to_owned(),
         };
         self.job.progress.status("Catching up");
-        let (mut is_first, mut last_change) = (true, Instant::now());
+        let mut is_first = true;
+        let mut last_change = Instant::now();
         loop {
             let start = Instant::now();
             if start >= self.next_scan {
@@ -231,7 +247,9 @@ impl<'a> Import<'a> {
                 return Ok(());
             }
             let mut left_alone = [self.mirror.left_alone(), self.values.left_alone()];
-            left_alone.iter_mut().for_each(|keys| keys.retain(|key, _| self.announced.insert(key.clone())));
+            for keys in &mut left_alone {
+                keys.retain(|key, _| self.announced.insert(key.clone()));
+            }
             print_left_alone(&left_alone[0], note);
             print_values_left_alone(&left_alone[1], note);
             self.job.progress.lag(start, &advice);
@@ -249,7 +267,8 @@ impl<'a> Import<'a> {
 
     /// Makes the last pass and checks the copy. One more pass then shows whether the source changed meanwhile.
     async fn finish(&mut self, quiet: Duration) -> anyhow::Result<FinishResult> {
-        let (job, depth) = (self.job, self.job.arguments.final_check);
+        let job = self.job;
+        let depth = self.job.arguments.final_check;
         job.progress.status("Copying the last changes");
         catch_up(job).await?;
         self.scan().await?;
@@ -266,7 +285,8 @@ impl<'a> Import<'a> {
                 return Ok(FinishResult::StillChanging(abbreviate(&changed)));
             }
         }
-        let (copied, generation) = (Instant::now(), self.generation);
+        let copied = Instant::now();
+        let generation = self.generation;
         let mut report = Report { depth, left_behind: self.left_behind.clone(), ..Report::default() };
         let checked = self.mirror.owned().into_iter().filter(|key| !self.failed.contains_key(key)).collect();
         check::streams(job, &checked, &mut report).await?;
@@ -275,7 +295,8 @@ impl<'a> Import<'a> {
         job.progress.status("Verifying that the source has not changed");
         sleep(quiet.saturating_sub(copied.elapsed())).await;
         catch_up(job).await?;
-        let (listed, differing) = (self.scan().await?, report.differing());
+        let listed = self.scan().await?;
+        let differing = report.differing();
         let changed =
             self.pass(|key| Some(if differing.contains(key) { Pass::Thorough } else { Pass::Quick })).await?;
         if !changed.is_empty() {
@@ -296,6 +317,7 @@ impl<'a> Import<'a> {
         if unchecked.iter().any(|key| self.mirror.knows(key)) {
             return Ok(FinishResult::StillChanging(abbreviate(&unchecked)));
         }
+        report.left_behind.extend_from_slice(&self.functions.left_behind);
         self.values.conclude(&mut report.values).await?;
         let mut report = complete(job, &listed, report).await?;
         queues::suspension::resume(job, &mut report).await?;
@@ -360,7 +382,8 @@ async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result
     let lengths = lengths.await?.into_iter().flat_map(|(_, lengths)| lengths);
     let (entries, resumed) = lengths.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
     let total = Counts { streams: streams.len() as u64, entries, bytes: 0 };
-    let (source, target) = (&job.source, job.target.address());
+    let source = &job.source;
+    let target = job.target.address();
     note(&format!(
         "Found {} with {} at {source}.",
         counted(total.streams, "stream"),

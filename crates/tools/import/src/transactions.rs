@@ -104,13 +104,9 @@ impl Transactions {
 impl Queue {
     /// The writes of the next transaction, without those that were cancelled.
     fn take(&self) -> Vec<Write> {
-        let (mut writes, mut bytes) = (self.writes.borrow_mut(), 0);
+        let mut writes = self.writes.borrow_mut();
         writes.retain(|write| !write.outcome.is_closed());
-        let fitting = writes.iter().take_while(|write| {
-            bytes += write.bytes;
-            bytes <= TRANSACTION_BYTES
-        });
-        let count = fitting.count();
+        let count = count_within(writes.iter().map(|write| write.bytes), TRANSACTION_BYTES);
         writes.drain(..count).collect()
     }
 }
@@ -118,4 +114,18 @@ impl Queue {
 pub(crate) fn command_bytes(command: &Cmd) -> usize {
     let bytes = |argument: Arg<&[u8]>| if let Arg::Simple(bytes) = argument { bytes.len() } else { 0 };
     COMMAND_OVERHEAD + command.args_iter().map(bytes).sum::<usize>()
+}
+
+/// How many of the first sizes add up to at most `bytes_max`.
+pub(crate) fn count_within(sizes: impl Iterator<Item = usize>, bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    let mut count = 0;
+    for size in sizes {
+        bytes += size;
+        if bytes > bytes_max {
+            break;
+        }
+        count += 1;
+    }
+    count
 }

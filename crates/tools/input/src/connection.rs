@@ -70,7 +70,7 @@ impl ConnectionArguments {
     /// The configuration file from the flag or the environment.
     ///
     /// # Errors
-    /// Those of [`crate::path::expand`].
+    /// The errors of [`crate::path::expand`].
     pub fn config_file(&self) -> Result<Option<PathBuf>, String> {
         match &self.config {
             Some(file) => Ok(Some(file.clone())),

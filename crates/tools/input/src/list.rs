@@ -5,7 +5,8 @@ pub fn split(text: &str) -> Vec<&str> {
     let text = text.trim();
     let inner = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
     let text = inner.filter(|inner| inner.contains(',') && !inner.contains(['[', ']'])).unwrap_or(text);
-    let (mut is_escaped, mut is_in_class) = (false, false);
+    let mut is_escaped = false;
+    let mut is_in_class = false;
     let is_separator = |c: char| {
         if std::mem::take(&mut is_escaped) {
             return false;

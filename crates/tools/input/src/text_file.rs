@@ -17,7 +17,7 @@ pub fn read(path: &Path) -> io::Result<String> {
 /// Like [`read`], but a byte order mark stays as the first character.
 ///
 /// # Errors
-/// Those of [`read`].
+/// The errors of [`read`].
 pub fn read_with_mark(path: &Path) -> io::Result<String> {
     let invalid =
         || io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8 text: save it with that encoding");
@@ -27,7 +27,7 @@ pub fn read_with_mark(path: &Path) -> io::Result<String> {
 /// Returns the first line of a file, such as a password. Spaces are not trimmed.
 ///
 /// # Errors
-/// Those of [`read`].
+/// The errors of [`read`].
 pub fn read_first_line(path: &Path) -> io::Result<String> {
     Ok(read(path)?.lines().next().unwrap_or_default().to_owned())
 }

@@ -30,7 +30,7 @@ pub struct DeadLetterStats {
     pub last_at: Option<u64>,
     /// Whether that makes the group `failing`.
     pub is_growing: bool,
-    /// Those that exist now. Other shards may have them, so the node that received the request has them counted.
+    /// The dead letters that exist now. Other shards may have them, so the node that received the request has them counted.
     pub stored: Option<DeadLetterCount>,
     /// For that node, which removes them.
     #[serde(default, skip_serializing_if = "DeadLetterOrigins::is_empty")]

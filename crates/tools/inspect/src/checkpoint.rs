@@ -93,7 +93,7 @@ impl Checkpoint {
 pub struct Checkpoints<'a> {
     /// Replaces the table after a start, until the replica has caught up: the changes that it replays are not new.
     pub saved: Option<&'a Checkpoint>,
-    /// Those of the node's other shards, so that an old loss does not seem new when its slot migrates.
+    /// The checkpoints of the node's other shards, so that an old loss does not seem new when its slot migrates.
     pub inherited: Option<&'a Checkpoint>,
 }
 

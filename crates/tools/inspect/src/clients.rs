@@ -131,7 +131,8 @@ impl ClientsRequest {
     /// The rows of one node that can be among the requested ones.
     pub fn select(&self, rows: impl Iterator<Item = ClientRow>) -> ClientListing {
         let mut rows: Vec<ClientRow> = rows.filter(|row| self.matches(row)).collect();
-        let (matched, blocked) = (rows.len() as u64, rows.iter().filter(|row| row.is_blocked).count() as u64);
+        let matched = rows.len() as u64;
+        let blocked = rows.iter().filter(|row| row.is_blocked).count() as u64;
         self.sort(&mut rows);
         rows.truncate(self.offset.saturating_add(self.limit));
         ClientListing { matched, blocked, gaps: Vec::new(), rows }

@@ -84,7 +84,9 @@ fn write_json(value: &ValueRef<'_>, json: &mut String) -> Option<()> {
         ValueRef::Array(elements) => {
             json.push('[');
             for (position, element) in elements.iter().enumerate() {
-                json.extend((position > 0).then_some(','));
+                if position > 0 {
+                    json.push(',');
+                }
                 write_json(element, json)?;
             }
             "]".to_owned()
@@ -92,7 +94,9 @@ fn write_json(value: &ValueRef<'_>, json: &mut String) -> Option<()> {
         ValueRef::Map(members) => {
             json.push('{');
             for (position, (name, value)) in members.iter().enumerate() {
-                json.extend((position > 0).then_some(','));
+                if position > 0 {
+                    json.push(',');
+                }
                 json.push_str(&match name {
                     ValueRef::String(text) => string(text.as_bytes()),
                     ValueRef::Binary(bytes) => string(bytes),
@@ -116,7 +120,8 @@ fn timestamp(bytes: &[u8]) -> Option<String> {
         .map(u64::from_be_bytes)
         .or(bytes.try_into().map(|bytes| u32::from_be_bytes(bytes).into()))
         .ok()?;
-    let (seconds, nanos) = (packed & ((1 << 34) - 1), packed >> 34);
+    let seconds = packed & ((1 << 34) - 1);
+    let nanos = packed >> 34;
     let whole = human::utc(seconds * 1000).replace(' ', "T");
     Some(format!("{}.{:03}Z", whole.split('.').next()?, nanos / 1_000_000))
 }

@@ -58,7 +58,8 @@ impl Entry {
         fields_max: Option<usize>,
     ) -> Self {
         let mut entry = Self { id, added_at: id.time(), ..Self::default() };
-        let (clip_at, mut budget) = (bytes_max.unwrap_or(usize::MAX), LISTED_DECODED_BYTES_MAX);
+        let clip_at = bytes_max.unwrap_or(usize::MAX);
+        let mut budget = LISTED_DECODED_BYTES_MAX;
         for (field, (name, value)) in fields.by_ref().take(fields_max.unwrap_or(usize::MAX)).enumerate() {
             entry.fields.push((clip(name, clip_at), clip(value, clip_at)));
             entry.value_bytes.push(value.len() as u64);
@@ -109,7 +110,7 @@ pub struct Delivery {
     pub delivered_at: Option<u64>,
     /// `None` if the entry was given up with XNACK FATAL.
     pub deliveries: Option<u64>,
-    /// It waits for an earlier entry with the same value in the group's ORDERFIELD.
+    /// The entry waits for an earlier entry with the same value in the group's ORDERFIELD.
     #[serde(default)]
     pub is_queued: bool,
     /// `None` from a node of an earlier release.

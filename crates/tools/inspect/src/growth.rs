@@ -8,7 +8,7 @@ const GROWTH_ENTRIES_MIN: u64 = 10;
 const GROWTH_DIVISOR: u64 = 20;
 /// Growth is over once the backlog has not reached a new peak for this long, and is below it.
 const SHRINKING_AFTER_MS: u64 = 60_000;
-/// The same if it is still at its peak, as in a queue with few entries.
+/// How long a backlog may stay level at its peak, as in a queue with few entries, and still count as growing.
 const LEVEL_AFTER_MS: u64 = 600_000;
 
 /// A period in which a backlog has not fallen below the size at which it began.

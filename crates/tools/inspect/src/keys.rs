@@ -38,7 +38,7 @@ pub struct Type(pub KeyType);
 pub struct Channels {
     /// Including those that `rows` leaves out.
     pub matched: u64,
-    /// Those with the most subscribers first.
+    /// The channels with the most subscribers first.
     pub rows: Vec<ChannelRow>,
 }
 

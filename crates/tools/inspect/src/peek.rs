@@ -217,7 +217,8 @@ impl Peek<'_> {
         found: &mut dyn Iterator<Item = T>,
         copy: impl Fn(T) -> Entry,
     ) -> Entries {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while entries.len() < request.limit
             && bytes < RESPONSE_BYTES_TARGET
             && let Some(entry) = found.next().map(&copy)
@@ -268,7 +269,8 @@ fn cut_keeping(view: StreamView<'_>, keep: u64) -> Id {
     if view.length <= keep {
         return Id(EntryId::MIN);
     }
-    let (mut low, mut high) = (number(view.first_id), number(view.last_id));
+    let mut low = number(view.first_id);
+    let mut high = number(view.last_id);
     while low < high {
         let middle = low.midpoint(high);
         if view.count_after(id(middle)) <= keep { high = middle } else { low = middle + 1 }

@@ -43,9 +43,12 @@ impl Recording {
             return;
         }
         let mut round = Round { before: std::mem::take(&mut self.tracks), from, to, limit };
-        let (mut streams, mut groups, mut shard) = (Vec::new(), Vec::new(), Counts::default());
+        let mut streams = Vec::new();
+        let mut groups = Vec::new();
+        let mut shard = Counts::default();
         for stream in table.streams() {
-            let (key, counts) = (stream.key(), counts_of(stream, stream.trackers()));
+            let key = stream.key();
+            let counts = counts_of(stream, stream.trackers());
             shard = sum(shard, counts);
             round.offer(&mut streams, Subject::stream(key.db, key.name()), counts);
             for group in stream.trackers() {
@@ -71,7 +74,7 @@ impl Recording {
 
     /// Continues the series that were split off another recording.
     pub fn adopt(&mut self, other: Self) {
-        // They are saved under the number of their shard.
+        // The tracks are saved under the number of their shard.
         let unsaved = |(subject, track)| (subject, Track { changed_at: Some(0), ..track });
         self.tracks.extend(other.tracks.into_iter().map(unsaved));
     }
@@ -122,7 +125,9 @@ impl Recording {
 
     /// Marks every series as changed, since even a calm period is worth saving before the node stops.
     pub fn touch_all(&mut self) {
-        self.tracks.values_mut().for_each(|track| track.changed_at = Some(0));
+        for track in self.tracks.values_mut() {
+            track.changed_at = Some(0);
+        }
     }
 
     /// Reverses [`Self::take_changed`]. Ignores a series that it cannot read.

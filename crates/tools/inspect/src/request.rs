@@ -189,7 +189,8 @@ impl EntriesRequest {
             "bytes-max",
             "fields-max",
         ])?;
-        let (group, failed) = (given.text("group"), given.flag("failed")?);
+        let group = given.text("group");
+        let failed = given.flag("failed")?;
         if failed && group.is_none() {
             return Err("`failed` needs `group`, because failed entries are tracked per group".to_owned());
         }

@@ -105,11 +105,13 @@ pub fn streams(
     request: &ListRequest<StreamColumn>,
     may: Permissions<'_>,
 ) -> Selection<StreamRow> {
-    let (mut top, mut totals) = (Top::of(request), Totals::default());
+    let mut top = Top::of(request);
+    let mut totals = Totals::default();
     for stream in
         table.streams().filter(|stream| may(Visibility::Stream, stream.key().db, stream.key().name()))
     {
-        let (name, db) = (stream.key().name(), stream.key().db);
+        let name = stream.key().name();
+        let db = stream.key().db;
         let worst = stream.worst_group().filter(|_| may(Visibility::Groups, db, name));
         if !request.matches(db, &[name], worst.map(|group| group.state)) {
             continue;
@@ -150,9 +152,11 @@ pub fn groups(
     request: &ListRequest<GroupColumn>,
     may: Permissions<'_>,
 ) -> Selection<GroupRow> {
-    let (mut top, mut totals) = (Top::of(request), Totals::default());
+    let mut top = Top::of(request);
+    let mut totals = Totals::default();
     for row in table.groups().filter(|row| may(Visibility::Groups, row.db, &row.stream.0)) {
-        let (stream, group) = (row.stream.as_ref(), row.group.as_ref());
+        let stream = row.stream.as_ref();
+        let group = row.group.as_ref();
         let is_named = request.group.as_ref().is_none_or(|wanted| *wanted == row.group);
         if !is_named || !request.matches(row.db, &[stream, group], Some(row.state)) {
             continue;
@@ -189,7 +193,9 @@ pub fn merge<C, Row>(
     gaps: Vec<Gap>,
     now: u64,
 ) -> Listing<Row> {
-    let (mut matched, mut totals, mut rows) = (0, Totals::default(), Vec::new());
+    let mut matched = 0;
+    let mut totals = Totals::default();
+    let mut rows = Vec::new();
     for part in parts {
         matched += part.matched;
         totals.add(&part.totals);

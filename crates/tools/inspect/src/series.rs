@@ -72,7 +72,9 @@ impl SeriesRequest {
     /// A parameter is unknown or has an invalid value.
     pub fn parse(given: &Parameters) -> Result<Self, String> {
         given.only(&["stream", "db", "group", "range"])?;
-        let (stream, db, group) = (given.text("stream"), given.db()?, given.text("group"));
+        let stream = given.text("stream");
+        let db = given.db()?;
+        let group = given.text("group");
         if stream.is_none() && (group.is_some() || db.is_some()) {
             return Err(
                 "`group` and `db` need `stream`, as in /v1/series?stream=orders&group=billing".to_owned()
@@ -250,7 +252,8 @@ impl Ring {
         let expired = (step + 1).saturating_sub(length).saturating_sub(self.first);
         // A step before the first one means that the clock was set back.
         if step < self.first || expired >= self.steps.len() as u64 {
-            (self.first, self.steps) = (step, VecDeque::new());
+            self.first = step;
+            self.steps = VecDeque::new();
         } else {
             self.steps.drain(..expired as usize);
             self.first += expired;
@@ -299,7 +302,9 @@ impl Rings {
 
 impl WireValue for Rings {
     fn encode(&self, out: &mut Vec<u8>) {
-        self.0.iter().for_each(|ring| ring.encode(out));
+        for ring in &self.0 {
+            ring.encode(out);
+        }
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {

@@ -263,7 +263,9 @@ impl Table {
         mut index: usize,
     ) -> usize {
         // In a loop that does nothing else, the CPU overlaps the cache misses of several names.
-        views.iter().for_each(|view| self.names.extend_from_slice(view.key.name()));
+        for view in views {
+            self.names.extend_from_slice(view.key.name());
+        }
         for view in views {
             if let Some(before) = before {
                 index += before.streams[index..]
@@ -306,7 +308,8 @@ impl Table {
         }
         let start = known.map_or(if is_young { 0 } else { view.added }, |known| known.stats.added);
         let mut activity = known.map_or(Activity::idle(start), |known| known.stats.activity().into_owned());
-        (activity.delayed, activity.lost) = (view.delayed(), view.lost());
+        activity.delayed = view.delayed();
+        activity.lost = view.lost();
         activity.newly_added = view.added - start;
         activity.added_before = activity.added_before.next(view.added, self.moment);
         activity.invalid_times =
@@ -327,8 +330,12 @@ impl Table {
 
     fn sum_up(&mut self) {
         let mut totals = Totals::default();
-        self.streams().for_each(|stream| stream.add_to(&mut totals));
-        self.groups().for_each(|group| totals.add_group(group));
+        for stream in self.streams() {
+            stream.add_to(&mut totals);
+        }
+        for group in self.groups() {
+            totals.add_group(group);
+        }
         self.totals = totals;
     }
 }
@@ -369,9 +376,11 @@ impl<'a> StatsScan<'a> {
                 .resuming(self.checkpoints);
             self.table.slot_epoch = machine.slot_epoch();
         }
-        let (from, now) = (self.next.clone(), UnixMillis::new(self.table.moment.now));
-        let (mut rest, mut views, mut rows) =
-            (machine.views_from(&from, blobs), Vec::with_capacity(ROWS_PER_STEP), 0);
+        let from = self.next.clone();
+        let now = UnixMillis::new(self.table.moment.now);
+        let mut rest = machine.views_from(&from, blobs);
+        let mut views = Vec::with_capacity(ROWS_PER_STEP);
+        let mut rows = 0;
         while rows < ROWS_PER_STEP
             && let Some(view) = rest.next()
         {

@@ -62,7 +62,8 @@ impl Replica {
     fn apply<'a>(&mut self, commands: impl IntoIterator<Item = Vec<&'a str>>) -> &mut Self {
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
         for words in commands {
-            let (request, line) = (Request::from_arguments(&words), &words.join(" "));
+            let request = Request::from_arguments(&words);
+            let line = &words.join(" ");
             match resolve(&request)
                 .and_then(|spec| spec.parse(&request, DatabaseIndex::default()))
                 .expect(line)
@@ -122,5 +123,13 @@ impl Replica {
     /// The only group, after a scan.
     fn group(&mut self) -> GroupRow {
         self.scan().streams().flat_map(|stream| stream.groups()).next().expect("a group").clone()
+    }
+}
+
+fn parse_command(words: &[crate::Text]) -> Result<Command, crate::permissions::Failure> {
+    let request = Request::from_arguments(words);
+    match resolve(&request).and_then(|spec| spec.parse(&request, DatabaseIndex::default())) {
+        Ok(Parsed::Command(command)) => Ok(command),
+        other => panic!("{other:?} is no command"),
     }
 }

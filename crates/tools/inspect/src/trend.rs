@@ -99,7 +99,7 @@ pub(crate) struct Increase {
 #[derive(Clone, Copy, Debug)]
 struct Holder {
     pending: u64,
-    /// Its last read, claim or ack.
+    /// The consumer's last read, claim or ack.
     active_at: u64,
 }
 
@@ -213,7 +213,8 @@ impl GroupTracker {
     }
 
     fn continue_from(&mut self, before: &Self, moment: ScanTime) {
-        let (row, old) = (&self.row, &before.row);
+        let row = &self.row;
+        let old = &before.row;
         self.backlog = before.backlog.next(row.backlog(), moment);
         self.delivered = before.delivered.next(row.delivered.unwrap_or(0), moment);
         self.acked = before.acked.next(row.acked.unwrap_or(0), moment);
@@ -251,7 +252,8 @@ impl GroupTracker {
         let is_before_start =
             group.cursor < if stream.length == 0 { stream.last_id } else { stream.first_id };
         let seems_losing = self.row.lost.is_none() && is_before_start && self.has_passed_unread(group, past);
-        let (lost, row) = (self.row.lost.unwrap_or(0), &mut self.row);
+        let lost = self.row.lost.unwrap_or(0);
+        let row = &mut self.row;
         let before = match past {
             // An account starts at zero.
             Past::Scanned(before) if before.row.account.is_none() && row.account.is_some() => {

@@ -15,7 +15,7 @@ pub enum End {
         ended_ns: u64,
         error: String,
     },
-    /// It may take effect at any time after it began, or never.
+    /// The operation may take effect at any time after it began, or never.
     Unknown {
         /// When the client gave up.
         noticed_ns: u64,

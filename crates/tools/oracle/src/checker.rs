@@ -84,7 +84,7 @@ pub fn check(history: &History, observation: Option<&Observation>) -> Result<Rep
 /// Like [`check`], but leaves a stream out of an invariant's check if `is_excepted` says so for its key.
 ///
 /// # Errors
-/// Those of [`check`].
+/// The errors of [`check`].
 pub fn check_except(
     history: &History,
     observation: Option<&Observation>,
@@ -168,7 +168,9 @@ impl fmt::Display for Report {
             counts.acks,
             counts.groups
         )?;
-        self.violations.iter().try_for_each(|violation| writeln!(f, "violation: {violation}"))?;
+        for violation in &self.violations {
+            writeln!(f, "violation: {violation}")?;
+        }
         self.undecided.iter().try_for_each(|why| writeln!(f, "undecided: {why}"))
     }
 }

@@ -23,7 +23,7 @@ pub struct StreamEvidence<'a> {
     pub key: &'a str,
     /// All its calls, including those on its groups, in the order in which they began.
     pub calls: Vec<&'a Call>,
-    /// Its state at the end, if that was observed.
+    /// The stream's state at the end, if that was observed.
     pub last: Option<&'a FinalStream>,
 }
 
@@ -34,7 +34,7 @@ pub struct GroupEvidence<'a> {
     pub group: &'a str,
     /// The calls that name the group and were not refused, in the order in which they began.
     pub calls: Vec<&'a Call>,
-    /// Its state at the end, if that was observed.
+    /// The group's state at the end, if that was observed.
     pub last: Option<&'a FinalGroup>,
 }
 
@@ -73,7 +73,7 @@ impl<'a> Evidence<'a> {
     /// Pairs each invocation with its end and validates the history.
     ///
     /// # Errors
-    /// Those of [`History::calls`].
+    /// The errors of [`History::calls`].
     pub fn new(history: &History, observation: Option<&'a Observation>) -> Result<Self, HistoryError> {
         Ok(Self { calls: history.calls()?, observation, hidden: BTreeSet::new() })
     }
@@ -106,7 +106,7 @@ impl<'a> Evidence<'a> {
 }
 
 impl<'a> StreamEvidence<'a> {
-    /// Its groups, and the names of groups that may have been destroyed. The latter are not among the former,
+    /// The stream's groups, and the names of groups that may have been destroyed. The latter are not among the former,
     /// because a call on them may belong to the group before or after its destruction.
     pub fn groups(&'a self) -> (Vec<GroupEvidence<'a>>, Vec<&'a str>) {
         let mut groups: BTreeMap<&str, Vec<&Call>> = BTreeMap::new();
@@ -140,7 +140,9 @@ impl<'a> StreamEvidence<'a> {
             match (&call.operation, call.reply()) {
                 (Operation::Xadd { payload, .. }, Some(Reply::Added { id })) => note(*id, payload.as_str()),
                 (_, Some(Reply::Entries { entries })) => {
-                    entries.iter().for_each(|entry| note(entry.id, &entry.payload));
+                    for entry in entries {
+                        note(entry.id, &entry.payload);
+                    }
                 }
                 (_, Some(Reply::Deliveries { entries } | Reply::Claimed { entries, .. })) => {
                     for Delivery { id, payload } in entries {
@@ -209,7 +211,7 @@ impl<'a> GroupEvidence<'a> {
         self.setids().any(|setid| setid.invoked_ns <= to_ns && setid.effective_by_ns() >= from_ns)
     }
 
-    /// Its name in messages.
+    /// The group's name in messages.
     pub fn name(&self) -> String {
         format!("group {:?} of stream {:?}", self.group, self.stream.key)
     }

@@ -7,9 +7,9 @@ use rivermark_types::EntryId;
 pub struct KeyedJob<K> {
     pub key: K,
     pub id: EntryId,
-    /// It had certainly begun by then.
+    /// The job had certainly begun by then.
     pub begun_by: u64,
-    /// It was certainly unfinished before then.
+    /// The job was certainly unfinished before then.
     pub unfinished_until: u64,
 }
 
@@ -20,7 +20,9 @@ pub fn overtakings<K: Ord>(jobs: &mut [KeyedJob<K>]) -> Vec<[&KeyedJob<K>; 2]> {
     for of_key in jobs.chunk_by(|one, next| one.key == next.key) {
         let mut slowest = &of_key[0];
         for job in &of_key[1..] {
-            found.extend((job.begun_by < slowest.unfinished_until).then_some([slowest, job]));
+            if job.begun_by < slowest.unfinished_until {
+                found.push([slowest, job]);
+            }
             if job.unfinished_until > slowest.unfinished_until {
                 slowest = job;
             }

@@ -11,8 +11,7 @@
 //!
 //! The crate knows nothing of Raft, RESP or the server.
 
-pub mod accounts;
-pub mod availability;
+mod account;
 pub mod builder;
 mod call;
 mod chain;
@@ -22,18 +21,15 @@ pub mod history;
 mod id_text;
 mod invariants;
 pub mod key_order;
-pub mod keyspace;
 mod linearizable;
 pub mod model;
 pub mod observation;
 pub mod operation;
-pub mod pubsub;
 pub mod queues;
 mod removals;
-pub mod scans;
-pub mod values;
 mod violation;
 
+pub use account::Account;
 pub use call::{Call, End};
 pub use checker::{Report, Verdict, check, check_except};
 pub use evidence::{DeliveryKind, DeliveryRecord, Evidence, GroupEvidence, Sighting, StreamEvidence};

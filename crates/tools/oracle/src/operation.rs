@@ -52,7 +52,7 @@ pub enum ReadFrom {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Wait {
-    /// It returns at once.
+    /// The read returns at once.
     No,
     /// BLOCK, with any timeout.
     Block,
@@ -80,7 +80,7 @@ pub enum GroupFrom {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Acknowledgement {
-    /// It is pending until XACK.
+    /// The entry is pending until XACK.
     Expected,
     /// NOACK.
     None,

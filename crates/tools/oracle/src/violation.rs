@@ -51,6 +51,7 @@ pub enum Invariant {
     CounterExact,
     OneHolder,
     ValuesExact,
+    PoppedOnce,
     MessagesInOrder,
 }
 

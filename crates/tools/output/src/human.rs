@@ -9,10 +9,12 @@ pub fn count(number: u64) -> String {
 
 /// `1.2 MB`, in powers of 1000.
 pub fn bytes(bytes: u64) -> String {
-    let (mut size, mut unit) = (bytes as f64, "B");
+    let mut size = bytes as f64;
+    let mut unit = "B";
     for larger in ["kB", "MB", "GB", "TB"] {
         if size >= 999.5 {
-            (size, unit) = (size / 1000.0, larger);
+            size /= 1000.0;
+            unit = larger;
         }
     }
     let decimals = usize::from(unit != "B" && size < 9.95);
@@ -56,6 +58,15 @@ pub fn utc(ms: u64) -> String {
     let time = i64::try_from(ms).ok().and_then(DateTime::from_timestamp_millis);
     time.and_then(|time| time.naive_utc().with_nanosecond(0))
         .map_or_else(|| format!("{ms} ms"), |time| time.to_string())
+}
+
+/// Lists commands with their numbers of calls, the most frequent first: `PFADD (1,200), SCRIPT DEBUG (1)`.
+pub fn command_counts<'a>(counts: impl IntoIterator<Item = (&'a str, u64)>) -> String {
+    let mut counts: Vec<_> = counts.into_iter().collect();
+    counts.sort_by_key(|(_, calls)| std::cmp::Reverse(*calls));
+    let describe =
+        |(name, calls): (&str, u64)| format!("{} ({})", name.replace('|', " ").to_uppercase(), count(calls));
+    counts.into_iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -17,7 +17,9 @@ use tokio::time::sleep;
 use crate::client::{CallResult, Client};
 use crate::connection::Nodes;
 use crate::recorder::Recorder;
-use crate::transaction::TRANSACTION_EVERY;
+
+/// One in this many of a writer's operations is a transaction.
+const TRANSACTION_EVERY: u64 = 5;
 
 /// The only group of each stream.
 pub const GROUP: &str = "workers";
@@ -102,7 +104,8 @@ impl Workload {
 
     /// Writes a single entry. `number` makes it unique.
     pub async fn probe(self, client: &mut Client, number: u64) {
-        let (key, payload) = (self.streams[0].to_owned(), format!("visitor-{number}"));
+        let key = self.streams[0].to_owned();
+        let payload = format!("visitor-{number}");
         client.call(Operation::Xadd { key, payload, idempotence: None, max_len: None }).await;
     }
 }
@@ -160,7 +163,8 @@ impl Actor {
     }
 
     async fn read(&mut self) {
-        let (key, count) = (self.key.clone(), self.random.random_range(1..=COUNT_MAX));
+        let key = self.key.clone();
+        let count = self.random.random_range(1..=COUNT_MAX);
         let newest = Operation::Xrevrange {
             key: key.clone(),
             start: EntryId::MIN,
@@ -169,7 +173,9 @@ impl Actor {
         };
         let CallResult::Reply(Reply::Entries { entries }) = self.client.call(newest).await else { return };
         let (Some(last), Some(first)) = (entries.first(), entries.last()) else { return };
-        let (first, last, count) = (first.id, last.id, Some(COUNT_MAX));
+        let first = first.id;
+        let last = last.id;
+        let count = Some(COUNT_MAX);
         let next = match self.random.random_range(0..4) {
             0 => Operation::Xlen { key },
             1 => Operation::Xrange { key, start: first, end: EntryId::MAX, count },
@@ -194,7 +200,8 @@ impl Actor {
 
     async fn work(&mut self) {
         let consumer = format!("worker-{}", self.number);
-        let (key, count) = (self.key.clone(), self.random.random_range(1..=COUNT_MAX));
+        let key = self.key.clone();
+        let count = self.random.random_range(1..=COUNT_MAX);
         let take = if self.random.random_ratio(1, 8) {
             Operation::Xautoclaim {
                 key,

@@ -5,20 +5,20 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::bail;
+use rivermark_oracle::builder::xadd;
 use rivermark_oracle::operation::Reply;
 use rivermark_oracle::{EventKind, Operation};
 use rivermark_resp::Reply as Wire;
 use tokio::time::sleep;
 
 use crate::commands;
-use crate::connection::{Connection, Nodes};
+use crate::connection::Nodes;
+use crate::exchange::Exchange;
 use crate::recorder::Recorder;
-use crate::transaction::Transaction;
-
-pub(crate) const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+use crate::recorder::SentOperation;
+use crate::session::{RECONNECT_PAUSE, Session};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallResult {
@@ -33,9 +33,7 @@ pub enum CallResult {
 
 pub struct Client {
     recorder: Arc<Recorder>,
-    nodes: Rc<dyn Nodes>,
-    home: u64,
-    connection: Option<Connection>,
+    session: Session,
     process: u64,
 }
 
@@ -43,7 +41,7 @@ impl Client {
     /// A client that prefers the node with index `home`, which wraps around.
     pub fn new(recorder: Arc<Recorder>, nodes: Rc<dyn Nodes>, home: u64) -> Self {
         let process = recorder.new_process();
-        Self { recorder, nodes, home, connection: None, process }
+        Self { session: Session::new(&recorder, nodes, home), recorder, process }
     }
 
     /// Sends an operation, and records its invocation and completion.
@@ -52,81 +50,85 @@ impl Client {
     /// If it is not an operation that workloads send.
     pub async fn call(&mut self, operation: Operation) -> CallResult {
         let words = commands::words(&operation).expect("workloads send only what commands.rs knows");
-        let kept = self.connection.take();
-        let Some(mut connection) = (if kept.is_some() { kept } else { self.connect().await }) else {
+        if !self.session.connect().await {
             sleep(RECONNECT_PAUSE).await;
             return CallResult::Unsent;
-        };
-        self.recorder.record(self.process, EventKind::Invoke { operation: operation.clone() });
-        let wire = match connection.command(&words).await {
-            Ok(wire) => wire,
-            Err(error) => return self.give_up(error.to_string()),
-        };
-        if let Wire::Error(error) = wire {
-            if !commands::is_refusal(&error) {
-                return self.give_up(error);
-            }
-            self.recorder.record(self.process, EventKind::Fail { error: error.clone() });
-            self.connection = Some(connection);
-            return CallResult::Refused(error);
         }
-        let Some(reply) = commands::parse_reply(&operation, &wire) else {
-            return self.give_up(format!("unexpected reply: {wire:?}"));
+        let note = |open: &Exchange| {
+            self.recorder.add_operation(SentOperation {
+                exchange: open.number,
+                process: self.process,
+                operation: operation.clone(),
+                step: None,
+                completion: None,
+            })
         };
-        self.recorder.record(self.process, EventKind::Ok { reply: reply.clone() });
-        self.connection = Some(connection);
-        CallResult::Reply(reply)
+        let exchange = self.session.call_noting(&words, note).await;
+        match self.recorder.complete_operation(&operation, None, &exchange) {
+            EventKind::Ok { reply } => CallResult::Reply(reply),
+            EventKind::Fail { error } => CallResult::Refused(error),
+            _ => {
+                self.session.close();
+                self.process = self.recorder.new_process();
+                CallResult::Unknown
+            }
+        }
     }
 
-    /// Sends a command that does not belong in the history, and retries until it succeeds.
+    /// Sends a command that no checker looks at, and retries until it succeeds.
     ///
     /// # Errors
     /// If the cluster refuses it.
     pub async fn configure(&mut self, words: &[&str]) -> anyhow::Result<()> {
         loop {
-            if let Some(mut connection) = self.connect().await
-                && let Ok(reply) = connection.command(words).await
-            {
-                match reply {
-                    Wire::Error(error) if commands::is_refusal(&error) => {
-                        bail!("{}: {error}", words.join(" "))
-                    }
-                    Wire::Error(_) => {}
-                    _ => return Ok(()),
+            if self.session.connect().await {
+                let exchange = self.session.call(words).await;
+                if let Some(error) = exchange.refusal() {
+                    bail!("{}: {error}", words.join(" "));
+                }
+                if exchange.success().is_some() {
+                    return Ok(());
                 }
             }
+            self.session.close();
             sleep(RECONNECT_PAUSE).await;
         }
     }
 
-    /// Adds an entry to each stream in one transaction, and records it. Without a connection, it does nothing.
+    /// Adds an entry to each stream in one transaction, beginning with `first`, whose shard therefore decides the outcome. Without a
+    /// connection, it does nothing.
     pub async fn transact(&mut self, first: &str, streams: &[&str], payload: &str) {
-        let Some(mut connection) = self.connection.take() else { return };
-        let transaction = Transaction::new(first, streams, payload, || self.recorder.new_process());
-        for words in transaction.queued() {
-            if !matches!(connection.command(&words).await, Ok(Wire::Simple(_))) {
+        if !self.session.is_connected() {
+            return;
+        }
+        let keys = [first].into_iter().chain(streams.iter().copied().filter(|key| *key != first));
+        let adds: Vec<Operation> = keys.map(|key| xadd(key, payload)).collect();
+        for words in [vec!["MULTI".to_owned()]].into_iter().chain(adds.iter().filter_map(commands::words)) {
+            if !matches!(self.session.call(&words).await.reply, Ok(Wire::Simple(_))) {
+                self.session.close();
                 return;
             }
         }
-        let record = |process, event| self.recorder.record(process, event);
-        transaction.begin(record);
-        let reply = connection.command(&["EXEC"]).await;
-        transaction.end(&reply, record);
-        self.connection = reply.is_ok().then_some(connection);
+        let note = |open: &Exchange| {
+            for (step, operation) in adds.iter().cloned().enumerate() {
+                let process = self.recorder.new_process();
+                self.recorder.add_operation(SentOperation {
+                    exchange: open.number,
+                    process,
+                    operation,
+                    step: Some(step),
+                    completion: None,
+                });
+            }
+        };
+        let exchange = self.session.call_noting(&["EXEC"], note).await;
+        for (step, operation) in adds.iter().enumerate() {
+            self.recorder.complete_operation(operation, Some(step), &exchange);
+        }
     }
 
     /// Drops the connection, so that the next operation uses the home node if that is back.
     pub fn drop_connection(&mut self) {
-        self.connection = None;
-    }
-
-    fn give_up(&mut self, reason: String) -> CallResult {
-        self.recorder.record(self.process, EventKind::Unknown { reason });
-        self.process = self.recorder.new_process();
-        CallResult::Unknown
-    }
-
-    async fn connect(&self) -> Option<Connection> {
-        self.nodes.connect_any(self.home).await
+        self.session.close();
     }
 }

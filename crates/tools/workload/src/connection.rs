@@ -43,8 +43,13 @@ pub struct Connection {
 
 impl Connection {
     pub fn new(socket: impl AsyncRead + AsyncWrite + Unpin + 'static, reply_timeout: Duration) -> Self {
-        let (input, scanner) = Default::default();
-        Self { socket: Box::new(socket), input, scanner, reply_timeout, observer: |_| {} }
+        Self {
+            socket: Box::new(socket),
+            input: Default::default(),
+            scanner: Default::default(),
+            reply_timeout,
+            observer: |_| {},
+        }
     }
 
     /// Passes every reply to `observer`, and every failure to read one.

@@ -9,6 +9,7 @@ mod settling;
 mod wire;
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use futures_util::future::{join_all, try_join_all};
@@ -17,14 +18,14 @@ use rivermark_oracle::queues::Queue;
 use self::actors::{Actor, Role};
 use self::client::{QueueClient, SharedQueue};
 use crate::connection::Nodes;
+use crate::recorder::Recorder;
 
 /// The clients of a queue are numbered from a multiple of this.
 const CLIENTS_MAX: u64 = 100;
 
 pub struct QueueOptions<'a> {
     pub nodes: Rc<dyn Nodes>,
-    /// The time in nanoseconds.
-    pub now: Rc<dyn Fn() -> u64>,
+    pub recorder: Arc<Recorder>,
     pub seed: u64,
     /// The longest pause between a client's commands.
     pub pause_ms_max: u64,
@@ -43,7 +44,7 @@ pub struct Queues {
 
 impl Queues {
     pub fn new(options: &QueueOptions<'_>) -> Self {
-        let share = |plan| SharedQueue::new(plan, Rc::clone(&options.nodes), Rc::clone(&options.now));
+        let share = |plan| SharedQueue::new(plan, Rc::clone(&options.nodes), Arc::clone(&options.recorder));
         let queues = plans::all(options).into_iter().map(share).collect();
         Self { queues, seed: options.seed, pause_ms_max: options.pause_ms_max }
     }

@@ -129,9 +129,9 @@ fn only_all_commands_on_all_keys_need_no_check() {
 
 #[test]
 fn rules_for_commands_that_are_not_supported_have_no_effect() {
-    allow("+@all ~* -fcall -script|kill -cluster|failover", &["XADD k * f v", "CLUSTER INFO"]);
-    deny("+lpop +function +cluster|failover +append|k", &["PING", "CLUSTER INFO"]);
-    assert!(Permissions::of(&user("+@all ~* -fcall")).is_unrestricted());
+    allow("+@all ~* -sort -script|debug -cluster|failover", &["XADD k * f v", "CLUSTER INFO"]);
+    deny("+pfadd +hotkeys +cluster|failover +sort|k", &["PING", "CLUSTER INFO"]);
+    assert!(Permissions::of(&user("+@all ~* -sort")).is_unrestricted());
 }
 
 #[test]
@@ -194,7 +194,8 @@ fn keys_for_agrees_with_check() {
 
 #[test]
 fn database_rules_cover_every_database_that_a_command_uses() {
-    let (rules, denied) = ("+@all ~* db=1,2", Err(Denial::Database));
+    let rules = "+@all ~* db=1,2";
+    let denied = Err(Denial::Database);
     for line in
         ["XLEN a", "WATCH a", "MEMORY USAGE a", "KEYS *", "SCAN 0", "DBSIZE", "FLUSHDB", "COPY a b DB 2"]
     {
@@ -220,7 +221,7 @@ fn no_command_with_keys_escapes_database_rules() {
     for spec in table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands)) {
         let words = spec.name.split('|').chain(["k"; 5]);
         let request = Request::from_arguments(words);
-        if spec.name != "copy" && spec.keys_of(&request).is_ok_and(|keys| !keys.is_empty()) {
+        if spec.name != "copy" && spec.keys_of(&request).is_ok_and(|keys| keys.count() > 0) {
             assert_eq!(
                 permissions.check(spec, &request, DatabaseIndex::default()),
                 Err(Denial::Database),

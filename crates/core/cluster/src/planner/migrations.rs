@@ -45,11 +45,19 @@ impl<'a> Scheduler<'a> {
                 && shard.replicas.iter().all(|node| statistics.is_up(*node))
         });
         let busy = topology.migrations().iter().flat_map(|migration| migration.shards()).collect();
-        let (steps, merges, blockers) = Default::default();
         let committed =
             if transfers.is_empty() { BTreeMap::new() } else { after_rewrites(topology, statistics) };
-        let mut scheduler =
-            Self { topology, statistics, spare, busy, added: 0, committed, steps, merges, blockers };
+        let mut scheduler = Self {
+            topology,
+            statistics,
+            spare,
+            busy,
+            added: 0,
+            committed,
+            steps: Default::default(),
+            merges: Default::default(),
+            blockers: Default::default(),
+        };
         scheduler.end_migrations();
         // The fence needs an answer from every shard that may have cross-shard work.
         let needed = topology.stream_shards().filter(|shard| !shard.is_unused() && !transfers.is_empty());
@@ -101,7 +109,7 @@ impl<'a> Scheduler<'a> {
                     self.merges.push((source.id, target));
                     None
                 }
-                // It gives its last slots as a whole.
+                // A shard gives its last slots as a whole.
                 Target::Shard(_) if index > 0 => None,
                 _ => self.claim_shard_beside(source),
             };

@@ -73,8 +73,11 @@ impl<'a> Placement<'a> {
         for shard in topology.shards().values().filter(|shard| !topology.is_idle(shard)) {
             let index = |id: &NodeId| nodes.binary_search_by_key(id, |node| node.id).ok();
             let replicas: Vec<usize> = shard.replicas.iter().filter_map(index).collect();
-            let (weight, is_moving) = (statistics.weight(shard.id), statistics.shard(shard.id).is_moving());
-            replicas.iter().for_each(|node| nodes[*node].load += weight);
+            let weight = statistics.weight(shard.id);
+            let is_moving = statistics.shard(shard.id).is_moving();
+            for node in &replicas {
+                nodes[*node].load += weight;
+            }
             shards.push(PlacedShard { id: shard.id, replicas, weight, moves: is_moving.into() });
         }
         Self { topology, statistics, nodes, shards, moves: Vec::new() }
@@ -225,7 +228,8 @@ impl<'a> Placement<'a> {
 
     /// Returns a shard and its new node.
     fn best_balance(&self, from: usize, by_load: &[usize]) -> Option<(usize, usize)> {
-        let (load, mut closed_zones) = (self.nodes[from].load, Vec::new());
+        let load = self.nodes[from].load;
+        let mut closed_zones = Vec::new();
         for &to in by_load.iter().take_while(|to| balances(load, self.nodes[**to].load, 1)) {
             let target = &self.nodes[to];
             if closed_zones.contains(&target.zone) {

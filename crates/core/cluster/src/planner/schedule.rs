@@ -59,38 +59,49 @@ pub(super) fn start(
     moves: &[Move],
     blockers: &mut BTreeSet<Blocker>,
 ) -> Vec<Step> {
-    let (mut incoming, mut loads) = (BTreeMap::<NodeId, Incoming>::new(), BTreeMap::<NodeId, u64>::new());
+    let mut incoming = BTreeMap::<NodeId, Incoming>::new();
+    let mut loads = BTreeMap::<NodeId, u64>::new();
     for shard in topology.shards().values().filter(|shard| !topology.is_idle(shard)) {
         let known = statistics.shard(shard.id);
-        shard
-            .replicas
-            .iter()
-            .for_each(|node| *loads.entry(*node).or_default() += statistics.weight(shard.id));
+        for node in &shard.replicas {
+            *loads.entry(*node).or_default() += statistics.weight(shard.id);
+        }
         for node in known.incoming.keys() {
             incoming.entry(*node).or_default().add(known.size);
-            blockers.extend((!statistics.is_up(*node)).then_some(Blocker::Unreachable(*node)));
+            if !statistics.is_up(*node) {
+                blockers.insert(Blocker::Unreachable(*node));
+            }
         }
-        blockers.extend((known.is_moving() && !known.has_leader).then_some(Blocker::NoLeader(shard.id)));
+        if known.is_moving() && !known.has_leader {
+            blockers.insert(Blocker::NoLeader(shard.id));
+        }
     }
-    let (mut steps, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut steps = Vec::new();
+    let mut seen = BTreeSet::new();
     // A shard's later moves build on its first, and the two shards of a migration move together.
     let unit = |shard: ShardId| topology.migration_of(shard).map_or(shard, |migration| migration.source);
-    for next in moves.iter().filter(|next| seen.insert(unit(next.shard))) {
-        let (shard, weight) = (statistics.shard(next.shard), statistics.weight(next.shard));
+    for next in moves {
+        if !seen.insert(unit(next.shard)) {
+            continue;
+        }
+        let shard = statistics.shard(next.shard);
+        let weight = statistics.weight(next.shard);
         let receiving = next.to.and_then(|to| incoming.get(&to)).copied().unwrap_or_default();
         let replaces_dead = !next.is_for_balance && next.from.is_some_and(|from| !statistics.is_up(from));
         if let Some(blocker) = blocker(statistics, next, replaces_dead, receiving) {
             blockers.insert(blocker);
             continue;
         }
-        // It was planned for the loads after all earlier moves, some of which may be held up.
+        // The move was planned for the loads after all earlier moves, some of which may be held up.
         let load = |node: Option<NodeId>| node.and_then(|node| loads.get(&node)).copied().unwrap_or_default();
         let is_useful = !next.is_for_balance || balances(load(next.from), load(next.to), weight);
         // A replica that is still being filled, or cannot be, is not worth waiting for.
         let redirects = !next.is_for_balance && next.from.is_some() && shard.incoming.keys().eq(&next.from);
         let is_free = shard.is_settled && topology.migration_of(next.shard).is_none();
         if is_useful && receiving.replicas < INCOMING_MAX && (is_free || replaces_dead || redirects) {
-            next.from.into_iter().for_each(|from| *loads.entry(from).or_default() -= weight);
+            if let Some(from) = next.from {
+                *loads.entry(from).or_default() -= weight;
+            }
             if let Some(to) = next.to {
                 incoming.entry(to).or_default().add(shard.size);
                 *loads.entry(to).or_default() += weight;
@@ -137,7 +148,8 @@ pub(super) fn estimate(statistics: &Statistics, moves: &[Move]) -> (u64, u64) {
     let mut by_node = BTreeMap::<NodeId, (u64, u64)>::new();
     for (node, bytes) in in_flight.chain(planned) {
         let (count, total) = by_node.entry(node).or_default();
-        (*count, *total) = (*count + 1, total.saturating_add(bytes));
+        *count += 1;
+        *total = total.saturating_add(bytes);
     }
     let seconds = by_node.iter().map(|(node, (count, bytes))| {
         let rate = statistics.nodes.get(node).and_then(|known| known.bytes_per_second);

@@ -60,8 +60,10 @@ impl Owner<'_> {
     fn give(&mut self, recipient: &mut Self, count: usize) -> Transfer {
         let Target::Shard(source) = self.id else { unreachable!("a new shard has no surplus") };
         let slots = choose_slots(&self.slots, &recipient.slots, count);
-        (self.slots, self.count) = (self.slots.without(&slots), self.count - count);
-        (recipient.slots, recipient.count) = (recipient.slots.union(&slots), recipient.count + count);
+        self.slots = self.slots.without(&slots);
+        self.count -= count;
+        recipient.slots = recipient.slots.union(&slots);
+        recipient.count += count;
         let target = recipient.id;
         if target == Target::New {
             recipient.id = Target::Later;
@@ -110,7 +112,8 @@ fn isolate(pool: &mut [Owner<'_>], wanted: &BTreeSet<Slot>) -> Vec<Transfer> {
     let transfer = |slot: &Slot| {
         let owner = pool.iter_mut().find(|owner| owner.count > 1 && owner.slots.contains(*slot))?;
         let (Target::Shard(source), slots) = (owner.id, SlotRanges::from(*slot)) else { return None };
-        (owner.slots, owner.count) = (owner.slots.without(&slots), owner.count - 1);
+        owner.slots = owner.slots.without(&slots);
+        owner.count -= 1;
         Some(Transfer { source, target: Target::New, slots })
     };
     wanted.iter().filter_map(transfer).collect()
@@ -132,7 +135,9 @@ fn equalize(mut pool: Vec<Owner<'_>>, count: usize) -> Vec<Transfer> {
     let tolerated = tolerated(total, count);
     pool.sort_by_key(|owner| Reverse(owner.count));
     let mut shares = (0..count).map(|rank| total / count + usize::from(rank < total % count));
-    pool.iter_mut().zip(&mut shares).for_each(|(owner, share)| owner.share = share);
+    for (owner, share) in pool.iter_mut().zip(&mut shares) {
+        owner.share = share;
+    }
     let mut new_shares: Vec<usize> = shares.rev().collect();
     let (mut donors, mut recipients): (Vec<_>, Vec<_>) =
         pool.into_iter().partition(|owner| owner.count > owner.share);
@@ -216,7 +221,8 @@ fn choose_slots(own: &SlotRanges, recipients: &SlotRanges, mut count: usize) -> 
     let cut = |range: SlotRange| {
         let taken = count.min(range.count());
         count -= taken;
-        let (first, last) = (range.first().get(), range.last().get());
+        let first = range.first().get();
+        let last = range.last().get();
         let span = u16::try_from(taken).ok()?.checked_sub(1)?;
         match is_after(range, recipients) {
             true => SlotRange::from_numbers(first, first + span),

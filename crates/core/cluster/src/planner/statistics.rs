@@ -52,21 +52,22 @@ impl Add for Size {
 pub struct NodeStatistics {
     pub used: Size,
     pub limit: Size,
-    /// It refuses writes while less than this is left of its disk.
+    /// The node refuses writes while less than this is left of its disk.
     pub disk_reserve: u64,
     /// How fast it receives replicas; `None` if there is no limit.
     pub bytes_per_second: Option<u64>,
 }
 
 impl NodeStatistics {
-    /// Those of a new node with the same limits.
+    /// The statistics of a new node with the same limits.
     pub fn emptied(self) -> Self {
         Self { used: Size::default(), ..self }
     }
 
     /// The resource of which the node would use too much if it received this much more.
     pub(super) fn lacks_room_for(&self, more: Size) -> Option<&'static str> {
-        let (used, limit) = (self.used + more, self.limit);
+        let used = self.used + more;
+        let limit = self.limit;
         let resources = [
             ("maxmemory", used.stored, limit.stored),
             ("memory", used.memory, limit.memory),
@@ -83,7 +84,7 @@ impl NodeStatistics {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardStatistics {
-    /// Of one replica.
+    /// The size of one replica.
     pub size: Size,
     pub has_leader: bool,
     /// Whether its committed membership is one voter on each node that the topology places it on.

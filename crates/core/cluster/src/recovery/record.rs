@@ -3,7 +3,7 @@
 use rivermark_types::{ReplicaId, ShardId, UnixMillis};
 
 /// The low bits of a replica's number, which all replicas of a shard share from a recovery on.
-pub(super) const TAG_MASK: u64 = 0xffff;
+pub(crate) const TAG_MASK: u64 = 0xffff;
 
 /// The latest recovery of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

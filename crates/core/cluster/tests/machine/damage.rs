@@ -11,7 +11,9 @@ const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/");
 
 fn changed(commands: &[Command]) -> Machine {
     let mut machine = machine(3, 3, 3);
-    commands.iter().for_each(|command| drop(machine.apply(command)));
+    for command in commands {
+        machine.apply(command);
+    }
     machine
 }
 

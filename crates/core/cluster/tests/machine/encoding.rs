@@ -6,45 +6,10 @@ use rivermark_cluster::users::{
     CommandRule, CommandRules, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns,
     PayloadChecks, Selector, User,
 };
-use rivermark_cluster::{Command, DecodeError, Machine, Node, Outcome, Rejection, Setting, Topology};
-use rivermark_types::{NodeId, ShardId};
+use rivermark_cluster::{Command, DecodeError, Machine, Node, Setting, Topology};
+use rivermark_types::NodeId;
 
 use crate::strategies::{command, commands, machine, node};
-
-fn rejections() -> Vec<Rejection> {
-    let (node, shard) = (NodeId::new(7), ShardId::new(9));
-    vec![
-        Rejection::NotBootstrapped,
-        Rejection::VersionUnknown { node },
-        Rejection::AlreadyBootstrapped { cluster_id: u128::MAX - 5 },
-        Rejection::NodeCount,
-        Rejection::ShardCount,
-        Rejection::ReplicaCount,
-        Rejection::NodeIdZero,
-        Rejection::BadAddress { node },
-        Rejection::NodeExists { node },
-        Rejection::NodeRemoved { node },
-        Rejection::NodeUnknown { node },
-        Rejection::NodeHoldsReplica { node, shard },
-        Rejection::NodeDraining { node },
-        Rejection::ShardUnknown { shard },
-        Rejection::DuplicateReplica { node },
-        Rejection::UserChanged,
-        Rejection::UserTooLarge,
-        Rejection::UsersTooLarge,
-        Rejection::TooManyDefaultPolicies,
-        Rejection::CannotRemoveDefaultUser,
-        Rejection::SettingOutOfBounds { name: "cluster-redirects".to_owned(), value: 2 },
-    ]
-}
-
-#[test]
-fn outcomes_round_trip() {
-    let counted = [Outcome::Changed { epoch: 1 }, Outcome::Unchanged { epoch: u64::MAX }];
-    for outcome in counted.into_iter().chain(rejections().into_iter().map(Outcome::Rejected)) {
-        assert_eq!(Outcome::decode(&outcome.encode()), Ok(outcome));
-    }
-}
 
 #[test]
 fn the_encoding_is_stable() {
@@ -113,7 +78,7 @@ fn newer_bytes_are_refused_where_skipping_would_diverge() {
     let unknown = |what| DecodeError::Unknown { what, number: 0x7f };
     assert_eq!(Machine::restore(&with_field(&snapshot)), Err(unknown("snapshot field")));
     assert_eq!(Command::decode(b"\x01\x7f\x00"), Err(unknown("command")));
-    assert_eq!(Command::decode(b"\x01\x05\x06\x01\x01\x01\x7f\x01x"), Err(unknown("node removal field")));
+    assert_eq!(Command::decode(b"\x01\x05\x06\x01\x01\x01\x7f\x01x"), Err(unknown("command field")));
     assert_eq!(Topology::decode(&with_field(&topology)), Ok((*machine(3, 1, 3).topology()).clone()));
     assert_eq!(Command::decode(b"\x02"), Err(DecodeError::Version(2)));
     assert_eq!(Command::decode(b""), Err(DecodeError::Malformed));

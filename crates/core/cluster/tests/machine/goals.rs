@@ -54,21 +54,21 @@ impl Model {
             .values()
             .map(|shard| (shard.id, shard.replicas.iter().copied().collect()))
             .collect();
-        let (down, bytes) = Default::default();
         let mut model = Self {
             machine,
             zones,
             voters,
-            down,
+            down: Default::default(),
             has_had_absences: false,
-            bytes,
+            bytes: Default::default(),
             disk_limit: u64::MAX,
             moves: 0,
             migrations: 0,
             rounds: 0,
         };
-        (1..=nodes)
-            .for_each(|node| model.apply(&Command::SetZone { node: id(node), zone: model.zone(node) }));
+        for node in 1..=nodes {
+            model.apply(&Command::SetZone { node: id(node), zone: model.zone(node) });
+        }
         model
     }
 
@@ -119,7 +119,8 @@ impl Model {
 
     /// A round of the coordinator, after which the moves of the shards that `finishes` selects end.
     fn round(&mut self, finishes: impl Fn(u32) -> bool) {
-        let (topology, steps) = (self.machine.topology(), self.plan().steps);
+        let topology = self.machine.topology();
+        let steps = self.plan().steps;
         for step in &steps {
             match step {
                 Step::Move { .. } => self.moves += 1,
@@ -138,7 +139,8 @@ impl Model {
         }
         self.apply(&Command::TakeSteps { epoch: topology.epoch(), steps });
         self.drive(&finishes);
-        let (statistics, topology) = (self.statistics(), self.machine.topology());
+        let statistics = self.statistics();
+        let topology = self.machine.topology();
         self.has_had_absences |= !self.down.is_empty();
         // The two shards of a migration leave a dead node together, which counts as one move.
         let paired = if self.has_had_absences { INCOMING_MAX } else { 0 };
@@ -206,7 +208,9 @@ impl Model {
 
     fn reach(&mut self, change: GoalChange) {
         self.set(change).expect("the goal is possible");
-        (self.moves, self.migrations, self.rounds) = (0, 0, 0);
+        self.moves = 0;
+        self.migrations = 0;
+        self.rounds = 0;
         self.finish();
     }
 
@@ -235,7 +239,8 @@ fn scaling_copies_no_replica_twice_and_keeps_every_receiver_busy() {
     for (zones, shards, nodes) in [(0, 63, 12), (3, 63, 12), (3, 511, 48)] {
         let mut model = Model::new(3, shards, zones);
         model.reach(GoalChange::Scale(nodes));
-        let (share, new) = ((shards as usize + 1) * 3 / nodes as usize, nodes as usize - 3);
+        let share = (shards as usize + 1) * 3 / nodes as usize;
+        let new = nodes as usize - 3;
         assert_eq!((model.counts(), model.moves), (vec![share; nodes as usize], share * new));
         assert!(model.rounds <= share / INCOMING_MAX + 6, "{} rounds", model.rounds);
         assert!(zones == 0 || model.is_spread());
@@ -278,7 +283,8 @@ fn bytes_come_before_counts() {
 #[test]
 fn a_plan_says_what_is_left_and_what_blocks_it() {
     let mut model = Model::new(3, 1, 0);
-    (model.bytes, model.disk_limit) = ([(1, 8 * GIB + 1)].into(), 10 * GIB);
+    model.bytes = [(1, 8 * GIB + 1)].into();
+    model.disk_limit = 10 * GIB;
     model.apply(&Command::AddNode(node(4)));
     model.set(GoalChange::Depart(id(2), Departure::Remove)).expect("node 4 can take over");
     let plan = model.plan();
@@ -301,7 +307,9 @@ fn a_node_that_dies_while_it_receives_replicas_can_be_removed() {
     model.round(|_| true);
     model.round(|_| false);
     model.down.insert(id(5));
-    (0..10).for_each(|_| model.round(|_| true));
+    for _ in 0..10 {
+        model.round(|_| true);
+    }
     assert_eq!(model.plan().blockers, [Blocker::Unreachable(id(5))].into());
     let removal = GoalChange::Depart(id(5), Departure::Remove);
     assert_eq!(model.set(removal), Err(Rejection::ConflictsWithGoal { node: id(5) }));
@@ -404,8 +412,11 @@ fn the_greatest_number_of_shards_is_reached_and_left() {
 
 #[test]
 fn an_isolated_slot_goes_to_idle_nodes_and_is_neither_counted_nor_touched() {
-    let (mut model, slot) = (Model::new(3, 3, 0), Slot::of(b"hot"));
-    (4..=6).for_each(|id| model.apply(&Command::AddNode(node(id))));
+    let mut model = Model::new(3, 3, 0);
+    let slot = Slot::of(b"hot");
+    for id in 4..=6 {
+        model.apply(&Command::AddNode(node(id)));
+    }
     model.reach(GoalChange::Isolate(slot));
     let shard = model.machine.topology().shard_of(slot).expect("it has an owner");
     assert_eq!(model.voters[&shard], [4, 5, 6].map(id).into());
@@ -418,7 +429,8 @@ fn an_isolated_slot_goes_to_idle_nodes_and_is_neither_counted_nor_touched() {
 
 #[test]
 fn a_slot_is_isolated_again_while_a_cancelled_undo_merges_it() {
-    let (mut model, slot) = (Model::new(3, 2, 0), Slot::of(b"hot"));
+    let mut model = Model::new(3, 2, 0);
+    let slot = Slot::of(b"hot");
     model.reach(GoalChange::Isolate(slot));
     model.set(GoalChange::Unisolate(slot)).expect("possible");
     model.round(|_| false);
@@ -431,7 +443,8 @@ fn a_slot_is_isolated_again_while_a_cancelled_undo_merges_it() {
 
 #[test]
 fn a_split_behind_an_undo_counts_before_it_can_begin() {
-    let (mut model, slot) = (Model::new(3, 2, 0), Slot::of(b"hot"));
+    let mut model = Model::new(3, 2, 0);
+    let slot = Slot::of(b"hot");
     model.reach(GoalChange::Isolate(slot));
     model.set(GoalChange::Unisolate(slot)).expect("possible");
     assert!(!splits(&model.machine.topology()));
@@ -444,12 +457,14 @@ fn a_split_behind_an_undo_counts_before_it_can_begin() {
 fn a_split_waits_for_its_nodes_and_for_disk_space_and_survives_the_replacement_of_a_node() {
     let mut model = Model::new(3, 1, 0);
     model.set(GoalChange::Reshard(2)).expect("possible");
-    (model.bytes, model.disk_limit) = ([(1, 9 * GIB)].into(), 10 * GIB);
+    model.bytes = [(1, 9 * GIB)].into();
+    model.disk_limit = 10 * GIB;
     assert_eq!(
         (model.plan().steps, model.plan().blockers),
         (Vec::new(), [Blocker::NoRoomToSplit(ShardId::new(1), id(2))].into())
     );
-    (model.disk_limit, model.down) = (u64::MAX, [id(3)].into());
+    model.disk_limit = u64::MAX;
+    model.down = [id(3)].into();
     assert_eq!(
         (model.plan().steps, model.plan().blockers),
         (Vec::new(), [Blocker::Unreachable(id(3))].into())

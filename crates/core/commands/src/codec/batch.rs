@@ -50,6 +50,17 @@ impl Part {
         PartIter { reader: Reader::new(&self.commands), left: self.count, route: None }
     }
 
+    /// A copy whose commands `change` has edited. They keep their routes.
+    pub fn map_commands(&self, mut change: impl FnMut(usize, &mut Command)) -> Self {
+        let mut builder = PartBuilder::new(self.session, self.first_sequence, self.acknowledged_below);
+        let mut commands = self.iter();
+        while let Some(Ok(mut command)) = commands.next() {
+            change(builder.count() as usize, &mut command);
+            builder.push_routed(&commands.take_route().unwrap_or_default(), &command);
+        }
+        builder.finish()
+    }
+
     /// Checks that the part holds exactly `count` commands that this build understands. A leader must check
     /// every part that another process encoded before proposing it, because apply relies on this.
     ///

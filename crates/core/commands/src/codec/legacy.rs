@@ -31,7 +31,8 @@ pub(super) fn stream_info(reader: &mut Reader<'_>) -> Result<Outcome, DecodeErro
 
 /// XINFO STREAM FULL as it was before it reported idempotent ids and entries released by XNACK.
 pub(super) fn stream_full(reader: &mut Reader<'_>) -> Result<Outcome, DecodeError> {
-    let (head, entries) = (Head::decode(reader)?.into(), Entries::decode(reader)?);
+    let head = Head::decode(reader)?.into();
+    let entries = Entries::decode(reader)?;
     let groups = Vec::<Group>::decode(reader)?.into_iter().map(GroupFull::from).collect();
     Ok(Outcome::StreamFull(Box::new(StreamFull { head, entries, groups })))
 }

@@ -47,6 +47,7 @@ wire_enum! {
         28 => Account(info),
         29 => Loss(loss),
         30 => Value(outcome),
+        31 => Script(outcome),
         ; formerly 12 => super::legacy::stream_info, 13 => super::legacy::stream_full,
     }
     Rejection {
@@ -108,6 +109,12 @@ wire_enum! {
         63 => EntriesQueued(count),
         64 => TooManyToOrder(count),
         65 => SelectionSuspended,
+        66 => NotAFloat,
+        67 => FieldNotAFloat,
+        68 => SumNotFinite,
+        69 => StringTooLong,
+        70 => ScriptExceeded(limit),
+        71 => ScriptCrossesShards { first_key },
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }

@@ -58,7 +58,9 @@ fn entries() -> impl Strategy<Value = Entries> {
                 None => builder.deleted(id),
                 Some(fields) => {
                     builder.begin(id, fields.pairs());
-                    fields.iter().for_each(|(field, value)| builder.pair(field, value));
+                    for (field, value) in fields.iter() {
+                        builder.pair(field, value);
+                    }
                 }
             }
         }
@@ -336,9 +338,12 @@ fn outbox_command() -> impl Strategy<Value = OutboxCommand> {
     (any::<(u32, u32, u64, u64)>(), bytes(), key(), key()).prop_flat_map(
         |((from, to, number, index), bytes, old, new)| {
             let shard_pair = ShardPair { from: ShardId::new(from), to: ShardId::new(to) };
-            let (message_id, if_exists) = (MessageId { shard_pair, number }, IfExists::Keep);
+            let message_id = MessageId { shard_pair, number };
+            let if_exists = IfExists::Keep;
             let own = Transaction { watches: Vec::new(), steps: vec![Step::Query(Query::XLen(old.clone()))] };
-            let (shard, memory, via) = (shard_pair.from, MemoryCheck::Enforce, DeliveryPath::Router);
+            let shard = shard_pair.from;
+            let memory = MemoryCheck::Enforce;
+            let via = DeliveryPath::Router;
             let moved = Move { from: old.clone(), to: new.clone(), kind: MoveKind::Rename, if_exists };
             let reserve = InboxMessage::Reserve(Reservation { key: new.clone(), bytes: index, memory });
             proptest::sample::select(vec![

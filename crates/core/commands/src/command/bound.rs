@@ -13,7 +13,7 @@ pub enum Bound {
     /// A replica's host is low on memory: such commands are refused for this many milliseconds. The hold expires,
     /// because that node may die.
     HoldMs(u64),
-    /// The same for a host that is low on disk space. Needs `versions::HISTORY`.
+    /// A hold for a host that is low on disk space. Needs `versions::HISTORY`.
     DiskHoldMs(u64),
 }
 

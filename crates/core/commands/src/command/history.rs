@@ -16,7 +16,7 @@ pub struct XDelDamaged {
 /// Gives up lost entries for an earlier log entry that no replica can apply without them. See decision 0037.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Amend {
-    /// That of the earlier log entry. The entries are removed just before it.
+    /// The index of the earlier log entry. The entries are removed just before it.
     pub index: u64,
     /// The blob that it waits for. Only the first amendment for an index and a blob counts.
     pub blob: BlobRef,

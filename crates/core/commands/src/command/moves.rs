@@ -80,7 +80,9 @@ pub struct MoveWatermarks {
 impl MoveWatermarks {
     /// The watermarks for queries that were answered between two readings.
     pub fn between(before: &[Self], mut after: Vec<Self>) -> Vec<Self> {
-        after.iter_mut().for_each(|marks| marks.low = low_of(before, marks.shard_pair));
+        for marks in &mut after {
+            marks.low = low_of(before, marks.shard_pair);
+        }
         after
     }
 

@@ -81,7 +81,7 @@ pub struct Resume {
     pub now: UnixMillis,
     /// The other shards that may have exchanged messages with it.
     pub peers: Vec<ShardId>,
-    /// Those in the topology; 0 during a migration, which is repeated instead.
+    /// The shard's slot epoch in the topology; 0 during a migration, which is repeated instead.
     pub slot_epoch: u64,
     pub slots: Vec<(Slot, Slot)>,
 }

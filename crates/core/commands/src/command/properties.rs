@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::versions::{
     ACCOUNTS, BACKUPS, BOUNDS, FIRST, HISTORY, MACHINE_VERSION, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING,
-    SLICES, TIME_RESET, VALUES,
+    SCRIPTS, SLICES, TIME_RESET, VALUES, WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey};
 
@@ -14,10 +14,10 @@ use self::CommandSpread::{Everywhere, Owner, Shard};
 use self::Fence::{Exempt, Planned};
 use self::Slicing::{Removal, Whole};
 use super::{
-    ClaimReply, Command, InboxMessage, LockAction, MoveKind, NewEntryId, OutboxCommand, QueueCommand,
-    References, SetReply, Slice, SortedSetWrite, Step, StringWrite, Transaction, ValueWrite, XAdd,
-    XAutoClaim, XReadGroup, XTrim,
+    ClaimReply, Command, InboxMessage, LockAction, MoveKind, MultiKeyWrite, OutboxCommand, QueueCommand,
+    Slice, Step, Transaction, XAutoClaim, XReadGroup,
 };
+use crate::query::ReplySize;
 use crate::request_keys::Reach::{Database, Named, Steps};
 use crate::request_keys::RequestKeys::Keyless;
 use crate::request_keys::{Reach, RequestKeys, one};
@@ -36,6 +36,8 @@ pub enum CommandSpread<'a> {
     Transaction(&'a Transaction),
     /// Each shard, for the keys that it owns.
     Delete(&'a [StreamKey]),
+    /// Each shard, for the keys that it owns, as one transaction.
+    Strings(&'a [(StreamKey, Bytes)]),
     /// Each shard, for the streams that it owns.
     ReadGroup(&'a XReadGroup),
     Everywhere,
@@ -59,8 +61,7 @@ pub enum Slicing<'a> {
     Whole,
     Claim(&'a XAutoClaim),
     Read(&'a XReadGroup),
-    /// Into the XADD and the slices of its trim.
-    Add(&'a XAdd),
+
     /// Into commands of the same kind with fewer ids.
     Ids,
     /// Into this slice and those that follow from it.
@@ -84,8 +85,8 @@ impl Command {
             pub fn returns_data(&self) -> bool;
         }
         match self {
-            Self::XAdd(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, slice_add(it), NO_DATA;
-            Self::XTrim(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_trim(it), NO_DATA;
+            Self::XAdd(it) => one(&it.key), Named, Owner, FIRST, DENY_OOM, Planned, Whole, NO_DATA;
+            Self::XTrim(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::XDel(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids), NO_DATA;
             Self::XDelEx(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids), NO_DATA;
             Self::XAckDel(it) => one(&it.target.key), Named, Owner, FIRST, ALLOW_OOM, Planned, slice_ids(&it.ids), NO_DATA;
@@ -109,8 +110,13 @@ impl Command {
             Self::XCfgSet(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::XIdmpRecord(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::XDelDamaged(it) => one(&it.key), Named, Owner, ACCOUNTS, ALLOW_OOM, Planned, Whole, NO_DATA;
-            Self::Value(it) => one(&it.key), Named, Owner, VALUES, it.write.needs_memory(), Planned, Whole,
-                returns_value(&it.write);
+            Self::Value(it) => one(&it.key), Named, Owner, it.write.version(), it.write.needs_memory(), Planned, Whole,
+                it.write.returned() > 0;
+            Self::MultiKey(it) => it.keys(), Named, spread_of(it), WHOLE_TYPES, it.needs_memory(), Planned, Whole,
+                matches!(**it, MultiKeyWrite::Pop(_) | MultiKeyWrite::MoveItem { .. });
+            // Each of its calls is checked for memory.
+            Self::Script(it) => it.routing_keys(), Named, Owner, SCRIPTS, ALLOW_OOM, Planned, Whole, DATA;
+            Self::Evaluated(it) => it.keys(), Named, Owner, SCRIPTS, ALLOW_OOM, Planned, Whole, DATA;
             Self::Lock(it) =>
                 RequestKeys::List(it.keys.iter()), Named, Owner, VALUES, matches!(it.action, LockAction::Acquire(_)), Planned, Whole, NO_DATA;
             Self::Delete(keys) =>
@@ -138,7 +144,7 @@ impl Command {
             Self::Queue(it) => one(it.key()), Named, Owner, it.version(), it.needs_memory(), Planned, Whole, NO_DATA;
             Self::Slice(it) => it.keys(), it.reach(), it.spread(), it.version(), ALLOW_OOM, Planned, Whole, DATA;
             Self::Transaction(it) =>
-                it.keys(), Steps(it), CommandSpread::Transaction(it), it.version(), it.needs_memory(), Planned, Whole, DATA;
+                it.keys(), Steps(it), CommandSpread::Transaction(it), it.version(), it.needs_memory(), Planned, Whole, it.steps.iter().any(Step::returns_data);
             Self::Outbox(it) =>
                 it.keys(), it.reach(), Shard(it.shard()), it.version(), it.needs_memory(), it.fence(), Whole, DATA;
         }
@@ -148,6 +154,9 @@ impl Command {
     pub fn needs_streams(&self) -> bool {
         match self {
             Self::Value(_)
+            | Self::MultiKey(_)
+            | Self::Script(_)
+            | Self::Evaluated(_)
             | Self::Lock(_)
             | Self::Delete(_)
             | Self::Expire(_)
@@ -159,7 +168,7 @@ impl Command {
             | Self::Merge(_)
             | Self::Transaction(_)
             | Self::Outbox(_) => false,
-            Self::Queue(command) => !command.carries_letter(),
+            Self::Queue(command) => !command.carries_dead_letter(),
             _ => true,
         }
     }
@@ -248,17 +257,17 @@ impl QueueCommand {
             pub fn key(&self) -> &StreamKey;
             pub fn version(&self) -> u32;
             /// Whether it carries a dead letter, of which the sender has no other copy.
-            pub fn carries_letter(&self) -> bool;
+            pub fn carries_dead_letter(&self) -> bool;
             fn needs_memory(&self) -> bool;
         }
         match self {
             Self::SetGroupPolicy { target, change } => &target.key, change.version(), false, ALLOW_OOM;
             Self::SetStreamPolicy { idempotence, change } => &idempotence.key, change.version(), false, ALLOW_OOM;
             Self::ConnectionClosed { target, .. } => &target.key, QUEUES, false, ALLOW_OOM;
-            Self::AddLetter { key, .. } => key, QUEUES, true, ALLOW_OOM;
+            Self::AddDeadLetter { key, .. } => key, QUEUES, true, ALLOW_OOM;
             Self::Redrive { key, .. } => key, ACCOUNTS, false, ALLOW_OOM;
             Self::RequeueJob { target, .. } => &target.key, ACCOUNTS, true, ALLOW_OOM;
-            Self::TakeLetters { key, .. } => key, QUEUES, false, ALLOW_OOM;
+            Self::TakeDeadLetters { key, .. } => key, QUEUES, false, ALLOW_OOM;
             Self::Requeue { target, .. } => &target.key, QUEUES, true, ALLOW_OOM;
             Self::Suspend { key, .. } => key, QUEUES, false, ALLOW_OOM;
             Self::SetDamaged { key, .. } => key, ACCOUNTS, false, ALLOW_OOM;
@@ -274,10 +283,11 @@ impl Step {
             pub fn keys(&self) -> RequestKeys<'_>;
             pub fn reach(&self) -> Reach<'_>;
             pub fn version(&self) -> u32;
+            pub fn returns_data(&self) -> bool;
         }
         match self {
-            Self::Command(it) => it.keys(), it.reach(), it.version();
-            Self::Query(it) => it.keys(), it.reach(), it.version();
+            Self::Command(it) => it.keys(), it.reach(), it.version(), it.returns_data();
+            Self::Query(it) => it.keys(), it.reach(), it.version(), it.reply_size() != ReplySize::Fixed;
         }
     }
 }
@@ -286,24 +296,12 @@ fn two<'a>(from: &'a StreamKey, to: &'a StreamKey) -> RequestKeys<'a> {
     RequestKeys::Two([from, to].into_iter())
 }
 
-fn returns_value(write: &ValueWrite) -> bool {
-    matches!(write, ValueWrite::String(StringWrite::Take) | ValueWrite::SortedSet(SortedSetWrite::PopMin(_)))
-        || matches!(write, ValueWrite::String(StringWrite::Set(set)) if set.reply == SetReply::Previous)
+fn spread_of(write: &MultiKeyWrite) -> CommandSpread<'_> {
+    if let MultiKeyWrite::SetStrings(pairs) = write { CommandSpread::Strings(pairs) } else { Owner }
 }
 
 fn any_needs_memory(parts: &[(ShardId, Bytes)]) -> bool {
     parts.iter().flat_map(|(_, part)| Transaction::unpack(part)).any(|part| part.needs_memory())
-}
-
-/// A duplicate entry does not trim, and its outcome does not show that it was a duplicate.
-fn slice_add(add: &XAdd) -> Slicing<'_> {
-    let visits_entries = add.trim.is_some_and(|trim| trim.references != References::Keep);
-    if visits_entries && !matches!(add.id, NewEntryId::Idempotent(_)) { Slicing::Add(add) } else { Whole }
-}
-
-fn slice_trim(trim: &XTrim) -> Slicing<'_> {
-    let visits_entries = trim.trim.references != References::Keep;
-    if visits_entries { Removal(Slice::Trim { trim: trim.clone(), from: EntryId::MIN }) } else { Whole }
 }
 
 fn slice_ids(ids: &[EntryId]) -> Slicing<'_> {

@@ -21,14 +21,14 @@ pub enum QueueCommand {
     /// The client has closed a connection on which this consumer got entries (CLOSEWAIT).
     ConnectionClosed { target: ConsumerRef, connection: u64 },
     /// Adds a dead letter to a stream. It comes through the outbox, and is never refused.
-    AddLetter { key: StreamKey, source: GroupRef, letter: Fields },
+    AddDeadLetter { key: StreamKey, source: GroupRef, letter: Fields },
     /// XGROUP REDRIVE at the dead-letter stream: deletes those of these entries that are the group's dead letters, and sends each
     /// to it. The outcome is `Posted`, with their number.
     Redrive { key: StreamKey, target: GroupRef, origins: Vec<Origin>, ids: Vec<EntryId> },
     /// XGROUP REDRIVE at the group. It comes through the outbox, and is never refused.
     RequeueJob { target: GroupRef, from: StreamKey, letter: Fields },
     /// Version 8's equivalent of [`Self::Redrive`].
-    TakeLetters { key: StreamKey, source: GroupRef, ids: Vec<EntryId> },
+    TakeDeadLetters { key: StreamKey, source: GroupRef, ids: Vec<EntryId> },
     /// Version 8's equivalent of [`Self::RequeueJob`].
     Requeue { target: GroupRef, from: StreamKey, letter: Fields },
     /// Suspends a stream, and records the ranges of its entries that no replica can read.
@@ -69,8 +69,8 @@ wire_enum! {
         1 => SetGroupPolicy { target, change },
         2 => SetStreamPolicy { idempotence, change },
         3 => ConnectionClosed { target, connection },
-        4 => AddLetter { key, source, letter },
-        5 => TakeLetters { key, source, ids },
+        4 => AddDeadLetter { key, source, letter },
+        5 => TakeDeadLetters { key, source, ids },
         6 => Requeue { target, from, letter },
         7 => Suspend { key, is_suspended },
         8 => Redrive { key, target, origins, ids },
@@ -97,10 +97,10 @@ impl QueueCommand {
     }
 
     /// `None` unless an outbox message [carries a dead letter](Self::carries_letter). Other messages are not decoded.
-    pub fn unpack_letter(part: &Bytes) -> Option<Self> {
+    pub fn unpack_dead_letter(part: &Bytes) -> Option<Self> {
         let step = part.starts_with(&PACKED_PREFIX).then(|| Transaction::unpack(part))?.ok()?.steps.pop()?;
         let Step::Command(Command::Queue(command)) = step else { return None };
-        command.carries_letter().then_some(*command)
+        command.carries_dead_letter().then_some(*command)
     }
 }
 

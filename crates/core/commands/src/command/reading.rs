@@ -36,13 +36,13 @@ pub struct ReadBudget {
     pub first: FirstEntry,
 }
 
-/// What to do if the very first entry exceeds MAXSIZE.
+/// What to do if the very first entry exceeds MAXSIZE. In a batch of reads: if the first reply exceeds the batch's size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FirstEntry {
-    /// It is returned; otherwise a reader would never get past it.
+    /// The entry is returned; otherwise a reader would never get past it.
     #[default]
     Always,
-    /// It is held back like any other entry, because the reply already has entries from another shard.
+    /// The entry is held back like any other entry, because the reply already has entries from another shard.
     IfItFits,
 }
 
@@ -98,7 +98,8 @@ impl Wire for XReadGroup {
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (group, consumer) = (Wire::decode(reader)?, Wire::decode(reader)?);
+        let group = Wire::decode(reader)?;
+        let consumer = Wire::decode(reader)?;
         let (budget, claim_min_idle_ms) = match take_mark(reader)? {
             true => (Wire::decode(reader)?, Wire::decode(reader)?),
             false => (ReadBudget::UNLIMITED, None),

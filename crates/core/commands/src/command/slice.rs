@@ -14,7 +14,7 @@ use crate::codec::{wire_enum, wire_struct};
 pub enum Slice {
     /// XGROUP DELCONSUMER.
     DeleteConsumer(ConsumerRef),
-    /// XTRIM with DELREF or ACKED, which has processed the entries below `from`. `versions::ACCOUNTS` replaces it.
+    /// XTRIM with DELREF or ACKED, which has processed the entries below `from`. Only logs from before `versions::ACCOUNTS` have it.
     Trim { trim: XTrim, from: EntryId },
     /// The rest of a [partial trim](crate::outcome::PartialTrim), which has processed the entries below `from`. Those after `last` were
     /// added meanwhile, so it neither counts nor removes them.

@@ -9,7 +9,7 @@ use crate::query::Query;
 use crate::request_keys::RequestKeys;
 
 /// Arguments of EXEC.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transaction {
     /// Watched keys with the versions they had at WATCH (see [`crate::query::Query::KeyVersions`]).
     pub watches: Vec<(StreamKey, u64)>,
@@ -33,15 +33,27 @@ impl Transaction {
         reader.finish().map(|()| transaction)
     }
 
+    /// The steps that write.
+    pub fn commands(&self) -> impl Iterator<Item = &Command> {
+        self.steps.iter().filter_map(|step| match step {
+            Step::Command(command) => Some(command),
+            Step::Query(_) => None,
+        })
+    }
+
+    pub fn has_script(&self) -> bool {
+        self.commands().any(Command::has_script)
+    }
+
     pub fn needs_memory(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, Step::Command(command) if command.needs_memory()))
+        self.commands().any(Command::needs_memory)
     }
 
     pub fn version(&self) -> u32 {
         self.steps.iter().map(Step::version).fold(versions::FIRST, u32::max)
     }
 
-    pub(super) fn keys(&self) -> RequestKeys<'_> {
+    pub fn keys(&self) -> RequestKeys<'_> {
         let watched = self.watches.iter().map(|(key, _)| key);
         RequestKeys::Nested(Box::new(watched.chain(self.steps.iter().flat_map(Step::keys))))
     }
@@ -79,8 +91,13 @@ impl Wire for Step {
         match reader.byte()? {
             0 => {
                 let command = Command::decode(reader)?;
-                let is_step =
-                    !matches!(command, Command::Transaction(_) | Command::Outbox(_) | Command::Migration(_));
+                let is_step = !matches!(
+                    command,
+                    Command::Transaction(_)
+                        | Command::Outbox(_)
+                        | Command::Migration(_)
+                        | Command::Evaluated(_)
+                );
                 is_step.then_some(Self::Command(command)).ok_or(DecodeError::Invalid("step of a transaction"))
             }
             1 => Query::decode(reader).map(Self::Query),

@@ -20,7 +20,7 @@ pub struct GroupPolicyInfo {
     pub redelivered: u64,
     pub dead_lettered: u64,
     /// Dead letters in the shard's outbox.
-    pub owed: u64,
+    pub in_transit: u64,
     /// Entries that were removed while they were pending.
     pub lost: u64,
     /// Entries that were removed before their delivery; `None` until the cluster's upgrade is complete.
@@ -32,7 +32,7 @@ pub struct GroupPolicyInfo {
 /// The entries that the cursor has passed without delivering them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PassedEntries {
-    /// They are pending behind an earlier entry with the same ORDERFIELD.
+    /// These entries are pending behind an earlier entry with the same ORDERFIELD.
     pub queued: u64,
     pub filtered: u64,
 }
@@ -84,7 +84,7 @@ wire_struct! {
     Account { offered, acknowledged, open, dead_lettered, discarded, lost, filtered }
     AccountInfo { account, origins, redriven_bytes, is_suspended }
     GroupPolicyInfo {
-        policy, pause_ms, leased, waiting, ready, fields: extended, next_due, redelivered, dead_lettered, owed, lost, passed: extended,
+        policy, pause_ms, leased, waiting, ready, fields: extended, next_due, redelivered, dead_lettered, in_transit, lost, passed: extended,
         missed
     }
     PassedEntries { queued, filtered }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use rivermark_types::{EntryId, GroupName, ShardId, StreamKey};
 
 use crate::command::MessageId;
+use crate::script::ScriptLimit;
 
 /// Why a command was refused. The protocol crate has the wording.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +57,7 @@ pub enum Rejection {
     MemoryShort,
     /// This move has reserved a key that the request accesses. The router retries when the stream has arrived.
     Reserved(MessageId),
-    /// The command would have overtaken an earlier one that has not been applied.
+    /// The command would have overtaken an earlier one that has not been applied, or is a script that must wait for a later batch.
     Skipped,
     /// A move conflicted with another move or a lease, and was cancelled. Its router starts over.
     MoveContended,
@@ -115,6 +116,17 @@ pub enum Rejection {
     TooManyToOrder(u64),
     /// A read or a claim, in a group whose ORDERFIELD or FILTER an import has suspended.
     SelectionSuspended,
+    /// INCRBYFLOAT: the string or the increment is no number.
+    NotAFloat,
+    /// HINCRBYFLOAT: the field's value is no number.
+    FieldNotAFloat,
+    SumNotFinite,
+    StringTooLong,
+    ScriptExceeded(ScriptLimit),
+    /// A script has used a key of another shard. If it has declared and used none before, its router sends it to that key's shard.
+    ScriptCrossesShards {
+        first_key: Option<StreamKey>,
+    },
 }
 
 impl Rejection {
@@ -179,6 +191,12 @@ impl Rejection {
             | Self::OrderNeedsAck
             | Self::EntriesQueued(..)
             | Self::TooManyToOrder(..)
+            | Self::NotAFloat
+            | Self::FieldNotAFloat
+            | Self::SumNotFinite
+            | Self::StringTooLong
+            | Self::ScriptExceeded(_)
+            | Self::ScriptCrossesShards { .. }
             | Self::SelectionSuspended => false,
         }
     }

@@ -96,7 +96,9 @@ impl<'a> Parser<'a> {
     }
 
     pub fn take(&mut self, prefix: &str) -> bool {
-        self.rest.strip_prefix(prefix).inspect(|rest| self.rest = rest).is_some()
+        let Some(rest) = self.rest.strip_prefix(prefix) else { return false };
+        self.rest = rest;
+        true
     }
 
     fn take_while(&mut self, accepts: fn(char) -> bool) -> Option<&'a str> {

@@ -24,7 +24,7 @@ pub struct FieldCounts {
 pub struct FieldCount {
     present: u64,
     pub missing: u64,
-    /// Those since the last entry that had the field.
+    /// The entries since the last entry that had the field.
     missing_in_a_row: u64,
 }
 

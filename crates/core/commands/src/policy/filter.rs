@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use super::locator::Searched;
 use super::{Locator, Notation};
 
 /// `field=value[,value…]`, where a final `*` stands for any ending.
@@ -46,7 +47,8 @@ impl<'a> Filter<'a> {
     /// [`FilterError`].
     pub fn parse(text: &'a [u8], notation: Notation) -> Result<Self, FilterError> {
         let equals = text.iter().position(|byte| *byte == b'=').ok_or(FilterError::Incomplete)?;
-        let (field, rest) = (text[..equals].trim_ascii(), &text[equals + 1..]);
+        let field = text[..equals].trim_ascii();
+        let rest = &text[equals + 1..];
         let values: Vec<_> = rest.split(|byte| *byte == b',').map(<[u8]>::trim_ascii).collect();
         let any = |is_wrong: fn(&[u8]) -> bool| values.iter().any(|value| is_wrong(value));
         let error = if field.is_empty() || any(<[u8]>::is_empty) {
@@ -79,18 +81,11 @@ impl<'a> Filter<'a> {
             }
             is_match
         };
-        for (name, value) in fields {
-            if self.locator.any(std::iter::once((name, value)), &accepts) {
-                return None;
-            }
-            if self.locator == Locator::Field(name) {
-                break;
-            }
-            if miss.get() == Miss::NoField && self.locator.meets_empty_array(name, value) {
-                miss.set(Miss::Differs);
-            }
+        match self.locator.search(fields, &accepts) {
+            Searched::Accepted => None,
+            Searched::EmptyArray => Some(miss.get().max(Miss::Differs)),
+            Searched::Nothing => Some(miss.get()),
         }
-        Some(miss.get())
     }
 
     pub fn matches(&self, value: &[u8]) -> bool {
@@ -151,9 +146,9 @@ mod tests {
             (&["type='a'", "type=\"a,b\""], FilterError::OtherPunctuation),
         ];
         for (texts, error) in refused {
-            texts.iter().for_each(|text| {
-                assert_eq!(Filter::parse(text.as_bytes(), Notation::Field), Err(error.clone()), "{text}")
-            });
+            for text in texts {
+                assert_eq!(Filter::parse(text.as_bytes(), Notation::Field), Err(error.clone()), "{text}");
+            }
         }
     }
 }

@@ -21,6 +21,14 @@ pub enum Locator<'a> {
     Path(Path),
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Searched {
+    Accepted,
+    /// The path goes through all elements of an array that has none. The entry has no value, but it fits the path.
+    EmptyArray,
+    Nothing,
+}
+
 impl<'a> Locator<'a> {
     /// # Errors
     /// The path is invalid.
@@ -51,31 +59,40 @@ impl<'a> Locator<'a> {
         }
     }
 
-    /// Whether a field has an empty array where the path goes through all elements. Such an entry has no value, but it fits the path.
-    pub fn meets_empty_array(&self, name: &[u8], value: &[u8]) -> bool {
-        let Self::Path(path) = self else { return false };
-        let steps = path.within(name).unwrap_or_default();
-        let is_empty = |source: &str| source.strip_prefix('[').is_some_and(|rest| rest.trim_start() == "]");
-        let wildcard = steps.iter().position(|step| *step == Step::Any);
-        wildcard.is_some_and(|wildcard| json::find(value, &steps[..wildcard], &is_empty).is_some())
-    }
-
-    /// Whether the entry has a value that `accepts`.
-    pub fn any<'e>(
+    /// Searches an entry for a value that `accepts`.
+    pub fn search<'e>(
         &self,
-        mut fields: impl Iterator<Item = (&'e [u8], &'e [u8])>,
+        fields: impl Iterator<Item = (&'e [u8], &'e [u8])>,
         accepts: &dyn Fn(&[u8]) -> bool,
-    ) -> bool {
+    ) -> Searched {
+        let Self::Path(path) = self else {
+            let is_accepted = self.key_of(fields).is_some_and(|value| accepts(&value));
+            return if is_accepted { Searched::Accepted } else { Searched::Nothing };
+        };
         let accepts_json = |source: &str| json::text_of(source).is_some_and(|text| accepts(text.as_bytes()));
-        match self {
-            Self::Field(_) => self.key_of(fields).is_some_and(|value| accepts(&value)),
-            Self::Path(path) => fields.any(|(name, value)| match path.within(name) {
-                None => false,
-                Some([]) => accepts(value),
-                Some(steps) => json::find(value, steps, &accepts_json).is_some(),
-            }),
+        let mut result = Searched::Nothing;
+        for (name, value) in fields {
+            let Some(steps) = path.within(name) else { continue };
+            let is_accepted = if steps.is_empty() {
+                accepts(value)
+            } else {
+                json::find(value, steps, &accepts_json).is_some()
+            };
+            if is_accepted {
+                return Searched::Accepted;
+            }
+            if meets_empty_array(value, steps) {
+                result = Searched::EmptyArray;
+            }
         }
+        result
     }
+}
+
+fn meets_empty_array(value: &[u8], steps: &[Step]) -> bool {
+    let is_empty = |source: &str| source.strip_prefix('[').is_some_and(|rest| rest.trim_start() == "]");
+    let wildcard = steps.iter().position(|step| *step == Step::Any);
+    wildcard.is_some_and(|wildcard| json::find(value, &steps[..wildcard], &is_empty).is_some())
 }
 
 #[cfg(test)]

@@ -1,27 +1,34 @@
 //! What routers, leaders and machines must know about each query, besides its answer.
 
 use rivermark_types::versions::{
-    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING, SELECTION,
-    VALUES, WHOLE_REFUSALS,
+    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, READ_INDEX, RESHARDING,
+    SELECTION, VALUES, WHOLE_REFUSALS, WHOLE_TYPES,
 };
-use rivermark_types::{KeyPosition, ShardId, Slot, StreamKey};
+use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey};
 
 use self::QuerySpread::{Everywhere, OfSlot, Owner, Shard};
-use super::{GroupsExist, Property, Query, XRead};
+use self::ReplySize::{Bounded, Fixed, Unknown, Variable};
+use super::{
+    Direction, GroupsExist, HashRead, ListRead, Property, Query, ReadFrom, SetRead, SortedSetRead,
+    StringRead, ValueRead, XRange, XRead,
+};
 use crate::command::Fence::{self, Exempt, Planned};
 use crate::command::MemoryCheck;
 use crate::request_keys::Reach::{Database, InSlot, Matching, Named};
 use crate::request_keys::RequestKeys::{Keyless, List};
 use crate::request_keys::{Reach, RequestKeys, one};
+use crate::value::Selection;
 
 use crate::table;
 
 const COUNTED: bool = true;
 const UNCOUNTED: bool = false;
+/// The most entries or values that a [`ReplySize::Bounded`] query may ask for.
+const BOUNDED_ITEMS_MAX: u64 = 100;
 
 /// The shards that must answer a query.
 pub enum QuerySpread<'a> {
-    /// The shard that owns the query's only key.
+    /// One shard, which must own all its keys.
     Owner,
     OfSlot(Slot),
     Shard(ShardId),
@@ -48,6 +55,19 @@ pub enum Total {
     Counts,
 }
 
+/// What the query alone says about the size of its reply. Only a small read may enter the log with the writes of its pipeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplySize {
+    /// A number or a word.
+    Fixed,
+    /// A few values, or a stream's newest entries.
+    Bounded,
+    /// Only a replica can tell how large the reply is, and whether it needs the disk.
+    Variable,
+    /// The work may be far larger than the reply, or only the leader can answer.
+    Unknown,
+}
+
 impl Query {
     table! {
         columns {
@@ -59,57 +79,60 @@ impl Query {
             pub fn fence(&self) -> Fence;
             /// Whether its keys count as hits or misses. As in Redis, those of WATCH and MEMORY USAGE do not.
             pub fn counts_lookups(&self) -> bool;
+            pub fn reply_size(&self) -> ReplySize;
         }
         match self {
-            Self::XLen(key) => one(key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::XRange(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::XRangeByScore(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::XRangeDelayed(it) => one(&it.key), Named, Owner, QUEUES, Planned, COUNTED;
-            Self::XRead(it) => RequestKeys::Read(it.streams.iter()), Named, QuerySpread::Read(it), FIRST, Planned, COUNTED;
-            Self::XPendingSummary(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::XPendingRange(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::XInfoStream(key) => one(key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::XInfoStreamFull(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::XInfoGroups(key) => one(key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::XInfoConsumers(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::XInfoPolicy(key, _) => one(key), Named, Owner, QUEUES, Planned, COUNTED;
-            Self::XInfoAccount(key, _) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED;
-            Self::XInfoExport(key, ..) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED;
+            Self::XLen(key) => one(key), Named, Owner, FIRST, Planned, COUNTED, Fixed;
+            Self::XRange(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED, size_of_range(it);
+            Self::XRangeByScore(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED, Unknown;
+            Self::XRangeDelayed(it) => one(&it.key), Named, Owner, QUEUES, Planned, COUNTED, Unknown;
+            Self::XRead(it) => RequestKeys::Read(it.streams.iter()), Named, QuerySpread::Read(it), FIRST, Planned, COUNTED, size_of_read(it);
+            Self::XPendingSummary(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED, Bounded;
+            Self::XPendingRange(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED, Variable;
+            Self::XInfoStream(key) => one(key), Named, Owner, FIRST, Planned, COUNTED, Variable;
+            Self::XInfoStreamFull(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED, Unknown;
+            Self::XInfoGroups(key) => one(key), Named, Owner, FIRST, Planned, COUNTED, Bounded;
+            Self::XInfoConsumers(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED, Variable;
+            Self::XInfoPolicy(key, _) => one(key), Named, Owner, QUEUES, Planned, COUNTED, Unknown;
+            Self::XInfoAccount(key, _) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED, Unknown;
+            Self::XInfoExport(key, ..) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED, Unknown;
             Self::GroupsExist(it) =>
-                List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsExist), FIRST, Planned, UNCOUNTED;
+                List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsExist), FIRST, Planned, UNCOUNTED, Unknown;
             Self::GroupsAllowNoAck(it) =>
-                List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsAllowNoAck), SELECTION, Planned, UNCOUNTED;
-            Self::TryTrim(it) => one(&it.key), Named, Owner, ACCOUNTS, Planned, UNCOUNTED;
-            Self::Value(it) => one(&it.key), Named, Owner, VALUES, Planned, COUNTED;
-            Self::Strings(keys) => List(keys.iter()), Named, QuerySpread::Strings(keys), VALUES, Planned, COUNTED;
-            Self::Exists(keys) => List(keys.iter()), Named, QuerySpread::Exists(keys), FIRST, Planned, COUNTED;
-            Self::KeyVersions(keys) => List(keys.iter()), Named, QuerySpread::KeyVersions(keys), FIRST, Planned, UNCOUNTED;
-            Self::KeyType(key) => one(key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::TimeToLive(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::Dump(key) => one(key), Named, Owner, FIRST, Planned, COUNTED;
-            Self::KeyProperty(it) => one(&it.key), Named, Owner, FIRST, Planned, it.property != Property::MemoryBytes;
+                List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsAllowNoAck), SELECTION, Planned, UNCOUNTED, Unknown;
+            Self::TryTrim(it) => one(&it.key), Named, Owner, ACCOUNTS, Planned, UNCOUNTED, Unknown;
+            Self::Value(it) => one(&it.key), Named, Owner, it.read.version(), Planned, COUNTED, it.read.reply_size();
+            Self::Combine(it, _) => List(it.keys.iter()), Named, Owner, WHOLE_TYPES, Planned, COUNTED, Unknown;
+            Self::Strings(keys) => List(keys.iter()), Named, QuerySpread::Strings(keys), VALUES, Planned, COUNTED, size_of_many(keys.len());
+            Self::Exists(keys) => List(keys.iter()), Named, QuerySpread::Exists(keys), FIRST, Planned, COUNTED, Fixed;
+            Self::KeyVersions(keys) => List(keys.iter()), Named, QuerySpread::KeyVersions(keys), FIRST, Planned, UNCOUNTED, Unknown;
+            Self::KeyType(key) => one(key), Named, Owner, FIRST, Planned, COUNTED, Fixed;
+            Self::TimeToLive(it) => one(&it.key), Named, Owner, FIRST, Planned, COUNTED, Fixed;
+            Self::Dump(key) => one(key), Named, Owner, FIRST, Planned, COUNTED, Unknown;
+            Self::KeyProperty(it) => one(&it.key), Named, Owner, FIRST, Planned, it.property != Property::MemoryBytes, Unknown;
             Self::Keys(it) =>
                 Keyless, Matching(it.database, KeyPosition::START, Some(&it.pattern)), Everywhere(Total::Keys), FIRST,
-                Planned, UNCOUNTED;
+                Planned, UNCOUNTED, Unknown;
             Self::Scan(it) =>
                 Keyless, Matching(it.database, it.from, it.pattern.as_deref()), OfSlot(it.from.slot()), FIRST,
-                Planned, UNCOUNTED;
-            Self::KeyCount(database) => Keyless, Database(*database), Everywhere(Total::Sum), FIRST, Planned, UNCOUNTED;
-            // It waits for no move, because monitoring must keep working.
-            Self::KeyspaceCounts => Keyless, Named, Everywhere(Total::Counts), FIRST, Planned, UNCOUNTED;
-            Self::CountKeysInSlot(slot) => Keyless, InSlot(*slot), OfSlot(*slot), FIRST, Planned, UNCOUNTED;
-            Self::KeysInSlot(it) => Keyless, InSlot(it.slot), OfSlot(it.slot), FIRST, Planned, UNCOUNTED;
-            Self::Receipt(id) => Keyless, Named, Shard(id.shard_pair.from), OUTBOX, Exempt, UNCOUNTED;
-            Self::Reservation(id) => Keyless, Named, Shard(id.shard_pair.to), ORDERED_OUTBOX, Exempt, UNCOUNTED;
+                Planned, UNCOUNTED, Unknown;
+            Self::KeyCount(database) => Keyless, Database(*database), Everywhere(Total::Sum), FIRST, Planned, UNCOUNTED, Unknown;
+            // This query waits for no move, because monitoring must keep working.
+            Self::KeyspaceCounts => Keyless, Named, Everywhere(Total::Counts), FIRST, Planned, UNCOUNTED, Unknown;
+            Self::CountKeysInSlot(slot) => Keyless, InSlot(*slot), OfSlot(*slot), FIRST, Planned, UNCOUNTED, Unknown;
+            Self::KeysInSlot(it) => Keyless, InSlot(it.slot), OfSlot(it.slot), FIRST, Planned, UNCOUNTED, Unknown;
+            Self::Receipt(id) => Keyless, Named, Shard(id.shard_pair.from), OUTBOX, Exempt, UNCOUNTED, Unknown;
+            Self::Reservation(id) => Keyless, Named, Shard(id.shard_pair.to), ORDERED_OUTBOX, Exempt, UNCOUNTED, Unknown;
             Self::Admission { shard, keys, .. } =>
-                List(keys.iter()), Named, Shard(*shard), ORDERED_OUTBOX, Fence::CrossShard(Vec::new()), UNCOUNTED;
+                List(keys.iter()), Named, Shard(*shard), ORDERED_OUTBOX, Fence::CrossShard(Vec::new()), UNCOUNTED, Unknown;
             Self::PartAdmission { shard, keys, .. } =>
-                List(keys.iter()), Named, Shard(*shard), WHOLE_REFUSALS, Fence::CrossShard(Vec::new()), UNCOUNTED;
-            Self::ReadBatch(_) => Keyless, Named, Everywhere(Total::Sum), BOUNDS, Planned, UNCOUNTED;
-            Self::MoveWatermarks => Keyless, Named, Everywhere(Total::Sum), ORDERED_OUTBOX, Planned, UNCOUNTED;
-            Self::Drained { .. } => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Exempt, UNCOUNTED;
-            Self::Followers { .. } => Keyless, Named, Everywhere(Total::Sum), COUNTED_FOLLOWERS, Exempt, UNCOUNTED;
-            Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED;
+                List(keys.iter()), Named, Shard(*shard), WHOLE_REFUSALS, Fence::CrossShard(Vec::new()), UNCOUNTED, Unknown;
+            Self::ReadBatch(_) => Keyless, Named, Everywhere(Total::Sum), BOUNDS, Planned, UNCOUNTED, Unknown;
+            Self::MoveWatermarks => Keyless, Named, Everywhere(Total::Sum), ORDERED_OUTBOX, Planned, UNCOUNTED, Unknown;
+            Self::Drained { .. } => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Exempt, UNCOUNTED, Unknown;
+            Self::Followers { .. } => Keyless, Named, Everywhere(Total::Sum), COUNTED_FOLLOWERS, Exempt, UNCOUNTED, Unknown;
+            Self::ReadIndex => Keyless, Named, Everywhere(Total::Sum), READ_INDEX, Exempt, UNCOUNTED, Unknown;
+            Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED, Unknown;
         }
     }
 
@@ -123,6 +146,7 @@ impl Query {
         !matches!(
             self,
             Self::Value(_)
+                | Self::Combine(..)
                 | Self::Strings(_)
                 | Self::Exists(_)
                 | Self::KeyVersions(_)
@@ -133,5 +157,60 @@ impl Query {
                 | Self::Admission { .. }
                 | Self::PartAdmission { .. }
         )
+    }
+}
+
+fn size_of_many(items: usize) -> ReplySize {
+    if items as u64 <= BOUNDED_ITEMS_MAX { Bounded } else { Variable }
+}
+
+fn size_of_range(range: &XRange) -> ReplySize {
+    let begins_at_newest = range.direction != Direction::Forward && range.end == EntryId::MAX;
+    if begins_at_newest && range.count.is_some_and(|count| count <= BOUNDED_ITEMS_MAX) {
+        Bounded
+    } else {
+        Variable
+    }
+}
+
+fn size_of_read(read: &XRead) -> ReplySize {
+    if read.streams.iter().any(|(_, from)| matches!(from, ReadFrom::After(_))) {
+        Variable
+    } else {
+        size_of_many(read.streams.len())
+    }
+}
+
+impl ValueRead {
+    table! {
+        columns {
+            fn version(&self) -> u32;
+            fn reply_size(&self) -> ReplySize;
+        }
+        match self {
+            Self::Length(_) => VALUES, Fixed;
+            Self::Random(_) => WHOLE_TYPES, Variable;
+            Self::String => VALUES, Bounded;
+            Self::Substring(StringRead::Length | StringRead::Bit(_)) => WHOLE_TYPES, Fixed;
+            Self::Substring(_) => WHOLE_TYPES, Variable;
+            Self::Hash(HashRead::Exists(_)) => VALUES, Fixed;
+            Self::Hash(HashRead::Get(_)) => VALUES, Bounded;
+            Self::Hash(HashRead::GetMany(fields)) => VALUES, size_of_many(fields.len());
+            Self::Hash(HashRead::GetAll | HashRead::Scan { .. }) => VALUES, Variable;
+            Self::Hash(HashRead::ValueLength(_)) => WHOLE_TYPES, Fixed;
+            Self::Hash(HashRead::Fields | HashRead::Values) => WHOLE_TYPES, Variable;
+            Self::Set(SetRead::IsMember(_)) => VALUES, Fixed;
+            Self::Set(SetRead::Members | SetRead::Scan(_)) => VALUES, Variable;
+            Self::Set(SetRead::AreMembers(members)) => WHOLE_TYPES, size_of_many(members.len());
+            Self::SortedSet(SortedSetRead::Score(_) | SortedSetRead::Count(_)) => VALUES, Fixed;
+            Self::SortedSet(SortedSetRead::Range { selection: Selection::ByName { .. }, .. }) => WHOLE_TYPES, Variable;
+            Self::SortedSet(SortedSetRead::Range { .. }) => VALUES, Variable;
+            Self::SortedSet(SortedSetRead::CountNames(_) | SortedSetRead::Rank { .. }) => WHOLE_TYPES, Fixed;
+            Self::SortedSet(SortedSetRead::Scores(members)) => WHOLE_TYPES, size_of_many(members.len());
+            Self::SortedSet(SortedSetRead::Scan(_)) => WHOLE_TYPES, Variable;
+            Self::List(ListRead::Index(_)) => VALUES, Bounded;
+            Self::List(ListRead::Range(_)) => VALUES, Variable;
+            Self::List(ListRead::Find(_)) => WHOLE_TYPES, Variable;
+        }
     }
 }

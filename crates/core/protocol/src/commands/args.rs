@@ -82,7 +82,26 @@ impl<'a> Arguments<'a> {
 
     /// Takes all remaining arguments as keys.
     pub fn keys(&mut self) -> Result<Vec<StreamKey>, ReplyError> {
-        (0..self.left()).map(|_| self.key()).collect()
+        self.some_keys(self.left())
+    }
+
+    pub fn some_keys(&mut self, count: usize) -> Result<Vec<StreamKey>, ReplyError> {
+        (0..count).map(|_| self.key()).collect()
+    }
+
+    /// Takes an integer that is at least `min`. Anything else is this error.
+    pub fn at_least(&mut self, min: u64, error: ReplyError) -> Result<u64, ReplyError> {
+        parse_integer(self.text()?)
+            .and_then(|number| u64::try_from(number).ok())
+            .filter(|number| *number >= min)
+            .ok_or(error)
+    }
+
+    /// Takes one of these words, and returns what it stands for.
+    pub fn choice<T: Copy>(&mut self, choices: &[(&str, T)]) -> Result<T, ReplyError> {
+        let word = self.take().ok_or(ReplyError::Syntax)?;
+        let chosen = choices.iter().find(|(known, _)| word.eq_ignore_ascii_case(known.as_bytes()));
+        chosen.map(|(_, meaning)| *meaning).ok_or(ReplyError::Syntax)
     }
 
     /// Takes all remaining arguments.

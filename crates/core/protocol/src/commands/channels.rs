@@ -1,14 +1,10 @@
 //! Which channels a request names, and which of them are Sentinel's events. Those come from the node itself: no client may publish
 //! them, and every user may subscribe to them.
 
-use std::ops::Range;
-
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::SENTINEL_NAME_BYTES_MAX;
 
-use super::parsed::Topic;
-use super::spec::CommandSpec;
-use crate::resp::Request;
+use crate::commands::parsed::Topic;
 
 /// Sentinel's events are named `+…` or `-…`, but clients also subscribe to these.
 const UNSIGNED_EVENTS: [&str; 5] =
@@ -35,18 +31,4 @@ pub fn includes_events(topic: Topic, name: &[u8]) -> bool {
     };
     is_for_events_only(topic, name)
         || topic == Topic::Pattern && name.len() <= SENTINEL_NAME_BYTES_MAX && matches_event()
-}
-
-impl CommandSpec {
-    /// The indexes of the channels or patterns that a request publishes or subscribes to.
-    pub fn channels_of(&self, request: &Request) -> Option<(Topic, Range<usize>)> {
-        match self.name {
-            "publish" => Some((Topic::Channel, 1..2)),
-            "spublish" => Some((Topic::ShardChannel, 1..2)),
-            "subscribe" => Some((Topic::Channel, 1..request.len())),
-            "psubscribe" => Some((Topic::Pattern, 1..request.len())),
-            "ssubscribe" => Some((Topic::ShardChannel, 1..request.len())),
-            _ => None,
-        }
-    }
 }

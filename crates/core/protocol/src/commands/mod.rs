@@ -11,15 +11,13 @@ mod keys;
 pub mod parsed;
 mod resolve;
 pub mod scripts;
-mod secrets;
 mod spec;
 mod streams;
 pub mod table;
 mod values;
 
-pub use flags::{AclCategories, CommandFlags};
-pub use parsed::Parsed;
-pub use resolve::{parse, resolve};
-pub use spec::{CommandGroup, CommandSpec, KeySpec};
-
-use resolve::container;
+pub use self::flags::{AclCategories, CommandFlags};
+pub use self::parsed::Parsed;
+use self::resolve::container;
+pub use self::resolve::{parse, resolve};
+pub use self::spec::{CommandGroup, CommandSpec, KeySpec};

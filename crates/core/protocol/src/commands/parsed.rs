@@ -3,11 +3,12 @@
 
 mod acl;
 mod node;
+mod script;
 
 use bytes::Bytes;
-use rivermark_commands::command::XReadGroup;
+use rivermark_commands::command::{MultiKeyWrite, SetWrite, Step, ValueWrite, XReadGroup};
 use rivermark_commands::outcome::KeyType;
-use rivermark_commands::query::XRead;
+use rivermark_commands::query::{ValueRead, XRead};
 use rivermark_commands::{Command, Query};
 use rivermark_types::{ConnectionId, DatabaseIndex, KeyPosition, StreamKey};
 
@@ -16,8 +17,10 @@ use crate::resp::{Frame, Protocol};
 pub use acl::{AclCommand, UserChange};
 pub use node::{
     ClusterCommand, DebugCommand, DiskDelay, LatencyCommand, MemoryCommand, NodeCommand, PubSubCommand,
-    Publish, QueueRequest, Save, SentinelCommand, Shutdown, ShutdownSave, WaitReplicas,
+    QueueRequest, Save, SentinelCommand, Shutdown, ShutdownSave, WaitReplicas,
 };
+pub use rivermark_commands::script::Publish;
+pub use script::{Code, ScriptCommand, ScriptRequest};
 
 /// A request with its grammar applied.
 ///
@@ -31,6 +34,9 @@ pub enum Parsed {
     Query(Query),
     Read(BlockingRead),
     ReadGroup(BlockingReadGroup),
+    /// BLPOP and the other blocking pops.
+    Pop(Box<MultiKeyWrite>, Block),
+    Script(Box<ScriptRequest>),
     /// OBJECT ENCODING, which follows from [`Query::KeyType`].
     Encoding(StreamKey),
     /// Visits one shard after another.
@@ -41,6 +47,46 @@ pub enum Parsed {
     Node(NodeCommand),
     /// The final reply, which depends on nothing but the request (PING, ECHO, COMMAND, HELP, ...).
     Reply(Frame),
+}
+
+impl Parsed {
+    /// The seed of a command that chooses random members. The grammar leaves it at 0.
+    #[inline]
+    pub fn seed_mut(&mut self) -> Option<&mut u64> {
+        match self {
+            Self::Command(Command::Value(command)) => {
+                if let ValueWrite::Set(SetWrite::Pop { seed, .. }) = &mut command.write {
+                    Some(seed)
+                } else {
+                    None
+                }
+            }
+            Self::Query(Query::Value(query)) => {
+                if let ValueRead::Random(random) = &mut query.read {
+                    Some(&mut random.seed)
+                } else {
+                    None
+                }
+            }
+            _ => None,
+        }
+    }
+
+    /// What its shard does for it in a transaction or a script, where nothing blocks.
+    ///
+    /// # Errors
+    /// The request itself, if it is no such step.
+    #[expect(clippy::result_large_err, reason = "a step is as large")]
+    pub fn into_step(self) -> Result<Step, Self> {
+        match self {
+            Self::Command(command) => Ok(Step::Command(command)),
+            Self::ReadGroup(read) => Ok(Step::Command(Command::XReadGroup(read.read))),
+            Self::Pop(write, _) => Ok(Step::Command(Command::MultiKey(write))),
+            Self::Query(query) => Ok(Step::Query(query)),
+            Self::Read(read) => Ok(Step::Query(Query::XRead(read.read))),
+            other => Err(other),
+        }
+    }
 }
 
 /// How long a read waits until there is something to return.
@@ -124,7 +170,7 @@ pub enum ConnectionCommand {
 pub enum Topic {
     Channel,
     Pattern,
-    /// Their names are apart from those of other channels, and no pattern matches them.
+    /// The names of shard channels are apart from those of other channels, and no pattern matches them.
     ShardChannel,
 }
 

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use rivermark_types::DatabaseIndex;
 
-use super::args::{Arguments, clipped};
-use super::parsed::Parsed;
-use super::spec::CommandSpec;
-use super::table;
+use crate::commands::args::{Arguments, clipped};
+use crate::commands::parsed::Parsed;
+use crate::commands::spec::CommandSpec;
+use crate::commands::table;
 use crate::reply_error::ReplyError;
 use crate::resp::Request;
 
@@ -36,13 +36,6 @@ pub fn resolve(request: &Request) -> Result<&'static CommandSpec, ReplyError> {
 /// The errors of either step.
 pub fn parse(request: &Request, database: DatabaseIndex) -> Result<Parsed, ReplyError> {
     resolve(request)?.parse(request, database)
-}
-
-impl CommandSpec {
-    /// Finds a subcommand by its name, ignoring case.
-    pub fn subcommand(&self, name: &[u8]) -> Option<&'static CommandSpec> {
-        self.subcommands.iter().find(|spec| spec.own_name().as_bytes().eq_ignore_ascii_case(name))
-    }
 }
 
 /// The grammar of a command that exists only with subcommands. It is never called, because a valid request

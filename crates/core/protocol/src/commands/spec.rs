@@ -1,17 +1,22 @@
 //! A row of the command table: everything known about a command before its arguments are parsed.
 
-use rivermark_commands::value::ValueType;
-use rivermark_types::parse_integer;
 use std::fmt;
+use std::iter::{Chain, StepBy};
+use std::ops::Range;
 
-use rivermark_types::DatabaseIndex;
+use rivermark_commands::value::ValueType;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
+use rivermark_types::{DatabaseIndex, parse_integer};
 
-use super::args::Arguments;
-pub(super) use super::flags::{AclCategories, CommandFlags};
-use super::parsed::Parsed;
+use crate::commands::args::Arguments;
+pub(super) use crate::commands::flags::{AclCategories, CommandFlags};
+use crate::commands::parsed::{Parsed, Topic};
 use crate::reply_error::ReplyError;
 use crate::resp::Request;
+
+/// Parameters of CONFIG SET whose value is secret.
+const SECRET_PARAMETERS: [&[u8]; 4] =
+    [b"requirepass", b"masterauth", b"tls-key-file-pass", b"cluster-secret"];
 
 /// The grammar of one command.
 pub(super) type Parse = fn(Arguments<'_>) -> Result<Parsed, ReplyError>;
@@ -22,6 +27,7 @@ pub enum CommandGroup {
     Stream,
     /// Values of one type.
     Value(ValueType),
+    Bitmap,
     Scripting,
     /// Keys of any type.
     Generic,
@@ -43,6 +49,7 @@ impl CommandGroup {
             Self::Stream => "stream",
             Self::Value(ValueType::SortedSet) => "sorted-set",
             Self::Value(kind) => kind.name(),
+            Self::Bitmap => "bitmap",
             Self::Scripting => "scripting",
             Self::Generic => "generic",
             Self::Connection => "connection",
@@ -64,6 +71,10 @@ pub enum KeySpec {
     Range { first: usize, last: isize },
     /// As many arguments as the one at `count` says, directly behind it.
     Counted { count: usize },
+    /// A destination, and then the sources: all other arguments, or as many as the second one says.
+    Stored { is_counted: bool },
+    /// Every other argument, from the first on.
+    Pairs,
     /// Shard channels, from the first argument to `last`. Cluster clients route by them as by keys, but any node serves them.
     Channels { last: isize },
     /// The first half of the arguments after the word STREAMS.
@@ -73,6 +84,9 @@ pub enum KeySpec {
         from: usize,
     },
 }
+
+/// The indexes of a request's keys, in order.
+pub type KeyIndexes = Chain<std::option::IntoIter<usize>, StepBy<Range<usize>>>;
 
 /// One command or subcommand.
 pub struct CommandSpec {
@@ -85,7 +99,7 @@ pub struct CommandSpec {
     pub keys: KeySpec,
     /// What the command does to its keys, in the terms of COMMAND's key specifications.
     pub key_access: &'static [&'static str],
-    /// What the command does to its last key, if that differs from the others (COPY, RENAME).
+    /// What the command does to its last key, or to the first of [`KeySpec::Stored`], if that differs from the others.
     pub destination_access: Option<&'static [&'static str]>,
     pub group: CommandGroup,
     /// The version of Redis that introduced the command.
@@ -198,6 +212,30 @@ impl CommandSpec {
         self.flags.contains(CommandFlags::WRITE)
     }
 
+    /// Whether it enters the audit log when a Redis client sends it. The console's are all logged.
+    pub fn is_audited(&self) -> bool {
+        matches!(
+            self.name,
+            "acl|setuser"
+                | "acl|deluser"
+                | "config|set"
+                | "config|rewrite"
+                | "xcfgset"
+                | "xgroup|setpolicy"
+                | "xdefault|set"
+                | "xdefault|del"
+                | "flushall"
+                | "flushdb"
+                | "xdeldamaged"
+                | "shutdown"
+                | "script|flush"
+                | "function|load"
+                | "function|restore"
+                | "function|delete"
+                | "function|flush"
+        )
+    }
+
     /// The last word of the name, such as `create` for `xgroup|create`.
     pub fn own_name(&self) -> &'static str {
         self.name.rsplit_once('|').map_or(self.name, |(_, own)| own)
@@ -238,18 +276,19 @@ impl CommandSpec {
     ///
     /// # Errors
     /// The keys cannot be found, as in XREAD without STREAMS or with fewer ids than keys.
-    pub fn keys_of(&self, request: &Request) -> Result<std::ops::Range<usize>, ReplyError> {
+    pub fn keys_of(&self, request: &Request) -> Result<KeyIndexes, ReplyError> {
+        let counted = |at: usize| {
+            let count = request.get(at).and_then(parse_integer).and_then(|it| usize::try_from(it).ok());
+            let count =
+                count.filter(|count| *count < request.len() - at).ok_or(ReplyError::GetKeysInvalid)?;
+            Ok::<_, ReplyError>(at + 1..at + 1 + count)
+        };
         let keys = match self.keys {
             KeySpec::None | KeySpec::Channels { .. } => 0..0,
-            KeySpec::Counted { count } => {
-                let keys = request.get(count).and_then(parse_integer).and_then(|it| usize::try_from(it).ok());
-                count + 1
-                    ..count
-                        + 1
-                        + keys
-                            .filter(|keys| *keys < request.len() - count)
-                            .ok_or(ReplyError::GetKeysInvalid)?
-            }
+            KeySpec::Counted { count } => counted(count)?,
+            KeySpec::Stored { is_counted: true } => counted(2)?,
+            KeySpec::Stored { is_counted: false } => 2..request.len(),
+            KeySpec::Pairs => 1..request.len(),
             KeySpec::Range { first, last } => {
                 let last =
                     if last < 0 { request.len().saturating_add_signed(last) } else { last.unsigned_abs() };
@@ -265,7 +304,25 @@ impl CommandSpec {
                 words..words + left / 2
             }
         };
-        Ok(keys)
+        let destination = matches!(self.keys, KeySpec::Stored { .. }).then_some(1);
+        Ok(destination.into_iter().chain(keys.step_by(if self.keys == KeySpec::Pairs { 2 } else { 1 })))
+    }
+
+    /// Finds a subcommand by its name, ignoring case.
+    pub fn subcommand(&self, name: &[u8]) -> Option<&'static CommandSpec> {
+        self.subcommands.iter().find(|spec| spec.own_name().as_bytes().eq_ignore_ascii_case(name))
+    }
+
+    /// The indexes of the channels or patterns that a request publishes or subscribes to.
+    pub fn channels_of(&self, request: &Request) -> Option<(Topic, Range<usize>)> {
+        match self.name {
+            "publish" => Some((Topic::Channel, 1..2)),
+            "spublish" => Some((Topic::ShardChannel, 1..2)),
+            "subscribe" => Some((Topic::Channel, 1..request.len())),
+            "psubscribe" => Some((Topic::Pattern, 1..request.len())),
+            "ssubscribe" => Some((Topic::ShardChannel, 1..request.len())),
+            _ => None,
+        }
     }
 }
 
@@ -283,22 +340,45 @@ impl CommandSpec {
         }
     }
 
-    /// What the command does to the key at `index`, which must be in `keys`, the result of [`Self::keys_of`].
-    pub fn access_to(
-        &self,
-        request: &Request,
-        index: usize,
-        keys: &std::ops::Range<usize>,
-    ) -> &'static [&'static str] {
+    /// What the command does to the key at `index`, which must come from [`Self::keys_of`].
+    pub fn access_to(&self, request: &Request, index: usize) -> &'static [&'static str] {
+        let destination = if let KeySpec::Range { last, .. } = self.keys { last.unsigned_abs() } else { 1 };
         let has = |option: &[u8]| request.iter().skip(3).any(|word| word.eq_ignore_ascii_case(option));
         match (self.name, self.destination_access) {
-            (_, Some(access)) if index + 1 == keys.end => access,
+            (_, Some(access)) if index == destination => access,
+            ("bitfield", _)
+                if request.iter().skip(2).step_by(3).all(|word| word.eq_ignore_ascii_case(b"get")) =>
+            {
+                &["RO", "access"]
+            }
+            ("bitfield", _) => &["RW", "access", "update"],
             ("set", _) if has(b"get") => &["RW", "access", "update"],
             ("set", _) if has(b"ifeq") || has(b"ifne") => &["RW", "update"],
             ("set", _) => &["OW", "update"],
             ("delex", _) if request.len() > 2 => &["RW", "delete"],
             ("delex", _) => &["RM", "delete"],
             _ => self.key_access,
+        }
+    }
+}
+
+/// Identifies secret arguments, which the slow log and MONITOR leave out.
+impl CommandSpec {
+    /// Whether the argument at `index` is secret, in a request of this command.
+    pub fn is_secret(&self, request: &Request, index: usize) -> bool {
+        let before = |back: usize| index.checked_sub(back).and_then(|at| request.get(at)).unwrap_or_default();
+        match self.name {
+            "auth" => index > 0,
+            "hello" => [1, 2].into_iter().any(|back| before(back).eq_ignore_ascii_case(b"auth")),
+            "config|set" => {
+                // Parameter names are at even indexes, starting at 2. Each value follows its name.
+                index >= 3
+                    && index % 2 == 1
+                    && SECRET_PARAMETERS.iter().any(|name| before(1).eq_ignore_ascii_case(name))
+            }
+            // Names and rules are treated alike, because a rule may contain a password.
+            "acl|setuser" => index >= 2,
+            _ => false,
         }
     }
 }

@@ -10,16 +10,19 @@ mod differences;
 mod keys;
 mod node;
 mod pubsub;
+mod scripts;
 mod sentinel;
 mod users;
 mod values;
 
 use super::spec::CommandSpec;
 use super::streams;
+use crate::resp::Request;
 
-const FAMILIES: [&[CommandSpec]; 8] = [
+const FAMILIES: [&[CommandSpec]; 9] = [
     streams::COMMANDS,
     values::COMMANDS,
+    scripts::COMMANDS,
     keys::COMMANDS,
     connection::COMMANDS,
     node::COMMANDS,
@@ -76,7 +79,18 @@ pub fn absent() -> impl Iterator<Item = (&'static [&'static str], &'static str)>
 
 /// Whether Redis has a command with this full name that is not supported here, ignoring case.
 pub fn is_absent(name: &[u8]) -> bool {
-    absent_names().any(|known| known.as_bytes().eq_ignore_ascii_case(name))
+    find_absent(name).is_some()
+}
+
+/// The full name in lower case of a command for which [`is_absent`] holds.
+pub fn find_absent(name: &[u8]) -> Option<&'static str> {
+    absent_names().find(|known| known.as_bytes().eq_ignore_ascii_case(name))
+}
+
+/// Like [`find_absent`], for the command or subcommand of a request.
+pub fn absent_in(request: &Request) -> Option<&'static str> {
+    let name = request.get(0)?;
+    find_absent(name).or_else(|| find_absent(&[name, b"|", request.get(1)?].concat()))
 }
 
 /// Whether Redis has a subcommand of this command that is not supported here, ignoring case.

@@ -1,15 +1,19 @@
-//! The grammar of the commands on values, with one file per type.
+//! The grammar of the commands on values, with one file per type or family.
 
+pub(super) mod bits;
+pub(super) mod combinations;
 pub(super) mod hashes;
 pub(super) mod lists;
+pub(super) mod pops;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
 pub(super) mod strings;
 
-use rivermark_commands::command::{ValueCommand, ValueWrite};
-use rivermark_commands::query::{MemberScan, ValueQuery, ValueRead};
+use rivermark_commands::command::{MultiKeyWrite, ValueCommand, ValueWrite};
+use rivermark_commands::query::{MemberScan, RandomMembers, ValueQuery, ValueRead};
 use rivermark_commands::value::{IndexRange, ValueType};
 use rivermark_commands::{Command, Query};
+use rivermark_types::limits::RANDOM_MEMBERS_MAX;
 
 use super::args::Arguments;
 use super::keys::scan::{self, COUNT_DEFAULT};
@@ -60,4 +64,51 @@ fn member_scan(arguments: &mut Arguments<'_>) -> Parsing<(MemberScan, bool)> {
             return Ok((parsed, with_values));
         }
     }
+}
+
+fn multi_key(write: MultiKeyWrite) -> Parsed {
+    Parsed::Command(Command::MultiKey(Box::new(write)))
+}
+
+/// The count of a pop, if there is one.
+fn optional_count(arguments: &mut Arguments<'_>) -> Parsing<Option<u64>> {
+    match arguments.left() {
+        0 => Ok(None),
+        1 => arguments.at_least(0, ReplyError::NotPositive).map(Some),
+        _ => Err(ReplyError::Syntax),
+    }
+}
+
+/// An integer whose sign is an option, so that it must have an absolute value.
+fn signed_count(arguments: &mut Arguments<'_>) -> Parsing<i64> {
+    match arguments.integer()? {
+        i64::MIN => Err(ReplyError::OutOfRange((-i64::MAX).to_string().into(), i64::MAX.to_string().into())),
+        count => Ok(count),
+    }
+}
+
+/// `key [count [option]]`, where the option asks for values or scores.
+fn random(arguments: Arguments<'_>, kind: ValueType, option: Option<&str>) -> Parsing {
+    read(arguments, |it| {
+        let count = if it.left() > 0 { Some(signed_count(it)?) } else { None };
+        if count.is_some_and(|count| count < 0 && count.unsigned_abs() > RANDOM_MEMBERS_MAX) {
+            return Err(ReplyError::TooManyRepeats);
+        }
+        let with_values = option.is_some_and(|word| it.option(word, 0));
+        Ok(ValueRead::Random(RandomMembers { kind, count, with_values, seed: 0 }))
+    })
+}
+
+/// The arguments of SSCAN and ZSCAN.
+fn plain_scan(arguments: &mut Arguments<'_>) -> Parsing<MemberScan> {
+    match member_scan(arguments)? {
+        (scan, true) => Ok(scan),
+        (_, false) => Err(ReplyError::NoValuesOutsideHash),
+    }
+}
+
+/// The operand of an option for which 0 means no limit.
+fn limit(arguments: &mut Arguments<'_>, option: &'static str) -> Parsing<u64> {
+    let limit = arguments.at_least(0, ReplyError::OptionNegative(option.into()))?;
+    Ok(if limit == 0 { u64::MAX } else { limit })
 }

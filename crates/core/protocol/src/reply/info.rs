@@ -24,7 +24,9 @@ pub(super) fn stream_full(info: StreamFull, version: RedisVersion, writer: &mut 
     super::write_entries(&info.entries, writer);
     writer.bulk(b"groups");
     writer.array(info.groups.len());
-    info.groups.into_iter().for_each(|group| group_full(group, version, writer));
+    for group in info.groups {
+        group_full(group, version, writer);
+    }
 }
 
 pub(super) fn groups(groups: &[GroupInfo], writer: &mut ReplyWriter<'_>) {
@@ -101,7 +103,9 @@ fn group_full(group: GroupFull, version: RedisVersion, writer: &mut ReplyWriter<
     });
     writer.bulk(b"consumers");
     writer.array(group.consumers.len());
-    group.consumers.into_iter().for_each(|consumer| consumer_full(consumer, writer));
+    for consumer in group.consumers {
+        consumer_full(consumer, writer);
+    }
 }
 
 fn consumer_full(consumer: ConsumerFull, writer: &mut ReplyWriter<'_>) {

@@ -30,7 +30,7 @@ pub(super) fn group(info: &GroupPolicyInfo) -> Frame {
                 ("next-due", time(info.next_due)),
                 ("redelivered", number(info.redelivered)),
                 ("dead-lettered", number(info.dead_lettered)),
-                ("owed", number(info.owed)),
+                ("owed", number(info.in_transit)),
                 ("lost", number(info.lost)),
                 ("missed", info.missed.map_or(Frame::Null, number)),
             ])

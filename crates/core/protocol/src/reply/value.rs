@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rivermark_commands::value::ValueOutcome;
-use rivermark_types::Score;
+use rivermark_types::{Score, number_text};
 
 use crate::resp::{Protocol, ReplyWriter};
 
@@ -28,6 +28,24 @@ pub(super) fn write(outcome: ValueOutcome, writer: &mut ReplyWriter<'_>) {
                 writer.bulk(&value);
             });
         }
+        ValueOutcome::Pairs(pairs) if writer.protocol() == Protocol::Resp2 => {
+            write(ValueOutcome::Map(pairs), writer)
+        }
+        ValueOutcome::Pairs(pairs) => {
+            writer.array(pairs.len());
+            writer.items(pairs.into_iter(), bytes, |(field, value), writer| {
+                writer.array(2);
+                writer.bulk(&field);
+                writer.bulk(&value);
+            });
+        }
+        ValueOutcome::Mixed(items) => {
+            writer.array(items.len());
+            writer.items(items.into_iter(), bytes, write);
+        }
+        ValueOutcome::Text(text) => writer.bulk(&text),
+        ValueOutcome::Integer(value) => writer.integer(value),
+        ValueOutcome::Nil => writer.null(),
         ValueOutcome::Score(score) => writer.double_text(&score_text(score)),
         ValueOutcome::Scored(members) if writer.protocol() == Protocol::Resp3 => {
             writer.array(members.len());
@@ -52,18 +70,8 @@ fn flat(members: Vec<(Bytes, Score)>, bytes: usize, writer: &mut ReplyWriter<'_>
     });
 }
 
-/// The shortest text that reads as the same number, with an exponent where Redis 7.2 and later use one.
 fn score_text(score: Score) -> String {
-    let value = score.get();
-    if value.fract() == 0.0 && value.abs() <= (i64::MAX / 2) as f64 {
-        return (value as i64).to_string();
-    }
-    let scientific = format!("{value:e}");
-    let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific };
-    let exponent: i32 = exponent.parse().expect("Rust writes an integer");
-    let last_digit = exponent + 1 - mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
-    let is_plain = if last_digit >= 0 { last_digit < 8 } else { last_digit > -7 || exponent.abs() < 4 };
-    if is_plain { value.to_string() } else { format!("{mantissa}e{exponent:+}") }
+    number_text(score.get())
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use rivermark_commands::Rejection;
+use rivermark_commands::script::ScriptLimit;
 
 use super::ReplyError;
 
@@ -67,6 +68,15 @@ impl From<&Rejection> for ReplyError {
             Rejection::IndexOutOfRange => Self::IndexOutOfRange,
             Rejection::ReplyTooLarge => Self::ReplyTooLarge,
             Rejection::HoldsDeadLetters => Self::HoldsDeadLetters,
+            Rejection::NotAFloat => Self::NotAFloat,
+            Rejection::FieldNotAFloat => Self::FieldNotAFloat,
+            Rejection::SumNotFinite => Self::SumNotFinite,
+            Rejection::StringTooLong => Self::StringTooLong,
+            Rejection::ScriptExceeded(ScriptLimit::Time) => Self::ScriptTimedOut,
+            Rejection::ScriptExceeded(ScriptLimit::Memory) => Self::ScriptOutOfMemory,
+            Rejection::ScriptExceeded(ScriptLimit::Output) => Self::ScriptOutputTooLarge,
+            Rejection::ScriptExceeded(ScriptLimit::Depth) => Self::ScriptReplyTooDeep,
+            Rejection::ScriptCrossesShards { .. } => Self::CrossShard,
             Rejection::OrderNeedsAck => Self::OrderNeedsAck,
             Rejection::SelectionSuspended => Self::SelectionSuspended,
             Rejection::EntriesQueued(count) => Self::EntriesQueued(text(count)),

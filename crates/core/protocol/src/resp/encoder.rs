@@ -39,7 +39,7 @@ pub(super) enum Segment {
 pub(super) struct Backlog {
     pub segments: VecDeque<Segment>,
     pub bytes: usize,
-    /// Those of them in [`Segment::Shared`].
+    /// The bytes that are in [`Segment::Shared`].
     pub shared_bytes: usize,
 }
 
@@ -165,8 +165,10 @@ impl<'a> ReplyWriter<'a> {
 
     /// Writes an entry id, `ms-seq`, as a bulk string.
     pub fn entry_id(&mut self, id: EntryId) {
-        let (mut ms, mut seq) = (itoa::Buffer::new(), itoa::Buffer::new());
-        let (ms, seq) = (ms.format(id.ms).as_bytes(), seq.format(id.seq).as_bytes());
+        let mut ms = itoa::Buffer::new();
+        let mut seq = itoa::Buffer::new();
+        let ms = ms.format(id.ms).as_bytes();
+        let seq = seq.format(id.seq).as_bytes();
         self.header(b'$', ms.len() + 1 + seq.len());
         self.out.extend_from_slice(ms);
         self.out.extend_from_slice(b"-");
@@ -219,7 +221,7 @@ impl<'a> ReplyWriter<'a> {
         self.double_text(&if value.is_nan() { "nan".to_owned() } else { value.to_string() });
     }
 
-    pub(crate) fn double_text(&mut self, text: &str) {
+    pub fn double_text(&mut self, text: &str) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text.as_bytes()),
             Protocol::Resp3 => self.line(b',', text.as_bytes()),
@@ -247,6 +249,11 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
+    /// Writes a reply that is encoded already.
+    pub(crate) fn encoded(&mut self, reply: &[u8]) {
+        self.out.extend_from_slice(reply);
+    }
+
     /// Writes a complete value.
     pub fn frame(&mut self, frame: &Frame) {
         match frame {
@@ -260,11 +267,17 @@ impl<'a> ReplyWriter<'a> {
             Frame::Set(items) => self.sequence(self.mark(b'~'), items),
             Frame::Push(items) if let [others @ .., Frame::Bulk(payload)] = &items[..] => {
                 self.push(items.len());
-                others.iter().for_each(|item| self.frame(item));
+                for item in others {
+                    self.frame(item);
+                }
                 self.payload(payload);
             }
             Frame::Push(items) => self.sequence(self.mark(b'>'), items),
-            Frame::Several(frames) => frames.iter().for_each(|frame| self.frame(frame)),
+            Frame::Several(frames) => {
+                for frame in frames {
+                    self.frame(frame);
+                }
+            }
             Frame::Map(pairs) => {
                 self.map(pairs.len());
                 for (key, value) in pairs {

@@ -99,12 +99,9 @@ impl Output {
         }
         chunk.backlog.push_encoded(chunk.tail);
         self.backlog.bytes += chunk.backlog.bytes;
-        chunk
-            .backlog
-            .segments
-            .into_iter()
-            .rev()
-            .for_each(|segment| self.backlog.segments.push_front(segment));
+        for segment in chunk.backlog.segments.into_iter().rev() {
+            self.backlog.segments.push_front(segment);
+        }
     }
 }
 
@@ -124,7 +121,9 @@ mod tests {
         let ids = |count| (0..count).map(|ms| EntryId::new(ms, 0));
         let packed = |count| {
             let mut entries = EntriesBuilder::default();
-            ids(count).for_each(|id| entries.deleted(id));
+            for id in ids(count) {
+                entries.deleted(id);
+            }
             entries.finish()
         };
         let entries = |count| Outcome::Entries(packed(count));
@@ -138,7 +137,9 @@ mod tests {
         let outcomes =
             [Outcome::Done, entries(50_000), Outcome::Nil, nested, entries(3), claims, Outcome::Integer(7)];
         for taken_max in [997, usize::MAX] {
-            let (mut output, mut whole, mut sent) = (Output::default(), BytesMut::new(), Vec::new());
+            let mut output = Output::default();
+            let mut whole = BytesMut::new();
+            let mut sent = Vec::new();
             for (outcome, protocol) in
                 outcomes.iter().zip([Protocol::Resp2, Protocol::Resp3].into_iter().cycle())
             {

@@ -82,7 +82,8 @@ fn requests() -> impl Strategy<Value = Vec<u8>> {
 /// Returns the requests decoded from chunks of this size up to the first error, and whether there was one.
 fn decoded(input: &[u8], chunk: usize) -> (Vec<Request>, bool) {
     let mut decoder = RequestDecoder::new(Authentication::Done);
-    let (mut buffer, mut requests) = (BytesMut::new(), Vec::new());
+    let mut buffer = BytesMut::new();
+    let mut requests = Vec::new();
     for chunk in input.chunks(chunk) {
         buffer.extend_from_slice(chunk);
         loop {

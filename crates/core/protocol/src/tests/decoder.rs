@@ -14,7 +14,8 @@ type Requests = Vec<Vec<Vec<u8>>>;
 /// Returns the requests decoded from these chunks, and the error that ended the input, if any.
 fn decode_chunks<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> (Requests, Option<DecodeError>) {
     let mut decoder = RequestDecoder::new(Authentication::Done);
-    let (mut buffer, mut requests) = (BytesMut::new(), Vec::new());
+    let mut buffer = BytesMut::new();
+    let mut requests = Vec::new();
     for chunk in chunks {
         buffer.extend_from_slice(chunk);
         loop {
@@ -53,7 +54,8 @@ fn framings() {
 #[test]
 fn bulk_lengths_decode_the_same_whole_and_byte_by_byte() {
     for length in 0..1200 {
-        let (argument, mut input) = (vec![b'x'; length], BytesMut::new());
+        let argument = vec![b'x'; length];
+        let mut input = BytesMut::new();
         encode_request(&mut input, &[&argument]);
         assert_eq!(decode(&input), (vec![vec![argument]], None));
         assert_eq!(decode_chunks(input.chunks(1)), decode(&input));

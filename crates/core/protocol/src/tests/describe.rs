@@ -8,7 +8,7 @@ use crate::{Frame, Parsed};
 use crate::tests::check::{SYNTAX, parsed, refuse, reply};
 
 /// `COMMAND INFO` of redis-server 7.0: name, arity, first and last key and step, flags, categories, key
-/// access. The arity of `command|getkeys` is that of 7.2, which accepts commands without arguments.
+/// access. The rows of COMMAND GETKEYS, ZRANK, ZREVRANK, SINTERSTORE and the blocking pops are those of later versions.
 const REDIS: &str = include_str!("redis_commands.txt");
 
 fn reply_to(line: &str) -> Frame {
@@ -140,6 +140,7 @@ const POLICIES: &[(&str, &[&str])] = &[
     ),
     ("request_policy:all_shards response_policy:agg_logical_and", &["script|exists"]),
     ("request_policy:multi_shard", &["mget"]),
+    ("request_policy:multi_shard response_policy:all_succeeded", &["mset"]),
     // Each key is counted by the node that the client asks for it.
     ("request_policy:multi_shard response_policy:agg_sum", &["del", "exists", "touch", "unlink"]),
 ];
@@ -154,7 +155,9 @@ fn request_policies_fan_out_only_per_node_commands() {
             found.entry(policies.join(" ")).or_default().push(spec.name);
         }
     }
-    found.values_mut().for_each(|names| names.sort_unstable());
+    for names in found.values_mut() {
+        names.sort_unstable();
+    }
     let expected = POLICIES.iter().map(|(tips, names)| ((*tips).to_owned(), names.to_vec()));
     assert_eq!(found, expected.collect::<BTreeMap<_, _>>());
 }

@@ -84,7 +84,8 @@ fn all_commands() -> String {
         let chapter = syntax::all().into_iter().filter(|syntax| syntax.spec.group == group);
         let chapter: BTreeSet<_> =
             chapter.map(|syntax| (typed_name(syntax.spec.name), syntax.spec.name)).collect();
-        let (mut same, mut minor) = (Vec::new(), Vec::new());
+        let mut same = Vec::new();
+        let mut minor = Vec::new();
         let mut different: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for (typed, name) in chapter {
             match difference(name) {

@@ -84,17 +84,17 @@ fn words_for_nothing_are_no_names() {
 fn the_options_of_order_and_filters_have_limits() {
     for start in OF_GROUP {
         let accepts = |rest: &str| parsed(&format!("{start} {rest}")).is_ok();
-        let (field, filter) =
-            (format!("ORDERFIELD {}", "f".repeat(4096)), format!("FILTER f={}", "v".repeat(4094)));
+        let field = format!("ORDERFIELD {}", "f".repeat(4096));
+        let filter = format!("FILTER f={}", "v".repeat(4094));
         assert!(
             [&field, &filter, "MAXQUEUED 1", "MAXQUEUED 1000000", "FILTER \"\""].into_iter().all(accepts)
         );
-        [field, filter]
-            .iter()
-            .for_each(|rest| fails(start, &format!("{rest}x"), "between 0 and 4096 bytes long"));
-        ["0", "1000001"]
-            .iter()
-            .for_each(|count| fails(start, &format!("MAXQUEUED {count}"), "between 1 and 1000000"));
+        for rest in &[field, filter] {
+            fails(start, &format!("{rest}x"), "between 0 and 4096 bytes long");
+        }
+        for count in &["0", "1000001"] {
+            fails(start, &format!("MAXQUEUED {count}"), "between 1 and 1000000");
+        }
         fails(start, "FILTER refund", "FILTER: write a field, = and its values");
     }
 }

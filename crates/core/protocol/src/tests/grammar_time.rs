@@ -208,7 +208,8 @@ fn xrangebyscore() {
     check("0 inf count 3 by at by other COUNT 4", range(0.0, infinity, "other", Some(4)));
     check("0 1 COUNT 0", range(0.0, 1.0, "run_at", Some(0)));
     check("0 1 COUNT -1", range(0.0, 1.0, "run_at", Some(0)));
-    let (day, next) = (DAY as f64, (DAY_END + 1) as f64);
+    let day = DAY as f64;
+    let next = (DAY_END + 1) as f64;
     check("2026-02-09 2026-02-09", range(day, next.next_down(), "run_at", None));
     check("(2026-02-08 (2026-02-10", range(day, next.next_down(), "run_at", None));
     check("2026-02-09T10:00:00.0005Z +inf", range(TEN as f64 + 0.5, infinity, "run_at", None));

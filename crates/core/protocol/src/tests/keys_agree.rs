@@ -16,6 +16,8 @@ fn touched(parsed: &Parsed) -> Vec<StreamKey> {
         Parsed::Query(query) => query.keys().cloned().collect(),
         Parsed::Read(read) => Query::XRead(read.read.clone()).keys().cloned().collect(),
         Parsed::ReadGroup(read) => read.read.streams.iter().map(|(key, _)| key.clone()).collect(),
+        Parsed::Pop(write, _) => write.keys().cloned().collect(),
+        Parsed::Script(script) => script.keys.clone(),
         Parsed::Encoding(key) => vec![key.clone()],
         Parsed::Connection(ConnectionCommand::Watch(keys)) => keys.clone(),
         Parsed::KeyspaceScan(_) | Parsed::Connection(_) | Parsed::Node(_) | Parsed::Reply(_) => Vec::new(),
@@ -26,7 +28,10 @@ fn check(words: &[&str]) -> Result<bool, TestCaseError> {
     let request = Request::from_arguments(words);
     let Ok(spec) = resolve(&request) else { return Ok(false) };
     let Ok(parsed) = spec.parse(&request, DatabaseIndex::default()) else { return Ok(false) };
-    if let Parsed::Command(command) = &parsed {
+    // The flags are those of Redis, which refuses to move an item when it is full.
+    if let Parsed::Command(command) = &parsed
+        && !["lmove", "rpoplpush"].contains(&spec.name)
+    {
         prop_assert_eq!(command.needs_memory(), spec.flags.contains(CommandFlags::DENYOOM), "{:?}", words);
     }
     let mut expected: Vec<&[u8]> = Vec::new();
@@ -51,7 +56,8 @@ fn check(words: &[&str]) -> Result<bool, TestCaseError> {
 const WORDS: &[&str] = &[
     "k", "l", "m", "streams", "STREAMS", "GROUP", "group", "COUNT", "count", "BLOCK", "NOACK", "CLAIM",
     "MAXCOUNT", "MAXSIZE", "MAXLEN", "MINID", "MKSTREAM", "IDS", "REPLACE", "DB", "NX", "FORCE", "JUSTID",
-    "0", "1", "10", "1-1", "*", "$", ">", "+", "-", "~", "=", "LIMIT", "g", "c", "FULL", "f", "v",
+    "0", "1", "10", "1-1", "*", "$", ">", "+", "-", "~", "=", "LIMIT", "g", "c", "FULL", "f", "v", "2",
+    "LEFT", "MIN", "WEIGHTS",
 ];
 
 fn every_command() -> Vec<&'static CommandSpec> {

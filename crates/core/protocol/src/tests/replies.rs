@@ -98,7 +98,8 @@ fn claimed_entries_include_idle_time_and_delivery_count() {
         stream("t", one_entry(), Vec::new()),
         stream("u", Entries::default(), Vec::new()),
     ]);
-    let (s, t) = ("*1 *4 $3 1-1 *2 $1 a $1 1 :70 :2", "*1 *2 $3 1-1 *2 $1 a $1 1");
+    let s = "*1 *4 $3 1-1 *2 $1 a $1 1 :70 :2";
+    let t = "*1 *2 $3 1-1 *2 $1 a $1 1";
     check(
         &claimed,
         &format!("*3 *2 $1 s {s} *2 $1 t {t} *2 $1 u *0"),
@@ -255,7 +256,8 @@ fn groups_and_consumers() {
 #[test]
 fn rejections() {
     let check = |rejection: Rejection, expected: &str| same(&Outcome::Rejected(rejection), expected);
-    let (s, g) = (|| key("s"), || group("g"));
+    let s = || key("s");
+    let g = || group("g");
     check(Rejection::NoSuchKey, "-ERR no such key");
     check(Rejection::GroupExists, "-BUSYGROUP Consumer Group name already exists");
     check(Rejection::NoKeyOrGroup(s(), g()), "-NOGROUP No such key 's' or consumer group 'g'");

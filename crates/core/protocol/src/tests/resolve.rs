@@ -124,9 +124,8 @@ proptest! {
         let request = Request::from_arguments(&words);
         if let Ok(spec) = resolve(&request) {
             let _ = spec.parse(&request, DatabaseIndex::default());
-            let keys = spec.keys_of(&request);
-            if let Ok(keys) = &keys {
-                prop_assert!(keys.end <= request.len());
+            if let Ok(mut keys) = spec.keys_of(&request) {
+                prop_assert!(keys.all(|index| index < request.len()));
             }
         }
     }

@@ -38,7 +38,6 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     // Elections decide whether there is a node that leads nothing.
     "ERR The specified node is not a master",
     // A node runs an earlier release.
-    "CROSSSLOT Keys of this request must belong to the same shard until",
     "ERR the command needs the cluster's upgrade",
     // Two other clients must be faster than a RENAMENX.
     "ERR Both keys were created",
@@ -54,6 +53,9 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR the cluster has {} default policies",
     // This needs 100,000 pending entries. The machine's tests have it.
     "ERR ORDERFIELD can be set with at most",
+    // These take long, or much memory. The tests of `rivermark-lua` have them.
+    "ERR The script exceeded its",
+    "ERR The writes and the reply of the script",
     // Tested beside the subscriptions.
     "ERR A connection may have at most",
     // These need a full disk and damaged files. `tests/cluster/history` has them.

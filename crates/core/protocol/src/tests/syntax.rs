@@ -65,7 +65,9 @@ fn tokens(form: &str) -> Vec<String> {
 /// Values to try for a word. Keywords and signs stand for themselves.
 fn samples(word: &str) -> Vec<&str> {
     match word {
-        "numids" | "parameter" => vec!["1", "2"],
+        "numids" | "numkeys" | "parameter" => vec!["1", "2"],
+        "min-name" | "max-name" => vec!["[a"],
+        "encoding" => vec!["u8"],
         "ms-*" => vec!["1-*"],
         "lease-ms" => vec!["100"],
         "field=values" | "path=values" => vec!["type=a"],
@@ -73,7 +75,7 @@ fn samples(word: &str) -> Vec<&str> {
         "command" => vec!["xlen", "randomkey"],
         "category" => vec!["read"],
         "channel" => vec!["news"],
-        "sha1" => vec!["c3f8721cbb97f72bc19e972846bd7aaf91901658"],
+        "sha1" => vec!["e0e1f9fabfc9d4800c877a703b823ac0578ff8db"],
         "channel-pattern" => vec!["*"],
         "reply-type" => vec!["null"],
         "type" => vec!["stream"],
@@ -87,7 +89,8 @@ type Expansion<'a> = Vec<(usize, &'a str)>;
 
 /// Every request that the tokens allow, up to the closing bracket. Repeated parts occur at most twice.
 fn expand<'a>(tokens: &mut impl Iterator<Item = (usize, &'a str)>) -> Vec<Expansion<'a>> {
-    let (mut alternatives, mut current) = (Vec::new(), vec![Vec::new()]);
+    let mut alternatives = Vec::new();
+    let mut current = vec![Vec::new()];
     while let Some((index, token)) = tokens.next() {
         let endings = match token {
             "]" | ">" => break,
@@ -108,8 +111,7 @@ fn expand<'a>(tokens: &mut impl Iterator<Item = (usize, &'a str)>) -> Vec<Expans
 }
 
 fn is_accepted(spec: &CommandSpec, words: &[(usize, &str)]) -> bool {
-    // The table has only the hashes of scripts.
-    if spec.summary.starts_with("Refused") || matches!(spec.name, "eval" | "script|load") {
+    if spec.summary.starts_with("Refused") || matches!(spec.name, "script|kill" | "function|kill") {
         return spec.accepts_arity(words.len());
     }
     parse(&Request::from_arguments(words.iter().map(|(_, word)| word)), DatabaseIndex::default()).is_ok()

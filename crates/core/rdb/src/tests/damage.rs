@@ -14,9 +14,9 @@ fn read_all(payload: &[u8]) {
     for node in &stream.nodes {
         let Ok(entries) = node.entries() else { continue };
         for entry in entries.map_while(Result::ok) {
-            entry
-                .strings()
-                .for_each(|text| text.with_bytes(|text| assert!(text.len() <= node.bytes().max(20))));
+            for text in entry.strings() {
+                text.with_bytes(|text| assert!(text.len() <= node.bytes().max(20)));
+            }
         }
     }
 }

@@ -88,6 +88,8 @@ fn files_with_partial_data_are_refused() {
 fn damaged_files_are_refused_or_read() {
     rivermark_fuzz::decoder(CORPUS, Just(file(RARE_RECORDS, SMALL)), |damaged| {
         let unchecked = [damaged, &[0; 8]].concat();
-        records(&unchecked).iter().flatten().for_each(|record| drop(live_entries(&unchecked, record)));
+        for record in records(&unchecked).iter().flatten() {
+            drop(live_entries(&unchecked, record));
+        }
     });
 }

@@ -4,6 +4,7 @@ use rivermark_cluster::Topology;
 use rivermark_commands::command::{
     CommandSpread, CopyKey, Move, MoveKind, Rename, ShardPair, Step, Transaction,
 };
+use rivermark_commands::query::QuerySpread;
 use rivermark_commands::{Command, Outcome};
 use rivermark_types::{ShardId, StreamKey};
 
@@ -32,14 +33,14 @@ enum Source {
 /// Gives each shard its steps, in their order.
 ///
 /// # Errors
-/// [`Unroutable::CrossShard`] if what one shard does would depend on the state of another: the transaction watches keys and
+/// [`Unroutable::CrossShard`] if what one shard does would depend on the state of another: the transaction has a WATCH or a script and
 /// concerns several shards, or a single RENAME, COPY or XREADGROUP in it does.
 pub fn plan_transaction(
     transaction: Transaction,
     topology: &Topology,
 ) -> Result<TransactionPlan, Unroutable> {
     let mut plan = TransactionPlan { parts: Vec::new(), join: StepsJoin::default() };
-    let is_watching = !transaction.watches.is_empty();
+    let needs_one_shard = needs_one_shard(&transaction);
     for watch in transaction.watches {
         let part = plan.part_of(owner(watch.0.slot(), topology)?);
         plan.parts[part].1.watches.push(watch);
@@ -57,7 +58,7 @@ pub fn plan_transaction(
             Step::Query(query) => plan.add(plan_query(query, topology)?, Step::Query),
         }
     }
-    if is_watching && plan.parts.len() > 1 { Err(Unroutable::CrossShard) } else { Ok(plan) }
+    if needs_one_shard && plan.parts.len() > 1 { Err(Unroutable::CrossShard) } else { Ok(plan) }
 }
 
 /// Two keys of different slots that the transaction needs on one shard. It fails once a migration separates them.
@@ -69,11 +70,18 @@ pub fn colocated_keys(transaction: &Transaction) -> Option<(&StreamKey, &StreamK
         Some((first, keys.find(|key| key.slot() != first.slot())?))
     }
     let Transaction { watches, steps } = transaction;
-    if !watches.is_empty() {
+    if needs_one_shard(transaction) {
         return in_two_slots(watches.iter().map(|(key, _)| key).chain(steps.iter().flat_map(Step::keys)));
     }
-    let indivisible = |step: &&Step| matches!(step, Step::Command(command) if is_indivisible(command));
+    let indivisible = |step: &&Step| match step {
+        Step::Command(command) => is_indivisible(command),
+        Step::Query(query) => matches!(query.spread(), QuerySpread::Owner),
+    };
     steps.iter().filter(indivisible).find_map(|step| in_two_slots(step.keys()))
+}
+
+fn needs_one_shard(transaction: &Transaction) -> bool {
+    !transaction.watches.is_empty() || transaction.has_script()
 }
 
 /// XREADGROUP must read nothing if any of its streams lacks the group.

@@ -78,7 +78,9 @@ impl GroupReadSequence {
         };
         spend(&mut self.allowance, &share);
         let before = u32::try_from(self.taken).unwrap_or(u32::MAX);
-        share.iter_mut().for_each(|claims| claims.read.index += before);
+        for claims in &mut share {
+            claims.read.index += before;
+        }
         self.claims.append(&mut share);
         self.taken += count;
     }

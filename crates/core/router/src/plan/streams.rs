@@ -14,7 +14,8 @@ pub(super) fn join_streams(
     budget: &ReadBudget,
 ) -> Result<Outcome, Outcome> {
     let stream_count = positions.iter().map(Vec::len).sum();
-    let (mut all, mut resolved) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut resolved = Vec::new();
     for (outcome, positions) in outcomes.into_iter().zip(positions) {
         let share = match outcome {
             Outcome::StreamsClaimed(claims) => claims,
@@ -22,7 +23,7 @@ pub(super) fn join_streams(
                 // XREADGROUP does not resolve ids.
                 if !share.resolved.is_empty() {
                     resolved.resize(stream_count, Default::default());
-                    super::join::scatter(&mut resolved, share.resolved, positions);
+                    scatter(&mut resolved, share.resolved, positions);
                 }
                 unclaimed(share.streams)
             }
@@ -81,7 +82,9 @@ fn first_of(entries: &Entries, count: usize) -> Entries {
             None => out.deleted(entry.id),
             Some(fields) => {
                 out.begin(entry.id, fields.size_hint().0 as u32);
-                fields.for_each(|(field, value)| out.pair(field, value));
+                for (field, value) in fields {
+                    out.pair(field, value);
+                }
             }
         }
     }
@@ -97,5 +100,11 @@ pub(super) fn spend(allowance: &mut Allowance, share: &[StreamClaims]) {
             let claim = delivery.map_or(0, |one| delivery_bytes(one.idle_ms, one.delivery_count));
             allowance.take(&entry, std::mem::take(&mut head) + claim);
         }
+    }
+}
+
+pub(super) fn scatter<T>(all: &mut [T], share: Vec<T>, positions: &[u32]) {
+    for (item, position) in share.into_iter().zip(positions) {
+        all[*position as usize] = item;
     }
 }

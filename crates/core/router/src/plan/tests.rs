@@ -16,7 +16,8 @@ fn topology() -> Topology {
 
 /// `1a` is the first two-letter key that shard 1 owns, `1b` the second, and so on.
 fn key(name: &str) -> StreamKey {
-    let (shard, number) = (u32::from(name.as_bytes()[0] - b'0'), usize::from(name.as_bytes()[1] - b'a'));
+    let shard = u32::from(name.as_bytes()[0] - b'0');
+    let number = usize::from(name.as_bytes()[1] - b'a');
     let topology = topology();
     let letters = || b'a'..=b'z';
     let names = letters().flat_map(|first| letters().map(move |second| [first, second]));
@@ -174,7 +175,9 @@ fn a_split_transaction_returns_outcomes_in_step_order() {
 fn cross_shard_moves_have_their_own_plan() {
     use rivermark_commands::command::{CopyKey, IfExists, Rename};
     let keys = keys(&["1a", "2b", "1c"]);
-    let (a, b, c) = (keys[0].clone(), keys[1].clone(), keys[2].clone());
+    let a = keys[0].clone();
+    let b = keys[1].clone();
+    let c = keys[2].clone();
     let rename = |to| Command::Rename(Rename { from: a.clone(), to, if_exists: IfExists::Replace });
     let copy = |to| Command::Copy(CopyKey { from: a.clone(), to, if_exists: IfExists::Keep });
     assert_eq!(planned(rename(b.clone())), Err(Unroutable::CrossShard));
@@ -284,7 +287,8 @@ fn after(command: &Command, ends: [PartResult<&'static str>; 2]) -> Result<Outco
 #[test]
 fn a_refusal_is_returned_only_if_no_shard_has_changed_anything() {
     let delete = Command::Delete(keys(&["1a", "2a"]));
-    let (one, down) = (|| PartResult::Outcome(Outcome::Integer(1)), || PartResult::NotApplied("down"));
+    let one = || PartResult::Outcome(Outcome::Integer(1));
+    let down = || PartResult::NotApplied("down");
     let skipped = || Outcome::Rejected(Rejection::Skipped);
     for (ends, expected) in [
         ([one(), one()], Ok(Outcome::Integer(2))),
@@ -301,7 +305,8 @@ fn a_refusal_is_returned_only_if_no_shard_has_changed_anything() {
 
 #[test]
 fn entries_that_one_shard_has_delivered_are_returned_although_another_refuses() {
-    let (group, streams) = (GroupName::new("g".into()), keys(&["1a", "2a"]));
+    let group = GroupName::new("g".into());
+    let streams = keys(&["1a", "2a"]);
     let read = Command::XReadGroup(XReadGroup {
         group: group.clone(),
         consumer: ConsumerName::new("c".into()),
@@ -313,7 +318,8 @@ fn entries_that_one_shard_has_delivered_are_returned_although_another_refuses() 
         connection: None,
     });
     let of = |streams| Outcome::Streams(StreamsRead { streams, resolved: Vec::new() });
-    let (some, none) = (of(vec![share(0, &streams[0], 1)]), of(Vec::new()));
+    let some = of(vec![share(0, &streams[0], 1)]);
+    let none = of(Vec::new());
     let no_group = Outcome::Rejected(Rejection::NoKeyOrGroupToRead(streams[1].clone(), group));
     for (first, second, expected) in [
         (&some, PartResult::NotApplied("down"), Ok(&some)),
@@ -331,7 +337,8 @@ fn entries_that_one_shard_has_delivered_are_returned_although_another_refuses() 
 
 #[test]
 fn only_watches_renames_and_group_reads_rely_on_two_slots_sharing_a_shard() {
-    let (one, other) = (key("1a"), key("1b"));
+    let one = key("1a");
+    let other = key("1b");
     let persist = |key: &StreamKey| Step::Command(Command::Persist(key.clone()));
     let rename = |to: &StreamKey| {
         Step::Command(Command::Rename(Rename {

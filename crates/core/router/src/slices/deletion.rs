@@ -17,7 +17,8 @@ pub(super) async fn delete<E, F>(
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    let (ids, mut total) = (replace_ids(&mut whole, Vec::new()), None);
+    let ids = replace_ids(&mut whole, Vec::new());
+    let mut total = None;
     for ids in ids.chunks(SLICE_IDS) {
         let mut slice = whole.clone();
         replace_ids(&mut slice, ids.to_vec());

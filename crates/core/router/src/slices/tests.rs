@@ -11,6 +11,7 @@ use rivermark_protocol::{Authentication, Parsed, RequestDecoder};
 use rivermark_stream::Machine;
 use rivermark_types::limits::READ_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, GroupName, SessionId, UnixMillis};
+use rivermark_types::{EntryId, versions};
 
 use super::*;
 
@@ -51,9 +52,13 @@ fn apply_in(mut part: PartBuilder, machine: &mut Machine, command: &Command) -> 
 fn machine() -> Machine {
     let mut machine = Machine::new(Settings::default());
     let add = parse("XADD s * f v");
-    (0..4548).for_each(|_| drop(apply(&mut machine, &add)));
+    for _ in 0..4548 {
+        drop(apply(&mut machine, &add));
+    }
     let lines = "XADD t * f v;XGROUP CREATE s g 0;XGROUP CREATE t g 0;XREADGROUP GROUP g a COUNT 2500 STREAMS s >;XDEL s 100-1023 100-1500;XACK s g 100-0 100-1250 100-2499";
-    lines.split(';').for_each(|line| drop(apply(&mut machine, &parse(line))));
+    for line in lines.split(';') {
+        drop(apply(&mut machine, &parse(line)));
+    }
     machine
         .try_apply(&Batch { stamp: UnixMillis::new(NOW.get() + 10).into(), parts: Vec::new() }, &NoBlobs)
         .unwrap();
@@ -61,24 +66,22 @@ fn machine() -> Machine {
 }
 
 /// The shard fails after `served` slices. Also returns how many were proposed.
-fn sliced(
-    machine: &mut Machine,
-    command: Command,
-    version: u32,
-    served: u32,
-) -> (Result<Outcome, SliceError<()>>, u32) {
-    let (machine, slices) = (RefCell::new(machine), Cell::new(0));
+fn sliced(machine: &mut Machine, command: Command, served: u32) -> (Result<Outcome, SliceError<()>>, u32) {
+    let machine = RefCell::new(machine);
+    let slices = Cell::new(0);
     let propose = |slice| {
         slices.set(slices.get() + 1);
         ready((slices.get() <= served).then(|| apply(&mut machine.borrow_mut(), &slice)).ok_or(()))
     };
-    (in_slices(command, version, propose).now_or_never().unwrap(), slices.get())
+    (in_slices(command, propose).now_or_never().unwrap(), slices.get())
 }
 
 /// Compares the outcome and the effect of slices with those of the whole command, and returns how many there were.
-fn compare(start: &Machine, line: &str, version: u32) -> u32 {
-    let (mut whole, mut split, command) = (start.clone(), start.clone(), parse(line));
-    let (outcome, count) = sliced(&mut split, command.clone(), version, u32::MAX);
+fn compare(start: &Machine, line: &str) -> u32 {
+    let mut whole = start.clone();
+    let mut split = start.clone();
+    let command = parse(line);
+    let (outcome, count) = sliced(&mut split, command.clone(), u32::MAX);
     assert!(outcome == Ok(apply(&mut whole, &command)), "{line}");
     for dump in command.keys().cloned().map(Query::Dump) {
         assert!(whole.try_query(NOW, &dump, &NoBlobs) == split.try_query(NOW, &dump, &NoBlobs), "{line}");
@@ -90,52 +93,34 @@ fn compare(start: &Machine, line: &str, version: u32) -> u32 {
 #[test]
 fn slices_have_the_outcome_and_the_effect_of_the_whole() {
     let start = machine();
-    // The numbers of slices with nodes of the first release, and without them.
     for (line, slices) in [
-        ("XAUTOCLAIM s g b 0 0 COUNT 1024", [1, 1]),
-        ("XAUTOCLAIM s g b 0 0 COUNT 1025", [2, 2]),
-        ("XAUTOCLAIM s g b 0 0 COUNT 1000000 JUSTID", [3, 3]),
-        ("XAUTOCLAIM s g b 50 0 COUNT 1000000", [1, 1]),
-        ("XAUTOCLAIM s none b 0 0 COUNT 1000000", [1, 1]),
-        ("XREADGROUP GROUP g a STREAMS t s > 0", [3, 3]),
-        ("XREADGROUP GROUP g a STREAMS s t > >", [3, 3]),
-        ("XREADGROUP GROUP g a STREAMS s none > >", [1, 1]),
-        ("XREADGROUP GROUP g a COUNT 1500 NOACK STREAMS s t > >", [2, 2]),
-        ("XREADGROUP GROUP g a STREAMS s s > >", [1, 1]),
-        ("XREADGROUP GROUP g b CLAIM 0 STREAMS s t > 0", [1, 5]),
-        ("XREADGROUP GROUP g a COUNT 3000 CLAIM 10 STREAMS t s > >", [1, 3]),
-        ("XREADGROUP GROUP g b CLAIM 11 STREAMS s >", [1, 3]),
-        ("XREADGROUP GROUP g a MAXCOUNT 1024 STREAMS s t > >", [1, 1]),
-        ("XREADGROUP GROUP g a MAXCOUNT 2048 STREAMS s t > >", [1, 2]),
-        ("XREADGROUP GROUP g a MAXCOUNT 2049 STREAMS s t > >", [1, 3]),
-        ("XTRIM s MAXLEN 2275 DELREF", [4, 3]),
-        ("XTRIM s MINID ~ 100-2075 LIMIT 0 DELREF", [4, 2]),
-        ("XTRIM s MAXLEN ~ 0 LIMIT 1099 DELREF", [1, 1]),
-        ("XTRIM s MAXLEN ~ 0 LIMIT 2500 DELREF", [1, 3]),
-        ("XTRIM s MAXLEN 0 ACKED", [1, 3]),
-        ("XTRIM s MINID 100-1275 ACKED", [1, 2]),
-        ("XTRIM s MAXLEN ~ 0 ACKED", [1, 3]),
-        ("XADD s DELREF MAXLEN 0 * f v", [1, 6]),
-        ("XADD s ACKED MAXLEN 0 * f v", [1, 4]),
-        ("XADD s DELREF MAXLEN 0 1-1 f v", [1, 1]),
-        ("XGROUP DELCONSUMER s g a", [1, 3]),
-        ("XGROUP DELCONSUMER s g nobody", [1, 1]),
-        ("XGROUP DELCONSUMER s none a", [1, 1]),
-        ("FLUSHDB", [1, 1]),
+        ("XAUTOCLAIM s g b 0 0 COUNT 1024", 1),
+        ("XAUTOCLAIM s g b 0 0 COUNT 1025", 2),
+        ("XAUTOCLAIM s g b 0 0 COUNT 1000000 JUSTID", 3),
+        ("XAUTOCLAIM s g b 50 0 COUNT 1000000", 1),
+        ("XAUTOCLAIM s none b 0 0 COUNT 1000000", 1),
+        ("XREADGROUP GROUP g a STREAMS t s > 0", 3),
+        ("XREADGROUP GROUP g a STREAMS s t > >", 3),
+        ("XREADGROUP GROUP g a STREAMS s none > >", 1),
+        ("XREADGROUP GROUP g a COUNT 1500 NOACK STREAMS s t > >", 2),
+        ("XREADGROUP GROUP g a STREAMS s s > >", 1),
+        ("XREADGROUP GROUP g b CLAIM 0 STREAMS s t > 0", 5),
+        ("XREADGROUP GROUP g a COUNT 3000 CLAIM 10 STREAMS t s > >", 3),
+        ("XREADGROUP GROUP g b CLAIM 11 STREAMS s >", 3),
+        ("XREADGROUP GROUP g a MAXCOUNT 1024 STREAMS s t > >", 1),
+        ("XREADGROUP GROUP g a MAXCOUNT 2048 STREAMS s t > >", 2),
+        ("XREADGROUP GROUP g a MAXCOUNT 2049 STREAMS s t > >", 3),
+        ("XGROUP DELCONSUMER s g a", 3),
+        ("XGROUP DELCONSUMER s g nobody", 1),
+        ("XGROUP DELCONSUMER s none a", 1),
+        ("FLUSHDB", 1),
     ] {
-        let counted = [versions::SLICES - 1, versions::SLICES].map(|version| compare(&start, line, version));
-        assert_eq!(counted, slices, "{line}");
-        let is_left_to_shard = line.starts_with("XTRIM") || line.starts_with("XADD");
-        assert_eq!(
-            compare(&start, line, versions::ACCOUNTS),
-            if is_left_to_shard { 1 } else { slices[1] },
-            "{line}"
-        );
+        assert_eq!(compare(&start, line), slices, "{line}");
     }
 }
 
 #[test]
-fn deletions_of_many_ids_are_sliced_once_the_cluster_has_history() {
+fn deletions_of_many_ids_are_sliced() {
     let start = machine();
     for (count, slices) in [(1024, 1), (1025, 2), (3000, 3)] {
         // Some ids repeat in another slice, and some are not pending.
@@ -143,10 +128,8 @@ fn deletions_of_many_ids_are_sliced_once_the_cluster_has_history() {
         let listed = ["XDELEX s ACKED", "XDELEX none", "XACKDEL s g DELREF"]
             .map(|start| format!("{start} IDS {count}{ids}"));
         for line in listed.into_iter().chain([format!("XDEL s{ids}")]) {
-            let counted =
-                [versions::HISTORY - 1, versions::HISTORY].map(|version| compare(&start, &line, version));
-            assert_eq!(counted, [1, slices], "{line:.30}");
-            let run = |served| sliced(&mut start.clone(), parse(&line), versions::HISTORY, served).0;
+            assert_eq!(compare(&start, &line), slices, "{line:.30}");
+            let run = |served| sliced(&mut start.clone(), parse(&line), served).0;
             assert_eq!(run(0), Err(SliceError::FirstSlice(())));
             assert_eq!(run(1) == Err(SliceError::PartlyApplied), slices > 1);
         }
@@ -158,7 +141,7 @@ fn maxsize_is_counted_to_the_byte() {
     let start = machine();
     for size in 50_000..50_040 {
         let line = format!("XREADGROUP GROUP g a MAXSIZE {size} STREAMS t s > 0");
-        assert_eq!(compare(&start, &line, versions::SLICES), 2);
+        assert_eq!(compare(&start, &line), 2);
     }
 }
 
@@ -166,12 +149,12 @@ fn maxsize_is_counted_to_the_byte() {
 fn a_long_read_ends_near_the_limit_on_every_read() {
     let mut machine = Machine::new(Settings::default());
     let add = parse(&format!("XADD s * f {}", "v".repeat(1000)));
-    (0..READ_BYTES_MAX / 1000).for_each(|_| drop(apply(&mut machine, &add)));
+    for _ in 0..READ_BYTES_MAX / 1000 {
+        drop(apply(&mut machine, &add));
+    }
     apply(&mut machine, &parse("XGROUP CREATE s g 0"));
     let read = parse("XREADGROUP GROUP g a NOACK STREAMS s >");
-    let (Ok(Outcome::Streams(read)), _) = sliced(&mut machine, read, versions::SLICES, u32::MAX) else {
-        panic!()
-    };
+    let (Ok(Outcome::Streams(read)), _) = sliced(&mut machine, read, u32::MAX) else { panic!() };
     let bytes = read.streams[0].entries.packed().len();
     assert!((READ_BYTES_MAX * 9 / 10..=READ_BYTES_MAX).contains(&bytes), "{bytes}");
 }
@@ -186,7 +169,7 @@ fn a_slow_read_never_claims_its_own_deliveries() {
         ready(Ok::<_, ()>(apply(&mut machine, &slice)))
     };
     let read = parse("XREADGROUP GROUP g b COUNT 9999 CLAIM 5 STREAMS s >");
-    let result = in_slices(read, versions::SLICES, propose).now_or_never();
+    let result = in_slices(read, propose).now_or_never();
     let Some(Ok(Outcome::StreamsClaimed(streams))) = result else { panic!("{result:?}") };
     assert_eq!(streams[0].read.entries.len(), 4548 - 5);
 }
@@ -198,43 +181,20 @@ fn flushing_a_database_keeps_the_others() {
         for (database, key) in (0..own).map(|key| (0, key)).chain((0..others).map(|key| (1, key))) {
             apply(&mut start, &parse_in(database, &format!("XADD {key} * f v")));
         }
-        assert_eq!(compare(&start, "FLUSHDB", versions::SLICES), slices, "{own} beside {others}");
+        assert_eq!(compare(&start, "FLUSHDB"), slices, "{own} beside {others}");
     }
 }
 
 #[test]
 fn a_failure_after_the_first_slice_is_never_reported_as_not_applied() {
     let start = machine();
-    let run = |line, served| sliced(&mut start.clone(), parse(line), versions::SLICES, served).0;
-    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 0), Err(SliceError::FirstSlice(())));
-    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 1), Err(SliceError::PartlyApplied));
+    let run = |line, served| sliced(&mut start.clone(), parse(line), served).0;
     assert_eq!(run("XGROUP DELCONSUMER s g a", 0), Err(SliceError::FirstSlice(())));
     assert_eq!(run("XGROUP DELCONSUMER s g a", 1), Err(SliceError::PartlyApplied));
-    assert_eq!(run("XADD s DELREF MAXLEN 0 200-1 f v", 2), Ok(Outcome::EntryId(EntryId::new(200, 1))));
     assert!(run("XAUTOCLAIM s g b 0 0 COUNT 9999", 1) == run("XAUTOCLAIM s g b 0 0 COUNT 1024", 1));
     assert!(
         run("XREADGROUP GROUP g a STREAMS s >", 1) == run("XREADGROUP GROUP g a COUNT 1024 STREAMS s >", 1)
     );
-}
-
-#[test]
-fn ordinary_slices_report_a_failure_in_the_same_way() {
-    let start = machine();
-    let run = |line, served| sliced(&mut start.clone(), parse(line), versions::SLICES - 1, served).0;
-    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 0), Err(SliceError::FirstSlice(())));
-    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 1), Err(SliceError::PartlyApplied));
-    assert!(
-        run("XREADGROUP GROUP g a STREAMS s >", 1) == run("XREADGROUP GROUP g a COUNT 1024 STREAMS s >", 1)
-    );
-}
-
-#[test]
-fn a_cluster_with_earlier_releases_gets_the_command_itself() {
-    for command in ["XGROUP DELCONSUMER s g a", "XTRIM s MAXLEN 0 ACKED", "FLUSHDB"].map(parse) {
-        let refuse = |proposed| ready(Err(proposed));
-        let result = in_slices(command.clone(), versions::SLICES - 1, refuse).now_or_never();
-        assert_eq!(result, Some(Err(SliceError::FirstSlice(command))));
-    }
 }
 
 /// `j` has 1,500 acknowledged entries, a leased one, and so many jobs in all that are queued behind it. All have a value of this size.
@@ -242,12 +202,14 @@ fn queue(dead_letter: &str, jobs: u32, value_bytes: usize) -> Machine {
     let mut machine = Machine::new(Settings::default());
     apply(&mut machine, &Command::Version(versions::SELECTION));
     let add = parse(&format!("XADD j * k {}", "v".repeat(value_bytes)));
-    (0..1500 + jobs).for_each(|_| drop(apply(&mut machine, &add)));
+    for _ in 0..1500 + jobs {
+        drop(apply(&mut machine, &add));
+    }
     let policy = format!("XGROUP SETPOLICY j g ACKWAIT 1h ORDERFIELD k {dead_letter}");
     let read = "XREADGROUP GROUP g a STREAMS j >";
-    ["XGROUP CREATE j g 100-1499", &policy, read, read]
-        .into_iter()
-        .for_each(|line| drop(apply(&mut machine, &parse(line))));
+    for line in ["XGROUP CREATE j g 100-1499", &policy, read, read] {
+        drop(apply(&mut machine, &parse(line)));
+    }
     machine
 }
 
@@ -277,7 +239,9 @@ fn length(machine: &Machine) -> Outcome {
 
 /// Like [`compare`], once the timers have made all dead letters. Returns the length of the stream before each slice.
 fn compare_trim(start: &Machine, line: &str) -> Vec<Outcome> {
-    let (mut whole, mut split, mut lengths) = (start.clone(), start.clone(), Vec::new());
+    let mut whole = start.clone();
+    let mut split = start.clone();
+    let mut lengths = Vec::new();
     let outcome = trim(&mut split, line, |machine| {
         lengths.push(length(machine));
         true
@@ -331,10 +295,13 @@ fn a_trim_spares_what_is_added_or_put_in_its_place_meanwhile() {
     let start = queue(DEAD_LETTER, 19_000, 1);
     // Applies other commands before the slice with this number. Returns the outcome, and the length of `j`.
     let interrupted = |line: &str, before: u32, others: &[&str]| {
-        let (mut machine, mut slices) = (start.clone(), 0);
+        let mut machine = start.clone();
+        let mut slices = 0;
         let outcome = trim(&mut machine, line, |machine| {
             slices += 1;
-            others.iter().filter(|_| slices == before).for_each(|other| drop(apply(machine, &parse(other))));
+            for other in others.iter().filter(|_| slices == before) {
+                drop(apply(machine, &parse(other)));
+            }
             true
         });
         (outcome.unwrap(), length(&machine))

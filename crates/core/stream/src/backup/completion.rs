@@ -7,7 +7,7 @@ use rivermark_commands::command::{InboxMessage, MessageId, Transaction};
 use rivermark_commands::{BlobResult, Blobs, Command, Outcome};
 use rivermark_types::UnixMillis;
 
-use crate::commands::queue::letters::deliver_freed;
+use crate::commands::queue::dead_letters::deliver_freed;
 use crate::commands::rename::put;
 use crate::commands::{self, Change};
 use crate::machine::Machine;
@@ -66,7 +66,7 @@ fn receive(
     let mut displaced = Vec::new();
     for (id, message) in incoming {
         if change.cross_shard.inbox.has(id) {
-            // Its sender has not taken a rejected stream back yet, so this is the only copy.
+            // The sender has not taken a rejected stream back yet, so this is the only copy.
             if let OutboxMessage::Stream(leaving) = message
                 && change.cross_shard.outcome_of_move(id) != Outcome::Done
             {

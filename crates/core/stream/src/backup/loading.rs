@@ -106,7 +106,8 @@ pub fn skip_records(records: &Bytes, count: u64) -> Result<Bytes, DecodeError> {
 /// # Errors
 /// A record is malformed.
 pub fn drop_blocks_after(records: &Bytes, last: EntryId) -> Result<(Bytes, u64), DecodeError> {
-    let (mut out, mut count) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut count = 0;
     for record in split_records(records).collect::<Result<Vec<_>, _>>()? {
         let mut reader = Reader::new(&record);
         if reader.byte()? != tag::BLOCK || EntryId::decode(&mut reader)? <= last {
@@ -128,7 +129,9 @@ pub fn prefix_dead_letters(records: &Bytes, prefix: &[u8]) -> Result<Bytes, Deco
     }
     rewrite(records, &GroupRecord::TAGS, |kind, reader, out| {
         let mut group = GroupRecord::read(kind, reader)?;
-        group.dead_letter_names().for_each(|name| *name = [prefix, name].concat().into());
+        for name in group.dead_letter_names() {
+            *name = [prefix, name].concat().into();
+        }
         group.write(out);
         Ok(())
     })

@@ -126,7 +126,8 @@ fn leave_out(orphan: &mut Command, outcome: &Outcome) {
     if let Command::Outbox(command) = orphan
         && let OutboxCommand::ReceivePiece { message_id, .. } = **command
     {
-        let (message, via) = (InboxMessage::Cancel, DeliveryPath::OutboxRelay);
+        let message = InboxMessage::Cancel;
+        let via = DeliveryPath::OutboxRelay;
         *orphan = match outcome {
             Outcome::Integer(_) => Command::Transaction(NOOP),
             _ => OutboxCommand::Deliver { message_id, message, via }.into(),
@@ -175,6 +176,8 @@ fn has_followed(original: &Applied, copy: &Applied) -> bool {
 fn has_no_new_rejection(original: &[Outcome], copy: &[Outcome]) -> bool {
     original.iter().zip(copy).all(|outcomes| match outcomes {
         (Outcome::Rejected(_), _) => true,
+        // The log does not say what a script has read.
+        (Outcome::Script(_), _) => false,
         (Outcome::Transaction(original), Outcome::Transaction(copy))
         | (Outcome::Posted { own: original, .. }, Outcome::Posted { own: copy, .. }) => {
             has_no_new_rejection(original, copy)

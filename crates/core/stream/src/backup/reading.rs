@@ -42,7 +42,7 @@ pub struct StreamRecord<'a> {
 
 enum Content<'a> {
     Record(Record<'a>),
-    /// It is fetched only if it is written, and an earlier backup usually has it.
+    /// A block is fetched only if it is written, and an earlier backup usually has it.
     Block(Blob<Block>, &'a dyn Blobs),
 }
 
@@ -87,8 +87,10 @@ impl StreamImage<'_> {
         let blocks = (1..).zip(stream.entries.all_rows(blobs)).flat_map(move |(number, row)| {
             let (whole, parts) = match row {
                 Ok(row) if row.bytes as usize <= BLOCK_BYTES_MAX => {
-                    let (fingerprint, bytes) = (row.block.reference().fingerprint, row.bytes as usize);
-                    let (content, is_boundary) = (Content::Block(row.block, blobs), edges.contains(&number));
+                    let fingerprint = row.block.reference().fingerprint;
+                    let bytes = row.bytes as usize;
+                    let content = Content::Block(row.block, blobs);
+                    let is_boundary = edges.contains(&number);
                     (Some(Ok(StreamRecord { content, fingerprint, bytes, is_boundary })), Vec::new())
                 }
                 large => match large.and_then(|row| row.block.get(blobs)) {
@@ -121,7 +123,7 @@ impl<'a> StreamRecord<'a> {
     /// Appends the record with its length.
     ///
     /// # Errors
-    /// Its blob is missing.
+    /// The record's blob is missing.
     pub fn write(&self, out: &mut Vec<u8>, scratch: &mut Vec<u8>) -> BlobResult<()> {
         scratch.clear();
         match &self.content {
@@ -144,7 +146,9 @@ fn hashed<'a>() -> impl FnMut(Record<'a>) -> BlobResult<StreamRecord<'a>> {
 /// A hash of the contents of consecutive records.
 pub fn fingerprint<'a, 'b: 'a>(records: impl IntoIterator<Item = &'a StreamRecord<'b>>) -> u64 {
     let mut digest = Digest::default();
-    records.into_iter().for_each(|record| digest.update(&record.fingerprint.to_le_bytes()));
+    for record in records {
+        digest.update(&record.fingerprint.to_le_bytes());
+    }
     digest.value()
 }
 

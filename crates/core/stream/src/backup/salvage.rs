@@ -17,13 +17,18 @@ impl Machine {
     pub fn drop_missing_entries(&mut self, blobs: &dyn Blobs) -> BlobResult<Vec<BlobLocation>> {
         let mut gaps = Vec::new();
         let all = self.keyspace.iter().chain(self.cross_shard.streams());
-        all.for_each(|(key, stream)| gaps.extend(gaps_of(key, stream, blobs)));
+        for (key, stream) in all {
+            gaps.extend(gaps_of(key, stream, blobs));
+        }
         self.change(self.last_stamp, blobs, |change, _| {
-            let (context, mut result) = (change.context, Ok(()));
+            let context = change.context;
+            let mut result = Ok(());
             let has_gaps = |stream: &Stream| !missing(stream, blobs).is_empty();
             let mut salvage = |stream: &mut Stream| result = result.and(salvage(stream, context));
             for gap in gaps.chunk_by(|one, next| one.key == next.key).map(|same| &same[0]) {
-                change.keyspace.get_mut(&gap.key).iter_mut().for_each(|stream| salvage(stream));
+                if let Some(stream) = &mut change.keyspace.get_mut(&gap.key) {
+                    salvage(stream);
+                }
             }
             change.cross_shard.change_blobs(has_gaps, salvage);
             result
@@ -55,7 +60,8 @@ fn missing(stream: &Stream, blobs: &dyn Blobs) -> Vec<Missing> {
             Missing { key: row.first, is_section: false, first: row.first_live, last: row.last_live };
         row.block.get(blobs).is_err().then_some(missing)
     };
-    let (blocks, mut found) = (&stream.entries.blocks, Vec::new());
+    let blocks = &stream.entries.blocks;
+    let mut found = Vec::new();
     for (key, summary) in blocks.summaries() {
         match summary.section.get(blobs) {
             Ok(section) => found.extend(section.rows.iter().filter_map(of_row)),

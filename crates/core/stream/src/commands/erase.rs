@@ -14,7 +14,9 @@ pub(super) fn apply(change: &mut Change<'_>, found: &Erase) -> BlobResult<Outcom
             stream.entries.zero_deleted(*id, change.context)?;
         }
     }
-    found.receipts.iter().for_each(|id| drop(change.cross_shard.receipts.remove(id)));
+    for id in &found.receipts {
+        change.cross_shard.receipts.remove(id);
+    }
     change.forgotten.extend(&found.sessions);
     Ok(Outcome::Done)
 }

@@ -94,7 +94,7 @@ fn load_value(
     value.set_deadline(value.deadline().or(load.deadline));
     let held = record_count_of(&value);
     if value.length() > 0 {
-        change.keyspace.remove_with_letters(&load.key);
+        change.keyspace.remove_with_dead_letters(&load.key);
         put(change, &load.key, value);
     }
     Ok(integer(held))

@@ -29,7 +29,7 @@ pub(super) fn apply(change: &mut Change<'_>, merge: &Merge) -> BlobResult<Outcom
         }
         (None, _) => merge_stream(change, merge)?,
     };
-    change.keyspace.remove_with_letters(&merge.from);
+    change.keyspace.remove_with_dead_letters(&merge.from);
     let mut encoded = Vec::new();
     result.encode(&mut encoded);
     Ok(Outcome::Bytes(encoded.into()))
@@ -48,7 +48,7 @@ fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> Merg
                 .letters()
                 .filter(|letter| merge.mode != MergeMode::DryRun && !waiting.contains(letter.packed()))
             {
-                change.keyspace.change_value(&merge.to, |value| (value.keep_letter(letter), false));
+                change.keyspace.change_value(&merge.to, |value| (value.keep_dead_letter(letter), false));
             }
             MergeResult::Kept { is_equal }
         }
@@ -64,9 +64,14 @@ fn merge_value(change: &mut Change<'_>, merge: &Merge, mut saved: Value) -> Merg
 
 fn merge_stream(change: &mut Change<'_>, merge: &Merge) -> BlobResult<MergeResult> {
     // Copies share their contents, and let a refusal change nothing. The next read builds the indexes of fields again.
-    let copy = |key| change.keyspace.get(key).inspect(|it| drop(it.entries.take_indexes())).cloned();
+    let copy = |key| {
+        let stream = change.keyspace.get(key)?;
+        drop(stream.entries.take_indexes());
+        Some(stream.clone())
+    };
     let is_loaded = |it: &Stream| counters(it) == merge.counters && record_count(it) == merge.records;
-    let (saved, live) = (copy(&merge.from).filter(is_loaded), copy(&merge.to));
+    let saved = copy(&merge.from).filter(is_loaded);
+    let live = copy(&merge.to);
     let first_id = live.as_ref().and_then(|live| live.entries.blocks.first_live());
     let merged = match (saved.map(|saved| with_own_origins(saved, merge)), live) {
         (None, _) => Err(MergeRefusal::Incomplete),
@@ -104,14 +109,16 @@ fn join(
     mut saved: Stream,
     live: &mut Stream,
 ) -> BlobResult<Result<Merged, MergeRefusal>> {
-    let (context, blobs) = (change.context, change.context.blobs);
+    let context = change.context;
+    let blobs = change.context.blobs;
     if saved.is_importing() || live.is_importing() || !live.damaged().is_empty() {
         return Ok(Err(MergeRefusal::Suspended));
     }
     if !continues(live, &saved, blobs)? {
         return Ok(Err(MergeRefusal::Diverged));
     }
-    let (saved_before, live_before) = (Progress::of(&saved), Progress::of(live));
+    let saved_before = Progress::of(&saved);
+    let live_before = Progress::of(live);
     if let Some(first_id) = live.entries.blocks.first_live() {
         saved.entries.truncate(first_id, context)?;
     }
@@ -178,7 +185,9 @@ fn take_counters(live: &mut Stream, saved: &Stream) {
         if state.head.trimmed_id <= saved.last_id {
             state.head.trimmed_id = state.head.trimmed_id.min(before_first);
         }
-        forged.for_each(|(id, ())| _ = state.forged.insert(*id, ()));
+        for (id, ()) in forged {
+            state.forged.insert(*id, ());
+        }
     });
 }
 
@@ -212,7 +221,8 @@ fn reschedule(
         EntryId::new(due_ms.saturating_add(live_offset_ms), saved.seq)
     };
     // Jobs for a round time have the same ids in both streams. Those get new ids, after the others have taken theirs.
-    let (mut free, mut taken) = (Vec::new(), Vec::new());
+    let mut free = Vec::new();
+    let mut taken = Vec::new();
     for (id, fields) in state.delayed().iter() {
         let waiting = live.policy.as_ref().and_then(|own| own.delayed().get(&live_id(*id))).cloned();
         match waiting.or(fields_of(live, live_id(*id), blobs)?) {
@@ -230,7 +240,7 @@ fn reschedule(
         };
         let Some(id) = id.filter(|id| live.change_policy(|state| state.delay(*id, fields))) else { continue };
         if saved.is_forged(saved_id) {
-            live.note_forged(id);
+            live.record_imitation(id);
         }
         count += 1;
     }

@@ -8,11 +8,11 @@ use rivermark_types::limits::LEASE_HOLD_MS;
 use rivermark_types::{BlobId, Slot, versions};
 
 use super::Change;
-use super::queue::{letters, set_cluster_info};
+use super::queue::{dead_letters, set_cluster_info};
 use super::version::{open_all_accounts, raise_version};
-use crate::alarms::Alarm;
 use crate::migration::{DetachedSlots, ImageHead};
 use crate::outbox::leases::Leases;
+use crate::timers::Timer;
 
 pub(super) fn apply(change: &mut Change<'_>, command: &MigrationCommand) -> BlobResult<Outcome> {
     let slot_epoch = change.bounds.slot_epoch;
@@ -35,7 +35,7 @@ fn set_map(change: &mut Change<'_>, map: &SlotMap) -> BlobResult<()> {
         change.keyspace.count_as_garbage(&image.keyspace);
         change.keyspace.discard(image.memory_bytes(), image);
     }
-    letters::send_held(change)
+    dead_letters::send_held(change)
 }
 
 fn detach(change: &mut Change<'_>, id: u64, kept: &[(Slot, Slot)]) -> BlobResult<()> {
@@ -54,7 +54,7 @@ fn detach(change: &mut Change<'_>, id: u64, kept: &[(Slot, Slot)]) -> BlobResult
             cluster: change.queues.cluster.detached(),
         },
         keyspace: change.keyspace.extract(leaves),
-        // They stay with their group, whose later dead letters would otherwise overtake them.
+        // Held dead letters stay with their group, whose later dead letters would otherwise overtake them.
         letters: change.cross_shard.held.extract(|letter| leaves(letter.source.key.slot())),
     };
     // The memory limit moves with the keys, so that each shard keeps its free memory until the limits are set again.
@@ -78,7 +78,7 @@ fn attach(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) -> BlobResul
     change_slots(change, id, owned)?;
     change.attach_blobs(BlobId::new(head.last_blob));
     change.migration.last_attach = id;
-    if image.keyspace.alarms().next(Alarm::Lease).is_some() {
+    if image.keyspace.timers().next(Timer::Lease).is_some() {
         // Nobody could acknowledge an entry since Detach, so consumers get that time again.
         let resumed = change.stamp.plus_ms(change.stamp.since_ms(head.stamp).min(LEASE_HOLD_MS));
         change.queues.leases_held_until =
@@ -89,7 +89,9 @@ fn attach(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) -> BlobResul
     if change.version() >= versions::ACCOUNTS {
         open_all_accounts(change);
     }
-    image.letters.iter().for_each(|letter| change.cross_shard.held.push(letter.clone()));
+    for letter in image.letters.iter() {
+        change.cross_shard.held.push(letter.clone());
+    }
     change.cross_shard.move_balance ^= head.move_balance;
     change.bounds.bytes_max =
         change.bounds.bytes_max.map(|max| max.saturating_add(image.memory_bytes() as u64));
@@ -109,8 +111,9 @@ pub(super) fn skip_to(change: &mut Change<'_>, id: u64, owned: &[(Slot, Slot)]) 
 fn change_slots(change: &mut Change<'_>, id: u64, slots: &[(Slot, Slot)]) -> BlobResult<()> {
     // Both shards must number blobs and count entries in the same way, even if a leader has yet to record the version.
     raise_version(change, versions::RESHARDING)?;
-    (change.bounds.slot_epoch, change.bounds.slots) = (id, slots.to_vec());
-    // They have expired. Their holders must learn that keys may have moved.
+    change.bounds.slot_epoch = id;
+    change.bounds.slots = slots.to_vec();
+    // The leases have expired. Their holders must learn that keys may have moved.
     change.cross_shard.leases = Leases::default();
     change.effects.push(Effect::SlotsChanged);
     Ok(())

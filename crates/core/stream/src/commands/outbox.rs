@@ -12,9 +12,10 @@ use rivermark_commands::{BlobResult, Effect, Outcome, Rejection};
 use super::Change;
 use super::transaction;
 use crate::cost;
-use crate::needs::demand::Demands;
+use crate::needs::access::Accesses;
 use crate::outbox::outgoing::OutboxMessage;
 use crate::queries::View;
+use crate::sizes::{steps_of_bytes, steps_of_records};
 
 const QUEUED_EXAMINED_MAX: usize = 4;
 const QUEUED_BYTES_EXAMINED_MAX: usize = 64 * 1024;
@@ -24,36 +25,37 @@ table! {
         pub(super) fn apply(change: &mut Change<'_>, command: &OutboxCommand) -> BlobResult<Outcome>;
         pub(super) fn steps(view: &View<'_>, command: &OutboxCommand) -> u64;
         /// Without the parts that it delivers, which must be decoded first.
-        pub(super) fn demand<'a>(view: &View<'_>, demands: &mut Demands<'a>, command: &'a OutboxCommand) -> ();
+        pub(super) fn access<'a>(view: &View<'_>, accesses: &mut Accesses<'a>, command: &'a OutboxCommand) -> ();
     }
     match command {
         OutboxCommand::Post { from, own, others } =>
             sender::post(change, *from, own, others), transaction::steps(view, own),
-            transaction::demand(view, demands, &own.steps);
+            transaction::access(view, accesses, &own.steps);
         OutboxCommand::BeginMove { shard_pair, moved, memory } =>
             Ok(sender::begin_move(change, *shard_pair, moved, *memory)), 1, ();
         OutboxCommand::PostStream(shard_pair, moved) => Ok(sender::post_stream(change, *shard_pair, moved)), 1, ();
         OutboxCommand::Decide { message_id, target } => Ok(sender::decide(change, *message_id, target)), 1, ();
         // A refused stream, which may be cold, returns to its key.
         OutboxCommand::Acknowledge { message_id, rejection } =>
-            Ok(sender::acknowledge(change, *message_id, rejection.as_ref())), 1, demands.is_unknown |= rejection.is_some();
+            Ok(sender::acknowledge(change, *message_id, rejection.as_ref())), 1, accesses.is_unknown |= rejection.is_some();
         OutboxCommand::Receive { message_id, part, via } =>
             receiver::receive(change, *message_id, part, *via), delivery_steps(view, Some(part)), ();
         // Held dead letters may wait for the reservation that these two end. A piece may also continue a cold stream.
         OutboxCommand::Deliver { message_id, message, via } =>
             receiver::deliver(change, *message_id, message, *via), delivery_steps(view, command.part()),
-            demands.is_unknown |= (*message == InboxMessage::Cancel && !view.cross_shard.held.is_empty())
+            accesses.is_unknown |= (*message == InboxMessage::Cancel && !view.cross_shard.held.is_empty())
                 || matches!(message, InboxMessage::Barrier { .. });
         OutboxCommand::ReceivePiece { message_id: id, index, piece, if_exists } =>
-            receiver::receive_piece(change, *id, *index, piece, *if_exists), delivery_steps(view, None),
-            demands.is_unknown |= view.cross_shard.inbox.arriving.contains_key(id) || !view.cross_shard.held.is_empty();
+            receiver::receive_piece(change, *id, *index, piece, *if_exists),
+            delivery_steps(view, None) + steps_of_records(piece.len()),
+            accesses.is_unknown |= view.cross_shard.inbox.arriving.contains_key(id) || !view.cross_shard.held.is_empty();
         OutboxCommand::StageStream { message_id, records } =>
-            Ok(receiver::stage(change, *message_id, records)), cost::of_bytes(records.len()), ();
+            Ok(receiver::stage(change, *message_id, records)), steps_of_bytes(records.len()), ();
         // The stream is cold, and what has waited for its key may read it.
         OutboxCommand::CommitStream { message_id, attempt } =>
-            receiver::commit(change, *message_id, *attempt), delivery_steps(view, None), demands.is_unknown = true;
+            receiver::commit(change, *message_id, *attempt), delivery_steps(view, None), accesses.is_unknown = true;
         OutboxCommand::Resume(resume) =>
-            recovery::resume(change, resume), cost::of_bytes(view.keyspace.memory_bytes()), demands.is_unknown = true;
+            recovery::resume(change, resume), steps_of_bytes(view.keyspace.memory_bytes()), accesses.is_unknown = true;
         OutboxCommand::Collect { message_id, .. } => Ok(collect(change, *message_id)), 1, ();
         OutboxCommand::Expedite(_) => { change.effects.push(Effect::PartsOverdue); Ok(Outcome::Done) }, 1, ();
         OutboxCommand::Lease { id, scope, .. } => Ok(lease(change, *id, scope)), 1, ();
@@ -72,7 +74,7 @@ fn delivery_steps(view: &View<'_>, part: Option<&Bytes>) -> u64 {
         _ => 0,
     });
     let own = part.map_or_else(|| cost::of_held(view), of_part);
-    examined.chain([own]).fold(cost::of_bytes(inbox.queued_bytes()), u64::saturating_add)
+    examined.chain([own]).fold(steps_of_bytes(inbox.queued_bytes()), u64::saturating_add)
 }
 
 fn lease(change: &mut Change<'_>, id: u64, scope: &Scope) -> Outcome {

@@ -1,11 +1,11 @@
-//! Applies policies: the commands that set them, and the alarms that they cause.
+//! Applies policies: the commands that set them, and the timers that they cause.
 
-pub(crate) mod alarms;
+pub(crate) mod dead_letters;
 pub(super) mod delay;
 pub(super) mod import;
-pub(crate) mod letters;
 mod redrive;
 pub(super) mod retention;
+pub(crate) mod timers;
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use rivermark_types::{EntryId, StreamKey, UnixMillis, versions};
 use super::version::raise_version;
 use super::{Change, xcfgset};
 use crate::cost;
-use crate::needs::demand::Demands;
+use crate::needs::access::Accesses;
 use crate::queries::View;
 use crate::stream::Stream;
 use crate::stream::group::Group;
@@ -38,32 +38,32 @@ table! {
     columns {
         fn execute(change: &mut Change<'_>, command: &QueueCommand) -> BlobResult<Outcome>;
         pub(super) fn steps(view: &View<'_>, command: &QueueCommand) -> u64;
-        pub(super) fn demand<'a>(demands: &mut Demands<'a>, command: &'a QueueCommand) -> ();
+        pub(super) fn access<'a>(accesses: &mut Accesses<'a>, command: &'a QueueCommand) -> ();
     }
     match command {
         QueueCommand::SetGroupPolicy { target, change: options } =>
             set_group_policy(change, target, options),
-            cost::of_all_pending(view, &target.key), demands.is_unknown = true;
+            cost::of_all_pending(view, &target.key), accesses.is_unknown = true;
         QueueCommand::SetStreamPolicy { idempotence, change: options } =>
-            Ok(set_stream_policy(change, idempotence, options)), 1, demands.is_unknown = true;
+            Ok(set_stream_policy(change, idempotence, options)), 1, accesses.is_unknown = true;
         QueueCommand::ConnectionClosed { target, connection } =>
             { shorten_leases(change, target, *connection); Ok(Outcome::Done) }, cost::of_consumer(view, target), ();
-        QueueCommand::AddLetter { key, letter, .. } =>
-            letters::append(change, key, letter).map(|()| Outcome::Done), 1, demands.on(key).append(letter);
-        QueueCommand::TakeLetters { key, source, ids } =>
-            redrive::take(change, key, source, None, ids), ids.len() as u64, demands.is_unknown = true;
+        QueueCommand::AddDeadLetter { key, letter, .. } =>
+            dead_letters::append(change, key, letter).map(|()| Outcome::Done), 1, accesses.on(key).append(letter);
+        QueueCommand::TakeDeadLetters { key, source, ids } =>
+            redrive::take(change, key, source, None, ids), ids.len() as u64, accesses.is_unknown = true;
         QueueCommand::Requeue { target, from, letter } =>
-            redrive::requeue(change, target, from, letter).map(|()| Outcome::Done), 1, demands.is_unknown = true;
+            redrive::requeue(change, target, from, letter).map(|()| Outcome::Done), 1, accesses.is_unknown = true;
         QueueCommand::Redrive { key, target, origins, ids } =>
-            redrive::take(change, key, target, Some(origins), ids), ids.len() as u64, demands.is_unknown = true;
+            redrive::take(change, key, target, Some(origins), ids), ids.len() as u64, accesses.is_unknown = true;
         QueueCommand::RequeueJob { target, from, letter } =>
-            redrive::requeue_job(change, target, from, letter).map(|()| Outcome::Done), 1, demands.is_unknown = true;
-        QueueCommand::Suspend { key, is_suspended } => Ok(suspend(change, key, *is_suspended, &[])), 1, demands.is_unknown = true;
-        QueueCommand::SetDamaged { key, ranges } => Ok(suspend(change, key, true, ranges)), 1, demands.is_unknown = true;
+            redrive::requeue_job(change, target, from, letter).map(|()| Outcome::Done), 1, accesses.is_unknown = true;
+        QueueCommand::Suspend { key, is_suspended } => Ok(suspend(change, key, *is_suspended, &[])), 1, accesses.is_unknown = true;
+        QueueCommand::SetDamaged { key, ranges } => Ok(suspend(change, key, true, ranges)), 1, accesses.is_unknown = true;
         QueueCommand::ImportRow { key, table, id, fields } =>
-            Ok(import::set_row(change, key, table, *id, fields.as_ref())), 1, demands.is_unknown = true;
+            Ok(import::set_row(change, key, table, *id, fields.as_ref())), 1, accesses.is_unknown = true;
         QueueCommand::SetImporting { key, is_importing } =>
-            import::set_importing(change, key, *is_importing), cost::of_all_pending(view, key), demands.is_unknown = true;
+            import::set_importing(change, key, *is_importing), cost::of_all_pending(view, key), accesses.is_unknown = true;
     }
 }
 
@@ -112,7 +112,9 @@ fn set_group_policy(
     target: &GroupRef,
     given: &GroupPolicyChange,
 ) -> BlobResult<Outcome> {
-    let (watchers, now, blobs) = (change.metadata_watchers(), change.stamp, change.context.blobs);
+    let watchers = change.metadata_watchers();
+    let now = change.stamp;
+    let blobs = change.context.blobs;
     let Some(mut stream) = change.keyspace.get_mut(&target.key) else {
         return Ok(Outcome::Rejected(Rejection::KeyRequiredByXGroup));
     };
@@ -151,7 +153,9 @@ fn set_group_policy(
     } else if given.dead_letter.is_some() && group.keeps_trimmed() {
         group.unpark();
     }
-    order_keys.into_iter().for_each(|order_keys| group.set_order_keys(order_keys));
+    if let Some(order_keys) = order_keys {
+        group.set_order_keys(order_keys);
+    }
     drop(group);
     if is_new {
         stream.mark_trimmed_jobs();
@@ -209,7 +213,8 @@ fn shorten_leases(change: &mut Change<'_>, target: &ConsumerRef, connection: u64
     };
     for id in consumer.pending.iter().map(|(id, ())| *id).filter(is_affected).collect::<Vec<_>>() {
         pending.update(id, |record| {
-            (record.delivery_time, record.connection) = (record.delivery_time.min(latest), None)
+            record.delivery_time = record.delivery_time.min(latest);
+            record.connection = None;
         });
     }
 }

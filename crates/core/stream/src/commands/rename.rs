@@ -92,12 +92,18 @@ pub(crate) fn put(change: &mut Change<'_>, key: &StreamKey, object: impl Into<Ob
         // A backup may have dead letters that wait for a value which has expired since.
         Object::Value(value) if !is_alive => {
             remove(change, key);
-            change.keyspace.freed_letters.extend(value.take_letters().map(|it| (key.detached(), it)));
+            change
+                .keyspace
+                .freed_dead_letters
+                .extend(value.take_dead_letters().map(|it| (key.detached(), it)));
         }
         Object::Value(_) if change.keyspace.get(key).is_none() => {}
         _ => _ = remove(change, key),
     }
     if is_alive {
+        if object.view().value().is_some_and(|value| value.value_type().has_blocking_pops()) {
+            change.effects.entry_added(key);
+        }
         change.keyspace.put(key, object);
     }
 }

@@ -1,6 +1,7 @@
 //! EXEC: all steps are applied at once, or none.
 
 pub(crate) mod admission;
+pub(crate) mod evaluated;
 
 use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::{BlobResult, Outcome, Query, Rejection};
@@ -8,9 +9,9 @@ use rivermark_types::limits::RANGE_BYTES_MAX;
 use rivermark_types::versions;
 
 use super::Change;
-use crate::cost;
-use crate::needs::demand::Demands;
-use crate::queries::{self, QuerySource, View};
+use crate::needs::access::Accesses;
+use crate::queries::{self, View};
+use crate::sizes::steps_of_bytes;
 
 /// Runs the steps, unless a watched key has changed or a stream is too full for them.
 pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobResult<Outcome> {
@@ -29,24 +30,17 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
 pub(super) fn apply_admitted(change: &mut Change<'_>, transaction: &Transaction) -> BlobResult<Outcome> {
     change.is_admitted = change.version() >= versions::WHOLE_REFUSALS;
     let first_effect = change.effects.position();
-    let (context, mut returned) = (change.context, 0);
+    let context = change.context;
+    let mut returned = 0;
     let run = |step: &Step| match step {
         Step::Command(command) => super::apply(change, command),
         Step::Query(query) => {
-            let view = View {
-                keyspace: change.keyspace,
-                cross_shard: change.cross_shard,
-                queues: change.queues,
-                bounds: change.bounds,
-                migration: change.migration,
-                settings: change.settings,
-                blobs: change.context.blobs,
-                now: change.stamp,
-                source: QuerySource::Transaction { version: change.version() },
-            };
-            view.count_lookups(query, change.tally);
+            let mut tally = std::mem::take(change.tally);
+            change.view().count_lookups(query, &mut tally);
+            *change.tally = tally;
+            let view = change.view();
             // Otherwise a few short requests could ask for any multiple of a large value.
-            if matches!(query, Query::Value(_) | Query::Strings(_)) {
+            if matches!(query, Query::Value(_) | Query::Strings(_) | Query::Combine(..)) {
                 if returned >= RANGE_BYTES_MAX {
                     return Ok(Outcome::Rejected(Rejection::ReplyTooLarge));
                 }
@@ -71,14 +65,16 @@ pub(super) fn apply_admitted(change: &mut Change<'_>, transaction: &Transaction)
 pub(super) fn steps(view: &View<'_>, transaction: &Transaction) -> u64 {
     let of_step = |step: &Step| match step {
         Step::Command(command) => super::steps(view, command).max(1),
-        Step::Query(query) => 1 + cost::of_bytes(queries::estimate(view, query)),
+        Step::Query(query) => 1 + steps_of_bytes(queries::estimate(view, query)),
     };
     transaction.steps.iter().map(of_step).fold(0, u64::saturating_add)
 }
 
-pub(crate) fn demand<'a>(view: &View<'_>, demands: &mut Demands<'a>, steps: &'a [Step]) {
-    steps.iter().for_each(|step| match step {
-        Step::Command(command) => super::demand(view, demands, command),
-        Step::Query(query) => queries::demand(demands, query),
-    });
+pub(crate) fn access<'a>(view: &View<'_>, accesses: &mut Accesses<'a>, steps: &'a [Step]) {
+    for step in steps {
+        match step {
+            Step::Command(command) => super::access(view, accesses, command),
+            Step::Query(query) => queries::access(accesses, query),
+        }
+    }
 }

@@ -1,35 +1,30 @@
 //! The commands that change a value. Each type of collection has its own in `value/`.
 
 pub(super) mod lock;
+pub(super) mod multi_key;
 mod string;
 
-use rivermark_commands::command::{
-    HashWrite, ListWrite, SetCondition, SetWrite, SortedSetWrite, StringWrite, ValueCommand, ValueWrite,
-};
-use rivermark_commands::value::ValueType;
+use rivermark_commands::command::{SetCondition, StringWrite, ValueCommand, ValueWrite};
 use rivermark_commands::{BlobResult, Outcome, Rejection, dead_letter};
 use rivermark_types::StreamKey;
 
 use super::Change;
-use crate::needs::demand::Demands;
+use crate::needs::access::Accesses;
 use crate::queries::View;
+use crate::sizes::steps_of_bytes;
 use crate::stream::entries::Span;
 use crate::value::Value;
+use crate::value::collection::Collection;
 
 pub(super) fn apply(change: &mut Change<'_>, command: &ValueCommand) -> BlobResult<Outcome> {
-    let kind = match &command.write {
+    let result = match &command.write {
         ValueWrite::String(_) if replaces_streams(command) && has_dead_letters(change, &command.key)? => {
-            return Ok(Outcome::Rejected(Rejection::HoldsDeadLetters));
+            Err(Rejection::HoldsDeadLetters)
         }
-        ValueWrite::String(write) => {
-            return Ok(string::apply(change, &command.key, write).unwrap_or_else(Outcome::Rejected));
-        }
-        ValueWrite::Hash(_) => ValueType::Hash,
-        ValueWrite::Set(_) => ValueType::Set,
-        ValueWrite::SortedSet(_) => ValueType::SortedSet,
-        ValueWrite::List(_) => ValueType::List,
+        ValueWrite::String(write) => string::apply(change, &command.key, write),
+        write => change_collection(change, &command.key, write),
     };
-    Ok(change_collection(change, command, kind).unwrap_or_else(Outcome::Rejected))
+    Ok(result.unwrap_or_else(Outcome::Rejected))
 }
 
 fn replaces_streams(command: &ValueCommand) -> bool {
@@ -46,17 +41,17 @@ fn has_dead_letters(change: &Change<'_>, key: &StreamKey) -> BlobResult<bool> {
     Ok(found)
 }
 
-pub(super) fn demand<'a>(demands: &mut Demands<'a>, command: &'a ValueCommand) {
+pub(super) fn access<'a>(accesses: &mut Accesses<'a>, command: &'a ValueCommand) {
     if replaces_streams(command) {
-        demands.on(&command.key).spans.push(Span::LAST);
+        accesses.on(&command.key).spans.push(Span::LAST);
     }
 }
 
 /// A missing key counts as an empty collection, and one that is emptied is removed.
 fn change_collection(
-    Change { keyspace, .. }: &mut Change<'_>,
-    ValueCommand { key, write }: &ValueCommand,
-    kind: ValueType,
+    Change { keyspace, effects, .. }: &mut Change<'_>,
+    key: &StreamKey,
+    write: &ValueWrite,
 ) -> Result<Outcome, Rejection> {
     let wrong_type = || Rejection::WrongType(key.detached());
     let apply = |value: &mut Value| {
@@ -74,7 +69,7 @@ fn change_collection(
         }
         None if keyspace.get(key).is_some() => Err(wrong_type()),
         None => {
-            let mut value = Value::empty(kind);
+            let mut value = Value::empty(write.value_type());
             let ((written, is_empty), _) = apply(&mut value);
             if !is_empty {
                 keyspace.put(key, value.into());
@@ -82,22 +77,19 @@ fn change_collection(
             written
         }
     };
+    if write.value_type().has_blocking_pops() && write.needs_memory() && matches!(written, Ok((_, true))) {
+        effects.entry_added(key);
+    }
     written.map(|(outcome, _)| outcome)
 }
 
 pub(super) fn steps(view: &View<'_>, ValueCommand { key, write }: &ValueCommand) -> u64 {
     /// Unpacking a small collection and packing it again.
     const FIXED_STEPS: usize = 4;
-    let named = match write {
-        ValueWrite::Hash(HashWrite::Set { pairs, .. }) => pairs.len(),
-        ValueWrite::SortedSet(SortedSetWrite::Add(_, members)) => members.len(),
-        ValueWrite::Hash(HashWrite::Delete(names))
-        | ValueWrite::Set(SetWrite::Add(names) | SetWrite::Remove(names))
-        | ValueWrite::SortedSet(SortedSetWrite::Remove(names))
-        | ValueWrite::List(ListWrite::PushFront(names) | ListWrite::PushBack(names)) => names.len(),
-        ValueWrite::String(_) => return 1,
-        _ => 1,
-    };
-    let visited = view.value(key).and_then(Value::as_large).map_or(0, |it| it.visited_by(write));
-    (FIXED_STEPS + named + visited) as u64
+    if let ValueWrite::String(edit) = write {
+        let length = view.value(key).and_then(Value::as_string).map_or(0, |text| text.len());
+        return write.named() as u64 + steps_of_bytes(string::copied_by(length, edit));
+    }
+    let visited = |it: &Collection| it.visited_by(write).max(it.length().min(write.returned() as usize));
+    (FIXED_STEPS + write.named() + view.value(key).and_then(Value::as_large).map_or(0, visited)) as u64
 }

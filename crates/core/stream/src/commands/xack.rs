@@ -9,7 +9,9 @@ use super::{Change, integer};
 
 /// Removes pending entries and returns how many there were. A missing key or group has none.
 pub(super) fn apply(change: &mut Change<'_>, command: &XAck) -> BlobResult<Outcome> {
-    let (watchers, now, context) = (change.metadata_watchers(), change.stamp, change.context);
+    let watchers = change.metadata_watchers();
+    let now = change.stamp;
+    let context = change.context;
     let Some(mut stream) = change.look_up(&command.target.key) else { return Ok(Outcome::Integer(0)) };
     let acknowledged =
         stream.group_mut(&command.target.group).map_or(0, |mut group| group.acknowledge(&command.ids));

@@ -14,7 +14,8 @@ use crate::stream::trim::Trimmer;
 
 /// Adds an entry, then trims, which may remove the new entry itself (`MAXLEN 0`).
 pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outcome> {
-    let (version, copy_limits) = (change.version(), change.copy_limits());
+    let version = change.version();
+    let copy_limits = change.copy_limits();
     let is_created = command.missing_key == MissingKey::Create && create_with_default(change, &command.key);
     let Change { keyspace, settings, effects, context, stamp, trim_budget, is_admitted, time_epoch, .. } =
         change;
@@ -56,7 +57,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
             None => stream.add(id, &command.fields, settings, context)?,
         }
         if has_origin(&command.fields) && version >= versions::ACCOUNTS && !stream.is_importing() {
-            stream.note_forged(id);
+            stream.record_imitation(id);
         }
         if let Some(pair) = pair {
             let idempotence = stream.idempotence_mut();

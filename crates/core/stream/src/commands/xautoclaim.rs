@@ -8,7 +8,7 @@ use rivermark_types::limits::SLICE_ENTRIES;
 
 use super::Change;
 use super::xclaim::{Claim, stream_to_claim};
-use crate::needs::demand::{Demands, PendingRead};
+use crate::needs::access::{Accesses, PendingRead};
 use crate::stream::pending::PendingRecord;
 
 /// How many pending records to look at for each entry wanted.
@@ -17,7 +17,8 @@ const SCANNED_PER_COUNT: u64 = 10;
 /// Scans the group's pending entries from an id on, and claims those that have been idle for long enough.
 pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> BlobResult<Outcome> {
     let watchers = change.metadata_watchers();
-    let (now, blobs) = (change.stamp, change.context.blobs);
+    let now = change.stamp;
+    let blobs = change.context.blobs;
     let mut stream = match stream_to_claim(change, &command.target, Force::No) {
         Ok(stream) => stream,
         Err(rejection) => return Ok(Outcome::Rejected(rejection)),
@@ -67,10 +68,10 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> BlobResult
     Ok(Outcome::AutoClaimed(AutoClaimed { cursor: next.unwrap_or(EntryId::MIN), claimed, deleted }))
 }
 
-pub(super) fn demand<'a>(demands: &mut Demands<'a>, claim: &'a XAutoClaim) {
+pub(super) fn access<'a>(accesses: &mut Accesses<'a>, claim: &'a XAutoClaim) {
     let read =
         PendingRead::OfGroup { from: claim.start, count: claim.count.saturating_mul(SCANNED_PER_COUNT) };
-    demands.on(&claim.target.key).reassign(claim.count).pending_reads.push((&claim.target.group, read));
+    accesses.on(&claim.target.key).reassign(claim.count).pending_reads.push((&claim.target.group, read));
 }
 
 fn next_pending(claim: &Claim<'_>, from: EntryId) -> Option<(EntryId, PendingRecord)> {

@@ -20,7 +20,8 @@ pub(super) fn configure(change: &mut Change<'_>, command: &XCfgSet) -> Outcome {
 
 /// XIDMPRECORD: makes an idempotent id stand for an existing entry.
 pub(super) fn record(change: &mut Change<'_>, command: &XIdmpRecord) -> BlobResult<Outcome> {
-    let (watchers, version) = (change.metadata_watchers(), change.version());
+    let watchers = change.metadata_watchers();
+    let version = change.version();
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
         return Ok(Outcome::Rejected(Rejection::NoSuchKey));
     };

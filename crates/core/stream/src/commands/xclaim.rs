@@ -9,7 +9,7 @@ use rivermark_commands::{BlobResult, Blobs, Effect};
 use rivermark_types::{ConsumerName, EntryId, UnixMillis};
 
 use super::Change;
-use super::queue::letters::give_up;
+use super::queue::dead_letters::make_dead_letter;
 use crate::keyspace::StreamMut;
 use crate::stream::Stream;
 use crate::stream::consumer::{ConsumerId, Created};
@@ -22,7 +22,8 @@ use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
 /// Assigns pending entries to the claiming consumer.
 pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> BlobResult<Outcome> {
     let watchers = change.metadata_watchers();
-    let (now, blobs) = (change.stamp, change.context.blobs);
+    let now = change.stamp;
+    let blobs = change.context.blobs;
     let mut stream = match stream_to_claim(change, &command.target, command.force) {
         Ok(stream) => stream,
         Err(rejection) => return Ok(Outcome::Rejected(rejection)),
@@ -46,7 +47,8 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> BlobResult<Out
             claim.take(*id, record)?;
         }
     }
-    let (changed, earlier) = (claim.changed || moved.is_some(), claim.delivery_time < now);
+    let changed = claim.changed || moved.is_some();
+    let earlier = claim.delivery_time < now;
     let finished = claim.finish();
     if changed {
         stream.count_change(watchers);
@@ -75,7 +77,12 @@ impl FinishedClaim {
     pub fn conclude(self, change: &mut Change<'_>, target: &ConsumerRef) -> BlobResult<Claimed> {
         change.tally.redelivered += self.redelivered;
         for id in self.exhausted {
-            give_up(change, &GroupRef { key: target.key.clone(), group: target.group.clone() }, id, None)?;
+            make_dead_letter(
+                change,
+                &GroupRef { key: target.key.clone(), group: target.group.clone() },
+                id,
+                None,
+            )?;
         }
         Ok(self.claimed)
     }

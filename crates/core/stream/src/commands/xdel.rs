@@ -9,7 +9,8 @@ use super::{Change, integer};
 /// Deletes entries or cancels delayed ones, and returns how many there were. Their pending records stay and dangle.
 pub(super) fn apply(change: &mut Change<'_>, command: &XDel) -> BlobResult<Outcome> {
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else { return Ok(Outcome::Integer(0)) };
-    let (mut count, mut deleted) = (0, Vec::new());
+    let mut count = 0;
+    let mut deleted = Vec::new();
     for id in &command.ids {
         let existed = stream.delete(*id, change.context)?;
         if existed && !stream.groups.is_empty() {

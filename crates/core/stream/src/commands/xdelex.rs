@@ -16,11 +16,13 @@ const REFERENCED: i64 = 2;
 
 /// XDELEX. The outcome has one result per entry.
 pub(super) fn delete(change: &mut Change<'_>, command: &XDelEx) -> BlobResult<Outcome> {
-    let (watchers, context) = (change.metadata_watchers(), change.context);
+    let watchers = change.metadata_watchers();
+    let context = change.context;
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
         return Ok(Outcome::Integers(vec![ABSENT; command.ids.len()]));
     };
-    let (mut touched, mut deleted) = (false, Vec::new());
+    let mut touched = false;
+    let mut deleted = Vec::new();
     let mut delete = |id: &EntryId| {
         if stream.cancel_delayed(*id) {
             stream.touch();
@@ -33,7 +35,9 @@ pub(super) fn delete(change: &mut Change<'_>, command: &XDelEx) -> BlobResult<Ou
         touched |= was_kept;
         touched |= command.references == References::Drop && stream.drop_references(*id);
         let existed = stream.delete(*id, context)?;
-        deleted.extend(existed.then_some(*id));
+        if existed {
+            deleted.push(*id);
+        }
         Ok(if existed || was_kept { DELETED } else { ABSENT })
     };
     let outcomes = command.ids.iter().map(&mut delete).collect::<BlobResult<_>>()?;
@@ -44,13 +48,15 @@ pub(super) fn delete(change: &mut Change<'_>, command: &XDelEx) -> BlobResult<Ou
 /// XACKDEL. The outcome has one result per entry. An entry that was pending but no longer existed counts as
 /// deleted.
 pub(super) fn acknowledge(change: &mut Change<'_>, command: &XAckDel) -> BlobResult<Outcome> {
-    let (watchers, context) = (change.metadata_watchers(), change.context);
+    let watchers = change.metadata_watchers();
+    let context = change.context;
     let absent = || Ok(Outcome::Integers(vec![ABSENT; command.ids.len()]));
     let Some(mut stream) = change.look_up(&command.target.key) else { return absent() };
     if stream.group(&command.target.group).is_none() {
         return absent();
     }
-    let (mut touched, mut deleted) = (false, Vec::new());
+    let mut touched = false;
+    let mut deleted = Vec::new();
     let mut acknowledge = |id: &EntryId| {
         if stream.group_mut(&command.target.group).expect("the group was found above").acknowledge(&[*id])
             == 0
@@ -65,7 +71,9 @@ pub(super) fn acknowledge(change: &mut Change<'_>, command: &XAckDel) -> BlobRes
             }
             References::Keep | References::Acknowledged => {}
         }
-        deleted.extend(stream.delete(*id, context)?.then_some(*id));
+        if stream.delete(*id, context)? {
+            deleted.push(*id);
+        }
         Ok(DELETED)
     };
     let outcomes = command.ids.iter().map(&mut acknowledge).collect::<BlobResult<_>>()?;

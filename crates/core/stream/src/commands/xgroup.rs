@@ -19,7 +19,8 @@ use crate::stream::group::Group;
 use crate::stream::group_policy::GroupPolicyState;
 
 pub(super) fn create(change: &mut Change<'_>, command: &XGroupCreate) -> BlobResult<Outcome> {
-    let (watchers, version) = (change.metadata_watchers(), change.version());
+    let watchers = change.metadata_watchers();
+    let version = change.version();
     let GroupRef { key, group } = &command.target;
     if command.missing_key == MissingKey::Create && !create_with_default(change, key) {
         change.keyspace.get_or_create(key);
@@ -33,7 +34,8 @@ pub(super) fn create(change: &mut Change<'_>, command: &XGroupCreate) -> BlobRes
     let options =
         change.queues.default_for(key, version).and_then(|default| default.for_group_of(key.name()));
     let entries_read = command.entries_read.map(|read| read.min(stream.entries_added));
-    let (start, is_importing) = (start_id(&stream, command.start), stream.is_importing());
+    let start = start_id(&stream, command.start);
+    let is_importing = stream.is_importing();
     let mut new = Group {
         account: (version >= versions::ACCOUNTS || is_importing).then(Box::default),
         counts: (version >= versions::QUEUES).then(GroupCounts::default),
@@ -51,7 +53,9 @@ pub(super) fn create(change: &mut Change<'_>, command: &XGroupCreate) -> BlobRes
 }
 
 pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> BlobResult<Outcome> {
-    let (watchers, now, blobs) = (change.metadata_watchers(), change.stamp, change.context.blobs);
+    let watchers = change.metadata_watchers();
+    let now = change.stamp;
+    let blobs = change.context.blobs;
     let mut stream = match stream_of(change, &command.target) {
         Ok(stream) => stream,
         Err(rejection) => return Ok(Outcome::Rejected(rejection)),
@@ -68,8 +72,9 @@ pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> BlobResu
     // Whoever sets the counter copies a group that is read elsewhere, as an import does. It has missed nothing here.
     if let Some(mut group) =
         stream.group_mut(&command.target.group).filter(|_| command.entries_read.is_some())
+        && let Some(counts) = &mut group.counts
     {
-        group.counts.iter_mut().for_each(GroupCounts::reset_missed);
+        counts.reset_missed();
     }
     stream.schedule_sweep(now);
     stream.count_change(watchers);
@@ -83,7 +88,8 @@ pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> BlobResu
 
 /// XGROUP DESTROY. The outcome is 1, or 0 if there is no such group.
 pub(super) fn destroy(change: &mut Change<'_>, target: &GroupRef) -> Outcome {
-    let (watchers, now) = (change.metadata_watchers(), change.stamp);
+    let watchers = change.metadata_watchers();
+    let now = change.stamp;
     let mut stream = match stream_of(change, target) {
         Ok(stream) => stream,
         Err(rejection) => return Outcome::Rejected(rejection),
@@ -137,7 +143,10 @@ fn remove_consumer(group: &mut Group, target: &ConsumerRef) -> (Outcome, Touched
 /// Takes entries from a consumer that is deleted. Under a policy they are ready for the others; otherwise they are discarded.
 fn abandon(group: &mut Group, ids: impl Iterator<Item = EntryId>) {
     if group.policy.is_some() {
-        return ids.for_each(|id| group.take_back(id));
+        for id in ids {
+            group.take_back(id);
+        }
+        return;
     }
     let discarded: Vec<_> =
         ids.filter(|id| group.remove_pending(*id, End::Discarded)).map(|id| (id, id)).collect();
@@ -156,7 +165,8 @@ fn with_group(
     target: &ConsumerRef,
     act: impl FnOnce(&mut Group) -> (Outcome, Touched),
 ) -> Outcome {
-    let (watchers, now) = (change.metadata_watchers(), change.stamp);
+    let watchers = change.metadata_watchers();
+    let now = change.stamp;
     let target = GroupRef { key: target.key.clone(), group: target.group.clone() };
     let mut stream = match stream_of(change, &target) {
         Ok(stream) => stream,

@@ -7,7 +7,7 @@ use rivermark_commands::Effect;
 use rivermark_commands::command::{Force, NackDetails, NackMode, XNack};
 use rivermark_commands::outcome::{Outcome, Rejection};
 
-use super::queue::letters::give_up;
+use super::queue::dead_letters::make_dead_letter;
 use super::{Change, integer};
 use crate::stream::entries::Finder;
 use crate::stream::pending::DELIVERY_COUNT_MAX;
@@ -15,7 +15,9 @@ use crate::stream::pending::DELIVERY_COUNT_MAX;
 /// Takes pending entries away from their consumers, and returns how many there were. Under a policy, it ignores queued ones, and
 /// those whose delivery has passed from its connection to another.
 pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outcome> {
-    let (watchers, now, blobs) = (change.metadata_watchers(), change.stamp, change.context.blobs);
+    let watchers = change.metadata_watchers();
+    let now = change.stamp;
+    let blobs = change.context.blobs;
     let target = &command.target;
     let Some(mut stream) = change.look_up(&target.key).filter(|stream| stream.group(&target.group).is_some())
     else {
@@ -29,7 +31,8 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
         return Ok(Outcome::Rejected(Rejection::NackNeedsPolicy));
     }
     let reason = reason.as_deref().map(Bytes::copy_from_slice);
-    let (mut handled, mut exhausted) = (0, Vec::new());
+    let mut handled = 0;
+    let mut exhausted = Vec::new();
     for id in &command.ids {
         let exists = command.force == Force::Yes && stream.entries.contains(*id, blobs)?;
         let order_key = match exists {
@@ -64,7 +67,9 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
             }
             exhausted.push((*id, count));
         }
-        order_key.into_iter().for_each(|order_key| group.pending.join(*id, order_key));
+        if let Some(order_key) = order_key {
+            group.pending.join(*id, order_key);
+        }
         if reason.is_some() {
             group.change_job(*id, |job| job.error.clone_from(&reason));
         }
@@ -75,7 +80,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
         drop(stream);
         change.effects.push(Effect::GroupMoved(target.key.clone(), target.group.clone()));
         for (id, count) in exhausted {
-            give_up(change, target, id, Some(count))?;
+            make_dead_letter(change, target, id, Some(count))?;
         }
     }
     Ok(integer(handled))

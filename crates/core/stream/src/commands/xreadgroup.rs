@@ -16,7 +16,7 @@ use rivermark_types::{UnixMillis, versions};
 
 use self::read::{FinishedRead, Read};
 use super::Change;
-use super::queue::letters::give_up;
+use super::queue::dead_letters::make_dead_letter;
 use crate::stream::consumer::Created;
 
 pub(super) fn apply(change: &mut Change<'_>, command: &XReadGroup) -> BlobResult<Outcome> {
@@ -86,7 +86,8 @@ fn read_stream(
     quota: u64,
     allowance: &mut Allowance,
 ) -> BlobResult<StreamClaims> {
-    let (watchers, version) = (change.metadata_watchers(), change.version());
+    let watchers = change.metadata_watchers();
+    let version = change.version();
     let (key, from) = &command.streams[progress.stream as usize];
     let mut stream = change.keyspace.get_mut(key).expect("every key was found above");
     let mut read = Read::new(&mut stream, command, progress, quota, allowance, change.stamp);
@@ -115,7 +116,7 @@ fn read_stream(
     }
     drop(stream);
     for id in exhausted {
-        give_up(change, &GroupRef { key: key.clone(), group: command.group.clone() }, id, None)?;
+        make_dead_letter(change, &GroupRef { key: key.clone(), group: command.group.clone() }, id, None)?;
     }
     Ok(StreamClaims {
         read: StreamEntries { index: progress.stream, key: key.detached(), entries },

@@ -119,7 +119,9 @@ fn trim_with(
     command: &XTrim,
     trim: impl FnOnce(&Trimmer<'_>, &mut Stream, &mut TrimBudget) -> BlobResult<(u64, Outcome)>,
 ) -> BlobResult<Outcome> {
-    let (version, settings, context) = (change.version(), &*change.settings, change.context);
+    let version = change.version();
+    let settings = &*change.settings;
+    let context = change.context;
     let trimmer =
         Trimmer { trim: &command.trim, version, copy_limits: change.copy_limits(), settings, context };
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else { return Ok(Outcome::Integer(0)) };

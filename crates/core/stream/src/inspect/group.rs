@@ -66,7 +66,8 @@ impl<'a> GroupView<'a> {
         name: &'a GroupName,
         group: &'a Group,
     ) -> Self {
-        let (pending, failed) = (group.pending.len() as u64, group.pending.failed().len() as u64);
+        let pending = group.pending.len() as u64;
+        let failed = group.pending.failed().len() as u64;
         Self {
             name,
             cursor: group.last_id,
@@ -171,13 +172,15 @@ impl<'a> GroupView<'a> {
         if cursor < stream.first_id() {
             return Some((stream.first_id(), stream.length()));
         }
-        let (from, mut first) = (cursor.successor()?, None);
+        let from = cursor.successor()?;
+        let mut first = None;
         let visited = stream
             .entries
             .visit(Span::starting_at(from, 1), self.blobs, |entry| first.replace(entry.id).is_none());
         let first = visited.map_or(Some(from), |()| first)?;
         // Clients can set the counters from which the lag follows to anything.
-        let (progress, counts) = (Progress::of(stream), self.group.counts);
+        let progress = Progress::of(stream);
+        let counts = self.group.counts;
         let lag =
             counts.and_then(|counts| counts.undelivered(&progress)).or_else(|| self.group.lag(&progress));
         let lag = lag.filter(|lag| (1..stream.length()).contains(lag));

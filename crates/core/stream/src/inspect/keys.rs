@@ -3,17 +3,16 @@
 use bytes::Bytes;
 use rivermark_commands::outcome::KeyType;
 use rivermark_commands::value::ValueType;
-use rivermark_types::{KeyPosition, StreamKey, UnixMillis};
+use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::keyspace::object::ObjectRef;
-use crate::machine::Machine;
 use crate::sizes;
 use crate::value::member::shared;
 
 #[derive(Clone, Copy)]
 pub struct KeyView<'a> {
     pub key: &'a StreamKey,
-    object: ObjectRef<'a>,
+    pub(crate) object: ObjectRef<'a>,
 }
 
 /// A string, or a member of a collection.
@@ -21,17 +20,6 @@ pub struct MemberView {
     pub field: Option<Bytes>,
     pub value: Bytes,
     pub score: Option<f64>,
-}
-
-impl Machine {
-    pub fn key_view<'a>(&'a self, key: &'a StreamKey, now: UnixMillis) -> Option<KeyView<'a>> {
-        Some(KeyView { key, object: self.keyspace.object(key)? }).filter(|view| view.exists_at(now))
-    }
-
-    /// Visits the keys from a position on until `visit` returns false, including expired ones that have not been removed yet.
-    pub fn visit_keys(&self, from: KeyPosition, mut visit: impl FnMut(KeyView<'_>) -> bool) {
-        self.keyspace.visit_from(from, |key, object| visit(KeyView { key, object }));
-    }
 }
 
 impl KeyView<'_> {

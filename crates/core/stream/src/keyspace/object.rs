@@ -111,7 +111,7 @@ impl<'a> ObjectRef<'a> {
     pub fn copied(self, version: u32) -> Object {
         match self {
             Self::Stream(stream) => stream.copied(version).into(),
-            Self::Value(value) => value.without_letters().into(),
+            Self::Value(value) => value.without_dead_letters().into(),
         }
     }
 }
@@ -138,7 +138,8 @@ pub(crate) fn in_key_order<'a>(
     streams: impl Iterator<Item = (&'a StreamKey, &'a Stream)>,
     values: impl Iterator<Item = &'a (StreamKey, Value)>,
 ) -> impl Iterator<Item = (&'a StreamKey, ObjectRef<'a>)> {
-    let (mut streams, mut values) = (streams.peekable(), values.peekable());
+    let mut streams = streams.peekable();
+    let mut values = values.peekable();
     std::iter::from_fn(move || {
         let next_stream = streams.peek().map(|(key, _)| *key);
         match values.next_if(|(key, _)| next_stream.is_none_or(|next| key < next)) {

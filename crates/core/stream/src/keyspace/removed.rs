@@ -4,11 +4,9 @@
 //! that expire displace nothing that a recent WATCH needs. Only hashes are kept, and no names.
 
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
-use rivermark_commands::query::MISSING_SINCE;
 use rivermark_types::limits::REMOVED_KEYS_MAX;
 use rivermark_types::{KeyPosition, Slot, StreamKey};
 
-use super::Keyspace;
 use crate::chunk_map::ChunkMap;
 
 #[derive(Clone, Debug, Default)]
@@ -46,7 +44,9 @@ impl RemovedKeys {
 
     pub fn merge(&mut self, other: &Self) {
         self.forgotten = self.forgotten.max(other.forgotten);
-        other.versions.iter().for_each(|(hash, version)| self.insert(*hash, *version));
+        for (hash, version) in other.versions.iter() {
+            self.insert(*hash, *version);
+        }
     }
 
     fn insert(&mut self, hash: u64, version: u64) {
@@ -62,7 +62,7 @@ impl RemovedKeys {
         }
     }
 
-    fn may_have_existed_after(&self, key: &StreamKey, version: u64) -> bool {
+    pub(crate) fn may_have_existed_after(&self, key: &StreamKey, version: u64) -> bool {
         self.forgotten > version || self.versions.get(&hash(key)).is_some_and(|last| *last > version)
     }
 }
@@ -75,24 +75,10 @@ impl WireValue for RemovedKeys {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (forgotten, versions): (u64, Vec<(u64, u64)>) = WireValue::decode(reader)?;
         let mut removed = Self::all_up_to(forgotten);
-        versions.into_iter().for_each(|(hash, version)| removed.insert(hash, version));
-        Ok(removed)
-    }
-}
-
-impl Keyspace {
-    /// What WATCH records for a key that does not exist.
-    pub fn version_of_missing(&self) -> u64 {
-        if self.removed_keys.is_some() { MISSING_SINCE | self.version() } else { 0 }
-    }
-
-    /// `watched` is what WATCH has recorded.
-    pub fn is_unchanged(&self, key: &StreamKey, watched: u64) -> bool {
-        match (self.object(key), &self.removed_keys, watched.checked_sub(MISSING_SINCE)) {
-            (Some(object), ..) => object.version() == watched,
-            (None, Some(removed), Some(since)) => !removed.may_have_existed_after(key, since),
-            (None, ..) => watched == 0,
+        for (hash, version) in versions {
+            removed.insert(hash, version);
         }
+        Ok(removed)
     }
 }
 
@@ -104,7 +90,8 @@ mod tests {
     fn only_too_many_newer_keys_make_a_watch_uncertain() {
         const WATCHED_AT: u64 = 1_000_000;
         let key = |number: u64| StreamKey::new(Default::default(), number.to_string().into());
-        let (mut removed, max) = (RemovedKeys::default(), REMOVED_KEYS_MAX as u64);
+        let mut removed = RemovedKeys::default();
+        let max = REMOVED_KEYS_MAX as u64;
         for version in (WATCHED_AT + 1..=WATCHED_AT + max).chain(1..=2 * max) {
             removed.record(&key(version), version);
         }

@@ -1,12 +1,12 @@
-//! Mutable access to a stream, which keeps the keyspace's totals and alarms up to date.
+//! Mutable access to a stream, which keeps the keyspace's totals and timers up to date.
 
 use std::ops::{Deref, DerefMut};
 
 use rivermark_types::StreamKey;
 
 use super::Totals;
-use crate::alarms::Alarms;
 use crate::stream::Stream;
+use crate::timers::Timers;
 use crate::usage::Usage;
 
 /// Whether a change aborts the transactions that watch its key.
@@ -16,14 +16,14 @@ pub(crate) enum Watchers {
     Ignore,
 }
 
-/// The stream's size is recounted, and its alarms are indexed again, when this is dropped.
+/// The stream's size is recounted, and its timers are indexed again, when this is dropped.
 pub(crate) struct StreamMut<'a> {
     key: &'a StreamKey,
     stream: &'a mut Stream,
     totals: &'a mut Totals,
     before: Usage,
     /// Boxed, so that streams without policies do not pay for it.
-    alarms_before: Option<Box<Alarms>>,
+    timers_before: Option<Box<Timers>>,
 }
 
 impl<'a> StreamMut<'a> {
@@ -31,8 +31,8 @@ impl<'a> StreamMut<'a> {
     pub(super) fn new(key: &'a StreamKey, stream: &'a mut Stream, totals: &'a mut Totals) -> Self {
         let before = Usage::of(stream);
         totals.usage -= before;
-        let alarms_before = stream.has_policies().then(|| Box::new(stream.alarms()));
-        Self { key, stream, totals, before, alarms_before }
+        let timers_before = stream.has_policies().then(|| Box::new(stream.timers()));
+        Self { key, stream, totals, before, timers_before }
     }
 
     /// Gives the key a new version, so that WATCH notices the change.
@@ -48,9 +48,9 @@ impl<'a> StreamMut<'a> {
     }
 
     #[cold]
-    fn update_alarms(&mut self) {
-        let before = self.alarms_before.as_deref().unwrap_or(&Alarms::NONE);
-        self.totals.alarms.update(self.key, before, &self.stream.alarms());
+    fn update_timers(&mut self) {
+        let before = self.timers_before.as_deref().unwrap_or(&Timers::NONE);
+        self.totals.timers.update(self.key, before, &self.stream.timers());
         if self.totals.changed_queues.last() != Some(self.key) {
             self.totals.changed_queues.push(self.key.clone());
         }
@@ -65,8 +65,8 @@ impl Drop for StreamMut<'_> {
         if self.before.fresh_bytes == 0 && usage.fresh_bytes > 0 {
             self.totals.fresh.insert(self.key.clone(), ());
         }
-        if self.alarms_before.is_some() || self.stream.has_policies() {
-            self.update_alarms();
+        if self.timers_before.is_some() || self.stream.has_policies() {
+            self.update_timers();
         }
     }
 }

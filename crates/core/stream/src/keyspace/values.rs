@@ -11,7 +11,7 @@ use crate::value::Value;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ValueTotals {
     pub keys: u64,
-    /// Their accounted size, with their keys.
+    /// The values' accounted size, with their keys.
     pub bytes: u64,
 }
 
@@ -22,7 +22,7 @@ pub(crate) struct Values {
     totals: [ValueTotals; ValueType::ALL.len()],
     bytes: usize,
     /// The keys whose values keep dead letters waiting.
-    with_letters: ChunkMap<StreamKey, ()>,
+    with_dead_letters: ChunkMap<StreamKey, ()>,
 }
 
 impl Values {
@@ -39,12 +39,17 @@ impl Values {
         ValueType::ALL.into_iter().zip(self.totals)
     }
 
-    pub fn with_letters(&self) -> impl Iterator<Item = (&StreamKey, &Value)> {
-        self.with_letters.iter().filter_map(|(key, ())| Some((key, self.by_key.get(key)?)))
+    pub fn with_dead_letters(&self) -> impl Iterator<Item = (&StreamKey, &Value)> {
+        self.with_dead_letters.iter().filter_map(|(key, ())| Some((key, self.by_key.get(key)?)))
+    }
+
+    pub(super) fn has_dead_letters(&self, key: &StreamKey) -> bool {
+        self.with_dead_letters.contains_key(key)
     }
 
     /// The key must be new.
     pub(super) fn insert(&mut self, key: StreamKey, value: Value) {
+        debug_assert!(self.by_key.get(&key).is_none());
         self.count(&key, Share::of(&key, &value));
         self.by_key.insert(key, value);
     }
@@ -66,7 +71,8 @@ impl Values {
     }
 
     pub(super) fn extract(&mut self, predicate: impl Fn(&StreamKey) -> bool) -> Self {
-        let (by_key, mut extracted) = (self.by_key.extract(predicate), Self::default());
+        let by_key = self.by_key.extract(predicate);
+        let mut extracted = Self::default();
         for (key, value) in by_key.iter() {
             self.discount(key, Share::of(key, value));
             extracted.count(key, Share::of(key, value));
@@ -76,7 +82,9 @@ impl Values {
 
     /// The keys of `other` must be new.
     pub(super) fn merge(&mut self, other: &Self) {
-        other.by_key.iter().for_each(|(key, value)| self.count(key, Share::of(key, value)));
+        for (key, value) in other.by_key.iter() {
+            self.count(key, Share::of(key, value));
+        }
         self.by_key.merge(&other.by_key);
     }
 
@@ -86,15 +94,15 @@ impl Values {
         counted.merge(self);
         self.by_key.is_valid()
             && (counted.totals, counted.bytes) == (self.totals, self.bytes)
-            && counted.with_letters.iter().eq(self.with_letters.iter())
+            && counted.with_dead_letters.iter().eq(self.with_dead_letters.iter())
     }
 
     fn count(&mut self, key: &StreamKey, share: Share) {
         let totals = &mut self.totals[share.kind as usize];
         *totals = ValueTotals { keys: totals.keys + 1, bytes: totals.bytes + share.bytes as u64 };
         self.bytes += share.bytes;
-        if share.has_letters {
-            self.with_letters.insert(key.detached(), ());
+        if share.has_dead_letters {
+            self.with_dead_letters.insert(key.detached(), ());
         }
     }
 
@@ -102,8 +110,8 @@ impl Values {
         let totals = &mut self.totals[share.kind as usize];
         *totals = ValueTotals { keys: totals.keys - 1, bytes: totals.bytes - share.bytes as u64 };
         self.bytes -= share.bytes;
-        if share.has_letters {
-            self.with_letters.remove(key);
+        if share.has_dead_letters {
+            self.with_dead_letters.remove(key);
         }
     }
 }
@@ -113,7 +121,7 @@ impl Values {
 struct Share {
     kind: ValueType,
     bytes: usize,
-    has_letters: bool,
+    has_dead_letters: bool,
 }
 
 impl Share {
@@ -121,7 +129,7 @@ impl Share {
         Self {
             kind: value.value_type(),
             bytes: sizes::KEY + key.name().len() + value.memory_bytes(),
-            has_letters: value.letter_count() > 0,
+            has_dead_letters: value.dead_letter_count() > 0,
         }
     }
 }

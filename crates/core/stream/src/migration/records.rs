@@ -12,7 +12,7 @@ use super::{DetachedSlots, ImageHead, MigrationState};
 use crate::bounds::{Bounds, contains};
 use crate::keyspace::Keyspace;
 use crate::keyspace::object::Object;
-use crate::outbox::held::{HeldLetter, HeldLetters};
+use crate::outbox::held::{HeldDeadLetter, HeldDeadLetters};
 use crate::snapshot::RestoreError;
 use crate::snapshot::record::{Record, tag};
 use crate::snapshot::stream_records::snapshot_records;
@@ -30,7 +30,7 @@ wire_struct! {
     ImageHead { id, slots, stamp, last_blob, leases_held_until, move_balance, settings, cluster }
 }
 
-/// They follow the shard's own streams, because the streams after them belong to the image.
+/// These records follow the shard's own streams, because the streams after them belong to the image.
 pub(crate) fn migration_records(
     migration: &MigrationState,
     slot_epoch: u64,
@@ -44,7 +44,7 @@ pub(crate) fn migration_records(
     let head = (head != MigrationHead::default()).then(|| Record::of(tag::MIGRATION, &head));
     head.into_iter().chain(migration.image.iter().flat_map(move |image| {
         let head = Record::of(tag::SLOT_IMAGE, &(image.head.clone(), image.keyspace.version()));
-        let letters = image.letters.iter().map(|letter| Record::of(tag::IMAGE_LETTER, &letter.part));
+        let letters = image.letters.iter().map(|letter| Record::of(tag::IMAGE_DEAD_LETTER, &letter.part));
         let streams =
             image.keyspace.objects().flat_map(move |(key, object)| snapshot_records(key, object, version));
         let removed =
@@ -84,13 +84,13 @@ impl MigrationRestore {
                 let (head, key_version) = WireValue::decode(&mut reader)?;
                 let mut keyspace = Keyspace::default();
                 keyspace.restore_version(key_version);
-                self.image = Some(DetachedSlots { head, keyspace, letters: HeldLetters::default() });
+                self.image = Some(DetachedSlots { head, keyspace, letters: HeldDeadLetters::default() });
             }
             (tag::IMAGE_REMOVED_KEYS, Some(image)) => {
                 image.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?)
             }
-            (tag::IMAGE_LETTER, Some(image)) => {
-                let letter = HeldLetter::new(Bytes::decode(&mut reader)?);
+            (tag::IMAGE_DEAD_LETTER, Some(image)) => {
+                let letter = HeldDeadLetter::new(Bytes::decode(&mut reader)?);
                 image
                     .letters
                     .push(letter.ok_or(RestoreError::Contradiction("a held message is no dead letter"))?);

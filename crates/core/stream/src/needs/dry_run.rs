@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use rivermark_commands::command::{Fence, QueueCommand, Step};
+use rivermark_commands::command::{Evaluated, Fence, QueueCommand, Step};
 use rivermark_commands::{
-    Batch, BlobLocation, BlobResult, Blobs, Command, InFlight, MissingBlob, Part, PartBuilder, Screened,
-    Unreadable,
+    Batch, BlobLocation, BlobResult, Blobs, Command, InFlight, MissingBlob, Part, PartBuilder, Rejection,
+    Substitute, Unreadable,
 };
 use rivermark_types::{BlobRef, SessionId, Stamp, StreamKey, versions};
 
@@ -27,32 +27,32 @@ struct DryRun<'a> {
 }
 
 impl Machine {
-    /// See [`rivermark_commands::StateMachine::dry_run`].
-    pub(crate) fn screen(
+    /// See [`rivermark_commands::Tiered::dry_run`].
+    pub(crate) fn dry_run(
         &self,
         payload: &Bytes,
         earlier: &[InFlight],
         unreadable: &Unreadable,
         blobs: &dyn Blobs,
-    ) -> BlobResult<Option<Screened>> {
+    ) -> BlobResult<Option<Substitute>> {
         let Ok(Batch { stamp, parts }) = Batch::decode(payload) else { return Ok(None) };
         let mut base = self.clone();
         base.keyspace.is_scratch = true;
         for batch in earlier.iter().flat_map(|earlier| Batch::decode(&earlier.payload)) {
             if let Err(missing) = base.try_unless_attach(&batch, blobs) {
                 // The payload will wait behind an amendment anyway.
-                return is_lost(unreadable, missing).map(|_| None);
+                return unreadable.is_lost(missing).map(|_| None);
             }
         }
         let parts = parts.into_iter().map(Some).collect();
-        let (mut run, mut is_changed) =
-            (DryRun { base, unreadable, blobs, records: BTreeMap::new(), stamp, parts }, false);
+        let mut run = DryRun { base, unreadable, blobs, records: BTreeMap::new(), stamp, parts };
+        let mut is_changed = false;
         while let Some((missing, position)) = run.attempt()
             && run.avoid(missing, position)?
         {
             is_changed = true;
         }
-        Ok(is_changed.then(|| Screened {
+        Ok(is_changed.then(|| Substitute {
             record: run.record().as_ref().map(Batch::encode),
             stamp,
             parts: run.parts,
@@ -69,23 +69,20 @@ impl Machine {
     }
 }
 
-/// False for a blob that is only suspected.
-fn is_lost(unreadable: &Unreadable, missing: MissingBlob) -> BlobResult<bool> {
-    let is_lost = unreadable.lost.contains(&missing.0);
-    (is_lost || unreadable.suspected.contains(&missing.0)).then_some(is_lost).ok_or(missing)
-}
-
 impl DryRun<'_> {
-    /// It has no stamp of its own, so that no further timer is due in it.
+    /// The record has no stamp of its own, so that no further timer is due in it.
     fn record(&self) -> Option<Batch> {
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
-        self.records.values().for_each(|record| part.push(&record.clone().into()));
+        for record in self.records.values() {
+            part.push(&record.clone().into());
+        }
         (part.count() > 0).then(|| Batch { stamp: Stamp::default(), parts: vec![part.finish()] })
     }
 
     /// `None` if it succeeds.
     fn attempt(&self) -> Option<(MissingBlob, Position)> {
-        let (mut machine, parts) = (self.base.clone(), self.parts.iter().flatten().cloned().collect());
+        let mut machine = self.base.clone();
+        let parts = self.parts.iter().flatten().cloned().collect();
         let mut batches = self.record().into_iter().chain([Batch { stamp: self.stamp, parts }]);
         let missing = batches.try_for_each(|batch| machine.try_unless_attach(&batch, self.blobs)).err()?;
         Some((missing, machine.torn_at))
@@ -93,7 +90,7 @@ impl DryRun<'_> {
 
     /// Returns false if nothing can be changed to avoid the blob.
     fn avoid(&mut self, missing: MissingBlob, position: Position) -> BlobResult<bool> {
-        let is_lost = is_lost(self.unreadable, missing)?;
+        let is_lost = self.unreadable.is_lost(missing)?;
         let place = position.command.and_then(|command| self.place_of(command));
         let command = place.and_then(|(part, at)| self.parts[part].as_ref()?.iter().nth(at)?.ok());
         let neighbours = if is_lost { &self.unreadable.lost } else { &self.unreadable.suspected };
@@ -112,7 +109,22 @@ impl DryRun<'_> {
         }
         self.parts[part] =
             self.parts[part].as_ref().filter(|_| is_lost).map(|part| replaced(part, at, &command));
+        self.defer_scripts_behind(part, at);
         Ok(true)
+    }
+
+    /// Scripts have seen the effects of the commands before them, so they must run again once one of those is taken out.
+    fn defer_scripts_behind(&mut self, first_part: usize, at: usize) {
+        for (number, part) in self.parts.iter_mut().enumerate().skip(first_part) {
+            let Some(part) = part else { continue };
+            *part = part.map_commands(|index, command| {
+                if let Command::Evaluated(evaluated) = command
+                    && (number > first_part || index > at)
+                {
+                    **evaluated = Evaluated::refusal(evaluated.position, Rejection::Skipped);
+                }
+            });
+        }
     }
 
     /// The part that has the batch's command with this number, and its number there.
@@ -144,7 +156,8 @@ impl DryRun<'_> {
         let Some(stream) = self.base.keyspace.get(key).filter(|_| version >= versions::QUEUES) else {
             return false;
         };
-        let (key, earlier) = (key.clone(), self.records.get(key));
+        let earlier = self.records.get(key);
+        let key = key.clone();
         let record = if is_lost && version >= versions::ACCOUNTS {
             let mut ranges = if let Some(QueueCommand::SetDamaged { ranges, .. }) = earlier {
                 ranges.clone()
@@ -169,31 +182,32 @@ impl DryRun<'_> {
 
 /// Replaces a command or its step. Returns false for what another shard has committed to, and so cannot be refused.
 fn refuse(command: &mut Command, step: Option<usize>, refusal: Command) -> bool {
-    let is_letter =
-        |command: &Command| matches!(command, Command::Queue(command) if command.carries_letter());
+    let is_dead_letter =
+        |command: &Command| matches!(command, Command::Queue(command) if command.carries_dead_letter());
     let mut is_refused = false;
     let is_transaction = command.change_transaction(|transaction| {
         let step = step.and_then(|step| transaction.steps.get_mut(step));
-        if let Some(step) = step.filter(|step| !matches!(step, Step::Command(command) if is_letter(command)))
+        if let Some(step) =
+            step.filter(|step| !matches!(step, Step::Command(command) if is_dead_letter(command)))
         {
-            (*step, is_refused) = (Step::Command(refusal.clone()), true);
+            *step = Step::Command(refusal.clone());
+            is_refused = true;
         }
     });
     if !is_transaction
-        && !is_letter(command)
+        && !is_dead_letter(command)
         && (command.fence() == Fence::Planned || matches!(command, Command::Erase(_)))
     {
-        (*command, is_refused) = (refusal, true);
+        *command = refusal;
+        is_refused = true;
     }
     is_refused
 }
 
 fn replaced(part: &Part, at: usize, replacement: &Command) -> Part {
-    let (mut builder, mut commands) =
-        (PartBuilder::new(part.session, part.first_sequence, part.acknowledged_below), part.iter());
-    while let Some(Ok(command)) = commands.next() {
-        let command = if builder.count() as usize == at { replacement } else { &command };
-        builder.push_routed(&commands.take_route().unwrap_or_default(), command);
-    }
-    builder.finish()
+    part.map_commands(|index, command| {
+        if index == at {
+            *command = replacement.clone();
+        }
+    })
 }

@@ -1,4 +1,4 @@
-//! Finds the sections and blocks that the demand on one stream may reach.
+//! Finds the sections and blocks that the access to one stream may reach.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use rivermark_types::limits::{
 };
 use rivermark_types::{BlobRef, EntryId, GroupName};
 
-use super::demand::{Demand, PendingRead};
+use super::access::{Access, PendingRead};
 use crate::queries::View;
 use crate::sizes;
 use crate::stream::Stream;
@@ -27,11 +27,14 @@ const TRIMMED_MAX: u64 = 2 * BATCH_COMMANDS_MAX as u64;
 /// A read with CLAIM may need all idle entries: it skips any number of deleted ones, and of those that consumers have read again.
 const IDLE_MAX: usize = 1024;
 
-/// Its methods return `None` once the needs are unknown.
+/// The blobs of a batch cannot be predicted within the limits, so the batch is applied to a fork.
+pub(super) struct Unpredictable;
+
+/// Collects the blobs that a batch may read and that are not in memory.
 pub(super) struct Search<'a> {
     view: &'a View<'a>,
     pub missing: BTreeSet<BlobRef>,
-    /// Of the cold blocks, in memory or not.
+    /// The size of the cold blocks, in memory or not.
     bytes: u64,
     steps: u64,
 }
@@ -62,28 +65,51 @@ impl Unread {
     }
 }
 
+/// The front of a stream that a search has passed over.
+#[derive(Clone, Copy)]
+struct Skipped {
+    entries: u64,
+    /// The first id after the skipped entries.
+    next: EntryId,
+    /// The section at which the search stopped, if that is not in memory.
+    missing_section: Option<BlobRef>,
+}
+
+impl Skipped {
+    /// Adds a block or a section with `live` entries up to `last`. `None` if some trim may read it.
+    fn and(self, live: u64, last: EntryId, unread: Unread) -> Option<Self> {
+        let entries = self.entries + live;
+        if entries > unread.entries || last >= unread.below {
+            return None;
+        }
+        Some(Self { entries, next: last.successor()?, ..self })
+    }
+}
+
 impl<'a> Search<'a> {
     pub fn new(view: &'a View<'a>) -> Self {
         Self { view, missing: BTreeSet::new(), bytes: 0, steps: 0 }
     }
 
-    pub fn stream(&mut self, stream: &Stream, demand: &Demand<'_>) -> Option<()> {
-        if demand.reads_everything || demand.changes_groups && demand.depends_on_groups() {
-            return None;
+    pub fn stream(&mut self, stream: &Stream, access: &Access<'_>) -> Result<(), Unpredictable> {
+        if access.reads_everything || (access.changes_groups && access.depends_on_groups()) {
+            return Err(Unpredictable);
         }
-        let reassigned = demand.reassigned.saturating_add(self.delivered(stream, demand));
-        let trimmed = self.trims(stream, demand, reassigned)?;
-        let removed = demand.deleted.saturating_add(trimmed);
-        self.tail(stream, demand)?;
+        let reassigned = access.reassigned.saturating_add(self.delivered(stream, access));
+        let trimmed = self.trims(stream, access, reassigned)?;
+        let removed = access.deleted.saturating_add(trimmed);
+        self.tail(stream, access)?;
         if stream.has_policies() {
-            self.trimmed_jobs(stream, if trimmed > 0 { removed.saturating_add(reassigned) } else { 0 })?;
-            self.byte_limit(stream, demand)?;
+            if trimmed > 0 {
+                self.trimmed_jobs(stream, removed.saturating_add(reassigned))?;
+            }
+            self.byte_limit(stream, access)?;
         }
-        self.ids(stream, demand.ids.iter().flat_map(|ids| ids.iter().copied()))?;
-        for span in &demand.spans {
+        self.ids(stream, access.ids.iter().flat_map(|ids| ids.iter().copied()))?;
+        for span in &access.spans {
             self.span(stream, Span { count: span.count.saturating_add(removed), ..*span }, Depth::Blocks)?;
         }
-        for (name, count) in &demand.deliveries {
+        for (name, count) in &access.deliveries {
             if let Some(from) = stream.group(name).and_then(|group| group.last_id.successor()) {
                 self.span(
                     stream,
@@ -93,69 +119,77 @@ impl<'a> Search<'a> {
             }
         }
         let displaced = reassigned.saturating_add(removed);
-        demand.pending_reads.iter().try_for_each(|(name, read)| match stream.group(name) {
-            Some(group) => self.pending(stream, group, read, displaced),
-            None => Some(()),
-        })
+        for (name, read) in &access.pending_reads {
+            if let Some(group) = stream.group(name) {
+                self.pending(stream, group, read, displaced)?;
+            }
+        }
+        Ok(())
     }
 
     /// The jobs that groups copy are among the first entries of the stream.
-    fn trimmed_jobs(&mut self, stream: &Stream, count: u64) -> Option<()> {
+    fn trimmed_jobs(&mut self, stream: &Stream, count: u64) -> Result<(), Unpredictable> {
         let first = stream.first_id();
         let is_intact = |id: &EntryId| stream.policy.as_ref().is_none_or(|state| !state.is_damaged(*id, *id));
-        stream.groups.values().filter(|group| count > 0 && group.keeps_trimmed()).try_for_each(|group| {
-            self.ids(
-                stream,
-                group.jobs_in_stream(&first, &EntryId::MAX).take(count as usize).filter(is_intact),
-            )
-        })
+        for group in stream.groups.values().filter(|group| group.keeps_trimmed()) {
+            let jobs = group.jobs_in_stream(&first, &EntryId::MAX).take(count as usize);
+            self.ids(stream, jobs.filter(is_intact))?;
+        }
+        Ok(())
     }
 
     /// FULL-ERROR reads the section in which RETAIN-BYTES would end.
-    fn byte_limit(&mut self, stream: &Stream, demand: &Demand<'_>) -> Option<()> {
-        if demand.appended == 0 || !stream.has_full_error() || stream.is_suspended() {
-            return Some(());
+    fn byte_limit(&mut self, stream: &Stream, access: &Access<'_>) -> Result<(), Unpredictable> {
+        if access.appended == 0 || !stream.has_full_error() || stream.is_suspended() {
+            return Ok(());
         }
-        let overhead = demand.appended * (sizes::BLOCK + sizes::DELAYED) as u64;
-        let mut excess = stream.excess_with(demand.appended_bytes.saturating_mul(2).saturating_add(overhead));
-        let mut summaries = stream.entries.blocks.summaries();
-        while let Some((_, summary)) = summaries.next().filter(|_| excess > 0) {
+        let overhead = access.appended * (sizes::BLOCK + sizes::DELAYED) as u64;
+        let mut excess = stream.excess_with(access.appended_bytes.saturating_mul(2).saturating_add(overhead));
+        for (_, summary) in stream.entries.blocks.summaries() {
+            if excess == 0 {
+                break;
+            }
             self.step()?;
             if let Err(MissingBlob(section)) = summary.section.get(self.view.blobs) {
                 self.section(section)?;
             }
             excess = excess.saturating_sub(summary.totals().bytes);
         }
-        Some(())
+        Ok(())
     }
 
     /// An upper bound of the entries that reads with `>` deliver. A read without COUNT usually finds few entries.
-    fn delivered(&self, stream: &Stream, demand: &Demand<'_>) -> u64 {
-        if demand.trims.is_empty() && demand.pending_reads.is_empty() {
+    fn delivered(&self, stream: &Stream, access: &Access<'_>) -> u64 {
+        if access.trims.is_empty() && access.pending_reads.is_empty() {
             return 0;
         }
         let of_group = |(name, count): (&&GroupName, &u64)| {
             let group = stream.group(name)?;
-            let claims = demand
+            let claims = access
                 .pending_reads
                 .iter()
                 .any(|(_, read)| matches!(read, PendingRead::Idle { .. } | PendingRead::Ready));
             let claimable = if claims { group.pending.len() as u64 } else { 0 };
             let undelivered = stream.entries.count_after(group.last_id, *count, self.view.blobs);
-            Some((undelivered + demand.appended + claimable).min(*count))
+            Some((undelivered + access.appended + claimable).min(*count))
         };
-        demand.deliveries.iter().filter_map(of_group).fold(0, u64::saturating_add)
+        access.deliveries.iter().filter_map(of_group).fold(0, u64::saturating_add)
     }
 
-    /// Returns an upper bound of how many entries they remove.
-    fn trims(&mut self, stream: &Stream, demand: &Demand<'_>, reassigned: u64) -> Option<u64> {
-        let (mut kept_excess, mut walked, mut budget, mut depth) = (0, 0u64, demand.deleted, Depth::Sections);
+    /// Returns an upper bound of how many entries the trims remove.
+    fn trims(&mut self, stream: &Stream, access: &Access<'_>, reassigned: u64) -> Result<u64, Unpredictable> {
+        // Plain trims overlap, so together they remove no more than the greatest excess, within their budgets.
+        let mut kept_excess = 0;
+        let mut budget = access.deleted;
+        // Trims with DELREF or ACKED visit entries one by one.
+        let mut walked = 0u64;
+        let mut depth = Depth::Sections;
         let mut unread = Unread { entries: u64::MAX, below: EntryId::MAX };
-        for (trim, times) in &demand.trims {
+        for (trim, times) in &access.trims {
             // A trim that reads each block is heavy beyond this, so counting can stop there.
             let enough = if trim.references == References::Keep { u64::MAX } else { TRIMMED_MAX + 1 };
             let excess = match trim.keep {
-                TrimKeep::MaxLength(max) => (stream.length() + demand.appended).saturating_sub(max),
+                TrimKeep::MaxLength(max) => (stream.length() + access.appended).saturating_sub(max),
                 TrimKeep::MinId(min) => stream.entries.count_before(min, enough, self.view.blobs),
             };
             let own_budget = removed_max(trim, self.view.settings).saturating_mul(*times);
@@ -166,17 +200,18 @@ impl<'a> Search<'a> {
                 unread.narrow(
                     trim,
                     removed_max(trim, self.view.settings),
-                    stream.length().saturating_sub(demand.deleted),
+                    stream.length().saturating_sub(access.deleted),
                 );
             }
             match trim.references {
                 References::Keep => {
-                    (kept_excess, budget) = (kept_excess.max(excess), budget.saturating_add(own_budget))
+                    kept_excess = kept_excess.max(excess);
+                    budget = budget.saturating_add(own_budget);
                 }
                 _ if excess == 0 => {}
                 References::Drop => walked = walked.saturating_add(excess.min(own_budget)),
                 References::Acknowledged => {
-                    // It skips what is pending, and ends at the first entry that a group has yet to get.
+                    // The trim skips what is pending, and ends at the first entry that a group has yet to get.
                     let pending = stream.groups.values().map(|group| group.pending.len() as u64).sum();
                     let most = excess.min(own_budget).saturating_add(pending).min(enough);
                     let seen = stream.entries.count_between(
@@ -191,57 +226,63 @@ impl<'a> Search<'a> {
         }
         let trimmed = kept_excess.min(budget).saturating_add(walked);
         if trimmed == 0 {
-            return Some(0);
+            return Ok(0);
         }
-        if let Some((from, skipped)) = self.skip(stream, unread, kept_excess.saturating_add(walked))? {
-            let count = Some(trimmed.saturating_sub(skipped)).filter(|count| *count <= TRIMMED_MAX)?;
-            self.span(stream, Span::starting_at(from, count + demand.deleted + 1), depth)?;
+        let skipped = self.skip(stream, unread)?;
+        if skipped.entries >= kept_excess.saturating_add(walked) {
+            return Ok(trimmed);
         }
-        Some(trimmed)
+        if let Some(section) = skipped.missing_section {
+            // The search after the fetch goes further.
+            self.section(section)?;
+            return Ok(trimmed);
+        }
+        let count = trimmed.saturating_sub(skipped.entries);
+        if count > TRIMMED_MAX {
+            return Err(Unpredictable);
+        }
+        self.span(stream, Span::starting_at(skipped.next, count + access.deleted + 1), depth)?;
+        Ok(trimmed)
     }
 
-    /// Passes over the sections and blocks that every trim drops unread, so that damaged ones can be trimmed. Returns the id
-    /// after them and their entries, unless that is all of the `excess`, or a section has to be fetched first.
-    fn skip(&mut self, stream: &Stream, unread: Unread, excess: u64) -> Option<Option<(EntryId, u64)>> {
-        let (blocks, mut from, mut skipped) = (&stream.entries.blocks, EntryId::MIN, 0);
-        let mut skips = |live: u64, last: EntryId| {
-            let after = last.successor().filter(|_| skipped + live <= unread.entries && last < unread.below);
-            after.inspect(|after| (from, skipped) = (*after, skipped + live)).is_some()
-        };
-        let mut rest = None;
+    /// Passes over the sections and blocks that every trim drops unread, so that damaged ones can be trimmed.
+    fn skip(&mut self, stream: &Stream, unread: Unread) -> Result<Skipped, Unpredictable> {
+        let blocks = &stream.entries.blocks;
+        let mut skipped = Skipped { entries: 0, next: EntryId::MIN, missing_section: None };
         for (_, summary) in blocks.summaries() {
             self.step()?;
-            if !skips(summary.totals().live, summary.last) {
-                rest = Some(summary);
-                break;
+            if let Some(more) = skipped.and(summary.totals().live, summary.last, unread) {
+                skipped = more;
+                continue;
             }
+            // The trims end within this section.
+            match summary.section.get(self.view.blobs) {
+                Ok(section) => {
+                    for row in &section.rows {
+                        let Some(more) = skipped.and(row.live.into(), row.last, unread) else { break };
+                        skipped = more;
+                    }
+                }
+                Err(MissingBlob(section)) => skipped.missing_section = Some(section),
+            }
+            return Ok(skipped);
         }
-        let section = rest.map(|summary| summary.section.get(self.view.blobs));
-        match &section {
-            Some(Ok(section)) => _ = section.rows.iter().all(|row| skips(row.live.into(), row.last)),
-            Some(Err(_)) => {}
-            None => _ = blocks.tail().is_some_and(|tail| skips(tail.live.into(), tail.last)),
-        }
-        match section {
-            _ if skipped >= excess => Some(None),
-            Some(Err(MissingBlob(section))) => self.section(section).map(|()| None),
-            _ => Some(Some((from, skipped))),
-        }
+        Ok(blocks.tail().and_then(|tail| skipped.and(tail.live.into(), tail.last, unread)).unwrap_or(skipped))
     }
 
     /// A full tail goes into the last section, and a deleted one is replaced from there.
-    fn tail(&mut self, stream: &Stream, demand: &Demand<'_>) -> Option<()> {
-        let tail = stream.entries.blocks.tail()?;
-        let changes_tail = demand.changes_tail || demand.last_id.is_some_and(|id| id < tail.last);
-        if demand.deleted > 0 {
+    fn tail(&mut self, stream: &Stream, access: &Access<'_>) -> Result<(), Unpredictable> {
+        let tail = stream.entries.blocks.tail().ok_or(Unpredictable)?;
+        let changes_tail = access.changes_tail || access.last_id.is_some_and(|id| id < tail.last);
+        if access.deleted > 0 {
             let depth = if changes_tail { Depth::Blocks } else { Depth::Sections };
-            return self.span(stream, Span { count: demand.deleted.saturating_add(1), ..Span::LAST }, depth);
+            return self.span(stream, Span { count: access.deleted.saturating_add(1), ..Span::LAST }, depth);
         }
         if !changes_tail {
-            return Some(());
+            return Ok(());
         }
         let has_room = |block: &_| {
-            Block::has_room_for(block, demand.appended, demand.appended_bytes, self.view.settings)
+            Block::has_room_for(block, access.appended, access.appended_bytes, self.view.settings)
         };
         let has_room = match tail.block.fresh() {
             Some(block) => has_room(block),
@@ -256,7 +297,7 @@ impl<'a> Search<'a> {
         group: &Group,
         read: &PendingRead<'_>,
         displaced: u64,
-    ) -> Option<()> {
+    ) -> Result<(), Unpredictable> {
         let widened = |count: u64| usize::try_from(count.saturating_add(displaced)).unwrap_or(usize::MAX);
         match *read {
             PendingRead::OfGroup { from, count } => self.ids(
@@ -264,7 +305,7 @@ impl<'a> Search<'a> {
                 group.pending.range(&from, &EntryId::MAX).take(widened(count)).map(|(id, _)| *id),
             ),
             PendingRead::OfConsumer { consumer, from, count } => {
-                let Some(consumer) = group.consumers.id(consumer) else { return Some(()) };
+                let Some(consumer) = group.consumers.id(consumer) else { return Ok(()) };
                 let own = group.consumers.get(consumer).pending.range_from(&from);
                 self.ids(stream, own.take(widened(count)).map(|(id, ())| *id))
             }
@@ -276,45 +317,59 @@ impl<'a> Search<'a> {
                     .by_claim_order()
                     .take_while(|(_, record)| record.is_idle_for(min_idle_ms, now));
                 let idle: Vec<EntryId> = idle.take(IDLE_MAX + 1).map(|(id, _)| id).collect();
-                (idle.len() <= IDLE_MAX).then(|| self.ids(stream, idle.into_iter()))?
+                if idle.len() > IDLE_MAX {
+                    return Err(Unpredictable);
+                }
+                self.ids(stream, idle.into_iter())
             }
         }
     }
 
     /// The first `count` ready entries that a read delivers, and those that it skips on the way. An entry whose block is missing may
     /// turn out to be gone, and the search after the fetch then goes further.
-    fn ready(&mut self, stream: &Stream, group: &Group, mut count: usize) -> Option<()> {
-        let (mut finder, mut reached) = (Finder::new(&stream.entries, self.view.blobs), Vec::new());
+    fn ready(&mut self, stream: &Stream, group: &Group, mut count: usize) -> Result<(), Unpredictable> {
+        let mut finder = Finder::new(&stream.entries, self.view.blobs);
+        let mut reached = Vec::new();
         for (id, record) in group.pending.by_claim_order() {
             if count == 0 || !record.is_ready() {
                 break;
             }
-            (reached.len() < IDLE_MAX).then(|| reached.push(id))?;
+            if reached.len() == IDLE_MAX {
+                return Err(Unpredictable);
+            }
+            reached.push(id);
             let is_gone = matches!(group.jobs.entry(id, &mut finder), Ok(None));
-            count -= usize::from(!is_gone && !group.is_exhausted(id, record.delivery_count));
+            if !is_gone && !group.is_exhausted(id, record.delivery_count) {
+                count -= 1;
+            }
         }
         self.ids(stream, reached.into_iter())
     }
 
-    fn ids(&mut self, stream: &Stream, ids: impl Iterator<Item = EntryId>) -> Option<()> {
-        let (mut cursor, mut last) = (stream.entries.blocks.cursor(self.view.blobs), None::<Row>);
+    fn ids(&mut self, stream: &Stream, ids: impl Iterator<Item = EntryId>) -> Result<(), Unpredictable> {
+        let mut cursor = stream.entries.blocks.cursor(self.view.blobs);
+        let mut last = None::<Row>;
         for id in ids {
             self.step()?;
             if last.as_ref().is_some_and(|row| row.overlaps(id, id)) {
                 continue;
             }
             match cursor.find(id) {
-                Ok(Some(row)) => drop(self.block(last.insert(row))?),
+                Ok(Some(row)) => {
+                    self.block(&row)?;
+                    last = Some(row);
+                }
                 Ok(None) => {}
                 Err(MissingBlob(section)) => self.section(section)?,
             }
         }
-        Some(())
+        Ok(())
     }
 
     /// Includes the section of the row after the span, at which a trim looks, and into which a tail goes.
-    fn span(&mut self, stream: &Stream, span: Span, depth: Depth) -> Option<()> {
-        let (mut left, mut ahead) = (span.count, 0u64);
+    fn span(&mut self, stream: &Stream, span: Span, depth: Depth) -> Result<(), Unpredictable> {
+        let mut left = span.count;
+        let mut ahead = 0u64;
         for row in stream.entries.blocks.rows(span.from, span.to, span.direction, self.view.blobs) {
             self.step()?;
             let row = match row {
@@ -323,44 +378,57 @@ impl<'a> Search<'a> {
                 Err(MissingBlob(section)) => return self.section(section),
             };
             let is_missing = depth != Depth::Sections && self.block(&row)?;
-            ahead = match left {
-                0 => ahead.saturating_sub(row.bytes.into()),
-                _ if is_missing && depth == Depth::BlocksAndMore => READ_AHEAD_BYTES,
-                _ => ahead,
-            };
+            if left == 0 {
+                ahead = ahead.saturating_sub(row.bytes.into());
+            } else if is_missing && depth == Depth::BlocksAndMore {
+                ahead = READ_AHEAD_BYTES;
+            }
             // How many entries of a block at the beginning belong to the span is not known.
             let is_whole = match span.direction {
                 Direction::Forward => span.from <= row.first_live,
                 Direction::Backward => row.last_live <= span.to,
             };
-            left = left.saturating_sub(if is_whole { row.live.into() } else { 0 });
+            if is_whole {
+                left = left.saturating_sub(row.live.into());
+            }
         }
-        Some(())
+        Ok(())
     }
 
-    /// Returns whether it is missing.
-    fn block(&mut self, row: &Row) -> Option<bool> {
+    /// Returns whether the block is missing.
+    fn block(&mut self, row: &Row) -> Result<bool, Unpredictable> {
         if row.block.fresh().is_some() {
-            return Some(false);
+            return Ok(false);
         }
         let blob = row.block.reference();
         let is_missing = self.view.blobs.cached(blob).is_none();
-        self.missing.extend(is_missing.then_some(blob));
-        self.count_bytes(row.bytes.into()).map(|()| is_missing)
+        if is_missing {
+            self.missing.insert(blob);
+        }
+        self.count_bytes(row.bytes.into())?;
+        Ok(is_missing)
     }
 
-    fn section(&mut self, section: BlobRef) -> Option<()> {
-        let is_new = self.missing.insert(section);
-        self.count_bytes(if is_new { (SECTION_BLOCKS_MAX * ROW_BYTES) as u64 } else { 0 })
+    fn section(&mut self, section: BlobRef) -> Result<(), Unpredictable> {
+        if self.missing.insert(section) {
+            self.count_bytes((SECTION_BLOCKS_MAX * ROW_BYTES) as u64)?;
+        }
+        Ok(())
     }
 
-    fn count_bytes(&mut self, bytes: u64) -> Option<()> {
+    fn count_bytes(&mut self, bytes: u64) -> Result<(), Unpredictable> {
         self.bytes += bytes;
-        (self.bytes <= LIGHT_FETCH_BYTES_MAX).then_some(())
+        if self.bytes > LIGHT_FETCH_BYTES_MAX {
+            return Err(Unpredictable);
+        }
+        Ok(())
     }
 
-    fn step(&mut self) -> Option<()> {
+    fn step(&mut self) -> Result<(), Unpredictable> {
         self.steps += 1;
-        (self.steps <= LIGHT_STEPS_MAX).then_some(())
+        if self.steps > LIGHT_STEPS_MAX {
+            return Err(Unpredictable);
+        }
+        Ok(())
     }
 }

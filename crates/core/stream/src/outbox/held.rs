@@ -11,7 +11,7 @@ use rivermark_types::limits::SHARD_PAIR_BYTES_MAX;
 use crate::sizes;
 
 #[derive(Clone, Debug)]
-pub(crate) struct HeldLetter {
+pub(crate) struct HeldDeadLetter {
     /// The dead-letter stream.
     pub to: StreamKey,
     pub source: GroupRef,
@@ -19,10 +19,10 @@ pub(crate) struct HeldLetter {
     pub part: Bytes,
 }
 
-impl HeldLetter {
+impl HeldDeadLetter {
     /// `None` unless the message adds a dead letter.
     pub fn new(part: Bytes) -> Option<Self> {
-        let QueueCommand::AddLetter { key, source, .. } = QueueCommand::unpack_letter(&part)? else {
+        let QueueCommand::AddDeadLetter { key, source, .. } = QueueCommand::unpack_dead_letter(&part)? else {
             return None;
         };
         Some(Self { to: key, source, part })
@@ -30,27 +30,27 @@ impl HeldLetter {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HeldLetters {
+pub(crate) struct HeldDeadLetters {
     /// Oldest first.
-    letters: Vec<HeldLetter>,
+    letters: Vec<HeldDeadLetter>,
     streams: BTreeSet<StreamKey>,
     bytes: usize,
 }
 
-impl HeldLetters {
-    pub fn push(&mut self, letter: HeldLetter) {
+impl HeldDeadLetters {
+    pub fn push(&mut self, letter: HeldDeadLetter) {
         self.bytes += sizes::OUTBOX_MESSAGE + letter.part.len();
         self.streams.insert(letter.to.clone());
         self.letters.push(letter);
     }
 
     /// Removes all dead letters.
-    pub fn take(&mut self) -> Vec<HeldLetter> {
+    pub fn take(&mut self) -> Vec<HeldDeadLetter> {
         std::mem::take(self).letters
     }
 
     /// Removes the dead letters that match the predicate.
-    pub fn extract(&mut self, predicate: impl Fn(&HeldLetter) -> bool) -> Self {
+    pub fn extract(&mut self, predicate: impl Fn(&HeldDeadLetter) -> bool) -> Self {
         let mut extracted = Self::default();
         for letter in self.take() {
             if predicate(&letter) { extracted.push(letter) } else { self.push(letter) }
@@ -58,7 +58,7 @@ impl HeldLetters {
         extracted
     }
 
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = &HeldLetter> {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &HeldDeadLetter> {
         self.letters.iter()
     }
 
@@ -75,7 +75,7 @@ impl HeldLetters {
         self.streams.contains(stream)
     }
 
-    pub fn owed_by(&self, group: &GroupRef) -> u64 {
+    pub fn in_transit_from(&self, group: &GroupRef) -> u64 {
         self.letters.iter().filter(|letter| letter.source == *group).count() as u64
     }
 

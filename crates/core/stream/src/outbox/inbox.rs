@@ -7,12 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use rivermark_commands::codec::Reader;
 use rivermark_commands::command::{InboxMessage, MessageId, Reservation, ShardPair};
 use rivermark_types::StreamKey;
 
 use crate::keyspace::object::Object;
 use crate::sizes;
+use crate::snapshot::RestoreError;
+use crate::snapshot::object_restore::ObjectRestore;
+use crate::snapshot::record::{frame, tag};
 use crate::stream::Stream;
+use crate::stream::blob::BlobContext;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inbox {
@@ -23,7 +28,7 @@ pub(crate) struct Inbox {
     pub arriving: BTreeMap<MessageId, ArrivingStream>,
     queued: BTreeMap<MessageId, InboxMessage>,
     queued_bytes: usize,
-    /// Those of the queued messages that are barriers.
+    /// The ids of the queued messages that are barriers.
     barriers: BTreeSet<MessageId>,
 }
 
@@ -35,6 +40,36 @@ pub(crate) struct ArrivingStream {
     pub waiting: Vec<u8>,
     /// As restored from the complete records.
     pub object: Option<(StreamKey, Object)>,
+}
+
+impl ArrivingStream {
+    /// Takes the next piece. After the last one, returns the object and its new key.
+    pub fn push(
+        &mut self,
+        piece: &[u8],
+        context: &BlobContext<'_>,
+    ) -> Result<Option<(StreamKey, Object)>, RestoreError> {
+        self.pieces = self.pieces.saturating_add(1);
+        self.waiting.extend_from_slice(piece);
+        if frame(&self.waiting).is_none() {
+            return Ok(None);
+        }
+        let resumed = self.object.take().map(|(key, object)| ObjectRestore::resume(key, object));
+        let mut restore = resumed.unwrap_or_default();
+        let mut rest = Bytes::from(std::mem::take(&mut self.waiting));
+        while let Some((start, end)) = frame(&rest) {
+            let record = rest.split_to(end).slice(start..);
+            let mut reader = Reader::new(&record);
+            match reader.byte()? {
+                tag::END => return restore.pause()?.ok_or(RestoreError::Incomplete).map(Some),
+                kind => restore.take(kind, &mut reader, context)?,
+            }
+            reader.finish()?;
+        }
+        self.object = restore.pause()?;
+        self.waiting = rest.to_vec();
+        Ok(None)
+    }
 }
 
 impl Inbox {
@@ -78,7 +113,9 @@ impl Inbox {
             }
             InboxMessage::Cancel | InboxMessage::Barrier { .. } => message.clone(),
         };
-        self.barriers.extend(matches!(message, InboxMessage::Barrier { .. }).then_some(message_id));
+        if matches!(message, InboxMessage::Barrier { .. }) {
+            self.barriers.insert(message_id);
+        }
         self.queued_bytes += bytes_of(&message);
         self.queued_bytes -= self.queued.insert(message_id, message).as_ref().map_or(0, bytes_of);
     }

@@ -40,7 +40,9 @@ impl Leases {
     /// Renews the leases that cover a whole database.
     pub fn renew_for(&mut self, database: DatabaseIndex, now: UnixMillis) {
         let covers = |scope: &Scope| *scope == Scope::All || *scope == Scope::Database(database);
-        self.0.values_mut().filter(|lease| covers(&lease.scope)).for_each(|lease| lease.since = now);
+        for lease in self.0.values_mut().filter(|lease| covers(&lease.scope)) {
+            lease.since = now;
+        }
     }
 
     pub fn is_any_in_force(&self, now: UnixMillis) -> bool {

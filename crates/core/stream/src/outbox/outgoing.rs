@@ -8,11 +8,13 @@ use bytes::Bytes;
 use rivermark_commands::command::{
     GroupRef, IfExists, MessageId, Move, MoveKind, QueueCommand, Reservation, ShardPair,
 };
-use rivermark_types::limits::SHARD_PAIR_BYTES_MAX;
+use rivermark_commands::varint::put_varint;
+use rivermark_types::limits::{RESTORE_PAYLOAD_BYTES_MAX, SHARD_PAIR_BYTES_MAX};
 use rivermark_types::{GroupName, StreamKey};
 
 use crate::keyspace::object::Object;
 use crate::sizes;
+use crate::snapshot::stream_records::{group_records, head_records, reference_records};
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
@@ -57,17 +59,41 @@ impl LeavingStream {
     pub fn if_exists(&self) -> IfExists {
         self.moved.if_exists
     }
+
+    /// The accounted size of its entries.
+    pub fn entry_bytes(&self) -> u64 {
+        self.object.stream().map_or(0, |stream| stream.entries.memory_bytes() as u64)
+    }
+
+    /// The records for `StageStream`; `None` for a value, or if they do not fit into a command.
+    pub fn shared_records(&self) -> Option<Bytes> {
+        let stream = self.object.stream()?;
+        let mut out = Vec::new();
+        let mut encoded = Vec::new();
+        for record in
+            head_records(&self.moved.to, stream).chain(reference_records(stream)).chain(group_records(stream))
+        {
+            encoded.clear();
+            record.encode(&mut encoded);
+            put_varint(&mut out, encoded.len() as u64);
+            out.extend_from_slice(&encoded);
+            if out.len() > RESTORE_PAYLOAD_BYTES_MAX {
+                return None;
+            }
+        }
+        Some(out.into())
+    }
 }
 
 impl OutboxMessage {
     /// The command, if the message carries a dead letter. No router delivers such a message.
     pub fn letter(&self) -> Option<QueueCommand> {
-        if let Self::Part(part) = self { QueueCommand::unpack_letter(part) } else { None }
+        if let Self::Part(part) = self { QueueCommand::unpack_dead_letter(part) } else { None }
     }
 
     /// The group that owes this message to its dead-letter stream.
-    fn debtor(&self) -> Option<(StreamKey, GroupName)> {
-        let QueueCommand::AddLetter { source, .. } = self.letter()? else { return None };
+    fn source_group(&self) -> Option<(StreamKey, GroupName)> {
+        let QueueCommand::AddDeadLetter { source, .. } = self.letter()? else { return None };
         Some((source.key.detached(), source.group.detached()))
     }
 
@@ -92,7 +118,7 @@ impl OutboxMessage {
 pub(crate) struct Outbox {
     queues: BTreeMap<ShardPair, Queue>,
     /// How many dead letters each group has here.
-    owed: BTreeMap<(StreamKey, GroupName), u64>,
+    in_transit: BTreeMap<(StreamKey, GroupName), u64>,
     memory_bytes: usize,
 }
 
@@ -149,10 +175,12 @@ impl Outbox {
             return false;
         };
         queue.bytes += message.part_bytes();
-        queue.undecided.extend(matches!(message, OutboxMessage::Move(_)).then_some(id.number));
+        if matches!(message, OutboxMessage::Move(_)) {
+            queue.undecided.insert(id.number);
+        }
         self.memory_bytes += message.memory_bytes();
-        if let Some(group) = message.debtor() {
-            *self.owed.entry(group).or_default() += 1;
+        if let Some(group) = message.source_group() {
+            *self.in_transit.entry(group).or_default() += 1;
         }
         queue.messages.insert(id.number, message).is_none()
     }
@@ -167,17 +195,19 @@ impl Outbox {
         queue.bytes -= message.part_bytes();
         queue.undecided.remove(&id.number);
         self.memory_bytes -= message.memory_bytes();
-        if let Some(Entry::Occupied(mut owed)) = message.debtor().map(|group| self.owed.entry(group)) {
-            *owed.get_mut() -= 1;
-            if *owed.get() == 0 {
-                owed.remove();
+        if let Some(Entry::Occupied(mut in_transit)) =
+            message.source_group().map(|group| self.in_transit.entry(group))
+        {
+            *in_transit.get_mut() -= 1;
+            if *in_transit.get() == 0 {
+                in_transit.remove();
             }
         }
         Some(message)
     }
 
-    pub fn owed_by(&self, group: &GroupRef) -> u64 {
-        self.owed.get(&(group.key.clone(), group.group.clone())).copied().unwrap_or(0)
+    pub fn in_transit_from(&self, group: &GroupRef) -> u64 {
+        self.in_transit.get(&(group.key.clone(), group.group.clone())).copied().unwrap_or(0)
     }
 
     pub fn first_undecided(&self, shard_pair: ShardPair) -> Option<u64> {

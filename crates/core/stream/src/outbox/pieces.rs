@@ -4,22 +4,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_commands::codec::Reader;
 use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{EntryId, StreamKey};
 
-use super::inbox::ArrivingStream;
-use super::outgoing::LeavingStream;
 use crate::keyspace::object::Object;
-use crate::snapshot::RestoreError;
+use crate::outbox::outgoing::LeavingStream;
 use crate::snapshot::chunks::Chunker;
-use crate::snapshot::object_restore::ObjectRestore;
-use crate::snapshot::record::{Record, tag};
-use crate::snapshot::restore::frame;
+use crate::snapshot::record::Record;
 use crate::snapshot::stream_records::{group_records, head_records};
 use crate::snapshot::value_records::contents_from;
 use crate::stream::Stream;
-use crate::stream::blob::BlobContext;
 use crate::value::Value;
 
 /// The pieces of a leaving stream. Every replica produces the same, so a new leader can resume where the old one stopped.
@@ -76,7 +70,9 @@ impl StreamPieces {
         while !self.chunker.is_full() {
             self.stage = match self.stage {
                 Stage::Head => {
-                    head_records(key, stream).for_each(|record| self.chunker.push(&record));
+                    for record in head_records(key, stream) {
+                        self.chunker.push(&record);
+                    }
                     Stage::BlocksFrom(EntryId::MIN)
                 }
                 Stage::BlocksFrom(from) => match cursor.first_in(from, EntryId::MAX)? {
@@ -87,7 +83,9 @@ impl StreamPieces {
                     None => Stage::Groups,
                 },
                 Stage::Groups => {
-                    group_records(stream).for_each(|record| self.chunker.push(&record));
+                    for record in group_records(stream) {
+                        self.chunker.push(&record);
+                    }
                     self.chunker.end();
                     Stage::Ended
                 }
@@ -95,34 +93,5 @@ impl StreamPieces {
             };
         }
         Ok(())
-    }
-}
-
-impl ArrivingStream {
-    /// Takes the next piece. After the last one, returns the object and its new key.
-    pub fn push(
-        &mut self,
-        piece: &[u8],
-        context: &BlobContext<'_>,
-    ) -> Result<Option<(StreamKey, Object)>, RestoreError> {
-        self.pieces = self.pieces.saturating_add(1);
-        self.waiting.extend_from_slice(piece);
-        if frame(&self.waiting).is_none() {
-            return Ok(None);
-        }
-        let resumed = self.object.take().map(|(key, object)| ObjectRestore::resume(key, object));
-        let mut restore = resumed.unwrap_or_default();
-        let mut rest = Bytes::from(std::mem::take(&mut self.waiting));
-        while let Some((start, end)) = frame(&rest) {
-            let record = rest.split_to(end).slice(start..);
-            let mut reader = Reader::new(&record);
-            match reader.byte()? {
-                tag::END => return restore.pause()?.ok_or(RestoreError::Incomplete).map(Some),
-                kind => restore.take(kind, &mut reader, context)?,
-            }
-            reader.finish()?;
-        }
-        (self.object, self.waiting) = (restore.pause()?, rest.to_vec());
-        Ok(None)
     }
 }

@@ -11,7 +11,7 @@ use rivermark_commands::command::{InboxMessage, MessageId, Move, Scope, ShardPai
 use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::keyspace::object::Object;
-use crate::outbox::held::HeldLetter;
+use crate::outbox::held::HeldDeadLetter;
 use crate::outbox::inbox::ArrivingStream;
 use crate::outbox::leases::Lease;
 use crate::outbox::outgoing::{LeavingStream, Outbox, OutboxMessage, PendingMove};
@@ -88,7 +88,7 @@ pub(crate) fn cross_shard_records(
         once(Record::of(tag::ARRIVING, &head)).chain(stream)
     });
     let receipts = receipts.iter().map(|(id, receipt)| Record::of(tag::RECEIPT, &(*id, receipt.clone())));
-    let held = cross_shard.held.iter().map(|letter| Record::of(tag::HELD_LETTER, &letter.part));
+    let held = cross_shard.held.iter().map(|letter| Record::of(tag::HELD_DEAD_LETTER, &letter.part));
     sequences
         .into_iter()
         .chain(outgoing)
@@ -161,8 +161,8 @@ impl CrossShardRestore {
                 let (id, receipt) = WireValue::decode(&mut reader)?;
                 self.cross_shard.receipts.insert(id, receipt);
             }
-            tag::HELD_LETTER => {
-                let letter = HeldLetter::new(Bytes::decode(&mut reader)?);
+            tag::HELD_DEAD_LETTER => {
+                let letter = HeldDeadLetter::new(Bytes::decode(&mut reader)?);
                 self.cross_shard
                     .held
                     .push(letter.ok_or(RestoreError::Contradiction("a held message is no dead letter"))?);

@@ -75,7 +75,7 @@ impl Reservations {
         if self.by_key.is_empty() { None } else { self.blocking(command.reach(), command.keys()) }
     }
 
-    fn blocking(&self, reach: Reach<'_>, named: RequestKeys<'_>) -> Option<MessageId> {
+    pub fn blocking(&self, reach: Reach<'_>, named: RequestKeys<'_>) -> Option<MessageId> {
         match reach {
             Reach::Named => self.of_any(named),
             Reach::Steps(transaction) => self.blocking_transaction(transaction),

@@ -8,13 +8,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::command::MessageId;
-use rivermark_commands::varint::put_varint;
-use rivermark_types::limits::RESTORE_PAYLOAD_BYTES_MAX;
 use rivermark_types::{BlobId, StreamKey};
 
-use super::outgoing::LeavingStream;
 use crate::snapshot::record::tag;
-use crate::snapshot::stream_records::{group_records, head_records, reference_records};
 use crate::snapshot::stream_restore::StreamRestore;
 use crate::snapshot::{RestoreError, split_records};
 use crate::stream::Stream;
@@ -39,28 +35,6 @@ impl WireValue for Sharing {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let ((shared_upto, attempts), staged): (_, Vec<_>) = WireValue::decode(reader)?;
         Ok(Self { shared_upto: BlobId::new(shared_upto), attempts, staged: staged.into_iter().collect() })
-    }
-}
-
-impl LeavingStream {
-    /// The accounted size of its entries.
-    pub fn entry_bytes(&self) -> u64 {
-        self.object.stream().map_or(0, |stream| stream.entries.memory_bytes() as u64)
-    }
-
-    /// The records for `StageStream`; `None` for a value, or if they do not fit into a command.
-    pub fn shared_records(&self) -> Option<Bytes> {
-        let (stream, mut out, mut encoded) = (self.object.stream()?, Vec::new(), Vec::new());
-        for record in
-            head_records(&self.moved.to, stream).chain(reference_records(stream)).chain(group_records(stream))
-        {
-            encoded.clear();
-            record.encode(&mut encoded);
-            put_varint(&mut out, encoded.len() as u64);
-            out.extend_from_slice(&encoded);
-            (out.len() <= RESTORE_PAYLOAD_BYTES_MAX).then_some(())?;
-        }
-        Some(out.into())
     }
 }
 

@@ -1,6 +1,6 @@
 //! The read-only view of a shard, and the dispatch of queries.
 
-use rivermark_commands::command::{Acknowledgement, Settings, XTrim};
+use rivermark_commands::command::{Acknowledgement, Settings};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::query::Query;
 use rivermark_commands::table;
@@ -13,13 +13,12 @@ use crate::commands::integer;
 use crate::keyspace::Keyspace;
 use crate::keyspace::object::{ObjectRef, wrong_type};
 use crate::migration::MigrationState;
-use crate::needs::demand::Demands;
+use crate::needs::access::Accesses;
 use crate::outbox::CrossShardState;
 use crate::queues::QueueState;
 use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::entries::Span;
-use crate::stream::trim::removes_nothing;
 use crate::value::Value;
 
 /// The shard at one moment. Keys whose deadline has been reached are missing.
@@ -59,10 +58,9 @@ impl<'a> View<'a> {
     }
 
     pub fn count_lookups(&self, query: &Query, tally: &mut Tally) {
-        query
-            .keys()
-            .filter(|_| query.counts_lookups())
-            .for_each(|key| tally.count_lookup(self.object(key).is_some()));
+        for key in query.keys().filter(|_| query.counts_lookups()) {
+            tally.count_lookup(self.object(key).is_some());
+        }
     }
 }
 
@@ -86,19 +84,19 @@ table! {
         /// In bytes; 0 if the outcome has a small, fixed size.
         pub(crate) fn estimate(view: &View<'_>, query: &Query) -> usize;
         /// Adds the entries that it may read as a step of a transaction.
-        pub(crate) fn demand<'a>(demands: &mut Demands<'a>, query: &'a Query) -> ();
+        pub(crate) fn access<'a>(accesses: &mut Accesses<'a>, query: &'a Query) -> ();
     }
     match query {
         Query::XLen(key) => Ok(integer(view.get(key).map_or(0, Stream::length))), 0, ();
         Query::XRange(it) =>
             xrange::answer(view, it), size::of(view, &it.key, |stream| size::of_entries(view, stream, it.into())),
-            demands.on(&it.key).spans.push(it.into());
+            accesses.on(&it.key).spans.push(it.into());
         Query::XRangeDelayed(it) =>
             Ok(xrange::delayed(view, it)), size::of(view, &it.key, |stream| size::of_delayed(stream, it.count)), ();
         Query::XRangeByScore(it) =>
             xrangebyscore::answer(view, it), size::of(view, &it.key, |stream| size::of_scores(view, stream, it)),
-            demands.on(&it.key).reads_everything = true;
-        Query::XRead(it) => xread::answer(view, it), size::of_read(view, it), demands.read(it);
+            accesses.on(&it.key).reads_everything = true;
+        Query::XRead(it) => xread::answer(view, it), size::of_read(view, it), accesses.read(it);
         Query::XPendingSummary(it) =>
             Ok(xpending::summary(view, it)), size::of_group(view, &it.key, &it.group, |group| group.consumers.memory_bytes()), ();
         Query::XPendingRange(it) =>
@@ -106,10 +104,10 @@ table! {
         Query::XInfoStream(key) =>
             xinfo::stream(view, key),
             size::of(view, key, |it| size::of_entries(view, it, Span::FIRST) + size::of_entries(view, it, Span::LAST)),
-            demands.on(key).spans.extend([Span::FIRST, Span::LAST]);
+            accesses.on(key).spans.extend([Span::FIRST, Span::LAST]);
         Query::XInfoStreamFull(it) =>
             xinfo::stream_full(view, it), size::of(view, &it.key, |stream| size::of_full_info(view, stream, it.into())),
-            demands.on(&it.key).spans.push(it.into());
+            accesses.on(&it.key).spans.push(it.into());
         Query::XInfoGroups(key) => Ok(xinfo::groups(view, key)), size::of(view, key, |it| size::of_groups(it, |_| 0)), ();
         Query::XInfoConsumers(it) =>
             Ok(xinfo::consumers(view, it)), size::of_group(view, &it.key, &it.group, |group| group.consumers.memory_bytes()), ();
@@ -124,12 +122,14 @@ table! {
         Query::Dump(key) =>
             dump::answer(view, key),
             view.object(key).map_or(0, ObjectRef::memory_bytes) + size::of(view, key, |it| size::of_groups(it, size::of_account)),
-            demands.on(key).reads_everything = true;
+            accesses.on(key).reads_everything = true;
         Query::GroupsExist(it) => Ok(xread::groups_exist(view, it, Acknowledgement::Explicit)), 0, ();
         Query::GroupsAllowNoAck(it) => Ok(xread::groups_exist(view, it, Acknowledgement::Implicit)), 0, ();
-        Query::TryTrim(it) => try_trim(view, it), 0, demands.on(&it.key).trim(&it.trim);
+        Query::TryTrim(_) => Ok(Outcome::Nil), 0, ();
         Query::Value(it) => Ok(value::answer(view, it).unwrap_or_else(Outcome::Rejected)), value::estimate(view, it), ();
         Query::Strings(keys) => Ok(value::strings(view, keys)), value::estimate_strings(view, keys), ();
+        Query::Combine(it, reply) =>
+            Ok(value::answer_combination(view, it, *reply).unwrap_or_else(Outcome::Rejected)), value::estimate_combination(view, it), ();
         Query::Exists(keys) => Ok(keys::exists(view, keys)), 0, ();
         Query::KeyType(key) => Ok(keys::key_type(view, key)), 0, ();
         Query::TimeToLive(it) => Ok(keys::time_to_live(view, it)), 0, ();
@@ -150,7 +150,7 @@ table! {
         // The host has compared it.
         Query::SlotEpoch(_) => Ok(Outcome::Done), 0, ();
         // Only the host knows.
-        Query::Followers { .. } => Ok(Outcome::Nil), 0, ();
+        Query::Followers { .. } | Query::ReadIndex => Ok(Outcome::Nil), 0, ();
         Query::Drained { epoch } => Ok(drained(view, *epoch)), 0, ();
         Query::Reservation(id) =>
             Ok(view.cross_shard.reservations.key_of(*id).map_or(Outcome::Done, |_| view.cross_shard.waiting_for(*id))), 0, ();
@@ -162,9 +162,4 @@ table! {
 fn drained(view: &View<'_>, epoch: u64) -> Outcome {
     let is_drained = view.migration.is_drained(epoch, view.bounds, view.cross_shard, view.now);
     if is_drained { Outcome::Done } else { Outcome::Waiting { progress: 0 } }
-}
-
-fn try_trim(view: &View<'_>, XTrim { key, trim }: &XTrim) -> BlobResult<Outcome> {
-    let of_stream = |stream| removes_nothing(stream, trim, view.settings, view.blobs);
-    Ok(if view.get(key).map_or(Ok(true), of_stream)? { integer(0) } else { Outcome::Nil })
 }

@@ -5,11 +5,11 @@ mod dump;
 mod keys;
 mod policy;
 mod size;
-mod value;
+pub(crate) mod value;
 mod xinfo;
 mod xpending;
 mod xrange;
 mod xrangebyscore;
 mod xread;
 
-pub(crate) use answer::{QuerySource, View, answer, demand, estimate};
+pub(crate) use answer::{QuerySource, View, access, answer, estimate};

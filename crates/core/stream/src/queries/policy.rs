@@ -17,8 +17,8 @@ pub(super) fn answer(view: &View<'_>, key: &StreamKey, name: Option<&GroupName>)
     let Some(group) = stream.group(name) else {
         return Outcome::Rejected(Rejection::NoGroup(key.clone(), name.clone()));
     };
-    let owed = view.cross_shard.owed_by(&GroupRef { key: key.clone(), group: name.clone() });
-    Outcome::GroupPolicy(Box::new(GroupPolicyInfo { owed, ..of_group(view, stream, group) }))
+    let in_transit = view.cross_shard.in_transit_from(&GroupRef { key: key.clone(), group: name.clone() });
+    Outcome::GroupPolicy(Box::new(GroupPolicyInfo { in_transit, ..of_group(view, stream, group) }))
 }
 
 pub(super) fn account(view: &View<'_>, key: &StreamKey, name: &GroupName) -> Outcome {
@@ -35,7 +35,8 @@ pub(super) fn account(view: &View<'_>, key: &StreamKey, name: &GroupName) -> Out
 }
 
 fn of_stream(view: &View<'_>, stream: &Stream) -> StreamPolicyInfo {
-    let (state, idempotence) = (stream.policy.as_deref(), stream.head(view.now, view.settings).idempotence);
+    let state = stream.policy.as_deref();
+    let idempotence = stream.head(view.now, view.settings).idempotence;
     StreamPolicyInfo {
         policy: state.map(|state| state.head.options.clone()).unwrap_or_default(),
         idempotent_s: idempotence.duration_s,

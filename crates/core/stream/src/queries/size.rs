@@ -29,9 +29,12 @@ pub(super) fn of_group(
 
 /// Once the response is known to be heavy, the rest is extrapolated from the keys so far.
 pub(super) fn of_keys(view: &View<'_>, from: KeyPosition, count: u64) -> usize {
-    let (wanted, mut seen, mut bytes) = (count.min(view.keyspace.len() as u64) as usize, 0, 0);
+    let wanted = count.min(view.keyspace.len() as u64) as usize;
+    let mut seen = 0;
+    let mut bytes = 0;
     view.keyspace.visit_from(from, |key, _| {
-        (seen, bytes) = (seen + 1, bytes + sizes::KEY + key.name().len());
+        seen += 1;
+        bytes = bytes + sizes::KEY + key.name().len();
         seen < wanted && bytes <= LIGHT_ANSWERS_BYTES_MAX
     });
     bytes.div_ceil(seen.max(1)) * wanted
@@ -97,7 +100,8 @@ pub(super) fn of_read(view: &View<'_>, read: &XRead) -> usize {
 /// entry size.
 pub(super) fn of_entries(view: &View<'_>, stream: &Stream, span: Span) -> usize {
     let each = |bytes: usize, entries: usize| bytes / entries.max(1) + ENTRY_FRAME_BYTES;
-    let (mut bytes, mut left) = (0, span.count.min(stream.length()) as usize);
+    let mut bytes = 0;
+    let mut left = span.count.min(stream.length()) as usize;
     let mut rows = stream.entries.blocks.rows(span.from, span.to, span.direction, view.blobs);
     while left > 0
         && let Some(row) = rows.next()

@@ -30,7 +30,8 @@ pub(super) fn stream(view: &View<'_>, key: &StreamKey) -> BlobResult<Outcome> {
 
 pub(super) fn stream_full(view: &View<'_>, query: &XInfoStreamFull) -> BlobResult<Outcome> {
     let Some(stream) = view.get(&query.key) else { return Ok(Outcome::Rejected(Rejection::NoSuchKey)) };
-    let (span, progress) = (Span::from(query), Progress::of(stream));
+    let span = Span::from(query);
+    let progress = Progress::of(stream);
     let limit = usize::try_from(span.count).unwrap_or(usize::MAX);
     let groups =
         stream.groups.iter().map(|(name, group)| group_full(name, group, &progress, limit)).collect();

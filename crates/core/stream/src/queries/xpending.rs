@@ -35,7 +35,8 @@ pub(super) fn range(view: &View<'_>, query: &PendingRange) -> Outcome {
         Err(rejection) => return Outcome::Rejected(rejection),
     };
     let count = usize::try_from(query.count).unwrap_or(usize::MAX);
-    let (is_owned, has_capacity) = (group.owns_jobs(), group.owns_jobs() && anybody_may_claim(group));
+    let is_owned = group.owns_jobs();
+    let has_capacity = group.owns_jobs() && anybody_may_claim(group);
     // Claim loops repeat until nothing is idle, so under a policy only what XCLAIM would hand over is.
     let idle_ms = |id: EntryId, record: &PendingRecord| match record.consumer() {
         Some(_) => Some(if is_owned { 0 } else { record.idle_ms(view.now) }),

@@ -7,24 +7,21 @@ use proptest::sample::select;
 use rivermark_commands::codec::PartBuilder;
 use rivermark_commands::command::*;
 use rivermark_commands::varint::put_varint;
-use rivermark_commands::{
-    Batch, Command, Fields, NoBlobs, Outcome, PartOutcome, Query, Rejection, StateMachine,
-};
+use rivermark_commands::{Batch, Command, Fields, NoBlobs, Outcome, PartOutcome, Query, Rejection, Tiered};
 use rivermark_fuzz::decoder;
 use rivermark_types::{
     ConsumerName, DatabaseIndex, EntryId, GroupName, SessionId, ShardId, Slot, StreamKey, UnixMillis,
     versions,
 };
 
-use super::error::RestoreError;
-use super::record::{End, Record, tag};
-use super::restore::frame;
-use super::{SnapshotRestore, convert_dump};
 use crate::Machine;
 use crate::digest::Digest;
 use crate::invariants::check;
 use crate::keyspace::object::{Object, ObjectRef};
-use crate::outbox::held::HeldLetter;
+use crate::outbox::held::HeldDeadLetter;
+use crate::snapshot::error::RestoreError;
+use crate::snapshot::record::{End, Record, frame, tag};
+use crate::snapshot::{SnapshotRestore, convert_dump};
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
 
@@ -140,7 +137,9 @@ fn encoded(machine: &Machine) -> Vec<u8> {
 /// Makes damaged bytes pass the final check: keeps the records up to the first that is incomplete or claims
 /// to be the last, then adds a correct last record.
 fn seal(bytes: &[u8]) -> Vec<u8> {
-    let (mut digest, mut records, mut at) = (Digest::default(), 0, 0);
+    let mut digest = Digest::default();
+    let mut records = 0;
+    let mut at = 0;
     while let Some((start, end)) = frame(&bytes[at..]) {
         let record = &bytes[at + start..at + end];
         if record.first() == Some(&tag::END) {
@@ -198,15 +197,17 @@ fn with_slot_image(machine: Machine) -> Machine {
             key: StreamKey::new(key(0).database(), name.into()),
             group: GroupName::new("g".into()),
         };
-        let letter = QueueCommand::AddLetter {
+        let letter = QueueCommand::AddDeadLetter {
             key: key(3),
             source,
             letter: Fields::from_pairs([(&b"f"[..], &b"v"[..])]),
         };
-        machine.cross_shard.held.push(HeldLetter::new(letter.pack()).expect("a letter"));
+        machine.cross_shard.held.push(HeldDeadLetter::new(letter.pack()).expect("a letter"));
     }
-    let (shard, kept) = (ShardId::new(1), Slot::of(b"j"));
-    let (owners, slot_epochs) = (Vec::new(), Vec::new());
+    let shard = ShardId::new(1);
+    let kept = Slot::of(b"j");
+    let owners = Vec::new();
+    let slot_epochs = Vec::new();
     let map = SlotMap { shard, epoch: 2, owners, slot_epochs, fenced: vec![shard], migrations: vec![2] };
     run(&mut machine, &MigrationCommand::SetMap(map).into());
     run(&mut machine, &MigrationCommand::Detach { id: 2, kept: vec![(kept, kept)] }.into());
@@ -218,7 +219,7 @@ fn a_snapshot_with_a_damaged_slot_image_is_refused_or_usable() {
     let whole = encoded(&with_slot_image(machine(&[false; 12])));
     assert!(
         restore(&whole)
-            .is_some_and(|machine| machine.detached().is_some() && machine.held_letters().len() == 1)
+            .is_some_and(|machine| machine.detached().is_some() && machine.held_dead_letters().len() == 1)
     );
     for (at, mask) in (0..whole.len()).flat_map(|at| [1, 4, 0x80].map(|mask| (at, mask))) {
         let mut damaged = whole.clone();
@@ -227,7 +228,8 @@ fn a_snapshot_with_a_damaged_slot_image_is_refused_or_usable() {
         let Some(source) = restore(&seal(&damaged)) else { continue };
         assert_eq!(restore(&encoded(&source)).expect("its own snapshot").digest(), source.digest());
         let Some(image) = source.migration.image else { continue };
-        let (id, owned) = (image.head.id, image.head.slots.clone());
+        let id = image.head.id;
+        let owned = image.head.slots.clone();
         let mut target = machine(&[]);
         target.migration.offered = Some(image);
         run(&mut target, &MigrationCommand::Attach { id, source: ShardId::new(1), owned }.into());
@@ -243,7 +245,8 @@ fn restore_and_load_refuse_records_that_refer_to_blobs() {
     let mut machine = with_history(machine(&[false; 6]));
     let stream = machine.keyspace.get(&key(0)).expect("the steps create it").clone();
     let framed = |record: Record<'_>| {
-        let (mut body, mut out) = (Vec::new(), Vec::new());
+        let mut body = Vec::new();
+        let mut out = Vec::new();
         record.encode(&mut body);
         put_varint(&mut out, body.len() as u64);
         [out, body].concat()
@@ -258,7 +261,8 @@ fn restore_and_load_refuse_records_that_refer_to_blobs() {
         );
         assert!(matches!(undump(&payload), Err(RestoreError::Record(_))));
         let restore = Restore { key: key(2), deadline: None, payload, if_exists: IfExists::Keep };
-        let (counters, records) = (crate::backup::counters(&stream), records.into());
+        let counters = crate::backup::counters(&stream);
+        let records = records.into();
         let load = Load {
             key: key(2),
             counters,

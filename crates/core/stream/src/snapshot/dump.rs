@@ -11,15 +11,14 @@ use rivermark_commands::varint::put_varint;
 use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{DatabaseIndex, StreamKey, versions};
 
-use super::error::RestoreError;
-use super::object_restore::ObjectRestore;
-use super::record::{GroupRecord, Record, tag};
-use super::restore::frame;
-use super::stream_records::whole_records;
-use super::value_records::value_records;
 use crate::digest::Digest;
 use crate::keyspace::object::{Object, ObjectRef};
 use crate::sizes;
+use crate::snapshot::error::RestoreError;
+use crate::snapshot::object_restore::ObjectRestore;
+use crate::snapshot::record::{GroupRecord, Record, frame, tag};
+use crate::snapshot::stream_records::whole_records;
+use crate::snapshot::value_records::value_records;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
 
@@ -40,7 +39,8 @@ pub(crate) fn dump(
         return Ok(None);
     }
     let key = StreamKey::new(DatabaseIndex::default(), Bytes::new());
-    let mut bare = object.value().map_or_else(|| object.to_object(), |value| value.without_letters().into());
+    let mut bare =
+        object.value().map_or_else(|| object.to_object(), |value| value.without_dead_letters().into());
     bare.set_version(1);
     bare.set_deadline(None);
     let records: Box<dyn Iterator<Item = _>> = match &bare {

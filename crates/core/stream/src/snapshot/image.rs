@@ -40,6 +40,7 @@ pub struct Snapshot {
     version: Version,
     last_blob: BlobId,
     time_epoch: u32,
+    position: u64,
     removed_keys: Option<RemovedKeys>,
 }
 
@@ -63,6 +64,7 @@ impl Machine {
             version: self.version,
             last_blob: self.last_shared_blob(),
             time_epoch: self.time_epoch,
+            position: self.position,
             removed_keys: self.keyspace.removed_keys.clone(),
         }
     }
@@ -129,6 +131,7 @@ impl Snapshot {
             .chain((self.queues != QueueState::default()).then(|| Record::of(tag::QUEUES, &self.queues)))
             .chain((self.version.0 >= versions::ACCOUNTS).then(|| Record::of(tag::SHARING, &self.sharing)))
             .chain((self.time_epoch > 0).then(|| Record::of(tag::TIME_EPOCH, &self.time_epoch)))
+            .chain((self.position > 0).then(|| Record::of(tag::POSITION, &self.position)))
             .chain(self.removed_keys.iter().map(|removed| Record::of(tag::REMOVED_KEYS, removed)))
             .chain(keys)
             .chain(migration_records(&self.migration, self.bounds.slot_epoch, self.version))

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue, wire_struct};
 use rivermark_commands::command::Settings;
 use rivermark_commands::outcome::Outcome;
+use rivermark_commands::varint::take_varint;
 use rivermark_types::{ConsumerName, EntryId, GroupName, SessionId, StreamKey, UnixMillis};
 
 use crate::session::Session;
@@ -231,12 +232,16 @@ impl Record<'_> {
             Self::Idempotence(idempotence) => put(out, tag::IDEMPOTENCE, &idempotence_head(idempotence)),
             Self::Pair(pair, delayed) => {
                 put(out, if delayed.is_some() { tag::DELAYED_PAIR } else { tag::PAIR }, pair);
-                delayed.inspect(|entry| entry.encode(out));
+                if let Some(entry) = &delayed {
+                    entry.encode(out);
+                }
             }
             Self::Pending(id, consumer, record) => {
                 let tag = if record.connection.is_some() { tag::PENDING_EXTENDED } else { tag::PENDING };
                 put(out, tag, &pending_item(*id, *consumer, record));
-                record.connection.inspect(|connection| connection.get().encode(out));
+                if let Some(connection) = &record.connection {
+                    connection.get().encode(out);
+                }
             }
             Self::Unowned(id, record) => {
                 let item = UnownedItem { id: *id, delivery_count: record.delivery_count };
@@ -360,4 +365,13 @@ impl GroupRecord {
         let former = origins.into_iter().flatten().map(|origin| &mut origin.dead_letter);
         policies.filter_map(|policy| policy.options.dead_letter.as_mut()).chain(former)
     }
+}
+
+/// Where the first record of `bytes` starts and ends, if it is complete.
+pub(crate) fn frame(bytes: &[u8]) -> Option<(usize, usize)> {
+    let mut rest = bytes;
+    let length = usize::try_from(take_varint(&mut rest)?).ok()?;
+    let start = bytes.len() - rest.len();
+    let end = start.checked_add(length)?;
+    (end <= bytes.len()).then_some((start, end))
 }

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use rivermark_commands::NoBlobs;
-use rivermark_rdb::{Element, EntriesRead, Group, Idempotence, Node, Stream, read};
+use rivermark_rdb::{EntriesRead, Group, Idempotence, Node, Stream, read};
 use rivermark_types::limits::{IDEMPOTENT_PAIRS_MAX, IDEMPOTENT_S_MAX, RESTORE_PAYLOAD_BYTES_MAX};
 use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, StreamKey};
 
@@ -53,7 +53,8 @@ fn converted(foreign: &Stream<'_>) -> Result<Bytes, RdbError> {
         deadline: None,
     };
     restore.take_stream(head).map_err(malformed)?;
-    let (mut blocks, mut ceiling) = (Vec::new(), foreign.last_id);
+    let mut blocks = Vec::new();
+    let mut ceiling = foreign.last_id;
     for node in foreign.nodes.iter().rev() {
         blocks.extend(block(node, &mut ceiling)?);
     }
@@ -87,7 +88,9 @@ fn block(node: &Node<'_>, ceiling: &mut EntryId) -> Result<Option<Block>, RdbErr
     for entry in kept.into_iter().rev() {
         let block = block.get_or_insert_with(|| BlockBuilder::new(entry.id));
         block.begin(entry.id, entry.is_deleted, entry.own_fields);
-        entry.strings().for_each(|text: Element<'_>| text.with_bytes(|text| block.text(text)));
+        for text in entry.strings() {
+            text.with_bytes(|text| block.text(text));
+        }
     }
     let Some(block) = block.filter(|block| block.live() > 0) else { return Ok(None) };
     block.finish(node.bytes()).map(Some).ok_or(RdbError::Malformed("entries out of order"))

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::outcome::Outcome;
-use rivermark_commands::varint::take_varint;
 use rivermark_types::{BlobId, SessionId, UnixMillis};
 
 use super::error::RestoreError;
@@ -20,6 +19,7 @@ use crate::outbox::records::CrossShardRestore;
 use crate::outbox::sharing::Sharing;
 use crate::queues::QueueState;
 use crate::session::{Session, Sessions};
+use crate::snapshot::record::frame;
 use crate::stream::blob::BlobContext;
 use crate::version::Version;
 
@@ -39,6 +39,7 @@ pub struct SnapshotRestore {
     version: Version,
     last_blob: BlobId,
     time_epoch: u32,
+    position: u64,
     object: ObjectRestore,
     session: Option<(SessionId, Session)>,
     records: u64,
@@ -103,6 +104,7 @@ impl SnapshotRestore {
                     last_stamp,
                     last_blob,
                     time_epoch: self.time_epoch,
+                    position: self.position,
                     ..Machine::new(settings)
                 })
             }
@@ -130,6 +132,7 @@ impl SnapshotRestore {
             tag::SETTINGS => self.take_settings(&SettingsTail::decode(&mut reader)?)?,
             tag::BOUNDS => self.bounds = Bounds::decode(&mut reader)?,
             tag::TIME_EPOCH => self.time_epoch = u32::decode(&mut reader)?,
+            tag::POSITION => self.position = u64::decode(&mut reader)?,
             tag::REMOVED_KEYS => self.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?),
             tag::QUEUES => self.queues = QueueState::decode(&mut reader)?,
             tag::SHARING => self.sharing = Some(Sharing::decode(&mut reader)?),
@@ -166,12 +169,12 @@ impl SnapshotRestore {
             }
             tag::SEQUENCES..=tag::RECEIPT
             | tag::PENDING_MOVE..=tag::WATERMARKS
-            | tag::HELD_LETTER
+            | tag::HELD_DEAD_LETTER
             | tag::OUTBOX_BARRIER => {
                 self.close_object()?;
                 return self.cross_shard.take(record);
             }
-            tag::MIGRATION..=tag::IMAGE_LETTER | tag::IMAGE_REMOVED_KEYS => {
+            tag::MIGRATION..=tag::IMAGE_DEAD_LETTER | tag::IMAGE_REMOVED_KEYS => {
                 self.close_object()?;
                 return self.migration.take(record);
             }
@@ -281,13 +284,4 @@ impl SnapshotRestore {
         }
         Ok(())
     }
-}
-
-/// Where the first record of `bytes` starts and ends, if it is complete.
-pub(crate) fn frame(bytes: &[u8]) -> Option<(usize, usize)> {
-    let mut rest = bytes;
-    let length = usize::try_from(take_varint(&mut rest)?).ok()?;
-    let start = bytes.len() - rest.len();
-    let end = start.checked_add(length)?;
-    (end <= bytes.len()).then_some((start, end))
 }

@@ -8,20 +8,19 @@ use rivermark_commands::Fields;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_types::{BlobId, EntryId, GroupName, StreamKey, UnixMillis};
 
-use super::error::RestoreError;
-use super::record::{
+use crate::chunk_map::ChunkMap;
+use crate::snapshot::error::RestoreError;
+use crate::snapshot::record::{
     ConsumerHead, GroupHead, GroupRecord, IdempotenceHead, PairItem, PendingItem, StreamHead, UnownedItem,
     tag,
 };
-use crate::chunk_map::ChunkMap;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
 use crate::stream::block::Block;
 use crate::stream::consumer::{Consumer, ConsumerId};
 use crate::stream::group::{Group, Holder};
-
 use crate::stream::jobs::Job;
-use crate::stream::pending::key_queues::OrderKey;
+use crate::stream::pending::OrderKey;
 use crate::stream::policy::PolicyHead;
 use crate::stream::progress::Progress;
 use crate::stream::row::Row;
@@ -111,7 +110,8 @@ impl StreamRestore {
     ) -> Result<(), RestoreError> {
         let blocks = &mut self.stream()?.entries.blocks;
         let is_valid = if kind == tag::SECTION {
-            let (key, summary) = (EntryId::decode(reader)?, Summary::decode(reader)?);
+            let key = EntryId::decode(reader)?;
+            let summary = Summary::decode(reader)?;
             summary.section.id() <= last_blob && blocks.restore_section(key, summary)
         } else {
             let tail = Row::decode(reader)?;
@@ -139,7 +139,9 @@ impl StreamRestore {
     }
 
     fn take_group_record(&mut self, mut record: GroupRecord) -> Result<(), RestoreError> {
-        record.dead_letter_names().for_each(|name| *name = Bytes::copy_from_slice(name));
+        for name in record.dead_letter_names() {
+            *name = Bytes::copy_from_slice(name);
+        }
         let GroupRecord { head, counts, mut policy, mut account } = record;
         self.take_group(head)?;
         let (name, group) = self.group.as_mut().expect("it was just taken");
@@ -152,7 +154,9 @@ impl StreamRestore {
                 return Err(RestoreError::Contradiction("a policy of another group"));
             }
         }
-        (group.counts, group.policy, group.account) = (counts, policy, account);
+        group.counts = counts;
+        group.policy = policy;
+        group.account = account;
         Ok(())
     }
 
@@ -180,15 +184,17 @@ impl StreamRestore {
         let (_, group) =
             self.group.as_mut().filter(|(_, group)| is_valid(group)).ok_or(QUEUE_OUT_OF_PLACE)?;
         group.mark_queued(id);
-        order_key.into_iter().for_each(|order_key| group.pending.join(id, order_key));
+        if let Some(order_key) = order_key {
+            group.pending.join(id, order_key);
+        }
         Ok(())
     }
 
     fn take_job(&mut self, (id, job): (EntryId, Job)) -> Result<(), RestoreError> {
         let group = self.group.as_mut().map(|(_, group)| group).filter(|group| group.account.is_some());
         let group = group.filter(|group| group.pending.get(id).is_some() && group.jobs.get(id).is_none());
-        let (fields, error) =
-            (job.fields.as_ref().map(Fields::detached), job.error.as_deref().map(Bytes::copy_from_slice));
+        let fields = job.fields.as_ref().map(Fields::detached);
+        let error = job.error.as_deref().map(Bytes::copy_from_slice);
         group
             .ok_or(RestoreError::Contradiction("a job without its pending entry"))?
             .change_job(id, |own| *own = Job { fields, error, ..job });
@@ -339,7 +345,7 @@ impl StreamRestore {
 
     fn close_group(&mut self) -> Result<(), RestoreError> {
         let Some((name, mut group)) = self.group.take() else { return Ok(()) };
-        // It is not stored, so that a group also balances between the pieces in which it is loaded.
+        // This count is not stored, so that a group also balances between the pieces in which it is loaded.
         group.passed = group.accounted().unwrap_or(0);
         let (_, stream) =
             self.stream.as_mut().ok_or(RestoreError::Contradiction("a group without a stream"))?;

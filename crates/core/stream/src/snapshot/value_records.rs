@@ -22,12 +22,12 @@ pub(crate) fn value_records<'a>(key: &'a StreamKey, value: &'a Value) -> impl It
 pub(crate) fn contents_from(value: &Value, position: usize) -> impl Iterator<Item = Record<'_>> {
     let letters = value.letters().skip(position.saturating_sub(value.length()));
     let members = value.members_from(position).map(Record::Member);
-    members.chain(letters.map(|letter| Record::of(tag::WAITING_LETTER, letter)))
+    members.chain(letters.map(|letter| Record::of(tag::WAITING_DEAD_LETTER, letter)))
 }
 
 /// How many [`contents_from`] has in all.
 pub(crate) fn record_count_of(value: &Value) -> u64 {
-    (value.length() + value.letter_count()) as u64
+    (value.length() + value.dead_letter_count()) as u64
 }
 
 /// The value whose records are currently being read.
@@ -73,7 +73,7 @@ impl ValueRestore {
     pub fn take(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         match kind {
             tag::MEMBER => self.members.push(Member::decode(reader)?),
-            tag::WAITING_LETTER => self.value.keep_letter(&Fields::decode(reader)?),
+            tag::WAITING_DEAD_LETTER => self.value.keep_dead_letter(&Fields::decode(reader)?),
             tag => return Err(DecodeError::UnknownTag { kind: "Record", tag }.into()),
         }
         if self.members.len() >= MEMBERS_AT_ONCE { self.add_members() } else { Ok(()) }

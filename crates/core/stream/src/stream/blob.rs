@@ -31,8 +31,13 @@ pub(crate) struct Position {
 impl BlobContext<'_> {
     /// For a stream that is built outside a machine, or before its blobs are numbered.
     pub fn detached() -> Self {
-        let (last_id, zeroes_deleted, failed_at) = Default::default();
-        Self { blobs: &NoBlobs, last_id, section_blocks_max: SECTION_BLOCKS_MAX, zeroes_deleted, failed_at }
+        Self {
+            blobs: &NoBlobs,
+            last_id: Default::default(),
+            section_blocks_max: SECTION_BLOCKS_MAX,
+            zeroes_deleted: Default::default(),
+            failed_at: Default::default(),
+        }
     }
 
     #[cold]

@@ -9,23 +9,24 @@
 //! towards the block's size. This is visible to clients, whose test suites check it: `~` trimming removes
 //! whole blocks.
 
-use std::sync::OnceLock;
+mod building;
 
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
 use rivermark_commands::allowance::{ReplySize, entry_reply_bytes};
+use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::command::Settings;
 use rivermark_commands::fields::{EntriesBuilder, Fields, FieldsIter, take_bytes};
 use rivermark_commands::varint::{put_varint, take_varint};
 use rivermark_types::EntryId;
 
+pub(crate) use self::building::BlockBuilder;
+use crate::digest::Digest;
 use crate::sizes;
+use crate::stream::blob::Content;
 use crate::stream::listpack;
-
-mod building;
-mod deleting;
-mod durable;
-
-pub(crate) use building::BlockBuilder;
-pub(crate) use deleting::Action;
 
 const DELETED: u8 = 1;
 const SAME_FIELDS: u8 = 2;
@@ -34,6 +35,8 @@ const LISTPACK_BYTES_MAX: u32 = 1 << 30;
 
 /// The greatest initial capacity of a block. Redis preallocates this much for every node.
 const RESERVED_BYTES_MAX: usize = 4096;
+/// The most bytes that the fields before the packed bytes take.
+const HEADER_BYTES_MAX: usize = 64;
 
 /// A run of entries, at least one of which is live. The first may be deleted.
 #[derive(Clone, Debug)]
@@ -214,7 +217,8 @@ impl Block {
     }
 
     fn push_entry(&mut self, id: EntryId, fields: &Fields, names: FieldNames) {
-        let (first, packed) = (self.first, self.packed_mut());
+        let first = self.first;
+        let packed = self.packed_mut();
         packed.push(match names {
             FieldNames::Shared => SAME_FIELDS,
             FieldNames::Own => 0,
@@ -234,6 +238,153 @@ impl Block {
             }
         }
         self.live += 1;
+    }
+}
+
+/// Marks entries of a block as deleted, overwrites their values, and removes such tombstones from its end.
+impl Block {
+    pub fn choose(&self, mut action: impl FnMut(&BlockEntry<'_>) -> Action) -> Deletion {
+        let mut deletion = Deletion { offsets: Vec::new(), first_kept: None, last_kept: None };
+        for (entry, offset) in self.live_with_offsets() {
+            let action = action(&entry);
+            if action == Action::Delete {
+                deletion.offsets.push(offset);
+                continue;
+            }
+            deletion.first_kept.get_or_insert(entry.id);
+            deletion.last_kept = (action == Action::Keep).then_some(entry.id);
+            if action == Action::Stop {
+                break;
+            }
+        }
+        deletion
+    }
+
+    /// The entries must have been chosen in this version of the block.
+    pub fn delete(&mut self, deletion: &Deletion, zeroes: bool) {
+        let entries = deletion.offsets.iter().filter(|_| zeroes).filter_map(|offset| self.entry_at(*offset));
+        let values = entries.flat_map(|entry| self.values_of(entry)).collect();
+        self.zero(values);
+        let packed = self.packed_mut();
+        for offset in &deletion.offsets {
+            packed[*offset] |= DELETED;
+        }
+        self.live -= deletion.count();
+        self.deleted += deletion.count();
+    }
+
+    /// Whether a deleted entry still has a value, as those from before `versions::ACCOUNTS` or from Redis do.
+    pub fn has_deleted_values(&self) -> bool {
+        self.deleted_values().any(|range| self.packed[range].iter().any(|byte| *byte != 0))
+    }
+
+    pub fn zero_deleted(&mut self) {
+        self.zero(self.deleted_values().collect());
+    }
+
+    /// For a block that leaves the cluster.
+    pub fn without_deleted_values(mut self: Arc<Self>) -> Arc<Self> {
+        if self.has_deleted_values() {
+            Arc::make_mut(&mut self).zero_deleted();
+        }
+        self
+    }
+
+    fn deleted_values(&self) -> impl Iterator<Item = Range<usize>> {
+        let deleted = self.all().filter(|entry| entry.deleted).take(self.deleted as usize);
+        deleted.flat_map(|entry| self.values_of(entry))
+    }
+
+    /// Where the values of an entry lie, and its own field names. The first entry's names stay, because others share them. So do
+    /// all lengths, because they decide where blocks end.
+    fn values_of<'a>(&'a self, entry: BlockEntry<'a>) -> impl Iterator<Item = Range<usize>> {
+        let has_own_names = entry.names.is_none() && entry.id != self.first;
+        let texts = entry
+            .fields()
+            .flat_map(move |(name, value)| has_own_names.then_some(name).into_iter().chain([value]));
+        texts.map(|text| {
+            let start = text.as_ptr().addr() - self.packed.as_ptr().addr();
+            start..start + text.len()
+        })
+    }
+
+    fn zero(&mut self, ranges: Vec<Range<usize>>) {
+        for range in ranges {
+            self.packed_mut()[range].fill(0);
+        }
+    }
+
+    /// Removes the entries after `id`, which must all be deleted, so that ids stay in order when XSETID sets the last id back.
+    /// As in Redis, they still count towards the node's bytes.
+    pub fn truncate_after(&mut self, id: EntryId) {
+        let mut cursor = self.all();
+        let mut kept = 0;
+        let mut end = 0;
+        let mut last = self.first;
+        while let Some(entry) = cursor.next().filter(|entry| entry.id <= id) {
+            kept += 1;
+            end = self.packed.len() - cursor.rest.len();
+            last = entry.id;
+        }
+        self.packed_mut().truncate(end);
+        self.last = last;
+        self.deleted = kept - self.live;
+    }
+}
+
+/// The form in which a block is stored and sent: its fields, then the packed bytes unchanged.
+impl Block {
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        self.first.encode(out);
+        self.last.encode(out);
+        self.live.encode(out);
+        self.deleted.encode(out);
+        self.listpack_bytes.encode(out);
+        rivermark_commands::varint::put_varint(out, self.packed.len() as u64);
+        out.extend_from_slice(&self.packed);
+    }
+
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let block = Self::decode_trusted(reader)?;
+        if block.is_valid() { Ok(block) } else { Err(DecodeError::Invalid("block")) }
+    }
+
+    fn decode_trusted(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            first: EntryId::decode(reader)?,
+            last: EntryId::decode(reader)?,
+            live: u32::decode(reader)?,
+            deleted: u32::decode(reader)?,
+            listpack_bytes: u32::decode(reader)?,
+            packed: Bytes::decode(reader)?.to_vec(),
+            fingerprint: OnceLock::new(),
+        })
+    }
+
+    /// Whether the packed bytes are in order and agree with the counters.
+    pub fn is_valid(&self) -> bool {
+        let mut cursor = self.all();
+        let mut live = 0u32;
+        let mut deleted = 0u32;
+        let mut previous: Option<EntryId> = None;
+        loop {
+            let known = cursor.rest.first().is_none_or(|header| header & !(DELETED | SAME_FIELDS) == 0);
+            let Some(entry) = cursor.next() else { break };
+            let ascends = previous.is_none_or(|previous| previous < entry.id);
+            if !known || !ascends || entry.pairs == 0 {
+                return false;
+            }
+            let count = if entry.deleted { &mut deleted } else { &mut live };
+            *count += 1;
+            if previous.is_none() && entry.id != self.first {
+                return false;
+            }
+            previous = Some(entry.id);
+        }
+        cursor.rest.is_empty()
+            && previous == Some(self.last)
+            && live > 0
+            && (live, deleted) == (self.live, self.deleted)
     }
 }
 
@@ -306,7 +457,8 @@ impl<'a> BlockEntry<'a> {
     }
 
     pub fn fields(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
-        let (names, mut body) = (self.names, self.body);
+        let names = self.names;
+        let mut body = self.body;
         FieldsIter::new(names.unwrap_or(body), self.pairs).map_while(move |(name, own)| {
             Some((name, if names.is_some() { take_bytes(&mut body)? } else { own }))
         })
@@ -363,5 +515,56 @@ impl<'a> Iterator for BlockIter<'a> {
         self.names.get_or_insert((body, pairs));
         self.rest = rest;
         Some(BlockEntry { id, deleted: header & DELETED != 0, pairs, names, body })
+    }
+}
+
+/// What to do with a live entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    Delete,
+    Keep,
+    /// Keep it and all entries after it.
+    Stop,
+}
+
+/// Entries to delete. They are chosen first, because a block that loses none or all of them is not changed.
+pub(crate) struct Deletion {
+    offsets: Vec<usize>,
+    /// `None` if no entry stays.
+    pub first_kept: Option<EntryId>,
+    /// `None` if the last live entry stays and was not looked at.
+    pub last_kept: Option<EntryId>,
+}
+
+impl Deletion {
+    pub fn count(&self) -> u32 {
+        self.offsets.len() as u32
+    }
+}
+
+impl Content for Block {
+    /// A hash of everything that [`Block::encode`] writes.
+    fn fingerprint(&self) -> u64 {
+        *self.fingerprint.get_or_init(|| {
+            let mut digest = Digest::default();
+            // The other fields follow from the packed bytes.
+            digest.update(
+                [self.first.ms, self.first.seq, self.listpack_bytes.into()]
+                    .map(u64::to_le_bytes)
+                    .as_flattened(),
+            );
+            digest.update(&self.packed);
+            digest.value()
+        })
+    }
+
+    fn to_blob(&self) -> Bytes {
+        let mut out = Vec::with_capacity(HEADER_BYTES_MAX + self.packed.len());
+        self.encode(&mut out);
+        out.into()
+    }
+
+    fn from_blob(bytes: &Bytes) -> Option<Self> {
+        Self::decode_trusted(&mut Reader::new(bytes)).ok()
     }
 }

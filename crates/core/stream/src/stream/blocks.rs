@@ -3,8 +3,6 @@
 //! Invariants: there are sections only if there is a tail; a section's key is above every id of the previous section, and
 //! not above any of its own. After a [`MissingBlob`](rivermark_commands::MissingBlob), they may not hold.
 
-mod cursor;
-
 use std::io;
 use std::sync::Arc;
 
@@ -12,11 +10,10 @@ use rivermark_commands::query::Direction;
 use rivermark_commands::{BlobResult, Blobs, FreshBlob};
 use rivermark_types::{BlobId, EntryId};
 
-pub(crate) use self::cursor::Cursor;
 use crate::chunk_map::ChunkMap;
 use crate::stream::blob::BlobContext;
 use crate::stream::row::{Row, Totals};
-use crate::stream::section::{RowChange, Summary};
+use crate::stream::section::{RowChange, Section, Summary};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Blocks {
@@ -79,6 +76,7 @@ impl Blocks {
 
     /// Appends a block, whose ids must be above all others.
     pub fn push(&mut self, row: Row, context: &BlobContext<'_>) -> BlobResult<()> {
+        debug_assert!(self.tail.as_ref().is_none_or(|tail| tail.last < row.last));
         let Some(full) = self.tail.replace(row) else { return Ok(()) };
         match self.last_summary().filter(|(_, last)| last.totals().blocks < context.section_blocks_max as u64)
         {
@@ -104,7 +102,9 @@ impl Blocks {
             front.add_section(row.first, Summary::new(row, context));
         }
         // The key of the first section may be that of a block that was trimmed.
-        self.summaries().for_each(|(key, summary)| front.add_section(first.first.max(*key), summary.clone()));
+        for (key, summary) in self.summaries() {
+            front.add_section(first.first.max(*key), summary.clone());
+        }
         self.sections = front.sections;
         Ok(())
     }
@@ -153,10 +153,13 @@ impl Blocks {
         last: EntryId,
         context: &BlobContext<'_>,
     ) -> BlobResult<u64> {
-        let (before, is_within) = (self.totals().live, |from, to| first <= from && to <= last);
+        let before = self.totals().live;
+        let is_within = |from, to| first <= from && to <= last;
         let within = self.summaries().filter(|(_, summary)| is_within(summary.first_live, summary.last_live));
         // The sections go first, so that a tail is replaced from one that can be read.
-        within.map(|(key, _)| *key).collect::<Vec<_>>().into_iter().for_each(|key| self.remove_section(key));
+        for key in within.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.remove_section(key);
+        }
         let rows =
             self.rows(first, last, Direction::Forward, context.blobs).collect::<BlobResult<Vec<_>>>()?;
         for row in rows.iter().filter(|row| is_within(row.first_live, row.last_live)) {
@@ -202,7 +205,9 @@ impl Blocks {
 
     /// Makes the blobs up to an id cold.
     pub fn release(&mut self, upto: BlobId) {
-        self.tail.iter_mut().for_each(|tail| tail.block.release(upto));
+        if let Some(tail) = &mut self.tail {
+            tail.block.release(upto);
+        }
         let Some(sections) = self.sections.as_mut().filter(|sections| sections.totals.fresh_bytes > 0) else {
             return;
         };
@@ -215,7 +220,7 @@ impl Blocks {
         });
     }
 
-    /// See [`rivermark_commands::StateMachine::fresh_blobs`].
+    /// See [`rivermark_commands::Tiered::fresh_blobs`].
     pub fn fresh_blobs(&self, take: &mut dyn FnMut(FreshBlob) -> io::Result<()>) -> io::Result<()> {
         for (_, summary) in self.summaries() {
             let Some(section) = summary.section.fresh() else { continue };
@@ -232,9 +237,11 @@ impl Blocks {
 
     /// Whether the invariants hold, and all rows and summaries are true.
     pub fn is_valid(&self, blobs: &dyn Blobs) -> BlobResult<bool> {
-        let (mut is_valid, mut previous) = (self.sections.is_none() || self.tail.is_some(), None);
+        let mut is_valid = self.sections.is_none() || self.tail.is_some();
+        let mut previous = None;
         let mut check_row = |row: &Row, key: Option<EntryId>| {
-            let (block, start) = (row.block.get(blobs)?, key.unwrap_or(row.first));
+            let block = row.block.get(blobs)?;
+            let start = key.unwrap_or(row.first);
             let follows = previous.replace(row.last) < Some(start) && start <= row.first;
             BlobResult::Ok(follows && block.is_valid() && row.matches(&block))
         };
@@ -294,5 +301,112 @@ impl Blocks {
             self.remove_section(key);
         }
         Ok(())
+    }
+}
+
+/// Finds the rows of blocks by the ids of their entries.
+impl Blocks {
+    /// The rows of the blocks that may hold ids from `from` to `to`. A section is fetched only when its first row is taken.
+    pub fn rows<'a>(
+        &'a self,
+        from: EntryId,
+        to: EntryId,
+        direction: Direction,
+        blobs: &'a dyn Blobs,
+    ) -> Rows<'a> {
+        Rows { cursor: self.cursor(blobs), range: Some((from, to)), direction }
+    }
+
+    pub fn cursor<'a>(&'a self, blobs: &'a dyn Blobs) -> Cursor<'a> {
+        Cursor { blocks: self, blobs, section: None }
+    }
+}
+
+/// Finds rows. It keeps the section that it has used last, because the next row is usually there too.
+pub(crate) struct Cursor<'a> {
+    blocks: &'a Blocks,
+    blobs: &'a dyn Blobs,
+    /// With its first live id.
+    section: Option<(EntryId, Arc<Section>)>,
+}
+
+impl Cursor<'_> {
+    /// The first block that has an entry, live or deleted, at or after `from`, unless its live entries begin after `to`.
+    pub fn first_in(&mut self, from: EntryId, to: EntryId) -> BlobResult<Option<Row>> {
+        let Some(tail) = self.blocks.tail().filter(|tail| from <= tail.last) else { return Ok(None) };
+        let summaries = self.blocks.sections.as_ref().filter(|_| from < tail.first).map(|all| &all.summaries);
+        let found = summaries.and_then(|summaries| {
+            summaries
+                .floor(&from)
+                .filter(|(_, summary)| from <= summary.last)
+                .or_else(|| summaries.above(&from))
+        });
+        let row = match found {
+            Some((_, summary)) if summary.first_live > to => return Ok(None),
+            Some((_, summary)) => {
+                let rows = &self.section(summary)?.rows;
+                &rows[rows.partition_point(|row| row.last < from)]
+            }
+            None => tail,
+        };
+        Ok((row.first_live <= to).then(|| row.clone()))
+    }
+
+    /// The last block that has a live entry at or before `to`, unless its live entries end before `from`.
+    fn last_in(&mut self, from: EntryId, to: EntryId) -> BlobResult<Option<Row>> {
+        let row = match (self.blocks.tail(), &self.blocks.sections) {
+            (Some(tail), _) if tail.first_live <= to => tail,
+            (_, Some(sections)) => {
+                let mut earlier = sections.summaries.range(&EntryId::MIN, &to).rev();
+                let found = earlier.find(|(_, summary)| summary.first_live <= to);
+                let Some((_, summary)) = found.filter(|(_, summary)| from <= summary.last_live) else {
+                    return Ok(None);
+                };
+                let rows = &self.section(summary)?.rows;
+                &rows[rows.partition_point(|row| row.first_live <= to) - 1]
+            }
+            _ => return Ok(None),
+        };
+        Ok((from <= row.last_live).then(|| row.clone()))
+    }
+
+    /// The block that may have a live entry with this id.
+    pub fn find(&mut self, id: EntryId) -> BlobResult<Option<Row>> {
+        Ok(self.first_in(id, id)?.filter(|row| id <= row.last_live))
+    }
+
+    fn section(&mut self, summary: &Summary) -> BlobResult<&Section> {
+        let id = summary.first_live;
+        let kept = match self.section.take() {
+            Some(kept) if kept.0 == id => kept,
+            _ => (id, summary.section.get(self.blobs)?),
+        };
+        Ok(&self.section.insert(kept).1)
+    }
+}
+
+/// Ends after an error.
+pub(crate) struct Rows<'a> {
+    cursor: Cursor<'a>,
+    range: Option<(EntryId, EntryId)>,
+    direction: Direction,
+}
+
+impl Iterator for Rows<'_> {
+    type Item = BlobResult<Row>;
+
+    fn next(&mut self) -> Option<BlobResult<Row>> {
+        let (from, to) = self.range.take().filter(|(from, to)| from <= to)?;
+        let found = match self.direction {
+            Direction::Forward => self.cursor.first_in(from, to),
+            Direction::Backward => self.cursor.last_in(from, to),
+        };
+        if let Ok(Some(row)) = &found {
+            self.range = match self.direction {
+                Direction::Forward => row.last.successor().map(|from| (from, to)),
+                Direction::Backward => row.first.predecessor().map(|to| (from, to)),
+            };
+        }
+        found.transpose()
     }
 }

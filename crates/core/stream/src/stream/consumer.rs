@@ -85,10 +85,10 @@ impl Consumers {
 
     /// Removes a consumer. The caller must remove its pending records.
     pub fn remove(&mut self, name: &ConsumerName) -> Option<Consumer> {
-        self.by_name
-            .remove(name)
-            .and_then(|id| self.by_id.remove(&id))
-            .inspect(|_| self.bytes -= bytes_of(name))
+        let id = self.by_name.remove(name)?;
+        let consumer = self.by_id.remove(&id)?;
+        self.bytes -= bytes_of(name);
+        Some(consumer)
     }
 
     /// The number for the next consumer.

@@ -66,7 +66,9 @@ impl FieldIndex {
     pub fn of(mut places: Vec<(Option<Score>, EntryId)>) -> Self {
         let mut index = Self::default();
         places.sort_unstable();
-        places.into_iter().for_each(|(score, id)| index.insert(score, id));
+        for (score, id) in places {
+            index.insert(score, id);
+        }
         index
     }
 
@@ -74,7 +76,7 @@ impl FieldIndex {
     pub fn range(&self, scores: RangeInclusive<Score>) -> impl Iterator<Item = (Score, EntryId)> {
         let (start, end) = scores.into_inner();
         self.places
-            .iter_from((start, EntryId::MIN))
+            .range_from(&(start, EntryId::MIN))
             .map(|(place, ())| *place)
             .take_while(move |(score, _)| *score <= end)
     }
@@ -185,7 +187,9 @@ impl FieldIndexes {
 
     /// See [`FieldIndex::sweep`].
     pub fn sweep(&mut self, first: Option<EntryId>, length: u64) {
-        self.cached().iter_mut().for_each(|one| Arc::make_mut(&mut one.index).sweep(first, length));
+        for one in self.cached().iter_mut() {
+            Arc::make_mut(&mut one.index).sweep(first, length);
+        }
     }
 
     /// Whether there are no indexes, so that changes need not be reported.
@@ -257,7 +261,8 @@ mod tests {
 
     /// Entry `n` of `count` has the score `count - n`.
     fn log_of(count: u64) -> EntryLog {
-        let (mut log, context) = (EntryLog::default(), BlobContext::detached());
+        let mut log = EntryLog::default();
+        let context = BlobContext::detached();
         for n in 1..=count {
             log.append(
                 EntryId::new(n, 0),
@@ -270,7 +275,7 @@ mod tests {
         log
     }
 
-    /// Its ids are above those of [`log_of`].
+    /// This context's ids are above those of [`log_of`].
     fn later_context() -> BlobContext<'static> {
         BlobContext { last_id: rivermark_types::BlobId::new(1 << 32).into(), ..BlobContext::detached() }
     }
@@ -304,7 +309,8 @@ mod tests {
             let mut log = log_of(count);
             let first = unpacked(|| assert_eq!(ids(&log, "at", score(0), score(0), 1), [count]));
             assert!(first >= count, "the first read scans the stream");
-            let (newest, context) = (EntryId::new(count + 1, 0), later_context());
+            let newest = EntryId::new(count + 1, 0);
+            let context = later_context();
             let changes = unpacked(|| {
                 log.append(newest, &fields("at", "5"), &Settings::default(), &context).expect("fresh");
                 assert_eq!(log.delete(newest, &context), Ok(true));
@@ -347,7 +353,8 @@ mod tests {
 
     #[test]
     fn the_first_occurrence_counts_and_ties_go_by_id() {
-        let (mut log, context) = (EntryLog::default(), BlobContext::detached());
+        let mut log = EntryLog::default();
+        let context = BlobContext::detached();
         let pairs: [&[(&str, &str)]; 5] = [
             &[("at", "2"), ("at", "1")],
             &[("x", "0"), ("at", "1")],
@@ -382,7 +389,8 @@ mod tests {
     fn an_unread_index_is_dropped() {
         let mut log = log_of(10);
         let scans = |log: &EntryLog| unpacked(|| drop(ids(log, "at", Score::MAX, Score::MAX, 1))) > 0;
-        let (settings, context) = (Settings::default(), later_context());
+        let settings = Settings::default();
+        let context = later_context();
         let mut next = 11;
         let mut change = |log: &mut EntryLog, times: u64| {
             for _ in 0..times {

@@ -1,23 +1,20 @@
 //! A group's policy, with its pause and its totals.
 
-mod order;
-mod ownership;
-mod rules;
 pub(crate) mod selection;
 
 use rivermark_commands::codec::wire_struct;
 use rivermark_commands::policy::{FieldCounts, GroupPolicy};
 use rivermark_types::{GroupName, UnixMillis};
 
-use super::pending::DELIVERY_COUNT_MAX;
 use crate::sizes;
+use crate::stream::pending::DELIVERY_COUNT_MAX;
 
 /// Idle consumers are looked for at multiples of this, so that all groups share a few batches.
 const CONSUMER_SWEEP_MS: u64 = 60 * 60 * 1000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupPolicyState {
-    /// The group's own, under which its alarms are indexed.
+    /// The group's own, under which its timers are indexed.
     pub name: GroupName,
     pub options: GroupPolicy,
     pub paused_until: Option<UnixMillis>,
@@ -56,7 +53,7 @@ impl GroupPolicyState {
             + self.options.selection.text_bytes()
     }
 
-    fn next_sweep(&self) -> UnixMillis {
+    pub(crate) fn next_sweep(&self) -> UnixMillis {
         UnixMillis::new(self.swept_at.get() / CONSUMER_SWEEP_MS * CONSUMER_SWEEP_MS)
             .plus_ms(CONSUMER_SWEEP_MS)
     }

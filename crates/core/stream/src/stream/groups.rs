@@ -1,4 +1,4 @@
-//! The groups of a stream. Every change goes through here, so their size and alarms are known without visiting them.
+//! The groups of a stream. Every change goes through here, so their size and timers are known without visiting them.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use rivermark_types::{GroupName, UnixMillis};
 
-use crate::alarms::{Alarm, AlarmIndex, Alarms};
 use crate::stream::group::Group;
+use crate::timers::{Timer, TimerIndex, Timers};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
@@ -27,31 +27,32 @@ struct Totals {
 struct Extras {
     /// How many groups have one.
     policies: usize,
-    alarms: AlarmIndex<GroupName>,
+    timers: TimerIndex<GroupName>,
     /// Set if a cursor may be ahead of the stream. It only saves looking, so replicas need not agree on it.
     may_be_ahead: bool,
-    /// The same if a group may have its own copy of a job, which outlives its policy.
+    /// Set if a group may have its own copy of a job, which outlives its policy.
     may_have_copies: bool,
 }
 
-/// The name and the alarms of a group with a policy.
-type Indexed = Option<Box<(GroupName, Alarms)>>;
+/// The name and the timers of a group with a policy.
+type Indexed = Option<Box<(GroupName, Timers)>>;
 
 #[inline]
 fn indexed(group: &Group) -> Indexed {
-    group.policy.as_ref().map(|policy| Box::new((policy.name.clone(), group.alarms())))
+    group.policy.as_ref().map(|policy| Box::new((policy.name.clone(), group.timers())))
 }
 
 impl Totals {
     fn add(&mut self, group: &Group) {
         self.bytes += group.memory_bytes();
         self.note_hints(group);
-        self.update_alarms(&None, &indexed(group));
+        self.update_timers(&None, &indexed(group));
     }
 
     #[inline]
     fn note_hints(&mut self, group: &Group) {
-        let (is_ahead, has_copies) = (group.lacks_position(), group.jobs.memory_bytes() > 0);
+        let is_ahead = group.lacks_position();
+        let has_copies = group.jobs.memory_bytes() > 0;
         if is_ahead || has_copies {
             let extras = Arc::make_mut(self.extras.get_or_insert_default());
             extras.may_be_ahead |= is_ahead;
@@ -61,17 +62,17 @@ impl Totals {
 
     fn remove(&mut self, group: &Group) {
         self.bytes -= group.memory_bytes();
-        self.update_alarms(&indexed(group), &None);
+        self.update_timers(&indexed(group), &None);
     }
 
     #[cold]
-    fn update_alarms(&mut self, before: &Indexed, after: &Indexed) {
+    fn update_timers(&mut self, before: &Indexed, after: &Indexed) {
         let Some((name, _)) = before.as_deref().or(after.as_deref()).filter(|_| before != after) else {
             return;
         };
-        let alarms = |indexed: &Indexed| indexed.as_ref().map_or(Alarms::NONE, |indexed| indexed.1);
+        let timers = |indexed: &Indexed| indexed.as_ref().map_or(Timers::NONE, |indexed| indexed.1);
         let extras = Arc::make_mut(self.extras.get_or_insert_default());
-        extras.alarms.update(name, &alarms(before), &alarms(after));
+        extras.timers.update(name, &timers(before), &timers(after));
         extras.policies = extras.policies + usize::from(after.is_some()) - usize::from(before.is_some());
         self.extras.take_if(|extras| extras.policies == 0 && !extras.may_be_ahead && !extras.may_have_copies);
     }
@@ -111,20 +112,20 @@ impl Groups {
         }
     }
 
-    pub fn earliest_alarms(&self) -> Alarms {
-        self.totals.extras.as_ref().map_or(Alarms::NONE, |extras| extras.alarms.earliest())
+    pub fn earliest_timers(&self) -> Timers {
+        self.totals.extras.as_ref().map_or(Timers::NONE, |extras| extras.timers.earliest())
     }
 
-    pub fn due(&self, kind: Alarm, now: UnixMillis) -> impl Iterator<Item = &GroupName> {
-        self.totals.extras.iter().flat_map(move |extras| extras.alarms.due(kind, now))
+    pub fn due(&self, kind: Timer, now: UnixMillis) -> impl Iterator<Item = &GroupName> {
+        self.totals.extras.iter().flat_map(move |extras| extras.timers.due(kind, now))
     }
 
     /// Whether the totals agree with the groups.
     pub fn are_valid(&self) -> bool {
-        let Extras { policies, alarms, .. } = self.totals.extras.as_deref().cloned().unwrap_or_default();
+        let Extras { policies, timers, .. } = self.totals.extras.as_deref().cloned().unwrap_or_default();
         self.values().map(|group| group.memory_bytes()).sum::<usize>() == self.totals.bytes
             && self.values().filter(|group| group.policy.is_some()).count() == policies
-            && alarms.matches(self.iter().map(|(name, group)| (name, group.alarms())))
+            && timers.matches(self.iter().map(|(name, group)| (name, group.timers())))
     }
 
     /// False if the name is taken.
@@ -135,11 +136,15 @@ impl Groups {
     }
 
     pub fn remove(&mut self, name: &GroupName) -> Option<Arc<Group>> {
-        self.by_name.remove(name).inspect(|group| self.totals.remove(group))
+        let group = self.by_name.remove(name)?;
+        self.totals.remove(&group);
+        Some(group)
     }
 
     pub fn pop_last(&mut self) -> Option<(GroupName, Arc<Group>)> {
-        self.by_name.pop_last().inspect(|(_, group)| self.totals.remove(group))
+        let (name, group) = self.by_name.pop_last()?;
+        self.totals.remove(&group);
+        Some((name, group))
     }
 
     pub fn get_mut(&mut self, name: &GroupName) -> Option<GroupMut<'_>> {
@@ -154,7 +159,7 @@ impl Groups {
     }
 }
 
-/// Mutable access to a group. Its size is recounted, and its alarms are indexed again, when this is dropped.
+/// Mutable access to a group. Its size is recounted, and its timers are indexed again, when this is dropped.
 pub(crate) struct GroupMut<'a> {
     group: &'a mut Group,
     totals: &'a mut Totals,
@@ -174,7 +179,7 @@ impl Drop for GroupMut<'_> {
         self.totals.bytes += self.group.memory_bytes();
         self.totals.note_hints(self.group);
         if self.before.is_some() || self.group.policy.is_some() {
-            self.totals.update_alarms(&self.before, &indexed(self.group));
+            self.totals.update_timers(&self.before, &indexed(self.group));
         }
     }
 }

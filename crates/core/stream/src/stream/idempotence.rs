@@ -32,7 +32,7 @@ pub(crate) struct Idempotence {
     pub duplicates: u64,
     producers: BTreeMap<Bytes, Arc<Producer>>,
     oldest: BTreeSet<(EntryId, Bytes)>,
-    /// Of all producers and their pairs.
+    /// The size of all producers and their pairs.
     bytes: usize,
 }
 

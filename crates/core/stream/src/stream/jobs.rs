@@ -33,7 +33,7 @@ pub(crate) enum Presence {
     InStream,
     /// The group has its own copy, which trimming does not concern.
     Redriven,
-    /// It is not delivered again. If the group has a copy, it becomes a dead letter.
+    /// The entry is not delivered again. If the group has a copy, it becomes a dead letter.
     Trimmed,
     Deleted,
 }
@@ -146,7 +146,9 @@ impl Jobs {
     #[inline]
     pub fn take(&mut self, id: EntryId, holder: Option<ConsumerId>) -> Option<Job> {
         self.get(id)?;
-        self.by_id.remove(&id).inspect(|job| self.totals.count(job, holder, |total, own| *total -= own))
+        let job = self.by_id.remove(&id)?;
+        self.totals.count(&job, holder, |total, own| *total -= own);
+        Some(job)
     }
 
     pub fn put(&mut self, id: EntryId, holder: Option<ConsumerId>, job: Job) {
@@ -179,7 +181,9 @@ impl Jobs {
 
     pub fn is_valid(&self, holder: impl Fn(EntryId) -> Option<ConsumerId>) -> bool {
         let mut expected = Self::default();
-        self.by_id.iter().for_each(|(id, job)| expected.put(*id, holder(*id), job.clone()));
+        for (id, job) in self.by_id.iter() {
+            expected.put(*id, holder(*id), job.clone());
+        }
         expected.totals == self.totals
     }
 }

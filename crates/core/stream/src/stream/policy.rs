@@ -1,8 +1,6 @@
 //! A stream's policy, and the delayed entries that are not in the stream yet.
 
-mod limits;
-mod rules;
-mod tables;
+pub(crate) mod tables;
 
 use rivermark_commands::Fields;
 use rivermark_commands::codec::wire_struct;
@@ -15,14 +13,14 @@ use crate::sizes;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StreamPolicyState {
     pub head: PolicyHead,
-    /// While it is set, no alarm of the stream or its groups is handled: it is being restored, or has damaged entries.
+    /// While it is set, no timer of the stream or its groups is handled: it is being restored, or has damaged entries.
     pub suspended_since: Option<UnixMillis>,
     /// The ranges of entries that no replica can read, while the stream is suspended for them.
     pub damaged: Vec<(EntryId, EntryId)>,
     /// The entries that a client has added with the fields of a dead letter. They are none.
     pub forged: ChunkMap<EntryId, ()>,
-    delayed: ChunkMap<EntryId, Fields>,
-    delayed_bytes: usize,
+    pub(crate) delayed: ChunkMap<EntryId, Fields>,
+    pub(crate) delayed_bytes: usize,
 }
 
 /// What one record of a snapshot holds.
@@ -100,8 +98,10 @@ impl StreamPolicyState {
             && self.delayed.iter().map(|(_, fields)| bytes_of(fields)).sum::<usize>() == self.delayed_bytes
     }
 
-    fn take(&mut self, id: EntryId) -> Option<Fields> {
-        self.delayed.remove(&id).inspect(|fields| self.delayed_bytes -= bytes_of(fields))
+    pub(crate) fn take(&mut self, id: EntryId) -> Option<Fields> {
+        let fields = self.delayed.remove(&id)?;
+        self.delayed_bytes -= bytes_of(&fields);
+        Some(fields)
     }
 }
 

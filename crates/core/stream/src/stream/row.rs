@@ -38,8 +38,10 @@ pub(crate) struct Totals {
 impl Row {
     pub fn new(block: Arc<Block>, context: &BlobContext<'_>) -> Self {
         let (first_live, last_live) = block.live_range();
-        let (first, last, live, bytes) =
-            (block.first(), block.last(), block.live(), block.memory_bytes() as u32);
+        let first = block.first();
+        let last = block.last();
+        let live = block.live();
+        let bytes = block.memory_bytes() as u32;
         Self { first, last, first_live, last_live, live, bytes, block: Blob::new(block, context) }
     }
 

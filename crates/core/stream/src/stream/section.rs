@@ -35,7 +35,7 @@ pub(crate) struct Summary {
     pub last_live: EntryId,
     /// The id of the last entry, deleted or not.
     pub last: EntryId,
-    /// Of the blocks alone.
+    /// The totals of the blocks alone.
     blocks: Totals,
     /// Bounds of the ids of the blocks. They never narrow.
     lowest: BlobId,
@@ -54,7 +54,8 @@ pub(crate) struct RowChange {
 impl Summary {
     pub fn new(row: Row, context: &BlobContext<'_>) -> Self {
         let Row { first_live, last_live, last, .. } = row;
-        let (blocks, id) = (row.totals(), row.block.id());
+        let blocks = row.totals();
+        let id = row.block.id();
         let section = Section { rows: VecDeque::from([row]), fingerprint: OnceLock::new() };
         let section = Blob::new(Arc::new(section), context);
         Self { first_live, last_live, last, blocks, lowest: id, highest: id, section }
@@ -62,7 +63,8 @@ impl Summary {
 
     /// Includes the section itself among the fresh or the cold bytes.
     pub fn totals(&self) -> Totals {
-        let (mut totals, own) = (self.blocks, self.blocks.blocks * ROW_BYTES as u64);
+        let mut totals = self.blocks;
+        let own = self.blocks.blocks * ROW_BYTES as u64;
         *(if self.section.fresh().is_some() { &mut totals.fresh_bytes } else { &mut totals.cold_bytes }) +=
             own;
         totals
@@ -95,12 +97,15 @@ impl Summary {
         self.blocks -= removed;
         if let Some((totals, id)) = added {
             self.blocks += totals;
-            (self.lowest, self.highest) = (self.lowest.min(id), self.highest.max(id));
+            self.lowest = self.lowest.min(id);
+            self.highest = self.highest.max(id);
         }
         if let Some((first, last)) =
             self.section.fresh().and_then(|Section { rows, .. }| rows.front().zip(rows.back()))
         {
-            (self.first_live, self.last_live, self.last) = (first.first_live, last.last_live, last.last);
+            self.first_live = first.first_live;
+            self.last_live = last.last_live;
+            self.last = last.last;
         }
         Ok(())
     }
@@ -112,7 +117,9 @@ impl Summary {
             self.blocks = Totals { fresh_bytes: 0, cold_bytes: self.blocks.bytes, ..self.blocks };
         } else if let Some(section) = self.section.fresh_mut() {
             let rows = &mut Arc::make_mut(section).rows;
-            rows.iter_mut().for_each(|row| row.block.release(upto));
+            for row in rows.iter_mut() {
+                row.block.release(upto);
+            }
             self.blocks = rows.iter().map(Row::totals).sum();
         }
     }
@@ -146,7 +153,8 @@ impl WireValue for Summary {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let ((first_live, last_live), last) = WireValue::decode(reader)?;
         let ((live, count), bytes): ((u64, u64), u64) = WireValue::decode(reader)?;
-        let (lowest, highest) = (BlobId::new(u64::decode(reader)?), BlobId::new(u64::decode(reader)?));
+        let lowest = BlobId::new(u64::decode(reader)?);
+        let highest = BlobId::new(u64::decode(reader)?);
         let section = Blob::cold(BlobRef::decode(reader)?);
         let is_valid = [first_live, last_live, last].is_sorted()
             && (1..=SECTION_BLOCKS_MAX as u64).contains(&count)

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use rivermark_commands::BlobResult;
 use rivermark_commands::command::{References, Settings, Trim, TrimKeep, TrimPrecision};
 use rivermark_commands::query::Direction;
-use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{EntryId, GroupName, versions};
 
 use super::jobs::{CopyLimits, Presence};
@@ -56,9 +56,11 @@ impl Trimmer<'_> {
         let mut steps = 0;
         let (removed, next) = match self.trim.references {
             References::Keep => self.trim_blocks(stream, &mut steps, steps_max)?,
-            References::Drop | References::Acknowledged => self
-                .trim_entries(stream, from, steps_max.unwrap_or(u64::MAX))
-                .inspect(|(removed, _)| steps = *removed)?,
+            References::Drop | References::Acknowledged => {
+                let (removed, next) = self.trim_entries(stream, from, steps_max.unwrap_or(u64::MAX))?;
+                steps = removed;
+                (removed, next)
+            }
         };
         let rest = next.and_then(|next| Some((self.after(removed)?, next)));
         Ok(Trimmed { removed, steps, rest })
@@ -76,9 +78,11 @@ impl Trimmer<'_> {
 
     /// Whether it would remove an entry from an id on, if another were added first. It reads no more than the trim.
     pub fn would_reach(&self, stream: &Stream, id: EntryId, added: Option<EntryId>) -> BlobResult<bool> {
-        let (blocks, full_length) = (&stream.entries.blocks, stream.length() + u64::from(added.is_some()));
+        let blocks = &stream.entries.blocks;
+        let full_length = stream.length() + u64::from(added.is_some());
         let least = full_length.saturating_sub(removed_max(self.trim, self.settings));
-        let (mut length, mut summaries) = (full_length, blocks.summaries().map(|(_, it)| it).peekable());
+        let mut length = full_length;
+        let mut summaries = blocks.summaries().map(|(_, it)| it).peekable();
         while let Some(summary) = summaries.next_if(|it| {
             length - it.totals().live >= least && self.removes_all(length, it.totals().live, it.last)
         }) {
@@ -147,8 +151,11 @@ impl Trimmer<'_> {
         steps: &mut u64,
         steps_max: Option<u64>,
     ) -> BlobResult<(u64, Option<EntryId>)> {
-        let (budget, mut removed) = (removed_max(self.trim, self.settings), 0u64);
-        let (mut limits, mut next, has_policies) = (self.copy_limits, None, stream.groups.have_policies());
+        let budget = removed_max(self.trim, self.settings);
+        let mut removed = 0u64;
+        let mut limits = self.copy_limits;
+        let mut next = None;
+        let has_policies = stream.groups.have_policies();
         let steps_max = steps_max.filter(|_| has_policies);
         let mut keep_jobs = |stream: &mut Stream, last| {
             if has_policies { stream.keep_jobs(last, &mut limits, self.context.blobs) } else { Ok(0) }
@@ -192,7 +199,8 @@ impl Trimmer<'_> {
                 {
                     *steps += keep_jobs(stream, last)?;
                 }
-                let (mut lengths, mut last) = ((0..=stream.length()).rev(), EntryId::MIN);
+                let mut lengths = (0..=stream.length()).rev();
+                let mut last = EntryId::MIN;
                 removed += u64::from(stream.entries.delete_from_block(row, self.context, |entry| {
                     if self.removes(entry.id, lengths.next().unwrap_or(0)) {
                         last = entry.id;
@@ -225,13 +233,18 @@ impl Trimmer<'_> {
         let Self { trim, context, .. } = *self;
         let within_blocks =
             trim.precision == TrimPrecision::Exact || self.version >= versions::TRIM_WITHIN_BLOCKS;
-        let (budget, mut removed, mut seen) = (removed_max(trim, self.settings), 0u64, 0);
-        let (mut from, mut referrers) = (Some(from).filter(|_| !self.is_satisfied(stream)), None);
+        let budget = removed_max(trim, self.settings);
+        let mut removed = 0u64;
+        let mut seen = 0;
+        let mut from = Some(from).filter(|_| !self.is_satisfied(stream));
+        let mut referrers = None;
         while let Some(start) = from
             && !matches!(trim.keep, TrimKeep::MaxLength(max) if stream.length() <= max)
             && let Some(row) = stream.entries.blocks.cursor(context.blobs).first_in(start, EntryId::MAX)?
         {
-            let (first, last, live) = (row.first, row.last, u64::from(row.live));
+            let first = row.first;
+            let last = row.last;
+            let live = u64::from(row.live);
             let removes_block = self.removes_all(stream.length(), live, last);
             if removed + live > budget || !(removes_block || within_blocks) {
                 break;
@@ -245,8 +258,9 @@ impl Trimmer<'_> {
             if trim.references == References::Acknowledged && first > referrers.lowest_cursor {
                 break;
             }
-            let (pending, length, mut gone) =
-                (referrers.pending_up_to(stream, last, usize::MAX), stream.length(), Vec::new());
+            let pending = referrers.pending_up_to(stream, last, usize::MAX);
+            let length = stream.length();
+            let mut gone = Vec::new();
             stream.entries.delete_from_block(row, context, |entry| {
                 let id = entry.id;
                 let is_referenced = || {
@@ -276,20 +290,6 @@ impl Trimmer<'_> {
         }
         Ok((removed, None))
     }
-}
-
-/// Whether a trim would leave the stream as it is. False for DELREF and ACKED, whose result depends on the groups.
-pub(crate) fn removes_nothing(
-    stream: &Stream,
-    trim: &Trim,
-    settings: &Settings,
-    blobs: &dyn Blobs,
-) -> BlobResult<bool> {
-    let context = &BlobContext { blobs, ..BlobContext::detached() };
-    let copy_limits = CopyLimits { group_bytes: 0, spare_bytes: 0 };
-    let trimmer = Trimmer { trim, settings, version: versions::PROTOCOL_VERSION, copy_limits, context };
-    Ok(trim.references == References::Keep
-        && (trimmer.is_satisfied(stream) || !trimmer.would_reach(stream, EntryId::MIN, None)?))
 }
 
 /// Counts the removed entries that every group has skipped as the stream's loss.

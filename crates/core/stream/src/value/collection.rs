@@ -1,16 +1,16 @@
 //! What hashes, sets, sorted sets and lists have in common.
 
 use rivermark_commands::command::ValueWrite;
-use rivermark_commands::query::ValueRead;
-use rivermark_commands::value::ValueType;
+use rivermark_commands::query::{RandomMembers, ValueRead};
+use rivermark_commands::value::{ValueOutcome, ValueType};
 use rivermark_commands::{Outcome, Rejection};
 
 use super::list::List;
 use super::member::Member;
-use super::reply::Written;
+use super::reply::{Written, array, bulk_or_nil, pairs};
 use super::sorted_set::SortedSet;
 use super::table::Table;
-use super::{hash, set};
+use super::{hash, sample, set};
 
 /// An empty one gives the replies for a missing key.
 #[derive(Clone, Debug)]
@@ -97,15 +97,16 @@ impl Collection {
             (Self::Hash(table), ValueRead::Hash(read)) => Some(hash::read(table, read)),
             (Self::Set(table), ValueRead::Set(read)) => Some(set::read(table, read)),
             (Self::SortedSet(set), ValueRead::SortedSet(read)) => Some(set.read(read)),
-            (Self::List(list), ValueRead::List(read)) => Some(list.read(*read)),
+            (Self::List(list), ValueRead::List(read)) => Some(list.read(read)),
+            (_, ValueRead::Random(random)) => self.random(random),
             _ => None,
         }
     }
 
-    /// How many members a write may visit besides those that it names.
+    /// How many members a write may visit besides those that it names or returns.
     pub fn visited_by(&self, write: &ValueWrite) -> usize {
         match (self, write) {
-            (Self::SortedSet(set), ValueWrite::SortedSet(write)) => set.visited_by(write),
+            (Self::SortedSet(set), ValueWrite::SortedSet(write)) => set.removed_by(write).len(),
             (Self::List(list), ValueWrite::List(write)) => list.visited_by(write),
             _ => 0,
         }
@@ -117,8 +118,34 @@ impl Collection {
             (Self::Hash(table), ValueRead::Hash(read)) => hash::returned_by(table, read),
             (Self::Set(table), ValueRead::Set(read)) => set::returned_by(table, read),
             (Self::SortedSet(set), ValueRead::SortedSet(read)) => set.returned_by(read),
-            (Self::List(list), ValueRead::List(read)) => list.positions(*read).len(),
+            (Self::List(list), ValueRead::List(read)) => list.positions(read).len(),
+            (_, ValueRead::Random(random)) => {
+                random.count.unwrap_or(1).min(self.length() as i64).unsigned_abs() as usize
+            }
             _ => 0,
+        }
+    }
+
+    fn random(
+        &self,
+        &RandomMembers { count, with_values, seed, .. }: &RandomMembers,
+    ) -> Option<Result<Outcome, Rejection>> {
+        let choose =
+            if count.is_some_and(|count| count < 0) { sample::with_repeats } else { sample::distinct };
+        let positions = choose(self.length(), count.map_or(1, i64::unsigned_abs), seed);
+        if count.is_none() {
+            let member = positions.first().and_then(|position| self.members_from(*position).next());
+            return Some(Ok(bulk_or_nil(member.as_ref().map(|it| &it.name))));
+        }
+        match self {
+            Self::Hash(table) if with_values => Some(
+                pairs(positions.iter().map(|it| table.nth(*it))).map(|all| ValueOutcome::Pairs(all).into()),
+            ),
+            Self::Hash(table) | Self::Set(table) => {
+                Some(array(positions.iter().map(|it| Some(&table.nth(*it).0))))
+            }
+            Self::SortedSet(set) => Some(set.at_ranks(&positions, with_values)),
+            Self::List(_) => None,
         }
     }
 }

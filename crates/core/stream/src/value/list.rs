@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use rivermark_commands::command::ListWrite;
-use rivermark_commands::query::ListRead;
-use rivermark_commands::value::IndexRange;
+use rivermark_commands::query::{FindItem, ListRead};
+use rivermark_commands::value::{End, IndexRange};
 use rivermark_commands::{Outcome, Rejection};
 
 use super::member::{Member, Text, text};
@@ -14,8 +14,7 @@ use crate::chunk_map::ChunkMap;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct List {
-    /// The keys only keep the order. They have gaps, and may differ between replicas.
-    items: ChunkMap<i64, Text>,
+    items: ChunkMap<(), Text>,
     pub(super) text_bytes: usize,
 }
 
@@ -26,82 +25,143 @@ impl List {
 
     pub(super) fn write(&mut self, write: &ListWrite) -> Written {
         match write {
-            ListWrite::PushFront(items) => items.iter().for_each(|item| self.push_front(text(item))),
-            ListWrite::PushBack(items) => items.iter().for_each(|item| self.push_back(text(item))),
-            ListWrite::Set(index, item) => return self.set(*index, item),
-            ListWrite::Remove(count, item) => return counted(self.remove_equal(*count, item)),
-            ListWrite::Trim(range) => return Ok((Outcome::Done, self.trim(*range))),
+            ListWrite::PushIfExists(..) | ListWrite::Insert { .. } if self.items.is_empty() => counted(0),
+            ListWrite::PushFront(items) => self.push_all(End::Front, items),
+            ListWrite::PushBack(items) => self.push_all(End::Back, items),
+            ListWrite::PushIfExists(end, items) => self.push_all(*end, items),
+            ListWrite::Pop(end, count) => self.pop(*end, *count),
+            ListWrite::Insert { side, pivot, item } => self.insert_beside(*side, pivot, item),
+            ListWrite::Set(index, item) => self.set(*index, item),
+            ListWrite::Remove(count, item) => counted(self.remove_equal(*count, item)),
+            ListWrite::Trim(range) => Ok((Outcome::Done, self.trim(*range))),
         }
-        counted(self.length())
     }
 
-    pub(super) fn read(&self, read: ListRead) -> Result<Outcome, Rejection> {
-        let mut items = self.items.at(self.positions(read)).into_iter().map(|(_, item)| item);
+    pub(super) fn read(&self, read: &ListRead) -> Result<Outcome, Rejection> {
+        let positions = self.positions(read);
         match read {
-            ListRead::Index(_) => Ok(bulk_or_nil(items.next())),
-            ListRead::Range(_) => array(items.map(Some)),
+            ListRead::Index(_) => Ok(bulk_or_nil(self.at(positions).next())),
+            ListRead::Range(_) => array(self.at(positions).map(Some)),
+            ListRead::Find(FindItem { item, rank, count, .. }) => {
+                let skipped = rank.unsigned_abs().saturating_sub(1) as usize;
+                let mut found =
+                    self.matches(item, positions, end_of(*rank)).skip(skipped).map(|it| it as i64);
+                Ok(match count {
+                    Some(count) => Outcome::Integers(found.take(*count as usize).collect()),
+                    None => found.next().map_or(Outcome::Nil, Outcome::Integer),
+                })
+            }
         }
     }
 
     pub(super) fn visited_by(&self, write: &ListWrite) -> usize {
         match write {
-            ListWrite::PushFront(_) | ListWrite::PushBack(_) | ListWrite::Set(..) => 0,
-            ListWrite::Remove(..) => self.length(),
+            ListWrite::Remove(..) | ListWrite::Insert { .. } => self.length(),
             ListWrite::Trim(range) => self.length() - range.within(self.length()).len(),
+            _ => 0,
         }
     }
 
-    pub(super) fn positions(&self, read: ListRead) -> Range<usize> {
+    /// The items that a read looks at.
+    pub(super) fn positions(&self, read: &ListRead) -> Range<usize> {
         match read {
-            ListRead::Index(index) => IndexRange { start: index, stop: index }.within(self.length()),
+            ListRead::Index(index) => IndexRange { start: *index, stop: *index }.within(self.length()),
             ListRead::Range(range) => range.within(self.length()),
+            ListRead::Find(find) => end_of(find.rank).positions(find.compared_max, self.length()),
         }
     }
 
     pub(super) fn members_from(&self, position: usize) -> impl Iterator<Item = Member> {
-        self.items.iter().skip(position).map(|(_, item)| Member::of(item))
+        self.at(position..self.length()).map(Member::of)
     }
 
     pub(super) fn push_back(&mut self, item: Text) {
-        self.insert(self.items.last().map_or(0, |(key, _)| key + 1), item);
+        self.insert(self.length(), item);
     }
 
-    fn push_front(&mut self, item: Text) {
-        self.insert(self.items.first().map_or(0, |(key, _)| key - 1), item);
+    fn push_all(&mut self, end: End, items: &[Bytes]) -> Written {
+        for item in items {
+            self.insert(if end == End::Front { 0 } else { self.length() }, text(item));
+        }
+        counted(self.length())
+    }
+
+    fn pop(&mut self, end: End, count: Option<u64>) -> Written {
+        let positions = end.positions(count.unwrap_or(1), self.length());
+        let outcome = match count {
+            None => bulk_or_nil(self.at(positions.clone()).next()),
+            Some(_) if self.items.is_empty() => Outcome::NilArray,
+            Some(_) if end == End::Front => array(self.at(positions.clone()).map(Some))?,
+            Some(_) => array(self.at(positions.clone()).rev().map(Some))?,
+        };
+        self.remove(positions.clone());
+        Ok((outcome, !positions.is_empty()))
+    }
+
+    fn insert_beside(&mut self, side: End, pivot: &Bytes, item: &Bytes) -> Written {
+        let Some(position) = self.matches(pivot, 0..self.length(), End::Front).next() else {
+            return Ok((Outcome::Integer(-1), false));
+        };
+        self.insert(if side == End::Front { position } else { position + 1 }, text(item));
+        counted(self.length())
     }
 
     fn set(&mut self, index: i64, item: &Bytes) -> Written {
         let missing = if self.items.is_empty() { Rejection::NoSuchKey } else { Rejection::IndexOutOfRange };
-        let key = self.items.at(self.positions(ListRead::Index(index))).first().ok_or(missing)?.0;
-        self.insert(key, text(item));
+        let position = self.positions(&ListRead::Index(index)).next().ok_or(missing)?;
+        self.remove(position..position + 1);
+        self.insert(position, text(item));
         Ok((Outcome::Done, true))
     }
 
     fn remove_equal(&mut self, count: i64, wanted: &Bytes) -> usize {
-        let equal = self.items.iter().filter(|(_, item)| item[..] == wanted[..]).map(|(key, _)| *key);
         let limit = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
-        let keys: Vec<_> =
-            if count < 0 { equal.rev().take(limit).collect() } else { equal.take(limit).collect() };
-        self.remove(&keys);
-        keys.len()
+        let mut positions: Vec<_> =
+            self.matches(wanted, 0..self.length(), end_of(count)).take(limit).collect();
+        positions.sort_unstable();
+        for adjacent in positions.chunk_by(|one, next| one + 1 == *next).rev() {
+            self.remove(adjacent[0]..adjacent[0] + adjacent.len());
+        }
+        positions.len()
     }
 
     /// Returns whether the list exists, which is when Redis counts a change.
     fn trim(&mut self, range: IndexRange) -> bool {
-        let (length, kept) = (self.length(), range.within(self.length()));
-        let outside = [0..kept.start, kept.end..length].into_iter().flat_map(|it| self.items.at(it));
-        self.remove(&outside.map(|(key, _)| *key).collect::<Vec<_>>());
+        let length = self.length();
+        let kept = range.within(length);
+        self.remove(kept.end..length);
+        self.remove(0..kept.start);
         length > 0
     }
 
-    fn insert(&mut self, key: i64, item: Text) {
-        self.text_bytes += item.len();
-        self.text_bytes -= self.items.insert(key, item).map_or(0, |old| old.len());
+    /// The positions of the equal items, from one end.
+    fn matches<'a>(
+        &'a self,
+        wanted: &'a [u8],
+        within: Range<usize>,
+        from: End,
+    ) -> Box<dyn Iterator<Item = usize> + 'a> {
+        let items = within.clone().zip(self.items.at(within));
+        let equal = items.filter(move |(_, ((), item))| item[..] == *wanted).map(|(position, _)| position);
+        if from == End::Front { Box::new(equal) } else { Box::new(equal.rev()) }
     }
 
-    fn remove(&mut self, keys: &[i64]) {
-        for key in keys {
-            self.text_bytes -= self.items.remove(key).map_or(0, |old| old.len());
-        }
+    fn at(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = &Text> {
+        self.items.at(positions).map(|((), item)| item)
     }
+
+    fn insert(&mut self, position: usize, item: Text) {
+        self.text_bytes += item.len();
+        self.items.insert_at(position, ((), item));
+    }
+
+    fn remove(&mut self, positions: Range<usize>) {
+        self.text_bytes -= self.at(positions.clone()).map(|item| item.len()).sum::<usize>();
+        self.items.remove_range(positions);
+    }
+}
+
+/// A negative count or rank begins at the back.
+fn end_of(number: i64) -> End {
+    if number < 0 { End::Back } else { End::Front }
 }

@@ -11,7 +11,7 @@ pub(crate) type Text = inline_array::InlineArray;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
-    /// Its place in a hash or a set, or the bits of its score in a sorted set.
+    /// The member's place in a hash or a set, or the bits of its score in a sorted set.
     pub number: u64,
     pub name: Text,
     /// Only in a hash.

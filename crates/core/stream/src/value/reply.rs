@@ -48,3 +48,10 @@ pub(super) fn texts<'a>(items: impl Iterator<Item = &'a Text>) -> Result<Vec<Byt
     let mut budget = ReplyBudget::default();
     items.map(|text| budget.take(text)).collect()
 }
+
+pub(super) fn pairs<'a>(
+    items: impl Iterator<Item = &'a (Text, Text)>,
+) -> Result<Vec<(Bytes, Bytes)>, Rejection> {
+    let mut budget = ReplyBudget::default();
+    items.map(|(field, value)| Ok((budget.take(field)?, budget.take(value)?))).collect()
+}

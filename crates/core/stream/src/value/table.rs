@@ -5,17 +5,13 @@
 
 use bytes::Bytes;
 use rivermark_commands::query::MemberScan;
-use rivermark_types::glob::{glob_matches, glob_steps};
 
 use super::member::{Member, Text, text};
+use super::scan;
 use crate::chunk_map::ChunkMap;
 
 /// No table ever has this many additions. The limit keeps a forged payload from using up the numbers.
 const NUMBERS_MAX: u64 = 1 << 62;
-/// A scan returns a table of this size at once, as in Redis.
-const SCANNED_AT_ONCE_MAX: usize = 128;
-/// A page ends early once its pattern may have taken this many [steps](glob_steps).
-const MATCH_STEPS_MAX: usize = 1 << 26;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
@@ -26,6 +22,23 @@ pub(crate) struct Table {
 }
 
 impl Table {
+    /// The names must differ.
+    pub(super) fn of_names(names: impl Iterator<Item = Text>) -> Self {
+        let mut table = Self::default();
+        for (number, name) in (0..).zip(names) {
+            table.append(Member { number, name, value: Text::default() });
+        }
+        table
+    }
+
+    pub(super) fn contains(&self, name: &Text) -> bool {
+        self.numbers.contains_key(name)
+    }
+
+    pub(super) fn nth(&self, position: usize) -> &(Text, Text) {
+        &self.in_order.nth(position).expect("the position exists").1
+    }
+
     pub(super) fn length(&self) -> usize {
         self.in_order.len()
     }
@@ -58,40 +71,22 @@ impl Table {
 
     /// The next cursor, and the matching members of a page.
     pub(super) fn scan(&self, scan: &MemberScan) -> (u64, Vec<&(Text, Text)>) {
+        fn numbered((number, pair): &(u64, (Text, Text))) -> (u64, &Text, &(Text, Text)) {
+            (*number, &pair.0, pair)
+        }
         if scan.cursor / MemberScan::DESCENDING != 1 {
-            let (next, page) = self.page_of(self.in_order.iter_from(scan.cursor), scan);
+            let (next, page) =
+                scan::page(self.in_order.range_from(&scan.cursor).map(numbered), self.length(), scan);
             return (next.unwrap_or(0), page);
         }
         let older = self.in_order.between(0, Some(scan.cursor - MemberScan::DESCENDING + 1));
-        let (next, mut page) = self.page_of(older.rev(), scan);
+        let (next, mut page) = scan::page(older.rev().map(numbered), self.length(), scan);
         page.reverse();
         (next.map_or(0, |number| MemberScan::DESCENDING + number), page)
     }
 
-    /// Also returns the number of the member after the page.
-    fn page_of<'a>(
-        &self,
-        mut rest: impl Iterator<Item = &'a (u64, (Text, Text))>,
-        scan: &MemberScan,
-    ) -> (Option<u64>, Vec<&'a (Text, Text)>) {
-        let (mut page, mut steps) = (Vec::new(), 0);
-        for (_, pair @ (name, _)) in rest.by_ref().take(self.page_size(scan)) {
-            page.extend(scan.pattern.as_ref().is_none_or(|it| glob_matches(it, name)).then_some(pair));
-            steps += scan.pattern.as_ref().map_or(0, |it| glob_steps(it, name));
-            if steps > MATCH_STEPS_MAX {
-                break;
-            }
-        }
-        (rest.next().map(|(number, _)| *number), page)
-    }
-
-    pub(super) fn page_size(&self, scan: &MemberScan) -> usize {
-        let is_small = self.length() <= SCANNED_AT_ONCE_MAX;
-        if is_small { self.length() } else { scan.count.clamp(1, self.length() as u64) as usize }
-    }
-
     pub(super) fn members_from(&self, position: usize) -> impl Iterator<Item = Member> {
-        let members = self.in_order.iter().skip(position).cloned();
+        let members = self.in_order.at(position..self.length()).cloned();
         members.map(|(number, (name, value))| Member { number, name, value })
     }
 

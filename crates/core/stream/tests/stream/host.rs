@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rivermark_commands::{
-    Applied, Attempt, Batch, BlobResult, Blobs, MachineKind, MissingBlob, StateMachine,
+    Applied, Attempt, Batch, BlobResult, Blobs, MachineKind, MissingBlob, StateMachine, Tiered,
 };
 use rivermark_stream::Machine;
 use rivermark_types::{BlobId, BlobRef};
@@ -84,7 +84,7 @@ impl Host {
             assert!(unforeseen.is_empty(), "unforeseen reads of {unforeseen:?}");
             match attempt {
                 Attempt::Applied { applied, .. } => return (applied, Path::Light(round)),
-                Attempt::Needs(blobs) => {
+                Attempt::PrefetchPlan(blobs) => {
                     assert!(!blobs.is_empty() && blobs.iter().all(|blob| !self.files.cache.contains(blob)));
                     assert!(blobs.iter().all(|blob| self.files.written.contains_key(blob)), "{blobs:?}");
                     self.files.cache.extend(blobs);
@@ -102,7 +102,8 @@ impl Host {
 
     /// Returns the id up to which blobs may be released.
     pub fn write_out(&mut self) -> BlobId {
-        let (upto, written) = (self.machine.last_blob(), &mut self.files.written);
+        let upto = self.machine.last_blob();
+        let written = &mut self.files.written;
         // Attached blobs were numbered by another shard.
         let are_ids_unique = self.machine.last_attach() == 0;
         let visited = self.machine.fresh_blobs(&mut |fresh| {

@@ -92,7 +92,9 @@ fn expire_in(name: &'static str, ms: i64) -> Command {
 
 fn part(session: u64, first_sequence: u64, acknowledged_below: u64, commands: &[Command]) -> Part {
     let mut part = PartBuilder::new(SessionId::new(session), first_sequence, acknowledged_below);
-    commands.iter().for_each(|command| part.push(command));
+    for command in commands {
+        part.push(command);
+    }
     part.finish()
 }
 

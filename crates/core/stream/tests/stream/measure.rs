@@ -57,13 +57,15 @@ fn measure(streams: u64) {
     let encoded: Vec<Bytes> = batches(streams).collect();
     let count = encoded.len() as u64 * BATCH_COMMANDS;
     let before = resident_bytes();
-    let (start, start_busy) = (Instant::now(), cpu_time());
+    let start = Instant::now();
+    let start_busy = cpu_time();
     for batch in &encoded {
         let batch = Batch::decode(batch).expect("what was encoded decodes");
         machine.apply(&batch);
     }
     let rate = |spent: Duration| count as f64 / spent.as_secs_f64() / 1e6;
-    let (elapsed, spent) = (start.elapsed(), cpu_time().saturating_sub(start_busy));
+    let elapsed = start.elapsed();
+    let spent = cpu_time().saturating_sub(start_busy);
     let resident = resident_bytes().saturating_sub(before);
     println!(
         "{streams} streams: {:.2} M XADD/s of one core, {:.2} by the clock; {:.1} bytes an entry resident, \
@@ -82,7 +84,9 @@ fn measure(streams: u64) {
 
 fn range_query(count: u64) -> Query {
     let key = StreamKey::new(DatabaseIndex::new(0).expect("database 0 exists"), Bytes::from("jobs"));
-    let (field, start, end) = (Bytes::from("run_at"), Score::MIN, Score::MAX);
+    let field = Bytes::from("run_at");
+    let start = Score::MIN;
+    let end = Score::MAX;
     Query::XRangeByScore(XRangeByScore { key, field, start, end, count: Some(count) })
 }
 
@@ -129,7 +133,9 @@ fn xrangebyscore_of_a_million_jobs() {
         let first = start.elapsed();
         let resident = resident_bytes().saturating_sub(before);
         let start = Instant::now();
-        (0..1000).for_each(|_| drop(machine.query(now, &range_query(10))));
+        for _ in 0..1000 {
+            drop(machine.query(now, &range_query(10)));
+        }
         println!(
             "{name}: first read {first:?}, then {:?} each; {} MiB more",
             start.elapsed() / 1000,

@@ -18,7 +18,6 @@ use crate::fresh::AllFresh;
 use bytes::Bytes;
 use naive::Naive;
 use proptest::prelude::*;
-use rivermark_commands::command::{References, XTrim};
 use rivermark_commands::outcome::{ConsumerInfo, Delivery, GroupInfo, PendingEntry, StreamHead};
 use rivermark_commands::query::{DeadlineForm, Direction, PendingRange, TimeToLive, XInfoConsumers, XRange};
 use rivermark_commands::{Batch, Command, NoBlobs, Outcome, PartBuilder, PartOutcome, Query};
@@ -34,7 +33,9 @@ fn machine() -> Machine {
 
 fn batch_of(stamp: u64, commands: &[Command]) -> Batch {
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
-    commands.iter().for_each(|command| part.push(command));
+    for command in commands {
+        part.push(command);
+    }
     let batch = Batch { stamp: UnixMillis::new(stamp).into(), parts: vec![part.finish()] };
     Batch::decode(&batch.encode()).expect("what was encoded decodes")
 }
@@ -67,7 +68,8 @@ fn same_stream(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
     let live = stream.live();
     assert_eq!(ask(Query::XLen(key.clone())), Outcome::Integer(live.len() as i64));
     let all = |direction| {
-        let (start, end) = (EntryId::MIN, EntryId::MAX);
+        let start = EntryId::MIN;
+        let end = EntryId::MAX;
         ask(Query::XRange(XRange { key: key.clone(), start, end, count: None, direction }))
     };
     scores::same_scores(machine, key, &live, now);
@@ -110,7 +112,8 @@ fn same_groups(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
     let expected = stream.groups.iter().map(describe).collect();
     assert_eq!(ask(Query::XInfoGroups(key.clone())), Outcome::Groups(expected));
     for (name, group) in &stream.groups {
-        let (key, name) = (key.clone(), name.clone());
+        let key = key.clone();
+        let name = name.clone();
         let describe = |(consumer, (seen, active)): (&_, &(u64, Option<u64>))| ConsumerInfo {
             name: Clone::clone(consumer),
             pending: group.pending.iter().filter(|record| record.consumer.as_ref() == Some(consumer)).count()
@@ -145,21 +148,6 @@ fn same_groups(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
     }
 }
 
-/// A read may answer a trim if and only if applying it would change nothing.
-fn same_as_tried(machine: &Machine, trim: &XTrim, now: u64) {
-    let (mut trimmed, mut untrimmed) = (machine.clone(), machine.clone());
-    let applied = trimmed.apply(&batch_of(now, &[Command::XTrim(trim.clone())]));
-    untrimmed.apply(&batch_of(now, &[]));
-    let removes_nothing = applied.parts == [PartOutcome::Applied(vec![Outcome::Integer(0)])];
-    let tried = machine.try_query(UnixMillis::new(now), &Query::TryTrim(trim.clone()), &NoBlobs);
-    if tried == Ok(Outcome::Integer(0)) {
-        assert!(removes_nothing && trimmed.digest() == untrimmed.digest(), "{trim:?}");
-        TRIMS_READ.fetch_add(1, Ordering::Relaxed);
-    } else {
-        assert!(!removes_nothing || trim.trim.references != References::Keep, "{trim:?}: {tried:?}");
-    }
-}
-
 /// How often interesting things happened over all cases. A model test that never delivers an entry proves
 /// little.
 static DELIVERED: AtomicU64 = AtomicU64::new(0);
@@ -167,7 +155,6 @@ static CLAIMED: AtomicU64 = AtomicU64::new(0);
 static DELETED_CLAIMS: AtomicU64 = AtomicU64::new(0);
 static REDELIVERED: AtomicU64 = AtomicU64::new(0);
 static KEPT: AtomicU64 = AtomicU64::new(0);
-static TRIMS_READ: AtomicU64 = AtomicU64::new(0);
 
 fn count(outcome: &Outcome) {
     let add = |counter: &AtomicU64, count: usize| counter.fetch_add(count as u64, Ordering::Relaxed);
@@ -209,11 +196,6 @@ fn run(batches: &[(u64, Vec<Command>)], snapshot_every: usize, cut: usize) {
     let mut now = 100;
     for (at, (elapsed, commands)) in batches.iter().enumerate() {
         now += elapsed;
-        for command in commands {
-            if let Command::XTrim(trim) = command {
-                same_as_tried(&machine, trim, now);
-            }
-        }
         let batch = batch_of(now, commands);
         let applied = machine.apply(&batch);
         log.push(batch);
@@ -258,7 +240,6 @@ fn the_machine_matches_the_model() {
         ("found deleted", &DELETED_CLAIMS),
         ("claimed by a read", &REDELIVERED),
         ("kept for a group", &KEPT),
-        ("trimmed by a read", &TRIMS_READ),
     ] {
         let times = counter.load(Ordering::Relaxed);
         println!("{times} entries {what}");

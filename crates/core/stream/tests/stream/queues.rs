@@ -3,12 +3,12 @@
 mod accounts;
 mod carrying;
 mod counts;
+mod dead_letters;
 mod delays;
 mod fairness;
 mod filters;
 mod guards;
 mod leases;
-mod letters;
 mod merging;
 mod order;
 mod ownership;

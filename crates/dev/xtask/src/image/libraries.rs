@@ -26,7 +26,8 @@ pub fn copy(binary: &Path, image: &Path) -> Result<()> {
 /// The files that the output of `ldd` calls for, each with its path in the image. The image has no `ld.so.cache`, so all
 /// libraries go beside the C library, where the loader always looks.
 fn files(ldd: &str, exists: impl Fn(&Path) -> bool) -> Result<Vec<(PathBuf, PathBuf)>> {
-    let (mut files, mut libraries) = (Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut libraries = Vec::new();
     for line in ldd.lines() {
         let line = line.trim().rsplit_once(" (0x").map_or(line.trim(), |(before, _)| before);
         let (name, path) = line.split_once(" => ").unwrap_or((line, line));

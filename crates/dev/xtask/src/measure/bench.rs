@@ -2,10 +2,10 @@
 //!
 //! The Redis peers are a server that syncs every write (`redis-1-disk`), and one with two replicas that do so
 //! too, where each pipeline ends with WAIT 1 (`redis-2-disks`). The NATS peers are JetStream on one node that
-//! syncs every write, and on three nodes that sync either lazily or on every write. RabbitMQ has quorum queues on
-//! three nodes.
+//! syncs every write, and on three nodes that sync either lazily or on every write.
 
-mod chart;
+mod delay;
+mod hops;
 mod report;
 mod targets;
 mod traffic;
@@ -47,18 +47,18 @@ pub struct BenchArguments {
     /// Also measure a cluster of this other build.
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
-    /// Also measure a cluster with this many shards.
-    #[arg(long, value_name = "SHARDS")]
-    against_shards: Option<u16>,
+    /// Also measure a cluster with this many shards. The clients of a single shard connect to its leader.
+    #[arg(long, value_name = "SHARDS", default_value_t = 1)]
+    against_shards: u16,
+    /// Instead of rates: count the round trips between servers and the syncs that one client waits for in a row.
+    #[arg(long, conflicts_with_all = ["against", "nodes", "shards", "lease_reads", "baseline", "against_shards", "slow_disk", "only", "rest"])]
+    hops: bool,
     /// Add 1 ms to every fsync and fdatasync of all servers, as on cloud disks.
     #[arg(long)]
     slow_disk: bool,
     /// Generate the load with this program's `bench`, if `--binary` is too old for that.
     #[arg(long, value_name = "BINARY")]
     generator: Option<PathBuf>,
-    /// Also draw the table into this SVG file.
-    #[arg(long)]
-    chart: Option<PathBuf>,
     /// Measure only these rows of the table, separated by commas.
     #[arg(long, value_delimiter = ',', value_parser = USES.map(|it| it.name))]
     only: Vec<String>,
@@ -73,8 +73,6 @@ enum Peer {
     Redis,
     /// nats-server with JetStream.
     Nats,
-    /// RabbitMQ 4, from the PATH.
-    Rabbitmq,
 }
 
 /// Builds Rivermark, starts all servers, measures them and stops them.
@@ -90,6 +88,9 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
         None => build_peers()?,
     };
     println!("measuring {}, {build_kind}", binary.display());
+    if arguments.hops {
+        return hops::run(&binary, &generator);
+    }
     let targets = start_targets(arguments, &binary)?;
     let wants_json = arguments.rest.iter().any(|argument| argument == "--json");
     let is_given = |word: &String| word.starts_with("--workload") || word.starts_with("--shape");
@@ -102,16 +103,17 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
             USES.iter().filter(|it| arguments.only.is_empty() || arguments.only.contains(&it.name.into()))
         {
             eprintln!("measuring {}", row.name);
-            targets.iter().try_for_each(|target| target.reset(row.pipeline_order))?;
+            for target in &targets {
+                target.reset(row.pipeline_order)?;
+            }
             let measured = measure(&generator, &targets, &row.arguments(&arguments.rest), wants_json)?;
             windows.extend(measured.into_iter().map(|window| Window { workload: row.name.into(), ..window }));
         }
     }
-    let table = report::table(&windows);
     if !wants_json {
-        print!("{table}");
+        print!("{}", report::table(&windows));
     }
-    arguments.chart.as_ref().map_or(Ok(()), |file| chart::draw(file, &table))
+    Ok(())
 }
 
 /// The cluster under test comes last.
@@ -122,12 +124,12 @@ fn start_targets(arguments: &BenchArguments, binary: &Path) -> Result<Vec<Target
     if arguments.slow_disk {
         println!("every fsync and fdatasync of every server is delayed by {SYNC_DELAY:?}");
     }
-    let mut targets = Targets::new(data, if arguments.slow_disk { Disk::slow()? } else { Disk::Normal });
+    let mut targets =
+        Targets::new(data, if arguments.slow_disk { Disk::slow(SYNC_DELAY)? } else { Disk::Normal });
     for peer in Peer::value_variants().iter().filter(|peer| arguments.against.contains(peer)) {
         match peer {
             Peer::Redis => targets.start_redis()?,
             Peer::Nats => targets.start_nats()?,
-            Peer::Rabbitmq => targets.start_rabbitmq()?,
         }
     }
     let mut start = |name: &str, binary: &Path, shards: u16| {
@@ -137,8 +139,9 @@ fn start_targets(arguments: &BenchArguments, binary: &Path) -> Result<Vec<Target
         println!("the baseline is {}", baseline.display());
         start("baseline", baseline, arguments.shards)?;
     }
-    if let Some(shards) = arguments.against_shards {
-        start(&format!("rivermark-{shards}-shards"), binary, shards)?;
+    let shards = arguments.against_shards;
+    if shards != arguments.shards {
+        start(&format!("rivermark-shards-{shards}"), binary, shards)?;
     }
     start("rivermark", binary, arguments.shards)?;
     Ok(targets.started)
@@ -152,11 +155,17 @@ fn measure(generator: &Path, targets: &[Target], rest: &[String], prints_json: b
     load.args((!prints_json).then_some("--json")).args(rest).stdout(Stdio::piped());
     let mut load = load.spawn().with_context(|| format!("starting {}", generator.display()))?;
     let lines = BufReader::new(load.stdout.take().context("stdout is piped")?).lines();
-    let (mut windows, mut before, mut after) = (Vec::new(), None, None);
+    let mut windows = Vec::new();
+    let mut before = None;
+    let mut after = None;
     for line in lines {
-        let (line, target) = (line?, &targets[windows.len() % targets.len()]);
+        let line = line?;
+        let target = &targets[windows.len() % targets.len()];
         match (line.as_str(), serde_json::from_str::<Window>(&line)) {
-            ("start", _) => (before, after) = (Some(target.usage()?), None),
+            ("start", _) => {
+                before = Some(target.usage()?);
+                after = None;
+            }
             ("end", _) => after = Some(target.usage()?),
             // Such as the reply to `--help`.
             (_, Err(_)) => println!("{line}"),

@@ -39,14 +39,16 @@ pub struct FailoverArguments {
 /// If the build fails, a client of another node got an error, or Rivermark broke a promise.
 pub fn run(arguments: &FailoverArguments) -> Result<()> {
     let binary = arguments.binary.clone().map_or_else(build_release, Ok)?;
-    let (mut rows, mut failed) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut failed = 0;
     for fault in &arguments.faults {
         let report = measure(&binary, fault, arguments)?;
         let trials = report["faults"].as_array().context("the report has no faults")?;
         let of_trials = |name: &str| {
             trials.iter().filter_map(|trial| trial["other_nodes"][name].as_u64()).collect::<Vec<_>>()
         };
-        let (mut waits, errors) = (of_trials("longest_wait_ms"), of_trials("failed").iter().sum::<u64>());
+        let mut waits = of_trials("longest_wait_ms");
+        let errors = of_trials("failed").iter().sum::<u64>();
         waits.sort_unstable();
         rows.push(format!(
             "{fault:<16} {:>6} {:>6} {errors:>6}",
@@ -91,7 +93,8 @@ fn measure(binary: &Path, fault: &str, arguments: &FailoverArguments) -> Result<
 
 /// Leadership returns to the preferred nodes once the cluster has been stable for a while.
 fn wait_until_all_lead(binary: &Path, port: u16) -> Result<()> {
-    let (address, deadline) = (format!("127.0.0.1:{}", port + 2000), Instant::now() + LEADER_TIMEOUT);
+    let address = format!("127.0.0.1:{}", port + 2000);
+    let deadline = Instant::now() + LEADER_TIMEOUT;
     loop {
         let output = Command::new(binary)
             .args(["cluster", "status", "--format", "json", "--address", &address])

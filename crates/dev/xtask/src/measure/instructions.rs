@@ -72,7 +72,8 @@ pub fn run(arguments: &InstructionsArguments) -> Result<()> {
         return print_files(&profiles.iter().flat_map(|profile| files_called(profile, writes / 4)).collect());
     }
     let instructions = total_costs(&profiles).values().sum::<u64>() / writes;
-    let (mut records, build) = (Records::read()?, Build::current()?);
+    let mut records = Records::read()?;
+    let build = Build::current()?;
     if arguments.record {
         println!("recorded {instructions} instructions for a write, for {build}");
         records.set(build, instructions);
@@ -131,7 +132,8 @@ fn print_tables(binary: &Path, directory: &Path, shapes: &[Shape]) -> Result<()>
     for shape in shapes {
         let (profiles, writes) = callgrind.profile(*shape)?;
         let sum = |count: fn(&str) -> u64| profiles.iter().map(|profile| count(profile)).sum();
-        let (polls, allocations) = (sum(task_polls), sum(allocations));
+        let polls = sum(task_polls);
+        let allocations = sum(allocations);
         ensure!(polls > 0 && allocations > 0, "{} lacks the symbols of tokio or mimalloc", binary.display());
         counts.push(Counts { writes: writes as f64, costs: total_costs(&profiles), polls, allocations });
     }
@@ -173,12 +175,15 @@ fn print_row<T>(name: &str, columns: &[T], cell: impl Fn(&T) -> String) {
 }
 
 fn print_files(files: &BTreeSet<&str>) -> Result<()> {
-    let (root, mut count, mut total) = (root(), 0, 0);
+    let root = root();
+    let mut count = 0;
+    let mut total = 0;
     for path in files.iter().map(|file| root.join(file)) {
         let Ok(name) = path.strip_prefix(root.join("crates")) else { continue };
         let lines = std::fs::read_to_string(&path)?.lines().take_while(|line| *line != "mod tests {").count();
         println!("{lines:4} {}", name.display());
-        (count, total) = (count + 1, total + lines);
+        count += 1;
+        total += lines;
     }
     println!("each XADD passes through {count} files, which have {total} lines without their tests");
     Ok(())

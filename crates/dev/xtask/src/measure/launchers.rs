@@ -30,20 +30,20 @@ fn compile(name: &str) -> Result<PathBuf> {
 /// The disk that servers are started with.
 pub enum Disk {
     Normal,
-    /// With the path of the launcher.
-    Slow(PathBuf),
+    /// With the path of the launcher, and the time that it adds to each sync.
+    Slow(PathBuf, Duration),
 }
 
 impl Disk {
-    pub fn slow() -> Result<Self> {
-        compile("slow_disk").map(Self::Slow)
+    pub fn slow(delay: Duration) -> Result<Self> {
+        Ok(Self::Slow(compile("slow_disk")?, delay))
     }
 
     /// A command that runs `program` on this disk. The process that it starts is the program itself.
     pub fn command(&self, program: impl AsRef<Path>) -> Command {
-        let Self::Slow(launcher) = self else { return Command::new(program.as_ref()) };
+        let Self::Slow(launcher, delay) = self else { return Command::new(program.as_ref()) };
         let mut command = Command::new(launcher);
-        command.arg(SYNC_DELAY.as_micros().to_string()).arg(program.as_ref());
+        command.arg(delay.as_micros().to_string()).arg(program.as_ref());
         command
     }
 }
@@ -89,7 +89,7 @@ mod tests {
         let file = format!("/dev/shm/rivermark-slow-disk-{}", std::process::id());
         File::create(&file).expect("created");
         let files = format!(" {file}").repeat(SYNCS as usize);
-        let mut command = Disk::slow().expect("compiled").command("sh");
+        let mut command = Disk::slow(SYNC_DELAY).expect("compiled").command("sh");
         let start = Instant::now();
         let status = command.args(["-c", &format!("sync{files} && sync --data{files} && true")]).status();
         let elapsed = start.elapsed();

@@ -2,9 +2,6 @@
 
 pub(crate) mod bench;
 pub(crate) mod failover;
-pub(crate) mod footprint;
-pub(crate) mod growth;
-pub(crate) mod history;
 pub(crate) mod instructions;
 mod launchers;
 mod leaders;

@@ -8,8 +8,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use crate::measure::launchers::Disk;
-
 pub const REDIS_PORT: u16 = 27_379;
 /// The port of the redis-server with replicas, which take the two ports after it.
 pub const REPLICATED_REDIS_PORT: u16 = 27_389;
@@ -19,8 +17,6 @@ pub const RIVERMARK_PORT: u16 = 1_479;
 /// The port of the first NATS server. Each server takes two ports: one for clients, then one for the
 /// cluster's routes.
 pub const NATS_PORT: u16 = 27_579;
-/// The port at which RabbitMQ's nodes find each other. Each takes two of the ports after it.
-const RABBITMQ_PORT: u16 = 27_679;
 
 /// A running server, stopped when this value is dropped.
 pub struct Server {
@@ -30,9 +26,9 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a single process, without waiting until it is ready.
     pub fn spawn(command: &mut Command) -> Result<Self> {
-        let child = command.spawn().with_context(|| format!("starting {command:?}"))?;
+        let child =
+            command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("starting a server")?;
         Ok(Self { child, node_pids: Vec::new() })
     }
 
@@ -59,20 +55,16 @@ impl Drop for Server {
     }
 }
 
-/// Starts a redis-server that syncs every write.
-pub fn start_redis(directory: &Path, port: u16) -> Result<Server> {
-    start_redis_with(Command::new("redis-server"), directory, port, &[])
-}
-
 /// Starts a redis-server with two replicas, each of which syncs every write, and waits until the replicas
 /// follow.
 pub fn start_replicated_redis(
     program: impl Fn() -> Command,
     directory: &Path,
     port: u16,
+    port_for_replicas: u16,
 ) -> Result<Vec<Server>> {
     let mut servers = vec![start_redis_with(program(), &directory.join("primary"), port, &[])?];
-    let primary = port.to_string();
+    let primary = port_for_replicas.to_string();
     for number in 1..=2 {
         let follow = ["--replicaof", "127.0.0.1", &primary];
         servers.push(start_redis_with(
@@ -144,42 +136,6 @@ pub fn start_nats(
     Ok((servers, addresses.join(",")))
 }
 
-/// Starts three RabbitMQ nodes from the `PATH`. Returns them and the host:port of each, separated by commas.
-pub fn start_rabbitmq(disk: &Disk, directory: &Path) -> Result<(Vec<Server>, String)> {
-    let spawn = |command: &mut Command| {
-        command.env("ERL_EPMD_ADDRESS", "127.0.0.1").env("ERL_EPMD_PORT", RABBITMQ_PORT.to_string());
-        let child = command.env("HOME", directory).stdin(Stdio::null()).stdout(Stdio::null()).spawn();
-        let child = child.context("RabbitMQ 4 is missing: put `rabbitmq-server` and `epmd` on the PATH")?;
-        anyhow::Ok(Server { child, node_pids: Vec::new() })
-    };
-    std::fs::create_dir_all(directory)?;
-    // If the nodes started epmd, it would become a daemon and outlive them.
-    let (mut servers, mut addresses) = (vec![spawn(&mut Command::new("epmd"))?], Vec::new());
-    for node in 1..=3 {
-        let (port, file) = (RABBITMQ_PORT + 2 * node, directory.join(format!("{node}.conf")));
-        let mut configuration =
-            format!("listeners.tcp.1 = 127.0.0.1:{port}\ndistribution.listener.interface = 127.0.0.1\n");
-        for known in 1..=node {
-            configuration +=
-                &format!("cluster_formation.classic_config.nodes.{known} = n{known}@localhost\n");
-        }
-        std::fs::write(&file, configuration)?;
-        let mut command = disk.command("rabbitmq-server");
-        command
-            .env("RABBITMQ_NODENAME", format!("n{node}@localhost"))
-            .env("RABBITMQ_DIST_PORT", (port + 1).to_string())
-            .env("RABBITMQ_CONFIG_FILE", file)
-            .env("RABBITMQ_ENABLED_PLUGINS_FILE", directory.join("plugins"))
-            .envs([("RABBITMQ_MNESIA_BASE", directory), ("RABBITMQ_LOG_BASE", directory)]);
-        servers.insert(0, spawn(&mut command)?);
-        wait_until("timed out waiting for rabbitmq-server", || {
-            TcpStream::connect(("127.0.0.1", port)).is_ok()
-        })?;
-        addresses.push(format!("127.0.0.1:{port}"));
-    }
-    Ok((servers, addresses.join(",")))
-}
-
 /// When NATS syncs writes to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NatsSync {
@@ -196,13 +152,6 @@ pub fn info(port: u16, section: &str) -> Result<String> {
     let mut reply = String::new();
     connection.read_to_string(&mut reply)?;
     Ok(reply)
-}
-
-/// How many XADDs a node has answered since it started.
-pub fn xadds(port: u16) -> Result<u64> {
-    let reply = info(port, "commandstats")?;
-    let calls = reply.split("cmdstat_xadd:calls=").nth(1).and_then(|rest| rest.split(',').next());
-    Ok(calls.map_or(Ok(0), str::parse)?)
 }
 
 /// Waits for at most a minute.

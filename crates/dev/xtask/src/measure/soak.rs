@@ -41,8 +41,10 @@ pub fn run(arguments: &SoakArguments) -> Result<()> {
     remove_directory(&data)?;
     let cluster = start_rivermark(&binary, &data, 3, 3)?;
     let mut connection = BufReader::new(TcpStream::connect(("127.0.0.1", RIVERMARK_PORT))?);
-    let (mut written, mut reported) = (0, 0);
-    let (mut resident_max, mut disk_max) = (0, 0);
+    let mut written = 0;
+    let mut reported = 0;
+    let mut resident_max = 0;
+    let mut disk_max = 0;
     let start = Instant::now();
     while written < arguments.entries {
         let count = PIPELINE.min(arguments.entries - written);

@@ -33,6 +33,7 @@ pub enum Lane {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     Binary,
+    Simulation,
     Test(&'static str),
     AllTests,
 }
@@ -87,7 +88,8 @@ impl Definition {
 }
 
 fn step(name: &str, command: impl Fn(&Artifacts) -> Result<Command> + 'static) -> Definition {
-    let (name, command) = (name.to_owned(), Box::new(command));
+    let name = name.to_owned();
+    let command = Box::new(command);
     Definition {
         name,
         lane: Lane::Background,
@@ -113,7 +115,7 @@ pub fn all() -> Vec<Definition> {
 
 fn clusters() -> Vec<Definition> {
     vec![
-        // Its ports are fixed, so it starts before other steps can occupy them.
+        // This step's ports are fixed, so it starts before other steps can occupy them.
         black_box("instructions", |_| xtask_with_binary(&["instructions", "--check"]))
             .provided(instructions::require_for_check),
         module("cluster", "cluster", TESTS_AT_ONCE).needs(&[STRACE, REDIS_CLI]),
@@ -213,7 +215,7 @@ fn lints() -> Vec<Definition> {
 fn searches() -> Vec<Definition> {
     let simulations = simulate::steps().into_iter().map(|(name, arguments)| {
         step(&name, |built| Ok(Command::new(&built.find(Kind::Test, simulate::PROGRAM)?.path)))
-            .builds(Target::Test(simulate::PROGRAM))
+            .builds(Target::Simulation)
             .with(move |command| command.args(&arguments))
     });
     simulations.chain([step("model", |_| xtask(&["model", "--quick"]))]).collect()

@@ -55,14 +55,17 @@ pub fn damage(directory: &Path, random: &mut StdRng) -> io::Result<String> {
     }
     let name = by_kind.values().choose(random).and_then(|names| names.choose(random));
     let name = name.ok_or_else(|| io::Error::other("the data directory is empty"))?;
-    let (path, name) = (directory.join(name), name.display());
-    let (file, bytes) = (File::options().write(true).open(&path)?, fs::read(&path)?);
+    let path = directory.join(name);
+    let name = name.display();
+    let file = File::options().write(true).open(&path)?;
+    let bytes = fs::read(&path)?;
     if random.random_bool(0.15) {
         let length = random.random_range(0..bytes.len());
         file.set_len(length as u64)?;
         return Ok(format!("{name} truncated from {} to {length} bytes", bytes.len()));
     }
-    let (at, bit) = (choose_offset(&bytes, random), random.random_range(0..8));
+    let at = choose_offset(&bytes, random);
+    let bit = random.random_range(0..8);
     file.write_all_at(&[bytes[at] ^ (1 << bit)], at as u64)?;
     Ok(format!("{name} byte {at} bit {bit}"))
 }
@@ -89,7 +92,8 @@ fn files(directory: &Path, inside: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory.join(inside))? {
         let entry = entry?;
-        let (name, metadata) = (inside.join(entry.file_name()), entry.metadata()?);
+        let name = inside.join(entry.file_name());
+        let metadata = entry.metadata()?;
         if metadata.is_dir() {
             found.extend(files(directory, &name)?);
         } else if metadata.len() > 0 {
@@ -112,7 +116,8 @@ mod tests {
     #[test]
     fn replace_restores_an_exact_copy() {
         let base = std::env::temp_dir().join(format!("rivermark-directories-{}", std::process::id()));
-        let (directory, copy) = (base.join("directory"), base.join("copy"));
+        let directory = base.join("directory");
+        let copy = base.join("copy");
         fs::create_dir_all(directory.join("log")).expect("made");
         fs::write(directory.join("log/1"), "old").expect("written");
         replace(&copy, &directory).expect("copied");

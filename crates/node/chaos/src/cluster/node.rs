@@ -87,7 +87,9 @@ impl Node {
     ) -> Result<Self> {
         public.ensure_free()?;
         let [resp, rpc] = [reserve_port()?, reserve_port()?];
-        let (private, private_rpc, own) = (resp.local_addr()?, rpc.local_addr()?, public.advertised(id));
+        let private = resp.local_addr()?;
+        let private_rpc = rpc.local_addr()?;
+        let own = public.advertised(id);
         let config = Config {
             node_id: id.into(),
             data_dir: directory.join(format!("node-{id}")),
@@ -101,12 +103,15 @@ impl Node {
             io_threads: 1,
             ..config
         };
-        let (data_dir, file) = (config.data_dir.clone(), config.data_dir.with_extension("toml"));
+        let data_dir = config.data_dir.clone();
+        let file = config.data_dir.with_extension("toml");
         fs::write(&file, toml_edit::ser::to_string_pretty(&config)?)
             .with_context(|| format!("cannot write {}", file.display()))?;
         let Wiring { network, peer_proxy, recording, clock, closed } = wiring.clone();
         let client_proxy = Rc::new(ClientProxy { node: id, private, network, recording, clock, closed });
-        let (_reservations, process, listeners) = ([resp, rpc], None, Vec::new());
+        let _reservations = [resp, rpc];
+        let process = None;
+        let listeners = Vec::new();
         Ok(Self {
             id,
             public,
@@ -128,7 +133,9 @@ impl Node {
             return Ok(());
         }
         self.spawn()?;
-        let (id, clients, peers) = (self.id, Rc::clone(&self.client_proxy), Rc::clone(&self.peer_proxy));
+        let id = self.id;
+        let clients = Rc::clone(&self.client_proxy);
+        let peers = Rc::clone(&self.peer_proxy);
         self.listeners = vec![
             Listener::open((self.public.bind, self.public.port).into(), clients.private, move |near, far| {
                 let clients = Rc::clone(&clients);
@@ -170,7 +177,8 @@ impl Node {
         if self.process.is_none() {
             return Ok(());
         }
-        let (mut socket, mut reply) = (TcpStream::connect(self.client_proxy.private).await?, String::new());
+        let mut socket = TcpStream::connect(self.client_proxy.private).await?;
+        let mut reply = String::new();
         socket.write_all(format!("DEBUG SET-DISK-DELAY {ms}\r\n").as_bytes()).await?;
         tokio::time::timeout(EXIT_TIMEOUT, BufReader::new(socket).read_line(&mut reply)).await??;
         ensure!(reply.starts_with("+OK"), "node {} has refused to delay its disk: {}", self.id, reply.trim());

@@ -52,8 +52,9 @@ impl ClientProxy {
 
     /// Forwards a connection until the node closes it, or a reply is lost.
     pub async fn serve(&self, client: impl AsyncRead + AsyncWrite, mut server: TcpStream, origin: Origin) {
-        let (session, subscriptions, pending) =
-            (Session::default(), Subscriptions::default(), VecDeque::new());
+        let session = Session::default();
+        let subscriptions = Subscriptions::default();
+        let pending = VecDeque::new();
         let connection = Connection {
             proxy: self,
             origin,
@@ -64,7 +65,8 @@ impl ClientProxy {
             is_client_waiting: true,
         };
         let connection = RefCell::new(connection);
-        let ((from_client, to_client), (from_server, to_server)) = (tokio::io::split(client), server.split());
+        let (from_client, to_client) = tokio::io::split(client);
+        let (from_server, to_server) = server.split();
         let requests = async {
             let _ = self.forward_requests(from_client, to_server, &connection).await;
             connection.borrow_mut().is_client_waiting = false;
@@ -86,7 +88,8 @@ impl ClientProxy {
         mut server: impl AsyncWrite + Unpin,
         connection: &RefCell<Connection<'_>>,
     ) -> io::Result<()> {
-        let (mut chunk, mut undecoded) = (vec![0; BUFFER_BYTES], BytesMut::new());
+        let mut chunk = vec![0; BUFFER_BYTES];
+        let mut undecoded = BytesMut::new();
         let mut decoder = Some(RequestDecoder::new(Authentication::Done));
         while let Ok(length @ 1..) = client.read(&mut chunk).await {
             let sent_ns = self.clock.now_ns();
@@ -97,7 +100,8 @@ impl ClientProxy {
                     Some(Ok(None)) => break,
                     // The node replies with an error and closes the connection.
                     Some(Err(_)) | None => {
-                        (decoder, undecoded) = (None, BytesMut::new());
+                        decoder = None;
+                        undecoded = BytesMut::new();
                         break;
                     }
                 }
@@ -115,14 +119,16 @@ impl ClientProxy {
         mut client: impl AsyncWrite + Unpin,
         connection: &RefCell<Connection<'_>>,
     ) -> io::Result<()> {
-        let (mut buffer, mut scanner) = (BytesMut::new(), Scanner::default());
+        let mut buffer = BytesMut::new();
+        let mut scanner = Scanner::default();
         loop {
             buffer.reserve(BUFFER_BYTES);
             if server.read_buf(&mut buffer).await? == 0 {
                 return Ok(());
             }
             self.network.transmit(Some(self.node), None).await;
-            let (mut complete, mut is_lost) = (0, false);
+            let mut complete = 0;
+            let mut is_lost = false;
             while !is_lost && let Some(length) = scanner.scan(&buffer[complete..]) {
                 let reply = read_reply(&mut &buffer[complete..complete + length])?;
                 is_lost = connection.borrow_mut().complete(&reply);
@@ -143,7 +149,8 @@ impl Connection<'_> {
             return false;
         }
         let Some((request, sent_ns)) = self.pending.pop_front() else { return false };
-        let (proxy, now_ns) = (self.proxy, self.proxy.clock.now_ns());
+        let proxy = self.proxy;
+        let now_ns = self.proxy.clock.now_ns();
         if self.origin == Origin::Program {
             proxy.network.reach_kill_point(|| self.session.applied_write(&request, reply));
         }
@@ -172,7 +179,9 @@ impl Connection<'_> {
     }
 
     fn record(&mut self, request: &Request, sent_ns: u64, reply: Option<&Reply>, was_received: bool) {
-        let (origin, node, ended_ns) = (self.origin, self.proxy.node, self.proxy.clock.now_ns());
+        let origin = self.origin;
+        let node = self.proxy.node;
+        let ended_ns = self.proxy.clock.now_ns();
         let exchange = Exchange { origin, node, sent_ns, ended_ns, was_received };
         if origin != Origin::Queue {
             self.session.record(&mut self.proxy.recording.borrow_mut(), exchange, request, reply);

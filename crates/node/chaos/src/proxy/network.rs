@@ -48,7 +48,7 @@ pub struct KillPoint {
 
 #[derive(Default)]
 pub struct Network {
-    /// Its `groups` are empty once it has been reached.
+    /// A kill point's `groups` are empty once it has been reached.
     pub kill_point: RefCell<Option<KillPoint>>,
     faults: watch::Sender<Vec<Fault>>,
     /// When a reply to each kind of write was last lost.
@@ -80,7 +80,9 @@ impl Network {
             && (kind.is_acknowledgement() || !used.is_empty())
             && used.iter().all(|earlier| !earlier.is_like(&kind))
         {
-            groups.drain(..).for_each(|group| drop(signal_tree(group, Signal::KILL)));
+            for group in groups.drain(..) {
+                drop(signal_tree(group, Signal::KILL));
+            }
             used.push(kind);
         }
     }
@@ -108,7 +110,10 @@ mod tests {
 
     #[test]
     fn a_fault_affects_only_the_links_of_its_node() {
-        let (client, one, two, three) = (None, Some(1), Some(2), Some(3));
+        let client = None;
+        let one = Some(1);
+        let two = Some(2);
+        let three = Some(3);
         let links = [(one, two), (two, one), (client, one), (one, client), (two, three), (one, one)];
         for (kind, expected) in [
             (FaultKind::Partition, [Hold, Hold, Forward, Forward, Forward, Forward]),

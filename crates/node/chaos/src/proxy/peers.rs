@@ -57,7 +57,8 @@ impl PeerProxy {
             }
             None => None,
         };
-        let ((from_near, to_near), (from_far, to_far)) = (near.split(), far.split());
+        let (from_near, to_near) = near.split();
+        let (from_far, to_far) = far.split();
         tokio::select! {
             _ = self.forward(from_near, to_far, caller, Some(node)) => {}
             _ = self.forward(from_far, to_near, Some(node), caller) => {}
@@ -107,7 +108,8 @@ fn restores() -> impl Iterator<Item = u32> {
 
 /// Finds a connection in the text of `/proc/net/tcp`.
 fn inode(table: &str, source: u16, target: u16) -> Option<&str> {
-    let (source, target) = (format!(":{source:04X}"), format!(":{target:04X}"));
+    let source = format!(":{source:04X}");
+    let target = format!(":{target:04X}");
     table.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
         // A connection in TIME_WAIT has the inode 0.
         [_, local, remote, _, _, _, _, _, _, inode, ..] if inode != "0" => {

@@ -19,10 +19,10 @@ pub struct Automation {
     pub removes: bool,
     pub delays: bool,
     /// Whether it is a dead-letter stream.
-    pub gets_letters: bool,
+    pub gets_dead_letters: bool,
     /// The groups with a policy. `None` stands for all of them.
     redelivering: BTreeSet<Option<String>>,
-    /// Those with a dead-letter stream.
+    /// The groups with a dead-letter stream.
     giving_up: BTreeSet<Option<String>>,
     /// The ORDERFIELD of those that have one.
     order_fields: BTreeMap<Option<String>, String>,
@@ -95,8 +95,8 @@ impl Policies {
             }
             // Clients cannot send the others.
             QueueCommand::ConnectionClosed { .. }
-            | QueueCommand::AddLetter { .. }
-            | QueueCommand::TakeLetters { .. }
+            | QueueCommand::AddDeadLetter { .. }
+            | QueueCommand::TakeDeadLetters { .. }
             | QueueCommand::Requeue { .. }
             | QueueCommand::Redrive { .. }
             | QueueCommand::RequeueJob { .. }
@@ -112,10 +112,9 @@ impl Policies {
         if let QueueRequest::SetDefault(default) = request
             && !self.defaults.contains(default)
         {
-            default
-                .group
-                .iter()
-                .for_each(|policy| self.record_waits(Some(policy.ack_wait_ms), Some(&policy.backoff_ms)));
+            if let Some(policy) = &default.group {
+                self.record_waits(Some(policy.ack_wait_ms), Some(&policy.backoff_ms));
+            }
             self.order_fields.extend(
                 default.group.iter().flat_map(|policy| policy.selection.order_field.as_deref()).map(name),
             );
@@ -151,7 +150,7 @@ impl Policies {
     fn add_dead_letter(&mut self, key: &StreamKey, group: Option<String>, dead_letter: Option<&[u8]>) {
         if let Some(dead_letter) = dead_letter.filter(|dead_letter| !dead_letter.is_empty()) {
             self.of(key).giving_up.insert(group);
-            self.of(&StreamKey::new(key.database(), dead_letter.to_vec().into())).gets_letters = true;
+            self.of(&StreamKey::new(key.database(), dead_letter.to_vec().into())).gets_dead_letters = true;
         }
     }
 

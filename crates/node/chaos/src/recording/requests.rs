@@ -1,9 +1,9 @@
 //! Translates a command into the oracle's operations, one for each stream, and into the effects that those leave out.
 
 use rivermark_commands::command::{
-    self, ClaimReply, ConsumerRef, Deadline, Force, GroupReadFrom, GroupRef, GroupStart, NewEntryId,
-    QueueCommand, References, SetCondition, SetReply, StringWrite, Trim, TrimKeep, ValueCommand, ValueWrite,
-    XAdd, XAutoClaim, XClaim, XReadGroup,
+    self, ClaimReply, ConsumerRef, Deadline, Force, GroupReadFrom, GroupRef, GroupStart, MultiKeyWrite,
+    NewEntryId, QueueCommand, References, SetCondition, SetReply, StringWrite, Trim, TrimKeep, ValueCommand,
+    ValueWrite, XAdd, XAutoClaim, XClaim, XReadGroup,
 };
 use rivermark_commands::query::{self, Direction, XRange, XRead};
 use rivermark_commands::{Command, Fields, Query};
@@ -13,10 +13,13 @@ use rivermark_oracle::operation::{
 };
 use rivermark_protocol::Parsed;
 use rivermark_protocol::commands::channels::includes_events;
-use rivermark_protocol::commands::parsed::{ConnectionCommand, NodeCommand};
+use rivermark_protocol::commands::parsed::{
+    Code, ConnectionCommand, NodeCommand, ScriptCommand, ScriptRequest,
+};
+use rivermark_protocol::commands::scripts::{is_released_lock, sha1_hex};
 use rivermark_types::{EntryId, GroupName, StreamKey};
 
-use super::{Effect, Origin, Recording, Target, digest, name, stream_name};
+use super::{Effect, Origin, Recording, Target, digest, lua, name, stream_name};
 
 const FIELD_NAMES_MAX: usize = 12;
 
@@ -41,7 +44,15 @@ pub fn translate(
         }
         Parsed::Node(NodeCommand::Queue(request)) => translation.recording.policies.record_request(request),
         Parsed::Query(Query::XLen(key)) => translation.call(key, |key| Operation::Xlen { key }),
-        Parsed::Query(Query::Value(_) | Query::Strings(_)) => translation.recording.has_values = true,
+        Parsed::Script(script) => translation.script(script),
+        Parsed::Node(NodeCommand::Script(command)) => match command {
+            ScriptCommand::Load(script) => translation.code(&script.source),
+            ScriptCommand::LoadLibrary { source, .. } => translation.code(source),
+            ScriptCommand::RestoreLibraries { .. } => {
+                translation.recording.note_change_anywhere("restored functions")
+            }
+            _ => {}
+        },
         Parsed::Node(NodeCommand::Publish(_)) => translation.recording.has_messages = true,
         Parsed::Connection(ConnectionCommand::Subscribe(topic, names)) => {
             translation.recording.has_messages |= !names.iter().all(|name| includes_events(*topic, name));
@@ -87,8 +98,38 @@ impl Translation<'_> {
         self.effects.push((Target::Stream(stream_name(key.database(), key.name())), effect));
     }
 
+    fn script(&mut self, script: &ScriptRequest) {
+        if script.is_read_only {
+            return;
+        }
+        if let Code::Source(code) = &script.code {
+            self.code(&code.source);
+        }
+        for key in &script.keys {
+            self.effect_on_any_type(key, Effect::EntryChange("Lua scripts"));
+        }
+    }
+
+    /// The cluster is new, so the source of every script passes a proxy.
+    fn code(&mut self, source: &[u8]) {
+        if !is_released_lock(&sha1_hex(source)) && !lua::uses_only_declared_keys(source) {
+            self.recording.note_change_anywhere("scripts that may use undeclared keys");
+        }
+    }
+
+    fn write_several(&mut self, write: &MultiKeyWrite) {
+        if let MultiKeyWrite::SetStrings(pairs) = write {
+            for (key, _) in pairs {
+                self.effect_on_any_type(key, Effect::Deletion);
+            }
+        } else if let MultiKeyWrite::StoreCombination { to, .. } | MultiKeyWrite::StoreRange { to, .. } =
+            write
+        {
+            self.effect_on_any_type(to, Effect::Deletion);
+        }
+    }
+
     fn write_value(&mut self, command: &ValueCommand) {
-        self.recording.has_values = true;
         // Every other write leaves a stream as it is.
         if let ValueWrite::String(StringWrite::Set(set)) = &command.write
             && matches!(set.condition, SetCondition::Always | SetCondition::IfExists)
@@ -142,11 +183,13 @@ impl Translation<'_> {
                     self.effect(&idempotence.key, Effect::IdempotenceReset);
                 }
             }
-            Command::XGroupCreateConsumer(_) | Command::Persist(_) => {}
+            Command::XGroupCreateConsumer(_) | Command::Persist(_) | Command::Lock(_) => {}
             Command::Value(command) => self.write_value(command),
-            Command::Lock(_) => self.recording.has_values = true,
+            Command::MultiKey(write) => self.write_several(write),
             Command::Delete(keys) => {
-                keys.iter().for_each(|key| self.effect_on_any_type(key, Effect::Deletion))
+                for key in keys {
+                    self.effect_on_any_type(key, Effect::Deletion);
+                }
             }
             Command::FlushAll => self.effects.push((Target::Database(None), Effect::Deletion)),
             Command::FlushDatabase(database) => {
@@ -155,6 +198,8 @@ impl Translation<'_> {
             Command::Expire(expire) => self.effect_on_any_type(&expire.key, expiry(expire.deadline)),
             // Clients cannot send these.
             Command::Load(_)
+            | Command::Script(_)
+            | Command::Evaluated(_)
             | Command::Merge(_)
             | Command::Configure(_)
             | Command::Bound(_)
@@ -171,7 +216,9 @@ impl Translation<'_> {
             | Command::Rename(_)
             | Command::Copy(_)
             | Command::Restore(_) => {
-                command.keys().for_each(|key| self.effect(key, Effect::EntryChange(self.command)))
+                for key in command.keys() {
+                    self.effect(key, Effect::EntryChange(self.command));
+                }
             }
         }
     }
@@ -194,7 +241,9 @@ impl Translation<'_> {
             _ => None,
         };
         self.call(&add.key, |key| Operation::Xadd { key, payload, idempotence, max_len: None });
-        add.trim.iter().for_each(|trim| self.trim(&add.key, trim));
+        if let Some(trim) = &add.trim {
+            self.trim(&add.key, trim);
+        }
     }
 
     fn remember_fields(&mut self, payload: &str, fields: &Fields) {
@@ -244,7 +293,9 @@ impl Translation<'_> {
     fn auto_claim(&mut self, claim: &XAutoClaim) {
         self.remember_idle_time(&claim.target.key, &claim.target.group, claim.min_idle_ms);
         self.call_consumer(&claim.target, |key, group, consumer| {
-            let (min_idle_ms, start, count) = (claim.min_idle_ms, claim.start, claim.count as usize);
+            let min_idle_ms = claim.min_idle_ms;
+            let start = claim.start;
+            let count = claim.count as usize;
             Operation::Xautoclaim { key, group, consumer, min_idle_ms, start, count, form: form(claim.reply) }
         });
     }
@@ -252,7 +303,9 @@ impl Translation<'_> {
     fn claim(&mut self, claim: &XClaim) {
         self.remember_idle_time(&claim.target.key, &claim.target.group, claim.min_idle_ms);
         self.call_consumer(&claim.target, |key, group, consumer| {
-            let (min_idle_ms, ids, form) = (claim.min_idle_ms, claim.ids.clone(), form(claim.reply));
+            let min_idle_ms = claim.min_idle_ms;
+            let ids = claim.ids.clone();
+            let form = form(claim.reply);
             Operation::Xclaim { key, group, consumer, min_idle_ms, ids, form }
         });
         if claim.retry_count.is_some() || claim.last_id.is_some() || claim.force == Force::Yes {
@@ -268,7 +321,8 @@ impl Translation<'_> {
         for (index, (key, from)) in read.streams.iter().enumerate() {
             let from =
                 if let GroupReadFrom::Pending(id) = from { GroupFrom::History(*id) } else { GroupFrom::New };
-            let (group, consumer) = (name(read.group.as_bytes()), name(read.consumer.as_bytes()));
+            let group = name(read.group.as_bytes());
+            let consumer = name(read.consumer.as_bytes());
             let count = read.count.map(|count| count as usize);
             self.call(key, |key| Operation::Xreadgroup {
                 key,
@@ -310,7 +364,9 @@ impl Translation<'_> {
     }
 
     fn range(&mut self, range: &XRange) {
-        let (start, end, count) = (range.start, range.end, range.count.map(|count| count as usize));
+        let start = range.start;
+        let end = range.end;
+        let count = range.count.map(|count| count as usize);
         if count != Some(0) {
             self.call(&range.key, |key| match range.direction {
                 Direction::Forward => Operation::Xrange { key, start, end, count },
@@ -382,7 +438,7 @@ mod tests {
             ("SUBSCRIBE +switch-master => [subscribe +switch-master :1]", (false, false)),
         ] {
             let recording = record(None, script);
-            assert_eq!((recording.has_values, recording.has_messages), expected, "{script}");
+            assert_eq!((!recording.value_records.is_empty(), recording.has_messages), expected, "{script}");
         }
     }
 

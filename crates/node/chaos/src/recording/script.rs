@@ -21,7 +21,8 @@ pub fn record_into(mut recording: Recording, script: &str) -> Recording {
     let mut session = Session::default();
     for (second, line) in (0..).zip(script.split(';')) {
         let (command, wire) = line.trim().split_once(" => ").expect("a request and a reply");
-        let (sent_ns, was_received) = (second * SECOND_NS, !wire.starts_with(['?', '!']));
+        let sent_ns = second * SECOND_NS;
+        let was_received = !wire.starts_with(['?', '!']);
         let exchange =
             Exchange { origin: Origin::Program, node: 1, sent_ns, ended_ns: sent_ns + 1, was_received };
         let wire = (wire != "?").then(|| reply(wire.trim_start_matches('!')));

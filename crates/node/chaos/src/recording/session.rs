@@ -1,15 +1,20 @@
 //! Follows the state of a client's connection, its database and its transaction, and records each command in that context.
 
-use rivermark_oracle::Operation;
+use rivermark_commands::{Command, Query};
+use rivermark_oracle::operation::{ReadFrom, Wait};
+use rivermark_oracle::{Operation, Reply};
 use rivermark_protocol::commands::parsed::{ClientCommand, ConnectionCommand, ReplyMode};
-use rivermark_protocol::commands::{CommandGroup, parse, resolve};
+use rivermark_protocol::commands::{CommandFlags, CommandGroup, CommandSpec, parse, resolve};
 use rivermark_protocol::{Parsed, Request};
 use rivermark_resp::Reply as Wire;
 use rivermark_types::DatabaseIndex;
-use rivermark_workload::commands::is_refusal;
+use rivermark_workload::replies::is_refusal;
 
-use super::subscriptions::connection_command;
-use super::{Effect, Exchange, Note, Origin, Outcome, Record, Recording, replies, requests};
+use crate::recording::subscriptions::connection_command;
+use crate::recording::values::{self, ValueEvent};
+use crate::recording::{
+    Effect, Exchange, Note, Origin, Outcome, Record, Recording, VALUES, replies, requests,
+};
 
 /// What a write has in common with its retry: the command, the first key, and the number of arguments. The last tells apart
 /// two producers of one stream, of which only one uses IDMP. The key of a value does not count, because it is often new for each job.
@@ -18,7 +23,9 @@ pub struct WriteKind(&'static str, Vec<u8>, usize);
 
 impl WriteKind {
     pub fn of(request: &Request) -> Option<Self> {
-        let spec = resolve(request).ok().filter(|spec| spec.is_write())?;
+        let spec = resolve(request)
+            .ok()
+            .filter(|spec| spec.is_write() || ["eval", "evalsha", "fcall"].contains(&spec.name))?;
         let key = spec.keys_of(request).ok()?.next().and_then(|index| request.get(index));
         let key = key.filter(|_| matches!(spec.group, CommandGroup::Stream));
         Some(Self(spec.name, key.map(|key| key.to_vec()).unwrap_or_default(), request.len()))
@@ -60,7 +67,11 @@ impl Session {
             Ok(Parsed::Connection(ConnectionCommand::Exec)) => {
                 self.record_transaction(recording, exchange, reply)
             }
-            _ if let Some(queued) = &mut self.queued => queued.extend(is_accepted.then(|| request.clone())),
+            _ if let Some(queued) = &mut self.queued => {
+                if is_accepted {
+                    queued.push(request.clone());
+                }
+            }
             Ok(parsed) => self.record_command(recording, exchange, None, (request, parsed), reply),
             Err(_) => {}
         }
@@ -123,11 +134,20 @@ impl Session {
         let Ok(spec) = resolve(request) else { return };
         let (operations, effects) = requests::translate(recording, exchange.origin, spec.name, &parsed);
         let applied_by_ns = match reply {
+            // A script keeps what it has written before its error.
+            Some(Wire::Error(error)) if is_refusal(error) && matches!(parsed, Parsed::Script(_)) => {
+                Some(exchange.ended_ns)
+            }
             Some(Wire::Error(error)) if is_refusal(error) => None,
             Some(Wire::Error(_)) | None => Some(u64::MAX),
             Some(_) => Some(exchange.ended_ns),
         };
         if let Some(applied_by_ns) = applied_by_ns {
+            for (key, access) in values::accesses(&parsed, reply.filter(|reply| !reply.is_error())) {
+                let event = ValueEvent { access, sent_ns: exchange.sent_ns, ended_ns: applied_by_ns };
+                recording.values.entry(key.detached()).or_default().push(event);
+                recording.items += 1;
+            }
             for (target, mut effect) in effects {
                 if let (Effect::Removal(Operation::Xdel { ids, .. }), Some(reply)) = (&mut effect, reply) {
                     replies::retain_deleted(ids, reply);
@@ -135,10 +155,14 @@ impl Session {
                 recording.note(target, Note { sent_ns: exchange.sent_ns, applied_by_ns, effect });
             }
         }
+        if exchange.origin == Origin::Program && is_on_values(&parsed) {
+            record_value_command(recording, exchange, spec, reply);
+        }
         if exchange.origin == Origin::Program
             && operations.iter().any(|operation| operation.group().is_some())
+            && let Some(reply) = &reply
         {
-            reply.inspect(|reply| replies::remember_order_keys(recording, reply));
+            replies::remember_order_keys(recording, reply);
         }
         let outcome = |operation: &mut Operation| match reply {
             None => Some(Outcome::Unknown(None)),
@@ -151,6 +175,41 @@ impl Session {
                 recording.push(Record { exchange, transaction, operation, outcome });
             }
         }
+    }
+}
+
+fn is_on_values(parsed: &Parsed) -> bool {
+    matches!(
+        parsed,
+        Parsed::Command(Command::Value(_) | Command::MultiKey(_) | Command::Lock(_))
+            | Parsed::Query(Query::Value(_) | Query::Strings(_))
+            | Parsed::Pop(..)
+            | Parsed::Script(_)
+    )
+}
+
+fn record_value_command(
+    recording: &mut Recording,
+    exchange: Exchange,
+    spec: &CommandSpec,
+    reply: Option<&Wire>,
+) {
+    let outcome = match reply {
+        None => Outcome::Unknown(None),
+        Some(Wire::Error(error)) if error.starts_with("TIMEOUT") => Outcome::Unknown(Some(error.clone())),
+        Some(Wire::Error(error)) => Outcome::Refused(error.clone()),
+        Some(_) => Outcome::Reply(Reply::Entries { entries: Vec::new() }),
+    };
+    let wait = if spec.flags.contains(CommandFlags::BLOCKING) { Wait::Block } else { Wait::No };
+    let operation = Operation::Xread { key: VALUES.to_owned(), from: ReadFrom::Newest, count: None, wait };
+    recording.value_records.push(Record { exchange, transaction: None, operation, outcome });
+    recording.program_began_ns.get_or_insert(exchange.ended_ns);
+    recording.items += 1;
+
+    let is_pop = spec.name.contains("pop") && !spec.name.ends_with("push");
+    let has_elements = reply.is_some_and(|reply| matches!(reply, Wire::Bulk(_)) || !reply.items().is_empty());
+    if is_pop && has_elements && !exchange.was_received {
+        recording.lost_pops.push((exchange.ended_ns, spec.name));
     }
 }
 

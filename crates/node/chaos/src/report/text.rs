@@ -15,7 +15,10 @@ impl fmt::Display for Report {
                 "AT", "FAULT", "NODE", "LASTED", "LONGEST STALL", "FAILED"
             )?;
             for row in &self.faults {
-                let (start, target, length, stall) = (row.start(), row.target(), row.length(), row.stall());
+                let start = row.start();
+                let target = row.target();
+                let length = row.length();
+                let stall = row.stall();
                 let remark = if row.waited_for_node { "  waited for the node" } else { "" };
                 writeln!(
                     f,
@@ -34,7 +37,9 @@ impl fmt::Display for Report {
             "Rivermark: ",
             &format!("{}. {}", word(self.rivermark.has_passed()), self.rivermark_verdict()),
         )?;
-        self.violations().iter().try_for_each(|violation| writeln!(f, "  - {violation}"))?;
+        for violation in &self.violations() {
+            writeln!(f, "  - {violation}")?;
+        }
         if self.program.is_some() {
             paragraph(
                 f,
@@ -42,14 +47,18 @@ impl fmt::Display for Report {
                 &format!("{}. {}", word(self.findings().is_empty()), self.program_verdict()),
             )?;
         }
-        self.program_not_checked()
-            .iter()
-            .try_for_each(|limit| paragraph(f, "  Not checked: ", &format!("{limit}.")))?;
+        for limit in self.program_not_checked() {
+            paragraph(f, "  Not checked: ", &format!("{limit}."))?;
+        }
         for (number, finding) in (1..).zip(self.findings()) {
             writeln!(f, "\n{number}. {}.", finding.summary)?;
-            finding.examples.iter().take(3).try_for_each(|example| writeln!(f, "   - {example}"))?;
+            for example in finding.examples.iter().take(3) {
+                writeln!(f, "   - {example}")?;
+            }
             paragraph(f, "   Fix: ", &finding.fix.text)?;
-            finding.fix.command.iter().try_for_each(|command| writeln!(f, "        {command}"))?;
+            if let Some(command) = &finding.fix.command {
+                writeln!(f, "        {command}")?;
+            }
         }
         writeln!(f, "\n{}.", self.headline())
     }

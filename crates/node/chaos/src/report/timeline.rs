@@ -83,7 +83,8 @@ impl Timeline {
             );
             let mut span = Span { tooltip, ..timeline.span(fault.injected_ns, fault.healed_ns) };
             if span.x - labelled >= LABEL_DISTANCE {
-                (labelled, span.label) = (span.x, name);
+                labelled = span.x;
+                span.label = name;
             }
             timeline.faults.push(span);
         }
@@ -97,7 +98,8 @@ impl Timeline {
     }
 
     fn span(&self, from_ns: u64, to_ns: u64) -> Span {
-        let (x, [label, tooltip, class]) = (self.x(from_ns), <[String; 3]>::default());
+        let x = self.x(from_ns);
+        let [label, tooltip, class] = <[String; 3]>::default();
         Span { x, width: rounded(self.x(to_ns) - x).max(1.0), label, tooltip, class }
     }
 
@@ -132,7 +134,8 @@ impl Timeline {
     ) {
         let highest = series.iter().flat_map(|(_, values)| values).copied().fold(1.0, f64::max);
         let step = round_step(highest / (height / 28.0).floor());
-        let (top, steps) = (self.bottom + HEADING, (highest / step as f64).ceil() as u64);
+        let top = self.bottom + HEADING;
+        let steps = (highest / step as f64).ceil() as u64;
         let y = |value: f64| rounded(top + height * (1.0 - value / (steps * step) as f64));
         let ticks = (0..=steps)
             .map(|index| Tick { at: y((index * step) as f64), label: count(index * step) })
@@ -157,7 +160,8 @@ impl Timeline {
             changes.dedup_by_key(|(_, leader)| *leader);
             let ends = changes.iter().skip(1).map(|(at_ns, _)| *at_ns).chain([self.ended_ns]);
             let spans = changes.iter().zip(ends).filter_map(|((from_ns, leader), to_ns)| {
-                let (node, span) = ((*leader)?, self.span(*from_ns, to_ns));
+                let node = (*leader)?;
+                let span = self.span(*from_ns, to_ns);
                 let label = if span.width > 14.0 { node.to_string() } else { String::new() };
                 Some(Span {
                     label,

@@ -32,8 +32,8 @@ impl Files {
             ensure_writable(path)
                 .with_context(|| format!("cannot write the report to {}", path.display()))?;
         }
-        let (parent, is_kept) =
-            (arguments.data_dir.clone().unwrap_or_else(std::env::temp_dir), arguments.data_dir.is_some());
+        let parent = arguments.data_dir.clone().unwrap_or_else(std::env::temp_dir);
+        let is_kept = arguments.data_dir.is_some();
         let create = || {
             fs::create_dir_all(&parent)?;
             let prefix = format!("rivermark-chaos-{seed}-");

@@ -27,6 +27,8 @@ pub struct BrokerVerdict {
     /// What the built-in queues did, if they were checked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queues: Option<QueueCounts>,
+    /// How many values and locks were checked in full.
+    pub values: u64,
 }
 
 impl BrokerVerdict {
@@ -60,16 +62,19 @@ pub fn check_broker(
     observed_ns: u64,
     healed: Option<Healed>,
 ) -> Result<(BrokerVerdict, History)> {
-    let (mut builder, mut found, mut not_checked) =
-        (HistoryBuilder::default(), Findings::default(), Vec::new());
-    let (mut observation, mut unordered) = (Observation { healed, ..Observation::default() }, Vec::new());
+    let mut builder = HistoryBuilder::default();
+    let mut found = Findings::default();
+    let mut not_checked = Vec::new();
+    let mut observation = Observation { healed, ..Observation::default() };
+    let mut unordered = Vec::new();
     for generation in generations(recording, state, observed_ns) {
         let stream = generation.stream;
         if let Some(reason) = &generation.unchecked {
             not_checked.push(format!("Stream {stream}: {reason}."));
             continue;
         }
-        let (attribution, groups_unchecked) = (Attribution::of(&generation), generation.groups_unchecked());
+        let attribution = Attribution::of(&generation);
+        let groups_unchecked = generation.groups_unchecked();
         // The backslash is in no name of a stream.
         let key = match generation.last {
             Some(_) => stream.to_owned(),
@@ -105,7 +110,10 @@ pub fn check_broker(
     let mut oracle =
         check_except(&history, Some(&observation), is_excepted).context("cannot check the recording")?;
     oracle.add(found);
-    Ok((BrokerVerdict { oracle, problems: unbalanced(state), not_checked, queues: None }, history))
+    let of_values = super::values::check(recording, state, observed_ns);
+    not_checked.extend(of_values.not_checked);
+    let problems = [unbalanced(state), of_values.problems].concat();
+    Ok((BrokerVerdict { oracle, problems, not_checked, queues: None, values: of_values.checked }, history))
 }
 
 fn unbalanced(state: &FinalState) -> Vec<String> {
@@ -129,12 +137,14 @@ fn final_stream(
     is_drained: bool,
 ) -> FinalStream {
     let mut last = last.clone();
-    last.entries
-        .iter_mut()
-        .for_each(|entry| entry.payload = attribution.entry_token(entry.id, &entry.payload));
+    for entry in &mut last.entries {
+        entry.payload = attribution.entry_token(entry.id, &entry.payload);
+    }
     last.groups.retain(|_, _| with_groups);
     if is_drained {
-        last.groups.values_mut().for_each(|group| group.drained = Drained::Yes);
+        for group in last.groups.values_mut() {
+            group.drained = Drained::Yes;
+        }
     }
     last
 }
@@ -210,11 +220,15 @@ fn with_tokens(mut outcome: Outcome, attribution: &Attribution<'_>) -> Outcome {
     let replace = |id, payload: &mut String| *payload = attribution.entry_token(id, payload);
     match &mut outcome {
         Outcome::Reply(Reply::Entries { entries }) => {
-            entries.iter_mut().for_each(|entry| replace(entry.id, &mut entry.payload));
+            for entry in entries.iter_mut() {
+                replace(entry.id, &mut entry.payload);
+            }
         }
         Outcome::Reply(Reply::Deliveries { entries } | Reply::Claimed { entries, .. }) => {
             for entry in entries {
-                entry.payload.iter_mut().for_each(|payload| replace(entry.id, payload));
+                if let Some(payload) = &mut entry.payload {
+                    replace(entry.id, payload);
+                }
             }
         }
         _ => {}

@@ -75,8 +75,8 @@ pub fn generations<'a>(
     for record in &recording.records {
         by_stream.entry(record.operation.key()).or_default().push(record);
     }
-    let (mut generations, mut policies) =
-        (Vec::new(), recording.policies.resolve(recording.streams.values()));
+    let mut generations = Vec::new();
+    let mut policies = recording.policies.resolve(recording.streams.values());
     for (stream, mut records) in by_stream {
         records.sort_by_key(|record| record.exchange.sent_ns);
         let notes: Vec<&Note> = recording.notes(stream).collect();
@@ -89,7 +89,9 @@ pub fn generations<'a>(
         let standing = policy_notes(&automation);
         let unchecked = unchecked(&records, &[&notes[..], &standing].concat(), &deletions, observed_ns);
         let mut own_notes: BTreeMap<usize, Vec<&Note>> = BTreeMap::new();
-        notes.iter().for_each(|note| own_notes.entry(number_at(note.sent_ns)).or_default().push(note));
+        for note in &notes {
+            own_notes.entry(number_at(note.sent_ns)).or_default().push(note);
+        }
         for records in records.chunk_by(|a, b| number_at(a.exchange.sent_ns) == number_at(b.exchange.sent_ns))
         {
             let number = number_at(records[0].exchange.sent_ns);
@@ -115,7 +117,7 @@ fn policy_notes<'a>(automation: &Automation) -> Vec<&'a Note> {
         (automation.removes, &RETENTION),
         (automation.removes, &RETENTION_IN_GROUPS),
         (automation.delays, &DELAYS),
-        (automation.gets_letters, &LETTERS),
+        (automation.gets_dead_letters, &LETTERS),
     ];
     all.into_iter().filter_map(|(applies, note)| applies.then_some(note)).collect()
 }

@@ -5,19 +5,22 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rivermark_commands::outcome::Account;
+use rivermark_commands::value::ValueType;
 use rivermark_oracle::observation::{Drained, FinalGroup, FinalPending, FinalStream};
 use rivermark_oracle::operation::Entry;
-use rivermark_resp::Reply as Wire;
+use rivermark_resp::{Reply as Wire, encode};
 use rivermark_types::{EntryId, Slot, StreamKey};
 use rivermark_workload::Connection;
-use rivermark_workload::commands::{field, id};
+use rivermark_workload::replies::{field, id};
 
 use crate::proxy::ClientProxy;
+use crate::recording::values::{Cell, Content};
 use crate::recording::{deliveries, name};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Small enough for entries of a megabyte.
 const PAGE: &[u8] = b"200";
+const VALUES_PER_PIPELINE: usize = 200;
 
 /// How long, and how many for each producer, a stream remembers idempotent ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +38,38 @@ pub struct FinalState {
     pub accounts: BTreeMap<(String, String), Account>,
     /// What each stream's retention has removed unfinished.
     pub lost: BTreeMap<String, u64>,
+    pub values: BTreeMap<StreamKey, FinalValue>,
+}
+
+/// Empty for a key that does not exist.
+pub type FinalValue = BTreeMap<Cell, Content>;
+
+/// `all` is the reply to [`read_all`].
+pub fn final_value(kind: ValueType, all: &Wire) -> FinalValue {
+    if kind == ValueType::String {
+        return [(Cell::STRING, Content::in_reply(all))].into();
+    }
+    let mut value = FinalValue::new();
+    for member in all.items().chunks(if kind == ValueType::Hash { 2 } else { 1 }) {
+        let Wire::Bulk(name) = &member[0] else { continue };
+        let content = value.entry(Cell::of(kind, name)).or_insert(Content::Number(0));
+        if let Some(text) = member.get(1) {
+            *content = Content::in_reply(text);
+        } else if let Content::Number(count) = content {
+            *count += 1;
+        }
+    }
+    value
+}
+
+fn read_all(kind: ValueType, key: &[u8]) -> Vec<&[u8]> {
+    match kind {
+        ValueType::String => vec![b"GET", key],
+        ValueType::Hash => vec![b"HGETALL", key],
+        ValueType::Set => vec![b"SMEMBERS", key],
+        ValueType::SortedSet => vec![b"ZRANGE", key, b"0", b"-1"],
+        ValueType::List => vec![b"LRANGE", key, b"0", b"-1"],
+    }
 }
 
 /// The progress of a group.
@@ -84,6 +119,42 @@ impl Reader {
             }
         }
         Ok(state)
+    }
+
+    pub async fn values(&mut self, mut keys: Vec<StreamKey>) -> Result<BTreeMap<StreamKey, FinalValue>> {
+        let mut values = BTreeMap::new();
+        keys.sort_by_key(StreamKey::database);
+        let databases = keys.chunk_by(|one, other| one.database() == other.database());
+        for keys in databases.flat_map(|keys| keys.chunks(VALUES_PER_PIPELINE)) {
+            self.ask(&[b"SELECT", keys[0].database().get().to_string().as_bytes()]).await?;
+            let types = self.ask_all(keys.iter().map(|key| vec![&b"TYPE"[..], key.name()]).collect()).await?;
+            let mut existing = Vec::new();
+            for (key, reply) in keys.iter().zip(types) {
+                match reply.text().and_then(|name| ValueType::from_name(name.as_bytes())) {
+                    Some(kind) => existing.push((key, kind)),
+                    None => drop(values.insert(key.clone(), FinalValue::new())),
+                }
+            }
+            let replies = self
+                .ask_all(existing.iter().map(|(key, kind)| read_all(*kind, key.name())).collect())
+                .await?;
+            for ((key, kind), all) in existing.into_iter().zip(replies) {
+                values.insert(key.clone(), final_value(kind, &all));
+            }
+        }
+        Ok(values)
+    }
+
+    async fn ask_all(&mut self, commands: Vec<Vec<&[u8]>>) -> Result<Vec<Wire>> {
+        self.0.send(&commands.iter().flat_map(|words| encode(words)).collect::<Vec<u8>>()).await?;
+        let mut replies = Vec::new();
+        for words in commands {
+            match self.0.reply().await? {
+                Wire::Error(error) => bail!("{}: {error}", name(&words.join(&b' '))),
+                reply => replies.push(reply),
+            }
+        }
+        Ok(replies)
     }
 
     pub async fn groups(&mut self, key: &StreamKey) -> Result<Vec<GroupState>> {
@@ -138,7 +209,8 @@ impl Reader {
     }
 
     async fn entries(&mut self, key: &StreamKey) -> Result<Vec<Entry>> {
-        let (mut found, mut start) = (Vec::new(), Some(EntryId::MIN));
+        let mut found = Vec::new();
+        let mut start = Some(EntryId::MIN);
         while let Some(from) = start {
             let reply =
                 self.ask(&[b"XRANGE", key.name(), from.to_string().as_bytes(), b"+", b"COUNT", PAGE]).await?;
@@ -160,7 +232,8 @@ impl Reader {
             }
             _ => None,
         };
-        let (mut found, mut start) = (Vec::new(), Some(EntryId::MIN));
+        let mut found = Vec::new();
+        let mut start = Some(EntryId::MIN);
         while let Some(from) = start.filter(|_| found.len() < wanted) {
             let reply =
                 self.ask(&[b"XPENDING", key.name(), group, from.to_string().as_bytes(), b"+", PAGE]).await?;

@@ -47,6 +47,12 @@ pub fn retry() -> Fix {
     fix("Retries", text, None)
 }
 
+pub fn move_instead_of_pop() -> Fix {
+    let text = "A popped element exists only in the reply, which a broken connection loses. Move the element to a list of the worker, \
+                and remove it there once it is done. Or use a stream with a consumer group.";
+    fix("Retries", text, "BLMOVE <queue> <worker's list> LEFT RIGHT 5".to_owned())
+}
+
 pub fn add_claim_loop(stream: &str, group: &str) -> Fix {
     let text = "An entry stays pending if its reply is lost or the worker fails before XACK, and reading with > never returns it \
                 again. Add a claim loop: every few seconds, claim the idle entries, process them, and acknowledge them with XACK.";

@@ -17,7 +17,8 @@ pub fn violations(generation: &Generation<'_>, attribution: &Attribution<'_>) ->
     let shared = attribution.shared_digests();
     // Each entry with its position among those of its producer.
     let mut entries: BTreeMap<&Idempotence, Vec<(EntryId, usize)>> = BTreeMap::new();
-    let (mut written, mut unknown) = (BTreeMap::<&str, usize>::new(), BTreeMap::<&str, usize>::new());
+    let mut written = BTreeMap::<&str, usize>::new();
+    let mut unknown = BTreeMap::<&str, usize>::new();
     for (id, writer) in &attribution.writers {
         let Some(key) = writer.idempotence else { continue };
         let position = written.entry(&key.producer).or_default();
@@ -30,7 +31,9 @@ pub fn violations(generation: &Generation<'_>, attribution: &Attribution<'_>) ->
     if generation.has_removals() || !shared.is_empty() {
         let keys =
             attribution.attempts.iter().filter(|attempt| attempt.is_unknown()).filter_map(|a| a.idempotence);
-        keys.for_each(|key| *unknown.entry(&key.producer).or_default() += 1);
+        for key in keys {
+            *unknown.entry(&key.producer).or_default() += 1;
+        }
     }
     // Deleting an entry also makes the stream forget its idempotent id.
     let forgetful = generation
@@ -41,8 +44,8 @@ pub fn violations(generation: &Generation<'_>, attribution: &Attribution<'_>) ->
     let mut violations = Vec::new();
     for (key, entries) in entries {
         let [(first, from), (second, to), ..] = entries[..] else { continue };
-        let (sent_ns, retry) =
-            (attribution.retries[key][0].record.exchange.sent_ns, attribution.writers[&second]);
+        let sent_ns = attribution.retries[key][0].record.exchange.sent_ns;
+        let retry = attribution.writers[&second];
         let between = to - from + unknown.get(&*key.producer).copied().unwrap_or_default();
         let is_recent = retry.record.exchange.ended_ns + SECOND_NS < sent_ns + window.seconds * SECOND_NS;
         if is_recent && between < window.ids && forgotten_by_ns.is_none_or(|by_ns| by_ns < sent_ns) {

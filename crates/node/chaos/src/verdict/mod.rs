@@ -10,6 +10,7 @@ mod payloads;
 mod program;
 pub mod recovery;
 mod stalls;
+mod values;
 
 pub use broker::{BrokerVerdict, check_broker};
 pub use fixes::fail_over;

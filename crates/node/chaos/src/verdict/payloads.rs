@@ -46,7 +46,8 @@ pub struct Attribution<'a> {
 impl<'a> Attribution<'a> {
     pub fn of(generation: &Generation<'a>) -> Self {
         let attempts = attempts(generation);
-        let (mut writers, mut retries) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut writers = BTreeMap::new();
+        let mut retries = BTreeMap::<_, Vec<_>>::new();
         let mut unknown: HashMap<&str, VecDeque<Attempt<'_>>> = HashMap::new();
         for attempt in &attempts {
             if let Some(id) = attempt.id {
@@ -107,7 +108,8 @@ impl<'a> Attribution<'a> {
 
     /// The digests that attempts under different idempotent ids, or without one, have in common.
     pub fn shared_digests(&self) -> BTreeSet<&'a str> {
-        let (mut first, mut shared) = (HashMap::new(), BTreeSet::new());
+        let mut first = HashMap::new();
+        let mut shared = BTreeSet::new();
         for attempt in &self.attempts {
             if *first.entry(attempt.digest).or_insert(attempt.idempotence) != attempt.idempotence {
                 shared.insert(attempt.digest);

@@ -145,6 +145,7 @@ pub fn check_program(recording: &Recording, state: &FinalState, run: &ProgramRun
     findings.extend(producers::missing(recording, run));
     findings.extend(consumers::missing(recording, run));
     findings.extend(stalls(run));
+    findings.extend(lost_pops(recording, run));
     for exit in run.exits.iter().filter(|exit| !exit.status.success()) {
         let cases = vec![(exit.at_ns, moment(exit.at_ns, run.faults))];
         let summary = |_| format!("The {} failed with {}", exit.program(), exit.status);
@@ -168,11 +169,21 @@ pub fn moment(at_ns: u64, faults: &[FaultSpan]) -> String {
     format!("at {:.1} s{}", seconds(at_ns), fault.unwrap_or_default())
 }
 
+fn lost_pops(recording: &Recording, run: &ProgramRun<'_>) -> Option<Finding> {
+    // The end of the run cuts off the later ones.
+    let during_faults = recording.lost_pops.iter().filter(|(at_ns, _)| *at_ns <= run.healed_ns);
+    let cases = during_faults
+        .map(|(at_ns, name)| (*at_ns, format!("{} {}", name.to_uppercase(), moment(*at_ns, run.faults))));
+    let summary = |pops| format!("{pops} removed elements that never reached the program");
+    Finding::new(FindingKind::Lost, cases.collect(), ["pop", "pops"], summary, fixes::move_instead_of_pop())
+}
+
 fn stalls(run: &ProgramRun<'_>) -> Option<Finding> {
     let limit_ns = run.stall_ns_max?;
     let cases = run.faults.iter().zip(run.impacts).filter_map(|(fault, impact)| {
         let stall = impact.avoidable.as_ref().filter(|stall| stall.ns > limit_ns)?;
-        let (length, when) = (human_time(stall.ns), moment(fault.injected_ns, run.faults));
+        let length = human_time(stall.ns);
+        let when = moment(fault.injected_ns, run.faults);
         Some((fault.injected_ns, format!("{length} on {} {when}", stall.stream)))
     });
     let summary = |faults| format!("{faults} stalled the program for more than {}", human_time(limit_ns));

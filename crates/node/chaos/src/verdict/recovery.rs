@@ -86,7 +86,8 @@ impl Activity {
     }
 
     fn add(&mut self, record: &Record) {
-        let (sent_ns, ended_ns) = (record.exchange.sent_ns, record.exchange.ended_ns);
+        let sent_ns = record.exchange.sent_ns;
+        let ended_ns = record.exchange.ended_ns;
         self.first_ns = self.first_ns.min(sent_ns);
         // A reply that was waiting in a frozen node does not show that its client has come back.
         self.last_ns = self.last_ns.max(if record.reply().is_some() { sent_ns } else { ended_ns });
@@ -94,7 +95,9 @@ impl Activity {
         if record.received().is_some() {
             self.served_ns = self.served_ns.max(sent_ns);
         }
-        (self.ended_ns, self.has_failed, self.is_deleted) = (ended_ns, record.has_failed(), false);
+        self.ended_ns = ended_ns;
+        self.has_failed = record.has_failed();
+        self.is_deleted = false;
     }
 
     /// Whether it stopped for a reason of its own. A consumer that failed may have been deleted by its own cleanup.
@@ -125,7 +128,9 @@ pub fn missing_consumers(
             }
             Operation::XgroupDelconsumer { consumer, .. } => {
                 let known = activity.get_mut(&subscription).and_then(|all| all.get_mut(consumer.as_str()));
-                known.into_iter().for_each(|known| known.is_deleted = true);
+                if let Some(known) = known {
+                    known.is_deleted = true;
+                }
                 continue;
             }
             _ => continue,

@@ -10,7 +10,7 @@ use rivermark_oracle::Operation;
 
 use crate::clock::SECOND_NS;
 use crate::fault::{FaultSpan, outages};
-use crate::recording::{Origin, Outcome, Record};
+use crate::recording::{Origin, Outcome, Record, VALUES};
 
 const STEADY_EVENTS_MIN: usize = 10;
 const STEADY_MEDIAN_GAP_NS: u64 = 2 * SECOND_NS;
@@ -100,7 +100,8 @@ pub fn impacts(records: &[&Record], faults: &[FaultSpan]) -> Vec<Impact> {
     for record in records {
         let ended_ns = record.exchange.ended_ns;
         for index in overlapping(ended_ns, ended_ns, AFTERMATH_NS) {
-            let (fault, impact) = (&faults[index], &mut impacts[index]);
+            let fault = &faults[index];
+            let impact = &mut impacts[index];
             impact.failed += usize::from(record.has_failed());
             if fault.node != Some(record.exchange.node) {
                 impact.others_failed += usize::from(record.has_failed());
@@ -129,10 +130,12 @@ fn gaps<'a>(records: &[&'a Record], faults: &[FaultSpan]) -> Vec<(&'a str, u64, 
     let mut series: BTreeMap<(&str, Option<&str>, bool), Vec<u64>> = BTreeMap::new();
     let mut failed_writes: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     for record in records {
-        let (stream, is_write) = (record.operation.key(), matches!(record.operation, Operation::Xadd { .. }));
+        let stream = record.operation.key();
+        let is_write = matches!(record.operation, Operation::Xadd { .. });
         // The built-in load has writers at three nodes, but its reader waits for a single one.
         let is_delivery = record.exchange.origin == Origin::Program && record.entries_delivered() > 0;
-        if record.is_acknowledged_write() || is_delivery {
+        let is_on_values = stream == VALUES && record.received().is_some() && !record.operation.may_wait();
+        if record.is_acknowledged_write() || is_delivery || is_on_values {
             series
                 .entry((stream, record.operation.group(), is_write))
                 .or_default()
@@ -188,7 +191,9 @@ mod tests {
         let script =
             format!("XADD rare * f v => 1-0; {before}; {during}; {}; XADD rare * f v => 2-0", writes(5));
         let at = |tenths: u64| tenths * SECOND_NS / 10;
-        let (name, description, node) = (String::new(), String::new(), Some(2));
+        let name = String::new();
+        let description = String::new();
+        let node = Some(2);
         let fault = FaultSpan {
             name,
             description,
@@ -246,7 +251,9 @@ mod tests {
     fn only_deliveries_to_the_program_count() {
         let mut recording = record(None, &["XREAD STREAMS s 0 => {s [[1-0 [f v]]]}"; 12].join("; "));
         for (origin, expected) in [(Origin::Program, 11), (Origin::Tool, 0)] {
-            recording.records.iter_mut().for_each(|record| record.exchange.origin = origin);
+            for record in &mut recording.records {
+                record.exchange.origin = origin;
+            }
             assert_eq!(gaps(&recording.records.iter().collect::<Vec<_>>(), &[]).len(), expected);
         }
     }

@@ -1,17 +1,18 @@
 //! The text of `cluster status` and `doctor`.
 
+use rivermark_control::health::Finding;
+use rivermark_control::health::doctor::DoctorReport;
+use rivermark_control::health::goal::describe_left;
+use rivermark_control::health::status::{ClusterStatus, NodeStatus, ShardStatus};
 use rivermark_output::human::{bytes, count, duration, utc};
-use rivermark_server::health::Finding;
-use rivermark_server::health::doctor::DoctorReport;
-use rivermark_server::health::goal::describe_left;
-use rivermark_server::health::status::{ClusterStatus, NodeStatus, ShardStatus};
 
 use crate::table::{Table, or_unknown};
 
 /// The verdict and the advice come first, and the details of replication last.
 pub(super) fn status(status: &ClusterStatus, render: fn(&Table) -> String) -> String {
     let up = status.nodes.iter().filter(|node| node.reachable).count();
-    let (health, age) = (status.health.name(), age(status.for_ms));
+    let health = status.health.name();
+    let age = age(status.for_ms);
     let mut verdict =
         vec![format!("The cluster is {health}{age}. Nodes up: {up} of {}.", status.nodes.len())];
     verdict.extend(status.findings.iter().chain(&status.hints).map(finding));
@@ -24,11 +25,15 @@ pub(super) fn status(status: &ClusterStatus, render: fn(&Table) -> String) -> St
     let tables = [nodes(status), storage(status), addresses(status), routers(status), shards(status)];
     let mut sections = vec![verdict.join("\n")];
     sections.extend(tables.iter().filter(|table| !table.is_empty()).map(render));
-    let (id, epoch, shards) = (&status.cluster_id, status.epoch, status.slot_owners());
+    let id = &status.cluster_id;
+    let epoch = status.epoch;
+    let shards = status.slot_owners();
     let version =
         status.cluster_version.map(|version| format!("cluster version: {version}\n")).unwrap_or_default();
     let mut facts = vec![format!("cluster {id}, epoch {epoch}\n{version}stream shards: {shards}")];
-    facts.extend((status.replication > 0).then(|| format!("replication: {}", status.replication)));
+    if status.replication > 0 {
+        facts.push(format!("replication: {}", status.replication));
+    }
     facts.push(format!("last backup: {last_backup}"));
     facts.extend(status.recoveries.iter().map(ToString::to_string));
     sections.push(facts.join("\n"));
@@ -90,8 +95,8 @@ fn nodes(status: &ClusterStatus) -> Table {
 /// Nodes of earlier releases have no row.
 fn storage(status: &ClusterStatus) -> Table {
     let rows = status.nodes.iter().filter_map(|node| {
-        let [memory, hits, disk, full_in] =
-            node.storage?.describe().map(|cell| or_unknown((cell != "-").then_some(cell)));
+        let [memory, hits, disk, full_in] = rivermark_console::describe_storage(&node.storage?)
+            .map(|cell| or_unknown((cell != "-").then_some(cell)));
         Some([node.id.to_string(), memory, hits, disk, full_in])
     });
     Table::new(["NODE", "ENTRIES IN MEMORY", "CACHE HITS", "DISK", "FULL IN"], 1, rows)

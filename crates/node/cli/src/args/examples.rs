@@ -89,8 +89,7 @@ Examples:
   rivermark cluster reshard 6 --dry-run
   rivermark cluster reshard 6
 
-Have one shard for each node. Clients see a short pause. The first use completes an upgrade: \
-nodes and routers of earlier releases cannot run in the cluster after it.";
+One shard is fastest while every node stores all streams. Otherwise have one for each node. Clients see a short pause.";
 
 pub const ISOLATE_EXAMPLES: &str = "\
 Examples:

@@ -104,7 +104,9 @@ impl Producer<'_> {
     /// Never waits for more input while it holds an entry, because a pipe may stay open for days.
     async fn add_all(&mut self, mut source: Source) -> anyhow::Result<()> {
         while let Some(first) = source.recv().await {
-            let (mut batch, mut bytes, mut next) = (Vec::new(), 0, Some(first));
+            let mut batch = Vec::new();
+            let mut bytes = 0;
+            let mut next = Some(first);
             while let Some(Ok(fields)) = next.take_if(|next| next.is_ok()) {
                 bytes += fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
                 batch.push(unwrap_printed(fields)?);
@@ -144,7 +146,9 @@ impl Producer<'_> {
                 replies => break replies?,
             }
         };
-        let (mut refused, mut reason, last) = (Vec::new(), None, self.added + replies.len() as u64);
+        let mut refused = Vec::new();
+        let mut reason = None;
+        let last = self.added + replies.len() as u64;
         for (number, reply) in (self.added + 1..).zip(replies) {
             self.added += reply.count();
             self.repeated +=

@@ -63,7 +63,8 @@ impl Consumer<'_> {
         let ConsumeArguments { stream, group, ack, .. } = self.arguments;
         let mut unread = 0..u64::MAX;
         while self.wanted > 0 && !is_closed() {
-            let (began, entries) = (Instant::now(), self.read().await?);
+            let began = Instant::now();
+            let entries = self.read().await?;
             self.first_read = self.first_read.or((!ack && !entries.is_empty()).then_some(began));
             if entries.is_empty() && !std::mem::take(&mut self.reads_own) {
                 // A read gives up after filtering or queueing many entries.
@@ -74,7 +75,9 @@ impl Consumer<'_> {
                 }
             }
             let ids: Vec<Id> = entries.iter().map(|entry| entry.id).collect();
-            entries.into_iter().try_for_each(|entry| self.print(entry))?;
+            for entry in entries {
+                self.print(entry)?;
+            }
             if *ack && !ids.is_empty() && !is_closed() && failure().is_none() {
                 xack(self.client, stream, group, ids.into_iter()).await?;
             }
@@ -99,7 +102,7 @@ impl Consumer<'_> {
         let mut command = vec![Text::of("XREADGROUP"), Text::of("GROUP"), group.clone(), consumer.clone()];
         command.extend(["COUNT", &self.wanted.min(ENTRIES_AT_ONCE).to_string()].map(Text::of));
         if let Some(idle) = claim.filter(|_| !self.reads_own) {
-            // It must not claim what it has just printed.
+            // The consumer must not claim what it has just printed.
             let idle = idle.max(self.first_read.map_or(Duration::ZERO, |at| at.elapsed() + CLAIM_MARGIN));
             command.extend(["CLAIM", &idle.as_millis().to_string()].map(Text::of));
         }

@@ -12,7 +12,7 @@ struct Metric {
     name: &'static str,
     /// The order that brings the groups in question to the front.
     column: GroupColumn,
-    /// Of a row, at a time.
+    /// The value of a row, at a time.
     value: fn(&GroupRow, u64) -> Option<u64>,
 }
 

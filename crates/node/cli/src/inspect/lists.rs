@@ -64,7 +64,8 @@ pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyh
     repeat(selection.watch, async || {
         let listing = client.ask(&request.path()).await?;
         let printed = print(&listing, selection, "groups", |listing| {
-            let (groups, consumers) = (table::groups(listing).for_stdout(), table::consumers(listing));
+            let groups = table::groups(listing).for_stdout();
+            let consumers = table::consumers(listing);
             if consumers.is_empty() { groups } else { format!("{groups}\n\n{}", consumers.for_stdout()) }
         })?;
         if selection.format == ReportFormat::Table {
@@ -127,7 +128,9 @@ fn print<Row: Serialize>(
     if shown < listing.matched && !is_closed() {
         say_err!("showing {} of {} {noun}; --limit shows more", count(shown), count(listing.matched));
     }
-    listing.gaps.iter().for_each(|gap| say_err!("rivermark: {}", table::gap(gap)));
+    for gap in &listing.gaps {
+        say_err!("rivermark: {}", table::gap(gap));
+    }
     Ok(if listing.gaps.iter().any(|gap| gap.as_of.is_none()) { Verdict::Unknown } else { Verdict::Done })
 }
 

@@ -61,7 +61,9 @@ pub(crate) async fn run(client: &Client, arguments: &PeekArguments) -> anyhow::R
             peek.explain_no_match();
         }
         let skipped = std::mem::take(&mut peek.skipped);
-        skipped.warnings(peek.examined).iter().for_each(|warning| say_err!("rivermark: {warning}"));
+        for warning in &skipped.warnings(peek.examined) {
+            say_err!("rivermark: {warning}");
+        }
         Ok(Verdict::Done)
     })
     .await
@@ -107,7 +109,8 @@ impl Peek<'_> {
     }
 
     async fn print_newest(&mut self) -> anyhow::Result<()> {
-        let (mut found, mut to) = (Vec::new(), Some(self.end.0));
+        let mut found = Vec::new();
+        let mut to = Some(self.end.0);
         while let Some(last) = to {
             let wanted = self.arguments.limit() - found.len();
             let Step { entries, examined, more } = self.read(None, Id(last), wanted).await?;
@@ -149,7 +152,8 @@ impl Peek<'_> {
 
     /// With `from`, the oldest entries come first.
     async fn read(&mut self, from: Option<Id>, to: Id, wanted: usize) -> anyhow::Result<Step> {
-        let (scope, filter) = (self.request(from, to, wanted), self.arguments.filter());
+        let scope = self.request(from, to, wanted);
+        let filter = self.arguments.filter();
         if filter.is_empty() {
             return self.list(scope).await;
         }
@@ -195,7 +199,9 @@ impl Peek<'_> {
 
     fn record(&mut self, now: u64, gaps: &[Gap], examined: u64) {
         if !std::mem::replace(&mut self.is_stale, !gaps.is_empty()) {
-            gaps.iter().for_each(|gap| say_err!("rivermark: {}", table::gap(gap)));
+            for gap in gaps {
+                say_err!("rivermark: {}", table::gap(gap));
+            }
         }
         self.now = now;
         self.examined += examined;

@@ -39,7 +39,10 @@ pub(crate) async fn repeat_until(
             return Ok(Verdict::Done);
         }
         match round().await {
-            Ok(latest) => ((verdict, is_last), is_unreachable) = (latest, false),
+            Ok(latest) => {
+                (verdict, is_last) = latest;
+                is_unreachable = false;
+            }
             Err(error) if matches!(error.downcast_ref(), Some(Failure::Unavailable(_))) => {
                 if !std::mem::replace(&mut is_unreachable, true) {
                     say_err!("rivermark: {error:#}; retrying");

@@ -56,10 +56,10 @@ pub(crate) fn groups(listing: &Listing<GroupRow>) -> Table {
         "DEAD/S",
         "OLDEST DEAD",
     ];
-    let has_letters = |row: &GroupRow| {
+    let has_dead_letters = |row: &GroupRow| {
         row.dead_lettered().max(row.stored_dead_letters().map(|stored| stored.count)) > Some(0)
     };
-    let shows_letters = listing.rows.iter().any(has_letters);
+    let shows_dead_letters = listing.rows.iter().any(has_dead_letters);
     let cells = |row: &GroupRow| {
         let stored = row.stored_dead_letters();
         [
@@ -79,7 +79,7 @@ pub(crate) fn groups(listing: &Listing<GroupRow>) -> Table {
             ago(listing.now, stored.and_then(|stored| stored.oldest_at)),
         ]
     };
-    Table::new(header, 3, listing.rows.iter().map(cells)).without_last(if shows_letters { 0 } else { 4 })
+    Table::new(header, 3, listing.rows.iter().map(cells)).without_last(if shows_dead_letters { 0 } else { 4 })
 }
 
 /// The name of a stream, with its database unless that is the default.
@@ -114,7 +114,8 @@ pub(crate) fn mismatch(row: &GroupRow) -> Option<String> {
 }
 
 pub(crate) fn gap(gap: &Gap) -> String {
-    let (shard, reason) = (gap.shard, printable(gap.reason.as_bytes()));
+    let shard = gap.shard;
+    let reason = printable(gap.reason.as_bytes());
     match gap.as_of {
         Some(time) => format!("shard {shard} is shown as of {} UTC: {reason}", utc(time)),
         None => format!("shard {shard} is missing: {reason}"),

@@ -60,10 +60,12 @@ async fn interact(
     interval: Duration,
 ) -> anyhow::Result<Verdict> {
     let mut screen = screens.fetch(&state.query).await?;
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let _full_screen = FullScreen::enter()?;
     let mut events = events();
-    let (mut refresh_at, mut last_error) = (Instant::now() + interval, None);
+    let mut refresh_at = Instant::now() + interval;
+    let mut last_error = None;
     while !state.quits && !is_closed() {
         let size = terminal::size().ok().filter(|(width, height)| *width > 0 && *height > 0);
         let (text, page) = frame(&screen, last_error.as_ref(), &mut state, size.unwrap_or(SIZE_DEFAULT));
@@ -114,7 +116,9 @@ fn frame(
         summary[0] = format!("These statistics are out of date: {error:#}");
     }
     summary.truncate(usize::from(height / 3).max(1));
-    let (subjects, mut rows, help) = (screen.subjects(), screen.table().within(width), state.help());
+    let subjects = screen.subjects();
+    let mut rows = screen.table().within(width);
+    let help = state.help();
     let plain = |line| (Attribute::Reset, line);
     let mut lines: Vec<_> =
         summary.into_iter().chain([String::new(), screen.title(subjects.len())]).map(plain).collect();

@@ -3,20 +3,24 @@
 use bytes::Bytes;
 use rivermark_commands::Command;
 use rivermark_commands::command::{
-    Comparison, ExistingOnly, ExpireCondition, HashWrite, ListWrite, SetCondition, SetExpiry, SetString,
-    SetWrite, SortedSetWrite, StringWrite, ValueWrite,
+    Comparison, ExistingOnly, ExpireCondition, HashWrite, ListWrite, MultiKeyWrite, SetCondition, SetExpiry,
+    SetString, SetWrite, SortedSetWrite, StringWrite, ValueWrite,
 };
-use rivermark_types::UnixMillis;
+use rivermark_commands::value::End;
+use rivermark_types::{StreamKey, UnixMillis};
 
 use super::quote;
 
 /// The command's name, and the words after the key.
 type Words = (&'static str, String);
 
-/// `None` for other commands.
+/// `None` for other commands, and for some rare ones that carry no data.
 pub(super) fn line(command: &Command, stamp: UnixMillis) -> Option<String> {
+    if let Command::MultiKey(write) = command {
+        return of_several_keys(write);
+    }
     let (name, rest) = if let Command::Value(value) = command {
-        of_value(&value.write, stamp)
+        of_value(&value.write, stamp)?
     } else if let Command::Expire(expire) = command
         && expire.condition == ExpireCondition::Always
         && expire.existing_only == ExistingOnly::No
@@ -36,26 +40,64 @@ fn quoted<'a>(all: impl IntoIterator<Item = &'a Bytes>) -> String {
     all.into_iter().map(|text| quote(text)).collect::<Vec<_>>().join(" ")
 }
 
-fn of_value(write: &ValueWrite, stamp: UnixMillis) -> Words {
-    match write {
+fn of_several_keys(write: &MultiKeyWrite) -> Option<String> {
+    let keys = quoted(write.keys().map(|key| key.name()));
+    let of_pairs =
+        |pairs: &[(StreamKey, Bytes)]| quoted(pairs.iter().flat_map(|(key, text)| [key.name(), text]));
+    let side = |end: &End| if *end == End::Front { "LEFT" } else { "RIGHT" };
+    Some(match write {
+        MultiKeyWrite::SetStrings(pairs) => format!("MSET {}", of_pairs(pairs)),
+        MultiKeyWrite::SetNewStrings(pairs) => format!("MSETNX {}", of_pairs(pairs)),
+        MultiKeyWrite::MoveItem { from_end, to_end, .. } => {
+            format!("LMOVE {keys} {} {}", side(from_end), side(to_end))
+        }
+        MultiKeyWrite::MoveMember { member, .. } => format!("SMOVE {keys} {}", quote(member)),
+        MultiKeyWrite::Pop(_) | MultiKeyWrite::StoreCombination { .. } | MultiKeyWrite::StoreRange { .. } => {
+            return None;
+        }
+    })
+}
+
+fn of_value(write: &ValueWrite, stamp: UnixMillis) -> Option<Words> {
+    Some(match write {
         ValueWrite::String(StringWrite::Set(set)) => of_set(set, stamp),
         ValueWrite::String(StringWrite::Take) => ("GETDEL", String::new()),
         ValueWrite::String(StringWrite::DeleteIf(comparison)) => ("DELEX", compared(comparison)),
         ValueWrite::String(StringWrite::Increment(by)) => ("INCRBY", by.to_string()),
+        ValueWrite::String(StringWrite::IncrementFloat(by)) => ("INCRBYFLOAT", quote(by)),
+        ValueWrite::String(StringWrite::Append(text)) => ("APPEND", quote(text)),
+        ValueWrite::String(StringWrite::SetRange(offset, text)) => {
+            ("SETRANGE", format!("{offset} {}", quote(text)))
+        }
+        ValueWrite::String(StringWrite::SetBit(offset, bit)) => {
+            ("SETBIT", format!("{offset} {}", u8::from(*bit)))
+        }
+        ValueWrite::String(StringWrite::GetAndExpire(_) | StringWrite::BitFields(_)) => return None,
         ValueWrite::Hash(HashWrite::Set { pairs, .. }) => {
             ("HSET", quoted(pairs.iter().flat_map(|(field, value)| [field, value])))
         }
         ValueWrite::Hash(HashWrite::Delete(fields)) => ("HDEL", quoted(fields)),
         ValueWrite::Hash(HashWrite::Increment(field, by)) => ("HINCRBY", format!("{} {by}", quote(field))),
+        ValueWrite::Hash(HashWrite::IncrementFloat(field, by)) => ("HINCRBYFLOAT", quoted([field, by])),
+        ValueWrite::Hash(HashWrite::SetIfMissing(field, value)) => ("HSETNX", quoted([field, value])),
         ValueWrite::Set(SetWrite::Add(members)) => ("SADD", quoted(members)),
         ValueWrite::Set(SetWrite::Remove(members)) => ("SREM", quoted(members)),
-        ValueWrite::SortedSet(write) => of_sorted_set(write),
+        ValueWrite::Set(SetWrite::Pop { count, .. }) => ("SPOP", count.unwrap_or(1).to_string()),
+        ValueWrite::SortedSet(write) => of_sorted_set(write)?,
         ValueWrite::List(ListWrite::PushFront(items)) => ("LPUSH", quoted(items)),
         ValueWrite::List(ListWrite::PushBack(items)) => ("RPUSH", quoted(items)),
         ValueWrite::List(ListWrite::Set(index, item)) => ("LSET", format!("{index} {}", quote(item))),
         ValueWrite::List(ListWrite::Remove(count, item)) => ("LREM", format!("{count} {}", quote(item))),
         ValueWrite::List(ListWrite::Trim(range)) => ("LTRIM", format!("{} {}", range.start, range.stop)),
-    }
+        ValueWrite::List(ListWrite::PushIfExists(End::Front, items)) => ("LPUSHX", quoted(items)),
+        ValueWrite::List(ListWrite::PushIfExists(End::Back, items)) => ("RPUSHX", quoted(items)),
+        ValueWrite::List(ListWrite::Pop(End::Front, count)) => ("LPOP", count.unwrap_or(1).to_string()),
+        ValueWrite::List(ListWrite::Pop(End::Back, count)) => ("RPOP", count.unwrap_or(1).to_string()),
+        ValueWrite::List(ListWrite::Insert { side, pivot, item }) => {
+            let side = if *side == End::Front { "BEFORE" } else { "AFTER" };
+            ("LINSERT", format!("{side} {}", quoted([pivot, item])))
+        }
+    })
 }
 
 fn of_set(SetString { text, condition, expiry, .. }: &SetString, stamp: UnixMillis) -> Words {
@@ -80,8 +122,8 @@ fn compared(comparison: &Comparison) -> String {
     }
 }
 
-fn of_sorted_set(write: &SortedSetWrite) -> Words {
-    match write {
+fn of_sorted_set(write: &SortedSetWrite) -> Option<Words> {
+    Some(match write {
         SortedSetWrite::Add(options, members) => {
             let flags = [
                 ("NX", options.nx),
@@ -99,7 +141,9 @@ fn of_sorted_set(write: &SortedSetWrite) -> Words {
             ("ZREMRANGEBYSCORE", format!("{:?} {:?}", range.min.get(), range.max.get()))
         }
         SortedSetWrite::PopMin(count) => ("ZPOPMIN", count.unwrap_or(1).to_string()),
-    }
+        SortedSetWrite::PopMax(count) => ("ZPOPMAX", count.unwrap_or(1).to_string()),
+        SortedSetWrite::RemoveSelection(_) => return None,
+    })
 }
 
 #[cfg(test)]
@@ -123,7 +167,8 @@ mod tests {
     fn a_write_is_printed_as_it_was_sent() {
         let all = "SET k v IFEQ w KEEPTTL|GETDEL k|DELEX k IFNE w|INCRBY k -3|HSET k a 1 b 2|HDEL k a|HINCRBY k a 2|SADD k a b|SREM k a|\
                    ZADD k XX GT 1.5 a -inf b|ZREM k a|ZREMRANGEBYSCORE k 0.5 inf|ZPOPMIN k 2|LPUSH k a|RPUSH k a b|LSET k -1 a|LREM k 0 a|\
-                   LTRIM k 1 -1|DEL k l|PERSIST k";
+                   LTRIM k 1 -1|DEL k l|PERSIST k|MSET k a l b|LMOVE k l RIGHT LEFT|APPEND k a|SETRANGE k 2 a|HSETNX k a 1|\
+                   LINSERT k AFTER a b|RPUSHX k a|LPOP k 2|ZPOPMAX k 2";
         for typed in all.split('|').chain([&*format!("SET k {}", "v".repeat(5000))]) {
             assert_eq!(printed(typed), typed);
         }

@@ -1,20 +1,16 @@
 //! Sets a goal, and follows the cluster on its way there.
-//!
-//! An upgraded cluster can store goals only once its version is raised, and that needs every member. So that a dead node can be
-//! removed first, this program then runs the planner itself.
 
 use std::time::Duration;
 
 use anyhow::bail;
-use rivermark_cluster::planner::plan;
-use rivermark_cluster::{
-    Command, Departure, GoalChange, GoalRequest, NodeState, Shard, Step, Topology, versions,
-};
+use rivermark_cluster::Command;
+use rivermark_cluster::{Departure, GoalChange, GoalRequest, NodeState, Shard, Topology};
+use rivermark_control::health::goal::describe_left;
+use rivermark_control::health::resharding::ShardState;
+use rivermark_control::health::status::{ClusterStatus, GoalStatus};
 use rivermark_output::say;
-use rivermark_raft::{AdminClient, Need, complete_upgrade};
-use rivermark_server::health::goal::{describe_left, progress, statistics};
-use rivermark_server::health::resharding::ShardState;
-use rivermark_server::health::status::{ClusterStatus, GoalStatus};
+use rivermark_raft::AdminClient;
+use rivermark_raft::check_upgrade_window;
 use rivermark_types::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -22,36 +18,28 @@ use super::progress::Progress;
 use super::rpc::{POLL_INTERVAL, status};
 use crate::client::Client;
 
-pub(super) struct Pursuit<'a> {
+pub(super) struct GoalRunner<'a> {
     pub(super) operator: &'a AdminClient,
     pub(super) client: &'a Client,
     pub(super) wait_max: Duration,
     pub(super) change: GoalChange,
-    /// That of a `scale`.
+    /// The replication of a `scale`.
     pub(super) replication: Option<u32>,
     /// Whether a `scale` returns once the surplus nodes are gone.
     pub(super) ends_at_removal: bool,
 }
 
-impl Pursuit<'_> {
+impl GoalRunner<'_> {
     pub(super) async fn run(&self, requests: Vec<GoalRequest>) -> anyhow::Result<()> {
         let topology = self.operator.topology().await?;
+        check_upgrade_window(&topology).map_err(anyhow::Error::msg)?;
         let changes: Vec<GoalChange> = requests.iter().map(|request| request.change).collect();
         let wanted =
             changes.iter().try_fold(topology.clone(), |topology, change| topology.with_goal(*change))?;
-        let (is_scale, version) =
-            (node_count(self.change).is_some(), changes.iter().map(|it| it.version()).max().unwrap_or(0));
-        let needs_version = is_scale || version > versions::GOALS;
-        if needs_version {
-            complete_upgrade(self.operator, Need::Required(version)).await.map_err(anyhow::Error::msg)?;
-        }
-        let mut set_at = None;
-        if needs_version || topology.version() >= versions::GOALS {
-            for request in requests {
-                set_at = Some(self.operator.change(&topology.goal_command(request)).await?);
-            }
-        } else {
-            self.mark_draining().await?;
+        let is_scale = node_count(self.change).is_some();
+        let mut set_at = topology.epoch();
+        for request in requests {
+            set_at = self.operator.change(&Command::for_goal(&topology, request)).await?;
         }
         if !wanted.goal().is_empty() {
             say!("goal: {}", wanted.goal());
@@ -65,41 +53,37 @@ impl Pursuit<'_> {
         Ok(())
     }
 
-    /// `set_at` is the epoch at which the cluster has stored the goal, if it has.
-    async fn follow(&self, topology: &Topology, set_at: Option<u64>) -> anyhow::Result<Progress> {
-        let (deadline, mut progress, mut last) =
-            (Instant::now() + self.wait_max, Progress::new(topology, self.change), None);
+    /// `set_at` is the epoch at which the cluster has stored the goal.
+    async fn follow(&self, topology: &Topology, set_at: u64) -> anyhow::Result<Progress> {
+        let deadline = Instant::now() + self.wait_max;
+        let mut progress = Progress::new(topology, self.change);
+        let mut last = None;
         loop {
             // The queried node may be restarting, or may not have heard of the goal yet.
-            if let Some(status) = status(self.client).await.ok().filter(|status| Some(status.epoch) >= set_at)
-            {
-                let round = match set_at {
-                    Some(epoch) => self.check(&status, epoch).await?,
-                    None => self.take_steps(&status).await?,
-                };
-                match round {
+            if let Some(status) = status(self.client).await.ok().filter(|status| status.epoch >= set_at) {
+                match self.check(&status, set_at).await? {
                     Round::Reached => {
-                        progress.lines(&status, None, Instant::now()).iter().for_each(|line| say!("{line}"));
+                        for line in &progress.lines(&status, None, Instant::now()) {
+                            say!("{line}");
+                        }
                         return Ok(progress);
                     }
                     Round::Pending(left) => {
-                        progress
-                            .lines(&status, Some(&left), Instant::now())
-                            .iter()
-                            .for_each(|line| say!("{line}"));
+                        for line in &progress.lines(&status, Some(&left), Instant::now()) {
+                            say!("{line}");
+                        }
                         last = Some(*left);
                     }
                     Round::Unknown => {}
                 }
             }
             if Instant::now() >= deadline {
-                bail!(timed_out(self.wait_max, last.as_ref(), set_at.is_some()));
+                bail!(timed_out(self.wait_max, last.as_ref()));
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// A round while the cluster carries out the goal.
     async fn check(&self, status: &ClusterStatus, set_at: u64) -> anyhow::Result<Round> {
         let replication = self.replication.filter(|_| !self.ends_at_removal).map(GoalChange::Replicate);
         let changes = || [self.change].into_iter().chain(replication);
@@ -118,41 +102,6 @@ impl Pursuit<'_> {
             bail!("another command has cancelled or replaced the goal: see `rivermark cluster status`");
         }
         Ok(Round::Reached)
-    }
-
-    async fn mark_draining(&self) -> anyhow::Result<()> {
-        let GoalChange::Depart(node, _) = self.change else { return Ok(()) };
-        self.operator.propose(&Command::SetNodeState { node, state: NodeState::Draining }).await?;
-        let checked = self.operator.topology().await?.with_goal(self.change);
-        if checked.is_err() {
-            // Other nodes were drained in the meantime.
-            self.operator.propose(&Command::SetNodeState { node, state: NodeState::Active }).await?;
-        }
-        Ok(checked.map(drop)?)
-    }
-
-    /// A round while this program is the coordinator.
-    async fn take_steps(&self, status: &ClusterStatus) -> anyhow::Result<Round> {
-        let current = self.operator.current_topology().await.ok();
-        let Some(topology) = current.filter(|topology| topology.epoch() == status.epoch) else {
-            return Ok(Round::Unknown);
-        };
-        if let GoalChange::Depart(node, _) = self.change
-            && topology.active_nodes().any(|active| active == node)
-        {
-            bail!("node {node} was put back into service by another command");
-        }
-        let wanted = topology.with_goal(self.change)?;
-        let plan = plan(&wanted, &statistics(status));
-        for command in plan.steps.iter().cloned().filter_map(Step::into_command) {
-            self.operator.propose(&command).await?;
-        }
-        let is_last = plan.steps.iter().any(|step| !matches!(step, Step::Move { .. }));
-        Ok(if is_last {
-            Round::Reached
-        } else {
-            Round::Pending(Box::new(progress(&wanted, &plan, &status.nodes)))
-        })
     }
 
     fn conclusion(&self, before: &Topology, progress: &Progress) -> String {
@@ -239,7 +188,8 @@ fn is_pending(change: GoalChange, ends_at_removal: bool, goal: &GoalStatus, stat
 
 /// For a goal that was set at the epoch `set_at`, and is no longer pending.
 fn is_reached(change: GoalChange, ends_at_removal: bool, topology: &Topology, set_at: u64) -> bool {
-    let (goal, is_cancelled) = (topology.goal(), topology.cancelled_at() > set_at);
+    let goal = topology.goal();
+    let is_cancelled = topology.cancelled_at() > set_at;
     let highest = topology.nodes().keys().max().map_or(0, |node| node.get());
     let has_nodes = |count| {
         // Other commands may have added or removed nodes by name meanwhile.
@@ -278,16 +228,12 @@ enum Round {
     Unknown,
 }
 
-fn timed_out(waited: Duration, last: Option<&GoalStatus>, is_stored: bool) -> String {
+fn timed_out(waited: Duration, last: Option<&GoalStatus>) -> String {
     let left = last.map_or_else(|| "the goal not yet reached".to_owned(), describe_left);
     let blocker = last
         .and_then(|goal| goal.blockers.first())
         .map_or_else(String::new, |blocker| format!("; {blocker}"));
-    let next = if is_stored {
-        "The cluster continues by itself: see `rivermark cluster status`, or stop it with `rivermark cluster cancel`"
-    } else {
-        "Only the moves in flight will finish, because this cluster cannot store goals yet: run the command again to continue"
-    };
+    let next = "The cluster continues by itself: see `rivermark cluster status`, or stop it with `rivermark cluster cancel`";
     format!("timed out after {} s with {left}{blocker}. {next}", waited.as_secs())
 }
 
@@ -300,7 +246,8 @@ mod tests {
 
     #[test]
     fn a_goal_that_was_replaced_or_cancelled_is_not_reached() {
-        let (idle, slot) = (cluster(versions::RESHARDING), Slot::of(b"orders"));
+        let idle = cluster();
+        let slot = Slot::of(b"orders");
         let replaced = idle.with_goal(GoalChange::Reshard(5)).expect("valid");
         let cancelled = replaced.with_goal(GoalChange::Cancel).expect("valid");
         let isolating = idle.with_goal(GoalChange::Isolate(slot)).expect("valid");

@@ -1,11 +1,11 @@
 //! `--dry-run`: prints the steps to a goal, and changes nothing.
 
 use rivermark_cluster::preview::{Action, preview};
-use rivermark_cluster::{GoalChange, Topology, versions};
+use rivermark_cluster::{GoalChange, Topology};
+use rivermark_control::health::goal::{describe_left, statistics};
+use rivermark_control::health::resharding::name_slots;
+use rivermark_control::health::status::{ClusterStatus, GoalStatus};
 use rivermark_output::{human, say};
-use rivermark_server::health::goal::{describe_left, statistics};
-use rivermark_server::health::resharding::name_slots;
-use rivermark_server::health::status::{ClusterStatus, GoalStatus};
 
 /// # Errors
 /// The cluster would refuse the goal.
@@ -17,17 +17,12 @@ pub(super) fn print(
 ) -> anyhow::Result<()> {
     let changes = topology.in_order(Some(change), replication);
     let wanted = changes.iter().try_fold(topology.clone(), |topology, change| topology.with_goal(*change))?;
-    let (version, mut statistics) =
-        (changes.iter().map(|change| change.version()).max().unwrap_or(0), statistics(status));
+    let mut statistics = statistics(status);
     if !wanted.goal().is_empty() {
         say!("goal: {}", wanted.goal());
     }
-    if version >= versions::RESHARDING && topology.version() < version {
-        say!(
-            "the cluster's version is raised, which needs all nodes to run this release and stops earlier routers"
-        );
-    }
-    let (joined, like) = (wanted.with_missing_nodes(), statistics.nodes.values().next().copied());
+    let joined = wanted.with_missing_nodes();
+    let like = statistics.nodes.values().next().copied();
     for node in wanted.missing_nodes() {
         let zone = joined.zone(node);
         say!(
@@ -37,8 +32,12 @@ pub(super) fn print(
         statistics.nodes.extend(like.map(|like| (node, like.emptied())));
     }
     let preview = preview(&joined, &statistics);
-    preview.actions.iter().for_each(|action| say!("{}", describe(action)));
-    preview.blockers.iter().for_each(|blocker| say!("blocked: {blocker}"));
+    for action in &preview.actions {
+        say!("{}", describe(action));
+    }
+    for blocker in &preview.blockers {
+        say!("blocked: {blocker}");
+    }
     // As in the status, a new shard is part of its first migration.
     let steps = preview.actions.iter().filter(|action| !matches!(action, Action::AddShard { .. }));
     let left = GoalStatus {

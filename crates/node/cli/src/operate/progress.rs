@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rivermark_cluster::{GoalChange, Topology};
-use rivermark_server::health::goal::describe_left;
-use rivermark_server::health::shard_changes::SlotLayout;
-use rivermark_server::health::status::{ClusterStatus, GoalStatus};
+use rivermark_control::health::goal::describe_left;
+use rivermark_control::health::shard_changes::SlotLayout;
+use rivermark_control::health::status::{ClusterStatus, GoalStatus};
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
 
@@ -21,7 +21,7 @@ pub(super) struct Progress {
     departing: Option<u64>,
     replicas: BTreeMap<u32, BTreeSet<u64>>,
     slots: SlotLayout,
-    /// That of the latest status, or of the topology before the first.
+    /// The epoch of the latest status, or of the topology before the first.
     epoch: u64,
     moves: usize,
     /// The migrations that were last seen fencing, each with its source and the source's slots.
@@ -56,7 +56,7 @@ impl Progress {
         self.moves
     }
 
-    /// Those of the latest status, for people.
+    /// The members of the latest status, for people.
     pub(super) fn members(&self) -> String {
         match self.nodes.last() {
             Some(highest) if *highest == self.nodes.len() as u64 => format!("nodes 1 to {highest}"),
@@ -90,8 +90,9 @@ impl Progress {
         for shard in &status.shards {
             let placed: BTreeSet<u64> = shard.replicas.iter().map(|replica| replica.node).collect();
             let Some(known) = self.replicas.insert(shard.id, placed.clone()) else { continue };
-            let (id, mut left, mut entered) =
-                (shard.id, known.difference(&placed), placed.difference(&known));
+            let id = shard.id;
+            let mut left = known.difference(&placed);
+            let mut entered = placed.difference(&known);
             loop {
                 lines.push(match (left.next(), entered.next()) {
                     (Some(from), Some(to)) => {
@@ -145,7 +146,6 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use rivermark_cluster::versions;
     use serde_json::json;
 
     use super::*;
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn only_a_migration_that_ends_without_moving_slots_is_reported_as_retried() {
-        let mut progress = Progress::new(&cluster(versions::RESHARDING), GoalChange::Reshard(4));
+        let mut progress = Progress::new(&cluster(), GoalChange::Reshard(4));
         let mut aborts = |(id, slots): (Option<u64>, &str)| {
             let migrations =
                 id.map(|id| json!({"id": id, "source": 1, "target": 4, "slots": "9", "phase": "fencing"}));

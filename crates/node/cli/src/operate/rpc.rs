@@ -10,13 +10,13 @@ use std::time::Duration;
 use anyhow::anyhow;
 use futures_util::future::join_all;
 use rivermark_config::Config;
+use rivermark_control::health::status::{ClusterStatus, LocalNodeInfo};
+use rivermark_control::startup::platform;
 use rivermark_input::ConnectionArguments;
 use rivermark_output::say_err;
 use rivermark_raft::{AdminClient, Dialer, TcpDialer};
-use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo};
 use rivermark_server::security::secret::ClusterSecret;
 use rivermark_server::security::tls::Certificates;
-use rivermark_server::startup::platform;
 use rivermark_types::NodeId;
 use tokio::time::timeout;
 
@@ -63,7 +63,8 @@ async fn warn_of_unreachable(status: &ClusterStatus) {
     let attempts = join_all(up().map(|node| try_connecting(&node.rpc_address))).await;
     for (node, attempt) in up().zip(attempts) {
         if let Err(reason) = attempt {
-            let (id, address) = (node.id, &node.rpc_address);
+            let id = node.id;
+            let address = &node.rpc_address;
             say_err!(
                 "node {id} is up, but this machine cannot connect to its RPC address {address}: {reason}"
             );

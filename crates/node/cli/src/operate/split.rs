@@ -1,9 +1,9 @@
 //! Converts a command's arguments into requests for the cluster's guards, and decides how many shards a `scale` asks for.
 
-use rivermark_cluster::{GoalChange, GoalRequest, Topology, versions};
+use rivermark_cluster::{GoalChange, GoalRequest, Topology};
+use rivermark_control::health::workload::{ColocatedKeys, find_colocation};
 use rivermark_output::{human, say, say_err};
-use rivermark_raft::{AdminClient, Need, complete_upgrade};
-use rivermark_server::health::workload::{ColocatedKeys, find_colocation};
+use rivermark_raft::AdminClient;
 
 pub(super) struct Requester<'a> {
     pub(super) operator: &'a AdminClient,
@@ -32,12 +32,11 @@ impl Requester<'_> {
         nodes: u64,
         shards: Option<u32>,
         replication: Option<u32>,
-        is_dry_run: bool,
     ) -> anyhow::Result<GoalChange> {
         let mut scale = GoalChange::Scale(nodes);
         for mut change in self.topology.in_order(Some(scale), replication) {
             if change == scale {
-                scale = self.scale(nodes, shards, is_dry_run).await?;
+                scale = self.scale(nodes, shards).await?;
                 change = scale;
             }
             self.add(change).await?;
@@ -45,25 +44,17 @@ impl Requester<'_> {
         Ok(scale)
     }
 
-    /// Shards that were not asked for are added only if nothing stands in the way. Unless `is_dry_run`, that raises the version.
-    async fn scale(&self, nodes: u64, shards: Option<u32>, is_dry_run: bool) -> anyhow::Result<GoalChange> {
-        let change = scale_change(&self.topology, nodes, shards);
+    /// Shards that were not asked for are added only if nothing stands in the way.
+    async fn scale(&self, nodes: u64, shards: Option<u32>) -> anyhow::Result<GoalChange> {
+        let change = self.topology.scale_change(nodes, shards);
         if shards.is_some() || change == GoalChange::Scale(nodes) {
             return Ok(change);
         }
-        // A goal that is refused anyway must not raise the version.
         self.topology.with_request(&GoalRequest { change, is_forced: self.is_forced, colocation: None })?;
-        let reason = match self.colocation(change).await? {
-            Some(colocation) => {
-                format!("{colocation}. `rivermark cluster reshard {nodes} --force` adds them anyway")
-            }
-            None if is_dry_run => return Ok(change),
-            None => match complete_upgrade(self.operator, Need::Required(change.version())).await {
-                Ok(()) => return Ok(change),
-                Err(reason) => format!("{reason}. Then run `rivermark cluster reshard {nodes}`"),
-            },
-        };
-        say!("no shards are added: {reason}");
+        let Some(colocation) = self.colocation(change).await? else { return Ok(change) };
+        say!(
+            "no shards are added: {colocation}. `rivermark cluster reshard {nodes} --force` adds them anyway"
+        );
         Ok(GoalChange::Scale(nodes))
     }
 
@@ -80,17 +71,6 @@ impl Requester<'_> {
         }
         Ok(keys.as_ref().map(describe))
     }
-}
-
-/// Unlike the cluster's own rule, it looks ahead to the version that the command may raise.
-fn scale_change(topology: &Topology, nodes: u64, shards: Option<u32>) -> GoalChange {
-    if topology.version() >= versions::RESHARDING {
-        return topology.scale_change(nodes, shards);
-    }
-    // A chart passes the current number before every upgrade, while the nodes still run the earlier release.
-    let current = topology.shard_count();
-    let wanted = shards.unwrap_or_else(|| u32::try_from(nodes).unwrap_or(current).max(current));
-    topology.scale_change(nodes, Some(wanted).filter(|wanted| *wanted != current))
 }
 
 fn describe(ColocatedKeys { node, age_ms, names: [one, other] }: &ColocatedKeys) -> String {
@@ -111,7 +91,8 @@ pub(super) mod tests {
     use super::*;
 
     /// Three nodes and three shards.
-    pub(in crate::operate) fn cluster(version: u32) -> Topology {
+    pub(in crate::operate) fn cluster() -> Topology {
+        let version = rivermark_types::versions::PREVIOUS;
         let node = |id| Node {
             id: NodeId::new(id),
             rpc_address: format!("n{id}:1"),
@@ -120,7 +101,8 @@ pub(super) mod tests {
             http_address: String::new(),
             state: NodeState::Active,
         };
-        let (mut machine, nodes) = (Machine::new(), [1, 2, 3].map(node));
+        let mut machine = Machine::new();
+        let nodes = [1, 2, 3].map(node);
         let supported_by: BTreeSet<NodeId> = nodes.iter().map(|node| node.id).collect();
         machine.apply(&Command::Bootstrap(Bootstrap {
             cluster_id: 1,
@@ -135,24 +117,16 @@ pub(super) mod tests {
 
     #[test]
     fn scale_only_adds_shards_unless_it_is_given_a_number() {
-        let (old, new) = (versions::GOALS, versions::RESHARDING);
-        for (version, nodes, shards, expected) in [
-            (old, 6, None, Some(6)),
-            (new, 6, None, Some(6)),
-            (old, 3, None, None),
-            (new, 2, None, None),
-            (old, 2, None, None),
-            (old, 6, Some(2), Some(2)),
-            (old, 6, Some(3), None),
-            (new, 6, Some(3), Some(3)),
+        for (nodes, shards, expected) in [
+            (6, None, Some(6)),
+            (3, None, None),
+            (2, None, None),
+            (6, Some(2), Some(2)),
+            (6, Some(3), Some(3)),
         ] {
             let expected = expected
                 .map_or(GoalChange::Scale(nodes), |shards| GoalChange::ScaleWithShards { nodes, shards });
-            assert_eq!(
-                scale_change(&cluster(version), nodes, shards),
-                expected,
-                "{version} {nodes} {shards:?}"
-            );
+            assert_eq!(cluster().scale_change(nodes, shards), expected, "{nodes} {shards:?}");
         }
     }
 
@@ -160,7 +134,8 @@ pub(super) mod tests {
     fn only_a_new_goal_that_separates_slots_needs_the_check() {
         let begins =
             |before: &Topology, change| before.begins_split(&before.with_goal(change).expect("valid"));
-        let (idle, isolate) = (cluster(versions::RESHARDING), GoalChange::Isolate(Slot::of(b"orders")));
+        let idle = cluster();
+        let isolate = GoalChange::Isolate(Slot::of(b"orders"));
         assert!(begins(&idle, GoalChange::Reshard(8)) && begins(&idle, isolate));
         assert!(!begins(&idle, GoalChange::Reshard(3)) && !begins(&idle, GoalChange::Reshard(1)));
 

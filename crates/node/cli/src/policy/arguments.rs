@@ -259,10 +259,10 @@ pub struct Choice {
     /// All dead letters that the group has now
     #[arg(long)]
     pub all: bool,
-    /// Those of these jobs, by the ids that `list` prints. May be repeated
+    /// The dead letters of these jobs, by the ids that `list` prints. May be repeated
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = exact_id)]
     pub job: Vec<Id>,
-    /// Those with these ids in the dead-letter stream: `id` in JSON. May be repeated
+    /// The dead letters with these ids in the dead-letter stream: `id` in JSON. May be repeated
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = exact_id)]
     pub id: Vec<Id>,
 }

@@ -18,7 +18,9 @@ pub fn of_group(report: &PolicyReport, row: &GroupPolicyRow) -> String {
         _ => String::new(),
     };
     let mut parts = vec![format!("Group {} of {}{state}", row.group, stream_name(&report.stream, report.db))];
-    parts.extend(report.is_suspended.then(|| SUSPENDED.to_owned()));
+    if report.is_suspended {
+        parts.push(SUSPENDED.to_owned());
+    }
     if let Some(policy) = &row.options {
         parts.push(options(policy));
         let next = or_unknown(row.next_due_at.map(|at| time(at, report.now)));
@@ -28,7 +30,9 @@ pub fn of_group(report: &PolicyReport, row: &GroupPolicyRow) -> String {
             if row.is_queue_full { ". That is maxqueued, so the group reads no new entries" } else { "" };
         let queued = format!("Queued behind an entry of their key: {}{full}", count(row.queued));
         parts.extend(policy.order().map(|_| queued));
-        parts.extend((!row.longest_queues.is_empty()).then(|| queues(&row.longest_queues)));
+        if !row.longest_queues.is_empty() {
+            parts.push(queues(&row.longest_queues));
+        }
         for (option, entries) in [("order", row.without_order_field), ("filter", row.without_filter_field)] {
             if entries > 0 {
                 parts.push(format!("Entries without the field of the {option}: {}", count(entries)));
@@ -67,7 +71,9 @@ fn queues(longest: &[KeyQueue]) -> String {
 
 pub fn of_stream(report: &PolicyReport) -> String {
     let mut parts = vec![format!("Stream {}", stream_name(&report.stream, report.db))];
-    parts.extend(report.is_suspended.then(|| SUSPENDED.to_owned()));
+    if report.is_suspended {
+        parts.push(SUSPENDED.to_owned());
+    }
     parts.push(options(&report.options.with_all(PolicyOption::OF_STREAM)));
     let next = or_unknown(report.next_due_at.map(|at| time(at, report.now)));
     let totals = [[count(report.delayed), count(report.lost), next]].into_iter();
@@ -86,10 +92,12 @@ pub fn of_stream(report: &PolicyReport) -> String {
     };
     let header = ["GROUP", "POLICY", "LEASED", "WAITING", "READY", "DEAD-LETTERED", "QUEUED"];
     let groups = Table::new(header, 2, report.groups.iter().map(cells));
-    parts.extend((!groups.is_empty()).then(|| groups.for_stdout()));
-    parts.extend(
-        (report.groups_left_out > 0).then(|| format!("({} more groups)", count(report.groups_left_out))),
-    );
+    if !groups.is_empty() {
+        parts.push(groups.for_stdout());
+    }
+    if report.groups_left_out > 0 {
+        parts.push(format!("({} more groups)", count(report.groups_left_out)));
+    }
     parts.join("\n\n")
 }
 

@@ -1,6 +1,5 @@
 //! The setup of the process: its allocator, its runtime, its name service and its data directory.
 
-pub mod allocator;
 pub mod freed_memory;
 #[cfg(target_env = "gnu")]
 pub mod name_service;

@@ -6,7 +6,7 @@ use crate::process::Server;
 use crate::shell::run;
 
 /// Each workload, with a command that only it sends so often, and how many of those an operation takes at least.
-const WORKLOADS: [(&str, &str, f64); 13] = [
+const WORKLOADS: [(&str, &str, f64); 16] = [
     ("write", "xadd", 1.0),
     ("group", "xack", 0.01),
     ("range", "xrevrange", 0.01),
@@ -17,6 +17,9 @@ const WORKLOADS: [(&str, &str, f64); 13] = [
     ("workers", "xack", 1.0),
     ("stages", "exec", 1.0),
     ("request-reply", "xreadgroup", 2.0),
+    ("mixed", "xlen", 1.0),
+    ("transactions", "exec", 1.0),
+    ("ack-and-read", "xack", 1.0),
     ("chat", "xread", 0.001),
     ("replay", "xrange", 0.001),
     ("large", "xadd", 1.0),
@@ -32,11 +35,13 @@ fn every_workload_sends_the_commands_that_it_counts() {
     };
     let size = "--shape 2x1 --streams 2 --fill 30 --rounds 1 --seconds 1 --warm-up-seconds 0";
     for (workload, command, each) in WORKLOADS {
-        let (before, target) = (calls(command), format!("--target a=127.0.0.1:{}", server.port));
+        let before = calls(command);
+        let target = format!("--target a=127.0.0.1:{}", server.port);
         let printed = run(&format!("rivermark bench --json --workload {workload} {size} {target}")).printed();
         let line: Value = serde_json::from_str(&printed).expect("one object");
         assert_eq!((line["workload"].as_str(), line["errors"].as_u64()), (Some(workload), Some(0)), "{line}");
-        let (operations, sent) = (line["operations"].as_f64().expect("a number"), calls(command) - before);
+        let operations = line["operations"].as_f64().expect("a number");
+        let sent = calls(command) - before;
         assert!(operations > 0.0 && sent >= operations * each, "{sent} of {command} for {line}");
     }
 }

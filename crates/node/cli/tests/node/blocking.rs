@@ -7,7 +7,8 @@ use crate::process::Server;
 #[test]
 fn a_blocked_read_gets_entries_added_later() {
     let server = Server::start();
-    let (mut reader, mut writer) = (server.connect(), server.connect());
+    let mut reader = server.connect();
+    let mut writer = server.connect();
     writer.check("XADD s 5-1 old v", "$3 5-1");
     reader.send("XREAD BLOCK 0 STREAMS s t $ $\nPING");
     writer.wait_for_blocked(1);
@@ -30,7 +31,9 @@ fn a_wait_ends_at_its_deadline_and_not_before() {
 #[test]
 fn a_group_wakes_one_reader_per_entry_in_order() {
     let server = Server::start();
-    let (mut first, mut second, mut writer) = (server.connect(), server.connect(), server.connect());
+    let mut first = server.connect();
+    let mut second = server.connect();
+    let mut writer = server.connect();
     writer.check("XGROUP CREATE s g $ MKSTREAM", "+OK");
     first.send("XREADGROUP GROUP g one COUNT 1 BLOCK 0 STREAMS s >");
     writer.wait_for_blocked(1);
@@ -45,7 +48,9 @@ fn a_group_wakes_one_reader_per_entry_in_order() {
 #[test]
 fn a_burst_is_spread_over_all_blocked_readers() {
     let server = Server::start();
-    let (mut first, mut second, mut writer) = (server.connect(), server.connect(), server.connect());
+    let mut first = server.connect();
+    let mut second = server.connect();
+    let mut writer = server.connect();
     writer.check("XGROUP CREATE s g $ MKSTREAM", "+OK");
     first.send("XREADGROUP GROUP g one COUNT 100 BLOCK 0 STREAMS s >");
     writer.wait_for_blocked(1);
@@ -60,7 +65,8 @@ fn a_burst_is_spread_over_all_blocked_readers() {
 #[test]
 fn a_new_reader_does_not_overtake_blocked_readers() {
     let server = Server::start();
-    let (mut waiting, mut writer) = (server.connect(), server.connect());
+    let mut waiting = server.connect();
+    let mut writer = server.connect();
     writer.check("XGROUP CREATE s g $ MKSTREAM", "+OK");
     waiting.send("XREADGROUP GROUP g one BLOCK 0 STREAMS s >");
     writer.wait_for_blocked(1);
@@ -74,7 +80,8 @@ fn a_new_reader_does_not_overtake_blocked_readers() {
 #[test]
 fn a_disconnected_reader_consumes_nothing() {
     let server = Server::start();
-    let (mut gone, mut writer) = (server.connect(), server.connect());
+    let mut gone = server.connect();
+    let mut writer = server.connect();
     writer.check("XGROUP CREATE s g $ MKSTREAM", "+OK");
     gone.send("XREADGROUP GROUP g gone BLOCK 0 STREAMS s >");
     writer.wait_for_blocked(1);
@@ -106,7 +113,8 @@ fn a_reader_that_disconnects_during_a_retry_consumes_nothing() {
 #[test]
 fn other_clients_can_unblock_a_reader() {
     let server = Server::start();
-    let (mut reader, mut other) = (server.connect(), server.connect());
+    let mut reader = server.connect();
+    let mut other = server.connect();
     let id = reader.id();
     other.check(&format!("CLIENT UNBLOCK {id}"), ":0");
     reader.send("XREAD BLOCK 0 STREAMS s $");

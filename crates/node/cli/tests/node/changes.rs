@@ -165,8 +165,8 @@ fn users_and_contexts_hold_to_their_permissions() {
 
 #[test]
 fn doctor_names_a_password_variable_that_protects_nothing() {
-    let (data, [port, rpc, http]) =
-        (tempfile::tempdir().expect("a directory"), rivermark_tests::ports::free_ports());
+    let data = tempfile::tempdir().expect("a directory");
+    let [port, rpc, http] = rivermark_tests::ports::free_ports();
     let flags = format!(
         "--data-dir {} --port {port} --rpc-address 127.0.0.1:{rpc} --http-address 127.0.0.1:{http}",
         data.path().display()

@@ -102,7 +102,9 @@ fn settings_of_the_cluster_reach_the_shards() {
     client.check("CONFIG GET stream-node-max-entries", "*2 $23 stream-node-max-entries $2 10");
     let adds: String = (1..=25).map(|n| format!("XADD s {n}-1 f v\n")).collect();
     client.send(&adds);
-    (1..=25).for_each(|_| drop((client.line(), client.line())));
+    for _ in 1..=25 {
+        drop((client.line(), client.line()));
+    }
     // Approximate trimming removes only whole blocks, which have ten entries here.
     client.check("XTRIM s MAXLEN ~ 5", ":20");
     client.check_line(

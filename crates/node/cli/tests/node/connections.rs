@@ -16,7 +16,8 @@ fn a_protocol_error_is_sent_before_the_close() {
 #[test]
 fn clients_beyond_maxclients_get_an_error() {
     let server = Server::start_with(&["--maxclients=2"]);
-    let (mut first, mut second) = (server.connect(), server.connect());
+    let mut first = server.connect();
+    let mut second = server.connect();
     first.check("PING", "+PONG");
     second.check("PING", "+PONG");
     assert_eq!(server.connect().read_to_end(), "-ERR max number of clients reached\r\n");
@@ -35,7 +36,8 @@ fn clients_beyond_maxclients_get_an_error() {
 #[test]
 fn requirepass_requires_auth() {
     let server = Server::start();
-    let (mut operator, mut stranger) = (server.connect(), server.connect());
+    let mut operator = server.connect();
+    let mut stranger = server.connect();
     operator.check_line("AUTH x", "-ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?");
     operator.check("CONFIG SET requirepass secret", "+OK");
     let mut client = server.connect();
@@ -65,7 +67,8 @@ fn hello_switches_the_protocol_at_once() {
 #[test]
 fn connections_are_listed_and_killed() {
     let server = Server::start();
-    let (mut one, mut two) = (server.connect(), server.connect());
+    let mut one = server.connect();
+    let mut two = server.connect();
     let id = two.id();
     one.check(&format!("CLIENT KILL ID {id}"), ":1");
     assert_eq!(two.read_to_end(), "");
@@ -87,7 +90,8 @@ fn client_reply_suppresses_replies() {
 #[test]
 fn a_pause_holds_writes_back() {
     let server = Server::start();
-    let (mut operator, mut client) = (server.connect(), server.connect());
+    let mut operator = server.connect();
+    let mut client = server.connect();
     operator.check("CLIENT PAUSE 60000 WRITE", "+OK");
     client.check("XLEN s", ":0");
     client.send("XADD s 1-1 f v");
@@ -99,7 +103,8 @@ fn a_pause_holds_writes_back() {
 #[test]
 fn a_pause_is_answered_before_it_holds_anything_back() {
     let server = Server::start();
-    let (mut operator, mut client) = (server.connect(), server.connect());
+    let mut operator = server.connect();
+    let mut client = server.connect();
     operator.check("CLIENT PAUSE 60000", "+OK");
     operator.check("CLIENT UNPAUSE", "+OK");
     operator.send("MULTI\nCLIENT PAUSE 60000 ALL\nEXEC");

@@ -28,7 +28,8 @@ fn each_wrong_address_in_initial_nodes_is_explained() {
         let server = server_line(&directory.path().join(id), ports);
         Running::start(&format!("RIVERMARK_INITIAL_NODES='[{nodes}]' exec {server} --node-id {id} 2>&1"))
     };
-    let (_other, mut node) = (start("5", [other_port, other_rpc, other_http]), start("1", [port, rpc, http]));
+    let _other = start("5", [other_port, other_rpc, other_http]);
+    let mut node = start("1", [port, rpc, http]);
     node.until(&format!("cannot reach node 4 at 127.0.0.1:{other_rpc}: that address belongs to node 5"));
     let health = run(&format!("rivermark health --address 127.0.0.1:{http}"));
     health.ends(1, &format!("That is this node, which listens on 127.0.0.1:{rpc}: correct its rpc-address"));
@@ -45,7 +46,8 @@ fn each_wrong_address_in_initial_nodes_is_explained() {
 #[test]
 fn a_redis_directory_is_refused_unless_a_node_has_used_it() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (ports, dump) = (free_ports(), directory.path().join("dump.rdb"));
+    let ports = free_ports();
+    let dump = directory.path().join("dump.rdb");
     let server = server_line(directory.path(), ports);
     std::fs::write(&dump, "REDIS0011").expect("written");
     let dev = format!("rivermark dev --port {} --data-dir {}", ports[0], directory.path().display());
@@ -62,7 +64,8 @@ fn a_redis_directory_is_refused_unless_a_node_has_used_it() {
 
 #[test]
 fn clients_cannot_take_the_last_open_files() {
-    let (directory, ports) = (tempfile::tempdir().expect("a directory"), free_ports());
+    let directory = tempfile::tempdir().expect("a directory");
+    let ports = free_ports();
     let server = server_line(directory.path(), ports);
     run(&format!("ulimit -n 63; timeout 60 {server}"))
         .ends(1, "at least 64: raise the limit with `ulimit -n 10256`");
@@ -82,8 +85,10 @@ fn clients_cannot_take_the_last_open_files() {
 
 #[test]
 fn an_unknown_log_level_is_answered_with_the_known_ones() {
-    let (directory, ports) = (tempfile::tempdir().expect("a directory"), free_ports());
-    let (server, levels) = (server_line(directory.path(), ports), "error, warn, info, debug or trace");
+    let directory = tempfile::tempdir().expect("a directory");
+    let ports = free_ports();
+    let server = server_line(directory.path(), ports);
+    let levels = "error, warn, info, debug or trace";
     run(&format!("timeout 60 {server} --log-level notice")).ends(1, levels);
     let dev = format!("rivermark dev --port {} --data-dir {}", ports[0], directory.path().display());
     run(&format!("timeout 60 {dev} --log-level notice")).ends(2, levels);

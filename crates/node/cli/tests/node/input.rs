@@ -9,8 +9,10 @@ const COMMANDS: [&str; 6] =
 
 #[test]
 fn every_subcommand_finds_the_node_in_the_same_ways() {
-    let (server, home) = (Server::start(), tempfile::tempdir().expect("a directory"));
-    let (port, home) = (server.http, home.path());
+    let server = Server::start();
+    let home = tempfile::tempdir().expect("a directory");
+    let port = server.http;
+    let home = home.path();
     std::fs::write(home.join("node.toml"), format!("http-address = '127.0.0.1:{port}'")).expect("written");
     for command in COMMANDS {
         for (variables, flags) in [

@@ -42,7 +42,8 @@ fn a_hangup_does_not_end_a_node() {
 #[test]
 fn a_stop_unblocks_readers() {
     let (mut server, _file) = patient_server();
-    let (mut reader, mut other) = (server.connect(), server.connect());
+    let mut reader = server.connect();
+    let mut other = server.connect();
     reader.send("XREAD BLOCK 0 STREAMS s $");
     other.wait_for_blocked(1);
     let (status, took) = server.terminate();

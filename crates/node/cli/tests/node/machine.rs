@@ -68,7 +68,8 @@ fn hangups_do_not_end_a_node_that_restarts_and_waits_for_disk_space() {
 #[test]
 fn the_parent_of_the_data_directory_need_not_be_readable() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (parent, ports) = (directory.path().display(), free_ports());
+    let parent = directory.path().display();
+    let ports = free_ports();
     // Permissions apply to root once it has no capabilities.
     let unprivileged = if geteuid().is_root() { "setpriv --bounding-set=-all --inh-caps=-all" } else { "" };
     // The first start creates the directory, and the second finds it.
@@ -82,7 +83,8 @@ fn the_parent_of_the_data_directory_need_not_be_readable() {
 
 #[test]
 fn idle_http_connections_take_neither_the_last_open_files_nor_health_checks() {
-    let (directory, ports) = (tempfile::tempdir().expect("a directory"), free_ports());
+    let directory = tempfile::tempdir().expect("a directory");
+    let ports = free_ports();
     let (mut node, pid) =
         start(&format!("prlimit --nofile=256:256 {}", server_line(directory.path(), ports)));
     wait_until_ready(ports[2]);
@@ -123,7 +125,8 @@ fn tls_flags(directory: &Path) -> String {
 
 #[test]
 fn refused_certificates_are_logged_once_per_port_and_reason() {
-    let (directory, [tls, rpc, http]) = (tempfile::tempdir().expect("a directory"), free_ports());
+    let directory = tempfile::tempdir().expect("a directory");
+    let [tls, rpc, http] = free_ports();
     let line = server_line(directory.path(), [0, rpc, http]);
     let (mut node, pid) = start(&format!("{line} --tls-port {tls} {}", tls_flags(directory.path())));
     wait_until_ready(http);

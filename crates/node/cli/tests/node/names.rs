@@ -89,8 +89,8 @@ fn an_unresolvable_host_name_is_explained() {
         override_etc_file(directory, "resolv.conf", "nameserver 127.0.0.2\n");
         override_etc_file(directory, "nsswitch.conf", "hosts: files dns\n");
         run("echo node-1 >/proc/sys/kernel/hostname").printed();
-        let (own, other) =
-            ("this machine's own host name: add it to /etc/hosts", "the name is in /etc/hosts or DNS");
+        let own = "this machine's own host name: add it to /etc/hosts";
+        let other = "the name is in /etc/hosts or DNS";
         run("rivermark health --address node-1:8001").ends(1, own);
         run("rivermark streams --address node-2:8002").ends(2, other);
         run("rivermark import redis://node-2 --to redis://node-1").ends(2, other);

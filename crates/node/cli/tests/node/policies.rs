@@ -31,7 +31,7 @@ fn wait_until(condition: impl Fn() -> bool) {
 }
 
 /// Makes a group of `jobs` give up the entries from 1-0 to `count`-0.
-fn give_up(server: &Server, name: &str, count: u64) {
+fn make_dead_letter(server: &Server, name: &str, count: u64) {
     rivermark(server, &format!("policy set jobs {name} --create --ackwait 1h --deadletter dead")).printed();
     let ids: String = (1..=count).map(|id| format!(" {id}-0")).collect();
     server.perform(&format!(
@@ -90,8 +90,8 @@ fn a_new_stream_is_empty_and_a_new_group_may_skip_old_entries() {
 fn a_group_lists_and_redrives_only_its_own_letters() {
     let server = Server::start();
     server.perform(&(1..=1100).map(|id| format!("XADD jobs {id} job {id}\n")).collect::<String>());
-    give_up(&server, "other", 7);
-    give_up(&server, "mail", 1100);
+    make_dead_letter(&server, "other", 7);
+    make_dead_letter(&server, "mail", 1100);
     let page = rivermark(&server, "dead-letters list jobs mail -n 2");
     assert!(page.out.ends_with("  2-0  [fatal after delivery 1 to ann]  job=2\n"), "{page:?}");
     let next = page.err.split_whitespace().last().expect("an id");
@@ -133,7 +133,7 @@ fn a_default_reaches_the_groups_that_a_program_creates() {
 fn changes_need_the_permissions_of_their_commands_and_keys() {
     let server = Server::start();
     server.perform("XADD jobs 1 f v");
-    give_up(&server, "mail", 1);
+    make_dead_letter(&server, "mail", 1);
     server.perform("ACL SETUSER ann on >pw ~jobs* +@read +@write\nACL SETUSER bob on >pw ~* +@read");
     let user = |name, arguments| {
         run(&format!("RIVERMARK_PASSWORD=pw rivermark {arguments} --user {name} {}", server.address_flag()))
@@ -181,8 +181,8 @@ fn fails_only_if(server: &Server, list: &str, holds: &str, does_not: &str) {
 fn dead_letters_show_in_the_state_the_conditions_and_the_metrics() {
     let server = Server::start_with(&["--metrics-streams=jobs"]);
     add_jobs(&server, 5);
-    give_up(&server, "other", 2);
-    give_up(&server, "mail", 5);
+    make_dead_letter(&server, "other", 2);
+    make_dead_letter(&server, "mail", 5);
     rivermark(&server, "dead-letters discard jobs mail --job 2-0")
         .ends(0, "permanently deletes 1 dead letter");
     fails_only_if(&server, "groups", "state!=ok", "state=ok");
@@ -219,7 +219,7 @@ fn the_losses_of_a_group_and_of_a_stream_fail_a_check() {
 fn chosen_dead_letters_are_found_after_every_name_has_changed() {
     let server = Server::start();
     add_jobs(&server, 4);
-    give_up(&server, "mail", 3);
+    make_dead_letter(&server, "mail", 3);
     server.perform("RENAME jobs new\nXGROUP SETPOLICY new mail DEADLETTER later\nXNACK new mail FATAL IDS 1 4 REASON timeout");
     server.perform(
         "XADD dead * job forged dead-letter-stream new dead-letter-group mail dead-letter-id 9-0 \

@@ -64,7 +64,8 @@ pub struct Running {
 impl Running {
     pub fn start(line: &str) -> Self {
         let mut child = bash(line).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("bash runs");
-        let (mut stdout, (sender, output)) = (child.stdout.take().expect("piped"), channel());
+        let mut stdout = child.stdout.take().expect("piped");
+        let (sender, output) = channel();
         std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             while let Ok(count @ 1..) = stdout.read(&mut buffer) {

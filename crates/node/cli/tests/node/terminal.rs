@@ -11,7 +11,8 @@ use crate::shell::{Running, bash, finish, run};
 fn shop() -> (Server, String) {
     let server = Server::start();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis();
-    let (old, newer) = (now - 30 * 60_000, now - 5 * 60_000);
+    let old = now - 30 * 60_000;
+    let newer = now - 5 * 60_000;
     server.perform(&format!(
         "XADD orders {old} item book
          XADD orders {newer} item pen
@@ -174,7 +175,8 @@ fn names_and_values_stay_text() {
 #[test]
 fn tables_fit_a_terminal_and_are_complete_in_a_pipe() {
     let server = Server::start();
-    let (at, long) = (server.address_flag(), format!("begin:{}:end", "x".repeat(300)));
+    let at = server.address_flag();
+    let long = format!("begin:{}:end", "x".repeat(300));
     server.perform(&format!("XGROUP CREATE {long} {long} $ MKSTREAM"));
     for (command, shown) in
         [("streams", "begin:x"), ("groups", "(not shown at this width: "), ("cluster status", "ROLE")]
@@ -239,7 +241,8 @@ fn top_opens_the_row_under_its_cursor_and_goes_back() {
     server.perform("SELECT 2\nXGROUP CREATE orders other $ MKSTREAM\nXGROUP CREATECONSUMER orders other bob");
     let mut top =
         Running::on_terminal(&format!("rivermark top {at} --view streams --sort stream --watch 0.2"));
-    let (down, highlighted) = ("\x1b[B", "\x1b[7m");
+    let down = "\x1b[B";
+    let highlighted = "\x1b[7m";
     for (keys, title, row) in [
         ("", "Streams: 3 ", "clicks "),
         (down, "Streams", "orders "),

@@ -359,7 +359,8 @@ fn certificates_are_reloaded_without_a_restart() {
 #[test]
 fn the_terminal_verifies_the_node_and_metrics_show_when_its_certificate_expires() {
     let node = TlsServer::start(&["--port=0"]);
-    let (directory, http) = (node.directory.path().display(), node.server.http);
+    let directory = node.directory.path().display();
+    let http = node.server.http;
     let streams = |flags: &str| run(&format!("cd {directory}; rivermark streams {flags}"));
     let at = node.server.address_flag();
     streams(&format!("{at} --cacert ca.crt --cert client.crt --key client.key")).printed();

@@ -54,12 +54,15 @@ fn the_slow_log_records_slow_commands_without_secrets() {
     let () = get(&mut connection, "XADD s 1-1 f v");
     let _: RedisResult<()> = ask(&mut connection, "AUTH someone hunter2");
     let entries: Vec<SlowEntry> = get(&mut connection, "SLOWLOG GET 2");
-    let (auth, xadd) = (&entries[0], &entries[1]);
+    let auth = &entries[0];
+    let xadd = &entries[1];
     assert_eq!(auth.3, ["AUTH", "(redacted)", "(redacted)"]);
     assert_eq!(xadd.3, ["XADD", "s", "1-1", "f", "v"]);
     assert_eq!((auth.0, &xadd.5[..]), (xadd.0 + 1, "operator"));
     assert!(xadd.4.starts_with("127.0.0.1:") && xadd.1 > 1_600_000_000 && xadd.2 > 0, "{xadd:?}");
-    (0..5).for_each(|_| get(&mut connection, "PING"));
+    for _ in 0..5 {
+        let () = get(&mut connection, "PING");
+    }
     assert_eq!(get::<u64>(&mut connection, "SLOWLOG LEN"), 3);
     let all: Vec<SlowEntry> = get(&mut connection, "SLOWLOG GET -1");
     assert!(all.len() == 3 && all[0].0 > auth.0 + 3, "ids count also what is not kept: {all:?}");
@@ -125,7 +128,8 @@ fn latency_events_are_recorded_graphed_and_reset() {
 #[test]
 fn monitor_shows_the_commands_of_other_clients() {
     let server = Server::start();
-    let (mut monitor, mut client) = (server.connect(), server.connect());
+    let mut monitor = server.connect();
+    let mut client = server.connect();
     monitor.check("MONITOR", "+OK");
     client.check("SELECT 3", "+OK");
     client.check("XADD s 1-1 f v", "$3 1-1");
@@ -175,7 +179,8 @@ fn a_transaction_may_not_monitor_nor_save() {
 #[test]
 fn client_list_shows_the_connection_state() {
     let server = Server::start();
-    let (mut first, mut other) = (connect(&server), server.connect());
+    let mut first = connect(&server);
+    let mut other = server.connect();
     let id = other.id();
     other.check("CLIENT SETNAME watcher", "+OK");
     other.check("CLIENT SETINFO LIB-NAME raw", "+OK");

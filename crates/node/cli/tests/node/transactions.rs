@@ -15,7 +15,8 @@ fn a_transaction_answers_each_of_its_commands() {
 #[test]
 fn a_transaction_is_discarded_after_an_error_or_a_change() {
     let server = Server::start();
-    let (mut client, mut other) = (server.connect(), server.connect());
+    let mut client = server.connect();
+    let mut other = server.connect();
     client.send("MULTI\nXADD s\nEXEC");
     client.expect("+OK");
     client.expect_raw("-ERR wrong number of arguments for 'xadd' command\r\n");

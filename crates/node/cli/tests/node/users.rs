@@ -63,7 +63,8 @@ fn connections_of_a_deleted_user_end() {
     let mut operator = server.connect();
     operator.check("ACL SETUSER bob on nopass +@all ~*", "+OK");
     operator.check("ACL SETUSER eve on nopass +@all ~*", "+OK");
-    let (mut idle, mut blocked) = (logged_in(&server, "bob", "x"), logged_in(&server, "bob", "x"));
+    let mut idle = logged_in(&server, "bob", "x");
+    let mut blocked = logged_in(&server, "bob", "x");
     let mut eve = logged_in(&server, "eve", "x");
     blocked.send("XREAD BLOCK 0 STREAMS s $");
     operator.wait_for_blocked(1);
@@ -81,7 +82,8 @@ fn connections_of_a_deleted_user_end() {
 #[test]
 fn a_blocked_read_is_checked_again_when_it_wakes() {
     let server = Server::start();
-    let (mut operator, mut writer) = (server.connect(), server.connect());
+    let mut operator = server.connect();
+    let mut writer = server.connect();
     operator.check("ACL SETUSER bob on nopass +@all ~*", "+OK");
     let mut bob = logged_in(&server, "bob", "x");
     bob.send("XREAD BLOCK 0 STREAMS s $");
@@ -225,7 +227,7 @@ fn refusals_are_logged() {
         bob.check_line("XLEN b", NO_KEY);
     }
     bob.check("MULTI", "+OK");
-    bob.check_line("LPOP b", "-ERR unknown command 'LPOP', with args beginning with: 'b' (Rivermark is a stream broker and does not have this command)");
+    bob.check_line("SORT b", "-ERR unknown command 'SORT', with args beginning with: 'b' (Rivermark is a stream broker and does not have this command)");
     bob.check_line("DEL b", &no_command("bob", "del"));
     operator.send("ACL LOG");
     operator.expect("*3");

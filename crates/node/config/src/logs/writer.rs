@@ -91,8 +91,11 @@ mod tests {
         let (mut pipe, output) = io::pipe().unwrap();
         let (report, dropped) = mpsc::channel();
         let mut writer = LogWriter::start(output, move |count| report.send(count).unwrap()).unwrap();
-        let (line, lines) = ([b'x'; 1024], 2 * QUEUED_LINES_MAX);
-        (0..lines).for_each(|_| writer.write_all(&line).unwrap());
+        let line = [b'x'; 1024];
+        let lines = 2 * QUEUED_LINES_MAX;
+        for _ in 0..lines {
+            writer.write_all(&line).unwrap();
+        }
         drop(writer);
         let written = pipe.read_to_end(&mut Vec::new()).unwrap() / line.len();
         assert!((QUEUED_LINES_MAX..lines).contains(&written), "{written}");

@@ -8,7 +8,7 @@ use rivermark_protocol::{Parsed, Protocol, ReplyError, Request};
 use rivermark_types::limits::TRANSACTION_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, StreamKey};
 
-use crate::clients::access::{Account, Accounts, Context, UsersKnown};
+use crate::clients::access::{Context, Principal, Principals, UsersKnown};
 use crate::clients::consumers::Consumers;
 use crate::clients::monitors::MonitorHandle;
 use crate::clients::pubsub::Subscriptions;
@@ -20,7 +20,7 @@ pub struct ConnectionState {
     pub protocol: Protocol,
     pub database: DatabaseIndex,
     /// The user that the connection acts for: `default` until it logs in.
-    pub account: Arc<Account>,
+    pub account: Arc<Principal>,
     /// Whether the client logged in, or connected while no login was needed.
     pub authenticated: bool,
     /// The topology epoch at which `account` was last refreshed.
@@ -100,7 +100,7 @@ impl ConnectionState {
         self.transaction.as_ref().and_then(|queue| queue.selected).unwrap_or(self.database)
     }
 
-    pub fn new(accounts: &Accounts, users: UsersKnown) -> Self {
+    pub fn new(accounts: &Principals, users: UsersKnown) -> Self {
         let account = Arc::clone(accounts.default_user());
         Self {
             protocol: Protocol::Resp2,
@@ -120,7 +120,7 @@ impl ConnectionState {
     }
 
     /// RESET: restores the state of a new connection.
-    pub fn reset(&mut self, accounts: &Accounts, users: UsersKnown) {
+    pub fn reset(&mut self, accounts: &Principals, users: UsersKnown) {
         *self = Self { consumers: self.consumers.take(), ..Self::new(accounts, users) };
     }
 
@@ -146,7 +146,7 @@ impl ConnectionState {
 
     /// Refreshes the account. If the user was deleted, the connection reverts to an unauthenticated `default` and
     /// closes.
-    pub fn refresh_account(&mut self, accounts: &Accounts) {
+    pub fn refresh_account(&mut self, accounts: &Principals) {
         self.accounts_epoch = accounts.epoch();
         match accounts.current(&self.account) {
             Some(account) => self.account = Arc::clone(account),
@@ -178,13 +178,14 @@ mod tests {
 
     use super::*;
 
-    fn accounts(default: &User) -> Accounts {
-        Accounts::compile(&Users::default(), default, None)
+    fn accounts(default: &User) -> Principals {
+        Principals::compile(&Users::default(), default, None)
     }
 
     #[test]
     fn a_client_that_connected_before_users_were_known_is_admitted_only_while_no_login_is_required() {
-        let (open, closed) = (User::initial_default(), User::default());
+        let open = User::initial_default();
+        let closed = User::default();
         for (users, stays) in [(UsersKnown::Yes, true), (UsersKnown::No, false)] {
             let mut state = ConnectionState::new(&accounts(&open), users);
             assert!(state.may_run_commands());
@@ -196,13 +197,15 @@ mod tests {
 
     #[test]
     fn a_transaction_is_as_large_as_its_arguments() {
-        let (xadd, ping) =
-            (table::find(b"xadd").expect("a command"), table::find(b"ping").expect("a command"));
+        let xadd = table::find(b"xadd").expect("a command");
+        let ping = table::find(b"ping").expect("a command");
         let small = Request::from_arguments(["XADD", "k", "*", "f", "v"]);
         let left = TRANSACTION_BYTES_MAX - 50_000 * "XADDk*fv".len() - "PING".len();
         for (bytes, expected) in [(left, Ok(())), (left + 1, Err(ReplyError::TransactionTooLarge))] {
             let mut queue = Queue::default();
-            (0..50_000).for_each(|_| queue.add(xadd, small.clone()).expect("there is room"));
+            for _ in 0..50_000 {
+                queue.add(xadd, small.clone()).expect("there is room");
+            }
             let last = Request::from_arguments([&b"PING"[..], &vec![b'x'; bytes]]);
             assert_eq!(queue.add(ping, last), expected);
             assert_eq!((queue.poisoned, queue.commands.is_empty()), (expected.is_err(), expected.is_err()));

@@ -60,10 +60,13 @@ mod tests {
     #[test]
     fn consumers_are_recorded_once_and_up_to_the_limit() {
         let mut consumers = Consumers::new(1 << 40, ConnectionId::new(1));
-        let (key, group) = (StreamKey::new(DatabaseIndex::default(), "s".into()), GroupName::new("g".into()));
+        let key = StreamKey::new(DatabaseIndex::default(), "s".into());
+        let group = GroupName::new("g".into());
         for number in 0..=CONNECTION_CONSUMERS_MAX {
             let consumer = ConsumerName::new(number.to_string().into());
-            (0..2).for_each(|_| consumers.record(&key, &group, &consumer));
+            for _ in 0..2 {
+                consumers.record(&key, &group, &consumer);
+            }
         }
         assert_eq!(consumers.iter().count(), CONNECTION_CONSUMERS_MAX);
         assert_ne!(consumers.number, Consumers::new(2 << 40, ConnectionId::new(1)).number);

@@ -88,7 +88,7 @@ impl IoStats {
             + self.message_bytes.load(Ordering::Relaxed)
     }
 
-    /// The same with only its part of shared messages.
+    /// The connection's bytes, with only its part of shared messages.
     pub fn apportioned_bytes(&self) -> usize {
         self.output().capacity
             + self.monitor_bytes.load(Ordering::Relaxed)

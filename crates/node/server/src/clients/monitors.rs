@@ -3,8 +3,7 @@
 //! Without monitors, a command costs one relaxed load here. A monitor's unread lines are limited to
 //! [`MONITOR_BYTES_MAX`]. Beyond that its connection is closed, because commands must never wait for a monitor.
 
-use std::fmt::Write;
-use std::net::SocketAddr;
+use std::fmt::{Display, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -64,7 +63,7 @@ impl Monitors {
         &self,
         spec: &CommandSpec,
         request: &Request,
-        peer: SocketAddr,
+        peer: impl Display,
         database: u8,
     ) -> BroadcastResult {
         let line = line(spec, request, peer, database);
@@ -139,7 +138,7 @@ impl Drop for MonitorHandle {
 }
 
 /// Writes `+<unix time> [<database> <address>] "<argument>" …`, as Redis does.
-fn line(spec: &CommandSpec, request: &Request, peer: SocketAddr, database: u8) -> String {
+fn line(spec: &CommandSpec, request: &Request, peer: impl Display, database: u8) -> String {
     let (seconds, micros) = unix_time();
     let mut line = String::with_capacity(128);
     let _ = write!(line, "+{seconds}.{micros:06} [{database} {peer}]");
@@ -186,9 +185,11 @@ mod tests {
     use rivermark_protocol::commands::table;
     use rivermark_router::Transport;
 
+    use std::net::SocketAddr;
+
     use super::*;
     use crate::clients::Clients;
-    use crate::clients::access::Accounts;
+    use crate::clients::access::Principals;
 
     const PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1234);
 
@@ -224,12 +225,14 @@ mod tests {
     #[test]
     fn a_stalled_monitor_is_disconnected_and_others_continue() {
         let clients = Arc::<Clients>::default();
-        let accounts = Accounts::compile(&Users::default(), &User::initial_default(), None);
+        let accounts = Principals::compile(&Users::default(), &User::initial_default(), None);
         let account = || Arc::clone(accounts.default_user());
         let enter = || clients.enter(2, Transport::Plain, PEER, PEER, account(), 0).expect("there is room");
-        let (slow, quick) = (enter(), enter());
+        let slow = enter();
+        let quick = enter();
         let monitors = Arc::<Monitors>::default();
-        let (_slow, quick) = (monitors.watch(&slow), monitors.watch(&quick));
+        let _slow = monitors.watch(&slow);
+        let quick = monitors.watch(&quick);
         let spec = table::find(b"del").expect("a command");
         let key = "k".repeat(MONITOR_ARGUMENT_BYTES_MAX);
         let request = Request::from_arguments(["DEL", &key]);

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::reply_budget::ReplyBudget;
 use super::{Client, ClientInfo, IoStats};
-use crate::clients::access::Account;
+use crate::clients::access::Principal;
 use crate::clients::pauses::Pauses;
 
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ impl Clients {
         transport: Transport,
         peer: SocketAddr,
         local: SocketAddr,
-        account: Arc<Account>,
+        account: Arc<Principal>,
         connection_bytes: usize,
     ) -> Option<ClientRegistration> {
         let mut connected = self.connected.write();
@@ -157,14 +157,18 @@ impl Clients {
         let spared = |client: &Client| filter.caller == CallerPolicy::Skip && client.id == caller;
         let matched: Vec<_> =
             self.all().into_iter().filter(|client| !spared(client) && client.matches(filter)).collect();
-        matched.iter().for_each(|client| client.kill());
+        for client in &matched {
+            client.kill();
+        }
         matched.len() as i64
     }
 
     /// CLIENT KILL with an address. Returns false if no connection has it.
     pub fn kill_address(&self, address: &[u8]) -> bool {
         let found = self.all().into_iter().find(|client| client.peer.to_string().as_bytes() == address);
-        found.inspect(|client| client.kill()).is_some()
+        let Some(client) = found else { return false };
+        client.kill();
+        true
     }
 }
 

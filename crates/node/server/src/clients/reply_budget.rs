@@ -157,7 +157,8 @@ impl ReplyBudget {
 
     /// Changes the state, then admits waiters for as long as there is capacity.
     fn change(self: &Arc<Self>, change: impl FnOnce(&mut State)) {
-        let (mut state, purpose) = (self.state.lock(), Purpose::Reserved);
+        let mut state = self.state.lock();
+        let purpose = Purpose::Reserved;
         change(&mut state);
         while !state.is_exhausted()
             && let Some((bytes, waiter)) = state.next_waiting()
@@ -186,12 +187,15 @@ impl ReplyBudget {
         holders.retain(|(_, bytes, stalled)| *bytes > 0 && *stalled >= STALL_TIMEOUT);
         holders.sort_by_key(|(_, bytes, stalled)| Reverse((*bytes, *stalled)));
         let mut freed = 0;
-        let needed = holders.into_iter().take_while(|(_, bytes, _)| {
-            let is_needed = freed <= excess;
+        let mut needed = Vec::new();
+        for (holder, bytes, _) in holders {
+            if freed > excess {
+                break;
+            }
             freed += bytes;
-            is_needed
-        });
-        needed.map(|(holder, ..)| holder).collect()
+            needed.push(holder);
+        }
+        needed
     }
 }
 

@@ -39,14 +39,20 @@ pub struct EventCursor {
 impl Sentinel {
     /// `names` is the setting `sentinel-names`.
     pub fn new(cluster: Arc<ClusterHandle>, names: &[String]) -> Self {
-        let (plain_master, tls_master) = Default::default();
-        Self { cluster, plain_master, tls_master, names: Mutex::new(MasterNames::new(names)) }
+        Self {
+            cluster,
+            plain_master: Default::default(),
+            tls_master: Default::default(),
+            names: Mutex::new(MasterNames::new(names)),
+        }
     }
 
     /// Follows the cluster until the node stops.
     pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
         let raft = &self.cluster.raft;
-        let (mut topology, mut leaders, mut up) = (raft.topology(), raft.leaders(), raft.peers_up());
+        let mut topology = raft.topology();
+        let mut leaders = raft.leaders();
+        let mut up = raft.peers_up();
         loop {
             self.update(Transport::Plain);
             self.update(Transport::Tls);

@@ -18,7 +18,8 @@ pub fn translate_redirect(view: AddressView<'_>, mut redirect: Redirect) -> Redi
     if let Redirect::Moved(target) = &mut redirect
         && let Some((host, port)) = view.translate_parts(&target.host, target.port)
     {
-        (target.host, target.port) = (host.to_owned(), port);
+        target.host = host.to_owned();
+        target.port = port;
     }
     redirect
 }

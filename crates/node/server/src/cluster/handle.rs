@@ -1,17 +1,25 @@
 //! This node's handle for reading and changing the cluster's metadata.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rivermark_cluster::{Command, Rejection, Topology};
+use rivermark_commands::command::Step;
+use rivermark_commands::query::ReplySize;
+use rivermark_commands::{NoBlobs, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_raft::RaftNode;
 use rivermark_router::Observation;
-use rivermark_types::{LogIndex, NodeId, ShardId};
+use rivermark_stream::Machine;
+use rivermark_types::{LogIndex, NodeId, ShardId, StreamKey};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::cluster::reply::{internal, metadata_error};
+
+/// The outcome of a write stays in its session for a while, beside the encoded reply.
+pub const WRITE_REPLY_COPIES: usize = 2;
 
 pub struct ClusterHandle {
     pub raft: Arc<RaftNode>,
@@ -61,6 +69,29 @@ impl ClusterHandle {
         self.raft.statuses().iter().map(|replica| position(replica.applied)).sum()
     }
 
+    /// Checks that the cluster has a version.
+    ///
+    /// # Errors
+    /// The upgrade is unfinished, or the cluster has no leader.
+    pub async fn require_version(&self, needed: u32) -> Result<(), ReplyError> {
+        if self.topology().version() >= needed || self.current_topology().await?.version() >= needed {
+            return Ok(());
+        }
+        let reason = format!(
+            "this needs cluster version {needed}: upgrade all nodes, and run `rivermark cluster finish-upgrade`"
+        );
+        Err(ReplyError::UpgradeIncomplete(reason.into()))
+    }
+
+    /// Unlike [`Self::topology`], the result has every change that was just made through another node.
+    ///
+    /// # Errors
+    /// The cluster has no leader.
+    pub async fn current_topology(&self) -> Result<Arc<Topology>, ReplyError> {
+        self.change(Command::noop()).await?.map_err(internal)?;
+        Ok(self.topology())
+    }
+
     /// Changes the cluster's metadata. Returns the epoch of the change once this node knows a topology that has it.
     ///
     /// # Errors
@@ -78,6 +109,62 @@ impl ClusterHandle {
             .map_err(|_| ReplyError::OutcomeUnknown)?
             .map_err(internal)?;
         Ok(Ok(epoch))
+    }
+}
+
+/// Foresees large replies from this node's own replicas, so that they can wait for `maxmemory-clients` before they exist. A replica
+/// may be behind, and without one the estimate is 0.
+impl ClusterHandle {
+    pub fn reply_bytes_at(&self, shard: ShardId, command: &rivermark_commands::Command) -> usize {
+        WRITE_REPLY_COPIES * self.estimate(shard, |machine| machine.reply_bytes(command))
+    }
+
+    pub fn command_reply_bytes(&self, command: &rivermark_commands::Command) -> usize {
+        if !command.returns_data() {
+            return 0;
+        }
+        self.shards_of(command.keys()).into_iter().map(|shard| self.reply_bytes_at(shard, command)).sum()
+    }
+
+    pub fn query_reply_bytes(&self, query: &Query) -> usize {
+        let of_shard = |shard| {
+            self.estimate(shard, |machine| machine.estimate_bytes(machine.last_stamp(), query, &NoBlobs))
+        };
+        self.shards_of(query.keys()).into_iter().map(of_shard).sum()
+    }
+
+    pub fn step_reply_bytes(&self, step: &Step) -> usize {
+        match step {
+            Step::Command(command) => self.command_reply_bytes(command),
+            Step::Query(query) => WRITE_REPLY_COPIES * self.query_reply_bytes(query),
+        }
+    }
+
+    /// Whether a read is cheap enough for every replica to answer it. Without a replica, only the query itself can show that.
+    pub fn is_small_read(&self, shard: ShardId, query: &Query) -> bool {
+        let size = query.reply_size();
+        match size {
+            ReplySize::Fixed => true,
+            ReplySize::Unknown => false,
+            ReplySize::Bounded | ReplySize::Variable => match self.raft.replica(shard) {
+                Some(replica) => replica.with_machine(|machine: &Machine| {
+                    machine.small_answer(machine.last_stamp(), query).is_some()
+                }),
+                None => size == ReplySize::Bounded,
+            },
+        }
+    }
+
+    fn shards_of<'a>(&self, keys: impl Iterator<Item = &'a StreamKey>) -> BTreeSet<ShardId> {
+        let topology = self.topology();
+        keys.filter_map(|key| topology.shard_of(key.slot())).collect()
+    }
+
+    /// A request for a shard without a leader must not hold the budget while it waits.
+    fn estimate(&self, shard: ShardId, estimate: impl FnOnce(&Machine) -> usize) -> usize {
+        let replica =
+            self.raft.replica(shard).filter(|replica| replica.leadership().borrow().leader.is_some());
+        replica.map_or(0, |replica| replica.with_machine(estimate))
     }
 }
 

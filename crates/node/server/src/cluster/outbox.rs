@@ -43,16 +43,17 @@ pub async fn run(
     stopping: CancellationToken,
 ) {
     let mut rounds = cluster.raft.ticks(ROUND_INTERVAL);
-    let (mut schedule, mut deliveries) = (Schedule::default(), FuturesUnordered::new());
+    let mut schedule = Schedule::default();
+    let mut deliveries = FuturesUnordered::new();
     loop {
         let due = tokio::select! {
             _ = rounds.tick() => schedule.round(pending_messages(&shards)),
             () = shards.host.stream_posted.notified() => schedule.take(pending_messages(&shards), |_| false),
             () = shards.host.parts_overdue.notified() => schedule.take(pending_messages(&shards), |_| true),
-            Some((message_id, was_letter)) = deliveries.next() => {
+            Some((message_id, was_dead_letter)) = deliveries.next() => {
                 schedule.in_flight.remove(&message_id);
                 // There may be more dead letters than fit in flight, and nothing else announces them.
-                if !(was_letter && schedule.in_flight.is_empty()) {
+                if !(was_dead_letter && schedule.in_flight.is_empty()) {
                     continue;
                 }
                 schedule.take(pending_messages(&shards), |_| false)
@@ -100,15 +101,17 @@ impl Schedule {
 
 /// Also returns whether a dead letter was delivered.
 async fn try_deliver(transfer: Transfer<'_>, message: OutboxMessage) -> (MessageId, bool) {
-    let (id, is_letter) = (transfer.message_id, message.letter().is_some());
+    let id = transfer.message_id;
+    let is_dead_letter = message.letter().is_some();
     let result = deliver(transfer, message).await.inspect_err(|error| {
         tracing::debug!(message_id = ?id, %error, "could not deliver outbox message; retrying in the next round");
     });
-    (id, is_letter && result.is_ok())
+    (id, is_dead_letter && result.is_ok())
 }
 
 async fn deliver(transfer: Transfer<'_>, mut contents: OutboxMessage) -> Result<(), Unavailable> {
-    let (Transfer { shards, message_id, .. }, began) = (transfer, Instant::now());
+    let Transfer { shards, message_id, .. } = transfer;
+    let began = Instant::now();
     let notify = async |message| {
         let command = OutboxCommand::Deliver { message_id, message, via: DeliveryPath::OutboxRelay };
         shards.transfer(command).await.map(|_| None)
@@ -129,7 +132,7 @@ async fn deliver(transfer: Transfer<'_>, mut contents: OutboxMessage) -> Result<
                 break notify(InboxMessage::Barrier { is_answer }).await?;
             }
             OutboxMessage::Stream(_) => {
-                // It is taken again, because only files that were pinned with it are certain to have its blobs.
+                // The stream is taken again, because only files that were pinned with it are certain to have its blobs.
                 let Some(replica) = sender(shards, message_id) else { return Ok(()) };
                 let (message, blobs) =
                     replica.with_pinned(|machine: &Machine| machine.outbox_message(message_id));
@@ -159,8 +162,10 @@ async fn deliver(transfer: Transfer<'_>, mut contents: OutboxMessage) -> Result<
 
 /// `None` while the reservation is queued.
 async fn reserve(transfer: Transfer<'_>, pending: &PendingMove) -> Result<Option<MoveTarget>, Unavailable> {
-    let (Transfer { shards, message_id, .. }, wanted) = (transfer, &pending.reservation);
-    let (shard, memory) = (message_id.shard_pair.to, wanted.memory);
+    let Transfer { shards, message_id, .. } = transfer;
+    let wanted = &pending.reservation;
+    let shard = message_id.shard_pair.to;
+    let memory = wanted.memory;
     // A stream that stays on the same nodes is already counted in the outbox. Counting it twice would make other keys
     // fail with OOM.
     let bytes = if memory == MemoryCheck::Enforce { wanted.bytes } else { 0 };

@@ -6,7 +6,7 @@ use rivermark_commands::command::QueueCommand;
 use rivermark_raft::{LostEntries, Replica};
 use rivermark_stream::Machine;
 use rivermark_types::limits::BATCH_COMMANDS_MAX;
-use rivermark_types::{StreamKey, UnixMillis, versions};
+use rivermark_types::{StreamKey, UnixMillis};
 
 /// A stream may be loaded before this node has learned that a restore has begun.
 const SUSPENSION_MS_MIN: u64 = 2000;
@@ -15,7 +15,6 @@ const SUSPENSION_MS_MIN: u64 = 2000;
 /// stream is suspended while it has such entries. A restored stream stays suspended until the whole restore has ended.
 pub fn suspensions(replica: &Replica, topology: &Topology) -> Vec<Command> {
     let lost = match replica.lost_entries() {
-        _ if topology.version() < versions::QUEUES => return Vec::new(),
         LostEntries::Unlocated => return Vec::new(),
         LostEntries::None => [].into(),
         LostEntries::Located(lost) | LostEntries::Suspected(lost) => lost,

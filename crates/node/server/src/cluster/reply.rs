@@ -46,8 +46,28 @@ impl Answer {
         matches!(code, "CLUSTERDOWN" | "TIMEOUT" | "TRYAGAIN")
     }
 
+    /// Whether the request was refused for load, or a step of it.
+    pub fn is_refused_for_load(&self) -> bool {
+        match self {
+            Self::Frame(_) => false,
+            Self::Outcome(outcome) => outcome.is_refused_for_load(),
+            Self::Transaction(steps) => steps.iter().any(|step| step.answer.is_refused_for_load()),
+        }
+    }
+
     pub fn outcome(&self) -> Option<&Outcome> {
         if let Self::Outcome(outcome) = self { Some(outcome) } else { None }
+    }
+
+    /// Its own outcome, or those of its steps.
+    pub fn outcomes_mut(&mut self) -> Vec<&mut Outcome> {
+        match self {
+            Self::Frame(_) => Vec::new(),
+            Self::Outcome(outcome) => vec![outcome],
+            Self::Transaction(steps) => {
+                steps.iter_mut().flat_map(|step| step.answer.outcomes_mut()).collect()
+            }
+        }
     }
 }
 
@@ -113,7 +133,7 @@ pub fn metadata_error(error: &ProposeError) -> ReplyError {
 /// The reply to a request for which there is no plan.
 pub fn unroutable(error: Unroutable) -> ReplyError {
     match error {
-        Unroutable::CrossShard => ReplyError::CrossSlot,
+        Unroutable::CrossShard => ReplyError::CrossShard,
         Unroutable::NoShards => ReplyError::Loading,
     }
 }
@@ -133,4 +153,9 @@ pub fn redirected(redirect: Redirect) -> ReplyError {
 /// The reply to an internal error that the request did not cause.
 pub fn internal(what: impl std::fmt::Display) -> ReplyError {
     ReplyError::Internal(Bytes::from(what.to_string()))
+}
+
+/// The reply when the interpreter or the metadata shard refuses code.
+pub fn invalid_script(reason: impl std::fmt::Display) -> ReplyError {
+    ReplyError::ScriptInvalid(Bytes::from(reason.to_string()))
 }

@@ -49,22 +49,30 @@ fn missing_commands(topology: &Topology, shard: ShardId, machine: &Machine) -> V
     if placed.is_retired() {
         return Vec::from_iter(map);
     }
-    let (version, settings) = (topology.version(), shard_settings(topology));
-    let (known, info) = (machine.cluster_info(), topology.cluster_info());
+    let version = topology.version();
+    let settings = shard_settings(topology);
+    let known = machine.cluster_info();
+    let info = topology.cluster_info();
     let lacks_info =
         known.epoch <= info.epoch && (&known.owners, &known.defaults) != (&info.owners, &info.defaults);
     let slots: Vec<_> = placed.slots.as_slice().iter().map(|range| (range.first(), range.last())).collect();
     // After its first migration, only migrations change the slots of a shard.
     let lacks_slots = machine.slot_epoch() == 0 && slots != machine.bounds().slots;
-    let missing = [
-        (version >= versions::MACHINE_VERSION && machine.version() < version)
-            .then_some(Command::Version(version)),
-        (machine.settings() != settings).then_some(Command::Configure(settings)),
-        (version >= versions::QUEUES && lacks_info).then(|| Command::ClusterInfo(Box::new(info))),
-        (version >= versions::BOUNDS && lacks_slots).then_some(Command::Bound(Bound::Slots(slots))),
-        map,
-    ];
-    missing.into_iter().flatten().collect()
+    let mut missing = Vec::new();
+    if machine.version() < version {
+        missing.push(Command::Version(version));
+    }
+    if machine.settings() != settings {
+        missing.push(Command::Configure(settings));
+    }
+    if lacks_info {
+        missing.push(Command::ClusterInfo(Box::new(info)));
+    }
+    if lacks_slots {
+        missing.push(Command::Bound(Bound::Slots(slots)));
+    }
+    missing.extend(map);
+    missing
 }
 
 /// Reconciles the shards until the node stops.
@@ -74,7 +82,8 @@ pub async fn follow(cluster: Arc<ClusterHandle>, shards: Arc<Shards>, stopping: 
 
 async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
     let mut rounds = cluster.raft.ticks(RECONCILE_INTERVAL);
-    let (mut map_rounds, mut topologies) = (cluster.raft.ticks(SLOT_MAP_INTERVAL), cluster.watch_topology());
+    let mut map_rounds = cluster.raft.ticks(SLOT_MAP_INTERVAL);
+    let mut topologies = cluster.watch_topology();
     // Proposals are not awaited, so that a shard without a quorum does not keep the others fenced.
     let mut in_flight = BTreeMap::new();
     loop {
@@ -100,7 +109,8 @@ async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
         });
         for replica in shards.host.led_replicas() {
             // Read for each shard: a CONFIG SET in the meantime must not be undone.
-            let (topology, shard) = (cluster.topology(), replica.shard());
+            let topology = cluster.topology();
+            let shard = replica.shard();
             let mut commands = replica.with_machine(|machine| missing_commands(&topology, shard, machine));
             if is_full_round && cluster.raft.has_caught_up() && !in_flight.contains_key(&shard) {
                 commands.extend(policies::suspensions(&replica, &topology));
@@ -122,9 +132,14 @@ fn is_initializing(cluster: &ClusterHandle, shards: &Shards) -> bool {
             && topology.shard(replica.shard()).is_some_and(|shard| !shard.slots.is_empty())
             && replica.with_machine(|machine: &Machine| machine.bounds().slots.is_empty())
     };
+    let is_too_old = |replica: &Arc<Replica>| {
+        topology.shard(replica.shard()).is_some_and(|shard| !shard.is_retired())
+            && replica.with_machine(Machine::version) < topology.version().min(versions::PREVIOUS)
+    };
     !cluster.raft.has_caught_up()
         || topology.slot_owners().any(|shard| !shard.is_bootstrapped)
-        || (shards.version() >= versions::BOUNDS && cluster.raft.replicas().iter().any(lacks_slots))
+        || cluster.raft.replicas().iter().any(lacks_slots)
+        || shards.host.led_replicas().iter().any(is_too_old)
 }
 
 #[cfg(test)]
@@ -139,8 +154,11 @@ mod tests {
     const SHARD: ShardId = ShardId::new(1);
 
     fn metadata_at(version: u32) -> cluster::Machine {
-        let (rpc_address, resp_address) = ("host:1".to_owned(), "host:2".to_owned());
-        let (id, resp_tls_address, http_address) = (NodeId::new(1), String::new(), String::new());
+        let rpc_address = "host:1".to_owned();
+        let resp_address = "host:2".to_owned();
+        let id = NodeId::new(1);
+        let resp_tls_address = String::new();
+        let http_address = String::new();
         let node =
             Node { id, rpc_address, resp_address, resp_tls_address, http_address, state: NodeState::Active };
         let bootstrap = Bootstrap { cluster_id: 1, nodes: vec![node], shards: 2, replication: 1 };
@@ -165,23 +183,16 @@ mod tests {
     }
 
     #[test]
-    fn a_new_shard_gets_what_the_version_allows() {
-        for (version, expected) in
-            [(1, ""), (2, "Bound"), (3, "Version Bound"), (8, "Version ClusterInfo Bound")]
-        {
-            let topology = metadata_at(version).topology();
-            assert_eq!(
-                reconcile(&topology, &mut Machine::new(Settings::default())),
-                expected,
-                "version {version}"
-            );
-            assert_eq!(missing_commands(&topology, ShardId::new(3), &Machine::new(Settings::default())), []);
-        }
+    fn a_new_shard_gets_its_version_and_its_slots() {
+        let topology = metadata_at(versions::PREVIOUS).topology();
+        assert_eq!(reconcile(&topology, &mut Machine::new(Settings::default())), "Version ClusterInfo Bound");
+        assert_eq!(missing_commands(&topology, ShardId::new(3), &Machine::new(Settings::default())), []);
     }
 
     #[test]
     fn only_a_change_that_concerns_the_shard_costs_a_command() {
-        let (mut metadata, mut machine) = (metadata_at(8), Machine::new(Settings::default()));
+        let mut metadata = metadata_at(8);
+        let mut machine = Machine::new(Settings::default());
         let first = metadata.topology();
         reconcile(&first, &mut machine);
         let slots = first.shards()[&SHARD].slots.clone();

@@ -42,17 +42,19 @@ mod tests {
 
     use super::*;
     use crate::clients::Clients;
-    use crate::clients::access::Accounts;
+    use crate::clients::access::Principals;
 
     /// The close mode of a connection that checks for signals after each of these events.
     fn close_mode_after(events: &str) -> CloseMode {
-        let (address, stopping) = (([127, 0, 0, 1], 1).into(), CancellationToken::new());
-        let accounts = Accounts::compile(&Users::default(), &User::initial_default(), None);
+        let address = ([127, 0, 0, 1], 1).into();
+        let stopping = CancellationToken::new();
+        let accounts = Principals::compile(&Users::default(), &User::initial_default(), None);
         let account = Arc::clone(accounts.default_user());
         let client = Arc::new(Clients::default())
             .enter(1, Transport::Plain, address, address, account, 0)
             .expect("room");
-        let (mut signals, mut close_mode) = (CloseSignals::new(&client, &stopping), CloseMode::No);
+        let mut signals = CloseSignals::new(&client, &stopping);
+        let mut close_mode = CloseMode::No;
         for event in events.split(' ') {
             match event {
                 "kill" => client.kill(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures_util::future::BoxFuture;
 use rivermark_protocol::{Protocol, ReplyError, ReplyWriter};
 use tokio::io::Interest;
 use tokio_util::task::TaskTracker;
@@ -24,32 +25,37 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Accepts connections until the node closes. They run on `tasks`.
-pub async fn accept(node: Arc<Node>, listener: AnyListener, tasks: TaskTracker) {
-    wait_for_catch_up(&node).await;
-    while let Some((stream, peer)) = next(&node, &*listener).await {
-        admit(&node, ClientStream::Plain(stream), BytesMut::new(), peer, &tasks);
-    }
+pub fn accept(node: Arc<Node>, listener: AnyListener, tasks: TaskTracker) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        wait_for_catch_up(&node).await;
+        while let Some((stream, peer)) = next(&node, &*listener).await {
+            admit(&node, ClientStream::Plain(stream), BytesMut::new(), peer, &tasks);
+        }
+    })
 }
 
 /// Like [`accept`], over TLS.
-pub async fn accept_tls(
+pub fn accept_tls(
     node: Arc<Node>,
     listener: AnyListener,
     tasks: TaskTracker,
     certificates: Arc<Certificates>,
-) {
-    let handshakes = Handshakes::default();
-    wait_for_catch_up(&node).await;
-    loop {
-        let permit = handshakes.permit().await;
-        let Some((stream, peer)) = next(&node, &*listener).await else { return };
-        // A handshake would only add to the load, and without one the client cannot be told why.
-        if node.clients.count() >= node.config.maxclients.get() {
-            node.telemetry.stats.rejected_connections.increase();
-            continue;
-        }
-        let (node, own_tasks, config) = (Arc::clone(&node), tasks.clone(), certificates.for_clients());
-        tasks.spawn(async move {
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let handshakes = Handshakes::default();
+        wait_for_catch_up(&node).await;
+        loop {
+            let permit = handshakes.permit().await;
+            let Some((stream, peer)) = next(&node, &*listener).await else { return };
+            // A handshake would only add to the load, and without one the client cannot be told why.
+            if node.clients.count() >= node.config.maxclients.get() {
+                node.telemetry.stats.rejected_connections.increase();
+                continue;
+            }
+            let node = Arc::clone(&node);
+            let own_tasks = tasks.clone();
+            let config = certificates.for_clients();
+            tasks.spawn(async move {
             let handshake_result = tokio::select! {
                 handshake_result = perform(permit, stream, peer, config) => handshake_result,
                 () = node.lifetime.stopping.cancelled() => return,
@@ -63,7 +69,8 @@ pub async fn accept_tls(
             }
             node.telemetry.stats.failed_handshakes.increase();
         });
-    }
+        }
+    })
 }
 
 async fn wait_for_catch_up(node: &Node) {

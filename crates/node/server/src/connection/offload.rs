@@ -42,7 +42,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_runtime_makes_progress_while_the_future_blocks_its_thread() {
-        let ((began, has_begun), (release, released)) = (oneshot::channel(), std::sync::mpsc::channel());
+        let (began, has_begun) = oneshot::channel();
+        let (release, released) = std::sync::mpsc::channel();
         let work = tokio::spawn(poll_offloaded(Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(1)).await;
             tokio::task::yield_now().await;

@@ -7,23 +7,24 @@
 //! requests for different shards never overlap. With `relaxed`, the trims and expiries that go with XADDs count as XADDs, and
 //! writes of values overlap with each other.
 //!
-//! An XADD may be refused for load, so even within a shard no XACK is sent behind one whose outcome is open. Where that would take a
-//! commit for each XACK, the commands are sent as a transaction, which is refused as a whole.
+//! An XADD may be refused for load, so even within a shard no XACK is sent behind one whose outcome is open. To share a commit all the same,
+//! the commands are sent as a transaction, which is refused as a whole.
 //!
 //! Requests that were planned for different slot maps never overlap: a migration may have refused the earlier one, which is then planned
 //! again, while the later one is already at the new owner of their key.
 
+use rivermark_cluster::Topology;
 use rivermark_cluster::settings::PipelineOrder;
 use rivermark_commands::Command;
 use rivermark_commands::command::{Deadline, References};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_types::{ShardId, StreamKey};
+use rivermark_types::{ShardId, StreamKey, versions};
 
-use super::refused_adds::acknowledged_stream;
+use super::refused_adds;
 
 /// The class of a set of requests, and the shard that they go to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Footprint {
+pub struct OrderScope {
     pub class: Class,
     /// `None` if there are several.
     shard: Option<ShardId>,
@@ -39,6 +40,8 @@ pub struct Footprint {
     has_ack: bool,
     pub has_ack_behind_add: bool,
     may_be_transaction: bool,
+    /// Whether one of them is a RENAME or a COPY, or a transaction with one.
+    pub moves_keys: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,22 +55,24 @@ pub enum Class {
     Ordered,
 }
 
-impl Footprint {
+impl OrderScope {
     pub fn of_write(shard: ShardId, command: &Command, order: PipelineOrder) -> Self {
         // The result of a trim with ACKED or DELREF depends on the XACKs before it.
         let is_add = matches!(command, Command::XAdd(add) if add.trim.is_none_or(|trim| trim.references == References::Keep));
-        let (is_ack, is_upkeep) = (matches!(command, Command::XAck(_)), is_upkeep(command));
+        let is_ack = matches!(command, Command::XAck(_));
+        let only_bounds_stream = only_bounds_stream(command);
         let is_relaxed = order == PipelineOrder::Relaxed || mutants::is_on(Mutant::RelaxEveryPipeline);
         let class = match order {
             PipelineOrder::Strict => Class::Ordered,
-            _ if is_add || is_upkeep && is_relaxed => Class::Adds,
+            _ if is_add || only_bounds_stream && is_relaxed => Class::Adds,
             _ if is_ack => Class::Acks,
             PipelineOrder::Relaxed if matches!(command, Command::Value(_)) => Class::Values,
             _ => Class::Ordered,
         };
-        let is_relaxable = order != PipelineOrder::Strict && (is_add || is_ack || is_upkeep);
+        let is_relaxable = order != PipelineOrder::Strict && (is_add || is_ack || only_bounds_stream);
         let stream = |own| command.keys().next().filter(|_| class == own).map_or(0, bloom_bits);
-        let (acked, added) = (stream(Class::Acks), stream(Class::Adds));
+        let acked = stream(Class::Acks);
+        let added = stream(Class::Adds);
         Self {
             class,
             shard: Some(shard),
@@ -75,11 +80,21 @@ impl Footprint {
             is_relaxable,
             acked,
             added,
-            has_add: matches!(command, Command::XAdd(_)),
-            has_ack: acknowledged_stream(command).is_some(),
+            has_add: refused_adds::is_add(command),
+            has_ack: refused_adds::is_ack(command),
             has_ack_behind_add: false,
-            may_be_transaction: false,
+            // A WATCH must be checked after the commands before it, and a script that meets a limit must fail alone.
+            may_be_transaction: !matches!(command, Command::Transaction(it) if !it.watches.is_empty())
+                && !command.has_script(),
+            moves_keys: moves_keys(command),
         }
+    }
+
+    /// The scope of a write that a connection has planned with this topology.
+    pub fn planned(shard: ShardId, command: &Command, topology: &Topology) -> Self {
+        Self::of_write(shard, command, topology.settings().pipeline_order())
+            .under(topology.slot_map_epoch())
+            .as_transaction_if(topology.version() >= versions::WHOLE_REFUSALS)
     }
 
     pub fn of_read(mut shards: impl Iterator<Item = ShardId>, order: PipelineOrder) -> Self {
@@ -95,6 +110,7 @@ impl Footprint {
             has_ack: false,
             has_ack_behind_add: false,
             may_be_transaction: false,
+            moves_keys: false,
         }
     }
 
@@ -102,8 +118,17 @@ impl Footprint {
         if mutants::is_on(Mutant::OvertakeRefused) { self } else { Self { slot_map, ..self } }
     }
 
-    pub fn as_transaction_if(self, may_be_transaction: bool) -> Self {
-        Self { may_be_transaction, ..self }
+    pub fn as_transaction_if(self, is_allowed: bool) -> Self {
+        Self { may_be_transaction: self.may_be_transaction && is_allowed, ..self }
+    }
+
+    pub fn is_on_one_shard(self) -> bool {
+        self.shard.is_some()
+    }
+
+    /// Whether sending all these writes as one transaction is possible, and would save the XACKs their wait for the XADDs.
+    pub fn gains_from_transaction(self) -> bool {
+        self.has_ack_behind_add && self.may_be_transaction && self.is_on_one_shard()
     }
 
     /// Whether a later request depends on the outcomes of these.
@@ -129,7 +154,8 @@ impl Footprint {
             _ => Class::Ordered,
         };
         let is_relaxable = self.is_relaxable && other.is_relaxable && !follows_own_ack;
-        let (acked, added) = (self.acked | other.acked, self.added | other.added);
+        let acked = self.acked | other.acked;
+        let added = self.added | other.added;
         Self {
             class,
             shard: self.shard.filter(|_| self.shard == other.shard),
@@ -139,6 +165,8 @@ impl Footprint {
             has_add: self.has_add || other.has_add,
             has_ack: self.has_ack || other.has_ack,
             has_ack_behind_add: self.has_ack_behind_add || other.has_ack_behind_add || self.decides(other),
+            may_be_transaction: self.may_be_transaction && other.may_be_transaction,
+            moves_keys: self.moves_keys || other.moves_keys,
             ..self
         }
     }
@@ -161,13 +189,20 @@ impl Footprint {
     }
 }
 
+fn moves_keys(command: &Command) -> bool {
+    if let Command::Transaction(transaction) = command {
+        return transaction.commands().any(moves_keys);
+    }
+    matches!(command, Command::Rename(_) | Command::Copy(_))
+}
+
 fn bloom_bits(key: &StreamKey) -> u128 {
     let hash = key.position().get();
     1 << (hash % 128) | 1 << (hash / 128 % 128)
 }
 
 /// Whether it only bounds a stream, as XADD with MAXLEN does. A deadline that may have passed would be a DEL.
-fn is_upkeep(command: &Command) -> bool {
+fn only_bounds_stream(command: &Command) -> bool {
     matches!(command, Command::XTrim(it) if it.trim.references == References::Keep)
         || matches!(command, Command::Expire(it) if matches!(it.deadline, Deadline::InMs(1..)))
 }

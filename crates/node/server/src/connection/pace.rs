@@ -9,6 +9,9 @@ use rivermark_types::limits::{CONNECTION_OUTPUT_BYTES_MAX, CONNECTION_REQUESTS_I
 const INITIAL_REQUESTS: usize = 16;
 /// The factor by which the limit may grow from one run to the next.
 const GROWTH_MAX: usize = 4;
+/// How many logged reads may be in flight whose size this node can only guess. Every replica holds their replies, and earlier small
+/// replies prove nothing about them.
+pub const GUESSED_REPLIES_MAX: usize = 16;
 
 #[derive(Debug)]
 pub struct ReadPace {
@@ -44,6 +47,7 @@ pub struct DataWritePace {
     /// Since all requests were last answered: how many such writes there were, and the size of all replies.
     started: usize,
     reply_bytes: usize,
+    guessed: usize,
     /// Zero before the first reply.
     at_once: usize,
     /// The average size of the last replies.
@@ -54,11 +58,15 @@ impl DataWritePace {
     const AT_ONCE_MAX: usize = 256;
 
     pub fn is_reached(&self) -> bool {
-        self.started >= self.at_once.max(1)
+        self.started >= self.at_once.max(1) || self.guessed >= GUESSED_REPLIES_MAX
     }
 
     pub fn note_write(&mut self) {
         self.started += 1;
+    }
+
+    pub fn note_guess(&mut self) {
+        self.guessed += 1;
     }
 
     pub fn note_replies(&mut self, bytes: usize) {
@@ -67,7 +75,9 @@ impl DataWritePace {
 
     /// Adapts the pace when all requests are answered.
     pub fn learn(&mut self) {
-        let (started, bytes) = (std::mem::take(&mut self.started), std::mem::take(&mut self.reply_bytes));
+        self.guessed = 0;
+        let started = std::mem::take(&mut self.started);
+        let bytes = std::mem::take(&mut self.reply_bytes);
         if let Some(bytes_each) = bytes.checked_div(started) {
             let fitting = CONNECTION_OUTPUT_BYTES_MAX / (bytes_each + 1);
             self.at_once = self.at_once.max(started * GROWTH_MAX).min(fitting).min(Self::AT_ONCE_MAX);

@@ -8,7 +8,8 @@
 //! - Replies leave in the order of the requests, one for each.
 //! - Several runs of writes may be in flight together, as far as [`super::order`] allows. A run of reads starts when all
 //!   requests before it are answered, and so do the writes behind it, and every request that needs exclusive use of the connection
-//!   (blocking reads, EXEC, …). Thus a client reads its own writes, and a read does not see a write that was sent after it.
+//!   (blocking reads, WATCH, …). Thus a client reads its own writes, and a read does not see a write that was sent after it.
+//! - Requests that [`super::merge`] has put into a run of writes count as writes.
 //! - After a write has failed for lack of a shard, no write that had been received by then is started.
 //! - The in-flight requests, the replies that the client has not read, and the input that waits behind them are bounded.
 //!   Beyond the bounds the socket is not read, and TCP holds the client back.
@@ -23,11 +24,13 @@ use rivermark_types::limits::{
 };
 
 pub use self::events::{Action, CloseMode, Event};
-use super::order::Footprint;
+use super::order::OrderScope;
 use super::pace::{DataWritePace, ReadPace};
 
 /// Replaces [`CONNECTION_OUTPUT_BYTES_MAX`] while `maxmemory-clients` is exhausted.
 const SCARCE_OUTPUT_BYTES_MAX: usize = 64 * 1024;
+/// By how much the unanswered writes may enlarge a reply whose estimate still counts.
+const UNSEEN_BYTES_MAX: u64 = 128 * 1024;
 
 /// The kind of work that answering a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,9 +38,9 @@ pub enum Kind {
     /// The reply is known.
     Known,
     /// A shard must apply a command.
-    Propose(Footprint),
+    Propose(OrderScope),
     /// A shard must answer a query.
-    Query(Footprint),
+    Query(OrderScope),
     /// A message must reach its subscribers.
     Publish,
     /// A task must run with exclusive use of the connection.
@@ -139,7 +142,8 @@ impl Pipeline {
         match event {
             Event::Input => self.needs_input = false,
             Event::Decoded(bytes) => {
-                (self.last_request, self.decoded) = (self.decoded, self.decoded + bytes as u64)
+                self.last_request = self.decoded;
+                self.decoded += bytes as u64;
             }
             Event::Promised(bytes) => self.promised += bytes,
             Event::PrecedesMessages => self.before_messages = self.requests_in_flight + self.collected + 1,
@@ -148,9 +152,13 @@ impl Pipeline {
                 self.promised += estimate;
                 self.collected_data_bytes += estimate.max(self.data_write_pace.bytes_each);
             }
+            Event::GuessedReply => self.data_write_pace.note_guess(),
             Event::NeedsInput => self.needs_input = true,
-            // Its last requests may have arrived together with the end of the input.
-            Event::InputClosed => (self.is_input_closed, self.needs_input) = (true, false),
+            // The client's last requests may have arrived together with the end of the input.
+            Event::InputClosed => {
+                self.is_input_closed = true;
+                self.needs_input = false;
+            }
             Event::Started => self.start(),
             Event::Backpressure => self.gate = Gate::Backpressure,
             Event::GateOpened => self.gate = Gate::Open,
@@ -205,6 +213,47 @@ impl Pipeline {
         matches!(self.collecting.and(kind), Some(Kind::Propose(all)) if all.fits_only_if_relaxed())
     }
 
+    /// Whether a request follows writes with which it does not share a single shard.
+    pub fn crosses_shards(&self, kind: Kind) -> bool {
+        let (Kind::Propose(scope) | Kind::Query(scope)) = kind else { return false };
+        self.latest_writes().is_some_and(|writes| !writes.and(scope).is_on_one_shard())
+    }
+
+    /// Whether a command would directly follow writes to its shard.
+    pub fn follows_writes(&self, scope: OrderScope) -> bool {
+        let kind = Kind::Propose(scope);
+        self.has_writes() && !self.crosses_shards(kind) && self.fits(kind)
+    }
+
+    /// Whether reads are collected, and nothing before them is in flight.
+    pub fn begins_with_reads(&self) -> bool {
+        self.collecting.is_query() && self.running == Kind::Known
+    }
+
+    /// The collected reads have become commands with this scope.
+    pub fn convert_reads(&mut self, scope: OrderScope) {
+        debug_assert!(self.begins_with_reads());
+        self.collecting = Kind::Propose(scope);
+    }
+
+    /// The size of the requests that are not answered yet.
+    pub fn unanswered_bytes(&self) -> u64 {
+        self.decoded - self.answered
+    }
+
+    /// Whether the unanswered writes may make a reply far larger than a replica foresees.
+    pub fn may_enlarge_replies(&self) -> bool {
+        let moves_keys = |kind: Kind| matches!(kind, Kind::Propose(scope) if scope.moves_keys);
+        self.unanswered_bytes() > UNSEEN_BYTES_MAX || moves_keys(self.running) || moves_keys(self.collecting)
+    }
+
+    fn latest_writes(&self) -> Option<OrderScope> {
+        match (self.collecting, self.running) {
+            (Kind::Propose(scope), _) | (_, Kind::Propose(scope)) => Some(scope),
+            _ => None,
+        }
+    }
+
     /// The next action while `unsent` bytes of replies are buffered. `is_written` is true if nothing is buffered, not
     /// even encrypted bytes.
     pub fn next(&self, unsent: usize, is_written: bool) -> Action {
@@ -240,7 +289,7 @@ impl Pipeline {
 
     /// Whether writes are collected or in flight.
     pub fn has_writes(&self) -> bool {
-        [self.running, self.collecting].iter().any(|kind| matches!(kind, Kind::Propose(_)))
+        self.latest_writes().is_some()
     }
 
     /// Whether messages and MONITOR lines may be written between the replies.
@@ -267,7 +316,7 @@ impl Pipeline {
 
     fn takes_requests(&self, unsent: usize) -> bool {
         let is_full = self.requests_in_flight + self.collected >= self.requests_at_once()
-            || (self.decoded - self.answered >= CONNECTION_BYTES_IN_FLIGHT_MAX as u64 && !self.is_idle())
+            || (self.unanswered_bytes() >= CONNECTION_BYTES_IN_FLIGHT_MAX as u64 && !self.is_idle())
             || unsent.max(self.promised) >= self.output_max
             || self.data_write_pace.is_reached();
         // Otherwise the next such request could always arrive before the last one is answered.

@@ -9,13 +9,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use rivermark_cluster::Topology;
-use rivermark_commands::{Command, Rejection};
+use rivermark_commands::Rejection;
 use rivermark_protocol::ReplyError;
 use rivermark_shards::Origin;
 
-use super::order::Footprint;
-use super::read_batch::RefusedWrite;
+use super::order::OrderScope;
 use super::run::FinishedRun;
+use super::shard_outcomes::RefusedWrite;
 use super::writes::Writes;
 use crate::clients::Client;
 use crate::cluster::reply::Answer;
@@ -30,7 +30,7 @@ type Pending = VecDeque<(usize, RefusedWrite)>;
 pub struct Replanner {
     pub node: Arc<Node>,
     pub client: Arc<Client>,
-    /// That of the connection.
+    /// The origin of the connection.
     pub origin: Origin,
 }
 
@@ -42,9 +42,7 @@ impl Replanner {
             let is_outdated = *rejection == Some(Rejection::Resharded);
             let error = match rejection {
                 Some(rejection) if rejection.depends_on_load() => {
-                    if let Command::XAdd(add) = command {
-                        run.refused_adds.insert(add.key.clone());
-                    }
+                    run.refused_adds.note_refusal(command);
                     rejection.into()
                 }
                 _ if self.origin.has_failed() || run.refused_adds.forbids(command) => ReplyError::Skipped,
@@ -71,7 +69,7 @@ impl Replanner {
 
     /// Executes the first command, and as many behind it as fit into one run. Those that are refused stay pending.
     async fn execute_first(&self, topology: &Topology, pending: &mut Pending, run: &mut FinishedRun) {
-        let mut collected: Option<(Writes, Footprint)> = None;
+        let mut collected: Option<(Writes, OrderScope)> = None;
         let mut parts = Vec::new();
         while let Some((position, RefusedWrite { command, rejection })) = pending.front() {
             if rejection.as_ref().is_some_and(Rejection::depends_on_load) {
@@ -82,9 +80,10 @@ impl Replanner {
                 pending.pop_front();
                 continue;
             }
-            match route_command(&self.node, command.clone(), topology) {
+            match route_command(command.clone(), topology) {
                 Next::Propose(shard, command) => {
-                    let own = Footprint::of_write(shard, &command, topology.settings().pipeline_order());
+                    // As one transaction, the commands would be refused again.
+                    let own = OrderScope::planned(shard, &command, topology).as_transaction_if(false);
                     let (writes, all) =
                         collected.get_or_insert_with(|| (Writes::new(self.origin.clone(), own), own));
                     *all = all.and(own);
@@ -100,7 +99,7 @@ impl Replanner {
                 Next::Exclusive(task) if collected.is_none() => {
                     self.client.written.add_all();
                     let TaskResult::Answer(answer) =
-                        perform(Arc::clone(&self.node), Arc::clone(&self.client), task).await
+                        perform(Arc::clone(&self.node), Arc::clone(&self.client), task, None).await
                     else {
                         unreachable!("every write has an answer")
                     };
@@ -124,6 +123,8 @@ impl Replanner {
                 None => run.answer(position, Answer::from(batches[part].take())),
             }
         }
-        refused.into_iter().rev().for_each(|write| pending.push_front(write));
+        for write in refused.into_iter().rev() {
+            pending.push_front(write);
+        }
     }
 }

@@ -13,24 +13,25 @@ use rivermark_commands::command::FirstEntry;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::commands::parsed::Publish;
-use rivermark_protocol::{Frame, Output};
+use rivermark_protocol::{Frame, Output, ReplyError};
 use rivermark_router::{Join, Plan};
 use rivermark_shards::{Origin, Unavailable};
 use rivermark_types::ShardId;
 use tokio::time::Instant;
 
-use super::read_batch::RefusedWrite;
 use super::refused_adds::RefusedAdds;
+use super::shard_outcomes::RefusedWrite;
 use crate::clients::Client;
 use crate::cluster::reply::{self, Answer};
+use crate::execute::blocking::FirstAttempt;
 
 use crate::cluster::shards::Shards;
-use crate::connection::order::Footprint;
-use crate::connection::read_batch::ReadBatch;
+use crate::connection::order::OrderScope;
+use crate::connection::shard_outcomes::ShardOutcomes;
 use crate::connection::writes::Writes;
-use crate::execute::encode;
 use crate::execute::pubsub::published;
-use crate::execute::task::ReplyContext;
+use crate::execute::task::{Merged, ReplyContext};
+use crate::execute::{encode, transaction};
 use crate::node::Node;
 use crate::telemetry::Telemetry;
 use crate::telemetry::stats::Stats;
@@ -66,7 +67,9 @@ impl From<Answer> for Source {
         match answer {
             Answer::Frame(frame) => Self::Frame(frame),
             Answer::Outcome(outcome) => Self::Outcome(outcome),
-            Answer::Transaction(_) => unreachable!("a transaction is never part of a run"),
+            Answer::Transaction(_) => {
+                unreachable!("the transactions of a run are answered by their outcomes")
+            }
         }
     }
 }
@@ -110,20 +113,27 @@ impl Run {
         topology: Arc<Topology>,
         shard: ShardId,
         command: &Command,
-        footprint: Footprint,
+        scope: OrderScope,
     ) -> Source {
+        debug_assert!(matches!(self.work, Work::None | Work::Propose(_)));
         if matches!(self.work, Work::None) {
-            self.work = Work::Propose(Writes::new(origin.clone(), footprint));
+            self.work = Work::Propose(Writes::new(origin.clone(), scope));
         }
         let Work::Propose(writes) = &mut self.work else { unreachable!("a run is of one kind") };
-        let too_large = |error| Source::Frame(Frame::Error(reply::reply_error(error)));
+        let to_reply = if matches!(command, Command::Transaction(_)) {
+            reply::transaction_error
+        } else {
+            reply::reply_error
+        };
+        let too_large = |error| Source::Frame(Frame::Error(to_reply(error)));
         writes
-            .push(self.topology.get_or_insert(topology), shard, command, footprint)
+            .push(self.topology.get_or_insert(topology), shard, command, scope)
             .map_or_else(too_large, Source::Part)
     }
 
     /// Adds a read. The run must have no commands.
     pub fn query(&mut self, topology: Arc<Topology>, plan: Plan<Query>, whole: Option<Box<Query>>) -> Source {
+        debug_assert!(!matches!(self.work, Work::Propose(_)));
         self.topology.get_or_insert(topology);
         if matches!(self.work, Work::None) {
             self.work = Work::Query(Vec::new());
@@ -144,8 +154,36 @@ impl Run {
         Source::Part(put(items.pop().expect("a request has at least one part")))
     }
 
+    /// The collected reads, if all go to this shard and were planned for this slot map.
+    pub fn reads_for(&self, shard: ShardId, topology: &Topology) -> Option<&[Query]> {
+        let Work::Query(parts) = &self.work else { return None };
+        let [(only, queries)] = &parts[..] else { return None };
+        let is_current = self.topology.as_ref()?.slot_map_epoch() == topology.slot_map_epoch();
+        if *only == shard && is_current { Some(queries) } else { None }
+    }
+
+    /// Replaces each of the reads that [`Self::reads_for`] has returned by a command.
+    pub fn convert_reads(
+        &mut self,
+        origin: &Origin,
+        shard: ShardId,
+        commands: &[Command],
+        scope: OrderScope,
+    ) {
+        let topology = self.topology.clone().expect("the queries were planned");
+        self.work = Work::None;
+        let mut replies = std::mem::take(&mut self.replies);
+        let of_reads = replies.iter_mut().filter(|reply| matches!(reply.source, Source::Part(_)));
+        for (reply, command) in of_reads.zip(commands) {
+            reply.source = self.propose(origin, Arc::clone(&topology), shard, command, scope);
+            reply.context.merged = Merged::Read;
+        }
+        self.replies = replies;
+    }
+
     /// Adds a message. The run must have neither commands nor queries.
     pub fn publish(&mut self, message: Publish) -> Source {
+        debug_assert!(matches!(self.work, Work::None | Work::Publish(_)));
         match &mut self.work {
             Work::Publish(messages) => messages.push(message),
             work => *work = Work::Publish(vec![message]),
@@ -159,8 +197,12 @@ impl Run {
         self,
         Node { shards, pubsub, .. }: &Node,
     ) -> impl Future<Output = FinishedRun> + Send + use<> {
-        let (started, mut replies, topology) = (Instant::now(), self.replies, self.topology);
-        let (mut writing, mut reading, mut publishing) = (None, None, None);
+        let started = Instant::now();
+        let mut replies = self.replies;
+        let topology = self.topology;
+        let mut writing = None;
+        let mut reading = None;
+        let mut publishing = None;
         match self.work {
             Work::None => {}
             Work::Publish(messages) => {
@@ -169,11 +211,11 @@ impl Run {
             }
             Work::Propose(writes) => writing = Some(writes.start(&shards.clients)),
             Work::Query(parts) => {
-                let (shards, topology) =
-                    (Arc::clone(shards), topology.clone().expect("the queries were planned"));
+                let shards = Arc::clone(shards);
+                let topology = topology.clone().expect("the queries were planned");
                 // Boxed, because it would make the future of every write large.
                 reading = Some(
-                    async move { ReadBatch::fetch(&shards, &topology, parts, FirstEntry::IfItFits).await }
+                    async move { ShardOutcomes::fetch(&shards, &topology, parts, FirstEntry::IfItFits).await }
                         .boxed(),
                 );
             }
@@ -184,9 +226,9 @@ impl Run {
                     .iter_mut()
                     .map(|it| &mut it.source)
                     .filter(|it| matches!(it, Source::Publication));
-                sources
-                    .zip(publishing.await)
-                    .for_each(|(source, result)| *source = Source::Frame(published(result)));
+                for (source, result) in sources.zip(publishing.await) {
+                    *source = Source::Frame(published(result));
+                }
             }
             let parts = match (writing, reading) {
                 (Some(writing), _) => writing.await,
@@ -201,6 +243,7 @@ impl Run {
                 written: 0,
                 bytes: 0,
                 refused_adds: RefusedAdds::default(),
+                first_attempt: None,
             }
         }
     }
@@ -209,14 +252,16 @@ impl Run {
 /// A run with all of its outcomes, or with its first read batches.
 pub struct FinishedRun {
     replies: Vec<PendingReply>,
-    parts: Vec<ReadBatch>,
+    parts: Vec<ShardOutcomes>,
     topology: Option<Arc<Topology>>,
     started: Instant,
     /// How many replies are written.
     pub written: usize,
-    /// Their size.
+    /// The size of the replies that were written.
     pub bytes: usize,
     pub refused_adds: RefusedAdds,
+    /// Set by [`Self::write`] if the run ends with the first attempt of a read, and that was not refused.
+    pub first_attempt: Option<FirstAttempt>,
 }
 
 impl FinishedRun {
@@ -242,12 +287,12 @@ impl FinishedRun {
                 shards.query(Query::clone(query)).await.map_or_else(Answer::from, Answer::Outcome).into();
             return;
         }
-        let (parts, topology) =
-            (source.parts().iter(), self.topology.as_deref().expect("the queries were planned"));
+        let parts = source.parts().iter();
+        let topology = self.topology.as_deref().expect("the queries were planned");
         let (parts, remaining): (Vec<_>, _) =
             parts.filter_map(|part| Some((*part, self.parts[*part].remaining()?))).unzip();
         for (part, batch) in
-            parts.into_iter().zip(ReadBatch::fetch(shards, topology, remaining, FirstEntry::Always).await)
+            parts.into_iter().zip(ShardOutcomes::fetch(shards, topology, remaining, FirstEntry::Always).await)
         {
             self.parts[part] = batch;
         }
@@ -255,7 +300,7 @@ impl FinishedRun {
 
     /// Whether requests were refused by a migration or for load. [`Self::take_refused`] must then be called before [`Self::write`].
     pub fn is_refused(&self) -> bool {
-        self.parts.iter().any(ReadBatch::is_refused)
+        self.parts.iter().any(ShardOutcomes::is_refused)
     }
 
     /// Returns the refused writes, in order, each with the position for [`Self::answer`], and the topology that they were planned
@@ -269,13 +314,18 @@ impl FinishedRun {
         for (position, reply) in self.replies.iter_mut().enumerate().skip(self.written) {
             reply.source = match std::mem::replace(&mut reply.source, Source::Written) {
                 Source::Parts(indexes, _, whole) => {
-                    indexes.into_iter().for_each(|part| drop(next_query(part)));
+                    for part in indexes {
+                        drop(next_query(part));
+                    }
                     Source::Again(whole)
                 }
                 Source::Part(part) => match next_query(part) {
                     Some(query) => Source::Again(Box::new(query)),
                     None if let Some(write) = parts[part].take_refused() => {
-                        writes.push((position, write));
+                        // The task of a read makes its first attempt again by itself.
+                        if !matches!(reply.context.merged, Merged::FirstAttempt) {
+                            writes.push((position, write));
+                        }
                         Source::Written
                     }
                     None => Answer::from(parts[part].take()).into(),
@@ -290,38 +340,60 @@ impl FinishedRun {
         self.replies[position].source = answer.into();
     }
 
+    /// The outcomes whose replies have not been written.
+    pub fn outcomes_mut(&mut self) -> impl Iterator<Item = &mut Outcome> {
+        let replanned = self.replies.iter_mut().filter_map(|reply| {
+            if let Source::Outcome(outcome) = &mut reply.source { Some(outcome) } else { None }
+        });
+        self.parts.iter_mut().flat_map(ShardOutcomes::outcomes_mut).chain(replanned)
+    }
+
     /// Writes the replies in request order, as far as their outcomes are available.
     pub fn write(&mut self, telemetry: &Telemetry, client: &Client, out: &mut Output) {
-        let (elapsed, first, before) = (self.started.elapsed(), self.written, out.len());
+        let elapsed = self.started.elapsed();
+        let first = self.written;
+        let before = out.len();
         let mut tally = Tally { stats: &telemetry.stats, elapsed, spec: None, calls: 0, failed: 0 };
         let mut discarded = Output::default();
         while self.written < self.replies.len() && self.missing_bytes().is_none() {
             let pending = &mut self.replies[self.written];
             self.written += 1;
-            let mut writer = if pending.context.muted { &mut discarded } else { &mut *out }
-                .writer(pending.context.protocol);
-            let source = std::mem::replace(&mut pending.source, Source::Written);
-            let code = match source {
-                Source::Frame(frame) => encode::write_frame(&mut writer, &frame),
-                Source::Part(part) => encode::write(
-                    &mut writer,
-                    client.redis_version,
-                    pending.context.shape,
-                    self.parts[part].take(),
-                ),
-                Source::Outcome(outcome) => {
-                    encode::write(&mut writer, client.redis_version, pending.context.shape, Ok(outcome))
-                }
-                Source::Parts(parts, join, _) => encode::write(
-                    &mut writer,
-                    client.redis_version,
-                    pending.context.shape,
-                    joined(&mut self.parts, &parts, join),
-                ),
+            let out = if pending.context.muted { &mut discarded } else { &mut *out };
+            let merged = std::mem::take(&mut pending.context.merged);
+            let answer = match std::mem::replace(&mut pending.source, Source::Written) {
+                Source::Frame(frame) => Answer::Frame(frame),
+                Source::Part(part) => self.parts[part].take().into(),
+                Source::Outcome(outcome) => Answer::Outcome(outcome),
+                Source::Parts(parts, join, _) => joined(&mut self.parts, &parts, join).into(),
+                Source::Written if matches!(merged, Merged::FirstAttempt) => continue,
                 Source::Again(_) | Source::Publication | Source::Written => {
                     unreachable!("each reply is written once, with its outcome")
                 }
             };
+            let answer = match (merged, answer) {
+                (Merged::Read, Answer::Outcome(outcome)) => Answer::Outcome(only_step(outcome)),
+                (Merged::Exec(exec), Answer::Outcome(Outcome::Transaction(steps))) => {
+                    if steps.iter().any(Outcome::is_refused_for_load) {
+                        self.refused_adds.extend(exec.added);
+                    }
+                    transaction::answer(exec.replies, steps.into_iter())
+                }
+                (Merged::FirstAttempt, answer) => {
+                    self.first_attempt = Some(Box::new(attempt_result(answer)));
+                    continue;
+                }
+                (_, answer) => answer,
+            };
+            let ReplyContext { protocol, shape, .. } = pending.context;
+            let code = encode::write_answer(
+                out,
+                protocol,
+                client.redis_version,
+                shape,
+                answer,
+                &telemetry.stats,
+                elapsed,
+            );
             tally.count(pending.context.spec, code);
             if let Some(event) = pending.context.audit.take() {
                 event.finish(code);
@@ -365,14 +437,33 @@ impl Tally<'_> {
         if let Some(spec) = self.spec {
             self.stats.command(spec, self.calls, self.failed, self.elapsed);
         }
-        (self.calls, self.failed) = (0, 0);
+        self.calls = 0;
+        self.failed = 0;
     }
 }
 
-fn joined(batches: &mut [ReadBatch], parts: &[usize], join: Join) -> Result<Outcome, Unavailable> {
+fn joined(batches: &mut [ShardOutcomes], parts: &[usize], join: Join) -> Result<Outcome, Unavailable> {
     // Take the outcome of every part, even after one that failed. Otherwise the next reply would get it.
     let all: Vec<_> = parts.iter().map(|part| batches[*part].take()).collect();
     Ok(join.join(all.into_iter().collect::<Result<_, _>>()?))
+}
+
+/// The outcome of a read that was sent as a transaction, or the refusal of that.
+fn only_step(outcome: Outcome) -> Outcome {
+    match outcome {
+        Outcome::Transaction(mut steps) => steps.remove(0),
+        other => other,
+    }
+}
+
+fn attempt_result(answer: Answer) -> Result<Outcome, ReplyError> {
+    match answer {
+        Answer::Outcome(outcome) => Ok(only_step(outcome)),
+        Answer::Frame(Frame::Error(error)) => Err(error),
+        Answer::Frame(_) | Answer::Transaction(_) => {
+            unreachable!("a command ends with an outcome or an error")
+        }
+    }
 }
 
 #[cfg(test)]
@@ -419,7 +510,7 @@ mod tests {
     #[test]
     fn a_shard_that_fails_does_not_shift_the_outcomes_of_another() {
         let answered = Ok(vec![Outcome::Integer(1), Outcome::Integer(2)]);
-        let mut batches = [Err(Unavailable::OutcomeUnknown), answered].map(ReadBatch::whole);
+        let mut batches = [Err(Unavailable::OutcomeUnknown), answered].map(ShardOutcomes::whole);
         assert_eq!(
             joined(&mut batches, &[0, 1], plan(exists(&["hello", "foo"])).join),
             Err(Unavailable::OutcomeUnknown)

@@ -28,7 +28,7 @@ impl Stall {
         }
     }
 
-    /// It ends with the last attempt, so a node that was too busy to try blames no client.
+    /// A stall ends with the last attempt, so a node that was too busy to try blames no client.
     pub(super) fn duration(&self) -> Duration {
         self.refused.map_or(Duration::ZERO, |(first, last)| (last - first).saturating_sub(self.allowance))
     }
@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn a_client_that_has_gone_on_after_a_pause_gets_more_time() {
-        let (mut stall, now) = (Stall::default(), Instant::now());
+        let mut stall = Stall::default();
+        let now = Instant::now();
         for (pause_s, stalled_s) in [(1, 1), (3, 0), (20, 12), (20, 12)] {
             stall.note_refused(now);
             stall.note_refused(now + Duration::from_secs(pause_s));

@@ -3,28 +3,39 @@
 use std::sync::Arc;
 
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{Route, Step, Transaction};
+use rivermark_commands::command::{References, Route, Step, Transaction, TrimPrecision};
 use rivermark_commands::{Command, Outcome};
+use rivermark_raft::mutants::{self, Mutant};
 use rivermark_shards::{EncodedCommands, Origin, ShardClients, SubmitFuture, Unavailable};
 use rivermark_types::ShardId;
+use rivermark_types::limits::LIGHT_STEPS_MAX;
 
-use super::order::{Class, Footprint};
-use super::read_batch::ReadBatch;
+use super::order::{Class, OrderScope};
+use super::shard_outcomes::ShardOutcomes;
+
+/// What a command counts towards [`LIGHT_STEPS_MAX`] in a transaction that no client has asked for.
+const COMMAND_STEPS: u64 = 16;
+/// The same for a trim with `~` and without LIMIT, which removes about this many entries at most.
+const TRIM_STEPS: u64 = 10_000;
+/// The same for a command that must not be part of such a transaction.
+const ENDLESS: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub struct Writes {
     origin: Origin,
-    footprint: Footprint,
-    parts: Vec<Part>,
+    scope: OrderScope,
+    parts: Vec<ShardWrites>,
 }
 
 #[derive(Debug)]
-struct Part {
+struct ShardWrites {
     stage: Stage,
     shard: ShardId,
     slot_epoch: u64,
-    footprint: Footprint,
+    scope: OrderScope,
     commands: EncodedCommands,
+    /// The sum of [`steps_in_transaction`].
+    steps: u64,
     submitted: Option<SubmitFuture>,
 }
 
@@ -36,9 +47,9 @@ enum Stage {
 }
 
 impl Writes {
-    /// For a run whose first write has this footprint.
-    pub fn new(origin: Origin, footprint: Footprint) -> Self {
-        Self { origin, footprint, parts: Vec::new() }
+    /// For a run whose first write has this scope.
+    pub fn new(origin: Origin, scope: OrderScope) -> Self {
+        Self { origin, scope, parts: Vec::new() }
     }
 
     pub fn shards(&self) -> impl Iterator<Item = ShardId> {
@@ -54,29 +65,34 @@ impl Writes {
         topology: &Topology,
         shard: ShardId,
         command: &Command,
-        footprint: Footprint,
+        scope: OrderScope,
     ) -> Result<usize, Unavailable> {
-        self.footprint = self.footprint.and(footprint);
-        let is_first = footprint.class == Class::Adds && self.footprint.class != Class::Ordered;
+        self.scope = self.scope.and(scope);
+
+        let is_first = scope.class == Class::Adds && self.scope.class != Class::Ordered
+            || mutants::is_on(Mutant::ReadBeforeAcks)
+                && matches!(command, Command::Transaction(it) if it.commands().next().is_none());
         let stage = if is_first { Stage::First } else { Stage::Second };
         let index =
             self.parts.iter().position(|part| (part.stage, part.shard) == (stage, shard)).unwrap_or_else(
                 || {
                     let route = Route { slot_epoch: topology.slot_epoch(shard), receivers: Vec::new() };
-                    self.parts.push(Part {
+                    self.parts.push(ShardWrites {
                         stage,
                         shard,
                         slot_epoch: route.slot_epoch,
-                        footprint,
+                        scope,
                         commands: EncodedCommands::routed(route),
+                        steps: 0,
                         submitted: None,
                     });
                     self.parts.len() - 1
                 },
             );
         let part = &mut self.parts[index];
+        part.steps = part.steps.saturating_add(steps_in_transaction(command));
         if stage == Stage::Second {
-            part.footprint = part.footprint.and(footprint);
+            part.scope = part.scope.and(scope);
         }
         part.commands.try_push(command).map(|()| index)
     }
@@ -86,25 +102,40 @@ impl Writes {
     pub fn start(
         mut self,
         clients: &Arc<ShardClients>,
-    ) -> impl Future<Output = Vec<ReadBatch>> + Send + use<> {
-        self.submit(Stage::First, clients);
-        let held_back = (!self.footprint.may_overlap()).then(|| Arc::clone(clients));
-        if held_back.is_none() {
+    ) -> impl Future<Output = Vec<ShardOutcomes>> + Send + use<> {
+        let steps = self.parts.iter().map(|part| part.steps).fold(0, u64::saturating_add);
+        let is_one_transaction = self.scope.gains_from_transaction() && steps <= LIGHT_STEPS_MAX;
+        let may_overlap =
+            self.scope.may_overlap() || is_one_transaction && mutants::is_on(Mutant::MergeWithoutTransaction);
+        if may_overlap {
+            self.submit(Stage::First, clients);
             self.submit(Stage::Second, clients);
+        } else if !is_one_transaction {
+            self.submit(Stage::First, clients);
         }
+        let held_back = (!may_overlap).then(|| Arc::clone(clients));
         async move {
-            let mut batches: Vec<_> = self.parts.iter().map(|_| ReadBatch::whole(Ok(Vec::new()))).collect();
+            let mut batches: Vec<_> =
+                self.parts.iter().map(|_| ShardOutcomes::whole(Ok(Vec::new()))).collect();
             self.collect(&mut batches).await;
             match held_back {
                 None => {}
-                Some(_) if batches.iter().any(ReadBatch::is_refused) => {
+                Some(_) if batches.iter().any(ShardOutcomes::is_refused) => {
                     self.refuse(Stage::Second, &mut batches)
                 }
-                Some(clients)
-                    if let Some(index) =
-                        self.parts.iter().position(|part| part.footprint.has_ack_behind_add) =>
+                Some(clients) if is_one_transaction => {
+                    Box::pin(self.transact(&[Stage::First, Stage::Second], &clients, &mut batches)).await;
+                }
+                Some(_)
+                    if self
+                        .parts
+                        .iter()
+                        .any(|part| part.scope.has_ack_behind_add && part.steps == ENDLESS) =>
                 {
-                    batches[index] = Box::pin(self.parts[index].transact(&self.origin, &clients)).await;
+                    self.refuse(Stage::Second, &mut batches)
+                }
+                Some(clients) if self.parts.iter().any(|part| part.scope.has_ack_behind_add) => {
+                    Box::pin(self.transact(&[Stage::Second], &clients, &mut batches)).await;
                 }
                 Some(clients) => {
                     self.submit(Stage::Second, &clients);
@@ -122,38 +153,104 @@ impl Writes {
         }
     }
 
-    /// Has a stage planned again together with the refused commands that it must not overtake.
-    fn refuse(&mut self, stage: Stage, batches: &mut [ReadBatch]) {
+    /// Has a stage planned again, in runs that need no transaction, and behind the refused commands that it must not overtake.
+    fn refuse(&mut self, stage: Stage, batches: &mut [ShardOutcomes]) {
         for (part, batch) in self.parts.iter_mut().zip(batches).filter(|(part, _)| part.stage == stage) {
-            *batch = ReadBatch::of_unsent(std::mem::take(&mut part.commands).into_commands());
+            *batch = ShardOutcomes::of_unsent(std::mem::take(&mut part.commands).into_commands());
         }
     }
 
     /// Submitted commands are in flight whether or not they are polled, so they can be awaited sequentially.
-    async fn collect(&mut self, batches: &mut [ReadBatch]) {
+    async fn collect(&mut self, batches: &mut [ShardOutcomes]) {
         for (part, batch) in self.parts.iter_mut().zip(batches) {
             if let Some(submitted) = &mut part.submitted {
-                *batch = ReadBatch::of_writes((&mut *submitted).await, submitted.take_refused());
+                *batch = ShardOutcomes::of_writes((&mut *submitted).await, submitted.take_refused());
                 part.submitted = None;
             }
         }
     }
+
+    /// Applies all commands of these stages or none. In that case they are planned again, in smaller runs.
+    async fn transact(&mut self, stages: &[Stage], clients: &ShardClients, batches: &mut [ShardOutcomes]) {
+        debug_assert!(self.scope.is_on_one_shard());
+        let mut parts = Vec::new();
+        for stage in stages {
+            if let Some(index) = self.parts.iter().position(|part| part.stage == *stage) {
+                parts.push((index, std::mem::take(&mut self.parts[index].commands).into_commands()));
+            }
+        }
+        let transaction = flatten(parts.iter().flat_map(|(_, commands)| commands));
+        let ShardWrites { shard, slot_epoch, .. } = self.parts[0];
+        let mut encoded = EncodedCommands::routed(Route { slot_epoch, receivers: Vec::new() });
+        let result = match encoded.try_push(&transaction) {
+            Ok(()) => clients.submit_from(&self.origin, shard, encoded).await,
+            Err(_) => Ok(Vec::new()),
+        };
+        let mut applied = result.map(|mut outcomes| match outcomes.pop() {
+            Some(Outcome::Transaction(steps)) => Some(steps.into_iter()),
+            _ => None,
+        });
+        for (index, commands) in parts {
+            batches[index] = match &mut applied {
+                Ok(Some(steps)) => ShardOutcomes::whole(Ok(unflatten(&commands, steps))),
+                Ok(None) => ShardOutcomes::of_unsent(commands),
+                Err(error) => ShardOutcomes::whole(Err(error.clone())),
+            };
+        }
+    }
 }
 
-impl Part {
-    /// Applies all commands or none. In that case they are planned again, in smaller runs.
-    async fn transact(&mut self, origin: &Origin, clients: &ShardClients) -> ReadBatch {
-        let commands = std::mem::take(&mut self.commands).into_commands();
-        let steps = commands.iter().cloned().map(Step::Command).collect();
-        let mut encoded =
-            EncodedCommands::routed(Route { slot_epoch: self.slot_epoch, receivers: Vec::new() });
-        if encoded.try_push(&Command::Transaction(Transaction { watches: Vec::new(), steps })).is_err() {
-            return ReadBatch::of_unsent(commands);
+/// One transaction of all commands. Transactions do not nest, so those among the commands are replaced by their steps.
+fn flatten<'a>(commands: impl Iterator<Item = &'a Command>) -> Command {
+    let mut steps = Vec::new();
+    for command in commands {
+        if let Command::Transaction(inner) = command {
+            debug_assert!(inner.watches.is_empty());
+            steps.extend_from_slice(&inner.steps);
+        } else {
+            steps.push(Step::Command(command.clone()));
         }
-        match clients.submit_from(origin, self.shard, encoded).await.map(|mut outcomes| outcomes.pop()) {
-            Ok(Some(Outcome::Transaction(outcomes))) => ReadBatch::whole(Ok(outcomes)),
-            Ok(_) => ReadBatch::of_unsent(commands),
-            Err(error) => ReadBatch::whole(Err(error)),
+    }
+    Command::Transaction(Transaction { watches: Vec::new(), steps })
+}
+
+/// Takes the outcome of each command from the steps that [`flatten`] has made of it.
+fn unflatten(commands: &[Command], steps: &mut impl Iterator<Item = Outcome>) -> Vec<Outcome> {
+    let mut outcomes = Vec::with_capacity(commands.len());
+    for command in commands {
+        if let Command::Transaction(inner) = command {
+            outcomes.push(Outcome::Transaction(steps.take(inner.steps.len()).collect()));
+        } else {
+            outcomes.extend(steps.next());
         }
+    }
+    outcomes
+}
+
+/// A transaction cannot slice a long trim, and hides from blocked readers what it removes and creates again. Such commands count as
+/// endless, so that their run takes a second commit instead.
+fn steps_in_transaction(command: &Command) -> u64 {
+    if let Command::Transaction(inner) = command {
+        return inner.commands().map(steps_in_transaction).fold(COMMAND_STEPS, u64::saturating_add);
+    }
+    if let Command::XAdd(add) = command
+        && let Some(trim) = add.trim
+    {
+        let is_bounded =
+            trim.precision == TrimPrecision::Blocks { limit: None } && trim.references == References::Keep;
+        return if is_bounded { TRIM_STEPS } else { ENDLESS };
+    }
+    if matches!(
+        command,
+        Command::XTrim(_)
+            | Command::XGroupDestroy(_)
+            | Command::XGroupCreate(_)
+            | Command::Rename(_)
+            | Command::Copy(_)
+            | Command::Restore(_)
+    ) {
+        ENDLESS
+    } else {
+        COMMAND_STEPS
     }
 }

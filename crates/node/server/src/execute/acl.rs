@@ -13,7 +13,6 @@ use rivermark_cluster::{Command, Rejection, Topology};
 use rivermark_protocol::commands::parsed::{AclCommand, UserChange};
 use rivermark_protocol::commands::resolve;
 use rivermark_protocol::{Frame, ReplyError, Request};
-use rivermark_raft::{Need, complete_upgrade};
 use rivermark_types::DatabaseIndex;
 use rivermark_types::limits::USER_BYTES_MAX;
 use tokio::time::timeout;
@@ -86,13 +85,10 @@ pub async fn change_user(node: &Node, change: &UserChange) -> Result<(), ReplyEr
         }
         if change.name == DEFAULT_USER
             && replaces == 0
-            && let Some(reason) =
-                Box::pin(node.health_monitor.password_conflict(user.passwords == Passwords::NoPass)).await
+            && let Some(reason) = node.health.password_conflict(user.passwords == Passwords::NoPass).await
         {
             return Err(ReplyError::DefaultUserConflict(reason.into()));
         }
-        let refused = |reason: String| ReplyError::AclModifier(Bytes::from_static(b"db="), reason.into());
-        complete_upgrade(&*node.health_monitor, Need::Required(user.version())).await.map_err(refused)?;
         let set = SetUser { name: change.name.clone(), replaces, user };
         match propose(cluster, Command::SetUser(set)).await? {
             Ok(()) => return Ok(()),

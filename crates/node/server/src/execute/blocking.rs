@@ -1,4 +1,9 @@
-//! Blocking XREAD and XREADGROUP.
+//! Blocking XREAD, XREADGROUP and pops.
+//!
+//! [`read`], [`read_group`] and [`pop`] make a first attempt, unless the connection has sent it with the writes before it.
+//! If that finds nothing, [`BlockedRead::until_answered`] registers a wait at the
+//! leader of each shard, and makes another attempt whenever a leader wakes it. A wakeup carries no entries, and promises none.
+//! `shards/src/blocking/mod.rs` follows the wait to the leader and back.
 //!
 //! When a blocked read is woken, the whole command runs again with the deadline of the first attempt. All checks are
 //! repeated, so a read of a deleted group returns NOGROUP. The first attempt resolves `$`. Every attempt of XREADGROUP
@@ -10,33 +15,34 @@
 //! A wait follows its keys to other shards, and the leaders of those. Dropping the future cancels the wait at all of them, so nothing leaks when
 //! a client disconnects.
 
-mod conditions;
-
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{Acknowledgement, GroupReadFrom, ReadBudget, XReadGroup};
+use rivermark_commands::command::{Acknowledgement, GroupReadFrom, MultiKeyWrite, ReadBudget, XReadGroup};
 use rivermark_commands::outcome::StreamsRead;
 use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Block, BlockingRead, BlockingReadGroup, UnblockReason};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_router::{ApplyReport, GroupReadSequence, by_shard};
-use rivermark_shards::{LocalWaiter, Unavailable, Wait, Wake};
-use rivermark_types::{EntryId, GroupName, StreamKey, versions};
+use rivermark_router::slices::finish_read;
+use rivermark_router::{ApplyReport, GroupReadSequence, by_shard, owner_of};
+use rivermark_shards::{GroupWait, LocalRead, LocalWaiter, PopWait, Unavailable, Wait, WaitCondition, Wake};
+use rivermark_types::{EntryId, GroupName, ShardId, StreamKey};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::conditions::{Conditions, group_conditions, read_conditions};
 use crate::clients::Client;
 use crate::clients::access::{Access, Permit};
+use crate::cluster::handle::WRITE_REPLY_COPIES;
 use crate::cluster::reply::{Answer, partly_applied, reply_error, unroutable};
-use crate::cluster::reply_size::WRITE_REPLY_COPIES;
 use crate::cluster::shards::Shards;
+
+/// The result of an attempt that the connection has sent together with the writes before the read.
+pub type FirstAttempt = Box<Result<Outcome, ReplyError>>;
 
 /// The reading client, and the signals besides data and the deadline that can end its wait.
 pub struct Reader<'a> {
@@ -47,10 +53,21 @@ pub struct Reader<'a> {
 }
 
 /// XREAD with BLOCK. `None` if the client is gone and would have to wait.
-pub async fn read(shards: &Arc<Shards>, mut reader: Reader<'_>, request: BlockingRead) -> Option<Answer> {
+pub async fn read(
+    shards: &Arc<Shards>,
+    mut reader: Reader<'_>,
+    request: BlockingRead,
+    first_attempt: Option<FirstAttempt>,
+) -> Option<Answer> {
     let BlockingRead { mut read, block } = request;
     let deadline = deadline_of(block);
-    let first = match shards.shared_read(&read).await {
+    let shard = owner_of(read.streams.iter().map(|(key, _)| key), &shards.topology());
+    let local = shard.and_then(|shard| shards.host.begin_local_read(shard));
+    let first = match first_attempt {
+        Some(result) => *result,
+        None => attempt_read(shards, local.as_ref(), &read).await,
+    };
+    let first = match first {
         Ok(Outcome::Streams(first)) if first.streams.is_empty() => first,
         result => return Some(result.map_or_else(Answer::from, Answer::Outcome)),
     };
@@ -60,27 +77,46 @@ pub async fn read(shards: &Arc<Shards>, mut reader: Reader<'_>, request: Blockin
     }
     let conditions = |topology: &Topology| read_conditions(topology, &read, &first.resolved);
     let waiting = BlockedRead { shards, reader: &mut reader, deadline, waiter: None };
-    let answer = waiting.until_answered(conditions, || shards.shared_read(&read)).await?;
+    let answer = waiting.until_answered(conditions, || attempt_read(shards, local.as_ref(), &read)).await?;
     // The readers that an entry wakes share it, until each encodes its own copy.
     let reserved = reader.client.budget.reserve(answer.outcome().map_or(0, Outcome::bulk_bytes)).await;
     *reader.client.reserved.lock() = reserved;
     Some(answer)
 }
 
-/// XREADGROUP with BLOCK, or over several shards, or while others wait for the same entries.
+/// Entries from the local replica save the round trip that confirms a query. All other answers are left to the leader.
+async fn attempt_read(
+    shards: &Arc<Shards>,
+    local: Option<&LocalRead>,
+    read: &XRead,
+) -> Result<Outcome, ReplyError> {
+    match local.and_then(|local| local.entries(read)) {
+        Some(outcome) => Ok(outcome),
+        None => shards.shared_read(read).await,
+    }
+}
+
+/// XREADGROUP with BLOCK, in slices, on several shards, or while others wait for the same entries.
 pub async fn read_group(
     shards: &Shards,
     mut reader: Reader<'_>,
     request: BlockingReadGroup,
+    first_attempt: Option<FirstAttempt>,
 ) -> Option<Answer> {
     let BlockingReadGroup { read, block } = request;
     let deadline = deadline_of(block);
-    let history = read.streams.iter().any(|(_, from)| matches!(from, GroupReadFrom::Pending(_)));
-    shards.local_waiters.yield_to_oldest(&read).await;
-    // There may be much to claim although others wait for new entries.
-    let is_shared = read.claim_min_idle_ms.is_none() && shards.local_waiters.has_waiter_for(&read);
-    match attempt_read_group(shards, fair_share(&read, is_shared)).await {
-        Ok(outcome) if is_empty(&outcome) && block.is_some() && !history => {}
+    let reads_pending = read.streams.iter().any(|(_, from)| matches!(from, GroupReadFrom::Pending(_)));
+    let first = match first_attempt {
+        Some(result) => Box::pin(finish_read(*result, |slice| shards.propose(slice))).await,
+        None => {
+            shards.local_waiters.yield_to_oldest(&read).await;
+            // There may be much to claim although others wait for new entries.
+            let is_shared = read.claim_min_idle_ms.is_none() && shards.local_waiters.has_waiter_for(&read);
+            attempt_read_group(shards, fair_share(&read, is_shared)).await
+        }
+    };
+    match first {
+        Ok(outcome) if is_empty(&outcome) && block.is_some() && !reads_pending => {}
         result => return Some(result.map_or_else(Answer::from, Answer::Outcome)),
     }
     let waiter = shards.local_waiters.join(&read);
@@ -89,6 +125,42 @@ pub async fn read_group(
     let attempt = || attempt_read_group(shards, fair_share(&share, waiter.is_shared()));
     let waiting = BlockedRead { shards, reader: &mut reader, deadline, waiter: Some(&waiter) };
     waiting.until_answered(|topology| group_conditions(topology, &share), attempt).await
+}
+
+/// BLPOP and the other blocking pops. Each attempt is a command of a session, so a failover neither repeats nor loses its element.
+pub async fn pop(
+    shards: &Shards,
+    mut reader: Reader<'_>,
+    write: Box<MultiKeyWrite>,
+    block: Block,
+    first_attempt: Option<FirstAttempt>,
+) -> Option<Answer> {
+    let deadline = deadline_of(Some(block));
+    let wait = pop_wait(&write);
+    let attempt = || shards.propose(Command::MultiKey(write.clone()));
+    let first = match first_attempt {
+        Some(result) => *result,
+        None => {
+            shards.local_waiters.yield_to_oldest(&wait).await;
+            attempt().await
+        }
+    };
+    if !first.as_ref().is_ok_and(is_empty) {
+        return Some(first.map_or_else(Answer::from, Answer::Outcome));
+    }
+    let conditions = |topology: &Topology| {
+        let shard = owner_of(write.keys(), topology).ok_or(ReplyError::CrossShard)?;
+        Ok(vec![(shard, WaitCondition::Pop(wait.clone()))])
+    };
+    let waiter = shards.local_waiters.join(&wait);
+    BlockedRead { shards, reader: &mut reader, deadline, waiter: Some(&waiter) }
+        .until_answered(conditions, attempt)
+        .await
+}
+
+pub fn pop_wait(write: &MultiKeyWrite) -> PopWait {
+    let pop = write.as_pop().expect("only pops block");
+    PopWait { keys: pop.keys, kind: pop.kind, count: pop.count.unwrap_or(1) }
 }
 
 /// The reply that the read would have got right after its group was removed.
@@ -135,8 +207,7 @@ async fn read_group_once(
 ) -> Result<Outcome, ReplyError> {
     let keys: Vec<StreamKey> = read.streams.iter().map(|(key, _)| key.clone()).collect();
     if keys.len() > 1 && by_shard(keys.clone(), topology).map_err(unroutable)?.len() > 1 {
-        let is_noack =
-            read.acknowledgement == Acknowledgement::Implicit && topology.version() >= versions::SELECTION;
+        let is_noack = read.acknowledgement == Acknowledgement::Implicit;
         let check = if is_noack { Query::GroupsAllowNoAck } else { Query::GroupsExist };
         let outcome = shards.query(check(GroupsExist { group: read.group.clone(), keys })).await?;
         if let Outcome::Rejected(_) = outcome {
@@ -162,18 +233,24 @@ async fn read_in_sequence(
     while let Some((shard, step)) = sequence.next_step() {
         let error = match shards.propose_in_slices(topology, shard, step).await {
             Ok(outcome) => {
-                reached.applied.extend((!reached.applied.contains(&shard)).then_some(shard));
+                if !reached.applied.contains(&shard) {
+                    reached.applied.push(shard);
+                }
                 sequence.record_outcome(outcome);
                 continue;
             }
             Err(error) => error,
         };
         let delivered = sequence.finish();
-        match error {
-            _ if reached.applied.is_empty() => return Err(reply_error(error)),
-            Unavailable::OutcomeUnknown => reached.unknown.push(shard),
-            _ if is_empty(&delivered) => reached.not_applied.push(shard),
-            _ => return Ok(delivered),
+        if reached.applied.is_empty() {
+            return Err(reply_error(error));
+        }
+        if matches!(error, Unavailable::OutcomeUnknown) {
+            reached.unknown.push(shard);
+        } else if is_empty(&delivered) {
+            reached.not_applied.push(shard);
+        } else {
+            return Ok(delivered);
         }
         return Err(partly_applied(&reached));
     }
@@ -181,7 +258,8 @@ async fn read_in_sequence(
 }
 
 fn is_empty(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Streams(read) if read.streams.is_empty())
+    matches!(outcome, Outcome::Nil | Outcome::NilArray)
+        || matches!(outcome, Outcome::Streams(read) if read.streams.is_empty())
 }
 
 /// `$` means the end of the stream when the command arrived, however often the read is retried. `+` is resolved each
@@ -214,7 +292,7 @@ struct BlockedRead<'a, 'r> {
     shards: &'a Shards,
     reader: &'a mut Reader<'r>,
     deadline: Option<Instant>,
-    /// The reader's position among this node's waiters, if it reads a group.
+    /// The reader's position among this node's waiters, if it reads a group or pops.
     waiter: Option<&'a LocalWaiter<'a>>,
 }
 
@@ -228,7 +306,8 @@ impl BlockedRead<'_, '_> {
     where
         F: Future<Output = Result<Outcome, ReplyError>>,
     {
-        let (shards, deadline) = (self.shards, self.deadline);
+        let shards = self.shards;
+        let deadline = self.deadline;
         let register =
             |topology: &Topology| conditions(topology).map(|all| shards.clients.wait(all, deadline));
         let mut planned = shards.topology();
@@ -262,7 +341,9 @@ impl BlockedRead<'_, '_> {
                 wait = register(&latest);
             }
             planned = latest;
-            self.waiter.inspect(|waiter| waiter.rearm());
+            if let Some(waiter) = &self.waiter {
+                waiter.rearm();
+            }
         }
         None
     }
@@ -272,7 +353,9 @@ impl BlockedRead<'_, '_> {
         let mut attempt = pin!(attempt);
         // The first poll submits the command, unless the group must first be checked on several shards.
         let answer = attempt.as_mut().now_or_never();
-        self.waiter.inspect(|waiter| waiter.submitted());
+        if let Some(waiter) = &self.waiter {
+            waiter.submitted();
+        }
         match answer {
             Some(answer) => answer,
             None => attempt.await,
@@ -315,7 +398,11 @@ impl BlockedRead<'_, '_> {
             }),
             () = stopping.cancelled() => return WaitResult::Ended(ReplyError::UnblockedByFailover.into()),
         };
-        permit.renew(access, client).map_or_else(|error| WaitResult::Ended(error.into()), |()| next)
+        // The user's permissions may have changed during the wait.
+        if let Err(error) = permit.renew(access, client) {
+            return WaitResult::Ended(error.into());
+        }
+        next
     }
 }
 
@@ -348,13 +435,41 @@ async fn detect_disconnect() {
     }
 }
 
+type Conditions = Result<Vec<(ShardId, WaitCondition)>, ReplyError>;
+
+fn read_conditions(topology: &Topology, read: &XRead, resolved: &[EntryId]) -> Conditions {
+    let after = read.streams.iter().zip(resolved).map(|((key, _), id)| (key.clone(), *id));
+    let shares = by_shard(after, topology).map_err(unroutable)?;
+    Ok(shares.into_iter().map(|share| (share.shard, WaitCondition::Entries(share.items))).collect())
+}
+
+fn group_conditions(topology: &Topology, read: &XReadGroup) -> Conditions {
+    let keys = read.streams.iter().map(|(key, _)| key.clone());
+    let shares = by_shard(keys, topology).map_err(unroutable)?;
+    let condition = |keys| WaitCondition::Group(group_wait(read, keys));
+    Ok(shares.into_iter().map(|share| (share.shard, condition(share.items))).collect())
+}
+
+fn group_wait(read: &XReadGroup, keys: Vec<StreamKey>) -> GroupWait {
+    // MAXCOUNT limits what the reader takes, as COUNT does. No more than that may be reserved for it.
+    let count = [read.count, read.budget.entries].into_iter().flatten().min();
+    let XReadGroup { claim_min_idle_ms, acknowledgement, .. } = *read;
+    GroupWait {
+        group: read.group.clone(),
+        keys,
+        count,
+        claim_min_idle_ms,
+        consumer: read.consumer.clone(),
+        acknowledgement,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
     use rivermark_commands::command::Acknowledgement;
     use rivermark_types::{ConsumerName, DatabaseIndex};
 
-    use super::conditions::group_wait;
     use super::*;
 
     #[test]

@@ -9,7 +9,7 @@ use rivermark_commands::Command;
 use rivermark_config::{Config, NodeSetting, plain, rewrite};
 use rivermark_protocol::commands::parsed::UserChange;
 use rivermark_protocol::{Frame, ReplyError};
-use rivermark_raft::{Need, complete_upgrade, offload};
+use rivermark_raft::offload;
 use rivermark_router::ApplyReport;
 use rivermark_types::ShardId;
 use rivermark_types::glob::glob_matches;
@@ -168,12 +168,6 @@ fn default_password(value: &str) -> UserChange {
 /// Changes the cluster's settings, then sends every shard those that affect how it applies commands.
 async fn replicate(node: &Node, settings: BTreeMap<Setting, u64>) -> Result<(), ReplyError> {
     let Node { cluster, shards, .. } = node;
-    for (setting, value) in &settings {
-        let refused = |reason: String| ReplyError::ConfigRefused(setting.spec().name.into(), reason.into());
-        complete_upgrade(&*node.health_monitor, Need::Required(setting.version(*value)))
-            .await
-            .map_err(refused)?;
-    }
     let concerns_shards = settings
         .keys()
         .any(|setting| !matches!(setting, Setting::PipelineOrder | Setting::RebuildAfterSeconds));

@@ -11,7 +11,7 @@ use rivermark_protocol::commands::parsed::{
 };
 use rivermark_protocol::{Frame, Protocol, ReplyError};
 
-use crate::clients::access::{Access, Account};
+use crate::clients::access::{Access, Principal};
 use crate::clients::connection_state::{ConnectionState, Replies};
 use crate::clients::{Client, Clients};
 use crate::execute::client as client_command;
@@ -47,7 +47,8 @@ pub fn execute_immediately(
             client.update_info(|info| {
                 info.account = account;
                 info.database = 0;
-                (info.no_evict, info.no_touch) = (false, false);
+                info.no_evict = false;
+                info.no_touch = false;
                 info.tracking = None;
                 info.protocol = Protocol::Resp2;
                 info.name = Bytes::new();
@@ -104,7 +105,7 @@ pub fn refresh_account(access: &Access, state: &mut ConnectionState, client: &Cl
     }
 }
 
-fn publish_account(client: &Client, account: &Arc<Account>) {
+fn publish_account(client: &Client, account: &Arc<Principal>) {
     client.update_info(|info| info.account = Arc::clone(account));
 }
 
@@ -174,13 +175,14 @@ mod tests {
     use rivermark_protocol::commands::table;
 
     use super::*;
-    use crate::clients::access::{Accounts, UsersKnown};
+    use crate::clients::access::{Principals, UsersKnown};
 
     #[test]
     fn client_reply_decides_which_replies_are_sent() {
-        let accounts = Accounts::compile(&Users::default(), &User::initial_default(), None);
+        let accounts = Principals::compile(&Users::default(), &User::initial_default(), None);
         let mut state = ConnectionState::new(&accounts, UsersKnown::Yes);
-        let (reply, ping) = (table::find_full(b"client|reply"), table::find_full(b"ping"));
+        let reply = table::find_full(b"client|reply");
+        let ping = table::find_full(b"ping");
         assert!(reply.is_some() && ping.is_some());
         for (step, (set, is_sent)) in [
             (None, true),

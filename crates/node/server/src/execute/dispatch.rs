@@ -7,27 +7,30 @@ use std::sync::Arc;
 
 use rivermark_cluster::Topology;
 use rivermark_cluster::settings::Redirects;
+use rivermark_commands::command::{MultiKeyWrite, Step};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::channels::{includes_events, is_for_events_only};
-use rivermark_protocol::commands::parsed::{ConnectionCommand, NodeCommand};
+use rivermark_protocol::commands::parsed::{BlockingReadGroup, ConnectionCommand, NodeCommand};
 use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandSpec, resolve, table};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_router as router;
+
 use rivermark_router::slices::needs_slices;
-use rivermark_router::{plan_move, plan_query, sole_owner};
-use rivermark_stream::Machine;
+use rivermark_router::{owner_of, plan_move, plan_query, sole_owner};
 use rivermark_types::{Slot, StreamKey, versions};
 
+use super::{scripts, version};
 use crate::clients::Client;
 use crate::clients::access::{Permit, UsersKnown, audit, denied};
 use crate::clients::connection_state::{ConnectionState, Queue};
 use crate::cluster::external::translate_redirect;
-use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::{Shape, redirected, unroutable};
 use crate::execute::queue::close_wait::Marker;
-use crate::execute::task::{DispatchedRequest, Next, ReplyContext, Task, complete, is_restricted_copy};
+use crate::execute::task::{
+    DispatchedRequest, Merged, Next, ReplyContext, Task, complete, is_restricted_copy,
+};
 use crate::execute::{connection, debug, pubsub, transaction};
-use crate::node::{Node, upgrade};
+use crate::node::Node;
 use crate::telemetry::Telemetry;
 use crate::telemetry::slow_log::SlowLogArgs;
 
@@ -38,7 +41,8 @@ pub fn dispatch(
     client: &Arc<Client>,
     request: Request,
 ) -> DispatchedRequest {
-    let (muted, asked_to_cache) = (state.take_muted(), std::mem::take(&mut state.asked_to_cache));
+    let muted = state.take_muted();
+    let asked_to_cache = std::mem::take(&mut state.asked_to_cache);
     let (topology, users) = node.access.auth_snapshot();
     connection::refresh_account(&node.access, state, client, &topology);
     let resolved = resolve(&request);
@@ -53,7 +57,7 @@ pub fn dispatch(
         .and_then(|spec| debug::allow(node.config.enable_debug_command, client, spec).map(|()| spec));
     // A command that is queued is logged with its EXEC. Clients without a login must not be able to fill the log.
     let is_logged = |spec: &&CommandSpec| {
-        audit::is_audited(spec)
+        spec.is_audited()
             && state.may_run_commands()
             && (admitted.is_err() || !transaction::queues(state, spec))
     };
@@ -62,7 +66,7 @@ pub fn dispatch(
     });
     let (planned, executed) = match admitted {
         Err(error) => {
-            count_rejected(&node.telemetry, spec, &error);
+            count_rejected(&node.telemetry, spec, &request, &error);
             let error = transaction::refused(state, client, spec, error);
             (Ok((Shape::Plain, refusal(state, spec, &request, error))), None)
         }
@@ -86,7 +90,15 @@ pub fn dispatch(
     let slow_log_args = slow_log_args.map(|(spec, request)| SlowLogArgs::keep(spec, request));
 
     DispatchedRequest {
-        context: ReplyContext { protocol: state.protocol, muted, spec, shape, slow_log_args, audit },
+        context: ReplyContext {
+            protocol: state.protocol,
+            muted,
+            spec,
+            shape,
+            slow_log_args,
+            audit,
+            merged: Merged::No,
+        },
         next,
         topology,
     }
@@ -106,13 +118,20 @@ fn refusal(
 }
 
 /// Counts a request that may neither run nor be queued.
-fn count_rejected(telemetry: &Telemetry, spec: Option<&'static CommandSpec>, error: &ReplyError) {
+fn count_rejected(
+    telemetry: &Telemetry,
+    spec: Option<&'static CommandSpec>,
+    request: &Request,
+    error: &ReplyError,
+) {
     let named = match error {
         ReplyError::WrongArity(name) => table::find_full(name),
         _ => spec,
     };
     if let Some(spec) = named {
-        telemetry.stats.reject(spec);
+        telemetry.stats.reject(spec, 1);
+    } else if let Some(name) = table::absent_in(request) {
+        telemetry.stats.refuse_absent(name, 1);
     }
 }
 
@@ -163,7 +182,8 @@ fn admit(
         return Err(ReplyError::AuthenticationRequired);
     }
     if !is_open {
-        let (database, context) = (state.next_database(), state.context());
+        let database = state.next_database();
+        let context = state.context();
         let allowed = node.access.authorise(client, &state.account, spec, request, database, context);
         allowed.map_err(|denial| denied(denial, &state.account, spec))?;
     }
@@ -172,12 +192,20 @@ fn admit(
     }
     if spec.flags.contains(CommandFlags::DENYOOM)
         && let Err(full) = node.check_limits()
-        // A SET that extends a lock stores nothing more.
-        && !matches!(spec.parse(request, state.next_database()), Ok(Parsed::Command(it)) if !it.needs_memory())
+        && needs_memory(spec, request, state)
     {
         return Err(full);
     }
     Ok(spec)
+}
+
+/// Some requests store nothing although their command may: a SET that extends a lock, LMOVE, or BITFIELD with only GET.
+fn needs_memory(spec: &CommandSpec, request: &Request, state: &ConnectionState) -> bool {
+    match spec.parse(request, state.next_database()).map(Parsed::into_step) {
+        Ok(Ok(Step::Command(command))) => command.needs_memory(),
+        Ok(Ok(Step::Query(_))) => false,
+        Ok(Err(_)) | Err(_) => true,
+    }
 }
 
 fn plan(
@@ -191,6 +219,7 @@ fn plan(
     let mut parsed = spec.parse(request, state.database)?;
     redirect(node, topology, client, spec, request)?;
     complete(&mut parsed, Marker { node, state, client, version: topology.version() })?;
+    note_colocation(node, &parsed, topology);
     let permit = || Permit::new(&state.account, spec, request, state.database);
     let next = match parsed {
         Parsed::Reply(_) if state.is_resp2_subscriber() => Next::Reply(pubsub::pong(request)),
@@ -198,23 +227,36 @@ fn plan(
         Parsed::Command(command) if is_restricted_copy(&command, &state.account) => {
             Next::Exclusive(Task::RestrictedCopy(Box::new((command, permit()))))
         }
-        Parsed::Command(command) => route_command(node, command, topology),
+        Parsed::Command(command) => route_command(command, topology),
         Parsed::Query(query) => route_query(query, topology)?,
         Parsed::Read(read) if read.block.is_none() => route_query(Query::XRead(read.read), topology)?,
         Parsed::Read(read) => Next::Exclusive(Task::Read(read, permit())),
         Parsed::ReadGroup(read)
-            if read.block.is_none()
-                && read.read.streams.len() == 1
-                && !node.shards.local_waiters.has_waiter_for(&read.read) =>
+            if read.block.is_none() && !node.shards.local_waiters.has_waiter_for(&read.read) =>
         {
-            route_command(node, Command::XReadGroup(read.read), topology)
+            match route_command(Command::XReadGroup(read.read), topology) {
+                Next::Exclusive(Task::Write(Command::XReadGroup(read))) => {
+                    Next::Exclusive(Task::ReadGroup(BlockingReadGroup { read, block: None }, permit()))
+                }
+                next => next,
+            }
         }
         Parsed::ReadGroup(read) => Next::Exclusive(Task::ReadGroup(read, permit())),
+        Parsed::Pop(write, block) => Next::Exclusive(Task::Pop(write, block, permit())),
+        Parsed::Script(request) => {
+            let pending = scripts::pending(node, state, client, *request);
+            match scripts::known(node, topology, &pending.request.code)? {
+                Some(code) => {
+                    let mut command = scripts::command(node, *pending, code)?;
+                    scripts::route(&mut command, None, topology);
+                    route_command(command, topology)
+                }
+                None => Next::Exclusive(Task::Script(pending)),
+            }
+        }
         Parsed::Encoding(key) => return Ok((Shape::Encoding, route_query(Query::KeyType(key), topology)?)),
         Parsed::KeyspaceScan(command) => Next::Exclusive(Task::KeyspaceScan(command)),
-        Parsed::Node(NodeCommand::Publish(message)) if topology.version() >= versions::VALUES => {
-            Next::Publish(message)
-        }
+        Parsed::Node(NodeCommand::Publish(message)) => Next::Publish(message),
         Parsed::Node(command) => Next::Exclusive(Task::Node(command)),
         Parsed::Connection(command) => execute_connection_command(node, state, client, command)?,
     };
@@ -222,28 +264,38 @@ fn plan(
         && let Some(key) = command.keys().next()
     {
         node.telemetry.slot_load.count(key.slot());
-        if let Command::Lock(lock) = command
-            && let Some(other) = lock.keys.iter().find(|other| other.slot() != key.slot())
-        {
-            node.telemetry.colocation.record(key, other);
-        }
     }
     Ok((Shape::Plain, next))
 }
 
+/// Records a request that works only as long as two of its slots share a shard.
+fn note_colocation(node: &Node, parsed: &Parsed, topology: &Topology) {
+    let keys: Vec<_> = match parsed {
+        Parsed::Command(Command::Lock(lock)) => lock.keys.iter().collect(),
+        Parsed::Command(Command::MultiKey(write)) | Parsed::Pop(write, _)
+            if !matches!(**write, MultiKeyWrite::SetStrings(_)) =>
+        {
+            write.keys().collect()
+        }
+        Parsed::Query(Query::Combine(combination, _)) => combination.keys.iter().collect(),
+        _ => return,
+    };
+    if let Some(other) = keys.iter().find(|other| other.slot() != keys[0].slot())
+        && owner_of(keys.iter().copied(), topology).is_some()
+    {
+        node.telemetry.colocation.record(keys[0], other);
+    }
+}
+
 /// Decides whether a write can join a run.
-pub fn route_command(Node { cluster, .. }: &Node, command: Command, topology: &Topology) -> Next {
+pub fn route_command(command: Command, topology: &Topology) -> Next {
     if plan_move(&command, topology).is_some() {
         return Next::Exclusive(Task::Move(command));
     }
-    let may_upgrade =
-        matches!(command, Command::Copy(_)) && topology.version() < versions::COPY_IDEMPOTENT_IDS;
-    // Values behave the same at every version of a shard, so it need not be told the cluster's first.
-    let is_known =
-        || matches!(command, Command::Value(_) | Command::Lock(_)) && topology.version() >= versions::VALUES;
-    if may_upgrade
-        || upgrade::needed_by(&command) > versions::FIRST && !is_known()
-        || (needs_slices(&command) && !is_light_add(cluster, &command, topology))
+    let seeks_its_shard = matches!(&command, Command::Script(call) if call.keys.is_empty() && topology.slot_owners().count() > 1);
+    if version::needed_by(&command, topology.version()) > versions::FIRST
+        || needs_slices(&command)
+        || seeks_its_shard
     {
         return Next::Exclusive(Task::Write(command));
     }
@@ -253,23 +305,8 @@ pub fn route_command(Node { cluster, .. }: &Node, command: Command, topology: &T
     }
 }
 
-/// A sliced command stalls its pipeline, which producers cannot afford. So until shards stop long trims themselves, an XADD is
-/// sliced only if this node's replica shows that it has many entries to trim.
-fn is_light_add(cluster: &ClusterHandle, command: &Command, topology: &Topology) -> bool {
-    let Command::XAdd(add) = command else { return false };
-    if topology.version() >= versions::ACCOUNTS {
-        return true;
-    }
-    let replica = topology.shard_of(add.key.slot()).and_then(|shard| cluster.raft.replica(shard));
-    !replica.is_some_and(|replica| replica.with_machine(|machine: &Machine| machine.is_heavy(command)))
-}
-
 fn route_query(query: Query, topology: &Topology) -> Result<Next, ReplyError> {
-    // A read must not end the option to downgrade. Those that 0.3.0 has are served at any version.
-    if query.version() > topology.version().max(versions::RESHARDING) {
-        if matches!(query, Query::Value(_) | Query::Strings(_)) {
-            return Ok(Next::Exclusive(Task::ReadBeforeUpgrade(query)));
-        }
+    if query.version() > topology.version() {
         return Err(ReplyError::UpgradeIncomplete("run `rivermark cluster finish-upgrade`".into()));
     }
     let whole = (query.keys().take(2).count() != 1).then(|| Box::new(query.clone()));

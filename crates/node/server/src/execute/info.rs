@@ -97,11 +97,9 @@ async fn lines_of(node: &Node, section: Section) -> Lines {
     match section {
         Section::Server => process::server(&node.config, &node.lifetime, &node.cluster),
         Section::Clients => process::clients(&node.config, &node.clients, &node.cluster, &node.shards.host),
-        Section::Memory => process::memory(&node.config, &node.clients, node.memory.stored_bytes()),
+        Section::Memory => process::memory(node),
         Section::Persistence => process::persistence(&node.cluster, &node.saves),
-        Section::History => {
-            process::history(&node.config, &node.cluster, &node.health_monitor.storage.lock())
-        }
+        Section::History => process::history(&node.config, &node.cluster, &node.disk.storage()),
         Section::Stats => {
             let counters = node.shards.clients.counters();
             commands::stats(
@@ -117,7 +115,7 @@ async fn lines_of(node: &Node, section: Section) -> Lines {
         Section::CommandStats => commands::command_stats(&node.telemetry.stats),
         Section::ErrorStats => commands::error_stats(&node.telemetry.stats),
         Section::LatencyStats => commands::latency_stats(&node.telemetry.stats),
-        Section::Cluster => cluster::health(&node.health_monitor.health),
+        Section::Cluster => cluster::health(node.health.summary()),
         Section::Keyspace => cluster::keyspace(&node.shards, node.config.redis_version.0).await,
         // There are no modules.
         Section::Modules => Vec::new(),

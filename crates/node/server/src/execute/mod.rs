@@ -1,7 +1,7 @@
 //! Executes dispatched commands, with one module per kind of command.
 
-pub(crate) mod acl;
-pub(crate) mod blocking;
+pub mod acl;
+pub mod blocking;
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod config_command;
@@ -9,18 +9,18 @@ pub(crate) mod connection;
 pub(crate) mod debug;
 pub(crate) mod dispatch;
 pub(crate) mod encode;
-pub(crate) mod exclusive;
+pub mod exclusive;
 pub(crate) mod info;
-pub(crate) mod latency_command;
 pub(crate) mod memory;
 pub(crate) mod moves;
 pub(crate) mod node_command;
 pub(crate) mod outbox;
 pub(crate) mod pubsub;
-pub(crate) mod queue;
-pub(crate) mod restore;
+pub mod queue;
 pub(crate) mod save;
 pub(crate) mod scan;
+pub(crate) mod scripts;
 pub(crate) mod sentinel;
 pub(crate) mod task;
 pub(crate) mod transaction;
+pub(crate) mod version;

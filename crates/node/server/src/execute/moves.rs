@@ -13,22 +13,18 @@ use rivermark_cluster::Topology;
 use rivermark_commands::command::{
     IfExists, MemoryCheck, MessageId, Move, MoveKind, MoveTarget, OutboxCommand, ShardPair,
 };
-use rivermark_commands::query::MISSING_SINCE;
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
-use rivermark_raft::{Need, TIME_AHEAD_MAX_MS};
+use rivermark_raft::TIME_AHEAD_MAX_MS;
 use rivermark_router::{ApplyReport, plan_move};
 use rivermark_shards::{pause_after, poll};
-use rivermark_types::{StreamKey, versions};
+use rivermark_types::StreamKey;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::reply::{Answer, partly_applied};
 use crate::cluster::shards::Shards;
-use crate::execute::outbox::{admit, require_outbox};
-use crate::node::{Node, upgrade};
-
-/// Without a reservation, a client waits for a stream that moves at least this fast.
-const MOVED_BYTES_PER_MS_MIN: u64 = 1000;
+use crate::execute::outbox::admit;
+use crate::node::Node;
 
 pub async fn execute(node: &Node, command: Command) -> Answer {
     let command = &command;
@@ -48,22 +44,13 @@ pub async fn execute(node: &Node, command: Command) -> Answer {
 
 async fn across(node: &Node, topology: &Topology, shard_pair: ShardPair, moved: Move) -> Answer {
     let shards = &node.shards;
-    let ahead = node.health_monitor.times_ahead().await;
+    let ahead = node.health.times_ahead().await;
     let ahead_ms = |shard| ahead.get(&shard).copied().unwrap_or(0);
     // A key's deadline, its leases and its ids are dates in its shard's time.
     if ahead_ms(shard_pair.from).abs_diff(ahead_ms(shard_pair.to)) > TIME_AHEAD_MAX_MS {
         return ReplyError::TimesDiffer.into();
     }
-    let is_ordered = require_outbox(node).await;
-    if is_ordered.is_ok() && moved.kind == MoveKind::Copy {
-        let need = Need::Preferred(versions::COPY_IDEMPOTENT_IDS);
-        let _ = upgrade::prepare(node, need, vec![moved.from.clone()]).await;
-    }
-    let ended = match is_ordered {
-        Ok(true) => move_with_reservation(shards, topology, shard_pair, &moved).await,
-        Ok(false) => move_without_reservation(shards, shard_pair, &moved).await,
-        Err(error) => Err(error.into()),
-    };
+    let ended = move_with_reservation(shards, topology, shard_pair, &moved).await;
     ended.map_or_else(|answer| answer, |outcome| Answer::Outcome(reply(moved.kind, moved.if_exists, outcome)))
 }
 
@@ -73,7 +60,8 @@ async fn move_with_reservation(
     shard_pair: ShardPair,
     moved: &Move,
 ) -> Result<Outcome, Answer> {
-    let (memory, began) = (memory_check(topology, shard_pair, moved.kind), Instant::now());
+    let memory = memory_check(topology, shard_pair, moved.kind);
+    let began = Instant::now();
     // Only one move at a time can reserve a key, and many concurrent moves would mostly cancel each other.
     let _lock = timeout(shards.clients.timeout(), shards.move_targets.lock(&moved.to)).await;
     loop {
@@ -122,49 +110,13 @@ async fn outcome_of(
         if outcome == Outcome::Done {
             // Only the receiver knows the progress, and it makes a query of the new key wait.
             let arrival = shards.query(Query::KeyVersions(vec![new_key.clone()])).await;
-            matches!(arrival, Ok(Outcome::KeyVersions(_))).then_some(())?;
+            if !matches!(arrival, Ok(Outcome::KeyVersions(_))) {
+                return None;
+            }
             outcome = poll(shards.clients.timeout(), collect).await.ok()?;
         }
     }
     (!matches!(outcome, Outcome::Nil | Outcome::Waiting { .. })).then_some(outcome)
-}
-
-/// For a cluster in which a node still runs version 2.
-async fn move_without_reservation(
-    shards: &Shards,
-    shard_pair: ShardPair,
-    moved: &Move,
-) -> Result<Outcome, Answer> {
-    // The receiver is always queried, so that no stream is sent to a shard that is down.
-    if exists(shards, &moved.to).await? && moved.if_exists == IfExists::Keep {
-        let has_source = exists(shards, &moved.from).await?;
-        return Ok(Outcome::Rejected(if has_source { Rejection::KeyExists } else { Rejection::NoSuchKey }));
-    }
-    let posted = shards.transfer(OutboxCommand::PostStream(shard_pair, moved.clone())).await?;
-    let Outcome::Posted { numbers, own } = &posted else { return Ok(posted) };
-    let (&[number], &[Outcome::Integer(bytes)]) = (&numbers[..], &own[..]) else {
-        return Err(unknown(shard_pair));
-    };
-    let limit =
-        shards.clients.timeout() + Duration::from_millis(bytes.unsigned_abs() / MOVED_BYTES_PER_MS_MIN);
-    let query_receipt = |_| async move {
-        let outcome = shards
-            .query_shard(
-                &shards.topology(),
-                shard_pair.from,
-                Query::Receipt(MessageId { shard_pair, number }),
-            )
-            .await?;
-        Ok(if outcome == Outcome::Nil { Outcome::Waiting { progress: 0 } } else { outcome })
-    };
-    let outcome = poll(limit, query_receipt).await.ok();
-    outcome.filter(|outcome| !matches!(outcome, Outcome::Waiting { .. })).ok_or_else(|| unknown(shard_pair))
-}
-
-async fn exists(shards: &Shards, key: &StreamKey) -> Result<bool, ReplyError> {
-    // Unlike EXISTS, this counts no hit or miss.
-    let outcome = shards.query(Query::KeyVersions(vec![key.clone()])).await?;
-    Ok(!matches!(outcome, Outcome::KeyVersions(versions) if matches!(versions[..], [0 | MISSING_SINCE..])))
 }
 
 fn unknown(shard_pair: ShardPair) -> Answer {

@@ -1,5 +1,6 @@
 //! Commands about the node: TIME, WAIT, ROLE, SLOWLOG, SHUTDOWN and the like. The larger ones have files of their own.
 
+mod latency;
 mod wait;
 
 use std::sync::Arc;
@@ -8,13 +9,12 @@ use bytes::Bytes;
 use rivermark_protocol::commands::parsed::{NodeCommand, Save, Shutdown, ShutdownSave};
 use rivermark_protocol::{Frame, RedisVersion, ReplyError};
 
+use super::scripts;
 use crate::clients::Client;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::Answer;
 use crate::execute::save::{save, save_in_background};
-use crate::execute::{
-    acl, cluster, config_command, debug, info, latency_command, memory, pubsub, queue, sentinel,
-};
+use crate::execute::{acl, cluster, config_command, debug, info, memory, pubsub, queue, sentinel};
 use crate::node::Node;
 use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
@@ -28,7 +28,7 @@ async fn enforce_changed_limits(node: &Node, pairs: &[(Bytes, Bytes)]) {
         node.memory.enforce(&node.cluster, &node.shards).await;
     }
     if is_set(b"maxdisk") {
-        node.disk.enforce(&node.cluster, &node.shards, &node.health_monitor).await;
+        node.disk.enforce(&node.cluster, &node.shards, &*node.health).await;
     }
 }
 
@@ -72,7 +72,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::AbortShutdown => Err(ReplyError::NoShutdownInProgress),
         NodeCommand::Lolwut => Ok(lolwut(config.redis_version.0)),
         NodeCommand::Memory(command) => Ok(memory::execute(cluster, clients, command)),
-        NodeCommand::Latency(command) => latency_command::execute(telemetry, command),
+        NodeCommand::Latency(command) => latency::execute(telemetry, command),
         NodeCommand::Debug(command) => {
             debug::execute(clients, shards, node.cluster.raft.disk_monitor(), command).await
         }
@@ -89,6 +89,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::PubSub(command) => Ok(pubsub::execute(&node.pubsub, command).await),
         NodeCommand::Publish(message) => pubsub::publish(node, message).await,
         NodeCommand::Sentinel(command) => sentinel::execute(&node.sentinel, cluster, client, view, command),
+        NodeCommand::Script(command) => scripts::manage::execute(node, command).await,
         NodeCommand::Acl(command) => acl::execute(node, client, command).await,
     };
     result.unwrap_or_else(Frame::Error).into()

@@ -12,7 +12,6 @@ use rivermark_commands::command::{
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_raft::{Need, complete_upgrade};
 use rivermark_router::ApplyReport;
 use rivermark_shards::poll;
 use rivermark_types::limits::OUTBOX_MESSAGE_BYTES_MAX;
@@ -21,17 +20,6 @@ use rivermark_types::{ShardId, StreamKey, versions};
 use crate::cluster::outbox::OVERDUE_AFTER;
 use crate::cluster::reply::{Answer, partly_applied, transaction_error};
 use crate::cluster::shards::Shards;
-use crate::node::Node;
-
-/// Returns whether the outbox preserves order, which it does once the cluster upgrade is complete.
-///
-/// # Errors
-/// A node does not support the outbox at all.
-pub async fn require_outbox(node: &Node) -> Result<bool, ReplyError> {
-    let required = complete_upgrade(&*node.health_monitor, Need::Required(versions::OUTBOX)).await;
-    required.map_err(|reason| ReplyError::CrossShardUnsupported(reason.into()))?;
-    Ok(complete_upgrade(&*node.health_monitor, Need::Preferred(versions::ORDERED_OUTBOX)).await.is_ok())
-}
 
 /// A receiver cannot refuse what its sender has decided, so it is checked first. This also waits for its reserved keys,
 /// which would block every later transaction of the shard pair.
@@ -65,22 +53,20 @@ async fn ask_admission(
 /// # Errors
 /// The reply if the transaction was refused, or if the outcome of a part is not known.
 pub async fn transact(
-    node: &Node,
+    shards: &Shards,
     topology: &Topology,
     mut parts: Vec<(ShardId, Transaction)>,
 ) -> Result<Vec<Vec<Outcome>>, Answer> {
-    let (shards, is_ordered) = (&node.shards, require_outbox(node).await?);
     let (from, own) = parts.remove(0);
     let others: Vec<_> = parts.iter().map(|(to, part)| (*to, part.pack())).collect();
     if others.iter().any(|(_, part)| part.len() > OUTBOX_MESSAGE_BYTES_MAX) {
         return Err(ReplyError::TransactionTooLarge.into());
     }
-    if is_ordered {
-        let admissions = parts.into_iter().zip(&others).map(|((to, part), (_, packed))| {
-            ask_admission(shards, topology, to, admission_of(to, &part, packed, topology.version()))
-        });
-        try_join_all(admissions).await?;
-    }
+
+    let admissions = parts.into_iter().zip(&others).map(|((to, part), (_, packed))| {
+        ask_admission(shards, topology, to, admission_of(to, &part, packed, topology.version()))
+    });
+    try_join_all(admissions).await?;
     let post = OutboxCommand::Post { from, own, others: others.clone() };
     let (numbers, own) =
         match shards.propose_to(topology, from, &post.into()).await.map_err(transaction_error)? {
@@ -94,7 +80,11 @@ pub async fn transact(
     // The transaction is decided, so no error may say that it was not applied.
     let mut reached = ApplyReport { applied: vec![from], ..ApplyReport::default() };
     for ((to, _), outcomes) in others.iter().zip(&delivered) {
-        if outcomes.is_some() { &mut reached.applied } else { &mut reached.unknown }.push(*to);
+        if outcomes.is_some() {
+            reached.applied.push(*to);
+        } else {
+            reached.unknown.push(*to);
+        }
     }
     let outcomes: Option<_> = [Some(own)].into_iter().chain(delivered).collect();
     outcomes.ok_or_else(|| partly_applied(&reached).into())
@@ -118,7 +108,8 @@ async fn deliver(shards: &Shards, message_id: MessageId, part: Bytes) -> Option<
     if let Outcome::Waiting { .. } = outcome {
         let mut is_expedited = false;
         let collect = |waited| {
-            if waited >= OVERDUE_AFTER && !std::mem::replace(&mut is_expedited, true) {
+            if waited >= OVERDUE_AFTER && !is_expedited {
+                is_expedited = true;
                 drop(shards.clients.submit(
                     message_id.shard_pair.from,
                     vec![OutboxCommand::Expedite(message_id.shard_pair).into()],

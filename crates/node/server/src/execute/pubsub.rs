@@ -13,7 +13,7 @@ use crate::clients::Client;
 use crate::clients::connection_state::{ConnectionState, Subscriber};
 use crate::clients::pubsub::{PubSub, Receives, Subscriptions};
 use crate::execute::task::{Next, Task};
-use crate::node::{Node, upgrade};
+use crate::node::Node;
 
 /// # Errors
 /// The connection would have too many subscriptions.
@@ -36,7 +36,7 @@ pub fn subscribe(
     let reply = Frame::Several(confirmations?);
     // The subscription may end before the next periodic check.
     if names.iter().any(|name| name.starts_with(b"__key")) {
-        node.health_monitor.client_hints.check();
+        node.health.check_client_hints();
     }
     Ok(if any_receives && !node.pubsub.is_ready() {
         Next::Exclusive(Task::Confirm(reply))
@@ -101,9 +101,8 @@ pub fn pong(request: &Request) -> Frame {
     Frame::Array(vec![Frame::literal("pong"), Frame::Bulk(request.bytes(1).unwrap_or_default())])
 }
 
-/// Publishes one message, in a transaction or as the first after an upgrade.
+/// Publishes one message of a transaction.
 pub async fn publish(node: &Node, message: Publish) -> Result<Frame, ReplyError> {
-    upgrade::prepare(node, upgrade::VALUES, Vec::new()).await?;
     Ok(published(node.pubsub.publish(vec![message]).await.remove(0)))
 }
 

@@ -44,7 +44,8 @@ pub fn save_in_background(
         }
         begun => begun?,
     }
-    let (saves, cluster) = (Arc::clone(saves), Arc::clone(cluster));
+    let saves = Arc::clone(saves);
+    let cluster = Arc::clone(cluster);
     tokio::spawn(async move {
         loop {
             let saved = run(&cluster).await;

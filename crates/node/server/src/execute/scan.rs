@@ -23,10 +23,6 @@ use crate::cluster::shards::Shards;
 /// How many keys RANDOMKEY reads in one step. It takes the first of its database.
 const RANDOM_KEY_SCAN_COUNT: u64 = 100;
 
-/// A cursor lacks these bits of its position, because some clients keep it in a double or a signed integer. So many are left out
-/// that a whole position, which is a cursor from before the upgrade, is all but certain to be greater than any cursor.
-const OMITTED_BITS: u32 = 18;
-
 pub async fn execute(shards: &Shards, command: KeyspaceScan) -> Answer {
     match command {
         KeyspaceScan::Scan(request) => scan(shards, request).await.unwrap_or_else(Answer::from),
@@ -40,15 +36,12 @@ fn names(keys: impl IntoIterator<Item = StreamKey>) -> Frame {
 
 /// Fills a page from the shard of the cursor's slot, and from the shards after it while the page has fewer than
 /// COUNT keys. Thus fewer than COUNT keys fit on one page, as with a single Redis.
-async fn scan(shards: &Shards, mut request: ScanRequest) -> Result<Answer, Unavailable> {
-    // Earlier releases have only streams, and do not know the option.
-    let has_values = shards.version() >= versions::VALUES;
-    match request.key_type {
-        Some(KeyType::Stream) if !has_values => request.key_type = None,
-        Some(kind) if kind == KeyType::None || !has_values => return Ok(scan_page(None, 0, Vec::new())),
-        _ => {}
+async fn scan(shards: &Shards, request: ScanRequest) -> Result<Answer, Unavailable> {
+    if request.key_type == Some(KeyType::None) {
+        return Ok(scan_page(None, 0, Vec::new()));
     }
-    let omitted = if shards.version() >= versions::SHORT_CURSORS { OMITTED_BITS } else { 0 };
+    let omitted =
+        if shards.version() >= versions::SHORT_CURSORS { KeyPosition::BITS_OMITTED_IN_CURSOR } else { 0 };
     let cursor = request.cursor.get();
     let start = if cursor.leading_zeros() >= omitted { cursor << omitted } else { cursor };
     let mut at = KeyPosition::new(start);

@@ -21,7 +21,8 @@ pub fn execute(
     view: AddressView<'_>,
     command: SentinelCommand,
 ) -> Result<Frame, ReplyError> {
-    let (topology, observation) = (cluster.topology(), cluster.observation());
+    let topology = cluster.topology();
+    let observation = cluster.observation();
     let has_quorum = has_quorum(&topology, &observation);
     // redis-py gives up after an error, but asks the next sentinel if MASTERS does not have its name.
     let master =

@@ -6,21 +6,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_audit::AuditEvent;
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{QueueCommand, Transaction, XTrim};
+use rivermark_commands::command::{Caller, MultiKeyWrite, QueueCommand, Transaction};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::parsed::{
-    BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, Publish, QueueRequest, Topic,
+    Block, BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, Publish, QueueRequest, ScriptRequest,
+    Topic,
 };
-use rivermark_protocol::commands::{CommandGroup, CommandSpec, table};
+use rivermark_protocol::commands::{CommandGroup, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, Protocol, ReplyError};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_router::Plan;
+use rivermark_script::convert_restore_payload;
 use rivermark_types::{ShardId, StreamKey, versions};
 
-use crate::clients::access::{Account, Permit};
-use crate::cluster::reply::Shape;
+use crate::clients::access::{Permit, Principal};
+use crate::cluster::reply::{Answer, Shape};
 use crate::execute::queue::close_wait::Marker;
-use crate::execute::restore::convert_restore_payload;
 use crate::telemetry::slow_log::SlowLogArgs;
 
 /// The context needed to write a request's reply and record its statistics.
@@ -36,6 +37,41 @@ pub struct ReplyContext {
     /// The arguments for the slow log.
     pub slow_log_args: Option<SlowLogArgs>,
     pub audit: Option<Box<AuditEvent>>,
+    pub(crate) merged: Merged,
+}
+
+/// How a request that is no plain write has joined a run of writes. See `connection/merge.rs`.
+#[derive(Debug, Default)]
+pub(crate) enum Merged {
+    #[default]
+    No,
+    /// A read, as a transaction of one step.
+    Read,
+    Exec(Box<MergedExec>),
+    /// The first attempt of a read that may block. Its outcome goes to the read's task, which writes the reply.
+    FirstAttempt,
+}
+
+#[derive(Debug)]
+pub(crate) struct MergedExec {
+    pub replies: Vec<QueuedReply>,
+    /// The streams whose XADDs later XACKs depend on, if the cluster's version lets a single step be refused for load.
+    pub added: Vec<StreamKey>,
+}
+
+impl ReplyContext {
+    /// For a reply that no statistics count.
+    pub fn uncounted(protocol: Protocol) -> Self {
+        Self {
+            protocol,
+            muted: false,
+            spec: None,
+            shape: Shape::Plain,
+            slow_log_args: None,
+            audit: None,
+            merged: Merged::No,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -68,8 +104,12 @@ pub enum Next {
 pub enum Task {
     /// XREAD with BLOCK.
     Read(BlockingRead, Permit),
-    /// XREADGROUP with BLOCK, or of several streams, or while others wait for the same entries.
+    /// XREADGROUP with BLOCK, in slices, on several shards, or while others wait for the same entries.
     ReadGroup(BlockingReadGroup, Permit),
+    /// A blocking pop.
+    Pop(Box<MultiKeyWrite>, Block, Permit),
+    /// A script that this node does not know yet.
+    Script(Box<PendingScript>),
     KeyspaceScan(KeyspaceScan),
     /// A command about the node or the cluster.
     Node(NodeCommand),
@@ -81,10 +121,6 @@ pub enum Task {
     RestrictedCopy(Box<(Command, Permit)>),
     /// A command that may take several log entries, at one shard or at several.
     Write(Command),
-    /// An XTRIM that probably needs no log entry.
-    Trim(XTrim),
-    /// A read of values while the cluster may not have them yet.
-    ReadBeforeUpgrade(Query),
     /// The reply to a subscription on a router that does not listen to a node yet.
     Confirm(Frame),
 }
@@ -99,10 +135,11 @@ impl DispatchedRequest {
                 | Next::Exclusive(
                     Task::Exec(_)
                         | Task::ReadGroup(..)
+                        | Task::Pop(..)
+                        | Task::Script(_)
                         | Task::Move(..)
                         | Task::RestrictedCopy(_)
                         | Task::Write(_)
-                        | Task::Trim(_)
                         | Task::Node(
                             NodeCommand::Publish(_) | NodeCommand::Queue(QueueRequest::Redrive { .. })
                         )
@@ -118,7 +155,13 @@ impl DispatchedRequest {
 
     /// Whether messages must not overtake its reply, because it causes them, or changes which ones come and in which form.
     pub fn precedes_messages(&self) -> bool {
-        self.has_command(|spec| spec.group == CommandGroup::PubSub || spec.name == "hello")
+        self.has_command(|spec| {
+            matches!(spec.group, CommandGroup::PubSub | CommandGroup::Scripting) || spec.name == "hello"
+        })
+    }
+
+    pub fn has_script(&self) -> bool {
+        self.has_command(|spec| spec.group == CommandGroup::Scripting)
     }
 
     fn has_command(&self, is_wanted: fn(&CommandSpec) -> bool) -> bool {
@@ -132,23 +175,22 @@ impl DispatchedRequest {
 
     /// A request whose reply is known.
     pub fn frame(protocol: Protocol, frame: Frame, topology: Arc<Topology>) -> Self {
-        let context = ReplyContext {
-            protocol,
-            muted: false,
-            spec: None,
-            shape: Shape::Plain,
-            slow_log_args: None,
-            audit: None,
-        };
-        Self { context, next: Next::Reply(frame), topology }
+        Self { context: ReplyContext::uncounted(protocol), next: Next::Reply(frame), topology }
     }
+}
+
+/// A script whose code has yet to be looked up.
+#[derive(Debug)]
+pub struct PendingScript {
+    pub request: ScriptRequest,
+    pub caller: Caller,
 }
 
 /// A transaction that is ready to run.
 #[derive(Debug)]
 pub struct PreparedTransaction {
     pub(crate) transaction: Transaction,
-    pub(crate) replies: Vec<(&'static CommandSpec, Protocol, Shape, Source)>,
+    pub(crate) replies: Vec<QueuedReply>,
     /// The [restricted copies](is_restricted_copy), by the indexes of their steps.
     pub(crate) copies: BTreeMap<usize, Permit>,
     /// Each with the index of its reply.
@@ -156,7 +198,7 @@ pub struct PreparedTransaction {
     pub(crate) unsubscribes: Vec<QueuedUnsubscribe>,
 }
 
-/// It takes effect only once its transaction has been applied.
+/// An UNSUBSCRIBE takes effect only once its transaction has been applied.
 #[derive(Debug)]
 pub struct QueuedUnsubscribe {
     /// The index of its reply.
@@ -165,30 +207,36 @@ pub struct QueuedUnsubscribe {
     pub names: Vec<Bytes>,
 }
 
+pub(crate) type QueuedReply = (&'static CommandSpec, Protocol, Shape, Source);
+
 /// Where the reply to a queued command comes from.
 #[derive(Debug)]
 pub(crate) enum Source {
-    Known(Frame),
+    Known(Answer),
     NextStep,
     Node(NodeCommand),
+    /// It becomes a step once its code is found.
+    Script(Box<PendingScript>),
 }
 
 /// Whether it is a COPY that may carry a DEADLETTER which its user cannot write.
 #[inline]
-pub fn is_restricted_copy(command: &Command, account: &Account) -> bool {
-    matches!(command, Command::Copy(_))
-        && !table::find(b"xadd").is_some_and(|add| account.permissions().keys_for(add).is_all())
+pub fn is_restricted_copy(command: &Command, account: &Principal) -> bool {
+    matches!(command, Command::Copy(_)) && !account.permissions().may_add_to_every_stream()
 }
 
 /// Adds to a parsed command what only its router knows, before it enters a log.
 ///
 /// # Errors
-/// Those of [`convert_restore_payload`].
+/// The errors of [`convert_restore_payload`].
 #[inline]
 pub fn complete(parsed: &mut Parsed, marker: Marker<'_>) -> Result<(), ReplyError> {
+    if let Some(seed) = parsed.seed_mut() {
+        *seed = marker.node.shards.next_seed();
+    }
     match parsed {
         Parsed::Command(command) => {
-            convert_restore_payload(command, &marker.state.account)?;
+            convert_restore_payload(command, Some(marker.state.account.permissions()))?;
             marker.mark(command);
             if mutants::is_on(Mutant::IgnoreOrderField)
                 && let Command::Queue(command) = command

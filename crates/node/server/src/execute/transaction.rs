@@ -10,23 +10,23 @@ use std::sync::Arc;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::{Command, Outcome, Query};
-use rivermark_protocol::commands::parsed::{Block, ConnectionCommand, NodeCommand};
+use rivermark_protocol::commands::parsed::{Block, ConnectionCommand, NodeCommand, ScriptCommand};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
-use rivermark_raft::Need;
 use rivermark_router::{colocated_keys, plan_transaction};
-use rivermark_types::{DatabaseIndex, ShardId, versions};
+use rivermark_types::ShardId;
 
+use super::{scripts, version};
 use crate::clients::Client;
 use crate::clients::access::{Context, Permit, audit, denied_by_exec};
 use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::{Answer, AnsweredStep, Shape, transaction_error, unroutable};
 use crate::execute::queue::close_wait::Marker;
 use crate::execute::task::{
-    Next, PreparedTransaction, QueuedUnsubscribe, Source, complete, is_restricted_copy,
+    Next, PreparedTransaction, QueuedReply, QueuedUnsubscribe, Source, complete, is_restricted_copy,
 };
 use crate::execute::{connection, moves, node_command, outbox};
-use crate::node::{Node, upgrade};
+use crate::node::Node;
 
 pub fn queues(state: &ConnectionState, spec: &CommandSpec) -> bool {
     let runs_anyway = ["multi", "exec", "discard", "watch", "quit", "reset"];
@@ -45,12 +45,7 @@ pub fn queue(
         queue.poisoned = true;
         return Err(ReplyError::NotAllowedInMulti);
     }
-    // Like an unknown command: the others must not take effect without a script that may be their guard.
-    let parsed = (spec.name == "eval").then(|| spec.parse(&request, DatabaseIndex::default()));
-    if let Some(Err(unknown @ ReplyError::UnknownScript(_))) = parsed {
-        queue.poisoned = true;
-        return Err(unknown);
-    }
+
     queue.add(spec, request)?;
     Ok((Shape::Plain, Next::Reply(Frame::Simple("QUEUED".into()))))
 }
@@ -94,11 +89,14 @@ pub fn prepare(
     if queue.poisoned {
         return Err(ReplyError::ExecAborted);
     }
-    let (mut steps, mut copies, version) = (Vec::new(), BTreeMap::new(), node.shards.version());
+    let mut steps = Vec::new();
+    let mut copies = BTreeMap::new();
+    let version = node.shards.version();
     let mut replies = Vec::with_capacity(queue.commands.len());
-    let (mut audits, mut unsubscribes) = (Vec::new(), Vec::new());
+    let mut audits = Vec::new();
+    let mut unsubscribes = Vec::new();
     for (spec, request) in queue.commands {
-        if audit::is_audited(spec) {
+        if spec.is_audited() {
             audits.push((
                 replies.len(),
                 audit::of_command(&state.account, client.peer(), state.database, spec, &request),
@@ -115,15 +113,18 @@ pub fn prepare(
             copies.insert(steps.len(), Permit::new(&state.account, spec, &request, state.database));
         }
         let (shape, source) = match parsed {
-            Err(error) => (Shape::Plain, Source::Known(Frame::Error(error))),
+            Err(error) => (Shape::Plain, Source::Known(error.into())),
             Ok(Parsed::Connection(ConnectionCommand::Unsubscribe(topic, names))) => {
                 unsubscribes.push(QueuedUnsubscribe { reply: replies.len(), topic, names });
-                (Shape::Plain, Source::Known(Frame::Null))
+                (Shape::Plain, Source::Known(Frame::Null.into()))
             }
             Ok(Parsed::Connection(command)) => {
                 let frame =
                     connection::execute_immediately(&node.access, &node.clients, state, client, command);
-                (Shape::Plain, Source::Known(frame.unwrap_or_else(Frame::Error)))
+                (Shape::Plain, Source::Known(frame.unwrap_or_else(Frame::Error).into()))
+            }
+            Ok(Parsed::Script(request)) => {
+                (Shape::Plain, Source::Script(scripts::pending(node, state, client, *request)))
             }
             Ok(parsed) => add(&mut steps, parsed)?,
         };
@@ -143,42 +144,105 @@ pub fn prepare(
 fn add(steps: &mut Vec<Step>, parsed: Parsed) -> Result<(Shape, Source), ReplyError> {
     let mut shape = Shape::Plain;
     steps.push(match parsed {
-        Parsed::Reply(frame) => return Ok((shape, Source::Known(frame))),
+        Parsed::Reply(frame) => return Ok((shape, Source::Known(frame.into()))),
         Parsed::Node(mut command) => {
             if let NodeCommand::Wait(wait) | NodeCommand::WaitDurable(wait) = &mut command {
                 wait.block = Block::Ms(0);
             }
             return Ok((shape, Source::Node(command)));
         }
-        Parsed::Connection(_) => unreachable!("connection commands are run, not added"),
-        Parsed::KeyspaceScan(_) => return Err(ReplyError::NotAllowedInMulti),
-        Parsed::Command(command) => Step::Command(command),
-        Parsed::ReadGroup(read) => Step::Command(Command::XReadGroup(read.read)),
-        Parsed::Query(query) => Step::Query(query),
-        Parsed::Read(read) => Step::Query(Query::XRead(read.read)),
+
         Parsed::Encoding(key) => {
             shape = Shape::Encoding;
             Step::Query(Query::KeyType(key))
         }
+        other => other.into_step().map_err(|_| ReplyError::NotAllowedInMulti)?,
     });
     Ok((shape, Source::NextStep))
 }
 
 /// Returns the outcomes of the steps, or the reply to an EXEC that has none.
-async fn plan_and_apply(
-    node: &Node,
-    transaction: &Transaction,
-) -> Result<impl Iterator<Item = Outcome> + use<>, Answer> {
+async fn plan_and_apply(node: &Node, transaction: &Transaction) -> Result<Vec<Outcome>, Answer> {
+    if transaction.has_script() {
+        return match Box::pin(scripts::propose(node, Command::Transaction(transaction.clone()))).await? {
+            Outcome::Transaction(outcomes) => {
+                note_colocation(node, transaction);
+                Ok(outcomes)
+            }
+            refusal => Err(Answer::Outcome(refusal)),
+        };
+    }
     let attempt = move |topology: Arc<Topology>| async move {
         let plan = plan_transaction(transaction.clone(), &topology).map_err(unroutable)?;
-        if let Some((one, other)) = colocated_keys(transaction) {
-            node.telemetry.colocation.record(one, other);
-        }
+        note_colocation(node, transaction);
         Ok::<_, Answer>((plan.join, apply(node, &topology, plan.parts).await?))
     };
     let (join, parts) =
         node.shards.with_replanning(attempt, |result| result.as_ref().err()?.outcome()).await?;
-    Ok(join.join(parts))
+    Ok(join.join(parts).collect())
+}
+
+/// Applies a transaction that had joined a run, and whose keys a migration has separated since.
+pub async fn propose(node: &Node, transaction: Transaction) -> Answer {
+    match plan_and_apply(node, &transaction).await {
+        Ok(outcomes) => Answer::Outcome(Outcome::Transaction(outcomes)),
+        Err(answer) => answer,
+    }
+}
+
+/// Applies a command on all its shards or on none.
+pub async fn propose_alone(node: &Node, command: Command) -> Answer {
+    if let Err(error) = node.cluster.require_version(command.version()).await {
+        return error.into();
+    }
+    match plan_and_apply(node, &Transaction { watches: Vec::new(), steps: vec![Step::Command(command)] })
+        .await
+    {
+        Ok(mut outcomes) => Answer::Outcome(outcomes.remove(0)),
+        Err(answer) => answer,
+    }
+}
+
+pub fn note_colocation(node: &Node, transaction: &Transaction) {
+    if let Some((one, other)) = colocated_keys(transaction) {
+        node.telemetry.colocation.record(one, other);
+    }
+}
+
+/// Makes steps of the scripts. As in Redis, one that is unknown or invalid fails alone. Any other failure is the reply to EXEC.
+async fn add_scripts(
+    node: &Node,
+    transaction: &mut Transaction,
+    replies: &mut [QueuedReply],
+) -> Result<(), Answer> {
+    let Some(last) = replies.iter().rposition(|(.., source)| matches!(source, Source::Script(_))) else {
+        return Ok(());
+    };
+    let mut others = std::mem::take(&mut transaction.steps).into_iter();
+    for (.., source) in &mut replies[..=last] {
+        match std::mem::replace(source, Source::NextStep) {
+            Source::NextStep => transaction.steps.extend(others.next()),
+            // A later EVALSHA may need the script.
+            Source::Node(NodeCommand::Script(load @ ScriptCommand::Load(_))) => {
+                *source = Source::Known(
+                    scripts::manage::execute(node, load).await.unwrap_or_else(Frame::Error).into(),
+                );
+            }
+            Source::Script(pending) => match scripts::resolve(node, *pending).await {
+                Ok(command) => transaction.steps.push(Step::Command(command)),
+                Err(
+                    error @ (ReplyError::NoScript
+                    | ReplyError::NoFunction
+                    | ReplyError::ScriptInvalid(_)
+                    | ReplyError::ScriptNotReadOnly),
+                ) => *source = Source::Known(error.into()),
+                Err(error) => return Err(error.into()),
+            },
+            other => *source = other,
+        }
+    }
+    transaction.steps.extend(others);
+    Ok(())
 }
 
 /// Returns the outcomes of each part.
@@ -188,7 +252,8 @@ async fn apply(
     mut parts: Vec<(ShardId, Transaction)>,
 ) -> Result<Vec<Vec<Outcome>>, Answer> {
     if parts.len() > 1 {
-        return outbox::transact(node, topology, parts).await;
+        node.telemetry.note_cross_shard_wait();
+        return outbox::transact(&node.shards, topology, parts).await;
     }
     let Some((shard, only)) = parts.pop() else { return Ok(Vec::new()) };
     match node
@@ -226,30 +291,40 @@ async fn run(node: &Node, client: &Client, mut prepared: PreparedTransaction) ->
     if let Err(error) = moves::permissions::check_copies(node, client, &mut prepared).await {
         return error.into();
     }
-    let PreparedTransaction { transaction, replies, .. } = prepared;
+    let PreparedTransaction { mut transaction, mut replies, .. } = prepared;
+    if let Err(answer) = Box::pin(add_scripts(node, &mut transaction, &mut replies)).await {
+        return answer;
+    }
     for step in &transaction.steps {
-        let keys = || step.keys().cloned().collect();
-        if matches!(step, Step::Query(Query::XRangeByScore(_))) {
-            // Without this, workers that poll for jobs in a transaction would keep missing some after an upgrade.
-            let _ = upgrade::prepare(node, Need::Preferred(versions::PRINTED_TIMES), keys()).await;
-        } else if let Some(need) = upgrade::need_of_step(step)
-            && let Err(error) = upgrade::prepare(node, need, keys()).await
+        if let Err(error) =
+            version::require(node, version::needed_by_step(step, node.shards.version()), step.keys()).await
         {
             return error.into();
         }
     }
-    let mut outcomes = match plan_and_apply(node, &transaction).await {
+    let outcomes = match plan_and_apply(node, &transaction).await {
         Ok(outcomes) => outcomes,
         Err(answer) => return answer,
     };
+    for (.., source) in &mut replies {
+        *source = match std::mem::replace(source, Source::NextStep) {
+            Source::Node(command) => Source::Known(node_command::execute(node, client, command).await),
+            other => other,
+        };
+    }
+    answer(replies, outcomes.into_iter())
+}
+
+/// The reply to a transaction that was applied, and whose commands about the node have run.
+pub(crate) fn answer(replies: Vec<QueuedReply>, mut outcomes: impl Iterator<Item = Outcome>) -> Answer {
     let mut answers = Vec::with_capacity(replies.len());
     for (spec, protocol, shape, source) in replies {
         let answer = match source {
-            Source::Known(frame) => Answer::Frame(frame),
+            Source::Known(answer) => answer,
             Source::NextStep => {
                 Answer::Outcome(outcomes.next().expect("a transaction answers each of its steps"))
             }
-            Source::Node(command) => node_command::execute(node, client, command).await,
+            Source::Node(_) | Source::Script(_) => unreachable!("these have run, or have become steps"),
         };
         answers.push(AnsweredStep { spec, protocol, shape, answer });
     }

@@ -19,15 +19,15 @@ use rivermark_config::Config;
 use rivermark_raft::{DiskPressure, DiskUsage};
 use rivermark_stream::Machine;
 use rivermark_types::{NodeId, versions};
+use rivermark_wire::peer::StorageStatus;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::handle::ClusterHandle;
+use crate::cluster::health::ClusterHealth;
 use crate::cluster::outbox::DiskRoom;
 use crate::cluster::shards::Shards;
-use crate::health::monitor::HealthMonitor;
-use crate::health::status::StorageStatus;
 
 const GIB: u64 = 1 << 30;
 /// Enough for three nodes to open their next log segments, and to write their snapshots.
@@ -47,11 +47,22 @@ pub struct DiskLimit {
     is_short: AtomicBool,
     /// Locked for a whole round, so that an earlier round cannot undo a later one.
     growth: Mutex<Growth>,
+    storage: parking_lot::Mutex<StorageStatus>,
 }
 
 impl DiskLimit {
     pub fn new(config: Arc<Config>) -> Self {
-        Self { config, is_short: AtomicBool::new(false), growth: Mutex::default() }
+        Self {
+            config,
+            is_short: AtomicBool::new(false),
+            growth: Mutex::default(),
+            storage: Default::default(),
+        }
+    }
+
+    /// As last measured.
+    pub fn storage(&self) -> StorageStatus {
+        *self.storage.lock()
     }
 
     pub fn is_short(&self) -> bool {
@@ -63,32 +74,35 @@ impl DiskLimit {
         self: Arc<Self>,
         cluster: Arc<ClusterHandle>,
         shards: Arc<Shards>,
-        health_monitor: Arc<HealthMonitor>,
+        health: Arc<dyn ClusterHealth>,
         stopping: CancellationToken,
     ) {
         let mut rounds = cluster.raft.ticks(ENFORCE_INTERVAL);
         while stopping.run_until_cancelled(rounds.tick()).await.is_some() {
-            self.enforce(&cluster, &shards, &health_monitor).await;
+            self.enforce(&cluster, &shards, &*health).await;
         }
     }
 
     /// Measures and reports the disk, and holds the shards if it is nearly full.
-    pub async fn enforce(&self, cluster: &ClusterHandle, shards: &Shards, health_monitor: &HealthMonitor) {
+    pub async fn enforce(&self, cluster: &ClusterHandle, shards: &Shards, health: &dyn ClusterHealth) {
         let mut growth = self.growth.lock().await;
-        let (raft, maxdisk) = (&cluster.raft, self.config.maxdisk.get());
-        let (usage, history, mut replicas) = (raft.disk_usage().await, raft.history_stats(), raft.replicas());
+        let raft = &cluster.raft;
+        let maxdisk = self.config.maxdisk.get();
+        let usage = raft.disk_usage().await;
+        let history = raft.history_stats();
+        let mut replicas = raft.replicas();
         let space = Space::of(&usage, history.fresh_bytes, maxdisk, self.is_short());
         // Writes take no space on a node without stream shards.
         let is_low = space.is_short && !replicas.is_empty();
         raft.set_disk_pressure(if is_low { space.pressure() } else { DiskPressure::None });
-        let is_short = is_low && (!space.is_shared || endangers_quorum(cluster, health_monitor).await);
+        let is_short = is_low && (!space.is_shared || endangers_quorum(cluster, health).await);
         if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {
             let what = if is_short { "is nearly full: rejecting writes" } else { "has enough space again" };
             tracing::warn!(space.used, space.limit, space.reserve, maxdisk, "the disk {what}");
         }
         // The log is left out, because it grows and shrinks by hundreds of megabytes all the time.
         growth.note(Instant::now(), usage.snapshot_bytes + usage.history_bytes);
-        *health_monitor.storage.lock() = StorageStatus {
+        *self.storage.lock() = StorageStatus {
             history_memory_bytes: history.fresh_bytes + history.cached_bytes,
             history_memory_max_bytes: history.memory_max,
             cache_hits: history.cache_hits,
@@ -113,22 +127,23 @@ impl DiskLimit {
     }
 }
 
-pub fn disk_room(health_monitor: &Arc<HealthMonitor>) -> DiskRoom {
-    let health_monitor = Arc::clone(health_monitor);
+pub fn disk_room(health: &Arc<dyn ClusterHealth>) -> DiskRoom {
+    let health = Arc::clone(health);
     Box::new(move |node| {
-        let health_monitor = Arc::clone(&health_monitor);
-        Box::pin(async move { health_monitor.storage_of(node, ROOM_TIMEOUT).await?.disk_room() })
+        let health = Arc::clone(&health);
+        Box::pin(async move { health.storage_of(node, ROOM_TIMEOUT).await?.disk_room() })
     })
 }
 
 /// Whether a shard of this node has no majority of replicas on nodes that answer and have space.
-async fn endangers_quorum(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -> bool {
-    let (topology, own) = (cluster.topology(), cluster.id());
+async fn endangers_quorum(cluster: &ClusterHandle, health: &dyn ClusterHealth) -> bool {
+    let topology = cluster.topology();
+    let own = cluster.id();
     let shards = || topology.shards().values().filter(|shard| shard.replicas.contains(&own));
     let peers: BTreeSet<NodeId> =
         shards().flat_map(|shard| &shard.replicas).copied().filter(|node| *node != own).collect();
     let if_sound = async |node: NodeId| {
-        health_monitor
+        health
             .storage_of(node, PEER_TIMEOUT)
             .await
             .filter(|storage| storage.disk_room() != Some(0))
@@ -210,7 +225,8 @@ impl Growth {
 
     /// How long it takes to store this many bytes more. `None` unless the stored bytes grow.
     fn seconds_for(&self, bytes: u64) -> Option<u64> {
-        let ((began, first), (ended, last)) = (self.0.front()?, self.0.back()?);
+        let (began, first) = self.0.front()?;
+        let (ended, last) = self.0.back()?;
         let seconds = u128::from(bytes) * u128::from((*ended - *began).as_secs());
         seconds.checked_div(last.saturating_sub(*first).into())?.try_into().ok()
     }
@@ -277,9 +293,12 @@ mod tests {
 
     #[test]
     fn the_forecast_follows_the_last_hour() {
-        let (mut growth, start) = (Growth::default(), Instant::now());
+        let mut growth = Growth::default();
+        let start = Instant::now();
         let mut after = |seconds: std::ops::RangeInclusive<u64>, bytes: fn(u64) -> u64| {
-            seconds.for_each(|second| growth.note(start + Duration::from_secs(second), bytes(second)));
+            for second in seconds {
+                growth.note(start + Duration::from_secs(second), bytes(second));
+            }
             growth.seconds_for(1000)
         };
         assert_eq!(after(0..=59, |second| 10 * second), None);

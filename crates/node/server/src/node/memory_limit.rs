@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rivermark_cluster::Migration;
 use rivermark_commands::command::Bound;
-use rivermark_commands::{Command, StateMachine};
+use rivermark_commands::{Command, Tiered};
 use rivermark_config::{Config, HISTORY_MEMORY_MIN};
 use rivermark_protocol::ReplyError;
 use rivermark_shards::stored_by;
@@ -83,7 +83,8 @@ impl MemoryLimit {
 
     fn count(&self, cluster: &ClusterHandle) -> u64 {
         let stored = stored_by(&cluster.raft.replicas()) + unattached_bytes(cluster);
-        let (before, is_full) = (self.stored.swap(stored, Ordering::Relaxed), self.is_above_max(stored));
+        let before = self.stored.swap(stored, Ordering::Relaxed);
+        let is_full = self.is_above_max(stored);
         if self.is_above_max(before) != is_full {
             if is_full {
                 tracing::warn!(
@@ -124,7 +125,7 @@ impl MemoryLimit {
         shards.host.memory_max.store(self.config.maxmemory.get(), Ordering::Relaxed);
         let stored = self.count(cluster);
         let is_short = self.guard_real_memory(cluster, stored, &mut detector);
-        if shards.version() < versions::BOUNDS {
+        if shards.version() < versions::PREVIOUS {
             return;
         }
         let mut bounds = Vec::new();
@@ -162,11 +163,12 @@ impl MemoryLimit {
         stored: u64,
         detector: &mut LowMemoryDetector,
     ) -> bool {
-        let (history, replicas) = (cluster.raft.history_stats(), cluster.raft.replicas());
+        let history = cluster.raft.history_stats();
+        let replicas = cluster.raft.replicas();
         let footprints = replicas.iter().map(|replica| replica.with_machine(Machine::footprint));
         let in_machines: u64 = footprints.map(|of| of.stored.saturating_sub(of.cold)).sum();
-        let (resident, entries) =
-            (in_machines + history.cached_bytes, history.fresh_bytes + history.cached_bytes);
+        let resident = in_machines + history.cached_bytes;
+        let entries = history.fresh_bytes + history.cached_bytes;
         let real = (stored >= GUARDED_BYTES_MIN).then(usage::real_memory).flatten();
 
         let wanted = history_memory(&self.config, self.default_history_memory);
@@ -195,8 +197,8 @@ impl MemoryLimit {
 /// has their image, but shares it with the target.
 fn unattached_bytes(cluster: &ClusterHandle) -> u64 {
     let of_migration = |migration: &Migration| {
-        let (source, target) =
-            (cluster.raft.replica(migration.source)?, cluster.raft.replica(migration.target)?);
+        let source = cluster.raft.replica(migration.source)?;
+        let target = cluster.raft.replica(migration.target)?;
         let (id, bytes) =
             source.with_machine(|machine: &Machine| machine.detached().map(|(id, _, bytes)| (id, bytes)))?;
         (target.with_machine(Machine::slot_epoch) < id && id == migration.id).then_some(bytes)

@@ -30,7 +30,8 @@ pub fn is_full(data_dir: &Path) -> bool {
 /// # Errors
 /// The signal handlers cannot be installed.
 pub async fn wait(data_dir: &Path) -> io::Result<WaitOutcome> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     while is_full(data_dir) {
         tokio::select! {
             _ = terminate.recv() => return Ok(WaitOutcome::Stopped),

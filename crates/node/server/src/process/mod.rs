@@ -2,16 +2,16 @@
 
 mod cgroup;
 pub mod clock;
-pub(crate) mod cpu_limit;
+pub mod cpu_limit;
 pub mod data_lock;
 pub mod disk;
 pub(crate) mod linger;
 pub(crate) mod memory;
 pub mod open_files;
-pub(crate) mod reexec;
-pub(crate) mod shutdown_request;
-pub(crate) mod shutdown_signals;
+pub mod reexec;
+pub mod shutdown_request;
+pub mod shutdown_signals;
 pub mod sighup;
 pub mod socket;
-pub(crate) mod usage;
-pub(crate) mod version;
+pub mod usage;
+pub mod version;

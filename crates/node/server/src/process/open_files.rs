@@ -61,7 +61,7 @@ pub fn history_files() -> usize {
     history_files_within(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
 }
 
-/// They get what HTTP and the node's other files leave of the reserve.
+/// History files get what HTTP and the node's other files leave of the reserve.
 fn history_files_within(limit: u64) -> usize {
     let left = (reserve(limit) - reserve(limit) / 4).saturating_sub(RESERVED_FILES_MIN);
     (left as usize).clamp(HISTORY_FILES_OPEN_MIN, HISTORY_FILES_OPEN_MAX)

@@ -34,7 +34,7 @@ impl ShutdownRequest {
         self.requested.borrow().is_some()
     }
 
-    pub(crate) async fn requested(&self) -> LeadershipTransfer {
+    pub async fn requested(&self) -> LeadershipTransfer {
         let mut requested = self.requested.subscribe();
         match requested.wait_for(Option::is_some).await.map(|transfer_mode| *transfer_mode) {
             Ok(Some(transfer_mode)) => transfer_mode,

@@ -92,7 +92,9 @@ impl ClusterSecret {
         let mut proof = own.to_vec();
         let shown = &self.keys[..self.keys.len().min(SECRETS_MAX)];
         proof.push(u8::try_from(shown.len()).expect("there are few"));
-        shown.iter().for_each(|key| proof.extend_from_slice(hash(key, b"dials", &nonces).as_ref()));
+        for key in shown {
+            proof.extend_from_slice(hash(key, b"dials", &nonces).as_ref());
+        }
         stream.write_all(&proof).await?;
         stream.flush().await?;
         let mut answer = [0; HASH_BYTES];
@@ -180,7 +182,8 @@ impl Dialer for SecretDialer {
     }
 
     fn secure(&self, address: String, connection: Connection) -> BoxFuture<'static, io::Result<Connection>> {
-        let (secret, fallbacks) = (Arc::clone(&self.secret), Arc::clone(&self.fallbacks));
+        let secret = Arc::clone(&self.secret);
+        let fallbacks = Arc::clone(&self.fallbacks);
         let secured = self.inner.secure(address.clone(), connection);
         Box::pin(async move {
             let mut connection = secured.await?;
@@ -219,7 +222,8 @@ mod tests {
     async fn handshake(dials: &str, answers: &str) -> (bool, bool) {
         let secret = |text| ClusterSecret::new(text, false).expect("a secret");
         let (mut near, far) = tokio::io::duplex(1024);
-        let (dials, answers) = (secret(dials), secret(answers));
+        let dials = secret(dials);
+        let answers = secret(answers);
         tokio::join!(async { dials.authenticate(&mut near).await.is_ok() }, async {
             // Dropped if it is refused, as a connection is.
             answers.receive(far).await.is_ok()

@@ -73,7 +73,9 @@ mod tests {
     #[test]
     fn the_latest_keys_of_different_slots_are_remembered_for_a_day() {
         let key = |name: &str| StreamKey::new(DatabaseIndex::new(0).expect("valid"), name.to_owned().into());
-        let (mut state, start, second) = (State::default(), Instant::now(), Duration::from_secs(1));
+        let mut state = State::default();
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         state.record([&key("{a}1"), &key("{a}2")], start);
         assert_eq!((state.commands, state.latest(start)), (0, None), "one slot is never split");
 

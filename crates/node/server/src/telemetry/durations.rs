@@ -30,7 +30,9 @@ impl Durations {
     }
 
     pub fn reset(&self) {
-        self.buckets.iter().for_each(|bucket| bucket.store(0, Ordering::Relaxed));
+        for bucket in &self.buckets {
+            bucket.store(0, Ordering::Relaxed);
+        }
     }
 
     /// The smallest bound, in microseconds, that this percentage of the calls did not exceed. Zero if there were no
@@ -40,11 +42,13 @@ impl Durations {
         let all: u64 = counts.iter().sum();
         let wanted = ((percent / 100.0 * all as f64).ceil() as u64).max(1);
         let mut seen = 0;
-        let reached = counts.iter().position(|count| {
+        for (bucket, count) in counts.iter().enumerate() {
             seen += count;
-            seen >= wanted
-        });
-        reached.map_or(0, bound_of)
+            if seen >= wanted {
+                return bound_of(bucket);
+            }
+        }
+        0
     }
 
     /// For each power of two of microseconds, beginning with 1, how many calls did not exceed it. The last one
@@ -72,7 +76,8 @@ fn bucket_of(micros: u64) -> usize {
 
 /// The greatest duration in a bucket.
 fn bound_of(index: usize) -> u64 {
-    let (row, step) = (index as u64 / STEPS, index as u64 % STEPS);
+    let row = index as u64 / STEPS;
+    let step = index as u64 % STEPS;
     if row == 0 { step + 1 } else { (STEPS + step + 1) << (row - 1) }
 }
 

@@ -1,7 +1,7 @@
 //! The latency monitor: the latest events of each kind that took longer than `latency-monitor-threshold`.
 //!
 //! As in Redis there is at most one sample per second, which is the longest event of that second.
-//! [`crate::startup::sampling`] collects the events of the log and of replication, so that they cost nothing when they
+//! `rivermark_control` collects the events of the log and of replication, so that they cost nothing when they
 //! happen.
 
 use std::collections::VecDeque;

@@ -10,11 +10,11 @@ const SAMPLES: usize = 16;
 
 /// Monotonic counters at one instant.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Totals {
-    pub(crate) at: Instant,
-    pub(crate) commands: u64,
-    pub(crate) input_bytes: u64,
-    pub(crate) output_bytes: u64,
+pub struct Totals {
+    pub at: Instant,
+    pub commands: u64,
+    pub input_bytes: u64,
+    pub output_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ pub struct PerSecond {
 }
 
 impl Rates {
-    pub(crate) fn record(&self, totals: Totals) {
+    pub fn record(&self, totals: Totals) {
         let mut samples = self.samples.lock();
         if samples.len() == SAMPLES {
             samples.pop_front();
@@ -74,8 +74,12 @@ mod tests {
         };
         record(0, 0);
         assert_eq!(rates.per_second(), PerSecond::default());
-        (1..100).for_each(|number| record(number, 1000));
-        (100..=115).for_each(|number| record(number, 1000 + (number - 100) * 5));
+        for number in 1..100 {
+            record(number, 1000);
+        }
+        for number in 100..=115 {
+            record(number, 1000 + (number - 100) * 5);
+        }
         let now = rates.per_second();
         assert!((now.commands - 50.0).abs() < 0.01 && (now.input_bytes - 500.0).abs() < 0.1, "{now:?}");
         record(116, 0);

@@ -37,7 +37,9 @@ mod tests {
     fn each_write_is_taken_once() {
         let load = SlotLoad::default();
         let [first, last] = [0, SLOT_COUNT - 1].map(|number| Slot::new(number).expect("a slot"));
-        [last, first, last].into_iter().for_each(|slot| load.count(slot));
+        for slot in [last, first, last] {
+            load.count(slot);
+        }
         assert_eq!(load.take(), [(first, 1), (last, 2)]);
         assert_eq!(load.take(), []);
     }

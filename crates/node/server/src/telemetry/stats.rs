@@ -30,6 +30,8 @@ pub struct Stats {
     commands: HashMap<&'static str, CommandStats>,
     /// Error replies by code. There are only so many codes, so the map stays small.
     errors: Mutex<BTreeMap<&'static str, u64>>,
+    /// How often clients have sent each command that only Redis has. A library may hide the error from its user.
+    absent: Mutex<BTreeMap<&'static str, u64>>,
     /// Connections that were rejected.
     pub rejected_connections: Counter,
     /// TLS connections of clients and of nodes that failed in the handshake.
@@ -49,6 +51,7 @@ impl Default for Stats {
         Self {
             commands,
             errors: Mutex::default(),
+            absent: Mutex::default(),
             rejected_connections: Counter::default(),
             failed_handshakes: Counter::default(),
             input_bytes: Counter::default(),
@@ -80,11 +83,19 @@ impl Stats {
         stats.durations.get_or_init(Durations::default).record(micros, calls);
     }
 
-    /// Counts a request that was refused before it ran.
-    pub fn reject(&self, spec: &CommandSpec) {
+    /// Counts requests that were refused before they ran.
+    pub fn reject(&self, spec: &CommandSpec, count: u64) {
         if let Some(stats) = self.commands.get(spec.name) {
-            stats.rejected.increase();
+            stats.rejected.add(count);
         }
+    }
+
+    pub fn refuse_absent(&self, name: &'static str, count: u64) {
+        *self.absent.lock().entry(name).or_default() += count;
+    }
+
+    pub fn absent(&self) -> BTreeMap<&'static str, u64> {
+        self.absent.lock().clone()
     }
 
     pub fn error(&self, code: &'static str) {
@@ -137,6 +148,7 @@ impl Stats {
             }
         }
         self.errors.lock().clear();
+        self.absent.lock().clear();
         for counter in [
             &self.rejected_connections,
             &self.input_bytes,
@@ -159,7 +171,7 @@ mod tests {
         let stats = Stats::default();
         let spec = table::find(b"xadd").expect("a command");
         stats.command(spec, 3, 1, Duration::from_millis(2));
-        stats.reject(spec);
+        stats.reject(spec, 1);
         stats.error("ERR");
         let xadd = stats.of("xadd").expect("a command");
         assert_eq!((xadd.calls.get(), xadd.failed.get(), xadd.rejected.get()), (3, 1, 1));

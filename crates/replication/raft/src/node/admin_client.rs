@@ -11,24 +11,36 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rivermark_cluster::{Command, Node, Outcome, Rejection, Topology};
+use rivermark_store::ReplicaNumbers;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::versions::PROTOCOL_VERSION;
+use rivermark_types::{NodeId, ShardId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
-use rivermark_wire::peer::{StatusRequest, StatusResponse};
+use rivermark_wire::peer::{NodeStatus, StatusRequest};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::error::ProposeError;
 use crate::node::metadata::{propose_over, propose_round_robin};
 use crate::node::peers::node_info::NodeInfo;
-use crate::node::version::{Upgradable, Versions};
+use crate::node::recovery::assessment::{RecoveryPlan, RecoveryRefusal, assess};
+use crate::node::version::{ROUTERS_KNOWN_AFTER, check_support, check_upgrade_window};
 use crate::replica::convert::low_half;
 use crate::transport::Peers;
 use crate::transport::dialer::Dialer;
 
 const RETRY_MAX: Duration = Duration::from_secs(15);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A reset visits every deadline and every pending entry of its shard.
+const RESET_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long it may take to notice that a node has started.
+const PEERS_UP_TIMEOUT: Duration = Duration::from_millis(1500);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// A node verifies its snapshot before it responds.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct AdminClient {
     dialer: Arc<dyn Dialer>,
@@ -61,34 +73,6 @@ pub enum AdminError {
          `rivermark secret --show` prints in a node's container"
     )]
     NotAdmitted(String),
-}
-
-impl Upgradable for AdminClient {
-    async fn versions(&self, needed: u32) -> Result<Versions, String> {
-        let topology = self.topology().await.map_err(|error| error.to_string())?;
-        let probes = topology.nodes().values().filter(|_| topology.version() < needed).map(|node| async {
-            let rpc_address = self.addresses.lock().get(&node.id).unwrap_or(&node.rpc_address).clone();
-            let probed = self.probe_node(&Node { rpc_address, ..node.clone() }).await;
-            (node.id, probed.ok().map(|(supported, _)| supported))
-        });
-        let nodes = join_all(probes).await.into_iter().collect();
-        Ok(Versions { cluster: topology.version(), nodes, routers: Vec::new() })
-    }
-
-    async fn statuses(&self) -> BTreeMap<NodeId, Option<StatusResponse>> {
-        let requests = self.peers.nodes().into_iter().map(|node| async move {
-            let call = async {
-                PeerClient::new(self.peers.control(node)?).status(StatusRequest::default()).await.ok()
-            };
-            let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok().flatten();
-            (node, response.map(tonic::Response::into_inner))
-        });
-        join_all(requests).await.into_iter().collect()
-    }
-
-    async fn record(&self, command: Command) -> Result<(), String> {
-        self.propose(&command).await.map(drop).map_err(|error| error.to_string())
-    }
 }
 
 impl AdminClient {
@@ -132,6 +116,27 @@ impl AdminClient {
             Ok(Err(status)) => Err(root_cause(&status)),
             Err(_) => Err(format!("no response within {RESPONSE_TIMEOUT:?}")),
         }
+    }
+
+    /// The protocol version of each member, or `None` if it does not respond.
+    pub(crate) async fn supported_versions(&self, topology: &Topology) -> BTreeMap<NodeId, Option<u32>> {
+        let probes = topology.nodes().values().map(|node| async {
+            let rpc_address = self.addresses.lock().get(&node.id).unwrap_or(&node.rpc_address).clone();
+            let probed = self.probe_node(&Node { rpc_address, ..node.clone() }).await;
+            (node.id, probed.ok().map(|(supported, _)| supported))
+        });
+        join_all(probes).await.into_iter().collect()
+    }
+
+    pub async fn statuses(&self) -> BTreeMap<NodeId, Option<NodeStatus>> {
+        let requests = self.peers.nodes().into_iter().map(|node| async move {
+            let call = async {
+                PeerClient::new(self.peers.control(node)?).status(StatusRequest::default()).await.ok()
+            };
+            let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok().flatten();
+            (node, response.map(tonic::Response::into_inner))
+        });
+        join_all(requests).await.into_iter().collect()
     }
 
     /// Returns the newest topology that any node knows.
@@ -213,7 +218,7 @@ impl AdminClient {
     pub async fn propose(&self, command: &Command) -> Result<bool, AdminError> {
         match self.decide(command).await? {
             Outcome::Changed { .. } => Ok(true),
-            Outcome::Unchanged { .. } => Ok(false),
+            Outcome::Unchanged { .. } | Outcome::Found { .. } => Ok(false),
             Outcome::Rejected(rejection) => Err(AdminError::Rejected(rejection)),
         }
     }
@@ -229,9 +234,143 @@ impl AdminClient {
         let channel = self.peers.control(node).ok_or(ProposeError::NotLeader { leader: None })?;
         propose_over(channel, self.target(ShardId::METADATA, node), command).await
     }
+
+    /// Sets a shard's time back to that of its replicas' clocks. Returns by how many milliseconds, and that time.
+    ///
+    /// # Errors
+    /// A human-readable reason. The call may be repeated.
+    pub async fn reset_time(&self, topology: &Topology, shard: ShardId) -> Result<(u64, UnixMillis), String> {
+        self.add_nodes_of(topology);
+        let ask = async |node: &NodeId| {
+            let request = wire::ResetTimeRequest { target: Some(self.target(shard, *node)) };
+            timeout(RESET_TIMEOUT, RaftClient::new(self.channel(*node)?).reset_time(request)).await.ok()
+        };
+        let mut reason = "its leader does not respond".to_owned();
+        for response in join_all(topology.nodes().keys().map(ask)).await.into_iter().flatten() {
+            match response.map(tonic::Response::into_inner) {
+                Ok(reset) => return Ok((reset.back_ms, UnixMillis::new(reset.now_ms))),
+                Err(status) if status.code() == Code::FailedPrecondition => {
+                    status.message().clone_into(&mut reason)
+                }
+                Err(_) => {}
+            }
+        }
+        Err(reason)
+    }
+}
+
+impl AdminClient {
+    /// Raises the cluster to the version of this release, unless it has that version.
+    ///
+    /// # Errors
+    /// A message that names what to upgrade or to start.
+    pub async fn finish_upgrade(&self) -> Result<(), String> {
+        let began = Instant::now();
+        loop {
+            let topology = self.topology().await.map_err(|error| error.to_string())?;
+            check_upgrade_window(&topology)?;
+            if topology.version() >= PROTOCOL_VERSION {
+                return Ok(());
+            }
+            let mut nodes = self.supported_versions(&topology).await;
+            let mut routers = Vec::new();
+            let mut knows_routers = false;
+            for (node, status) in self.statuses().await {
+                let Some(status) = status else {
+                    nodes.insert(node, None);
+                    continue;
+                };
+                knows_routers |= Duration::from_millis(status.uptime_ms) >= ROUTERS_KNOWN_AFTER;
+                routers.extend(status.routers);
+            }
+            match check_support(&nodes, &routers) {
+                Ok(()) if knows_routers => {
+                    let raise = Command::RaiseVersion {
+                        version: PROTOCOL_VERSION,
+                        supported_by: nodes.into_keys().collect(),
+                    };
+                    let recorded = self.propose(&raise).await;
+                    return recorded.map(drop).map_err(|error| {
+                        format!("the upgrade of the cluster could not be recorded: {error}")
+                    });
+                }
+                Ok(()) if began.elapsed() < PEERS_UP_TIMEOUT + ROUTERS_KNOWN_AFTER => {}
+                Ok(()) => {
+                    return Err(
+                        "all nodes have just started, and may not know every router: try again".to_owned()
+                    );
+                }
+                Err(_) if nodes.values().any(Option::is_none) && began.elapsed() < PEERS_UP_TIMEOUT => {}
+                Err(reason) => return Err(reason),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// The steps of a recovery that an operator's program takes.
+impl AdminClient {
+    /// Finds out what a recovery of a shard would do. It changes nothing.
+    ///
+    /// # Errors
+    /// See [`RecoveryRefusal`].
+    pub async fn plan_recovery(
+        &self,
+        topology: &Topology,
+        shard: ShardId,
+    ) -> Result<RecoveryPlan, RecoveryRefusal> {
+        self.add_nodes_of(topology);
+        let inspect = async |node: &NodeId| {
+            // A node that hangs would take the whole timeout.
+            self.topology_of(*node).await?;
+            let request = wire::InspectReplicaRequest { target: Some(self.target(shard, *node)) };
+            let mut client = RaftClient::new(self.channel(*node)?);
+            Some(timeout(RECOVERY_TIMEOUT, client.inspect_replica(request)).await.ok()?.ok()?.into_inner())
+        };
+        let responses = join_all(topology.nodes().keys().map(inspect)).await;
+        assess(
+            topology,
+            shard,
+            &topology.nodes().keys().copied().zip(responses).collect(),
+            ReplicaNumbers::draw,
+        )
+    }
+
+    /// Returns once the survivor is about to lead.
+    ///
+    /// # Errors
+    /// See [`RecoveryError`].
+    pub async fn recover(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
+        let shard = plan.recover.recovery.shard;
+        let node = plan.inspected.node();
+        let command = Command::Recover(Box::new(plan.recover.clone()));
+        if shard != ShardId::METADATA {
+            self.change(&command).await?;
+        }
+        let request = wire::RecoverRequest {
+            target: Some(self.target(shard, node)),
+            replica: plan.inspected.get(),
+            command: command.encode(),
+        };
+        let failed = |reason: &str| RecoveryError::NotTakenOver(node, reason.to_owned());
+        let mut client = RaftClient::new(self.channel(node).ok_or_else(|| failed("it has no address"))?);
+        let response = timeout(RECOVERY_TIMEOUT, client.recover(request)).await;
+        response
+            .map_err(|_| failed("it did not respond"))?
+            .map(drop)
+            .map_err(|status| failed(status.message()))
+    }
 }
 
 /// Returns the message of the innermost error. The errors around it only say that something failed.
 fn root_cause(error: &dyn std::error::Error) -> String {
     std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error).to_string()
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RecoveryError {
+    #[error("the recovery could not be recorded: {0}")]
+    NotRecorded(#[from] AdminError),
+    #[error("node {0} did not take over the shard: {1}. Nothing was deleted: run the command again")]
+    NotTakenOver(NodeId, String),
 }

@@ -17,18 +17,18 @@ use rivermark_store::{
     Cache, ClusterId, IdentityError, NodeIdentity, ReplicaNumbers, SnapshotStore, StoreError,
     load_ack_watermarks, save_ack_watermarks,
 };
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tasks::offload;
+use rivermark_tiering::NodeHistory;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::watch;
 
 use crate::error::{FatalError, ReplicaError, StartError};
-use crate::mutants::{self, Mutant};
 use crate::node::options::{NodeOptions, Role, history_files};
 use crate::node::peers::node_info::NodeInfo;
 use crate::node::peers::topology_cache::TopologyCache;
-use crate::offload::offload;
 use crate::replica::data::remove_data;
-use crate::replica::divergence::histories::Histories;
-use crate::replica::history::budget::NodeHistory;
+use crate::replica::divergence::lineages::Lineages;
 use crate::replica::legacy_promise;
 use crate::replica::watermarks::AckWatermarks;
 
@@ -56,7 +56,7 @@ pub(crate) struct DataDirectory {
     pub(crate) snapshots: SnapshotStore,
     pub(crate) history: Arc<NodeHistory>,
     pub(crate) watermarks: Arc<AckWatermarks>,
-    pub(crate) histories: Arc<Histories>,
+    pub(crate) lineages: Arc<Lineages>,
     pub(crate) cache: Option<Arc<Cache>>,
     topology_cache: Option<Arc<TopologyCache>>,
     /// The info that this node reports to its peers. Everything but `avoids_leadership` and `stalls` is derived from the
@@ -68,14 +68,16 @@ impl DataDirectory {
     /// Opens the directory. Also returns the latest topology in the cache, if there is one.
     pub(crate) async fn open(options: &NodeOptions) -> Result<(Self, Option<Topology>), StartError> {
         let disk = Arc::new(DiskMonitor::default());
-        let (fs, path, cache) =
-            (disk.watch(Arc::clone(&options.fs)), options.data_dir.clone(), options.cache.clone());
-        let (node, protocol_version) = (options.node_id, options.protocol_version);
+        let fs = disk.watch(Arc::clone(&options.fs));
+        let path = options.data_dir.clone();
+        let cache = options.cache.clone();
+        let node = options.node_id;
+        let protocol_version = options.protocol_version;
         let now =
             if mutants::is_on(Mutant::CountStartsFromOne) { UnixMillis::new(0) } else { options.clock.now() };
         let log_options = (options.role == Role::Replica).then(|| options.log.clone());
-        let (history_options, history_memory) =
-            (history_files(options.history), options.history.memory_bytes);
+        let history_options = history_files(options.history);
+        let history_memory = options.history.memory_bytes;
         let open = move || {
             let mut identity = NodeIdentity::open(&*fs, &path, node, now)?;
             let snapshots = SnapshotStore::open(Arc::clone(&fs), &path)?;
@@ -86,7 +88,8 @@ impl DataDirectory {
                 NodeHistory::cache_bytes(history_memory),
             )?;
             let history = Arc::new(NodeHistory::new(store, history_memory));
-            let (mut log, mut numbers) = (None, ReplicaNumbers::default());
+            let mut log = None;
+            let mut numbers = ReplicaNumbers::default();
             if let Some(log_options) = log_options {
                 let (opened, is_empty) = open_log(&fs, path.join(LOG_DIRECTORY), log_options)?;
                 numbers = ReplicaNumbers::open(&*fs, &path, &mut identity, is_empty)?;
@@ -98,9 +101,10 @@ impl DataDirectory {
                 |error| tracing::warn!(%error, "cannot read the saved progress of other replicas"),
             );
             let watermarks = Arc::new(AckWatermarks::decode(saved.unwrap_or_default()));
-            let histories = Arc::new(Histories::open(&fs, &path)?);
+            let lineages = Arc::new(Lineages::open(&fs, &path)?);
             let info = watch::Sender::new(info(&identity, &numbers, log.as_ref(), protocol_version));
-            let (identity, numbers) = (Mutex::new(identity), Mutex::new(numbers));
+            let identity = Mutex::new(identity);
+            let numbers = Mutex::new(numbers);
             Ok((
                 Self {
                     node,
@@ -115,7 +119,7 @@ impl DataDirectory {
                     snapshots,
                     history,
                     watermarks,
-                    histories,
+                    lineages,
                     cache,
                     topology_cache,
                     info,
@@ -226,7 +230,7 @@ impl DataDirectory {
         let removing = offload(move || snapshots.remove_directory(shard)).await;
         removing.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
         self.watermarks.forget(shard);
-        self.histories.forget(shard);
+        self.lineages.forget(shard);
         if self.numbers.lock().numbers.contains_key(&shard) {
             let changed = self.change_numbers(move |numbers| _ = numbers.numbers.remove(&shard)).await;
             changed.map_err(|error| failed(&error))?;
@@ -261,7 +265,7 @@ impl DataDirectory {
     pub(crate) async fn cache_topology(&self, topology: &Topology) {
         if let Some(cache) = self.topology_cache.clone() {
             let encoded = topology.encode();
-            // It fails only if the runtime is shutting down.
+            // The call fails only if the runtime is shutting down.
             let _ = offload(move || cache.save(encoded)).await;
         }
     }

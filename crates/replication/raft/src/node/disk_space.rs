@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use rivermark_tasks::{Ticker, offload};
 use rivermark_types::{BlobId, NodeId};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
-use crate::offload::offload;
-use crate::ticker::Ticker;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A log that has not grown by [`QUIET_BYTES_MAX`] for this long does not need spare segments.
@@ -26,7 +25,7 @@ pub struct DiskUsage {
     pub log_bytes: u64,
     pub snapshot_bytes: u64,
     pub history_bytes: u64,
-    /// Of the file system; `u64::MAX` if it is not known.
+    /// The free space of the file system; `u64::MAX` if it is not known.
     pub available_bytes: u64,
     pub total_bytes: u64,
 }
@@ -35,9 +34,10 @@ pub(crate) async fn usage(directory: &Arc<DataDirectory>) -> DiskUsage {
     if !directory.space.is_measuring.swap(true, Ordering::AcqRel) {
         let directory = Arc::clone(directory);
         let measure = offload(move || {
-            let (fs, path) = (&directory.fs, directory.path());
-            let (available, total) =
-                (fs.available_bytes(path).unwrap_or(u64::MAX), fs.total_bytes(path).unwrap_or(u64::MAX));
+            let fs = &directory.fs;
+            let path = directory.path();
+            let available = fs.available_bytes(path).unwrap_or(u64::MAX);
+            let total = fs.total_bytes(path).unwrap_or(u64::MAX);
             directory.history.set_disk_exhausted(available < EXHAUSTED_BELOW_BYTES.min(total / 4));
             *directory.space.bytes.lock() = Some((available, total));
             directory.space.is_measuring.store(false, Ordering::Release);
@@ -64,15 +64,20 @@ pub(crate) async fn reclaim(
     stopping: CancellationToken,
 ) {
     let Some(log) = directory.log.clone() else { return };
-    let (mut checks, mut written, mut written_at) = (ticker.ticks(CHECK_INTERVAL), 0, Instant::now());
+    let mut checks = ticker.ticks(CHECK_INTERVAL);
+    let mut written = 0;
+    let mut written_at = Instant::now();
     while stopping.run_until_cancelled(checks.tick()).await.is_some() {
-        let (counters, history) = (log.counters(), &directory.history);
+        let counters = log.counters();
+        let history = &directory.history;
         if counters.bytes_written >= written + QUIET_BYTES_MAX {
-            (written, written_at) = (counters.bytes_written, Instant::now());
+            written = counters.bytes_written;
+            written_at = Instant::now();
         }
         let releases_spares =
             counters.spare_segments > 0 && (history.is_disk_short() || written_at.elapsed() >= QUIET_AFTER);
-        let (mut departed, topology) = (history.store.shards(), view.topology());
+        let mut departed = history.store.shards();
+        let topology = view.topology();
         departed.retain(|files| {
             let shard = files.shard();
             let has_left = || {
@@ -84,9 +89,12 @@ pub(crate) async fn reclaim(
                 && view.has_caught_up()
                 && has_left()
         });
-        departed.iter().for_each(|files| files.retire_above(BlobId::default()));
+        for files in &departed {
+            files.retire_above(BlobId::default());
+        }
         if releases_spares || !departed.is_empty() {
-            let (log, history) = (log.clone(), Arc::clone(history));
+            let log = log.clone();
+            let history = Arc::clone(history);
             let freeing = offload(move || {
                 for files in departed {
                     files.remove_replay_copies(u64::MAX).map_err(|error| error.to_string())?;

@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use rivermark_raft_log::{Erasure, OnDurable, RaftLog};
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tasks::offload;
 use rivermark_types::ShardId;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::mutants::{self, Mutant};
 use crate::node::RaftNode;
-use crate::offload::offload;
 use crate::replica::Replica;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -55,21 +55,22 @@ impl RaftNode {
     ) -> BoxFuture<'_, Result<Vec<PathBuf>, EraseError>> {
         Box::pin(async move {
             let Some(log) = &self.directory.log else { return Ok(Vec::new()) };
-            let mut run = Run { node: self, replicas: self.hosted.all(), awaited: "its disk".to_owned() };
+            let mut run =
+                ErasureTask { node: self, replicas: self.hosted.all(), awaited: "its disk".to_owned() };
             let erased = timeout_at(deadline, run.erase(log, &applied)).await;
             erased.unwrap_or(Err(EraseError::TimedOut(run.awaited)))
         })
     }
 }
 
-struct Run<'a> {
+struct ErasureTask<'a> {
     node: &'a RaftNode,
     replicas: Vec<Arc<Replica>>,
     /// For people.
     awaited: String,
 }
 
-impl Run<'_> {
+impl ErasureTask<'_> {
     async fn erase(
         &mut self,
         log: &RaftLog,
@@ -101,7 +102,7 @@ impl Run<'_> {
         self.awaited = "its disk".to_owned();
         let list_kept = move || {
             Ok([
-                directory.histories.dropped.paths().map_err(failed)?,
+                directory.lineages.dropped.paths().map_err(failed)?,
                 erasure.damaged_files().map_err(failed)?,
             ]
             .concat())
@@ -141,7 +142,8 @@ impl Run<'_> {
     }
 
     async fn erase_history(&mut self, replica: &Replica) -> Result<(), EraseError> {
-        let (shard, history) = (replica.shard(), &replica.history);
+        let shard = replica.shard();
+        let history = &replica.history;
         self.awaited = format!("a snapshot of shard {shard}");
         save(replica).await?;
         let erasure = history.request_erasure();
@@ -175,10 +177,12 @@ impl Run<'_> {
         if let Some((shard, damaged)) = self.node.hosted.damaged().first_key_value() {
             return Err(EraseError::Damaged(*shard, damaged.error().to_string()));
         }
-        self.replicas.iter().try_for_each(|replica| match replica.history.failure() {
-            _ if replica.stopping.is_cancelled() => Err(EraseError::Stopped(replica.shard())),
-            Some(failure) => Err(EraseError::Damaged(replica.shard(), failure.to_string())),
-            None => Ok(()),
+        self.replicas.iter().try_for_each(|replica| {
+            match replica.history.failure().map(crate::error::ReplicaError::HistoryDamaged) {
+                _ if replica.stopping.is_cancelled() => Err(EraseError::Stopped(replica.shard())),
+                Some(failure) => Err(EraseError::Damaged(replica.shard(), failure.to_string())),
+                None => Ok(()),
+            }
         })
     }
 }

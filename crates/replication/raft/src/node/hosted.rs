@@ -26,8 +26,13 @@ pub(crate) struct HostedReplicas {
 
 impl HostedReplicas {
     pub(crate) fn new(leaders: Arc<Leaders>) -> Self {
-        let (running, damaged, unjoined, revived) = Default::default();
-        Self { running, damaged, unjoined, revived, leaders }
+        Self {
+            running: Default::default(),
+            damaged: Default::default(),
+            unjoined: Default::default(),
+            revived: Default::default(),
+            leaders,
+        }
     }
 
     /// The running replica of a shard. The metadata shard counts as well.

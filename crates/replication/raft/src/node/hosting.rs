@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use rivermark_cluster::Topology;
 use rivermark_store::ReplicaNumbers;
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 
 use crate::error::{FatalError, StartError};
-use crate::mutants::{self, Mutant};
 use crate::node::bootstrap::bootstrapper::Bootstrapper;
 use crate::node::bootstrap::founder::{Founder, found_again, is_forming};
 use crate::node::cluster_view::ClusterView;
@@ -73,11 +73,11 @@ impl HostingController {
             self.delete_removed(topology).await;
             self.start_missing(topology).await?;
         }
-        let legacy_nodes = self.view.peers.first_release_peers();
         let mut is_moving = false;
         for replica in self.hosted.all() {
             replica.note_members();
-            let (shard, placed) = (replica.shard(), topology.replicas(replica.shard()));
+            let shard = replica.shard();
+            let placed = topology.replicas(replica.shard());
             // The rebuilder removes such a replica, once it has saved its writes.
             if fenced_by(topology, &self.directory, shard).is_some() {
                 continue;
@@ -88,8 +88,7 @@ impl HostingController {
                     self.retire(&replica).await;
                 }
             } else {
-                is_moving |=
-                    reconcile_placement(&self.view, &self.removals, &replica, placed, &legacy_nodes).await;
+                is_moving |= reconcile_placement(&self.view, &self.removals, &replica, placed).await;
             }
         }
         Ok(is_moving)
@@ -134,7 +133,8 @@ impl HostingController {
 
     /// Deletes what this node has of shards that the cluster has removed. [`crate::node::disk_space`] deletes their history.
     async fn delete_removed(&self, topology: &Topology) {
-        let (mut shards, damaged) = (self.directory.known_shards(), self.hosted.damaged());
+        let mut shards = self.directory.known_shards();
+        let damaged = self.hosted.damaged();
         shards.extend(self.hosted.all().iter().map(|replica| replica.shard()).chain(damaged.keys().copied()));
         // An inconsistent replica is kept for the operator.
         let is_kept = |shard: &ShardId| damaged.get(shard).is_some_and(|damage| damage.successor.is_none());
@@ -155,11 +155,6 @@ impl HostingController {
     /// Stops a replica that was removed from its shard, and deletes its data. If the shard returns to this node, its
     /// next replica has another number.
     async fn retire(&self, replica: &Replica) {
-        // The first release refuses a directory with replica numbers, and this node may have to be downgraded to that
-        // release.
-        if self.view.peers.check_replica_number_support().is_err() {
-            return;
-        }
         let shard = replica.shard();
         let voters = replica.members().0.voters.first().map_or(0, BTreeSet::len);
         let Ok(permit) = self.removals.permit(shard, Removal::Own { voters: Some(voters) }) else { return };
@@ -179,16 +174,15 @@ async fn reconcile_placement(
     removals: &Arc<RemovalGuard>,
     replica: &Replica,
     placed: &[NodeId],
-    legacy_nodes: &BTreeSet<NodeId>,
 ) -> bool {
-    let (mut awaited_image, mut topology) =
-        (replica.history.awaited_image.subscribe(), view.follow_topology());
+    let mut awaited_image = replica.history.awaited_image.subscribe();
+    let mut topology = view.follow_topology();
     let may_replace =
         |before, after| removals.permit(replica.shard(), Removal::Voters { before, after }).is_ok();
     tokio::select! {
         biased;
         _ = awaited_image.wait_for(Option::is_some) => false,
         _ = topology.wait_for(|topology| topology.is_shard_removed(replica.shard())) => false,
-        is_moving = replica.reconcile_placement(placed, legacy_nodes, may_replace) => is_moving,
+        is_moving = replica.reconcile_placement(placed,  may_replace) => is_moving,
     }
 }

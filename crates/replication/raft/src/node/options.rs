@@ -9,19 +9,20 @@ use rivermark_cluster::{Node, assign_replicas};
 use rivermark_commands::MachineKind;
 use rivermark_fs::SharedFileSystem;
 use rivermark_store::Cache;
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tiering::HistoryOptions;
 use rivermark_types::{Clock, NodeId, ShardId};
 
 use crate::error::StartError;
-use crate::mutants::{self, Mutant};
 use crate::node::session_seed::NODE_ID_MAX;
 use crate::replica::apply::EffectSink;
-use crate::replica::history::budget::HistoryOptions;
 use crate::timing::Timing;
 use crate::transport::dialer::Dialer;
 
 /// The usual value of [`NodeOptions::snapshot_log_bytes`].
 pub const SNAPSHOT_LOG_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
 
+#[derive(Clone)]
 pub struct NodeOptions {
     /// No other node may ever have the same id.
     pub node_id: NodeId,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rivermark_cluster::Topology;
 use rivermark_store::ClusterId;
+use rivermark_tasks::Ticker;
 
 use crate::error::FatalError;
 use crate::node::bootstrap::announce::Announcer;
@@ -18,7 +19,6 @@ use crate::node::hosting::HostingController;
 use crate::node::lifetime::Lifetime;
 use crate::node::peers::node_info::version_too_old_error;
 use crate::node::peers::watch::PeerWatchTasks;
-use crate::ticker::Ticker;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Applies while the cluster is being bootstrapped or replicas are moving, because other nodes are then waiting for the

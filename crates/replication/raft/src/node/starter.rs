@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use rivermark_store::ReplicaNumbers;
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::{ReplicaId, ShardId};
 
 use crate::error::ReplicaError;
-use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
@@ -35,7 +35,7 @@ impl ReplicaStarter {
         {
             return Ok(None);
         }
-        let Some(number) = self.number_of(shard).await? else { return Ok(None) };
+        let number = self.number_of(shard).await?;
         match Replica::start(shard, ReplicaId::new(self.context.node, number), self.context.clone()).await {
             Ok(replica) => {
                 self.hosted.add(Arc::clone(&replica));
@@ -50,9 +50,8 @@ impl ReplicaStarter {
     }
 
     /// The number of this node's replica of a shard. A replica that starts with an empty log after its shard was
-    /// bootstrapped gets a new one. Returns `None` if it must wait, because a peer of the first release does not
-    /// support replica numbers.
-    async fn number_of(&self, shard: ShardId) -> Result<Option<u64>, ReplicaError> {
+    /// bootstrapped gets a new one.
+    async fn number_of(&self, shard: ShardId) -> Result<u64, ReplicaError> {
         let holds_data = self.directory.holds_data(shard) || mutants::is_on(Mutant::ReuseReplicaIds);
         let topology = self.view.topology();
         let is_added =
@@ -62,14 +61,10 @@ impl ReplicaStarter {
             holds_data || topology.admits_replica(shard, ReplicaId::new(self.context.node, *number))
         };
         if let Some(known) = self.directory.replica_number(shard, holds_data, began_here).filter(may_stay) {
-            return Ok(Some(known));
-        }
-        if let Err(reason) = self.view.peers.check_replica_number_support() {
-            self.hosted.note_unjoined(shard, &reason);
-            return Ok(None);
+            return Ok(known);
         }
         let number = topology.tag_number(shard, ReplicaNumbers::draw());
         self.directory.set_replica_number(shard, number).await?;
-        Ok(Some(number))
+        Ok(number)
     }
 }

@@ -2,29 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::future::join_all;
 use rivermark_cluster::Topology;
 use rivermark_commands::{Command, Outcome, PartBuilder, PartOutcome};
-use rivermark_types::{NodeId, SessionId, ShardId, UnixMillis, versions};
+use rivermark_tasks::{Ticker, spawn};
+use rivermark_types::{SessionId, ShardId, versions};
 use rivermark_wire::raft as wire;
-use rivermark_wire::raft::raft_client::RaftClient;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::clocks::{CLOCK_DIFFERENCE_MAX_MS, Clocks, PROBE_INTERVAL};
-use crate::node::admin_client::AdminClient;
 use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
 use crate::replica::Replica;
 use crate::replica::propose::queue::EncodedPart;
-use crate::runtime::spawn;
-use crate::ticker::Ticker;
-
-/// A reset visits every deadline and every pending entry of its shard.
-const RESET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Keeps the clocks of all fellow voters known, so that a new leader need not wait for them. Runs until the node stops.
 pub(crate) async fn probe_clocks(
@@ -82,30 +73,5 @@ pub(crate) async fn reset_time(
         }
         Ok(Ok(_)) => Err(Status::failed_precondition(MOVING)),
         Ok(Err(_)) | Err(_) => Err(Status::unavailable("its leader has changed")),
-    }
-}
-
-impl AdminClient {
-    /// Sets a shard's time back to that of its replicas' clocks. Returns by how many milliseconds, and that time.
-    ///
-    /// # Errors
-    /// A human-readable reason. The call may be repeated.
-    pub async fn reset_time(&self, topology: &Topology, shard: ShardId) -> Result<(u64, UnixMillis), String> {
-        self.add_nodes_of(topology);
-        let ask = async |node: &NodeId| {
-            let request = wire::ResetTimeRequest { target: Some(self.target(shard, *node)) };
-            timeout(RESET_TIMEOUT, RaftClient::new(self.channel(*node)?).reset_time(request)).await.ok()
-        };
-        let mut reason = "its leader does not respond".to_owned();
-        for response in join_all(topology.nodes().keys().map(ask)).await.into_iter().flatten() {
-            match response.map(tonic::Response::into_inner) {
-                Ok(reset) => return Ok((reset.back_ms, UnixMillis::new(reset.now_ms))),
-                Err(status) if status.code() == Code::FailedPrecondition => {
-                    status.message().clone_into(&mut reason)
-                }
-                Err(_) => {}
-            }
-        }
-        Err(reason)
     }
 }

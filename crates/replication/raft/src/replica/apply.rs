@@ -17,9 +17,6 @@
 //!
 //! The machine's state is not durable by itself. It is rebuilt from the latest snapshot and the log.
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -29,23 +26,24 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, WatchSender, alias};
-use rivermark_commands::{Applied, ApplyError, Attempt, Blobs, Effect, StateMachine, Tally};
+use rivermark_commands::{Applied, ApplyError, Attempt, Blobs, Effect, ScriptRunner, StateMachine, Tally};
 use rivermark_raft_log::RaftLog;
 use rivermark_store::SnapshotStore;
-use rivermark_types::{ReplicaId, ShardId, UnixMillis};
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tasks::{drop_in_background, offload};
+use rivermark_tiering::Fetcher;
+use rivermark_tiering::{
+    Amender, CopyingBlobs, EntryBlobs, InheritedDamage, LoggedAttach, MachineCell, ReplicaHistory,
+};
+use rivermark_types::{ReplicaId, SessionId, ShardId, UnixMillis};
 
-use crate::mutants::{self, Mutant};
-use crate::offload::{drop_in_background, offload};
-use crate::replica::history::ReplicaHistory;
-use crate::replica::history::amendment::Amender;
-use crate::replica::history::attach::{InheritedDamage, LoggedAttach};
-use crate::replica::history::reading::EntryBlobs;
-use crate::replica::history::replay_copies::CopyingBlobs;
 use crate::replica::leadership::Leadership;
-use crate::replica::machine_cell::MachineCell;
 use crate::replica::mutant_faults;
 use crate::replica::snapshot::{self, Installed, SnapshotBuilder, SnapshotData};
 use crate::type_config::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
+
+#[cfg(test)]
+mod tests;
 
 /// After this many steps, the applier yields to other tasks. A follower that the quorum has left behind may have
 /// hundreds of log entries to apply, while its node has clients and leads other shards.
@@ -62,6 +60,11 @@ pub trait EffectSink: Send + Sync + 'static {
     fn tally(&self, shard: ShardId, tally: &Tally);
     /// This node no longer leads the shard, and must send its waiters elsewhere.
     fn leadership_lost(&self, shard: ShardId);
+
+    /// Without a runner, no batch with a script is ever applied.
+    fn script_runner(&self) -> Option<Arc<dyn ScriptRunner>> {
+        None
+    }
 }
 
 /// Called on every change of a shard's leadership or committed membership.
@@ -89,6 +92,7 @@ pub(crate) struct Applier {
     snapshots: SnapshotStore,
     log: RaftLog,
     observers: Observers,
+    urgent_commit: crate::runtime::watch::Sender<u64>,
     last_applied: Option<LogId>,
     membership: StoredMembership,
     /// The steps used out of [`YIELD_BUDGET_STEPS`].
@@ -98,6 +102,8 @@ pub(crate) struct Applier {
     /// Set from when a slot image is taken until its Attach is applied. That may be a later log entry, if the first is refused.
     attaching: Option<InheritedDamage>,
     amender: Amender,
+    /// Only for [`Mutant::RepeatResentPop`].
+    seen_pops: BTreeSet<(SessionId, u64)>,
 }
 
 impl Applier {
@@ -108,8 +114,10 @@ impl Applier {
         snapshots: SnapshotStore,
         log: RaftLog,
         observers: Observers,
+        urgent_commit: crate::runtime::watch::Sender<u64>,
     ) -> Self {
-        let (last_applied, membership) = (None, StoredMembership::default());
+        let last_applied = None;
+        let membership = StoredMembership::default();
         Self {
             shard,
             cell,
@@ -118,11 +126,13 @@ impl Applier {
             snapshots,
             log,
             observers,
+            urgent_commit,
             last_applied,
             membership,
             steps: 0,
             deadline: None,
             attaching: None,
+            seen_pops: BTreeSet::new(),
         }
     }
 
@@ -153,7 +163,7 @@ impl Applier {
         if !effects.is_empty() && (responder.is_some() || self.cell.leads()) {
             // The target's leader may be on a follower's node, and clients wait until that follower has applied the Detach.
             if effects.iter().any(|effect| matches!(effect, Effect::SlotsChanged)) {
-                self.history.network.urgent_commit.send_if_different(entry.log_id.index);
+                self.urgent_commit.send_if_different(entry.log_id.index);
             }
             self.observers.effects.effects(self.shard, effects);
         }
@@ -168,13 +178,19 @@ impl Applier {
         if mutants::is_on(Mutant::DropSessions) && self.shard != ShardId::METADATA {
             payload = mutant_faults::drop_sessions(&payload);
         }
+        if mutants::is_on(Mutant::AcceptMisplacedScript) && self.shard != ShardId::METADATA {
+            payload = mutant_faults::move_scripts(&payload, self.cell.read(StateMachine::position));
+        }
+        if mutants::is_on(Mutant::RepeatResentPop) && self.shard != ShardId::METADATA {
+            mutant_faults::repeat_pops(&payload, &mut **self.cell.machine.write(), &mut self.seen_pops);
+        }
         if self.shard != ShardId::METADATA && self.amender.begin(index, &payload) {
             Box::pin(self.amender.replay(index)).await?;
         }
         let (attach_before, committed) =
             self.cell.read(|machine| (machine.last_attach(), machine.committed_by(&payload)));
         for attempt in committed {
-            Box::pin(self.history.complete_staged(attempt)).await?;
+            Box::pin(Fetcher::new(&self.history).complete_staged(attempt)).await?;
         }
         let applied = match self.apply_if_light(index, &payload).await? {
             Some(applied) => applied,
@@ -226,7 +242,7 @@ impl Applier {
                     self.steps += steps;
                     return Ok(Some(applied));
                 }
-                Ok(Attempt::Needs(missing)) => {
+                Ok(Attempt::PrefetchPlan(missing)) => {
                     if !blobs.fetch(missing).await? {
                         return Ok(None);
                     }
@@ -243,8 +259,9 @@ impl Applier {
     async fn apply_to_fork(&mut self, index: u64, payload: &Bytes) -> io::Result<Applied> {
         loop {
             let forked = self.cell.forked.lock().await;
-            let (mut fork, payload, history) =
-                (self.cell.read(StateMachine::fork), payload.clone(), Arc::clone(&self.history));
+            let mut fork = self.cell.read(StateMachine::fork);
+            let payload = payload.clone();
+            let history = Arc::clone(&self.history);
             let apply =
                 move |blobs: &dyn Blobs| fork.apply_payload(&payload, blobs).map(|applied| (applied, fork));
             match offload(move || CopyingBlobs::blocking(&history, index, apply)).await? {
@@ -321,9 +338,12 @@ impl RaftStateMachine<TypeConfig> for Applier {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let fork = self.cell.read(StateMachine::fork);
-        let (garbage, fork) = (self.history.begin_snapshot(fork.last_blob()), Some(fork));
+        let garbage = self.history.begin_snapshot(fork.last_blob());
+        let fork = Some(fork);
         self.cell.note_snapshot();
-        let (snapshots, log, history) = (self.snapshots.clone(), self.log.clone(), Arc::clone(&self.history));
+        let snapshots = self.snapshots.clone();
+        let log = self.log.clone();
+        let history = Arc::clone(&self.history);
         SnapshotBuilder { shard: self.shard, snapshots, log, history, fork, garbage, meta: self.meta() }
     }
 

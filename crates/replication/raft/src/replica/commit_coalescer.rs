@@ -45,7 +45,8 @@ impl HeldCommit {
             return Some(request);
         }
         let leader_commit = std::mem::replace(&mut request.leader_commit, self.told);
-        let (vote, prev_log_id) = (request.vote, Some(last));
+        let vote = request.vote;
+        let prev_log_id = Some(last);
         self.notification = Some(AppendRequest { vote, prev_log_id, entries: Vec::new(), leader_commit });
         Some(request)
     }
@@ -178,10 +179,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn entries_pass_at_once_and_commits_within_the_limit() {
-        let ((engine, requests), log_end) = (mpsc::unbounded_channel(), watch::Sender::default());
-        let (requests, urgent) = (UnboundedReceiverStream::new(requests), watch::Sender::default());
+        let (engine, requests) = mpsc::unbounded_channel();
+        let log_end = watch::Sender::default();
+        let requests = UnboundedReceiverStream::new(requests);
+        let urgent = watch::Sender::default();
         let mut passed = pin!(coalesce_commits(requests, log_end.subscribe(), urgent.subscribe()));
-        let (start, send) = (Instant::now(), |request| engine.send(request).expect("received"));
+        let start = Instant::now();
+        let send = |request| engine.send(request).expect("received");
         for commit in 1..=2 {
             assert!(passed.next().now_or_never().is_none());
             log_end.send_if_different(commit + 1);
@@ -198,8 +202,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_urgent_commit_is_not_held_back() {
-        let ((engine, requests), [log_end, urgent]) =
-            (mpsc::unbounded_channel(), <[watch::Sender<u64>; 2]>::default());
+        let (engine, requests) = mpsc::unbounded_channel();
+        let [log_end, urgent] = <[watch::Sender<u64>; 2]>::default();
         let requests = UnboundedReceiverStream::new(requests);
         let mut passed = pin!(coalesce_commits(requests, log_end.subscribe(), urgent.subscribe()));
         let mut next = || passed.next().now_or_never().and_then(summary);

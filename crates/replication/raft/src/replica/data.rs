@@ -5,11 +5,11 @@ use std::io;
 use openraft::EntryPayload;
 use rivermark_raft_log::{EntryCodec, OnDurable, ShardLog};
 use rivermark_store::{SnapshotStore, StoreError};
+use rivermark_tasks::offload;
 use rivermark_types::{LogIndex, ReplicaId};
 
 use crate::codec::{Codec, decode_snapshot_meta};
 use crate::error::ReplicaError;
-use crate::offload::offload;
 use crate::replica::convert::log_id_from_log;
 use crate::type_config::Membership;
 
@@ -48,10 +48,12 @@ pub(crate) fn has_voted_alone(
     replica: ReplicaId,
 ) -> io::Result<bool> {
     let is_alone = |membership: &Membership| membership.voter_ids().eq([replica]);
-    let (mut found, mut next) = (None, 0);
+    let mut found = None;
+    let mut next = 0;
     if let Some(snapshot) = snapshots.latest(log.shard())? {
         let meta = decode_snapshot_meta(snapshot.meta().clone())?;
-        (found, next) = (Some(is_alone(meta.last_membership.membership())), snapshot.covered().get() + 1);
+        found = Some(is_alone(meta.last_membership.membership()));
+        next = snapshot.covered().get() + 1;
     }
     while found != Some(false) {
         let entries = log.read(LogIndex::new(next)..LogIndex::new(u64::MAX), READ_BYTES)?;

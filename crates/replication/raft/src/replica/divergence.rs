@@ -8,8 +8,8 @@
 //! A tail that is not known to be committed is replaced as usual. It is saved first, because the commit notification
 //! may have been lost in a power failure.
 
-pub(crate) mod histories;
-pub(crate) mod history;
+pub(crate) mod lineage;
+pub(crate) mod lineages;
 
 use std::io;
 use std::path::PathBuf;
@@ -18,23 +18,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use rivermark_commands::Batch;
-use rivermark_raft_log::{EncodedPayload, EntryCodec, LeaderId, LogId, ShardLog, StoredEntry};
+use rivermark_raft_log::{EntryCodec, LeaderId, ShardLog, StoredEntry};
 use rivermark_store::{DropReason, DroppedRange};
+use rivermark_tasks::offload;
 use rivermark_types::{LogIndex, ShardId};
-use tonic::Status;
 
+use self::lineage::Lineage;
+use self::lineages::{Lineages, LogSummary};
 use crate::codec::Codec;
-use crate::offload::offload;
-use crate::replica::Replica;
-use crate::replica::convert::{leader_to_log, log_id_from_log};
-use crate::replica::divergence::histories::{Histories, LogSummary};
-use crate::replica::divergence::history::{Divergence, History};
-use crate::type_config::{AppendRequest, Entry};
+use crate::replica::convert::log_id_from_log;
 
 const READ_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+pub(super) enum Verdict {
     /// Leave the message to the engine.
     Pass,
     /// The engine will replace the entries from this index on.
@@ -42,7 +39,7 @@ enum Verdict {
     Diverged(u64),
 }
 
-fn compare_logs(own: &LogSummary, leader: LeaderId, theirs: &History) -> Verdict {
+pub(super) fn compare_logs(own: &LogSummary, leader: LeaderId, theirs: &Lineage) -> Verdict {
     match own.history.first_difference(theirs) {
         // A deposed leader may lack committed entries, and the engine will tell it about its successor.
         Some(_) if Some(leader) < own.vote => Verdict::Pass,
@@ -54,109 +51,10 @@ fn compare_logs(own: &LogSummary, leader: LeaderId, theirs: &History) -> Verdict
     }
 }
 
-impl Replica {
-    /// Must be called before a stream of entries or a snapshot reaches the engine. Leaders of earlier releases send an empty
-    /// history. Returns the index after this log's last entry.
-    ///
-    /// # Errors
-    /// The replica has diverged from this leader.
-    pub(crate) async fn compare_history(&self, leader: LeaderId, theirs: &History) -> Result<u64, Status> {
-        self.check_leader(leader)?;
-        let own = self.network.histories.summary(self.id, self.log.shard(self.shard)).await?;
-        match compare_logs(&own, leader, theirs) {
-            Verdict::Pass => {}
-            Verdict::Diverged(index) => return Err(self.diverge(leader, index)),
-            Verdict::Truncate(index) => {
-                let shard = self.shard;
-                match self.save_entries(LogIndex::new(index), DropReason::Unconfirmed).await {
-                    Ok(None) => {}
-                    Ok(Some(file)) => tracing::info!(%shard, file = %file.display(),
-                        "the new leader replaces log entries that were not known to be committed; saved a copy"),
-                    Err(error) => tracing::warn!(%shard, %error,
-                        "cannot save the uncommitted log entries that the new leader replaces"),
-                }
-            }
-        }
-        Ok(own.history.end())
-    }
-
-    /// Compares the entries of a request with those that have the same ids here. A history does not cover entries that the
-    /// leader wrote after it opened the stream. Blocks.
-    ///
-    /// # Errors
-    /// The replica has diverged from this leader.
-    pub(crate) fn compare_entries(&self, request: &AppendRequest) -> Result<(), Status> {
-        let (log, leader) = (self.log.shard(self.shard), leader_to_log(request.vote.leader_id));
-        let differs = |entry: &&Entry| {
-            let id = LogId { leader, index: LogIndex::new(entry.log_id.index) };
-            entry.log_id.leader_id == request.vote.leader_id
-                && log
-                    .checksum_of(id)
-                    .is_some_and(|own| own != EncodedPayload::from(Codec::encode(entry)).checksum())
-        };
-        request
-            .entries
-            .iter()
-            .find(differs)
-            .map_or(Ok(()), |entry| Err(self.diverge(leader, entry.log_id.index)))
-    }
-
-    /// # Errors
-    /// The replica has diverged from this leader, which must not count it.
-    pub(crate) fn check_leader(&self, leader: LeaderId) -> Result<(), Status> {
-        match self.divergence() {
-            Some(divergence) if divergence.leader == leader => Err(self.refusal(&divergence)),
-            _ => Ok(()),
-        }
-    }
-
-    /// A divergence ends when the replica accepts a later leader. If that one has the other history too, it is found again.
-    /// A failed campaign does not end it, because the leader stays and has to rebuild the replica.
-    pub(crate) fn divergence(&self) -> Option<Divergence> {
-        let divergence = self.divergence.lock().clone()?;
-        let vote = self.log.shard(self.shard).vote().ok()?;
-        vote.is_none_or(|vote| !vote.committed || vote.leader <= divergence.leader).then_some(divergence)
-    }
-
-    pub(crate) fn note_divergence_obstacle(&self, obstacle: String) {
-        if let Some(divergence) = &mut *self.divergence.lock()
-            && divergence.obstacle.as_ref() != Some(&obstacle)
-        {
-            tracing::warn!(shard = %self.shard, obstacle, "cannot rebuild the diverged replica");
-            divergence.obstacle = Some(obstacle);
-        }
-    }
-
-    fn diverge(&self, leader: LeaderId, index: u64) -> Status {
-        let divergence = Divergence { leader, index: LogIndex::new(index), obstacle: None };
-        let (error, refusal) = (divergence.error(), self.refusal(&divergence));
-        tracing::error!(shard = %self.shard, advice = error.advice(), "the replica has {error}");
-        *self.divergence.lock() = Some(divergence);
-        refusal
-    }
-
-    fn refusal(&self, divergence: &Divergence) -> Status {
-        Status::failed_precondition(format!(
-            "replica {} of shard {} has {}",
-            self.id,
-            self.shard,
-            divergence.error()
-        ))
-    }
-
-    pub(crate) async fn save_entries(
-        &self,
-        first: LogIndex,
-        reason: DropReason,
-    ) -> io::Result<Option<PathBuf>> {
-        save_entries(self.log.shard(self.shard), Arc::clone(&self.network.histories), first, reason).await
-    }
-}
-
 /// Saves the entries from `first` on that contain writes. Returns the file, or `None` if there are no such entries.
 pub(crate) async fn save_entries(
     log: ShardLog,
-    histories: Arc<Histories>,
+    lineages: Arc<Lineages>,
     first: LogIndex,
     reason: DropReason,
 ) -> io::Result<Option<PathBuf>> {
@@ -165,7 +63,7 @@ pub(crate) async fn save_entries(
     let save = move || {
         let writes = read_range(&log, first.get(), last.index.get() + 1)
             .filter_map(|entry| entry.and_then(|entry| payload_with_writes(shard, entry)).transpose());
-        histories.dropped.save(range, writes).map_err(io::Error::other)
+        lineages.dropped.save(range, writes).map_err(io::Error::other)
     };
     offload(save).await?
 }
@@ -198,7 +96,7 @@ fn payload_with_writes(shard: ShardId, entry: StoredEntry) -> io::Result<Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::divergence::history::tests::{history, leader};
+    use crate::replica::divergence::lineage::tests::{history, leader};
 
     #[test]
     fn only_a_current_leader_that_lacks_committed_entries_causes_a_divergence() {

@@ -100,7 +100,9 @@ mod tests {
     #[test]
     fn a_leader_without_a_quorum_for_a_while_is_cut_off() {
         let clock = ElectionClock::default();
-        (1..NO_QUORUM_TICKS_MAX).for_each(|_| clock.note_majority(true));
+        for _ in 1..NO_QUORUM_TICKS_MAX {
+            clock.note_majority(true);
+        }
         assert!(!clock.is_cut_off());
         clock.note_majority(true);
         assert!(clock.is_cut_off() && clock.has_been_cut_off_for(2));
@@ -112,7 +114,8 @@ mod tests {
 
     #[test]
     fn a_leadership_transfer_has_one_deadline_per_term() {
-        let (clock, term) = (ElectionClock::default(), Term::new(4));
+        let clock = ElectionClock::default();
+        let term = Term::new(4);
         let attempts = [(); 3].map(|()| {
             clock.note_transfer(term);
             clock.has_transfer_failed(term, 2)

@@ -7,20 +7,18 @@ use openraft::{Config, SnapshotPolicy, WatchSender};
 use rivermark_commands::MachineKind;
 use rivermark_raft_log::{LogStorage, RaftLog};
 use rivermark_store::SnapshotStore;
+use rivermark_tasks::{Ticker, offload};
+use rivermark_tiering::{HistoryContext, MachineCell, ReplicaHistory};
 use rivermark_types::{NodeId, ShardId};
 use tokio_util::sync::CancellationToken;
 
 use crate::clocks::Clocks;
 use crate::codec::Codec;
 use crate::error::{FatalError, ReplicaError};
-use crate::offload::offload;
 use crate::replica::apply::{Applier, Observers, Raft};
 use crate::replica::data::find_damage;
-use crate::replica::history::{HistoryContext, ReplicaHistory};
-use crate::replica::machine_cell::MachineCell;
 use crate::replica::network::ReplicaNetwork;
 use crate::replica::propose::linger::NodeLoad;
-use crate::ticker::Ticker;
 use crate::timing::Timing;
 use crate::type_config::TypeConfig;
 
@@ -61,7 +59,8 @@ impl Engine {
         context: &ReplicaContext,
         network: &ReplicaNetwork,
     ) -> Result<Self, ReplicaError> {
-        let (shard, log) = (network.shard, context.log.shard(network.shard));
+        let shard = network.shard;
+        let log = context.log.shard(network.shard);
         let kind = if shard == ShardId::METADATA { context.metadata } else { context.streams };
         let config = Arc::new(engine_config(shard, &context.timing));
         let log_end = network.log_end.clone();
@@ -70,14 +69,16 @@ impl Engine {
             .on_append(on_append)
             .offloading(|read| Box::pin(async { offload(read).await? }));
         let fatal = loop {
-            let (cell, stopping) = (Arc::new(MachineCell::new(kind)), CancellationToken::new());
+            let cell = Arc::new(MachineCell::new(kind));
+            let stopping = CancellationToken::new();
             let history = ReplicaHistory::start(
                 Arc::clone(&cell),
                 context.history.clone(),
-                network.clone(),
+                Box::new(network.clone()),
                 stopping.clone(),
             );
-            let (snapshots, observers) = (context.snapshots.clone(), context.observers.clone());
+            let snapshots = context.snapshots.clone();
+            let observers = context.observers.clone();
             let machine = Applier::new(
                 shard,
                 Arc::clone(&cell),
@@ -85,6 +86,7 @@ impl Engine {
                 snapshots,
                 context.log.clone(),
                 observers,
+                network.urgent_commit.clone(),
             );
             let fatal = match Raft::new(
                 network.replica,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
+use rivermark_tiering::MachineCell;
 use rivermark_types::{ReplicaId, ShardId, Term};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -12,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 use crate::error::{FatalError, ReplicaError};
 use crate::replica::apply::{Observers, Raft};
 use crate::replica::leadership::Leadership;
-use crate::replica::machine_cell::MachineCell;
 
 /// Publishes the leadership, keeps [`MachineCell::leads`] up to date, and reports the end of the engine.
 pub(crate) struct LeadershipTask {

@@ -24,7 +24,7 @@ pub(crate) fn is_promise_shard(shard: ShardId) -> bool {
 /// Checks that a shard's replica has as much of the log as its predecessor acknowledged.
 ///
 /// # Errors
-/// It has less, and must be rebuilt.
+/// The replica has less of the log than it has promised, and must be rebuilt.
 pub(crate) fn check(log: &RaftLog, shard: ShardId) -> Result<(), ReplicaError> {
     let kept = ShardId::new(shard.get() | PROMISE_SHARD_BIT);
     if !log.shards().contains(&kept) {

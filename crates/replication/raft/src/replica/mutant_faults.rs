@@ -1,11 +1,12 @@
-//! The faulty behaviour of three mutants ([`crate::mutants`]).
+//! The faulty behaviour of some mutants ([`rivermark_tasks::mutants`]).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::base::BoxStream;
-use rivermark_commands::Batch;
+use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder, StateMachine};
 use rivermark_raft_log::{OnDurable, ShardLog, Vote};
 use rivermark_types::SessionId;
 use rivermark_wire::raft as wire;
@@ -26,7 +27,44 @@ pub(crate) fn forget_vote(log: &ShardLog) {
 /// Removes a batch's sessions, so that every part is applied as often as it is proposed.
 pub(crate) fn drop_sessions(payload: &Bytes) -> Bytes {
     let Ok(mut batch) = Batch::decode(payload) else { return payload.clone() };
-    batch.parts.iter_mut().for_each(|part| part.session = SessionId::NONE);
+    for part in &mut batch.parts {
+        part.session = SessionId::NONE;
+    }
+    batch.encode()
+}
+
+/// Applies each pop that a batch repeats once more. `seen` has the session and the number of each pop so far.
+pub(crate) fn repeat_pops(
+    payload: &Bytes,
+    machine: &mut dyn StateMachine,
+    seen: &mut BTreeSet<(SessionId, u64)>,
+) {
+    let Ok(Batch { stamp, parts }) = Batch::decode(payload) else { return };
+    let mut again = PartBuilder::new(SessionId::NONE, 0, 0);
+    for part in parts {
+        for (number, command) in (part.first_sequence..).zip(part.iter().flatten()) {
+            if matches!(&command, Command::MultiKey(write) if write.as_pop().is_some())
+                && !seen.insert((part.session, number))
+            {
+                again.push(&command);
+            }
+        }
+    }
+    if again.count() > 0 {
+        let _ = machine.apply_payload(&Batch { stamp, parts: vec![again.finish()] }.encode(), &NoBlobs);
+    }
+}
+
+/// Gives the writes of a batch's scripts the position that the machine has.
+pub(crate) fn move_scripts(payload: &Bytes, position: u64) -> Bytes {
+    let Ok(mut batch) = Batch::decode(payload) else { return payload.clone() };
+    for part in &mut batch.parts {
+        *part = part.map_commands(|_, command| {
+            if let Command::Evaluated(evaluated) = command {
+                evaluated.position = position;
+            }
+        });
+    }
     batch.encode()
 }
 

@@ -4,25 +4,26 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use bytes::Bytes;
+use openraft::EntryPayload;
 use parking_lot::Mutex;
-use rivermark_history::Pin;
-use rivermark_raft_log::{LogError, RaftLog};
-use rivermark_types::{ReplicaId, ShardId};
+use rivermark_raft_log::{EntryCodec, LogError, RaftLog};
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tiering::{PinSnapshot, Replication};
+use rivermark_types::{NodeId, ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
 use tonic::Status;
+use tonic::transport::Channel;
 
-use crate::mutants::{self, Mutant};
+use crate::codec::Codec;
 use crate::replica::convert;
-use crate::replica::divergence::histories::Histories;
+use crate::replica::divergence::lineages::Lineages;
 use crate::replica::snapshot::sending::SnapshotTransfers;
 use crate::replica::watermarks::{AckWatermarks, QuorumEvidence};
 use crate::runtime::watch;
 use crate::transport::Peers;
 use crate::transport::heartbeats::Heartbeats;
 use crate::type_config::{LeaderId, Vote};
-
-/// Pins the history files of a shard's snapshot at this index, and returns their size too. `None` if it is superseded.
-pub(crate) type PinSnapshot = Arc<dyn Fn(ShardId, u64) -> Option<(Pin, u64)> + Send + Sync>;
 
 /// The sender of one replica's messages. It also makes the engine's clients ([`crate::replica::peer_client`]).
 #[derive(Clone)]
@@ -36,7 +37,7 @@ pub(crate) struct ReplicaNetwork {
     /// The low half of the cluster's id; zero until the cluster is known.
     pub(crate) cluster: Arc<AtomicU64>,
     pub(crate) watermarks: Arc<AckWatermarks>,
-    pub(crate) histories: Arc<Histories>,
+    pub(crate) lineages: Arc<Lineages>,
     pub(crate) pin_snapshot: PinSnapshot,
     pub(crate) quorum_evidence: Arc<Mutex<QuorumEvidence>>,
     /// The snapshots that this replica is sending.
@@ -55,22 +56,21 @@ impl ReplicaNetwork {
     pub(crate) fn for_replica(&self, shard: ShardId, replica: ReplicaId) -> Result<Self, LogError> {
         let first_vote = self.log.shard(shard).vote()?.map(|vote| vote.leader);
         let quorum_evidence = Arc::new(Mutex::new(QuorumEvidence::new(replica, first_vote)));
-        let (log_end, urgent_commit, was_rolled_back, snapshot_transfers) = Default::default();
         Ok(Self {
             shard,
             replica,
-            log_end,
-            urgent_commit,
+            log_end: Default::default(),
+            urgent_commit: Default::default(),
             quorum_evidence,
-            was_rolled_back,
-            snapshot_transfers,
+            was_rolled_back: Default::default(),
+            snapshot_transfers: Default::default(),
             ..self.clone()
         })
     }
 
     /// Returns the history that a follower compares its log with, see [`crate::replica::divergence`].
     pub(crate) async fn history(&self) -> Result<Vec<wire::LeaderRun>, Status> {
-        Ok(self.histories.summary(self.replica, self.log.shard(self.shard)).await?.history.into_wire())
+        Ok(self.lineages.summary(self.replica, self.log.shard(self.shard)).await?.history.into_wire())
     }
 
     /// Returns the header of a message to a replica.
@@ -91,7 +91,7 @@ impl ReplicaNetwork {
     }
 
     /// The vote in a peer's response, as the engine may see it. See [`without_lost_vote`].
-    pub(crate) fn screen_vote(&self, vote: Vote, peer: ReplicaId) -> Vote {
+    pub(crate) fn filter_vote(&self, vote: Vote, peer: ReplicaId) -> Vote {
         let saved = self.log.shard(self.shard).vote().ok().flatten();
         without_lost_vote(vote, self.replica, saved.map_or(0, |saved| saved.leader.term.get()), peer)
     }
@@ -134,6 +134,35 @@ fn without_lost_vote(vote: Vote, own: ReplicaId, own_term: u64, peer: ReplicaId)
     Vote { leader_id: LeaderId { term: term.saturating_add(1), node_id: peer }, committed: false }
 }
 
+impl Replication for ReplicaNetwork {
+    fn shard(&self) -> ShardId {
+        self.shard
+    }
+
+    fn node(&self) -> NodeId {
+        self.replica.node()
+    }
+
+    fn log(&self) -> &RaftLog {
+        &self.log
+    }
+
+    fn channel_to(&self, node: NodeId) -> Option<(Channel, wire::Target)> {
+        Some((self.peers.channel(node)?, self.target(ReplicaId::new(node, 0))))
+    }
+
+    fn extend_transfer(&self, to: ReplicaId) -> bool {
+        self.snapshot_transfers.note_progress(to, 1)
+    }
+
+    fn payload_of(&self, stored: rivermark_raft_log::StoredEntry) -> std::io::Result<Option<Bytes>> {
+        match Codec::decode(convert::log_id_from_log(stored.id), stored.payload)?.payload {
+            EntryPayload::Normal(payload) => Ok(Some(payload.0)),
+            EntryPayload::Blank | EntryPayload::Membership(_) => Ok(None),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -144,10 +173,10 @@ mod tests {
             leader_id: LeaderId { term, node_id: node.into() },
             committed,
         };
-        let screened = |seen| without_lost_vote(seen, 2.into(), 4, 1.into());
+        let substitute = |seen| without_lost_vote(seen, 2.into(), 4, 1.into());
         for kept in [vote(3, 2, true), vote(4, 2, false), vote(4, 2, true), vote(5, 3, true)] {
-            assert_eq!(screened(kept), kept);
+            assert_eq!(substitute(kept), kept);
         }
-        assert_eq!([false, true].map(|committed| screened(vote(5, 2, committed))), [vote(6, 1, false); 2]);
+        assert_eq!([false, true].map(|committed| substitute(vote(5, 2, committed))), [vote(6, 1, false); 2]);
     }
 }

@@ -25,6 +25,8 @@ use openraft::raft::{
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2, StorageError, WatchSender, alias};
 use rivermark_mux::Method;
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tasks::spawn;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
@@ -35,13 +37,11 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::codec::encode_snapshot_meta;
-use crate::mutants::{self, Mutant};
 use crate::replica::commit_coalescer::coalesce_commits;
 use crate::replica::network::ReplicaNetwork;
 use crate::replica::snapshot::SnapshotData;
 use crate::replica::snapshot::sending::{SNAPSHOT_CHUNKS_AHEAD, SNAPSHOT_STALL_MAX, send_parts, stalled};
 use crate::replica::{convert, mutant_faults};
-use crate::runtime::spawn;
 use crate::type_config::{AppendRequest, AppendResult, LogId, RpcError, TypeConfig, Vote};
 
 /// How long a stream may take to open. It may have to connect first, and the connection may be busy with other shards' log
@@ -161,7 +161,7 @@ impl PeerClient {
         self.network.check_watermark(response.ack_watermark).map_err(|status| rpc_error(&status))?;
         let mut response = convert::vote_response_from_wire(response).map_err(|status| rpc_error(&status))?;
         if !response.vote_granted {
-            response.vote = self.network.screen_vote(response.vote, self.peer);
+            response.vote = self.network.filter_vote(response.vote, self.peer);
         }
         Ok(response)
     }
@@ -179,7 +179,7 @@ impl PeerClient {
                 return Err(self.lost_log(*log_id));
             }
             Err(AppendError::HigherVote(vote)) => {
-                return Ok(Err(AppendError::HigherVote(self.network.screen_vote(*vote, self.peer))));
+                return Ok(Err(AppendError::HigherVote(self.network.filter_vote(*vote, self.peer))));
             }
             Err(_) => {}
         }
@@ -198,13 +198,9 @@ impl PeerClient {
         &mut self,
         requests: impl Stream<Item = wire::AppendRequest> + Send + 'static,
     ) -> Result<BoxStream<'static, Result<wire::AppendResponse, Status>>, RpcError> {
-        let mut grpc = self.bulk()?;
         let mux = self.network.peers.mux(self.peer.node()).ok_or_else(|| self.no_address())?;
         let open = async move {
-            let responses = match mux.connect().await? {
-                Some(calls) => calls.call(Method::Append, requests).await?.boxed(),
-                None => grpc.append(requests).await?.into_inner().boxed(),
-            };
+            let responses = mux.connect().await?.call(Method::Append, requests).await?.boxed();
             Ok(tonic::Response::new(responses))
         };
         self.within(RPCTypes::AppendEntries, STREAM_OPEN_TIMEOUT, open).await
@@ -368,7 +364,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let response = response.map_err(|status| StreamingError::from(rpc_error(&status)))?.into_inner();
         let vote = convert::vote_from_wire(response.vote)
             .map_err(|status| StreamingError::from(rpc_error(&status)))?;
-        Ok(SnapshotResponse::new(self.network.screen_vote(vote, self.peer)))
+        Ok(SnapshotResponse::new(self.network.filter_vote(vote, self.peer)))
     }
 
     async fn transfer_leader(

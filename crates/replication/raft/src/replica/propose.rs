@@ -13,6 +13,7 @@
 //!   was not applied, or with `OutcomeUnknown`. When leadership is lost, batches in flight are answered `OutcomeUnknown` at
 //!   once, so that routers turn to the new leader without waiting for this node to learn the fate of its log entries.
 //!   Sessions make their retries harmless.
+//! * A batch with scripts waits until all earlier log entries are applied, because the scripts run on the machine as it is then.
 //! * A new leader may not propose until a quorum has answered it; until then the engine refuses with "lease expired". The
 //!   proposer then tries again for a limited time, with one batch in flight until the first one succeeds.
 
@@ -26,9 +27,9 @@ pub(crate) mod run;
 use std::sync::Arc;
 
 use openraft::errors::{ClientWriteError, ForwardReason};
+use rivermark_tiering::ReplicaHistory;
 
 use crate::replica::apply::Raft;
-use crate::replica::history::ReplicaHistory;
 use crate::type_config::{Payload, TypeConfig};
 
 /// Proposes the amendments that the applier asks for, until the replica stops. They bypass the queue, which waits for the applier.

@@ -5,20 +5,19 @@
 //! With lease reads, one confirmation serves all rounds for a while, because a quorum that has just heard from its leader does
 //! not elect another one. That relies on clocks, see [`Timing::read_lease`].
 
-mod barrier;
-mod blobs;
 pub(crate) mod votes;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryFutureExt};
-use openraft::LinearizerOption;
-use openraft::WatchSender;
 use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::{LinearizerOption, WatchSender};
 use parking_lot::Mutex;
+use rivermark_tiering::MachineCell;
 use rivermark_types::{NodeId, ReplicaId};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -29,7 +28,6 @@ use crate::error::ReadError;
 use crate::replica::apply::Raft;
 use crate::replica::confirm::{confirm, leadership};
 use crate::replica::leadership::Leadership;
-use crate::replica::machine_cell::MachineCell;
 use crate::replica::network::ReplicaNetwork;
 use crate::timing::Timing;
 use crate::type_config::{LeaderId, LogId, Vote};
@@ -50,19 +48,33 @@ pub(crate) struct Reads {
     cell: Arc<MachineCell>,
     network: ReplicaNetwork,
     timing: Timing,
-    /// Those that wait for the next round. `None` once the replica has stopped.
+    /// The reads that wait for the next round. `None` once the replica has stopped.
     waiting: Mutex<Option<Vec<Read>>>,
     wake: Notify,
     /// With lease reads: a leader, and the time before which no other one can be elected.
     lease: Mutex<Option<(LeaderId, Instant)>>,
     /// Without lease reads: what the engine said in the last round, and the index that was committed then.
     last_round: Mutex<Option<(Electorate, u64)>>,
+    /// The number of the last read that has begun on this node, and of the latest one that a quorum has confirmed.
+    pub(crate) last_begun: AtomicU64,
+    pub(crate) last_confirmed: AtomicU64,
 }
 
 impl Reads {
     pub(crate) fn new(raft: Raft, cell: Arc<MachineCell>, network: ReplicaNetwork, timing: Timing) -> Self {
-        let (waiting, (wake, lease, last_round)) = (Mutex::new(Some(Vec::new())), Default::default());
-        Self { raft, cell, network, timing, waiting, wake, lease, last_round }
+        let waiting = Mutex::new(Some(Vec::new()));
+        Self {
+            raft,
+            cell,
+            network,
+            timing,
+            waiting,
+            wake: Default::default(),
+            lease: Default::default(),
+            last_round: Default::default(),
+            last_begun: Default::default(),
+            last_confirmed: Default::default(),
+        }
     }
 
     /// `own` is this replica's vote.
@@ -90,6 +102,14 @@ impl Reads {
         self.last_round.lock().as_ref().map(|(electorate, _)| electorate.missing(votes)).unwrap_or_default()
     }
 
+    pub(crate) fn has_applied_whole_log(&self) -> bool {
+        *self.cell.applied_next.borrow() > *self.network.log_end.borrow_watched()
+    }
+
+    pub(crate) fn uses_leases(&self) -> bool {
+        self.timing.lease_reads
+    }
+
     /// While the log ends where the last round found it committed, the engine would name the same index and the same voters.
     fn needs_no_round(&self, own: FollowerVote, votes: &[FollowerVote]) -> bool {
         let Some((electorate, index)) = self.last_round.lock().clone() else { return false };
@@ -113,7 +133,7 @@ impl Reads {
                 rounds.extend(reads.filter(|reads| !reads.is_empty()).map(|reads| self.round(reads)));
             }
         }
-        // Their receivers take that as the shutdown.
+        // The reads' receivers take that as the shutdown.
         *self.waiting.lock() = None;
     }
 
@@ -186,7 +206,8 @@ impl Reads {
     }
 
     async fn confirm(&self, electorate: &Electorate) -> Result<(), ReadError> {
-        let (started, vote) = (Instant::now(), Vote { leader_id: electorate.leader, committed: true });
+        let started = Instant::now();
+        let vote = Vote { leader_id: electorate.leader, committed: true };
         confirm(&self.network, vote, electorate.voters()).await?;
         if let Some(lease) = self.timing.read_lease() {
             *self.lease.lock() = Some((electorate.leader, started + lease));
@@ -197,5 +218,7 @@ impl Reads {
 
 fn answer(reads: Vec<Read>, result: &Result<(), ReadError>) {
     // A receiver may be gone, because its client has disconnected.
-    reads.into_iter().for_each(|read| drop(read.reply.send(result.clone())));
+    for read in reads {
+        drop(read.reply.send(result.clone()));
+    }
 }

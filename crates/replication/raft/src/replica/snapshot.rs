@@ -7,8 +7,6 @@
 //! * A received snapshot gets its name only when it is installed, after the engine has removed from the log what contradicts it.
 //!   If it had its name earlier, a crash could leave a snapshot and a log that disagree.
 
-pub(crate) mod move_throttle;
-pub(crate) mod on_demand;
 pub(crate) mod receiving;
 pub(crate) mod scheduler;
 pub(crate) mod sending;
@@ -20,13 +18,11 @@ use openraft::{RaftSnapshotBuilder, alias};
 use rivermark_commands::{MachineKind, StateMachine};
 use rivermark_raft_log::RaftLog;
 use rivermark_store::{Chunks, Snapshot, SnapshotStore, StoreError, VerifiedSnapshot};
+use rivermark_tasks::{offload, offload_low_priority};
+use rivermark_tiering::{Fill, ReplicaHistory, free_disk_space, is_disk_full};
 use rivermark_types::{LogIndex, Roots, ShardId};
 
 use crate::codec::{decode_snapshot_meta, encode_snapshot_meta};
-use crate::offload::{offload, offload_low_priority};
-use crate::replica::history::ReplicaHistory;
-use crate::replica::history::fetch::Fill;
-use crate::replica::history::write_out::{free_disk_space, is_disk_full};
 use crate::type_config::{SnapshotMeta, TypeConfig};
 
 type EngineSnapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
@@ -72,7 +68,9 @@ pub(crate) struct SnapshotBuilder {
 impl SnapshotBuilder {
     async fn build(&mut self) -> io::Result<Snapshot> {
         let fork = self.history.write_out(self.fork.take().expect("a builder builds once")).await?;
-        let (shard, snapshots, meta) = (self.shard, self.snapshots.clone(), self.meta.clone());
+        let shard = self.shard;
+        let snapshots = self.snapshots.clone();
+        let meta = self.meta.clone();
         let covered = LogIndex::new(meta.last_log_id.map_or(0, |id| id.index));
         let last_attach = fork.last_attach();
         let build = move || -> Result<(Snapshot, Roots), StoreError> {

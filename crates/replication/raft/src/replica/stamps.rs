@@ -10,12 +10,12 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use rivermark_commands::StateMachine;
 use rivermark_commands::command::ResetTime;
+use rivermark_tiering::MachineCell;
 use rivermark_types::{NodeId, Stamp, UnixMillis};
 
 use crate::clocks::bounds::Bounds;
 use crate::clocks::{CLOCK_DIFFERENCE_MAX_MS, Clocks, LocalTime};
 use crate::replica::apply::Raft;
-use crate::replica::machine_cell::MachineCell;
 
 /// A shard whose time is further ahead of its replicas' clocks is reported.
 pub const TIME_AHEAD_MAX_MS: u64 = 2 * CLOCK_DIFFERENCE_MAX_MS;

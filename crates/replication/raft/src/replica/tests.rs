@@ -98,8 +98,8 @@ fn conflict_hints_reach_the_leader() {
 fn a_transfer_from_an_earlier_release_overrides_the_receivers_lease() {
     let [own, other] = [3, 2].map(|term| Vote::new_committed(term, 2.into()));
     let from = |leadership_transfer, from: Option<Vote>| {
-        let (vote, transfer_from) =
-            (Some(vote_to_wire(&Vote::new(4, 1.into()))), from.as_ref().map(vote_to_wire));
+        let vote = Some(vote_to_wire(&Vote::new(4, 1.into())));
+        let transfer_from = from.as_ref().map(vote_to_wire);
         let request =
             wire::VoteRequest { target: None, vote, last: None, leadership_transfer, transfer_from };
         vote_request_from_wire(request, own).expect("valid").leadership_transfer_from
@@ -119,7 +119,8 @@ fn damaged_messages_are_refused_or_whole() {
         leader_commit: Some(log_id(5)),
         entries: entries(),
     };
-    let (vote, last) = (Some(vote_to_wire(&vote)), Some(log_id_to_wire(log_id(6))));
+    let vote = Some(vote_to_wire(&vote));
+    let last = Some(log_id_to_wire(log_id(6)));
     let vote_request =
         wire::VoteRequest { target: None, vote, last, leadership_transfer: true, transfer_from: vote };
     let transferred = wire::transfer_leader_response::VoteChanged { expected: vote, actual: vote };

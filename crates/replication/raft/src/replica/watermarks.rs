@@ -164,7 +164,8 @@ impl AckWatermarks {
         let mut take = || -> Result<(), TryGetError> {
             let shard = ShardId::new(bytes.try_get_u32_le()?);
             let replica = ReplicaId::from(bytes.try_get_u64_le()?);
-            let (term, leader) = (Term::new(bytes.try_get_u64_le()?), bytes.try_get_u64_le()?.into());
+            let term = Term::new(bytes.try_get_u64_le()?);
+            let leader = bytes.try_get_u64_le()?.into();
             let index = LogIndex::new(bytes.try_get_u64_le()?);
             let watermark = Watermark { leader: LeaderId { term, replica: leader }, index };
             watermarks.0.lock().entry(shard).or_default().insert(replica, Some(watermark));
@@ -229,16 +230,17 @@ mod tests {
             ("it led before the copy was made", &[], leader(2, 2), false),
         ] {
             let mut quorum_evidence = QuorumEvidence::new(2.into(), Some(leader(3, 1)));
-            heartbeats
-                .iter()
-                .for_each(|(term, index)| quorum_evidence.observe_commit(leader(*term, 1), *index));
+            for (term, index) in heartbeats {
+                quorum_evidence.observe_commit(leader(*term, 1), *index);
+            }
             assert_eq!(quorum_evidence.had_quorum(Some(committed), 5), expected, "{case}");
         }
     }
 
     #[test]
     fn the_latest_leader_wins_and_removed_members_are_dropped() {
-        let (watermarks, shard) = (AckWatermarks::default(), ShardId::new(1));
+        let watermarks = AckWatermarks::default();
+        let shard = ShardId::new(1);
         let learn = |by, report: &[(u64, u64)]| {
             let index = |index| (index > 0).then_some(LogIndex::new(index));
             watermarks.learn(

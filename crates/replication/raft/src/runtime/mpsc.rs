@@ -37,9 +37,14 @@ impl Mpsc for Channels {
     type WeakSender<T: OptionalSend> = WeakSender<T>;
 
     fn channel<T: OptionalSend>(capacity: usize) -> (Sender<T>, Receiver<T>) {
-        let (queue, blocked) = Default::default();
-        let state =
-            State { queue, capacity, senders: 1, is_receiver_dropped: false, receiver: None, blocked };
+        let state = State {
+            queue: Default::default(),
+            capacity,
+            senders: 1,
+            is_receiver_dropped: false,
+            receiver: None,
+            blocked: Default::default(),
+        };
         let state = Arc::new(Mutex::new(state));
         (Sender(Arc::clone(&state)), Receiver(state))
     }
@@ -52,7 +57,9 @@ impl Mpsc for Channels {
 fn wake_receiver<T>(mut state: MutexGuard<'_, State<T>>) {
     let receiver = state.receiver.take();
     drop(state);
-    receiver.into_iter().for_each(Waker::wake);
+    if let Some(receiver) = receiver {
+        receiver.wake();
+    }
 }
 
 /// All are woken, because one that has been cancelled would not use the free slot.
@@ -108,10 +115,11 @@ impl<T> Drop for Sender<T> {
 impl<T: Send> MpscWeakSender<Channels, T> for WeakSender<T> {
     fn upgrade(&self) -> Option<Sender<T>> {
         let mut state = self.0.lock();
-        (state.senders > 0).then(|| {
-            state.senders += 1;
-            Sender(Arc::clone(&self.0))
-        })
+        if state.senders == 0 {
+            return None;
+        }
+        state.senders += 1;
+        Some(Sender(Arc::clone(&self.0)))
     }
 }
 
@@ -210,7 +218,8 @@ mod tests {
     #[tokio::test]
     async fn dropping_the_receiver_drops_queued_messages_and_fails_blocked_senders() {
         let (sender, receiver) = Channels::channel(1);
-        let ((queued, dropped), (blocked, _)) = (oneshot::channel::<()>(), oneshot::channel());
+        let (queued, dropped) = oneshot::channel::<()>();
+        let (blocked, _) = oneshot::channel();
         assert!(sender.send(queued).await.is_ok());
         let other = sender.clone();
         let sending = tokio::spawn(async move { other.send(blocked).await.is_err() });

@@ -39,7 +39,9 @@ struct Waiters {
 impl Signal {
     fn wake_all(&self) {
         let wakers = std::mem::take(&mut self.waiters.lock().wakers);
-        wakers.into_iter().for_each(|(_, waker)| waker.wake());
+        for (_, waker) in wakers {
+            waker.wake();
+        }
     }
 }
 
@@ -208,7 +210,8 @@ mod tests {
         assert_eq!(receiver.changed().now_or_never(), None);
         assert!(sender.0.signal.waiters.lock().wakers.is_empty(), "a cancelled wait leaves nothing behind");
         assert!(sender.send(6).is_ok());
-        let (mut clone, mut later) = (receiver.clone(), sender.subscribe());
+        let mut clone = receiver.clone();
+        let mut later = sender.subscribe();
         assert_eq!((*receiver.borrow_watched(), *clone.borrow_and_update()), (6, 6));
         drop(sender.clone());
         assert_eq!((clone.changed().now_or_never(), later.changed().now_or_never()), (None, None));
@@ -225,7 +228,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn no_wake_up_is_lost_between_threads() {
-        let ((ping, pinged), (pong, mut ponged)) = (Watches::channel(0), Watches::channel(0));
+        let (ping, pinged) = Watches::channel(0);
+        let (pong, mut ponged) = Watches::channel(0);
         let mut bystander = pinged.clone();
         let bystander = tokio::spawn(async move { bystander.wait_until_ge(&u32::MAX).await });
         let mut pinged = pinged;

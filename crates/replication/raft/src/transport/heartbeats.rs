@@ -1,6 +1,6 @@
 //! Sends the heartbeats of all shards that this node leads over one stream to each peer.
 //!
-//! All leaders on a node send their heartbeats at the same time ([`crate::ticker`]), and reads of several shards often
+//! All leaders on a node send their heartbeats at the same time ([`rivermark_tasks`]), and reads of several shards often
 //! need one together. Before a message is sent, all ready tasks run once, and their heartbeats join it. The peer
 //! responds for each shard as soon as it can, so a stalled shard does not delay the others.
 
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rivermark_tasks::spawn;
 use rivermark_types::NodeId;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_wire::raft as wire;
@@ -20,7 +21,6 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::clocks::Clocks;
-use crate::runtime::spawn;
 use crate::transport::Peers;
 
 struct QueuedHeartbeat {
@@ -71,7 +71,8 @@ impl Heartbeats {
     /// Starts the task that sends to a peer. It ends when `self` is dropped, because `self` holds the sender.
     fn open(&self, peer: NodeId) -> mpsc::UnboundedSender<QueuedHeartbeat> {
         let (sender, waiting) = mpsc::unbounded_channel();
-        let (peers, clocks) = (Arc::clone(&self.peers), Arc::clone(&self.clocks));
+        let peers = Arc::clone(&self.peers);
+        let clocks = Arc::clone(&self.clocks);
         spawn(PeerStream { peers, clocks, peer, waiting, in_flight: InFlight::default() }.run());
         sender
     }

@@ -14,6 +14,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use rivermark_mux::Connection;
+use rivermark_tasks::spawn;
 use rivermark_types::NodeId;
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
@@ -23,7 +24,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use crate::runtime::spawn;
 use crate::transport::dialer::Dialer;
 
 /// How long only a direct connection is tried.

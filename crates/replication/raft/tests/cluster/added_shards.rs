@@ -13,19 +13,26 @@ use crate::support::{Cluster, TIMEOUT, wait};
 #[test]
 fn a_shard_is_added_and_removed_even_on_a_node_that_was_down() {
     let mut cluster = Cluster::start(3, 1, 3);
-    let (shard, added_at) = (cluster.add_shard([2, 3, 1]), Instant::now());
+    let shard = cluster.add_shard([2, 3, 1]);
+    let added_at = Instant::now();
     cluster.wait_until_formed(shard);
     println!("formed in {:?}", added_at.elapsed());
     let voters = cluster.leader_replica(shard).unwrap().status().voters;
     assert!(voters.len() == 3 && voters.iter().all(|voter| voter.number() != 0), "{voters:?}");
     assert!(voters.contains(&cluster.topology().shard(shard).unwrap().founder.unwrap()));
 
-    (1..=3).for_each(|id| cluster.kill(id));
-    (1..=3).for_each(|id| cluster.start_node(id));
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
+    for id in 1..=3 {
+        cluster.start_node(id);
+    }
     cluster.wait_for_leader(shard);
     cluster.wait_until_equal(shard);
     assert_eq!(cluster.leader_replica(shard).unwrap().status().voters, voters);
-    cluster.running().for_each(|running| _ = running.block_on(running.node.save(TIMEOUT)).unwrap());
+    for running in cluster.running() {
+        running.block_on(running.node.save(TIMEOUT)).unwrap();
+    }
 
     cluster.kill(3);
     cluster.change(|| Command::RemoveShard(shard));
@@ -39,7 +46,9 @@ fn a_shard_is_added_and_removed_even_on_a_node_that_was_down() {
 /// Node 1 leads a new shard alone, because nodes 4 and 5 are down.
 fn cluster_with_a_lone_founder() -> (Cluster, ShardId, ReplicaId) {
     let mut cluster = Cluster::start(5, 1, 3);
-    [4, 5].into_iter().for_each(|id| cluster.kill(id));
+    for id in [4, 5] {
+        cluster.kill(id);
+    }
     let shard = cluster.add_shard([1, 4, 5]);
     let has_begun = || cluster.leader_replica(shard).filter(|leader| leader.status().applied.is_some());
     let founder = wait("the founder leads", has_begun).status().id;
@@ -68,7 +77,9 @@ fn a_copy_of_a_lone_founder_starts_no_second_group() {
     let (mut cluster, shard, founder) = cluster_with_a_lone_founder();
     let saved = cluster.directory.path().join("saved");
     copy(&cluster.data_dir(1), &saved);
-    [4, 5].into_iter().for_each(|id| cluster.start_node(id));
+    for id in [4, 5] {
+        cluster.start_node(id);
+    }
     cluster.wait_until_formed(shard);
     cluster.wait_until_equal(shard);
     cluster.kill(1);

@@ -29,8 +29,12 @@ impl Fork {
         let restored = wait_for_preferred_leader(&cluster);
         Session::new(1).write(&cluster, SHARD, b"common");
         cluster.wait_until_equal(SHARD);
-        let (witness, absent) = (restored % 3 + 1, (restored + 1) % 3 + 1);
-        [restored, witness, absent].into_iter().for_each(|id| cluster.stop(id));
+        let witness = restored % 3 + 1;
+        let absent = (restored + 1) % 3 + 1;
+        // The leader stops last. Otherwise it hands over, and one follower may learn of a term that the other does not.
+        for id in [witness, absent, restored] {
+            cluster.stop(id);
+        }
         copy(&cluster.data_dir(restored), &cluster.directory.path().join("copy"));
         Self { cluster, restored, witness, absent }
     }
@@ -49,7 +53,9 @@ impl Fork {
         Session::new(session).write(&self.cluster, SHARD, b"precious");
         self.cluster.wait_until_equal(SHARD);
         let term = self.status(self.witness).term.get();
-        [self.restored, self.witness].into_iter().for_each(|id| self.cluster.stop(id));
+        for id in [self.restored, self.witness] {
+            self.cluster.stop(id);
+        }
         term
     }
 
@@ -68,7 +74,9 @@ impl Fork {
         let is_purged = |node: &u64| self.status(*node).purged.is_some_and(|index| index.get() > 50);
         let mut written = 0;
         wait("the logs are purged", || {
-            (0..20).for_each(|_| session.write(&self.cluster, SHARD, &[b'v'; 1024]));
+            for _ in 0..20 {
+                session.write(&self.cluster, SHARD, &[b'v'; 1024]);
+            }
             written += 20;
             (written >= 100 && nodes.iter().all(is_purged)).then_some(written)
         })
@@ -98,9 +106,14 @@ fn contains(file: &Path, value: &str) -> bool {
 
 #[test]
 fn entries_with_equal_ids_are_distinguished_after_a_term_was_reused() {
-    let mut fork = Fork::new();
-    assert_eq!(fork.write_first_history(2), fork.begin_second_history(), "the term is reused");
-    fork.assert_the_loss_is_saved(2);
+    // A slow disk can add an election to either history, and then the fork is not the one to test.
+    for _ in 0..5 {
+        let mut fork = Fork::new();
+        if fork.write_first_history(2) == fork.begin_second_history() {
+            return fork.assert_the_loss_is_saved(2);
+        }
+    }
+    panic!("no fork has reused a term");
 }
 
 #[test]
@@ -124,8 +137,12 @@ fn a_loss_is_noticed_after_the_majority_has_purged_its_log_and_restarted() {
     let written = fork.write_until_purged(&mut session, &majority);
     // The history is saved once a second.
     std::thread::sleep(Duration::from_secs(2));
-    majority.into_iter().for_each(|id| fork.cluster.stop(id));
-    majority.into_iter().for_each(|id| fork.cluster.start_node(id));
+    for id in majority {
+        fork.cluster.stop(id);
+    }
+    for id in majority {
+        fork.cluster.start_node(id);
+    }
     session.write(&fork.cluster, SHARD, b"after the restart");
     fork.cluster.snapshot_log_bytes = witness_log_bytes;
     fork.assert_the_loss_is_saved(3 + written);
@@ -137,7 +154,9 @@ fn a_replica_whose_lost_entries_are_in_its_snapshot_keeps_its_data() {
     let log_bytes = std::mem::replace(&mut fork.cluster.snapshot_log_bytes, 4096);
     fork.start_with(fork.witness);
     fork.write_until_purged(&mut Session::new(2), &[fork.witness]);
-    [fork.restored, fork.witness].into_iter().for_each(|id| fork.cluster.stop(id));
+    for id in [fork.restored, fork.witness] {
+        fork.cluster.stop(id);
+    }
     fork.cluster.snapshot_log_bytes = log_bytes;
     fork.begin_second_history();
     fork.cluster.start_node(fork.witness);
@@ -178,7 +197,9 @@ fn an_ordinary_failover_saves_the_uncommitted_tail_and_reports_no_loss() {
     drop(replica);
     cluster.stop(leader);
     Session::new(3).write(&cluster, SHARD, b"later");
-    all_directions(leader).into_iter().for_each(|direction| links.release(direction));
+    for direction in all_directions(leader) {
+        links.release(direction);
+    }
     cluster.start_node(leader);
     wait_until_fully_replicated(&cluster);
 

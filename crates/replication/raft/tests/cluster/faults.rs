@@ -138,7 +138,9 @@ fn a_damaged_log_stays_until_the_number_of_its_successor_is_on_disk() {
 fn damage_found_while_running_is_repaired() {
     let mut cluster = Cluster::prepare(3, 1, 3);
     cluster.scrub = ScrubOptions { bytes_per_second: 1 << 30, interval: Duration::from_millis(200) };
-    (1..=3).for_each(|id| cluster.start_node(id));
+    for id in 1..=3 {
+        cluster.start_node(id);
+    }
     cluster.wait_for_leaders();
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, MARK);
@@ -153,7 +155,8 @@ fn damage_found_while_running_is_repaired() {
     let running = cluster.node(damaged);
     running.block_on(running.node.save(TIMEOUT)).unwrap();
     let counters = running.node.scrub_counters();
-    let (rebuilt, found) = (counters.rebuilt.load(Relaxed), counters.snapshot_damage.load(Relaxed));
+    let rebuilt = counters.rebuilt.load(Relaxed);
+    let found = counters.snapshot_damage.load(Relaxed);
     flip_a_bit_of(MARK, &cluster.data_dir(damaged).join("snapshots").join(SHARD.to_string()));
     wait("it is found", || (counters.snapshot_damage.load(Relaxed) > found).then_some(()));
     let passes = counters.passes.load(Relaxed);

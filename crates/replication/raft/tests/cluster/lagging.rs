@@ -25,7 +25,9 @@ fn a_replica_leads_again_only_once_it_has_caught_up() {
         // There are only a few entries, but they are large.
         session.write(&cluster, SHARD, &vec![b'v'; ENTRY_BYTES]);
     }
-    (1..=3).for_each(|by| links.slow_down(Direction::Requests { by, to: preferred }, BYTES_PER_SECOND));
+    for by in 1..=3 {
+        links.slow_down(Direction::Requests { by, to: preferred }, BYTES_PER_SECOND);
+    }
     let interim_leader = cluster.wait_for_leader(SHARD);
     let interim_replica = cluster.node(interim_leader).node.replica(SHARD).unwrap();
     cluster.start_node(preferred);

@@ -59,7 +59,7 @@ fn a_node_that_lost_its_disk_votes_again_by_itself() {
         "its sessions would be taken for those of its earlier incarnation"
     );
 
-    // Its vote counts: without another node, the remaining two still have a majority.
+    // The node's vote counts: without another node, the remaining two still have a majority.
     cluster.kill(1);
     session.write(&cluster, SHARD, b"of two");
     assert_eq!(length(&cluster, SHARD), 8);
@@ -129,7 +129,14 @@ pub fn wait_for_preferred_leader(cluster: &Cluster) -> u64 {
         let leaders = cluster.running().filter_map(|running| running.node.replica(SHARD)?.status().leader);
         let agreeing = leaders.filter(|leader| leader.get() == preferred).count();
         let voters = cluster.node(1).node.topology().borrow().replicas(SHARD).len();
-        (agreeing >= voters && cluster.leads(preferred, SHARD)).then_some(preferred)
+        if agreeing < voters || !cluster.leads(preferred, SHARD) {
+            return None;
+        }
+        // A new leader proposes nothing until its followers have answered it, and the test may be about to cut them off.
+        let running = cluster.node(preferred);
+        let answer = running.node.replica(SHARD)?.submit(Session::new(0).part(&[]));
+        let answer = running.block_on(async { tokio::time::timeout(Duration::from_secs(2), answer).await });
+        matches!(answer, Ok(Ok(Ok(_)))).then_some(preferred)
     })
 }
 
@@ -183,7 +190,9 @@ fn a_directory_restored_from_a_copy_does_not_vote_away_what_was_acknowledged_sin
     cluster.kill(leader);
     // The only witness must keep its watermarks through a crash of its own.
     cluster.kill(away);
-    all_directions(away).into_iter().for_each(|direction| links.release(direction));
+    for direction in all_directions(away) {
+        links.release(direction);
+    }
     cluster.start_node(away);
     cluster.start_node(copied);
     std::thread::sleep(SEVERAL_ELECTIONS);
@@ -215,7 +224,9 @@ fn directories_copied_at_different_moments_begin_no_second_history() {
         lose_disk(&mut cluster, id);
         copy(&copies.join(id.to_string()), &cluster.data_dir(id));
     }
-    [1, 2].into_iter().for_each(|id| cluster.start_node(id));
+    for id in [1, 2] {
+        cluster.start_node(id);
+    }
     std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None, "the two older copies lack the last write");
     cluster.start_node(3);
@@ -233,26 +244,40 @@ fn a_directory_of_another_cluster_takes_part_in_nothing() {
     // belongs to.
     let mut cluster = Cluster::start(4, 1, 3);
     let mut session = Session::new(1);
-    (0..20).for_each(|_| session.write(&cluster, SHARD, b"of another cluster"));
+    for _ in 0..20 {
+        session.write(&cluster, SHARD, b"of another cluster");
+    }
     cluster.wait_until_equal(SHARD);
     let foreign = cluster.directory.path().join("foreign");
-    (1..=4).for_each(|id| cluster.stop(id));
+    for id in 1..=4 {
+        cluster.stop(id);
+    }
     std::fs::rename(cluster.data_dir(2), &foreign).unwrap();
-    [1, 3, 4].into_iter().for_each(|id| std::fs::remove_dir_all(cluster.data_dir(id)).unwrap());
+    for id in [1, 3, 4] {
+        std::fs::remove_dir_all(cluster.data_dir(id)).unwrap();
+    }
 
-    (1..=4).for_each(|id| cluster.start_node(id));
+    for id in 1..=4 {
+        cluster.start_node(id);
+    }
     cluster.wait_for_leaders();
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"first");
     cluster.wait_until_equal(SHARD);
     lose_disk(&mut cluster, 2);
     std::fs::rename(&foreign, cluster.data_dir(2)).unwrap();
-    // Its log looks longer than any other, and a leader has to be elected.
-    [1, 3, 4].into_iter().for_each(|id| cluster.kill(id));
-    [2, 4].into_iter().for_each(|id| cluster.start_node(id));
+    // The node's log looks longer than any other, and a leader has to be elected.
+    for id in [1, 3, 4] {
+        cluster.kill(id);
+    }
+    for id in [2, 4] {
+        cluster.start_node(id);
+    }
     std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None);
-    [1, 3].into_iter().for_each(|id| cluster.start_node(id));
+    for id in [1, 3] {
+        cluster.start_node(id);
+    }
     session.write(&cluster, SHARD, b"second");
     assert_eq!(length(&cluster, SHARD), 2);
     let fatal = cluster.node(2).node.fatal();
@@ -276,7 +301,9 @@ fn a_copy_with_the_longest_log_is_not_elected_if_it_is_behind_its_watermark() {
     };
     // Log entries take minutes on this link, but ack watermarks use another connection.
     links.slow_down(Direction::Requests { by: leader, to: slow }, 50_000);
-    (0..4).for_each(|_| session.write(&cluster, SHARD, &vec![b'v'; 1 << 20]));
+    for _ in 0..4 {
+        session.write(&cluster, SHARD, &vec![b'v'; 1 << 20]);
+    }
     let kept = cluster.directory.path().join("copy");
     cluster.stop(copied);
     copy(&cluster.data_dir(copied), &kept);
@@ -320,11 +347,15 @@ fn a_node_that_a_shard_has_left_does_not_vote_for_one_that_missed_it() {
     assert_ne!(moved.number(), 0, "a copy of the directory from before the move would use this id again");
 
     // As far as the node that was away knows, it and the node that the shard has left are two of three voters.
-    [leader, free].into_iter().for_each(|id| cluster.kill(id));
+    for id in [leader, free] {
+        cluster.kill(id);
+    }
     cluster.start_node(missed);
     std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None, "nobody who answers has the last write");
-    [leader, free].into_iter().for_each(|id| cluster.start_node(id));
+    for id in [leader, free] {
+        cluster.start_node(id);
+    }
     wait("the shard is whole", || (cluster.leader_replica(SHARD)?.voters().len() == 3).then_some(()));
     cluster.wait_until_equal(SHARD);
     assert_eq!(length(&cluster, SHARD), 2);
@@ -341,14 +372,18 @@ fn a_leader_whose_transfer_failed_steps_down() {
     let directions = all_directions(leader);
     let mut session = Session::new(7);
     wait("a leadership transfer begins that reaches no follower", || {
-        directions.iter().for_each(|direction| links.release(*direction));
+        for direction in &directions {
+            links.release(*direction);
+        }
         session.write(&cluster, SHARD, b"before");
         cluster.wait_until_equal(SHARD);
         links.hold(directions.clone());
         running.block_on(replica.transfer_leadership(NodeId::new(leader % 3 + 1))).ok()
     });
     wait("it resigns", || (!replica.leadership().borrow().is_local_leader).then_some(()));
-    directions.into_iter().for_each(|direction| links.release(direction));
+    for direction in directions {
+        links.release(direction);
+    }
     session.write(&cluster, SHARD, b"after");
     cluster.wait_until_equal(SHARD);
 }

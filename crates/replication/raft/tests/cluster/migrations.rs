@@ -27,18 +27,28 @@ fn two_shards() -> (Cluster, [StreamKey; 2]) {
         propose(&cluster, shard, &[Command::Version(PROTOCOL_VERSION)]);
         (0..).map(key).find(|key| cluster.topology().shard_of(key.slot()) == Some(shard)).unwrap()
     });
-    keys.iter().for_each(|key| append(&cluster, key));
-    [ONE, TWO].into_iter().for_each(|shard| _ = cluster.wait_until_equal(shard));
+    for key in &keys {
+        append(&cluster, key);
+    }
+    for shard in [ONE, TWO] {
+        cluster.wait_until_equal(shard);
+    }
     save(&cluster);
-    keys.iter().for_each(|key| append(&cluster, key));
-    [ONE, TWO].into_iter().for_each(|shard| _ = cluster.wait_until_equal(shard));
+    for key in &keys {
+        append(&cluster, key);
+    }
+    for shard in [ONE, TWO] {
+        cluster.wait_until_equal(shard);
+    }
     (cluster, keys)
 }
 
 fn part(cluster: &Cluster, shard: ShardId, commands: &[Command]) -> EncodedPart {
     let route = Route { slot_epoch: cluster.topology().slot_epoch(shard), ..Route::default() };
     let mut builder = PartBuilder::new(SessionId::NONE, 0, 0);
-    commands.iter().for_each(|command| builder.push_routed(&route, command));
+    for command in commands {
+        builder.push_routed(&route, command);
+    }
     EncodedPart::new(&builder.finish())
 }
 
@@ -60,7 +70,9 @@ fn append(cluster: &Cluster, key: &StreamKey) {
 }
 
 fn save(cluster: &Cluster) {
-    cluster.running().for_each(|running| _ = running.block_on(running.node.save(TIMEOUT)).unwrap());
+    for running in cluster.running() {
+        running.block_on(running.node.save(TIMEOUT)).unwrap();
+    }
 }
 
 /// The whole stream, read from this node's own files and memory.
@@ -127,7 +139,8 @@ fn end(cluster: &Cluster, migration: &Migration) {
 
 /// Commits the Attach before the Detach, so that every replica of the target has to wait.
 fn commit_attach(cluster: &Cluster, migration: &Migration) {
-    let (target, attach) = (migration.target, cluster.topology().attach_command(migration));
+    let target = migration.target;
+    let attach = cluster.topology().attach_command(migration);
     wait("the Attach is committed everywhere", || {
         let waits = |running: &RunningNode| {
             let status = running.node.replica(target).unwrap().status();
@@ -140,14 +153,19 @@ fn commit_attach(cluster: &Cluster, migration: &Migration) {
 }
 
 fn restart_all(cluster: &mut Cluster) {
-    (1..=3).for_each(|id| cluster.kill(id));
-    (1..=3).for_each(|id| cluster.start_node(id));
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
+    for id in 1..=3 {
+        cluster.start_node(id);
+    }
 }
 
 #[test]
 fn a_stream_leaves_for_a_new_shard_and_returns() {
     let (mut cluster, [key, _]) = two_shards();
-    let (added, before) = (cluster.add_shard([1, 2, 3]), dump(&cluster, 1, ONE, &key));
+    let added = cluster.add_shard([1, 2, 3]);
+    let before = dump(&cluster, 1, ONE, &key);
     cluster.wait_until_formed(added);
     let split = begin(&cluster, ONE, added, key.slot().into());
     finish(&cluster, &split);
@@ -163,7 +181,8 @@ fn a_stream_leaves_for_a_new_shard_and_returns() {
 
     append(&cluster, &key);
     cluster.wait_until_equal(added);
-    let (longer, merge) = (dump(&cluster, 1, added, &key), begin_merge(&cluster, added, ONE));
+    let longer = dump(&cluster, 1, added, &key);
+    let merge = begin_merge(&cluster, added, ONE);
     assert_ne!(longer, before);
     finish(&cluster, &merge);
     end(&cluster, &merge);
@@ -180,8 +199,12 @@ fn a_target_that_waits_for_its_image_holds_up_neither_start_nor_shutdown() {
     let before = [dump(&cluster, 1, ONE, &stays), dump(&cluster, 1, TWO, &moves)];
     let merge = begin_merge(&cluster, TWO, ONE);
     commit_attach(&cluster, &merge);
-    (1..=3).for_each(|id| cluster.stop(id));
-    (1..=3).for_each(|id| cluster.start_node(id));
+    for id in 1..=3 {
+        cluster.stop(id);
+    }
+    for id in 1..=3 {
+        cluster.start_node(id);
+    }
     wait("the topology is known", || cluster.topology().migration_of(ONE).map(drop));
     finish(&cluster, &merge);
     end(&cluster, &merge);
@@ -209,7 +232,8 @@ fn a_snapshot_from_after_an_attach_brings_blobs_below_the_last_id_of_its_receive
 #[test]
 fn a_replica_that_can_never_get_its_image_is_rebuilt() {
     let (mut cluster, [_, moves]) = two_shards();
-    let (before, merge) = (dump(&cluster, 1, TWO, &moves), begin_merge(&cluster, TWO, ONE));
+    let before = dump(&cluster, 1, TWO, &moves);
+    let merge = begin_merge(&cluster, TWO, ONE);
     commit_attach(&cluster, &merge);
     let left_behind = cluster.node(3).node.replica(ONE).unwrap().status().id;
     cluster.kill(3);

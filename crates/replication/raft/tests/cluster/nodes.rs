@@ -95,8 +95,12 @@ fn acknowledged_writes_survive_the_leaders_death() {
     assert_eq!(length(&cluster, SHARD), 101);
 
     // Even if all nodes die at once, everything is still there.
-    (1..=3).for_each(|id| cluster.kill(id));
-    (1..=3).for_each(|id| cluster.start_node(id));
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
+    for id in 1..=3 {
+        cluster.start_node(id);
+    }
     cluster.wait_for_leaders();
     assert_eq!(length(&cluster, SHARD), 101);
     assert_eq!(length(&cluster, ShardId::new(2)), 51);
@@ -144,7 +148,9 @@ fn a_leader_without_a_quorum_refuses_writes_behind_one_that_cannot_commit() {
     let mut session = Session::new(3);
     session.write(&cluster, SHARD, b"v");
     let leader = wait_for_preferred_leader(&cluster);
-    (1..=3).filter(|id| *id != leader).for_each(|id| cluster.kill(id));
+    for id in (1..=3).filter(|id| *id != leader) {
+        cluster.kill(id);
+    }
     let running = cluster.node(leader);
     let replica = running.node.replica(SHARD).unwrap();
     // The lease is still valid, so this one is appended.
@@ -304,7 +310,9 @@ fn a_cut_link_between_two_nodes_is_relayed() {
     let links = Links::breaking_when_held();
     let mut cluster = Cluster::prepare(3, 1, 3);
     cluster.links = Some(links.clone());
-    (1..=3).for_each(|id| cluster.start_node(id));
+    for id in 1..=3 {
+        cluster.start_node(id);
+    }
     cluster.wait_for_leaders();
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"first");
@@ -325,7 +333,9 @@ fn a_cut_link_between_two_nodes_is_relayed() {
         let third = cluster.leader(SHARD)?;
         (![leader, cut_off].contains(&third)).then_some(())
     });
-    directions.into_iter().for_each(|direction| links.release(direction));
+    for direction in directions {
+        links.release(direction);
+    }
     wait("they connect directly again", || (relayed_peers() == [0, 0]).then_some(()));
     session.write(&cluster, SHARD, b"last");
     cluster.wait_until_equal(SHARD);

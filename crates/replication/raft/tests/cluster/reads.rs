@@ -16,7 +16,9 @@ fn led_cluster(links: &Links, timing: Timing) -> (Cluster, u64) {
     let mut cluster = Cluster::prepare(3, 1, 3);
     cluster.links = Some(links.clone());
     cluster.timing = timing;
-    (1..=3).for_each(|id| cluster.start_node(id));
+    for id in 1..=3 {
+        cluster.start_node(id);
+    }
     let leader = wait("the preferred node leads", || {
         let preferred = cluster.node(1).node.topology().borrow().replicas(SHARD).first()?.get();
         (cluster.leader(SHARD) == Some(preferred)).then_some(preferred)
@@ -41,7 +43,8 @@ fn late_answers_do_not_confirm_a_read() {
     let _unanswered = old_replica.submit(session.part(&[add(b"during")]));
     std::thread::sleep(Duration::from_millis(100));
     links.hold(others.iter().flat_map(|other| {
-        let (by, to) = (leader, *other);
+        let by = leader;
+        let to = *other;
         [
             Direction::Requests { by, to },
             Direction::Requests { by: to, to: by },
@@ -76,7 +79,8 @@ fn a_followers_vote_confirms_a_read_without_any_message() {
     let links = Links::new();
     let (cluster, leader) =
         led_cluster(&links, Timing { election_min_ms: 3_000, election_max_ms: 3_100, ..Timing::default() });
-    let (replica, follower) = (cluster.node(leader).node.replica(SHARD).unwrap(), leader % 3 + 1);
+    let replica = cluster.node(leader).node.replica(SHARD).unwrap();
+    let follower = leader % 3 + 1;
     let read = |votes| cluster.node(leader).block_on(replica.read_barrier_with(votes));
     wait("a read is served", || read(Vec::new()).ok());
     assert_eq!(replica.missing_votes(&[]).len(), 2);
@@ -102,7 +106,9 @@ fn a_lease_serves_reads_until_it_ends() {
     let directions = others.map(|to| Direction::Requests { by: leader, to });
     // On a busy machine, the lease may end between the two reads.
     wait("a read is served without the others, who have promised to elect nobody", || {
-        directions.into_iter().for_each(|direction| links.release(direction));
+        for direction in directions {
+            links.release(direction);
+        }
         read().ok()?;
         links.hold(directions);
         read().ok()

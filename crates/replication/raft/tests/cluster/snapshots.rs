@@ -20,7 +20,9 @@ fn cluster_that_left_a_follower_behind() -> (Cluster, Session, u64) {
     let mut cluster = Cluster::prepare(3, 1, 3);
     cluster.snapshot_log_bytes = 256 << 10;
     cluster.compare_every = Duration::from_millis(200);
-    (1..=3).for_each(|id| cluster.start_node(id));
+    for id in 1..=3 {
+        cluster.start_node(id);
+    }
     cluster.wait_for_leaders();
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"first");
@@ -53,8 +55,12 @@ fn a_follower_that_was_away_too_long_gets_a_snapshot() {
     assert!(replica.status().snapshot.is_some(), "it was sent one");
 
     // All nodes restart from their snapshots and the rest of the log.
-    (1..=3).for_each(|id| cluster.kill(id));
-    (1..=3).for_each(|id| cluster.start_node(id));
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
+    for id in 1..=3 {
+        cluster.start_node(id);
+    }
     cluster.wait_for_leaders();
     assert_eq!(length(&cluster, SHARD), WRITES + 1);
     session.write(&cluster, SHARD, b"again");
@@ -83,7 +89,7 @@ fn an_inconsistent_replica_stops_and_keeps_its_data() {
     assert!(message.contains("differs from that of most replicas"), "{message}");
     assert!(cluster.data_dir(follower).join("snapshots").join(SHARD.to_string()).exists());
 
-    // It does not come back by itself, and the others continue.
+    // The replica does not come back by itself, and the others continue.
     session.write(&cluster, SHARD, b"last");
     assert_eq!(length(&cluster, SHARD), WRITES + 1);
     assert!(running.node.replica(SHARD).is_none());

@@ -34,7 +34,9 @@ fn a_node_that_gets_its_disk_back_leaves_no_learner_behind() {
 
     lose_disk(&mut cluster, node);
     std::fs::rename(&unmounted, cluster.data_dir(node)).unwrap();
-    directions.into_iter().for_each(|direction| links.release(direction));
+    for direction in directions {
+        links.release(direction);
+    }
     cluster.start_node(node);
     wait_until_fully_replicated(&cluster);
 }
@@ -45,8 +47,12 @@ fn a_leader_whose_followers_have_no_disks_says_what_is_lost() {
     Session::new(1).write(&cluster, SHARD, b"first");
     let leader = wait_for_preferred_leader(&cluster);
     let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
-    followers.into_iter().for_each(|node| lose_disk(&mut cluster, node));
-    followers.into_iter().for_each(|node| cluster.start_node(node));
+    for node in followers {
+        lose_disk(&mut cluster, node);
+    }
+    for node in followers {
+        cluster.start_node(node);
+    }
     let replica = cluster.node(leader).node.replica(SHARD).unwrap();
     wait("it says what is lost", || {
         replica.status().failure?.to_string().contains("lost for good").then_some(())

@@ -1,4 +1,5 @@
-//! The readers of one group that are blocked on one stream, and the order in which they wake.
+//! The readers of one group that are blocked on one stream, and the order in which they wake. The blocked pops of a list or
+//! a sorted set are queued like readers without CLAIM.
 //!
 //! The entries that a reader can take depend on its options. All readers can take new entries. A reader with CLAIM also
 //! takes pending entries that have been idle for its minimum time, and takes those first. So readers with the same
@@ -26,7 +27,7 @@ pub(super) type Quota<'a> = &'a dyn Fn(WaiterId) -> u64;
 pub(super) struct GroupQueue {
     /// The readers by CLAIM, and how many entries each may take. Without a bound that is `u64::MAX`.
     waiting: BTreeMap<Claim, BTreeMap<WaiterId, u64>>,
-    /// Those of them that have NOACK.
+    /// The waiters that have NOACK.
     noack: BTreeSet<WaiterId>,
     granted: BTreeMap<WaiterId, Grant>,
     /// When the passing of time may let one of the readers claim an entry.
@@ -77,7 +78,7 @@ impl GroupQueue {
         !self.noack.is_empty()
     }
 
-    /// Those that have not been woken.
+    /// The readers that have not been woken.
     pub fn readers(&self) -> Vec<WaiterId> {
         self.waiting.values().flat_map(BTreeMap::keys).copied().collect()
     }
@@ -87,6 +88,10 @@ impl GroupQueue {
         if wait.acknowledgement == Acknowledgement::Implicit {
             self.noack.insert(id);
         }
+    }
+
+    pub fn insert_pop(&mut self, id: WaiterId, count: u64) {
+        self.waiting.entry(None).or_default().insert(id, count);
     }
 
     pub fn remove(&mut self, id: WaiterId, claim: Claim) {
@@ -145,7 +150,9 @@ impl GroupQueue {
 
     fn held(&self) -> ReservedCounts {
         let mut held = ReservedCounts::default();
-        self.granted.values().for_each(|grant| held.add(*grant));
+        for grant in self.granted.values() {
+            held.add(*grant);
+        }
         held
     }
 }

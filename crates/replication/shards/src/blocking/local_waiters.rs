@@ -1,4 +1,4 @@
-//! The blocked group readers among this node's clients, in the order in which they started waiting.
+//! The blocked group readers and pops among this node's clients, in the order in which they started waiting.
 //!
 //! The leader wakes blocked readers in order. But a wakeup takes a moment, in which a new reader could take the entry.
 //! So a new reader first notifies the reader that has waited longest on this node. That one resubmits its command, and
@@ -12,8 +12,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rivermark_commands::command::{GroupReadFrom, XReadGroup};
-use rivermark_types::{GroupName, StreamKey};
+use rivermark_types::StreamKey;
 use tokio::sync::{Notify, oneshot};
+
+use crate::endpoint::{PopWait, QueueName};
 
 /// The blocked readers of a node. If there are none, checking for them costs one lock.
 #[derive(Debug, Default)]
@@ -24,7 +26,7 @@ pub struct LocalWaiters {
 /// A blocked reader's position in the queue, which is removed on drop.
 pub struct LocalWaiter<'a> {
     waiters: &'a LocalWaiters,
-    read: &'a XReadGroup,
+    read: &'a dyn Competes,
     id: LocalWaiterId,
     called: Arc<Notify>,
 }
@@ -37,7 +39,7 @@ struct LocalWaiterId(u64);
 struct Readers {
     last: LocalWaiterId,
     all: BTreeMap<LocalWaiterId, Reader>,
-    by_group: BTreeMap<(StreamKey, GroupName), BTreeSet<LocalWaiterId>>,
+    by_group: BTreeMap<(StreamKey, QueueName), BTreeSet<LocalWaiterId>>,
 }
 
 #[derive(Debug, Default)]
@@ -51,13 +53,13 @@ struct Reader {
 
 impl LocalWaiters {
     /// Whether a reader on this node waits for entries that this command could take.
-    pub fn has_waiter_for(&self, read: &XReadGroup) -> bool {
+    pub fn has_waiter_for(&self, read: &dyn Competes) -> bool {
         self.readers.lock().first(read, None).is_some()
     }
 
     /// Returns when the reader that has waited longest on this node has submitted its command again, or is gone.
     /// Returns immediately if nobody waits.
-    pub async fn yield_to_oldest(&self, read: &XReadGroup) {
+    pub async fn yield_to_oldest(&self, read: &dyn Competes) {
         let called = self.readers.lock().notify_oldest(read);
         if let Some(submitted) = called {
             // The sender is dropped, and never sends.
@@ -66,7 +68,7 @@ impl LocalWaiters {
     }
 
     /// Queues a reader that found nothing behind all others.
-    pub fn join<'a>(&'a self, read: &'a XReadGroup) -> LocalWaiter<'a> {
+    pub fn join<'a>(&'a self, read: &'a dyn Competes) -> LocalWaiter<'a> {
         let (id, called) = self.readers.lock().join(read);
         LocalWaiter { waiters: self, read, id, called }
     }
@@ -107,20 +109,20 @@ impl Drop for LocalWaiter<'_> {
 }
 
 impl Readers {
-    fn join(&mut self, read: &XReadGroup) -> (LocalWaiterId, Arc<Notify>) {
+    fn join(&mut self, read: &dyn Competes) -> (LocalWaiterId, Arc<Notify>) {
         self.last.0 += 1;
         let reader = Reader::default();
         let called = Arc::clone(&reader.called);
         self.all.insert(self.last, reader);
-        for group in groups(read) {
+        for group in read.queues() {
             self.by_group.entry(group).or_default().insert(self.last);
         }
         (self.last, called)
     }
 
-    fn leave(&mut self, id: LocalWaiterId, read: &XReadGroup) {
+    fn leave(&mut self, id: LocalWaiterId, read: &dyn Competes) {
         self.all.remove(&id);
-        for group in groups(read) {
+        for group in read.queues() {
             if let Some(queue) = self.by_group.get_mut(&group) {
                 queue.remove(&id);
                 if queue.is_empty() {
@@ -131,20 +133,22 @@ impl Readers {
     }
 
     /// The reader that has waited longest for entries that this command could take, apart from `own`.
-    fn first(&self, read: &XReadGroup, own: Option<LocalWaiterId>) -> Option<LocalWaiterId> {
+    fn first(&self, read: &dyn Competes, own: Option<LocalWaiterId>) -> Option<LocalWaiterId> {
         if self.all.is_empty() {
             return None;
         }
         let is_waiting = |id: &LocalWaiterId| {
             Some(*id) != own && self.all.get(id).is_some_and(|reader| !reader.is_reading)
         };
-        let firsts =
-            groups(read).filter_map(|group| self.by_group.get(&group)?.iter().copied().find(is_waiting));
+        let firsts = read
+            .queues()
+            .into_iter()
+            .filter_map(|group| self.by_group.get(&group)?.iter().copied().find(is_waiting));
         firsts.min()
     }
 
     /// Notifies the oldest waiter on behalf of a new reader. Returns the channel that the new reader must wait on.
-    fn notify_oldest(&mut self, read: &XReadGroup) -> Option<oneshot::Receiver<Infallible>> {
+    fn notify_oldest(&mut self, read: &dyn Competes) -> Option<oneshot::Receiver<Infallible>> {
         let first = self.first(read, None)?;
         let reader = self.all.get_mut(&first)?;
         let (new_reader, submitted) = oneshot::channel();
@@ -171,12 +175,25 @@ impl Readers {
     }
 }
 
-/// The groups whose new entries the command takes, each with its stream. A command that also reads what its
-/// consumer has pending never waits, and has none.
-fn groups(read: &XReadGroup) -> impl Iterator<Item = (StreamKey, GroupName)> + '_ {
-    let is_for_new = read.streams.iter().all(|(_, from)| *from == GroupReadFrom::New);
-    let streams = read.streams.iter().filter(move |_| is_for_new);
-    streams.map(|(key, _)| (key.clone(), read.group.clone()))
+/// A command that takes what it reads away from other readers.
+pub trait Competes: Sync {
+    fn queues(&self) -> Vec<(StreamKey, QueueName)>;
+}
+
+/// A command that also reads what its consumer has pending never waits.
+impl Competes for XReadGroup {
+    fn queues(&self) -> Vec<(StreamKey, QueueName)> {
+        if self.streams.iter().any(|(_, from)| *from != GroupReadFrom::New) {
+            return Vec::new();
+        }
+        self.streams.iter().map(|(key, _)| (key.clone(), QueueName::Group(self.group.clone()))).collect()
+    }
+}
+
+impl Competes for PopWait {
+    fn queues(&self) -> Vec<(StreamKey, QueueName)> {
+        self.keys.iter().map(|key| (key.clone(), QueueName::Elements(self.kind))).collect()
+    }
 }
 
 #[cfg(test)]
@@ -184,6 +201,8 @@ mod tests {
     use bytes::Bytes;
     use rivermark_commands::command::{Acknowledgement, ReadBudget};
     use rivermark_types::{ConsumerName, DatabaseIndex, EntryId};
+
+    use rivermark_types::GroupName;
 
     use super::*;
 
@@ -229,7 +248,9 @@ mod tests {
             for (group, streams) in waiting {
                 readers.join(&read(group, streams));
             }
-            reading.iter().for_each(|id| readers.submitted(LocalWaiterId(*id)));
+            for id in reading {
+                readers.submitted(LocalWaiterId(*id));
+            }
             let first = readers.first(&read(new_reader.0, new_reader.1), None);
             assert_eq!(first, expected.map(LocalWaiterId), "{new_reader:?} while {reading:?} read");
         }
@@ -237,7 +258,8 @@ mod tests {
 
     #[test]
     fn a_reader_that_found_nothing_is_first_again() {
-        let (mut readers, read) = (Readers::default(), read("g", "a"));
+        let mut readers = Readers::default();
+        let read = read("g", "a");
         let first = readers.join(&read).0;
         let second = readers.join(&read).0;
         readers.submitted(first);
@@ -266,7 +288,8 @@ mod tests {
 
     #[test]
     fn dropped_waiters_leave_no_state() {
-        let (waiters, read) = (LocalWaiters::default(), read("g", "aab"));
+        let waiters = LocalWaiters::default();
+        let read = read("g", "aab");
         let waiter = waiters.join(&read);
         assert!(waiters.has_waiter_for(&read));
         assert!(!waiter.is_shared());
@@ -279,7 +302,8 @@ mod tests {
 
     #[tokio::test]
     async fn yielding_returns_immediately_without_a_waiter() {
-        let (waiters, read) = (LocalWaiters::default(), read("g", "a"));
+        let waiters = LocalWaiters::default();
+        let read = read("g", "a");
         waiters.yield_to_oldest(&read).await;
         let waiter = waiters.join(&read);
         let ((), ()) = tokio::join!(waiters.yield_to_oldest(&read), async {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rivermark_commands::codec::Reader;
 use rivermark_commands::command::{NewEntryId, XAdd};
+use rivermark_commands::value::ValueType;
 use rivermark_commands::{Blobs, Command, Part};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{EncodedPart, Replica};
@@ -37,11 +38,21 @@ pub(super) fn added_to(part: &EncodedPart) -> Vec<StreamKey> {
     let Some(Ok(part)) = is_small.then(|| Part::decode(&mut Reader::new(&part.bytes))) else {
         return Vec::new();
     };
-    let key = |command| match command {
-        Ok(Command::XAdd(XAdd { key, id: NewEntryId::Auto, .. })) => Some(key),
-        _ => None,
-    };
-    part.iter().filter_map(key).collect()
+    let mut keys = Vec::new();
+    for command in part.iter().flatten() {
+        if let Command::Transaction(transaction) = &command
+            && transaction.watches.is_empty()
+        {
+            keys.extend(transaction.commands().filter_map(key_of_add));
+        } else {
+            keys.extend(key_of_add(&command));
+        }
+    }
+    keys
+}
+
+fn key_of_add(command: &Command) -> Option<StreamKey> {
+    if let Command::XAdd(XAdd { key, id: NewEntryId::Auto, .. }) = command { Some(key.clone()) } else { None }
 }
 
 impl<'a> View<'a> {
@@ -94,6 +105,11 @@ impl MachineView for View<'_> {
         }
     }
 
+    fn poppable(&self, key: &StreamKey, kind: ValueType) -> Option<u64> {
+        // Pops that woke together would race, and the first to arrive must get the first element.
+        self.machine.poppable(self.now, key, kind).map(|count| count.min(1))
+    }
+
     fn quota(&self, key: &StreamKey, reader: &GroupWait) -> u64 {
         self.machine.reader_quota((key, &reader.group), &reader.consumer, reader.acknowledgement, self.blobs)
     }
@@ -109,7 +125,8 @@ fn condition_of(
     claim_min_idle_ms: Option<u64>,
 ) -> rivermark_stream::WaitCondition {
     use rivermark_stream::WaitCondition::{Claim, Group};
-    let (key, group) = (key.clone(), group.clone());
+    let key = key.clone();
+    let group = group.clone();
     match claim_min_idle_ms {
         None => Group { key, group },
         Some(min_idle_ms) => Claim { key, group, min_idle_ms },

@@ -1,31 +1,31 @@
 //! The queues of the blocked readers of a shard. Each key has one for readers of entries, and one for the
-//! readers of each group.
+//! readers of each group and for the pops of each type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_commands::Effect;
-use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
+use rivermark_types::{DatabaseIndex, EntryId, StreamKey, UnixMillis};
 
 use super::group_queue::{Grant, GroupQueue};
-use crate::endpoint::{WaitCondition, WaiterId};
+use crate::endpoint::{QueueName, WaitCondition, WaiterId};
 
 /// A key or a group is only here while a reader waits for it or holds a grant.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     by_key: BTreeMap<StreamKey, KeyQueues>,
     /// The `recheck_at` of every group queue.
-    rechecks: BTreeSet<(UnixMillis, StreamKey, GroupName)>,
+    rechecks: BTreeSet<(UnixMillis, StreamKey, QueueName)>,
 }
 
 /// The readers of one key, in order.
 #[derive(Debug, Default)]
 struct KeyQueues {
     entries: BTreeMap<WaiterId, EntryId>,
-    groups: BTreeMap<GroupName, GroupQueue>,
+    groups: BTreeMap<QueueName, GroupQueue>,
 }
 
 impl Queues {
-    /// Queues a reader foreverything that its condition names. The id determines its position.
+    /// Queues a reader for everything that its condition names. The id determines its position.
     pub fn insert(&mut self, id: WaiterId, condition: &WaitCondition) {
         match condition {
             WaitCondition::Entries(streams) => {
@@ -38,7 +38,12 @@ impl Queues {
             }
             WaitCondition::Group(wait) => {
                 for key in &wait.keys {
-                    self.group_mut(key, &wait.group).insert(id, wait);
+                    self.group_mut(key, &QueueName::Group(wait.group.clone())).insert(id, wait);
+                }
+            }
+            WaitCondition::Pop(wait) => {
+                for key in &wait.keys {
+                    self.group_mut(key, &QueueName::Elements(wait.kind)).insert_pop(id, wait.count);
                 }
             }
         }
@@ -56,23 +61,19 @@ impl Queues {
                 }
             }
             WaitCondition::Group(wait) => {
-                for key in &wait.keys {
-                    if self.group(key, &wait.group).is_some() {
-                        self.group_mut(key, &wait.group).remove(id, wait.claim_min_idle_ms);
-                    }
-                    self.remove_if_empty(key);
-                }
+                self.leave(id, &wait.keys, &QueueName::Group(wait.group.clone()), wait.claim_min_idle_ms)
             }
+            WaitCondition::Pop(wait) => self.leave(id, &wait.keys, &QueueName::Elements(wait.kind), None),
         }
     }
 
     /// Reserves entries of a group for a reader.
-    pub fn hold(&mut self, id: WaiterId, key: &StreamKey, group: &GroupName, grant: Grant) {
+    pub fn hold(&mut self, id: WaiterId, key: &StreamKey, group: &QueueName, grant: Grant) {
         self.group_mut(key, group).hold(id, grant);
     }
 
     /// Releases the entries that were reserved for a reader.
-    pub fn release(&mut self, id: WaiterId, key: &StreamKey, group: &GroupName) {
+    pub fn release(&mut self, id: WaiterId, key: &StreamKey, group: &QueueName) {
         if self.group(key, group).is_some() {
             self.group_mut(key, group).release(id);
         }
@@ -88,7 +89,7 @@ impl Queues {
         self.by_key.keys()
     }
 
-    pub fn group(&self, key: &StreamKey, group: &GroupName) -> Option<&GroupQueue> {
+    pub fn group(&self, key: &StreamKey, group: &QueueName) -> Option<&GroupQueue> {
         self.by_key.get(key)?.groups.get(group)
     }
 
@@ -97,16 +98,20 @@ impl Queues {
     }
 
     /// The groups of the key that have readers.
-    pub fn groups_of(&self, key: &StreamKey) -> Vec<GroupName> {
+    pub fn groups_of(&self, key: &StreamKey) -> Vec<QueueName> {
         self.by_key.get(key).map(|queues| queues.groups.keys().cloned().collect()).unwrap_or_default()
     }
 
-    pub fn groups_removed_by(&self, effect: &Effect) -> Vec<(StreamKey, GroupName)> {
+    pub fn groups_removed_by(&self, effect: &Effect) -> Vec<(StreamKey, QueueName)> {
         let all_of = |key: &StreamKey| {
-            self.groups_of(key).into_iter().map(|group| (key.clone(), group)).collect::<Vec<_>>()
+            self.groups_of(key)
+                .into_iter()
+                .filter(is_group)
+                .map(|group| (key.clone(), group))
+                .collect::<Vec<_>>()
         };
         match effect {
-            Effect::GroupRemoved(key, group) => vec![(key.clone(), group.clone())],
+            Effect::GroupRemoved(key, group) => vec![(key.clone(), QueueName::Group(group.clone()))],
             Effect::KeyRemoved(key) => all_of(key),
             Effect::Flushed(database) => self
                 .keys()
@@ -131,7 +136,7 @@ impl Queues {
     pub fn schedule(
         &mut self,
         key: &StreamKey,
-        group: &GroupName,
+        group: &QueueName,
         recheck_at: impl Fn(u64) -> Option<UnixMillis>,
     ) {
         let Some(queue) = self.by_key.get_mut(key).and_then(|queues| queues.groups.get_mut(group)) else {
@@ -151,7 +156,7 @@ impl Queues {
     }
 
     /// The queues that are due for a recheck at `now`.
-    pub fn due(&self, now: UnixMillis) -> Vec<(StreamKey, GroupName)> {
+    pub fn due(&self, now: UnixMillis) -> Vec<(StreamKey, QueueName)> {
         let due = self.rechecks.iter().take_while(|(at, ..)| *at <= now);
         due.map(|(_, key, group)| (key.clone(), group.clone())).collect()
     }
@@ -165,11 +170,20 @@ impl Queues {
         let of_database = |key: &StreamKey| database.is_none_or(|database| key.database() == database);
         let keys = self.by_key.iter().filter(|(key, _)| of_database(key));
         keys.fold((0, 0), |(all, groups), (_, queues)| {
-            (all + 1, groups + u64::from(!queues.groups.is_empty()))
+            (all + 1, groups + u64::from(queues.groups.keys().any(is_group)))
         })
     }
 
-    fn group_mut(&mut self, key: &StreamKey, group: &GroupName) -> &mut GroupQueue {
+    fn leave(&mut self, id: WaiterId, keys: &[StreamKey], name: &QueueName, claim: Option<u64>) {
+        for key in keys {
+            if self.group(key, name).is_some() {
+                self.group_mut(key, name).remove(id, claim);
+            }
+            self.remove_if_empty(key);
+        }
+    }
+
+    fn group_mut(&mut self, key: &StreamKey, group: &QueueName) -> &mut GroupQueue {
         self.by_key.entry(key.clone()).or_default().groups.entry(group.clone()).or_default()
     }
 
@@ -186,4 +200,8 @@ impl Queues {
             by_key.remove(key);
         }
     }
+}
+
+fn is_group(name: &QueueName) -> bool {
+    matches!(name, QueueName::Group(_))
 }

@@ -6,10 +6,11 @@
 //!   A reader that wakes holds a *grant* of as many entries as it may take, until it was served
 //!   ([`Waiters::cancel`]), found nothing ([`Waiters::rearm`]), or took too long ([`Waiters::expire`]). Other
 //!   readers do not wake for granted entries.
-//! - They wake as soon as an XADD is submitted ([`Waiters::offer`]), because their reads will follow it in the log. But if the
+//! - They may wake as soon as an XADD is submitted (`view.rs`, [`Waiters::offer`]), because their reads will follow it in the log. But if the
 //!   quorum is lost, such a read has an unknown outcome. So a group waits for the commit while one of its readers has NOACK.
 //! - Readers with CLAIM also wake when pending entries have been idle for long enough
 //!   ([`Waiters::recheck`]). Only the clock can tell.
+//! - Blocked pops wake like the readers of a group, but only for elements that are committed.
 //! - When a group is deleted, all its readers wake.
 //!
 //! Invariant after each call: if the condition of a waiting reader holds and the grants leave something for it,
@@ -21,13 +22,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_commands::Effect;
+use rivermark_commands::value::ValueType;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
 use tokio::time::Instant;
 
 use super::group_queue::{GroupQueue, WakeSet};
 use super::wait_queues::Queues;
 pub use crate::endpoint::WaiterId;
-use crate::endpoint::{GroupWait, WaitCondition};
+use crate::endpoint::{GroupWait, QueueName, WaitCondition};
 
 /// The view of a shard's machine that waiters need.
 pub trait MachineView {
@@ -44,6 +46,9 @@ pub trait MachineView {
         claim_min_idle_ms: Option<u64>,
         counts_submitted: bool,
     ) -> Option<u64>;
+
+    /// How many elements a pop of this type would find. `None` if the key has moved to another shard.
+    fn poppable(&self, key: &StreamKey, kind: ValueType) -> Option<u64>;
 
     /// How many of the deliverable entries the group's policy lets this reader take.
     fn quota(&self, key: &StreamKey, reader: &GroupWait) -> u64;
@@ -116,10 +121,8 @@ impl Waiters {
     ) -> Vec<WaiterId> {
         self.release(id);
         self.dequeue(id);
-        let Some(Waiter { condition: WaitCondition::Group(wait), .. }) = self.waiters.remove(&id) else {
-            return Vec::new();
-        };
-        self.check_group(&wait, machine, grant_until)
+        let Some(waiter) = self.waiters.remove(&id) else { return Vec::new() };
+        self.check_queues(&waiter.condition, machine, grant_until)
     }
 
     /// Returns the readers whose group is removed by an effect, each with the index of the stream in its wait. The machine would not
@@ -210,12 +213,9 @@ impl Waiters {
         let mut woken = Vec::new();
         while let Some((until, id)) = self.overdue.first().copied().filter(|(until, _)| *until <= now) {
             self.overdue.remove(&(until, id));
-            let Some(Waiter { condition: WaitCondition::Group(wait), .. }) = self.waiters.get(&id) else {
-                continue;
-            };
-            let wait = wait.clone();
+            let Some(condition) = self.condition(id).cloned() else { continue };
             self.release(id);
-            woken.extend(self.check_group(&wait, machine, grant_until));
+            woken.extend(self.check_queues(&condition, machine, grant_until));
         }
         woken
     }
@@ -276,42 +276,44 @@ impl Waiters {
                 }
                 Vec::new()
             }
-            WaitCondition::Group(wait) => {
-                let wait = wait.clone();
-                self.check_group(&wait, machine, grant_until)
-            }
+            queued => self.check_queues(&queued.clone(), machine, grant_until),
         }
     }
 
-    fn check_group(
+    fn check_queues(
         &mut self,
-        wait: &GroupWait,
+        condition: &WaitCondition,
         machine: &impl MachineView,
         grant_until: Instant,
     ) -> Vec<WaiterId> {
+        let Some((name, keys)) = condition.queues() else { return Vec::new() };
         let mut woken = Vec::new();
-        for key in &wait.keys {
-            self.grant(key, &wait.group, machine, grant_until, &mut woken);
+        for key in keys {
+            self.grant(key, &name, machine, grant_until, &mut woken);
         }
         woken
     }
 
-    /// Wakes readers of one group in order while ungranted entries remain, and schedules a recheck for the others.
+    /// Wakes the readers of one queue in order while ungranted entries remain, and schedules a recheck for the others.
     fn grant(
         &mut self,
         key: &StreamKey,
-        group: &GroupName,
+        name: &QueueName,
         machine: &impl MachineView,
         until: Instant,
         woken: &mut Vec<WaiterId>,
     ) {
-        let Some(queue) = self.queues.group(key, group) else { return };
+        let Some(queue) = self.queues.group(key, name) else { return };
         let quota = |id| match self.waiters.get(&id) {
             Some(Waiter { condition: WaitCondition::Group(reader), .. }) => machine.quota(key, reader),
-            _ => 0,
+            Some(_) => u64::MAX,
+            None => 0,
         };
-        match queue.choose(|claim| machine.deliverable(key, group, claim, !queue.has_noack_reader()), &quota)
-        {
+        let available = |claim| match name {
+            QueueName::Group(group) => machine.deliverable(key, group, claim, !queue.has_noack_reader()),
+            QueueName::Elements(kind) => machine.poppable(key, *kind),
+        };
+        match queue.choose(available, &quota) {
             WakeSet::Everyone(ids) => {
                 for id in ids {
                     self.wake(id, State::Woken);
@@ -320,14 +322,16 @@ impl Waiters {
             }
             WakeSet::Granted(chosen) => {
                 for (id, grant) in chosen {
-                    self.queues.hold(id, key, group, grant);
+                    self.queues.hold(id, key, name, grant);
                     self.overdue.insert((until, id));
                     self.wake(id, State::Granted(key.clone(), until));
                     woken.push(id);
                 }
             }
         }
-        self.queues.schedule(key, group, |claim| machine.recheck_at(key, group, claim));
+        if let QueueName::Group(group) = name {
+            self.queues.schedule(key, name, |claim| machine.recheck_at(key, group, claim));
+        }
     }
 
     /// Removes a reader from all queues.
@@ -352,9 +356,9 @@ impl Waiters {
     fn release(&mut self, id: WaiterId) {
         let Some(waiter) = self.waiters.get_mut(&id) else { return };
         let State::Granted(key, until) = &waiter.state else { return };
-        let WaitCondition::Group(wait) = &waiter.condition else { return };
+        let Some((name, _)) = waiter.condition.queues() else { return };
         self.overdue.remove(&(*until, id));
-        self.queues.release(id, key, &wait.group);
+        self.queues.release(id, key, &name);
         waiter.state = State::Woken;
     }
 }

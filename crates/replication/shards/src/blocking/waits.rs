@@ -16,7 +16,7 @@ use crate::endpoint::{Registration, WaitCondition, WaitEvent};
 /// Why a wait returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wake {
-    /// A condition held a moment ago, so the whole command must run again. If it finds nothing, call [`Wait::woken`]
+    /// A condition held a moment ago, or is about to, so the whole command must run again. If it finds nothing, call [`Wait::woken`]
     /// again. If it is served, drop the [`Wait`] soon, because entries of a group are reserved for it.
     Woken,
     /// The reader's group was removed from this stream. It may have been created again.
@@ -95,6 +95,8 @@ struct ShardWait {
     registration: Option<Registration>,
     /// Whether it was woken and not rearmed since.
     woken: bool,
+    /// The leader reports a removed group only once, and the caller may be cancelled before it has acted on that.
+    removal: Option<Wake>,
     reply_bytes: usize,
     /// How long to wait after the leaders refused.
     pause: Option<Duration>,
@@ -111,6 +113,7 @@ impl ShardWait {
             presumed_leader,
             registration: None,
             woken: false,
+            removal: None,
             reply_bytes: 0,
             pause: None,
         }
@@ -128,6 +131,9 @@ impl ShardWait {
     /// in `self`.
     async fn woken(&mut self) -> Wake {
         loop {
+            if let Some(removal) = &self.removal {
+                return removal.clone();
+            }
             if let Some(pause) = self.pause {
                 tokio::select! {
                     () = sleep(pause) => {}
@@ -154,7 +160,7 @@ impl ShardWait {
                     if let WaitCondition::Group(wait) = &self.condition
                         && let Some(key) = wait.keys.get(index as usize) =>
                 {
-                    return Wake::GroupRemoved(key.clone(), wait.group.clone());
+                    self.removal = Some(Wake::GroupRemoved(key.clone(), wait.group.clone()));
                 }
                 WaitEvent::Woken(bytes) => {
                     self.reply_bytes = bytes;

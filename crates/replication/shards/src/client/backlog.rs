@@ -164,8 +164,8 @@ impl Backlog {
         match (blocker, parked) {
             // The command has begun, so it cannot be skipped.
             (Some(Blocker::Trim(partial)), _) => {
-                let (origin, finished) =
-                    (origin.clone(), self.finish_trim.get().map(|finish| finish(*partial)));
+                let origin = origin.clone();
+                let finished = self.finish_trim.get().map(|finish| finish(*partial));
                 self.watches.push(Box::pin(async move {
                     Unblocked::Trim(origin, OptionFuture::from(finished).await.flatten())
                 }));
@@ -198,7 +198,9 @@ impl Backlog {
                     .extract_if(.., |(watched, _)| *watched == Some(message_id))
                     .flat_map(|(_, of)| of);
                 if !has_ended {
-                    woken.for_each(|one| one.caller.refuse(one.count, Rejection::Reserved(message_id)));
+                    for one in woken {
+                        one.caller.refuse(one.count, Rejection::Reserved(message_id));
+                    }
                     return Some(());
                 }
                 woken.collect()
@@ -206,7 +208,9 @@ impl Backlog {
             Unblocked::Trim(origin, outcome) => self.end_trim(&origin, outcome),
         };
         // The timeout for finding a leader restarts.
-        woken.iter_mut().for_each(|submission| submission.since = Instant::now());
+        for submission in &mut woken {
+            submission.since = Instant::now();
+        }
         self.intake.put_back(woken);
         Some(())
     }
@@ -244,7 +248,9 @@ impl Backlog {
         self.refuse_unsent(Vec::new(), is_removed, error);
         for (watched, parked) in self.parked.drain(..) {
             let error = if watched.is_some() { error } else { &Unavailable::OutcomeUnknown };
-            parked.into_iter().for_each(|submission| submission.caller.fail(submission.count, error.clone()));
+            for submission in parked {
+                submission.caller.fail(submission.count, error.clone());
+            }
         }
     }
 
@@ -266,5 +272,6 @@ fn drop_commands(submission: &mut Submission<Reply>, count: usize) {
         return;
     }
     let rest = skip(std::mem::take(&mut submission.commands).into(), submission.count, count);
-    (submission.commands, submission.count) = (rest.commands.to_vec(), rest.count);
+    submission.commands = rest.commands.to_vec();
+    submission.count = rest.count;
 }

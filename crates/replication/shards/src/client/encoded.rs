@@ -92,7 +92,8 @@ pub(super) fn decode(commands: Bytes, count: u32) -> Vec<Command> {
 
 /// The commands after the first `skipped`, with their routes.
 pub(super) fn skip(commands: Bytes, count: u32, skipped: usize) -> Part {
-    let (all, mut rest) = (as_part(commands, count), PartBuilder::new(SessionId::NONE, 0, 0));
+    let all = as_part(commands, count);
+    let mut rest = PartBuilder::new(SessionId::NONE, 0, 0);
     let mut commands = all.iter();
     for index in 0..count as usize {
         let command = commands.next().and_then(Result::ok).expect("this process has encoded it");
@@ -137,7 +138,8 @@ mod tests {
 
     /// How many commands each piece has.
     fn counts(commands: Vec<Command>) -> Result<Vec<usize>, Unavailable> {
-        let (mut expected, mut counts) = (commands.clone().into_iter(), Vec::new());
+        let mut expected = commands.clone().into_iter();
+        let mut counts = Vec::new();
         for Piece { bytes, count } in EncodedCommands::from(commands).into_pieces()? {
             let bytes = bytes.into();
             let mut reader = Reader::new(&bytes);
@@ -150,7 +152,8 @@ mod tests {
 
     #[test]
     fn pieces_end_where_a_part_is_full() {
-        let (half, small) = (of_bytes(BATCH_BYTES_TARGET / 2), Command::FlushAll);
+        let half = of_bytes(BATCH_BYTES_TARGET / 2);
+        let small = Command::FlushAll;
         assert_eq!(counts(Vec::new()), Ok(Vec::new()));
         assert_eq!(counts(vec![small.clone(); BATCH_COMMANDS_MAX]), Ok(vec![BATCH_COMMANDS_MAX]));
         assert_eq!(counts(vec![small.clone(); BATCH_COMMANDS_MAX + 1]), Ok(vec![BATCH_COMMANDS_MAX, 1]));

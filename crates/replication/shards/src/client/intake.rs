@@ -34,7 +34,7 @@ struct Queue {
     submissions: VecDeque<Submission<Reply>>,
     /// Commands that are not answered, including those in flight.
     commands: u64,
-    /// Their size, including those in flight.
+    /// The commands' size, including those in flight.
     bytes: u64,
     closed: bool,
 }
@@ -104,7 +104,9 @@ impl Intake {
     /// Takes the waiting submissions, but no more than fit into one part.
     pub(super) fn take_part(&self) -> Vec<Submission<Reply>> {
         let mut queue = self.queue.lock();
-        let (mut bytes, mut commands, mut taken) = (0, 0, 0);
+        let mut bytes = 0;
+        let mut commands = 0;
+        let mut taken = 0;
         for submission in &queue.submissions {
             bytes += submission.commands.len();
             commands += submission.count as usize;
@@ -142,7 +144,9 @@ impl Intake {
     pub(super) fn put_back(&self, submissions: Vec<Submission<Reply>>) {
         self.count(&submissions);
         let mut queue = self.queue.lock();
-        submissions.into_iter().rev().for_each(|submission| queue.submissions.push_front(submission));
+        for submission in submissions.into_iter().rev() {
+            queue.submissions.push_front(submission);
+        }
     }
 
     /// Releases the capacity of submissions of these sizes, because they have been answered or set aside.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered};
-use rivermark_raft::FollowerVote;
+use rivermark_raft::{FollowerVote, Replica};
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::watch;
 
@@ -34,8 +34,8 @@ pub struct ShardDirectory {
     pub leaders: Box<dyn Fn(ShardId) -> Option<BoxStream<'static, Option<NodeId>>> + Send + Sync>,
     /// A human-readable reason why a shard has no leader.
     pub no_leader_reason: Box<dyn Fn(ShardId) -> String + Send + Sync>,
-    /// The vote of this node's replica of a shard.
-    pub vote: Box<dyn Fn(ShardId) -> Option<FollowerVote> + Send + Sync>,
+    /// This node's replica of a shard.
+    pub local_replica: Box<dyn Fn(ShardId) -> Option<Arc<Replica>> + Send + Sync>,
     /// The endpoint of a node. `None` if the topology does not contain the node.
     pub endpoint: Box<dyn Fn(NodeId) -> Option<Arc<dyn LeaderEndpoint>> + Send + Sync>,
 }
@@ -76,8 +76,12 @@ impl LeaderTracker {
         (self.directory.endpoint)(node)
     }
 
+    pub(crate) fn local_replica(&self) -> Option<Arc<Replica>> {
+        (self.directory.local_replica)(self.shard)
+    }
+
     pub(crate) fn local_vote(&self) -> Option<FollowerVote> {
-        (self.directory.vote)(self.shard)
+        self.local_replica()?.saved_vote()
     }
 
     pub(crate) fn local_leaders(&self) -> Option<BoxStream<'static, Option<NodeId>>> {

@@ -19,7 +19,7 @@ pub fn pause_after(waited: Duration) -> Duration {
 /// the time waited so far.
 ///
 /// # Errors
-/// Those of `attempt`.
+/// The errors of `attempt`.
 pub async fn poll<F>(
     timeout: Duration,
     mut attempt: impl FnMut(Duration) -> F,
@@ -28,11 +28,13 @@ where
     F: Future<Output = Result<Outcome, Unavailable>>,
 {
     let began = Instant::now();
-    let (mut last_progress, mut deadline) = (0, began + timeout);
+    let mut last_progress = 0;
+    let mut deadline = began + timeout;
     loop {
         match attempt(began.elapsed()).await? {
             Outcome::Waiting { progress } if progress != last_progress => {
-                (last_progress, deadline) = (progress, Instant::now() + timeout);
+                last_progress = progress;
+                deadline = Instant::now() + timeout;
             }
             Outcome::Waiting { .. } if Instant::now() < deadline => {}
             outcome => return Ok(outcome),

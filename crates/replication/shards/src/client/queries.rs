@@ -1,5 +1,4 @@
-//! Queries find the leader by themselves, each in the task of its caller. The leader serves all waiting queries
-//! with one round of its read barrier, so collecting them here would gain nothing.
+//! Queries find the leader by themselves, each in the task of its caller.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

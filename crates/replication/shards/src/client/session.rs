@@ -111,7 +111,8 @@ impl Task {
         finish_trim: Arc<OnceLock<FinishTrim>>,
     ) -> Self {
         counters.sessions.increase();
-        let (now, shared) = (Instant::now(), (Arc::clone(&tracker), Arc::clone(&counters)));
+        let now = Instant::now();
+        let shared = (Arc::clone(&tracker), Arc::clone(&counters));
         let watch = move |message_id| {
             reservation_ends(Arc::clone(&shared.0), message_id, options, Arc::clone(&shared.1)).boxed()
         };
@@ -152,7 +153,9 @@ impl Task {
                 SessionEvent::LocalLeader(None) => self.local_leaders = None,
                 SessionEvent::PresumedLeaderChanged => {
                     let presumed_leader = *self.presumed_leader.borrow_and_update();
-                    presumed_leader.into_iter().for_each(|leader| self.switch_to(leader));
+                    if let Some(leader) = presumed_leader {
+                        self.switch_to(leader);
+                    }
                 }
                 SessionEvent::LeaderLookupDone => {
                     self.leader_lookup = None;
@@ -259,7 +262,7 @@ impl Task {
                     }
                 };
                 if self.search.target() != previous_target {
-                    self.window.give_up();
+                    self.window.abandon();
                     self.in_flight.clear();
                 }
                 self.pace = pause.map_or(Pace::Probing, |pause| Pace::Pausing(Instant::now() + pause));
@@ -296,7 +299,7 @@ impl Task {
     /// If the leader is not the current target, switches to it immediately without waiting for the old one.
     fn switch_to(&mut self, leader: NodeId) {
         if leader != self.search.target() {
-            self.window.give_up();
+            self.window.abandon();
             self.in_flight.clear();
             self.search.follow(leader);
             self.pace = Pace::Probing;

@@ -164,7 +164,8 @@ impl<R> Window<R> {
         let since = submissions.first().map_or(now, |first| first.since);
         let count = submissions.iter().map(|submission| submission.count).sum();
         let bytes: usize = submissions.iter().map(|submission| submission.commands.len()).sum();
-        let (mut commands, mut callers) = (Vec::new(), Vec::with_capacity(submissions.len()));
+        let mut commands = Vec::new();
+        let mut callers = Vec::with_capacity(submissions.len());
         for Submission { commands: own, count, caller, .. } in submissions {
             callers.push(Caller { count, bytes: own.len() as u64, reply: caller });
             // The bytes of a sole submission need no copy.
@@ -249,7 +250,7 @@ impl<R> Window<R> {
             }
             // No machine answers like this. The part was applied, and sending it again is safe.
             Ok(PartOutcome::Applied(_)) => {
-                self.give_up_from(at);
+                self.abandon_from(at);
                 Step::Retry(Refusal::OutcomeUnknown)
             }
             Ok(PartOutcome::Gap { expected }) => self.missed(at, expected),
@@ -262,7 +263,7 @@ impl<R> Window<R> {
             Err(refusal) => {
                 self.parts[at].attempt = None;
                 self.parts[at].in_doubt |= refusal.is_in_doubt();
-                self.give_up_from(at + 1);
+                self.abandon_from(at + 1);
                 Step::Retry(refusal)
             }
         }
@@ -278,16 +279,16 @@ impl<R> Window<R> {
         // The part with `expected` was sent before the part at `at`, and was refused or lost. It may also have
         // gone to another node in the meantime. Then the machine has two copies to choose from.
         let from = self.parts.iter().position(|part| part.first_sequence + u64::from(part.count) > expected);
-        self.give_up_from(from.unwrap_or(at).min(at));
+        self.abandon_from(from.unwrap_or(at).min(at));
         Step::Resend
     }
 
     /// Abandons the parts in flight.
-    pub(super) fn give_up(&mut self) {
-        self.give_up_from(0);
+    pub(super) fn abandon(&mut self) {
+        self.abandon_from(0);
     }
 
-    fn give_up_from(&mut self, at: usize) {
+    fn abandon_from(&mut self, at: usize) {
         for part in self.parts.range_mut(at.min(self.parts.len())..) {
             part.in_doubt |= part.attempt.take().is_some();
         }
@@ -318,7 +319,8 @@ impl<R> Window<R> {
         limit: Instant,
         new_session: impl FnOnce() -> SessionId,
     ) -> (Vec<Caller<R>>, Vec<Caller<R>>) {
-        let (mut not_applied, mut unknown) = (Vec::new(), Vec::new());
+        let mut not_applied = Vec::new();
+        let mut unknown = Vec::new();
         let expired =
             self.parts.iter().take_while(|part| part.callers.is_empty() || part.since <= limit).count();
         // A later part that may be applied needs the numbers before it, so they stay with their commands.

@@ -3,7 +3,7 @@
 
 use rivermark_commands::command::{Fence, FirstEntry, MoveWatermarks};
 use rivermark_commands::query::{Direction, XRange};
-use rivermark_commands::{Blobs, CachedOnly, Outcome, Query, Rejection, StateMachine, Tally};
+use rivermark_commands::{Blobs, CachedOnly, Outcome, Query, Rejection, Tally, Tiered};
 use rivermark_raft::mutants::{self, Mutant};
 use rivermark_raft::{LostEntries, ReadColdError, Replica, drop_in_background};
 use rivermark_stream::Machine;
@@ -22,11 +22,25 @@ static SCORE_SCANS: Semaphore = Semaphore::const_new(1);
 /// Light reads that wait for the disk. Each takes a thread.
 static COLD_READS: Semaphore = Semaphore::const_new(32);
 
+/// Which queries a replica answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effort {
+    Any,
+    /// Heavy queries, and those that need the disk, are refused.
+    Light,
+}
+
 /// Refuses all queries unless the shard has the slot epoch that they were planned for. It is checked last: a router is never ahead
 /// of the shard, so an epoch that is right then was right for each query.
-pub(super) async fn answer(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
+pub(crate) async fn answer(
+    replica: &Replica,
+    queries: &[Query],
+    stamp: Stamp,
+    effort: Effort,
+    counters: &Counters,
+) -> QueryAnswer {
     let (planned, asked) = split_slot_epoch(queries);
-    let answer = answer_with_watermarks(replica, asked, counters).await;
+    let answer = answer_with_watermarks(replica, asked, stamp, effort, counters).await;
     if replica.with_machine(Machine::slot_epoch) == planned || mutants::is_on(Mutant::IgnoreSlotEpoch) {
         return answer;
     }
@@ -44,19 +58,30 @@ fn split_slot_epoch(queries: &[Query]) -> (u64, &[Query]) {
     if let [asked @ .., Query::SlotEpoch(epoch)] = queries { (*epoch, asked) } else { (0, queries) }
 }
 
-async fn answer_with_watermarks(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
+async fn answer_with_watermarks(
+    replica: &Replica,
+    queries: &[Query],
+    stamp: Stamp,
+    effort: Effort,
+    counters: &Counters,
+) -> QueryAnswer {
     let Some((Query::MoveWatermarks, queries)) = queries.split_last() else {
-        return answer_each(replica, queries, counters).await;
+        return answer_each(replica, queries, stamp, effort, counters).await;
     };
     let before = replica.with_machine(Machine::move_watermarks);
-    let mut outcomes = answer_each(replica, queries, counters).await?;
+    let mut outcomes = answer_each(replica, queries, stamp, effort, counters).await?;
     let after = replica.with_machine(Machine::move_watermarks);
     outcomes.push(Outcome::MoveWatermarks(MoveWatermarks::between(&before, after)));
     Ok(outcomes)
 }
 
-async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
-    let stamp = replica.stamp();
+async fn answer_each(
+    replica: &Replica,
+    queries: &[Query],
+    stamp: Stamp,
+    effort: Effort,
+    counters: &Counters,
+) -> QueryAnswer {
     let (mut room, mut first) = if let Some(Query::ReadBatch(first)) = queries.last() {
         (LIGHT_ANSWERS_BYTES_MAX, *first)
     } else {
@@ -73,15 +98,18 @@ async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) 
             outcomes.push(Outcome::Integer(i64::try_from(bytes).unwrap_or(i64::MAX)));
             break;
         }
-        (room, first) = (room.saturating_sub(weight), FirstEntry::IfItFits);
+        room = room.saturating_sub(weight);
+        first = FirstEntry::IfItFits;
         let in_memory = |machine: &Machine| {
             let now = machine.time_at(stamp);
+            // If a blob is not cached, the query runs again on a clone, and reads from the disk.
             let outcome = machine.try_query(now, query, &CachedOnly(replica.blobs())).ok()?;
             Some((machine.lookups(now, query), outcome))
         };
         let is_light = weight <= LIGHT_ANSWERS_BYTES_MAX;
         let (lookups, outcome) = match is_light.then(|| replica.with_machine(in_memory)).flatten() {
             Some(answered) => answered,
+            None if effort == Effort::Light => return Err(Refusal::Overloaded),
             None => {
                 let heavy =
                     if matches!(query, Query::XRangeByScore(_)) { &SCORE_SCANS } else { &HEAVY_READS };
@@ -99,7 +127,9 @@ async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) 
 /// The size of a reply that is far smaller than the work for it. The router reserves this much of `maxmemory-clients` while it waits.
 fn reply_bytes(replica: &Replica, stamp: Stamp, query: &Query) -> Option<usize> {
     let Query::XRangeByScore(scan) = query else { return None };
-    let (key, count, direction) = (scan.key.clone(), Some(scan.count?), Direction::Forward);
+    let key = scan.key.clone();
+    let count = Some(scan.count?);
+    let direction = Direction::Forward;
     let as_many = Query::XRange(XRange { key, start: EntryId::MIN, end: EntryId::MAX, count, direction });
     Some(replica.with_machine(|machine: &Machine| {
         machine.estimate_bytes(machine.time_at(stamp), &as_many, replica.blobs())

@@ -56,7 +56,9 @@ impl State {
 
 impl Fifo {
     fn pop(&mut self) -> Option<wire::Answer> {
-        self.answers.pop_front().inspect(|answer| self.bytes -= piece_bytes(answer))
+        let answer = self.answers.pop_front()?;
+        self.bytes -= piece_bytes(&answer);
+        Some(answer)
     }
 }
 
@@ -120,7 +122,8 @@ impl Stream for Answers {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut state = self.0.state.lock();
-        let (mut answers, mut bytes) = (Vec::new(), 0);
+        let mut answers = Vec::new();
+        let mut bytes = 0;
         while bytes < LINK_MESSAGE_BYTES_TARGET
             && let Some(answer) = state.short.pop()
         {

@@ -84,7 +84,8 @@ impl Exchange {
             return replies.push(reply);
         }
         drop(state);
-        let (verb, replies) = (wire::request::Verb::GetVote(wire::GetVote {}), vec![reply]);
+        let verb = wire::request::Verb::GetVote(wire::GetVote {});
+        let replies = vec![reply];
         let tag = self.send(shard, verb, ReplyTarget::Vote { replies });
         self.state.lock().vote_requests.insert(shard, tag);
     }
@@ -186,7 +187,8 @@ impl Exchange {
                 }
                 if !pieces.is_empty() {
                     pieces.push(piece.bytes);
-                    let (pieces, pending) = (std::mem::take(pieces), state.pending.remove(&answer.tag));
+                    let pieces = std::mem::take(pieces);
+                    let pending = state.pending.remove(&answer.tag);
                     // Concatenating and decoding a long answer here would delay those behind it.
                     offload_detached(move || {
                         if let Some(pending) = pending {
@@ -226,7 +228,9 @@ impl Exchange {
 
 fn join(pieces: Vec<Bytes>) -> Bytes {
     let mut whole = Vec::with_capacity(pieces.iter().map(Bytes::len).sum());
-    pieces.into_iter().for_each(|piece| whole.extend_from_slice(&piece));
+    for piece in pieces {
+        whole.extend_from_slice(&piece);
+    }
     whole.into()
 }
 
@@ -263,7 +267,9 @@ impl ReplyTarget {
                 let _ = reply.send(leader);
             }
             (Self::Vote { replies }, FinalAnswer::Vote(vote)) => {
-                replies.into_iter().for_each(|reply| _ = reply.send(vote))
+                for reply in replies {
+                    let _ = reply.send(vote);
+                }
             }
             (target, FinalAnswer::Refused(refusal)) => target.fail(refusal),
             // The answer does not fit the request, so the peer cannot be understood.

@@ -4,12 +4,13 @@ use bytes::Bytes;
 use rivermark_commands::batch::PartOutcome;
 use rivermark_commands::codec::{self, DecodeError, Reader};
 use rivermark_commands::command::Acknowledgement;
+use rivermark_commands::value::ValueType;
 use rivermark_commands::{Outcome, Query};
 use rivermark_raft::FollowerVote;
 use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, NodeId, StreamKey, Term};
 use rivermark_wire::peer as wire;
 
-use crate::endpoint::{GroupWait, Refusal, WaitCondition};
+use crate::endpoint::{GroupWait, PopWait, Refusal, WaitCondition};
 
 /// A message that no node of this version sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +79,11 @@ pub(crate) fn condition_to_wire(condition: &WaitCondition) -> wire::Wait {
                 })
                 .collect(),
         }),
+        WaitCondition::Pop(wait) => Condition::Pop(wire::PopWait {
+            keys: wait.keys.iter().map(key_to_wire).collect(),
+            is_for_sorted_set: wait.kind == ValueType::SortedSet,
+            count: wait.count,
+        }),
         WaitCondition::Group(wait) => Condition::Group(wire::GroupWait {
             group: wait.group.as_bytes().clone(),
             keys: wait.keys.iter().map(key_to_wire).collect(),
@@ -101,6 +107,11 @@ pub(crate) fn condition_from_wire(wait: wire::Wait) -> Result<WaitCondition, Mal
             });
             Ok(WaitCondition::Entries(streams.collect::<Result<_, Malformed>>()?))
         }
+        Condition::Pop(wait) => Ok(WaitCondition::Pop(PopWait {
+            keys: wait.keys.into_iter().map(|key| key_from_wire(Some(key))).collect::<Result<_, _>>()?,
+            kind: if wait.is_for_sorted_set { ValueType::SortedSet } else { ValueType::List },
+            count: wait.count,
+        })),
         Condition::Group(wait) => Ok(WaitCondition::Group(GroupWait {
             group: GroupName::new(wait.group),
             keys: wait.keys.into_iter().map(|key| key_from_wire(Some(key))).collect::<Result<_, _>>()?,
@@ -128,7 +139,9 @@ fn key_from_wire(key: Option<wire::Key>) -> Result<StreamKey, Malformed> {
 
 pub(crate) fn encode_queries(queries: &[Query]) -> Bytes {
     let mut encoded = Vec::new();
-    queries.iter().for_each(|query| codec::encode_query(query, &mut encoded));
+    for query in queries {
+        codec::encode_query(query, &mut encoded);
+    }
     encoded.into()
 }
 
@@ -143,7 +156,9 @@ pub(crate) fn decode_queries(encoded: &Bytes) -> Result<Vec<Query>, Malformed> {
 
 pub(crate) fn encode_outcomes(outcomes: &[Outcome]) -> Bytes {
     let mut encoded = Vec::new();
-    outcomes.iter().for_each(|outcome| codec::encode_outcome(outcome, &mut encoded));
+    for outcome in outcomes {
+        codec::encode_outcome(outcome, &mut encoded);
+    }
     encoded.into()
 }
 

@@ -13,6 +13,7 @@ use rivermark_commands::codec::Reader;
 use rivermark_mux as mux;
 use rivermark_raft::offload;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, PEER_MESSAGE_BYTES_MAX};
+use rivermark_types::versions::PREVIOUS_RELEASE;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer as wire;
 use rivermark_wire::peer::peer_server::{Peer, PeerServer};
@@ -29,7 +30,7 @@ pub struct PeerOptions {
     pub node: NodeId,
     /// Links from another cluster are refused. `None` until the cluster is known.
     pub cluster_id: Box<dyn Fn() -> Option<u128> + Send + Sync>,
-    pub status: Box<dyn Fn(wire::StatusRequest) -> wire::StatusResponse + Send + Sync>,
+    pub status: Box<dyn Fn(wire::StatusRequest) -> wire::NodeStatus + Send + Sync>,
 }
 
 /// Serves the links and the status requests of peers.
@@ -98,17 +99,21 @@ pub fn check_hello(hello: &wire::Hello, node: NodeId, cluster_id: Option<u128>) 
 impl Peer for PeerService {
     type LinkStream = Answers;
 
+    /// Every release in the upgrade window opens its links on a multiplexed connection. The first release knows no cluster
+    /// versions, so without this refusal its nodes and routers would go on serving clients.
     async fn link(
         &self,
-        request: Request<Streaming<wire::LinkRequest>>,
+        _: Request<Streaming<wire::LinkRequest>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
-        self.accept(request.into_inner()).await.map(Response::new)
+        Err(Status::failed_precondition(format!(
+            "the cluster needs release {PREVIOUS_RELEASE} or later: upgrade this node"
+        )))
     }
 
     async fn status(
         &self,
         request: Request<wire::StatusRequest>,
-    ) -> Result<Response<wire::StatusResponse>, Status> {
+    ) -> Result<Response<wire::NodeStatus>, Status> {
         Ok(Response::new((self.options.status)(request.into_inner())))
     }
 }

@@ -46,7 +46,8 @@ fn at(now: u64, waiters: &mut Waiters, streams: &mut Streams) -> Vec<u64> {
 
 #[test]
 fn an_entry_idle_for_long_enough_wakes_its_reader_at_that_instant() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(1);
     deliver(&mut streams, 1);
     assert_eq!(register(&mut waiters, &streams, claiming(&[0], None, Some(50))), NOBODY);
     assert_eq!(waiters.next_recheck(), Some(UnixMillis::new(1050)));
@@ -57,7 +58,8 @@ fn an_entry_idle_for_long_enough_wakes_its_reader_at_that_instant() {
 
 #[test]
 fn each_reader_has_its_own_time_and_a_reader_of_new_entries_none() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(1);
     deliver(&mut streams, 3);
     for claim in [Some(500), None, Some(50), Some(80)] {
         assert_eq!(register(&mut waiters, &streams, claiming(&[0], Some(1), claim)), NOBODY);
@@ -70,7 +72,8 @@ fn each_reader_has_its_own_time_and_a_reader_of_new_entries_none() {
 
 #[test]
 fn claiming_readers_wake_in_order_and_only_for_available_entries() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(1);
     deliver(&mut streams, 2);
     for _ in 0..4 {
         assert_eq!(register(&mut waiters, &streams, claiming(&[0], Some(1), Some(50))), NOBODY);
@@ -89,7 +92,8 @@ fn claiming_readers_wake_in_order_and_only_for_available_entries() {
 
 #[test]
 fn a_grant_of_new_entries_reserves_no_pending_entries() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(1);
     deliver(&mut streams, 1);
     assert_eq!(register(&mut waiters, &streams, of_group(&[0], None)), NOBODY);
     assert_eq!(register(&mut waiters, &streams, claiming(&[0], Some(1), Some(50))), NOBODY);
@@ -102,7 +106,8 @@ fn a_grant_of_new_entries_reserves_no_pending_entries() {
 
 #[test]
 fn an_unbounded_claiming_reader_does_not_overtake_an_earlier_reader() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(1);
     deliver(&mut streams, 1);
     assert_eq!(register(&mut waiters, &streams, of_group(&[0], None)), NOBODY);
     assert_eq!(register(&mut waiters, &streams, claiming(&[0], None, Some(50))), NOBODY);
@@ -119,7 +124,8 @@ fn new_and_released_entries_wake_a_claiming_reader() {
     for (index, effect) in
         [Effect::EntriesAdded(key(0)), Effect::GroupMoved(key(0), group(0))].into_iter().enumerate()
     {
-        let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+        let mut waiters = Waiters::default();
+        let mut streams = grouped(1);
         deliver(&mut streams, 1);
         assert_eq!(register(&mut waiters, &streams, claiming(&[0], None, Some(50_000))), NOBODY);
         match index {
@@ -134,7 +140,8 @@ fn new_and_released_entries_wake_a_claiming_reader() {
 
 #[test]
 fn an_empty_group_is_rechecked_in_case_of_later_deliveries() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(1);
     assert_eq!(register(&mut waiters, &streams, claiming(&[0], None, Some(50))), NOBODY);
     streams.now = 1020;
     deliver(&mut streams, 1);
@@ -145,7 +152,8 @@ fn an_empty_group_is_rechecked_in_case_of_later_deliveries() {
 
 #[test]
 fn no_recheck_outlives_its_readers() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(2));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(2);
     deliver(&mut streams, 1);
     let both = waiters.register(claiming(&[0, 1], None, Some(50)), &streams, soon()).0;
     let one = waiters.register(claiming(&[1], None, Some(10)), &streams, soon()).0;

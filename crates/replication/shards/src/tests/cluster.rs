@@ -146,7 +146,7 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> TestNode {
         let peer = PeerOptions {
             node: raft.node_id(),
             cluster_id: Box::new(move || topology.borrow().cluster_id()),
-            status: Box::new(|_| wire::StatusResponse::default()),
+            status: Box::new(|_| wire::NodeStatus::default()),
         };
         let service = PeerService::new(Arc::clone(&host) as _, peer);
         let listener = tokio::net::TcpListener::bind(address).await.expect("its port");
@@ -292,7 +292,8 @@ async fn blocked_read(
 fn blocked_readers_outlive_their_leader() {
     let mut cluster = Cluster::start();
     let leader = cluster.wait("leader", || cluster.leader());
-    let (first, second) = (leader % NODES + 1, (leader + 1) % NODES + 1);
+    let first = leader % NODES + 1;
+    let second = (leader + 1) % NODES + 1;
     let running = cluster.node(first);
     let created =
         running.runtime.block_on(async { running.clients.submit(SHARD, vec![create_group()]).await });
@@ -353,11 +354,36 @@ fn a_claiming_reader_is_woken_by_time_alone_and_by_the_next_leader() {
 }
 
 #[test]
+fn a_wait_keeps_reporting_that_its_group_was_removed() {
+    let cluster = Cluster::start();
+    let running = cluster.node(1);
+    let destroy = Command::XGroupDestroy(GroupRef { key: key("s"), group: group() });
+    running.runtime.block_on(async {
+        running.clients.submit(SHARD, vec![create_group()]).await.expect("a leader");
+        let mut wait = running.clients.wait(vec![(SHARD, WaitCondition::Group(group_wait(1)))], None);
+        let removed = Ok(Wake::GroupRemoved(key("s"), group()));
+        // The wait may not have reached the leader yet.
+        let replacing = async {
+            loop {
+                running.clients.submit(SHARD, vec![destroy.clone(), create_group()]).await.expect("a leader");
+            }
+        };
+        tokio::select! {
+            wake = tokio::time::timeout(TIMEOUT, wait.woken()) => assert_eq!(wake, removed),
+            () = replacing => {}
+        }
+        // A new slot map may make the reader drop the first report.
+        assert_eq!(tokio::time::timeout(TIMEOUT, wait.woken()).await, removed);
+    });
+}
+
+#[test]
 fn a_reader_is_woken_when_an_add_is_submitted() {
     let cluster = Cluster::start();
     let running = cluster.node(1);
     let Command::XAdd(add) = add(1) else { unreachable!("it is one") };
-    let (keep, precision) = (TrimKeep::MaxLength(0), TrimPrecision::Exact);
+    let keep = TrimKeep::MaxLength(0);
+    let precision = TrimPrecision::Exact;
     let trim = Some(Trim { keep, precision, references: References::Keep });
     let trimmed = Command::XAdd(XAdd { id: NewEntryId::Auto, trim, ..add });
     running.runtime.block_on(async {

@@ -78,9 +78,11 @@ impl Cluster {
     }
 
     pub(super) fn directory(self: &Arc<Self>, has_replica: bool) -> ShardDirectory {
-        let (cluster, watched, listed) = (Arc::clone(self), Arc::clone(self), Arc::clone(self));
+        let cluster = Arc::clone(self);
+        let watched = Arc::clone(self);
+        let listed = Arc::clone(self);
         ShardDirectory {
-            vote: Box::new(|_| None),
+            local_replica: Box::new(|_| None),
             replicas: Box::new(|_| (1..=NODES).map(NodeId::new).collect()),
             is_removed: Box::new(move |_| listed.state.lock().is_removed),
             leader: Box::new(|_| None),

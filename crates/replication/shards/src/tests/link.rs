@@ -19,7 +19,6 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::TcpListenerStream;
-use tonic::transport::{Endpoint, Server};
 
 use super::leaders::{add, key};
 use crate::counters::Counters;
@@ -28,7 +27,7 @@ use crate::endpoint::{
     WaitControl, WaitEvent, WaitGuard, WaiterId,
 };
 use crate::link::peer::{PeerOptions, PeerService};
-use crate::link::{Connections, LinkOptions, Links};
+use crate::link::{LinkOptions, Links};
 
 const SHARD: ShardId = ShardId::new(3);
 const CLUSTER: u128 = 77;
@@ -139,19 +138,7 @@ impl Drop for Peers {
     }
 }
 
-/// How the peer is reached.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Transport {
-    Mux,
-    /// The peer is of an earlier release.
-    Grpc,
-}
-
 async fn peers(to_node: u64, cluster_id: u128) -> Peers {
-    peers_over(Transport::Mux, to_node, cluster_id).await
-}
-
-async fn peers_over(transport: Transport, to_node: u64, cluster_id: u128) -> Peers {
     let host = Arc::new(Host::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
@@ -160,7 +147,7 @@ async fn peers_over(transport: Transport, to_node: u64, cluster_id: u128) -> Pee
         PeerOptions {
             node: NodeId::new(2),
             cluster_id: Box::new(|| Some(CLUSTER)),
-            status: Box::new(|_| wire::StatusResponse::default()),
+            status: Box::new(|_| wire::NodeStatus::default()),
         },
     );
     // The server has a runtime of its own. When that ends, its connections end too, as if a process had died.
@@ -170,27 +157,17 @@ async fn peers_over(transport: Transport, to_node: u64, cluster_id: u128) -> Pee
     server.spawn(async move {
         let listener = TcpListener::from_std(listener).expect("a socket");
         let incoming = TcpListenerStream::new(listener);
-        if transport == Transport::Grpc {
-            return Server::builder()
-                .add_service(service.grpc())
-                .serve_with_incoming(incoming)
-                .await
-                .expect("served");
-        }
         let mux = mux::Server::new(service.add_to(mux::Routes::default()), Silence::Closes);
         let incoming = incoming.map(|accepted| Box::new(accepted.expect("accepted")) as Connection);
         mux.intercept(incoming.map(|it| (it, None))).for_each(async |_| panic!("no link uses gRPC")).await;
     });
-    let grpc = Endpoint::from_shared(format!("http://{address}")).expect("an address").connect_lazy();
     let dial = move || TcpStream::connect(address).map_ok(|stream| Box::new(stream) as Connection);
     let mux = Arc::new(mux::Client::new(dial, Duration::from_secs(5), Silence::Closes));
     let counters = Arc::new(Counters::default());
     let options = LinkOptions {
         node: NodeId::new(1),
         cluster_id: Box::new(move || Some(cluster_id)),
-        connections: Box::new(move |node| {
-            (node.get() == to_node).then(|| Connections { mux: Arc::clone(&mux), grpc: grpc.clone() })
-        }),
+        connections: Box::new(move |node| (node.get() == to_node).then(|| Arc::clone(&mux))),
     };
     Peers { host, links: Links::new(options, Arc::clone(&counters)), counters, server: Some(server) }
 }
@@ -206,11 +183,6 @@ fn part(session: u64, sequence: u64) -> Bytes {
 #[tokio::test]
 async fn proposals_arrive_in_order_and_are_answered() {
     check_proposals(&peers(2, CLUSTER).await).await;
-}
-
-#[tokio::test]
-async fn a_peer_of_an_earlier_release_is_reached_over_grpc() {
-    check_proposals(&peers_over(Transport::Grpc, 2, CLUSTER).await).await;
 }
 
 async fn check_proposals(peers: &Peers) {
@@ -258,7 +230,8 @@ async fn waits_are_woken_rearmed_moved_and_cancelled() {
     let link = peers.links.to(NodeId::new(2));
     let condition = || WaitCondition::Entries(vec![(key("s"), EntryId::new(5, 6))]);
     let park = || Registration::new(&*link, SHARD, condition());
-    let (mut first, second) = (park(), park());
+    let mut first = park();
+    let second = park();
     peers.host.saw(&format!("park {:?}", condition())).await;
     while peers.host.waits.lock().len() < 2 {
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -89,7 +89,9 @@ impl Readers {
             }
             Action::RewindGroup(stream) => {
                 let groups = &mut self.streams.all.entry(key(stream)).or_default().groups;
-                groups.values_mut().for_each(|group| group.cursor = 0);
+                for group in groups.values_mut() {
+                    group.cursor = 0;
+                }
                 self.affect(Effect::GroupMoved(key(stream), group(0)))
             }
             Action::Flush => {
@@ -147,6 +149,7 @@ impl Readers {
         let id = ids[pick % ids.len()];
         let (condition, _) = self.woken.remove(&id).expect("picked from it");
         let is_served = match &condition {
+            WaitCondition::Pop(_) => unreachable!("the readers read streams"),
             WaitCondition::Entries(streams) => {
                 streams.iter().any(|(key, after)| self.streams.has_entries_after(key, *after))
             }
@@ -189,7 +192,7 @@ impl Readers {
             }
             // Nothing is held for a reader that wakes because the group is gone.
             let is_granted = match &condition {
-                WaitCondition::Entries(_) => false,
+                WaitCondition::Entries(_) | WaitCondition::Pop(_) => false,
                 WaitCondition::Group(wait) => wait
                     .keys
                     .iter()
@@ -204,6 +207,7 @@ impl Readers {
     fn check_waiting(&self) {
         for (id, condition) in &self.waiting {
             match condition {
+                WaitCondition::Pop(_) => unreachable!("the readers read streams"),
                 WaitCondition::Entries(streams) => {
                     let ready =
                         streams.iter().any(|(key, after)| self.streams.has_entries_after(key, *after));
@@ -234,7 +238,7 @@ impl Readers {
             WaitCondition::Group(wait) => {
                 (wait.keys.contains(key) && wait.claim_min_idle_ms == claim).then_some(wait.count)
             }
-            WaitCondition::Entries(_) => None,
+            WaitCondition::Entries(_) | WaitCondition::Pop(_) => None,
         });
         in_line.flatten().unwrap_or(u64::MAX)
     }
@@ -248,7 +252,8 @@ impl Readers {
 
     /// Returns how many entries of a stream are held for woken readers, as a reader with this CLAIM sees it.
     fn held(&self, key: &StreamKey, claim: Option<u64>, of: impl Fn(&GroupWait) -> bool) -> u64 {
-        let (mut of_new, mut of_any) = (0u64, 0u64);
+        let mut of_new = 0u64;
+        let mut of_any = 0u64;
         for (condition, until) in self.woken.values() {
             let WaitCondition::Group(wait) = condition else { continue };
             if *until > self.now && of(wait) {

@@ -15,7 +15,8 @@ const RESHARDED: Outcome = Outcome::Rejected(Rejection::Resharded);
 fn commands_that_no_leader_took_are_handed_back_for_a_new_plan() {
     run(async {
         let cluster = Cluster::new([]);
-        let (clients, began) = (clients(&cluster, false), Instant::now());
+        let clients = clients(&cluster, false);
+        let began = Instant::now();
         cluster.set_leader(None);
         let mut submitted = Vec::new();
         // Each becomes a part, which is in flight when the session ends.
@@ -59,7 +60,8 @@ fn a_command_that_may_have_been_applied_is_not_planned_again() {
 fn queries_are_refused_without_waiting_for_a_leader() {
     run(async {
         let cluster = Cluster::new([]);
-        let (clients, began) = (clients(&cluster, false), Instant::now());
+        let clients = clients(&cluster, false);
+        let began = Instant::now();
         cluster.set_leader(None);
         let waiting = tokio::spawn(clients.query(SHARD, [Query::KeyType(key("s")), Query::SlotEpoch(7)]));
         sleep(Duration::from_millis(100)).await;

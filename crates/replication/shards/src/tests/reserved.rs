@@ -81,7 +81,9 @@ proptest! {
 fn a_stream_that_never_arrives_blocks_only_origins_that_need_it() {
     run(async {
         let cluster = Cluster::new([]);
-        let (clients, origin, began) = (clients(&cluster, true), Origin::default(), Instant::now());
+        let clients = clients(&cluster, true);
+        let origin = Origin::default();
+        let began = Instant::now();
         deliver(&clients, 0, reservation()).await;
         let first = clients.submit_from(&origin, SHARD, vec![add(1), add_to_target(), add(2)].into());
         let second = clients.submit_from(&origin, SHARD, vec![add(3)].into());
@@ -109,9 +111,9 @@ fn commands_of_an_earlier_slot_epoch_are_handed_back_and_parked_ones_keep_their_
         deliver(&clients, 0, reservation()).await;
         let mut outdated = clients.submit(SHARD, vec![add(1), add(2)]);
         let mut routed = EncodedCommands::routed(Route { slot_epoch: 7, receivers: Vec::new() });
-        [add(3), add_to_target(), add(4)]
-            .iter()
-            .for_each(|command| routed.try_push(command).expect("it is small"));
+        for command in &[add(3), add_to_target(), add(4)] {
+            routed.try_push(command).expect("it is small");
+        }
         let mut current = clients.submit(SHARD, routed);
         assert_eq!((&mut outdated).await, Ok(vec![Outcome::Rejected(Rejection::Resharded); 2]));
         assert_eq!(outdated.take_refused(), [add(1), add(2)]);
@@ -126,7 +128,8 @@ fn nothing_follows_a_command_of_its_origin_that_found_no_leader() {
     run(async {
         let cluster = Cluster::new([]);
         cluster.set_leader(None);
-        let (clients, origin) = (clients(&cluster, true), Origin::default());
+        let clients = clients(&cluster, true);
+        let origin = Origin::default();
         let first = clients.submit_from(&origin, SHARD, vec![add(1)].into());
         sleep(Duration::from_secs(10)).await;
         let second = clients.submit_from(&origin, SHARD, vec![add(2)].into());

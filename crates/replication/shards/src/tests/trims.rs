@@ -70,7 +70,8 @@ proptest! {
 fn nothing_follows_a_trim_that_has_failed() {
     run(async {
         let cluster = Cluster::new([]);
-        let (clients, origin) = (with_long_stream(&cluster, None).await, Origin::default());
+        let clients = with_long_stream(&cluster, None).await;
+        let origin = Origin::default();
         let [first, second] = [trim(), add(1)].map(|it| clients.submit_from(&origin, SHARD, vec![it].into()));
         assert_eq!(first.await, Err(Unavailable::OutcomeUnknown));
         assert_eq!(

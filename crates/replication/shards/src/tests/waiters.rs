@@ -4,17 +4,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use rivermark_commands::Effect;
 use rivermark_commands::command::Acknowledgement;
+use rivermark_commands::value::ValueType;
 use rivermark_types::ConsumerName;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
 use tokio::time::Instant;
 
 use crate::blocking::waiters::{MachineView, Waiters};
-use crate::endpoint::{GroupWait, WaitCondition, WaiterId};
+use crate::endpoint::{GroupWait, PopWait, WaitCondition, WaiterId};
 
 /// A model in which streams are counters: entry n has the id n-0, and a group has received all entries up to its cursor.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
     pub(super) all: BTreeMap<StreamKey, Stream>,
+    list_lengths: BTreeMap<StreamKey, u64>,
     /// Milliseconds since 1970.
     pub(super) now: u64,
 }
@@ -34,6 +36,10 @@ pub(super) struct Group {
 }
 
 impl MachineView for Streams {
+    fn poppable(&self, key: &StreamKey, kind: ValueType) -> Option<u64> {
+        Some(self.list_lengths.get(key).copied().filter(|_| kind == ValueType::List).unwrap_or(0))
+    }
+
     fn quota(&self, _: &StreamKey, _: &GroupWait) -> u64 {
         u64::MAX
     }
@@ -87,7 +93,9 @@ impl Streams {
             let claimed: Vec<usize> = wait.claim_min_idle_ms.map_or_else(Vec::new, |idle| {
                 group.claimable(idle, self.now).take(usize::try_from(count).unwrap_or(usize::MAX)).collect()
             });
-            claimed.iter().for_each(|place| group.pending[*place] = self.now);
+            for place in &claimed {
+                group.pending[*place] = self.now;
+            }
             let claimed = claimed.len() as u64;
             let new = (stream.last - group.cursor).min(count - claimed);
             group.cursor += new;
@@ -129,7 +137,11 @@ pub(super) fn claiming(streams: &[usize], count: Option<u64>, claim: Option<u64>
 
 pub(super) fn grouped(streams: usize) -> Streams {
     let stream = || Stream { last: 0, submitted: 0, groups: [(group(0), Group::default())].into() };
-    Streams { all: (0..streams).map(|number| (key(number), stream())).collect(), now: 1000 }
+    Streams {
+        all: (0..streams).map(|number| (key(number), stream())).collect(),
+        now: 1000,
+        ..Streams::default()
+    }
 }
 
 const NOBODY: [u64; 0] = [];
@@ -149,7 +161,8 @@ fn ids_of(woken: Vec<WaiterId>) -> Vec<u64> {
 
 #[test]
 fn xread_waiters_wake_together_on_new_entries() {
-    let (mut waiters, mut streams) = (Waiters::default(), Streams::default());
+    let mut waiters = Waiters::default();
+    let mut streams = Streams::default();
     for (stream, ms) in [(0, 0), (0, 5), (1, 0), (0, 1)] {
         let (_, woken) = waiters.register(after(stream, ms), &streams, soon());
         assert_eq!(ids_of(woken), NOBODY);
@@ -164,7 +177,8 @@ fn xread_waiters_wake_together_on_new_entries() {
 
 #[test]
 fn a_reader_wakes_immediately_if_entries_are_available() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(1);
     streams.add(&key(0), 1);
     assert_eq!(ids_of(waiters.register(after(0, 0), &streams, soon()).1), [1]);
     assert_eq!(ids_of(waiters.register(of_group(&[0], None), &streams, soon()).1), [2]);
@@ -188,7 +202,8 @@ fn group_readers_wake_in_order_and_only_for_available_entries() {
         (&[Some(1), Some(2), Some(1)], 4, &[1, 2, 3]),
         (&[Some(1)], 0, &NOBODY),
     ] {
-        let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+        let mut waiters = Waiters::default();
+        let mut streams = grouped(1);
         for count in counts {
             waiters.register(of_group(&[0], *count), &streams, soon());
         }
@@ -201,7 +216,8 @@ fn group_readers_wake_in_order_and_only_for_available_entries() {
 
 #[test]
 fn a_released_grant_wakes_the_next_reader() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(1);
     let all: Vec<WaiterId> =
         (0..3).map(|_| waiters.register(of_group(&[0], Some(10)), &streams, soon()).0).collect();
     streams.add(&key(0), 5);
@@ -216,7 +232,8 @@ fn a_released_grant_wakes_the_next_reader() {
 
 #[test]
 fn a_reader_that_loses_a_race_keeps_its_position() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(1);
     let first = waiters.register(of_group(&[0], None), &streams, soon()).0;
     waiters.register(of_group(&[0], None), &streams, soon());
     streams.add(&key(0), 1);
@@ -231,7 +248,8 @@ fn a_reader_that_loses_a_race_keeps_its_position() {
 
 #[test]
 fn an_expired_grant_does_not_block_other_readers() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(1);
     let now = Instant::now();
     let until = now + Duration::from_secs(1);
     let first = waiters.register(of_group(&[0], None), &streams, until).0;
@@ -253,7 +271,8 @@ fn deleting_a_group_wakes_exactly_its_readers() {
             .into_iter()
             .enumerate()
     {
-        let (mut waiters, mut streams) = (Waiters::default(), grouped(2));
+        let mut waiters = Waiters::default();
+        let mut streams = grouped(2);
         waiters.register(of_group(&[0], Some(1)), &streams, soon());
         waiters.register(of_group(&[1, 0], Some(1)), &streams, soon());
         waiters.register(of_group(&[1], Some(1)), &streams, soon());
@@ -267,7 +286,8 @@ fn deleting_a_group_wakes_exactly_its_readers() {
 
 #[test]
 fn flushing_one_database_does_not_affect_others() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(2));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(2);
     waiters.register(of_group(&[0], None), &streams, soon());
     waiters.register(of_group(&[1], None), &streams, soon());
     streams.all.clear();
@@ -277,7 +297,8 @@ fn flushing_one_database_does_not_affect_others() {
 
 #[test]
 fn cancelled_waiters_leave_no_state() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(2));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(2);
     streams.add(&key(1), 1);
     let ids: Vec<WaiterId> = [after(0, 0), of_group(&[0, 1], None), of_group(&[0], Some(1)), after(1, 0)]
         .into_iter()
@@ -300,7 +321,8 @@ fn cancelled_waiters_leave_no_state() {
 
 #[test]
 fn an_add_that_is_not_committed_wakes_nobody_while_a_reader_has_noack() {
-    let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
+    let mut waiters = Waiters::default();
+    let mut streams = grouped(1);
     let WaitCondition::Group(wait) = of_group(&[0], Some(1)) else { unreachable!() };
     let noack = GroupWait { acknowledgement: Acknowledgement::Implicit, ..wait.clone() };
     let (first, _) = waiters.register(WaitCondition::Group(noack), &streams, soon());
@@ -308,4 +330,22 @@ fn an_add_that_is_not_committed_wakes_nobody_while_a_reader_has_noack() {
     streams.all.get_mut(&key(0)).expect("it exists").submitted = 2;
     assert_eq!(waiters.offer(&key(0), &streams, soon()), []);
     assert_eq!(waiters.cancel(first, &streams, soon()), [second]);
+}
+
+#[test]
+fn pops_wake_in_the_order_of_arrival_and_only_for_their_elements() {
+    let mut waiters = Waiters::default();
+    let mut streams = Streams::default();
+    for kind in [ValueType::SortedSet, ValueType::List, ValueType::List, ValueType::List] {
+        let (_, woken) = waiters.register(
+            WaitCondition::Pop(PopWait { keys: vec![key(0)], kind, count: 1 }),
+            &streams,
+            soon(),
+        );
+        assert_eq!(ids_of(woken), NOBODY);
+    }
+    streams.list_lengths.insert(key(0), 1);
+    assert_eq!(effect(&mut waiters, &streams, &Effect::EntriesAdded(key(0))), [2]);
+    // The woken client goes away without its element.
+    assert_eq!(ids_of(waiters.cancel(WaiterId(2), &streams, soon())), [3]);
 }

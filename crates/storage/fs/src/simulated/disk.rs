@@ -99,7 +99,8 @@ impl Change {
             (_, 1) | (Self::Length(_), _) => self.apply(bytes),
             (Self::Write { offset, bytes: written }, grain) => {
                 let grain = if grain == 2 { SECTOR_BYTES } else { PAGE_BYTES };
-                let (mut at, end) = (*offset, offset + written.len());
+                let mut at = *offset;
+                let end = offset + written.len();
                 while at < end {
                     let next = ((at / grain + 1) * grain).min(end);
                     if random.random() {

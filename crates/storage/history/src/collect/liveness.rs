@@ -16,7 +16,8 @@ pub(super) struct Liveness {
 
 impl Liveness {
     pub fn all(open: &OpenFile) -> Self {
-        let (entries, bytes) = (open.footer.entries, open.footer.blob_bytes);
+        let entries = open.footer.entries;
+        let bytes = open.footer.blob_bytes;
         Self {
             is_live: vec![u64::MAX; entries.div_ceil(64)],
             live_entries: entries,

@@ -20,14 +20,14 @@ const CHUNK_BYTES: u64 = (CHUNK_NAMES * NAME_BYTES + size_of::<u32>()) as u64;
 #[derive(Default)]
 pub(super) struct Runs {
     file: Option<RunFile>,
-    runs: Vec<Run>,
+    runs: Vec<SortedRun>,
     /// The next name of each run that has one, with the run's number.
     heads: BinaryHeap<Reverse<(BlobRef, usize)>>,
     /// After a failure the caller sorts in memory: a full disk must not prevent a collection.
     has_failed: bool,
 }
 
-struct Run {
+struct SortedRun {
     /// Highest first.
     buffered: Vec<BlobRef>,
     unread: Range<u64>,
@@ -56,10 +56,11 @@ impl Runs {
 
     /// Adds a sorted run. `None` if it cannot be written.
     pub fn push(&mut self, run: &[BlobRef], history: &ShardHistory) -> Option<()> {
+        debug_assert!(run.is_sorted());
         let Some((head, rest)) = run.split_first() else { return Some(()) };
         let unread = self.write(rest, history);
         self.has_failed = unread.is_none();
-        self.runs.push(Run { buffered: Vec::new(), unread: unread? });
+        self.runs.push(SortedRun { buffered: Vec::new(), unread: unread? });
         self.heads.push(Reverse((*head, self.runs.len() - 1)));
         Some(())
     }
@@ -67,7 +68,7 @@ impl Runs {
     /// Removes the lowest name. `None` if the rest of its run cannot be read.
     pub fn pop(&mut self) -> Option<()> {
         let Reverse((_, number)) = self.heads.pop()?;
-        let Run { buffered, unread } = &mut self.runs[number];
+        let SortedRun { buffered, unread } = &mut self.runs[number];
         if buffered.is_empty() && !unread.is_empty() {
             let mut chunk = vec![0; CHUNK_BYTES.min(unread.end - unread.start) as usize];
             self.file.as_ref()?.file.read_exact_at(&mut chunk, unread.start).ok()?;
@@ -80,14 +81,18 @@ impl Runs {
 
     fn write(&mut self, names: &[BlobRef], history: &ShardHistory) -> Option<Range<u64>> {
         if self.file.is_none() {
-            let (fs, (_, path, file)) = (Arc::clone(&history.shared.fs), create_temporary(history).ok()?);
+            let fs = Arc::clone(&history.shared.fs);
+            let (_, path, file) = create_temporary(history).ok()?;
             self.file =
                 Some(RunFile { budget: SpaceBudget::measure(&*fs, &path), fs, path, file, length: 0 });
         }
-        let (RunFile { file, budget, length, .. }, mut bytes) = (self.file.as_mut()?, Vec::new());
+        let RunFile { file, budget, length, .. } = self.file.as_mut()?;
+        let mut bytes = Vec::new();
         for chunk in names.chunks(CHUNK_NAMES) {
             let start = bytes.len();
-            chunk.iter().for_each(|name| put_name(&mut bytes, *name));
+            for name in chunk {
+                put_name(&mut bytes, *name);
+            }
             seal(&mut bytes, start);
         }
         budget.spend(bytes.len() as u64).and_then(|()| file.write_all_at(&bytes, *length)).ok()?;

@@ -21,8 +21,9 @@ struct Counted {
 
 impl Counted {
     fn new(options: Options) -> Self {
-        let (fs, monitor, reads) =
-            (SimulatedFileSystem::new(), Arc::new(DiskMonitor::default()), Arc::default());
+        let fs = SimulatedFileSystem::new();
+        let monitor = Arc::new(DiskMonitor::default());
+        let reads = Arc::default();
         let store = HistoryStore::open(monitor.watch(Arc::new(fs.clone())), Path::new("/data"), options, 0);
         let shard = store.expect("opened").shard(ShardId::new(1));
         let counted = Self { fs, shard, reads, sections: BTreeMap::new(), last_id: 0, shared_upto: 0 };
@@ -60,7 +61,8 @@ impl Counted {
             lowest: BlobId::new(blocks[0]),
             highest: BlobId::new(blocks[blocks.len() - 1]),
         };
-        let (last_id, shared_upto) = (BlobId::new(self.last_id), BlobId::new(self.shared_upto));
+        let last_id = BlobId::new(self.last_id);
+        let shared_upto = BlobId::new(self.shared_upto);
         Roots {
             last_id,
             shared_upto,
@@ -127,7 +129,9 @@ fn blocks_are_listed_in_order_even_if_the_temporary_file_fails() {
             let window = marker.next_window(&history.shard);
             let all = history.fs.list(Path::new("/data/entries/1")).expect("listed");
             let temporary = all.iter().filter(|path| path.extension().is_some_and(|it| it == "tmp"));
-            temporary.for_each(|path| history.fs.truncate_file(path, 0));
+            for path in temporary {
+                history.fs.truncate_file(path, 0);
+            }
             window
         });
         assert!(listed.skip(1).flatten().eq((1..=20 * BLOCKS).map(name)));

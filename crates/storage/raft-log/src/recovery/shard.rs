@@ -62,7 +62,8 @@ impl ReplayedShard {
             }
             Record::Entry(id) => {
                 let small = |value: u64| u32::try_from(value).expect("ids and offsets stay below 2^32");
-                let (segment, offset) = (small(found.segment), small(found.offset));
+                let segment = small(found.segment);
+                let offset = small(found.offset);
                 self.index.append_stored(id, EntryLocation { segment, offset, length: frame.payload_length });
             }
             record => self.index.apply(record),

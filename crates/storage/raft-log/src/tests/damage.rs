@@ -55,7 +55,8 @@ fn used(fs: &SimulatedFileSystem, path: &Path) -> u64 {
 #[test]
 fn every_flipped_bit_is_noticed_or_harmless() {
     let (fs, images) = closed_log();
-    let (mut corrupt, mut flips) = (0, 0);
+    let mut corrupt = 0;
+    let mut flips = 0;
     for path in segment_files(&fs) {
         let headers = (0..40).chain(512..552);
         for byte in headers.chain(HEADER_BYTES..used(&fs, &path)) {
@@ -106,7 +107,8 @@ fn scrubbing_finds_the_affected_shards() {
     let corrupt = |log: &RaftLog| -> Vec<bool> {
         (0..3).map(|raw| log.shard(shard(raw)).corruption().is_some()).collect()
     };
-    let (mut hits, mut repaired) = (0, 0);
+    let mut hits = 0;
+    let mut repaired = 0;
     let bytes = segment_files(&fs).into_iter().flat_map(|path| {
         let end = used(&fs, &path);
         (0..40).chain(HEADER_BYTES..end).step_by(7).map(move |byte| (path.clone(), byte))

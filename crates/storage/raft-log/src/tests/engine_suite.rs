@@ -22,7 +22,7 @@ openraft::declare_raft_types!(
         D = String,
         R = (),
         Node = openraft::impls::EmptyNode,
-        AsyncRuntime = openraft::rt::TokioRuntime,
+        AsyncRuntime = openraft_rt_tokio::TokioRuntime,
 );
 
 struct Codec;
@@ -41,7 +41,9 @@ impl EntryCodec<Types> for Codec {
                 let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).collect();
                 for ids in std::iter::once(&nodes).chain(membership.get_joint_config()) {
                     head.put_u64(ids.len() as u64);
-                    ids.iter().for_each(|id| head.put_u64(*id));
+                    for id in ids {
+                        head.put_u64(*id);
+                    }
                 }
             }
         }

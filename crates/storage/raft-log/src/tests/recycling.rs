@@ -52,7 +52,8 @@ fn many_rotations_need_few_files() {
 fn a_laggard_pins_segments_until_it_is_purged() {
     let fs = SimulatedFileSystem::new();
     let (log, _) = open(&fs, small(WriterMode::Inline));
-    let (mut laggard, mut busy) = (Tracked::new(log.shard(shard(1))), Tracked::new(log.shard(shard(2))));
+    let mut laggard = Tracked::new(log.shard(shard(1)));
+    let mut busy = Tracked::new(log.shard(shard(2)));
     laggard.perform(&append(1)).unwrap();
     for _ in 0..40 {
         busy.perform(&append(1)).unwrap();

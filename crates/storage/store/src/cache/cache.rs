@@ -217,9 +217,3 @@ fn check_sizes(change: &Change) -> Result<(), CacheError> {
         Change::Remove { .. } => Ok(()),
     }
 }
-
-/// Makes the names in a directory durable.
-pub(super) fn sync_directory(directory: &Path) -> Result<(), StorageError> {
-    let synced = std::fs::File::open(directory).and_then(|file| file.sync_all());
-    synced.map_err(StorageError::at("sync directory", directory))
-}

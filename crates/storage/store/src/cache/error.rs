@@ -25,7 +25,6 @@ pub enum CacheError {
     TooLarge {
         /// Either "a cache key" or "a cache value".
         what: &'static str,
-        /// Its size.
         bytes: usize,
         /// The maximum size.
         bytes_max: usize,

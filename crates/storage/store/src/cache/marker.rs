@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 
 use bytes::Buf;
 
-use super::cache::sync_directory;
 use crate::error::StorageError;
 
 const FILE_NAME: &str = "marker";
@@ -102,4 +101,10 @@ pub(super) fn decode(bytes: &[u8; LENGTH]) -> Option<Marker> {
         (VERSION, STATE_VALID, batch) => Some(Marker::Valid { batch }),
         _ => None,
     }
+}
+
+/// Makes the names in a directory durable.
+pub(super) fn sync_directory(directory: &Path) -> Result<(), StorageError> {
+    let synced = std::fs::File::open(directory).and_then(|file| file.sync_all());
+    synced.map_err(StorageError::at("sync directory", directory))
 }

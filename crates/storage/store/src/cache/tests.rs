@@ -29,7 +29,8 @@ fn filled() -> (TempDir, PathBuf, PathBuf) {
     cache.put("topology/epoch", "5").unwrap();
     cache.put("zone", vec![7; 5000]).unwrap();
     drop(cache);
-    let (database, marker) = (directory.path().join(DATABASE), directory.path().join(MARKER));
+    let database = directory.path().join(DATABASE);
+    let marker = directory.path().join(MARKER);
     (directory, database, marker)
 }
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use rivermark_types::limits::{CACHE_KEY_BYTES_MAX, CACHE_VALUE_BYTES_MAX};
 
 use super::Change;
-use super::cache::sync_directory;
 use super::error::CacheError;
+use super::marker::sync_directory;
 use crate::error::StorageError;
 
 const DIRECTORY: &str = "sled";

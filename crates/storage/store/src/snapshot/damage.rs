@@ -77,7 +77,8 @@ fn seal(bytes: &mut [u8]) {
     let Some((header, mut chunks)) = content.split_at_mut_checked(header_length) else { return };
     let (body, crc) = header.split_at_mut(header_length - 4);
     crc.copy_from_slice(&crc32c::crc32c_append(FILE.seed(), body).to_le_bytes());
-    let (mut number, mut chunks_crc) = (0, 0);
+    let mut number = 0;
+    let mut chunks_crc = 0;
     while let Some((prefix, rest)) = chunks.split_at_mut_checked(CHUNK_PREFIX_LENGTH) {
         let length = (&prefix[..4]).get_u32_le() as usize;
         let Some((chunk, next)) = rest.split_at_mut_checked(length) else { break };

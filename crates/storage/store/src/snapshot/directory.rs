@@ -120,9 +120,10 @@ impl SnapshotStore {
     /// Removes the directory of a shard that no longer exists.
     ///
     /// # Errors
-    /// It cannot be removed.
+    /// The directory cannot be removed.
     pub fn remove_directory(&self, shard: ShardId) -> Result<(), StorageError> {
-        let (mut shards, directory) = (self.0.shards.lock(), self.shard_directory(shard));
+        let mut shards = self.0.shards.lock();
+        let directory = self.shard_directory(shard);
         remove_with_files(&*self.0.fs, &directory).map_err(StorageError::at("remove", &directory))?;
         shards.remove(&shard);
         Ok(())

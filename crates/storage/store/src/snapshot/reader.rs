@@ -166,7 +166,9 @@ impl Chunks {
     /// # Errors
     /// The first damage or failed read, even if it occurred before this call.
     pub(super) fn verify_rest(mut self) -> Result<(), StoreError> {
-        self.try_for_each(|chunk| chunk.map(drop))?;
+        for chunk in &mut self {
+            chunk?;
+        }
         if self.state == ChunksState::Verified {
             return Ok(());
         }

@@ -71,7 +71,8 @@ impl SnapshotWriter {
         let footer = Footer { chunk_count: 0, content_bytes: 0, chunks_crc: 0 };
         let header = identity.encode_header(meta);
         let offset = header.len() as u64;
-        let (syncer, progress) = (IncrementalSync::default(), Progress::Writing);
+        let syncer = IncrementalSync::default();
+        let progress = Progress::Writing;
         let budget = SpaceBudget::measure(&**store.fs(), &temporary);
         let mut writer = Self { store, file, temporary, identity, offset, footer, syncer, budget, progress };
         writer.write(&mut [IoSlice::new(&header)], 0)?;
@@ -115,7 +116,7 @@ impl SnapshotWriter {
     /// read only once.
     ///
     /// # Errors
-    /// Those of [`Self::finish`], and any error from `take`.
+    /// The errors of [`Self::finish`], and any error from `take`.
     pub fn verify<T, E: From<StoreError>>(
         mut self,
         take: impl FnOnce(&mut Chunks) -> Result<T, E>,

@@ -14,7 +14,7 @@ const TRANSIENT_CODES: [&str; 5] =
     ["RequestTimeout", "ConditionalRequestConflict", "InternalError", "ServiceUnavailable", "SlowDown"];
 
 #[derive(Clone, Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum BucketFailure {
     #[error("{server} answered {}{}: {}", status.as_u16(), code_suffix(code), fix(*status, code, region.as_deref()))]
     Refused { server: String, status: StatusCode, code: String, region: Option<String> },
     #[error("no answer from {server}: {cause}. Check that it is running, the network, and AWS_ENDPOINT_URL")]
@@ -28,7 +28,7 @@ pub(super) enum Failure {
     Unexpected(String),
 }
 
-impl Failure {
+impl BucketFailure {
     /// `region` is the one that the response's headers give for the bucket.
     pub fn refused(server: String, status: StatusCode, region: Option<&str>, body: &str) -> Self {
         let is_word = |text: &&str| {
@@ -74,7 +74,7 @@ impl Failure {
     }
 }
 
-impl From<object_store::Error> for Failure {
+impl From<object_store::Error> for BucketFailure {
     fn from(error: object_store::Error) -> Self {
         let known = causes(&error).find_map(|cause| cause.downcast_ref::<Self>());
         known.cloned().unwrap_or_else(|| match error {
@@ -91,7 +91,7 @@ pub(super) fn causes<'a>(
     error: &'a (dyn Error + 'static),
 ) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     successors(Some(error), |&error| match error.downcast_ref::<std::io::Error>() {
-        // Its `source` skips the error that it wraps.
+        // An I/O error's `source` skips the error that it wraps.
         Some(wrapper) => wrapper.get_ref().map(|inner| inner as _),
         None => error.source(),
     })
@@ -152,7 +152,8 @@ mod tests {
             (404, "<html>hunter2</html>", "names an S3 API", false),
             (503, "<Code>SlowDown</Code>", "Try again later", true),
         ] {
-            let failure = Failure::refused("host".into(), StatusCode::from_u16(status).unwrap(), None, body);
+            let failure =
+                BucketFailure::refused("host".into(), StatusCode::from_u16(status).unwrap(), None, body);
             let text = failure.to_string();
             assert!(text.contains(expected) && !text.contains("hunter2"), "{text}");
             assert_eq!(failure.is_transient(), is_transient, "{text}");

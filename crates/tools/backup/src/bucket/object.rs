@@ -15,7 +15,7 @@ use object_store::{BackoffConfig, GetOptions, ObjectMeta, ObjectStore, RetryConf
 use parking_lot::Mutex;
 
 use crate::bucket::background::Task;
-use crate::bucket::failure::Failure;
+use crate::bucket::failure::BucketFailure;
 use crate::bucket::settings::{Credentials, NO_CREDENTIALS, Settings};
 use crate::bucket::transport::Transport;
 use crate::bucket::url;
@@ -44,7 +44,8 @@ impl Object {
         /// The hundreds of files of a chain share their connections and credentials.
         static CLIENTS: Mutex<BTreeMap<(String, bool), Arc<AmazonS3>>> = Mutex::new(BTreeMap::new());
         let (bucket, key) = url::parse(url)?;
-        let (mut clients, id) = (CLIENTS.lock(), (bucket, may_replace));
+        let mut clients = CLIENTS.lock();
+        let id = (bucket, may_replace);
         if !clients.contains_key(&id) {
             clients.insert(id.clone(), Arc::new(client(&id.0, &Settings::from_environment()?, may_replace)?));
         }
@@ -56,13 +57,14 @@ impl Object {
         self,
         range: Range<u64>,
         e_tag: Option<String>,
-    ) -> Result<(Bytes, ObjectMeta), Failure> {
+    ) -> Result<(Bytes, ObjectMeta), BucketFailure> {
         let options = GetOptions { range: Some(range.into()), if_match: e_tag, ..GetOptions::default() };
         let response = self.store.get_opts(&self.key, options).await?;
-        let (meta, expected) = (response.meta.clone(), response.range.end - response.range.start);
+        let meta = response.meta.clone();
+        let expected = response.range.end - response.range.start;
         let bytes = response.bytes().await?;
         if bytes.len() as u64 != expected {
-            return Err(Failure::Unexpected(format!("{} bytes instead of {expected}", bytes.len())));
+            return Err(BucketFailure::Unexpected(format!("{} bytes instead of {expected}", bytes.len())));
         }
         Ok((bytes, meta))
     }
@@ -103,7 +105,7 @@ fn credentials(
         builder.with_http_connector(transport).with_retry(retries(settings.attempts.min(ROLE_ATTEMPTS_MAX)));
     let provider = Arc::clone(builder.build()?.credentials());
     Task::spawn(async move { provider.get_credential().await.map(|_| provider) }).wait().map_err(|error| {
-        anyhow!("{NO_CREDENTIALS}. Asking for a role failed: {}", Failure::from(error).cause())
+        anyhow!("{NO_CREDENTIALS}. Asking for a role failed: {}", BucketFailure::from(error).cause())
     })
 }
 

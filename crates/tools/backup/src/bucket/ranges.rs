@@ -10,7 +10,7 @@ use object_store::ObjectMeta;
 use parking_lot::Mutex;
 
 use crate::bucket::background::Task;
-use crate::bucket::failure::Failure;
+use crate::bucket::failure::BucketFailure;
 use crate::bucket::object::Object;
 
 const RANGE_BYTES_MIN: u64 = 64 << 10;
@@ -18,7 +18,7 @@ const RANGE_BYTES_MAX: u64 = 8 << 20;
 /// For the buffers of all objects of a chain.
 const BUFFER_BYTES_MAX: u64 = 128 << 20;
 
-type Fetch = Task<Result<(Bytes, ObjectMeta), Failure>>;
+type Fetch = Task<Result<(Bytes, ObjectMeta), BucketFailure>>;
 
 pub(crate) struct RangedReader {
     object: Object,
@@ -65,16 +65,18 @@ impl RangedReader {
             let available = &buffer.bytes[(offset - buffer.range.start) as usize..];
             let (filled, rest) = out.split_at_mut(available.len().min(out.len()));
             filled.copy_from_slice(&available[..filled.len()]);
-            (out, offset) = (rest, offset + filled.len() as u64);
+            out = rest;
+            offset += filled.len() as u64;
         }
         // Only a single read makes a range this large, and that has used it up.
         if buffer.bytes.len() as u64 > self.range_bytes_max {
-            (buffer.range, buffer.bytes) = (offset..offset, Bytes::new());
+            buffer.range = offset..offset;
+            buffer.bytes = Bytes::new();
         }
         Ok(())
     }
 
-    fn fill(&self, buffer: &mut Buffer, offset: u64, wanted: u64) -> Result<(), Failure> {
+    fn fill(&self, buffer: &mut Buffer, offset: u64, wanted: u64) -> Result<(), BucketFailure> {
         let readahead = readahead(&buffer.range, offset, self.range_bytes_max);
         let (range, fetch) =
             buffer.ahead.take().filter(|(range, _)| range.contains(&offset)).unwrap_or_else(|| {
@@ -83,7 +85,7 @@ impl RangedReader {
         let ahead = readahead.filter(|_| range.end < self.length).map(|bytes| self.fetch(range.end, bytes));
         let (bytes, meta) = fetch.wait()?;
         if meta.size != self.length {
-            return Err(Failure::Unexpected("the object has changed its size".to_owned()));
+            return Err(BucketFailure::Unexpected("the object has changed its size".to_owned()));
         }
         *buffer = Buffer { range, bytes, ahead };
         Ok(())
@@ -130,7 +132,8 @@ mod tests {
 
     #[test]
     fn any_read_returns_its_bytes_and_keeps_only_its_share_of_memory() {
-        let (object, contents) = (Object::in_memory(), (0..=250).collect::<Vec<u8>>().repeat(12_000));
+        let object = Object::in_memory();
+        let contents = (0..=250).collect::<Vec<u8>>().repeat(12_000);
         put(&object, contents.clone());
         let forward = (0..300).map(|step| (step * 10_000, 10_000));
         let reads = forward.chain([(3_011_999, 1), (0, 3_012_000), (65_535, 2), (70_000, 900_000), (5, 0)]);

@@ -172,7 +172,8 @@ struct Profile {
 impl Profile {
     fn read(variable: Variables<'_>) -> anyhow::Result<Self> {
         let chosen = variable("AWS_PROFILE").or_else(|| variable("AWS_DEFAULT_PROFILE"));
-        let (is_chosen, name) = (chosen.is_some(), chosen.unwrap_or_else(|| "default".to_owned()));
+        let is_chosen = chosen.is_some();
+        let name = chosen.unwrap_or_else(|| "default".to_owned());
         let mut files = Vec::new();
         for (path_variable, file) in
             [("AWS_SHARED_CREDENTIALS_FILE", "credentials"), ("AWS_CONFIG_FILE", "config")]
@@ -214,16 +215,19 @@ impl Profile {
 
 /// The keys and values under `[kind name]`, or for a profile `[name]`. Keys that are indented below `s3 =` begin with `s3.`.
 fn section(text: &str, kind: &str, name: &str) -> Vec<(String, String)> {
-    let (mut values, mut is_inside, mut parent) = (Vec::new(), false, None::<(usize, String)>);
+    let mut values = Vec::new();
+    let mut is_inside = false;
+    let mut parent = None::<(usize, String)>;
     for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {
         let indent = line.len() - line.trim_start().len();
         if let Some((header, _)) = line.trim_start().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             let (own_kind, own) = header.trim().split_once(' ').unwrap_or(("profile", header));
-            (is_inside, parent) =
-                (header == name || (own_kind == kind && own.trim().trim_matches('"') == name), None);
+            is_inside = header == name || (own_kind == kind && own.trim().trim_matches('"') == name);
+            parent = None;
             is_inside &= kind == "profile" || own_kind == kind;
         } else if is_inside && let Some((key, value)) = line.split_once('=') {
-            let (key, value) = (key.trim().to_ascii_lowercase(), value.trim().to_owned());
+            let key = key.trim().to_ascii_lowercase();
+            let value = value.trim().to_owned();
             if let Some((_, parent)) = parent.as_ref().filter(|(outer, _)| indent > *outer) {
                 values.push((format!("{parent}.{key}"), value));
             } else {

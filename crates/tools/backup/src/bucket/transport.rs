@@ -24,7 +24,7 @@ use rivermark_input::pem;
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 
-use crate::bucket::failure::{Failure, causes, root_cause};
+use crate::bucket::failure::{BucketFailure, causes, root_cause};
 use crate::bucket::verifier::Verifier;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -87,13 +87,14 @@ impl Transport {
         authorizer.try_authorize(request, digest.as_deref()).map_err(failed)
     }
 
-    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, BucketFailure> {
         let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        let (timeout, is_completion) = (timeout(&request), is_completion(&request));
+        let timeout = timeout(&request);
+        let is_completion = is_completion(&request);
         let request =
             request.map(|body| body.as_bytes().cloned().map_or_else(|| Body::wrap(body), Body::from));
-        let mut request =
-            reqwest::Request::try_from(request).map_err(|error| Failure::Unexpected(root_cause(&error)))?;
+        let mut request = reqwest::Request::try_from(request)
+            .map_err(|error| BucketFailure::Unexpected(root_cause(&error)))?;
         *request.timeout_mut() = Some(timeout);
         let response = self.client.execute(request).await.map_err(|error| broken(&server, &error))?;
         let (head, body) = Response::<Body>::from(response).into_parts();
@@ -107,12 +108,12 @@ impl Transport {
                 return Ok(Response::from_parts(head, body.into()));
             }
             Err(error) if head.status.is_success() => {
-                return Err(Failure::Unreachable { server, cause: root_cause(&*error) });
+                return Err(BucketFailure::Unreachable { server, cause: root_cause(&*error) });
             }
             body => body.unwrap_or_default(),
         };
         let region = head.headers.get("x-amz-bucket-region").and_then(|region| region.to_str().ok());
-        Err(Failure::refused(server, head.status, region, &String::from_utf8_lossy(&body)))
+        Err(BucketFailure::refused(server, head.status, region, &String::from_utf8_lossy(&body)))
     }
 }
 
@@ -168,7 +169,9 @@ fn signed_digest(request: &HttpRequest) -> Option<Vec<u8>> {
 async fn content_md5(mut body: HttpRequestBody) -> Result<HeaderValue, HttpError> {
     let mut digest = Md5::new();
     while let Some(frame) = body.frame().await {
-        frame?.data_ref().into_iter().for_each(|data| digest.update(data));
+        if let Some(data) = frame?.data_ref() {
+            digest.update(data);
+        }
     }
     Ok(BASE64_STANDARD.encode(digest.finalize()).try_into().expect("base64 is ASCII"))
 }
@@ -191,12 +194,13 @@ fn timeout(request: &HttpRequest) -> Duration {
     REQUEST_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)
 }
 
-fn broken(server: &str, error: &reqwest::Error) -> Failure {
-    let (server, cause) = (server.to_owned(), root_cause(error));
+fn broken(server: &str, error: &reqwest::Error) -> BucketFailure {
+    let server = server.to_owned();
+    let cause = root_cause(error);
     if error.is_connect() && causes(error).any(|cause| cause.is::<rustls::Error>()) {
-        Failure::Tls { server, cause }
+        BucketFailure::Tls { server, cause }
     } else {
-        Failure::Unreachable {
+        BucketFailure::Unreachable {
             server,
             cause: if error.is_timeout() { "timed out".to_owned() } else { cause },
         }
@@ -204,7 +208,7 @@ fn broken(server: &str, error: &reqwest::Error) -> Failure {
 }
 
 /// The kind decides whether `object_store` retries. All of our requests may be repeated.
-fn http_error(failure: Failure) -> HttpError {
+fn http_error(failure: BucketFailure) -> HttpError {
     HttpError::new(
         if failure.is_transient() { HttpErrorKind::Request } else { HttpErrorKind::Unknown },
         failure,

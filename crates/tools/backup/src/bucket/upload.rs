@@ -16,7 +16,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use crate::bucket::background::{RUNTIME, Task};
-use crate::bucket::failure::Failure;
+use crate::bucket::failure::BucketFailure;
 use crate::bucket::object::Object;
 use crate::frame::PREAMBLE_BYTES;
 
@@ -76,7 +76,8 @@ impl Upload {
         prepare: fn(Arc<Shared>) -> io::Result<()>,
     ) -> io::Result<Self> {
         Task::spawn(ensure_writable(object.clone())).wait()?;
-        let (state, is_aborted) = (Mutex::new(State::Absent), watch::Sender::new(false));
+        let state = Mutex::new(State::Absent);
+        let is_aborted = watch::Sender::new(false);
         let shared = Arc::new(Shared { name: name.to_owned(), object, state, is_aborted });
         prepare(Arc::clone(&shared))?;
         let id = Task::spawn(Arc::clone(&shared).create()).wait().map_err(io::Error::other)?;
@@ -104,7 +105,8 @@ impl Upload {
             self.send_part()?;
         }
         self.flush()?;
-        let (parts, preamble) = (std::mem::take(&mut self.sent), self.preamble.clone());
+        let parts = std::mem::take(&mut self.sent);
+        let preamble = self.preamble.clone();
         Task::spawn(Arc::clone(&self.shared).complete(self.id.clone(), parts, preamble)).wait()
     }
 
@@ -116,15 +118,18 @@ impl Upload {
         let bytes = self.filling.content_length();
         self.wait_for_parts(SENDING_BYTES_MAX.saturating_sub(bytes))?;
         let part = std::mem::replace(&mut self.filling, PutPayloadMut::new().with_block_size(BLOCK_BYTES));
-        let (shared, id, index) = (Arc::clone(&self.shared), self.id.clone(), self.next_index());
+        let shared = Arc::clone(&self.shared);
+        let id = self.id.clone();
+        let index = self.next_index();
         let send = async move {
-            let (Object { store, key, .. }, mut is_aborted) = (&shared.object, shared.is_aborted.subscribe());
+            let Object { store, key, .. } = &shared.object;
+            let mut is_aborted = shared.is_aborted.subscribe();
             tokio::select! {
                 // A part that arrives after the abort may be kept.
                 biased;
                 _ = is_aborted.wait_for(|is_aborted| *is_aborted) => Err(io::Error::other("the upload was aborted")),
                 sent = store.put_part(key, &id, index, part.freeze()) => {
-                    sent.map_err(|error| io::Error::other(Failure::from(error)))
+                    sent.map_err(|error| io::Error::other(BucketFailure::from(error)))
                 }
             }
         };
@@ -175,7 +180,7 @@ impl Drop for Upload {
 }
 
 impl Shared {
-    async fn create(self: Arc<Self>) -> Result<MultipartId, Failure> {
+    async fn create(self: Arc<Self>) -> Result<MultipartId, BucketFailure> {
         let mut state = self.state.lock().await;
         let id = self.object.store.create_multipart(&self.object.key).await?;
         *state = State::Open(id.clone());
@@ -195,7 +200,7 @@ impl Shared {
             // If the answer to an attempt was lost, the next one is refused although the object is ours.
             let start = self.object.clone().get(0..PREAMBLE_BYTES as u64, None).await;
             if !start.is_ok_and(|(start, _)| start == preamble) {
-                let failure = Failure::from(error);
+                let failure = BucketFailure::from(error);
                 let exists = failure.has_status(StatusCode::PRECONDITION_FAILED);
                 return Err(if exists { io::Error::other(EXISTS) } else { io::Error::other(failure) });
             }
@@ -209,7 +214,7 @@ impl Shared {
         self.is_aborted.send_replace(true);
         let aborted = timeout(ABORT_TIMEOUT, self.object.store.abort_multipart(&self.object.key, id)).await;
         *state = State::Absent;
-        let cause = match aborted.map(|answer| answer.map_err(Failure::from)) {
+        let cause = match aborted.map(|answer| answer.map_err(BucketFailure::from)) {
             Ok(Err(failure)) if !failure.has_code("NoSuchUpload") => failure.cause(),
             Ok(_) => return,
             Err(_) => "no answer".to_owned(),
@@ -243,7 +248,8 @@ async fn ensure_writable(object: Object) -> io::Result<()> {
 /// The handlers stay for the life of the process, so the task does too.
 fn handle_signals(shared: Arc<Shared>) -> io::Result<()> {
     let _inside = RUNTIME.enter();
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     RUNTIME.spawn(async move {
         let mut next_signal = async || {
             tokio::select! {
@@ -317,7 +323,8 @@ mod tests {
         let object = Object::in_memory();
         let finish =
             |mut upload: Upload, text: &str| upload.write_all(text.as_bytes()).and(upload.complete());
-        let (first, late) = (begin(&object).unwrap(), begin(&object).unwrap());
+        let first = begin(&object).unwrap();
+        let late = begin(&object).unwrap();
         finish(first, "first").unwrap();
         assert_eq!(finish(late, "late").unwrap_err().to_string(), EXISTS);
         assert!(begin(&object).is_err_and(|error| error.to_string() == EXISTS));

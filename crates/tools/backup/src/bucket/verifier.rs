@@ -35,7 +35,7 @@ impl ServerCertVerifier for Verifier {
         let parsed = ParsedCertificate::try_from(own)?;
         match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, self.algorithms.all)
         {
-            // Its dates have been checked by then.
+            // The certificate's dates have been checked by then.
             Err(Error::InvalidCertificate(CertificateError::Other(other)))
                 if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity)
                     && self.trusted.contains(own) => {}
@@ -77,8 +77,8 @@ mod tests {
 
     fn self_signed() -> CertificateDer<'static> {
         let mut parameters = CertificateParams::new(["store".to_owned()]).unwrap();
-        (parameters.is_ca, parameters.not_after) =
-            (IsCa::Ca(BasicConstraints::Unconstrained), date_time_ymd(2030, 1, 1));
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.not_after = date_time_ymd(2030, 1, 1);
         parameters.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
     }
 

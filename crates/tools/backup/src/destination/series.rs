@@ -101,7 +101,9 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = |day: u64| directory.path().join(name_at(day * DAY_MS));
         fs::create_dir(path(5)).expect("created");
-        (0..10).filter(|day| *day != 5).for_each(|day| fs::write(path(day), "").expect("written"));
+        for day in (0..10).filter(|day| *day != 5) {
+            fs::write(path(day), "").expect("written");
+        }
         let series = Series { directory: directory.path().to_owned(), now_ms: 100 * DAY_MS };
         let error = series.prune(1).expect_err("a directory is in the way").to_string();
         assert!(error.contains(&name_at(5 * DAY_MS)), "{error}");

@@ -50,7 +50,7 @@ impl Holders {
         self.0[usize::from(slot.get())].map(|(_, holder)| holder)
     }
 
-    /// Those that have the latest state of any slot.
+    /// The holders that have the latest state of any slot.
     pub fn all(&self) -> BTreeSet<Holder> {
         self.0.iter().flatten().map(|(_, holder)| *holder).collect()
     }
@@ -82,7 +82,10 @@ mod tests {
 
     #[test]
     fn the_latest_step_of_a_migration_has_the_slot_in_any_order() {
-        let (before, detached, attached, returned) = ((SOURCE, 0), (IMAGE, 7), (TARGET, 7), (SOURCE, 9));
+        let before = (SOURCE, 0);
+        let detached = (IMAGE, 7);
+        let attached = (TARGET, 7);
+        let returned = (SOURCE, 9);
         for (found, expected) in [
             ([before, detached], IMAGE),
             ([detached, attached], TARGET),
@@ -92,7 +95,9 @@ mod tests {
         ] {
             for order in [found, [found[1], found[0]]] {
                 let mut holders = Holders::default();
-                order.into_iter().for_each(|(holder, epoch)| holders.add(holder, epoch, &from(100)));
+                for (holder, epoch) in order {
+                    holders.add(holder, epoch, &from(100));
+                }
                 assert_eq!(
                     (holders.all(), holders.gaps().to_string()),
                     ([expected].into(), "0-99".into()),
@@ -109,7 +114,8 @@ mod tests {
         for (first, slot_epoch, expected) in
             [(100, 0, false), (99, 0, true), (100, 7, true), (SLOT_COUNT, 0, false)]
         {
-            let (id, slots) = (ShardId::new(3), from(first));
+            let id = ShardId::new(3);
+            let slots = from(first);
             let shard =
                 Shard { id, replicas: Vec::new(), slots, is_bootstrapped: true, slot_epoch, founder: None };
             assert_eq!(holders.need(&shard), expected, "{first} {slot_epoch}");

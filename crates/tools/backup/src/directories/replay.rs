@@ -16,7 +16,7 @@ use rivermark_cluster::SlotRanges;
 use rivermark_commands::command::MigrationCommand;
 use rivermark_commands::{
     ApplyError, Batch, BlobLocation, BlobResult, Blobs, ImageLookup, MachineKind, MissingBlob, PartBuilder,
-    SlotImage, StateMachine,
+    SlotImage, StateMachine, Tiered,
 };
 use rivermark_output::say_err;
 use rivermark_raft::{ApplyPayload, LogEnd, OfflineReader};
@@ -118,14 +118,16 @@ impl Replicas {
         gaps: Option<&mut Vec<BlobLocation>>,
         apply: &mut ApplyPayload<'_>,
     ) -> io::Result<Replayed> {
-        let (blobs, gaps) = (&self.blobs(), gaps.map(RefCell::new));
+        let blobs = &self.blobs();
+        let gaps = gaps.map(RefCell::new);
         let salvage = |machine: &mut dyn StateMachine| {
             if let Some((gaps, machine)) = gaps.as_ref().zip(streams_of(machine)) {
                 gaps.borrow_mut().extend(machine.drop_missing_entries(blobs)?);
             }
             BlobResult::Ok(())
         };
-        let (mut damage, mut missing_image) = (None, None);
+        let mut damage = None;
+        let mut missing_image = None;
         let mut apply = |machine: &mut dyn StateMachine, payload: &Bytes| {
             let mut applied = apply(machine, payload);
             while let Err(ApplyError::NeedsImage { source, id }) = applied {
@@ -149,7 +151,8 @@ impl Replicas {
 
     /// Does what the target of a migration would have done next. `owned` are its slots afterwards.
     pub fn attach(&self, machine: &mut Machine, image: ImageId, owned: &SlotRanges) -> anyhow::Result<()> {
-        let (ImageId { id, source }, mut part) = (image, PartBuilder::new(SessionId::NONE, 0, 0));
+        let ImageId { id, source } = image;
+        let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
         let failed = || format!("cannot read the slots that shard {source} has detached in migration {id}");
         machine.offer_image(self.slot_image(image).with_context(failed)?);
         let owned = owned.as_slice().iter().map(|range| (range.first(), range.last())).collect();

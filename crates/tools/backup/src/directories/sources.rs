@@ -21,7 +21,7 @@ use crate::packing::{Damage, entries_at};
 #[derive(Default)]
 pub(super) struct Sources {
     pub topology: Topology,
-    /// That of the latest change in any shard.
+    /// The time of the latest change in any shard.
     pub moment: UnixMillis,
     pub shards: BTreeMap<ShardId, Source>,
     /// The slots of every image that a source had at any point of its log.
@@ -29,7 +29,7 @@ pub(super) struct Sources {
     pub holders: Holders,
     pub ledger: Ledger,
     /// With the slots of their streams.
-    pub held_letters: Vec<(Slot, Bytes)>,
+    pub held_dead_letters: Vec<(Slot, Bytes)>,
     pub has_values: bool,
     /// The shards that are left out.
     pub missing_shards: BTreeSet<ShardId>,
@@ -89,7 +89,7 @@ impl Sources {
         for image in sources.unattached_images() {
             let mut machine = Machine::new(Settings::default());
             replicas.attach(&mut machine, image, &sources.images[&image])?;
-            sources.held_letters.extend(machine.held_letters());
+            sources.held_dead_letters.extend(machine.held_dead_letters());
             sources.has_values |= machine.has_values();
         }
         Ok(sources)
@@ -104,7 +104,8 @@ impl Sources {
     /// Removed shards must come last.
     fn add(&mut self, shard: ShardId, Candidate { directory, replayed, gaps, images, .. }: Candidate) {
         let machine = downcast::<Machine>(replayed.machine);
-        let (slot_epoch, mut slots) = (machine.slot_epoch(), slot_ranges(&machine.bounds().slots));
+        let slot_epoch = machine.slot_epoch();
+        let mut slots = slot_ranges(&machine.bounds().slots);
         // A shard learns its first slots from its leader, a moment after it has started.
         if let Some(listed) =
             self.topology.shard(shard).filter(|listed| listed.slot_epoch == 0 && slot_epoch == 0)
@@ -112,7 +113,9 @@ impl Sources {
             slots = slots.union(&listed.slots);
         }
         self.holders.add(Holder::Shard(shard), slot_epoch, &slots);
-        images.iter().for_each(|(image, slots)| self.holders.add(Holder::Image(*image), image.id, slots));
+        for (image, slots) in &images {
+            self.holders.add(Holder::Image(*image), image.id, slots);
+        }
         self.images.extend(images);
         // An old directory may still have a shard that has since sent everything that it had.
         if self.topology.is_shard_removed(shard) && !self.holders.all().contains(&Holder::Shard(shard)) {
@@ -120,7 +123,7 @@ impl Sources {
         }
         self.moment = self.moment.max(machine.last_stamp());
         self.ledger.add(shard, &machine);
-        self.held_letters.extend(machine.held_letters());
+        self.held_dead_letters.extend(machine.held_dead_letters());
         self.has_values |= machine.has_values();
         self.report_gaps(shard, &gaps);
         self.shards.insert(shard, Source { directory, has_gaps: !gaps.is_empty(), slot_epoch, slots });
@@ -171,7 +174,8 @@ impl Sources {
 
 /// The intact replica that gets furthest. If there is none, the error has the damage that stopped the newest one, if any.
 fn choose(replicas: &Replicas, shard: ShardId, kind: MachineKind) -> Result<Candidate, Option<Damage>> {
-    let (mut damage, mut best) = (None::<(LogEnd, Damage)>, None::<Candidate>);
+    let mut damage = None::<(LogEnd, Damage)>;
+    let mut best = None::<Candidate>;
     for (log_end, directory) in replicas.ranked(shard, kind) {
         let candidate = match replay(replicas, (shard, kind), directory, log_end) {
             Ok(candidate) => candidate,
@@ -194,7 +198,9 @@ fn choose(replicas: &Replicas, shard: ShardId, kind: MachineKind) -> Result<Cand
             break;
         }
     }
-    best.inspect(|chosen| report_choice(replicas, shard, chosen)).ok_or(damage.map(|(_, damage)| damage))
+    let chosen = best.ok_or(damage.map(|(_, damage)| damage))?;
+    report_choice(replicas, shard, &chosen);
+    Ok(chosen)
 }
 
 fn replay(
@@ -203,7 +209,9 @@ fn replay(
     directory: usize,
     log_end: LogEnd,
 ) -> std::io::Result<Candidate> {
-    let (blobs, mut gaps, mut images) = (&replicas.blobs(), Vec::new(), BTreeMap::new());
+    let blobs = &replicas.blobs();
+    let mut gaps = Vec::new();
+    let mut images = BTreeMap::new();
     let mut record_image = |machine: &mut dyn StateMachine| {
         if let Some((id, slots, _)) = streams_of(machine).and_then(|machine| machine.detached()) {
             images.entry(ImageId { id, source: shard }).or_insert_with(|| slot_ranges(slots));

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_conflict_is_skipped_only_on_request_or_under_the_original_names() {
-        let (skip, exclusive) = (Some(Mode::SkipExisting), Some(Mode::Exclusive));
+        let skip = Some(Mode::SkipExisting);
+        let exclusive = Some(Mode::Exclusive);
         for (skip_existing, prefix, has_conflict, expected) in [
             (false, None, false, exclusive),
             (false, Some(""), false, exclusive),

@@ -52,7 +52,9 @@ impl<'a> Loader<'a> {
             let id = self.id_of(target);
             if self.remote.topology.is_restoring(id) {
                 self.half_loaded.insert(target.key.clone(), id);
-                to_continue.extend(exists.then_some(target));
+                if exists {
+                    to_continue.push(target);
+                }
             } else if exists {
                 self.skipped.insert(target.key.clone());
             }
@@ -63,8 +65,8 @@ impl<'a> Loader<'a> {
     }
 
     pub async fn load(&mut self, targets: &[Target<'_>]) -> anyhow::Result<()> {
-        let (chain, progress) =
-            (self.chain, Progress::new("restoring", targets.iter().map(Target::missing_bytes).sum()));
+        let chain = self.chain;
+        let progress = Progress::new("restoring", targets.iter().map(Target::missing_bytes).sum());
         let loads = targets.iter().flat_map(|target| {
             target.loads(LOAD_BYTES_TARGET, |span| chain.records(span)).map(move |load| Ok((target, load?)))
         });

@@ -25,7 +25,8 @@ const STREAMS_SHOWN_MAX: usize = 50;
 
 /// For each slot, the lowest number that hashes to it.
 static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
-    let (mut tags, mut missing) = (vec![u32::MAX; SLOT_COUNT.into()], SLOT_COUNT);
+    let mut tags = vec![u32::MAX; SLOT_COUNT.into()];
+    let mut missing = SLOT_COUNT;
     for number in 0.. {
         let tag = &mut tags[usize::from(Slot::of(format!("{number}").as_bytes()).get())];
         missing -= u16::from(*tag == u32::MAX);
@@ -73,12 +74,14 @@ pub(crate) async fn merge(
             let (targets, results): (Vec<_>, Vec<_>) = call.into_iter().unzip();
             let merged = merge_at_once(remote, chain, &targets, mode, &progress).await;
             if merged.is_err() {
-                // It deletes the temporary keys, which might otherwise keep the cluster at its memory limit.
+                // The preparation deletes the temporary keys, which might otherwise keep the cluster at its memory limit.
                 let merges: Vec<Merge> = targets.iter().map(|target| unloaded(target, mode)).collect();
                 let _ = tokio::time::timeout(CLEANUP_TIMEOUT, remote.prepare_merges(&merges)).await;
             }
             let merged = merged?;
-            results.into_iter().zip(merged).for_each(|(result, merged)| *result = merged);
+            for (result, merged) in results.into_iter().zip(merged) {
+                *result = merged;
+            }
         }
     }
     Ok(results)
@@ -142,7 +145,9 @@ pub(super) fn report(
     policies: &Policies,
     mode: MergeMode,
 ) -> anyhow::Result<()> {
-    let (mut merged, mut differing, mut refused) = (Vec::new(), Vec::new(), 0);
+    let mut merged = Vec::new();
+    let mut differing = Vec::new();
+    let mut refused = 0;
     for (target, result) in existing {
         match result {
             MergeResult::Merged(got) => merged.push((target, got)),
@@ -155,7 +160,9 @@ pub(super) fn report(
         }
     }
     let sum = |part: fn(&Merged) -> u64| merged.iter().map(|(_, got)| part(got)).sum();
-    let (entries, delayed, groups) = (sum(|it| it.entries), sum(|it| it.delayed), sum(|it| it.groups));
+    let entries = sum(|it| it.entries);
+    let delayed = sum(|it| it.delayed);
+    let groups = sum(|it| it.groups);
     let streams = counted(merged.len() as u64, "stream that exists", "streams that exist");
     let verb = if mode == MergeMode::DryRun { "would merge" } else { "merged" };
     say!("{verb} {} into {streams}", contents(&Merged { entries, delayed, groups, ..Merged::default() }));
@@ -178,7 +185,8 @@ pub(super) fn report(
     let mut incomplete = 0;
     for (target, got) in merged {
         if let left @ 1.. = target.listed.outline.totals.entries.saturating_sub(got.entries + got.present) {
-            let (name, left) = (stream_name(&target.key), human::count(left));
+            let name = stream_name(&target.key);
+            let left = human::count(left);
             say_err!("not merged: {left} of the entries of {name}, which belong after its first live one");
             incomplete += 1;
         }
@@ -208,8 +216,8 @@ fn report_groups(got: &Merged) {
         }
     }
     for Cursors { group, live, saved, first_pending } in &got.cursors {
-        let (group, next) =
-            (printable(group.as_bytes()), first_pending.or(saved.successor()).unwrap_or(*saved));
+        let group = printable(group.as_bytes());
+        let next = first_pending.or(saved.successor()).unwrap_or(*saved);
         say!(
             "    group {group} stays at {live}; in the backup it was at {saved}, and had finished everything before {next}"
         );
@@ -223,7 +231,9 @@ fn report_kept(differing: &[&StreamKey]) {
             "kept {values} from the backup. To get the backup's under other names, restore with --match and --into"
         );
     }
-    differing.iter().take(STREAMS_SHOWN_MAX).for_each(|key| say!("  {}", stream_name(key)));
+    for key in differing.iter().take(STREAMS_SHOWN_MAX) {
+        say!("  {}", stream_name(key));
+    }
 }
 
 fn contents(got: &Merged) -> String {

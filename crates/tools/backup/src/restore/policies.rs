@@ -34,7 +34,9 @@ pub(super) fn all_options(target: &Target<'_>, policies: &Policies) -> Option<St
 }
 
 pub(super) fn report(targets: &[Target<'_>], policies: &Policies) {
-    let (mut dropped, mut kept, mut importing) = (Vec::new(), Vec::new(), Vec::new());
+    let mut dropped = Vec::new();
+    let mut kept = Vec::new();
+    let mut importing = Vec::new();
     for target in targets {
         if let Some(options) = retention(target, policies) {
             let lines = if target.drops_retention { &mut dropped } else { &mut kept };
@@ -47,7 +49,9 @@ pub(super) fn report(targets: &[Target<'_>], policies: &Policies) {
     if !dropped.is_empty() {
         // All are listed, because the cluster no longer has their options.
         say!("retention is off in {}. To switch it on again, give XCFGSET these options:", streams(&dropped));
-        dropped.iter().for_each(|line| say!("  {line}"));
+        for line in &dropped {
+            say!("  {line}");
+        }
     }
     warn(
         &format!(
@@ -71,7 +75,9 @@ fn warn(heading: &str, lines: &[String]) {
     if !lines.is_empty() {
         say_err!("warning: {heading}:");
     }
-    lines.iter().take(NAMES_MAX).for_each(|line| say_err!("  {line}"));
+    for line in lines.iter().take(NAMES_MAX) {
+        say_err!("  {line}");
+    }
     if lines.len() > NAMES_MAX {
         say_err!("  and {} more", human::count((lines.len() - NAMES_MAX) as u64));
     }

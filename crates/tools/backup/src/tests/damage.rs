@@ -70,7 +70,8 @@ fn foreign_newer_and_spliced_files_have_distinct_errors() {
 
 #[test]
 fn a_chain_reports_missing_files_and_rejects_unrelated_ones() {
-    let (machine, full) = (machine_after([]), sample(1));
+    let machine = machine_after([]);
+    let full = sample(1);
     let [second, sibling] = [2, 3].map(|id| back_up(&machine, id, Some(&full)));
     let third = back_up(&machine, 4, Some(&second));
     let missing = checked(&[third, full.clone()]).expect("of one chain").missing();

@@ -40,11 +40,13 @@ fn a_file_appears_when_it_is_complete_and_only_for_its_owner() -> anyhow::Result
 fn a_chain_has_a_limit_and_does_not_overwrite_itself() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let write = |position: usize| -> anyhow::Result<_> {
-        let (path, id) = (directory.path().join(position.to_string()), position as u64);
+        let path = directory.path().join(position.to_string());
+        let id = position as u64;
         fs::write(&path, finished(Writer::new(Vec::new(), id, (1..id).map(|id| (id, NOW)).collect())))?;
         Ok(path)
     };
-    let (new, last_but_one) = (directory.path().join("new"), write(CHAIN_FILES_MAX - 1)?);
+    let new = directory.path().join("new");
+    let last_but_one = write(CHAIN_FILES_MAX - 1)?;
     open_base(&last_but_one, &new)?;
     assert!(
         open_base(&write(CHAIN_FILES_MAX)?, &new)

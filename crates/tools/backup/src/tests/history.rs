@@ -1,6 +1,6 @@
 //! Backups of streams whose entries are cold.
 
-use rivermark_commands::StateMachine;
+use rivermark_commands::Tiered;
 use rivermark_stream::streams_with_sections_of;
 use rivermark_types::{EntryId, versions};
 
@@ -26,8 +26,11 @@ fn an_incremental_backup_reads_no_unchanged_block() {
     let (mut host, mut fresh) = cold_and_fresh();
     let full = back_up_with(&host.machine, &host.files, 1, None).expect("no blob is missing");
     assert!(full == back_up(&fresh, 1, None), "where entries lie does not show in a backup");
-    let (mut part, before) = (PartBuilder::new(SessionId::NONE, 0, 0), host.machine.last_blob());
-    adding(5_000..5_100).for_each(|command| part.push(&command));
+    let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+    let before = host.machine.last_blob();
+    for command in adding(5_000..5_100) {
+        part.push(&command);
+    }
     let batch = Batch { stamp: NOW.into(), parts: vec![part.finish()] };
     fresh.apply(&batch);
     host.apply(&batch);
@@ -42,8 +45,8 @@ fn an_incremental_backup_reads_no_unchanged_block() {
 fn a_missing_blob_fails_a_backup_with_its_key_and_ids() {
     let (host, _) = cold_and_fresh();
     for blob in host.reachable().into_iter().step_by(17).chain([host.machine.roots().sections[1].blob]) {
-        let (mut files, lost) =
-            (host.files.clone(), host.machine.locate(blob, &host.files).expect("it is needed"));
+        let mut files = host.files.clone();
+        let lost = host.machine.locate(blob, &host.files).expect("it is needed");
         files.written.remove(&blob);
         let error = back_up_with(&host.machine, &files, 1, None).expect_err("a blob is missing");
         assert!(lost.first >= EntryId::new(NOW.get(), 0) && Damage::behind(&error).is_some());

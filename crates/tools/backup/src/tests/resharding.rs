@@ -8,8 +8,7 @@ use parking_lot::Mutex;
 use rivermark_cluster::command::Bootstrap;
 use rivermark_cluster::{self as cluster, Node, NodeState, Step, versions};
 use rivermark_commands::command::{Bound, Route};
-use rivermark_commands::{ImageLookup, StateMachine};
-use rivermark_raft::Need;
+use rivermark_commands::{ImageLookup, Tiered};
 use rivermark_types::{DatabaseIndex, NodeId, ShardId, Slot};
 use rivermark_wire::backup as wire;
 
@@ -29,8 +28,11 @@ struct Merge {
 
 impl Merge {
     fn new() -> Self {
-        let (rpc_address, resp_address) = ("host:1".to_owned(), "host:2".to_owned());
-        let (id, resp_tls_address, http_address) = (NodeId::new(1), String::new(), String::new());
+        let rpc_address = "host:1".to_owned();
+        let resp_address = "host:2".to_owned();
+        let id = NodeId::new(1);
+        let resp_tls_address = String::new();
+        let http_address = String::new();
         let node =
             Node { id, rpc_address, resp_address, resp_tls_address, http_address, state: NodeState::Active };
         let bootstrap = Bootstrap { cluster_id: 1, nodes: vec![node], shards: 2, replication: 1 };
@@ -111,11 +113,13 @@ fn images_are_accepted_only_if_they_have_each_slot_once() {
         Some(coverage.shard_of(Slot::of(b"b")))
     };
     let mut merge = Merge::new();
-    let (earlier, [whole, waiting]) = (merge.metadata.topology(), merge.images());
+    let earlier = merge.metadata.topology();
+    let [whole, waiting] = merge.images();
     merge.begin();
     merge.detach();
     merge.attach();
-    let (topology, [detached, attached]) = (merge.metadata.topology(), merge.images());
+    let topology = merge.metadata.topology();
+    let [detached, attached] = merge.images();
     assert_eq!(owner(&topology, [&whole, &waiting]), Some(SOURCE));
     assert_eq!(owner(&topology, [&detached, &waiting]), None);
     assert_eq!(owner(&topology, [&whole, &attached]), None);
@@ -135,7 +139,8 @@ fn a_retired_shard_is_captured_and_a_forming_one_is_not() {
 
 #[test]
 fn an_incremental_backup_recognises_blocks_that_have_migrated_beside_others_with_their_ids() {
-    let (mut merge, mut unsharded) = (Merge::new(), machine_after([]));
+    let mut merge = Merge::new();
+    let mut unsharded = machine_after([]);
     for (machine, name, numbers) in [(0, "b", 0..600), (1, "a", 600..1200)] {
         apply(&mut merge.shards[machine], adding(name, numbers.clone()));
         apply(&mut unsharded, adding(name, numbers));
@@ -184,10 +189,6 @@ impl ShardAccess for Migrating {
 
     fn query(&self, _: Query) -> BoxFuture<'_, Result<Outcome, String>> {
         unreachable!("loads need no query")
-    }
-
-    fn complete_upgrade(&self, _: Need) -> BoxFuture<'_, Result<(), String>> {
-        ready(Ok(())).boxed()
     }
 
     fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>> {

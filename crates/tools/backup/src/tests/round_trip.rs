@@ -100,11 +100,11 @@ fn a_stream_with_any_number_of_spans_is_listed_whole() {
         [(0, 1), (LISTED_SPANS_MAX, 1), (LISTED_SPANS_MAX + 1, 1), (10 * LISTED_SPANS_MAX, 2)]
     {
         let listed = ListedStream { spans: vec![one.spans[0]; count], ..one.clone() };
-        let (written, mut read) = (listings([&listed]), Catalog::default());
-        written
-            .iter()
-            .flat_map(|listing| decode_listing(listing).expect("intact"))
-            .for_each(|part| read.add(part));
+        let written = listings([&listed]);
+        let mut read = Catalog::default();
+        for part in written.iter().flat_map(|listing| decode_listing(listing).expect("intact")) {
+            read.add(part);
+        }
         assert!(written.len() == frames && read.streams().eq([&listed]), "{count} spans");
     }
 }

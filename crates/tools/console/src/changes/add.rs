@@ -5,20 +5,20 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use ring::digest::{Context, SHA256};
 use rivermark_inspect::{Failure, Parameters, Text};
 
-use super::plan::{Confirmation, Offer, Plan, Work, words};
+use super::plan::{Confirmation, Plan, ProposedChange, Work, words};
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{Block, Input, counted, listed, name, sentence, spans};
-use crate::visit::{Action, Target, Visit};
 
 /// How many empty fields the form begins with, and how many its button adds.
 const FIELDS_STEP: usize = 3;
 
-pub async fn plan(visit: &Visit<'_>, form: &Parameters) -> Result<Plan, Failure> {
-    let occasion = form.word("occasion").unwrap_or_else(|| visit.now.to_string());
+pub async fn plan(context: &RequestContext<'_>, form: &Parameters) -> Result<Plan, Failure> {
+    let occasion = form.word("occasion").unwrap_or_else(|| context.now.to_string());
     let mut inputs = vec![Input::hidden("occasion", &occasion)];
-    let (target, preview) = if visit.query.text("name").is_some() {
-        let target = visit.stream()?;
-        visit.check(Action::Add, &target)?;
-        let preview = receivers(visit, &target).await;
+    let (target, preview) = if context.query.text("name").is_some() {
+        let target = context.stream()?;
+        context.check(Action::Add, &target)?;
+        let preview = receivers(context, &target).await;
         (Some(target), preview)
     } else {
         inputs.push(Input::new("text", "name", "Stream").value(form.text("name")));
@@ -45,8 +45,8 @@ pub async fn plan(visit: &Visit<'_>, form: &Parameters) -> Result<Plan, Failure>
         Some(_) if fields.is_empty() => Err("fill in at least one field".to_owned()),
         Some(target) => Ok(Work::Command(target.clone(), xadd(target, &occasion, &fields))),
     };
-    let parameters = visit.query.without(&["do"]);
-    let offer = Offer {
+    let parameters = context.query.without(&["do"]);
+    let offer = ProposedChange {
         parameters,
         inputs,
         confirmation: Confirmation::Button,
@@ -73,9 +73,9 @@ pub fn xadd(target: &Target, occasion: &str, fields: &[(Text, Text)]) -> Vec<Tex
 }
 
 /// Describes which groups receive a new entry.
-async fn receivers(visit: &Visit<'_>, target: &Target) -> Block {
+async fn receivers(context: &RequestContext<'_>, target: &Target) -> Block {
     let every = "Every group of the stream gets new entries, unless it filters them out";
-    Block::Text(match visit.user.groups(target.whole().groups()).await {
+    Block::Text(match context.user.groups(target.whole().groups()).await {
         Ok(groups) if groups.matched == 0 => sentence("the stream has no groups"),
         Ok(groups) if groups.matched > 10 => {
             spans![format!("{every}: {}.", counted(groups.matched, "group", "groups"))]

@@ -2,19 +2,20 @@
 
 use rivermark_inspect::Failure;
 
-use super::plan::{Confirmation, Offer, Plan, Work};
+use super::plan::{Confirmation, Plan, ProposedChange, Work};
 use crate::backend::Operation;
+use crate::context::{Action, RequestContext};
 use crate::html::{Block, Grid, Heading, Row, counted, listed, sentence, spans};
-use crate::visit::{Action, Visit};
 
-pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
+pub async fn plan(action: Action, context: &RequestContext<'_>) -> Result<Plan, Failure> {
     let number = |name| {
-        visit
+        context
             .query
             .number(name, 0..=u32::MAX as usize)?
             .ok_or_else(|| format!("the URL has no `{name}` parameter"))
     };
-    let (node, cluster) = (number("node")? as u64, visit.backend.cluster().await);
+    let node = number("node")? as u64;
+    let cluster = context.backend.cluster().await;
     let replicas =
         |id: u32| cluster.shards.iter().filter(move |shard| shard.id == id).flat_map(|shard| &shard.replicas);
     let (operation, meaning, confirmation, button) = if action == Action::Lead {
@@ -45,7 +46,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
             format!("Drain node {node}"),
         )
     };
-    let rows = visit.user.plan(operation).await?.into_iter().map(|(shard, nodes)| {
+    let rows = context.user.plan(operation).await?.into_iter().map(|(shard, nodes)| {
         let before: Vec<u64> = replicas(shard).map(|replica| replica.node).collect();
         let leader = nodes.first().map(|node| format!("node {node}"));
         Row::new(
@@ -59,10 +60,11 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
         )
     });
     let moves = Grid::new(["Shard", "Current nodes", "New nodes", "New leader"].map(Heading::text), rows);
-    let (parameters, work) = (visit.query.without(&["do"]), Ok(Work::Operation(operation)));
+    let parameters = context.query.without(&["do"]);
+    let work = Ok(Work::Operation(operation));
     Ok(Plan {
         target: None,
         preview: vec![Block::Text(sentence(&meaning)), Block::grid_or(moves, "Nothing has to move.")],
-        offer: Some(Offer { parameters, inputs: Vec::new(), confirmation, button, work }),
+        offer: Some(ProposedChange { parameters, inputs: Vec::new(), confirmation, button, work }),
     })
 }

@@ -3,22 +3,22 @@
 use rivermark_inspect::{ConsumerRow, Failure, GroupRow, Parameters, Text};
 use rivermark_output::human;
 
-use super::plan::{Claim, Confirmation, Offer, Plan, Work, require_leader, words};
+use super::plan::{Claim, Confirmation, Plan, ProposedChange, Work, require_leader, words};
 use super::{effects, pending, shell};
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{Banner, Block, Input, Span, Tone, counted, name, sentence, spans};
-use crate::visit::{Action, Target, Visit};
 
 const IDS_PER_CLAIM: usize = 100;
 /// Bounds the time of a request. The result says if entries are left.
 const CLAIMS_MAX: usize = 500;
 
 /// The parameter `from` names the consumer. Without it, the plan is for the stuck one that holds the most.
-pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Result<Plan, Failure> {
-    let (target, group) = visit.group()?;
-    visit.check(action, &target)?;
-    let listing = visit.user.groups(target.groups()).await?;
+pub async fn plan(action: Action, context: &RequestContext<'_>, form: &Parameters) -> Result<Plan, Failure> {
+    let (target, group) = context.group()?;
+    context.check(action, &target)?;
+    let listing = context.user.groups(target.groups()).await?;
     let row = listing.rows.first().ok_or_else(|| Failure::no_group(&target.stream, &group))?;
-    let named = visit.query.text("from");
+    let named = context.query.text("from");
     let is_meant = |one: &&ConsumerRow| named.as_ref().map_or(one.is_stuck, |named| one.consumer == *named);
     let Some(consumer) = row.consumer_rows.iter().find(is_meant) else {
         let text = named.map_or("No consumer of this group is stuck.".to_owned(), |named| {
@@ -30,12 +30,12 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
     let facts = spans![
         Span::Code(name(&consumer.consumer)),
         format!(" holds {}, and was last seen ", counted(consumer.pending, "entry", "entries")),
-        Span::ago(consumer.seen_at, visit.now),
+        Span::ago(consumer.seen_at, context.now),
         "."
     ];
     let (blocks, offer) = match action {
-        Action::ClaimAll => claiming(visit, row, consumer, form).await?,
-        _ => removing(visit, &target, consumer).await?,
+        Action::ClaimAll => claiming(context, row, consumer, form).await?,
+        _ => removing(context, &target, consumer).await?,
     };
     Ok(Plan {
         target: Some(target),
@@ -45,11 +45,11 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
 }
 
 async fn claiming(
-    visit: &Visit<'_>,
+    context: &RequestContext<'_>,
     row: &GroupRow,
     from: &ConsumerRow,
     form: &Parameters,
-) -> Result<(Vec<Block>, Option<Offer>), Failure> {
+) -> Result<(Vec<Block>, Option<ProposedChange>), Failure> {
     let target = &Target::of(row);
     if row.ack_wait_ms.is_some() {
         let text = "the group's policy delivers them again when their leases end. To do that now, remove the consumer";
@@ -67,14 +67,14 @@ async fn claiming(
         Some(to) => Ok(Work::Claim(Claim { target: target.clone(), from: from.consumer.clone(), to })),
         None => Err("enter the name of another consumer".to_owned()),
     };
-    let offer = Offer {
+    let offer = ProposedChange {
         parameters: target.parameters().with("from", &from.consumer),
         inputs: vec![input.suggest(others)],
         confirmation: Confirmation::Button,
         button: format!("Claim {}", counted(from.pending, "entry", "entries")),
         work,
     };
-    let held = visit
+    let held = context
         .user
         .pending_ids(target.db, &xpending(target, &from.consumer, "-", CLAIMS_MAX * IDS_PER_CLAIM)[1..])
         .await?;
@@ -82,19 +82,19 @@ async fn claiming(
         return Ok((Vec::new(), None));
     }
     Ok((
-        effects::of_command(visit, target, &pending::claim(target, Text::default(), &held)).await?.blocks,
+        effects::of_command(context, target, &pending::claim(target, Text::default(), &held)).await?.blocks,
         Some(offer),
     ))
 }
 
 async fn removing(
-    visit: &Visit<'_>,
+    context: &RequestContext<'_>,
     target: &Target,
     consumer: &ConsumerRow,
-) -> Result<(Vec<Block>, Option<Offer>), Failure> {
+) -> Result<(Vec<Block>, Option<ProposedChange>), Failure> {
     let parameters = target.parameters().with("from", &consumer.consumer);
     let command = words("XGROUP DELCONSUMER", target, [&consumer.consumer]);
-    let mut effects = effects::of_command(visit, target, &command).await?;
+    let mut effects = effects::of_command(context, target, &command).await?;
     let mut confirmation = Confirmation::Button;
     if effects.is_harmful {
         let claim = Span::link("claim them first", Action::ClaimAll.href(parameters.clone()));
@@ -103,7 +103,7 @@ async fn removing(
     }
     let work = Ok(Work::Command(target.clone(), command));
     let button = "Remove the consumer".to_owned();
-    Ok((effects.blocks, Some(Offer { parameters, inputs: Vec::new(), confirmation, button, work })))
+    Ok((effects.blocks, Some(ProposedChange { parameters, inputs: Vec::new(), confirmation, button, work })))
 }
 
 fn xpending(target: &Target, consumer: &Text, start: &str, count: usize) -> Vec<Text> {
@@ -112,12 +112,18 @@ fn xpending(target: &Target, consumer: &Text, start: &str, count: usize) -> Vec<
 
 impl Claim {
     /// Adds the commands of its first round to `lines`. Repeating it continues where it stopped.
-    pub async fn run(&self, visit: &Visit<'_>, lines: &mut Vec<String>) -> Result<Banner, Failure> {
+    pub async fn run(
+        &self,
+        context: &RequestContext<'_>,
+        lines: &mut Vec<String>,
+    ) -> Result<Banner, Failure> {
         let Self { target, from, to } = self;
-        let (mut claimed, mut start, mut is_done) = (0, "-".to_owned(), false);
+        let mut claimed = 0;
+        let mut start = "-".to_owned();
+        let mut is_done = false;
         for round in 0..CLAIMS_MAX {
             let list = xpending(target, from, &start, IDS_PER_CLAIM);
-            let ids = visit.user.pending_ids(target.db, &list[1..]).await?;
+            let ids = context.user.pending_ids(target.db, &list[1..]).await?;
             let Some(last) = ids.last() else {
                 is_done = true;
                 break;
@@ -126,10 +132,10 @@ impl Claim {
             let claim = pending::claim(target, to.clone(), &ids);
             if round == 0 {
                 lines.extend(
-                    [&list, &claim].map(|words| shell::line(&visit.backend.redis_cli(), target.db, words)),
+                    [&list, &claim].map(|words| shell::line(&context.backend.redis_cli(), target.db, words)),
                 );
             }
-            claimed += visit.user.run(target.db, &claim).await?.count();
+            claimed += context.user.run(target.db, &claim).await?.count();
         }
         let headline = spans![format!("Claimed {} for {}.", counted(claimed, "entry", "entries"), name(to))];
         let parameters = target.parameters().with("from", from);

@@ -6,24 +6,24 @@ use rivermark_inspect::{Failure, Id};
 use rivermark_types::EntryId;
 
 use super::effects;
-use super::plan::{Confirmation, Offer, Plan, Work, require_leader, words};
+use super::plan::{Confirmation, Plan, ProposedChange, Work, require_leader, words};
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{Block, Form, Input, Span, counted, name, sentence, spans};
-use crate::visit::{Action, Target, Visit};
 
-pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
+pub async fn plan(action: Action, context: &RequestContext<'_>) -> Result<Plan, Failure> {
     let (target, label) = match action {
-        Action::Trim => (visit.stream()?, "Keep entries from this id or time (UTC)"),
-        _ => (visit.group()?.0, "Deliver entries from this id or time (UTC)"),
+        Action::Trim => (context.stream()?, "Keep entries from this id or time (UTC)"),
+        _ => (context.group()?.0, "Deliver entries from this id or time (UTC)"),
     };
-    visit.check(action, &target)?;
-    let typed = match visit.query.number("keep", 0..=usize::MAX)? {
-        Some(keep) => Some(first_kept(visit, &target, keep as u64).await?),
-        None => visit.query.word("from"),
+    context.check(action, &target)?;
+    let typed = match context.query.number("keep", 0..=usize::MAX)? {
+        Some(keep) => Some(first_kept(context, &target, keep as u64).await?),
+        None => context.query.word("from"),
     };
     let from = typed.as_deref().map(|typed| Id::span(if typed == "$" { "+" } else { typed })).transpose();
     let below =
         from.clone().ok().flatten().map(|(first, _)| Id(first.0.predecessor().unwrap_or(EntryId::MIN)));
-    let detail = visit.user.detail(target.detail(below)).await?;
+    let detail = context.user.detail(target.detail(below)).await?;
     let from = from.and_then(|_| detail.row.last_id.check_cut(typed.as_deref().unwrap_or_default()));
     let below = below.filter(|_| from.is_ok());
     let input = Input::new("text", "from", label).hint("2026-02-09T10:00").value(typed);
@@ -59,11 +59,11 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
             words("XTRIM", &target, ["MINID", &from]),
         )
     };
-    preview.extend(effects::of_command(visit, &target, &command).await?.blocks);
+    preview.extend(effects::of_command(context, &target, &command).await?.blocks);
     if action == Action::Trim {
         preview.extend(safer_trim(&detail, above));
     }
-    let offer = Offer {
+    let offer = ProposedChange {
         parameters: target.parameters().with("from", from),
         inputs: Vec::new(),
         confirmation,
@@ -73,8 +73,8 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
     Ok(Plan { target: Some(target), preview, offer: Some(offer) })
 }
 
-async fn first_kept(visit: &Visit<'_>, target: &Target, keep: u64) -> Result<String, Failure> {
-    let cut = visit.user.detail(DetailRequest { keep: Some(keep), ..target.detail(None) }).await?.cut;
+async fn first_kept(context: &RequestContext<'_>, target: &Target, keep: u64) -> Result<String, Failure> {
+    let cut = context.user.detail(DetailRequest { keep: Some(keep), ..target.detail(None) }).await?.cut;
     let cut = cut.ok_or_else(|| {
         "the stream's leader cannot preview a trim by length: upgrade it, or give an id".to_owned()
     })?;

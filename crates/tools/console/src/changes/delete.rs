@@ -3,18 +3,18 @@
 use rivermark_inspect::{Entries, EntriesRequest, Failure, Id, ListRequest};
 
 use super::effects;
-use super::plan::{Confirmation, Offer, Plan, Work, require_leader, words};
+use super::plan::{Confirmation, Plan, ProposedChange, Work, require_leader, words};
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{Block, name};
 use crate::views::tables;
-use crate::visit::{Action, Target, Visit};
 
 const ENTRIES_MAX: usize = 100;
 
-pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
-    let target = if action == Action::DeleteGroup { visit.group()?.0 } else { visit.stream()? };
-    visit.check(action, &target)?;
-    require_leader(&visit.user.groups(ListRequest { limit: 0, ..target.groups() }).await?.gaps)?;
-    let ids = if action == Action::DeleteEntries { visit.query.ids()? } else { Vec::new() };
+pub async fn plan(action: Action, context: &RequestContext<'_>) -> Result<Plan, Failure> {
+    let target = if action == Action::DeleteGroup { context.group()?.0 } else { context.stream()? };
+    context.check(action, &target)?;
+    require_leader(&context.user.groups(ListRequest { limit: 0, ..target.groups() }).await?.gaps)?;
+    let ids = if action == Action::DeleteEntries { context.query.ids()? } else { Vec::new() };
     let mut entries = Vec::new();
     let (confirmation, command) = match (action, &target.group) {
         (_, Some(group)) => (Confirmation::TypedText("the name of the group", name(group)), "XGROUP DESTROY"),
@@ -22,14 +22,14 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
             (Confirmation::TypedText("the name of the stream", name(&target.stream)), "DEL")
         }
         _ => {
-            entries = show_entries(visit, &target, ids.clone()).await?;
+            entries = show_entries(context, &target, ids.clone()).await?;
             (Confirmation::Checkbox("Delete permanently"), "XDEL")
         }
     };
     let command = words(command, &target, ids.iter().map(Id::to_string));
-    let mut preview = effects::of_command(visit, &target, &command).await?.blocks;
+    let mut preview = effects::of_command(context, &target, &command).await?.blocks;
     preview.extend(entries);
-    let offer = Offer {
+    let offer = ProposedChange {
         parameters: target.parameters().with_all("id", ids.iter().map(Id::to_string)),
         inputs: Vec::new(),
         confirmation,
@@ -39,22 +39,26 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
     Ok(Plan { target: Some(target), preview, offer: Some(offer) })
 }
 
-async fn show_entries(visit: &Visit<'_>, target: &Target, ids: Vec<Id>) -> Result<Vec<Block>, Failure> {
+async fn show_entries(
+    context: &RequestContext<'_>,
+    target: &Target,
+    ids: Vec<Id>,
+) -> Result<Vec<Block>, Failure> {
     if !(1..=ENTRIES_MAX).contains(&ids.len()) {
         return Err(Failure::Invalid(format!("give between 1 and {ENTRIES_MAX} ids, or trim the stream")));
     }
     let is_missing =
         |id: &Id, found: &Entries| !found.more && found.entries.iter().all(|entry| entry.id != *id);
     let mut request = EntriesRequest { ids, limit: ENTRIES_MAX, ..target.entries() };
-    let found = visit.user.entries(request.clone()).await?;
-    let mut grids = vec![tables::entries(target, &found.entries, visit.now)];
+    let found = context.user.entries(request.clone()).await?;
+    let mut grids = vec![tables::entries(target, &found.entries, context.now)];
     request.ids.retain(|id| is_missing(id, &found));
     if !request.ids.is_empty() {
-        let delayed = visit.user.entries(EntriesRequest { delayed: true, ..request.clone() }).await?;
+        let delayed = context.user.entries(EntriesRequest { delayed: true, ..request.clone() }).await?;
         if let Some(id) = request.ids.iter().find(|id| is_missing(id, &delayed)) {
             return Err(Failure::Missing(format!("the stream has no entry {id}")));
         }
-        grids.push(tables::delayed(&delayed.entries, visit.now));
+        grids.push(tables::delayed(&delayed.entries, context.now));
     }
     Ok(grids.into_iter().filter(|grid| !grid.rows.is_empty()).map(Block::Grid).collect())
 }

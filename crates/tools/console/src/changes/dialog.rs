@@ -3,12 +3,12 @@
 use rivermark_inspect::policy::PolicyChange;
 use rivermark_inspect::{CommandReply, Failure, Id, Parameters, Preview, Text};
 
-use super::plan::{Confirmation, Offer, Plan, Work, words};
+use super::plan::{Confirmation, Plan, ProposedChange, Work, words};
 use super::{add, client, cluster, consumer, cut, delete, pending, policy, shell};
 use crate::backend::Operation;
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{Banner, Block, Form, Input, Line, Page, Section, Span, Tone, counted, spans};
 use crate::policies;
-use crate::visit::{Action, Target, Visit};
 
 pub struct Dialog<'a> {
     action: Action,
@@ -18,21 +18,21 @@ pub struct Dialog<'a> {
 
 impl<'a> Dialog<'a> {
     /// Changes nothing. `form` is empty until the user has submitted it.
-    pub async fn prepare(visit: &Visit<'_>, form: &'a Parameters) -> Result<Self, Failure> {
-        let word = visit.query.word("do").unwrap_or_default();
+    pub async fn prepare(context: &RequestContext<'_>, form: &'a Parameters) -> Result<Self, Failure> {
+        let word = context.query.word("do").unwrap_or_default();
         let action = Action::find(&word).ok_or_else(|| format!("the console has no action `{word}`"))?;
         let plan = match action {
-            Action::Add => add::plan(visit, form).await,
-            Action::Policy(action) => policy::plan(action, visit, form).await,
-            Action::Move | Action::Trim => cut::plan(action, visit).await,
-            Action::ClaimAll | Action::RemoveConsumer => consumer::plan(action, visit, form).await,
+            Action::Add => add::plan(context, form).await,
+            Action::Policy(action) => policy::plan(action, context, form).await,
+            Action::Move | Action::Trim => cut::plan(action, context).await,
+            Action::ClaimAll | Action::RemoveConsumer => consumer::plan(action, context, form).await,
             Action::DeleteStream | Action::DeleteGroup | Action::DeleteEntries => {
-                delete::plan(action, visit).await
+                delete::plan(action, context).await
             }
-            Action::Lead | Action::Drain => cluster::plan(action, visit).await,
-            Action::CloseClient => client::plan(visit).await,
+            Action::Lead | Action::Drain => cluster::plan(action, context).await,
+            Action::CloseClient => client::plan(context).await,
             Action::SendAgain | Action::Release | Action::Reassign | Action::Acknowledge => {
-                pending::plan(action, visit, form).await
+                pending::plan(action, context, form).await
             }
         }?;
         Ok(Self { action, plan, form })
@@ -63,7 +63,7 @@ impl<'a> Dialog<'a> {
     }
 
     /// Returns the page with the result, or `None` if the user is not done with the form yet.
-    pub async fn submit(&self, visit: &Visit<'_>) -> Result<Option<Page>, Failure> {
+    pub async fn submit(&self, context: &RequestContext<'_>) -> Result<Option<Page>, Failure> {
         let Some(offer) = self.plan.offer.as_ref().filter(|_| !add::wants_more_fields(self.form)) else {
             return Ok(None);
         };
@@ -77,16 +77,16 @@ impl<'a> Dialog<'a> {
             }
             _ => Ok(()),
         }?;
-        let mut run = CommandRunner { visit, lines: Vec::new() };
+        let mut run = CommandRunner { context, lines: Vec::new() };
         let result = match offer.work.as_ref().map_err(String::clone)? {
-            Work::Claim(claim) => claim.run(visit, &mut run.lines).await?,
+            Work::Claim(claim) => claim.run(context, &mut run.lines).await?,
             Work::Command(target, command) => {
                 Banner::new(Tone::Good, self.result(target, run.command(target, command).await?))
             }
             Work::SendAgain(target, ids) => run.send_again(target, ids).await?,
             Work::Policy(change) => run.policy(change).await?,
             Work::Operation(operation) => run.operation(*operation).await?,
-            Work::CloseClient(connection) => client::close(visit, connection, &mut run.lines).await?,
+            Work::CloseClient(connection) => client::close(context, connection, &mut run.lines).await?,
         };
         let mut page = Page { banners: vec![result], ..self.empty_page("Back") };
         match (self.action, &self.plan.target) {
@@ -139,7 +139,7 @@ impl<'a> Dialog<'a> {
     }
 }
 
-fn form(action: Action, offer: Offer, token: &str) -> Form {
+fn form(action: Action, offer: ProposedChange, token: &str) -> Form {
     let confirmation = match offer.confirmation {
         Confirmation::Button => None,
         Confirmation::Checkbox(label) => Some(Input::new("checkbox", "confirm", label)),
@@ -155,21 +155,23 @@ fn form(action: Action, offer: Offer, token: &str) -> Form {
 
 /// Runs commands, and records the equivalent shell command for each.
 struct CommandRunner<'a> {
-    visit: &'a Visit<'a>,
+    context: &'a RequestContext<'a>,
     lines: Vec<String>,
 }
 
 impl CommandRunner<'_> {
     async fn command(&mut self, target: &Target, command: &[Text]) -> Result<CommandReply, Failure> {
-        self.lines.push(shell::line(&self.visit.backend.redis_cli(), target.db, command));
-        self.visit.user.run(target.db, command).await
+        self.lines.push(shell::line(&self.context.backend.redis_cli(), target.db, command));
+        self.context.user.run(target.db, command).await
     }
 
     /// Adds before it acknowledges, so that an interruption loses nothing. Repeating it continues where it stopped.
     async fn send_again(&mut self, target: &Target, ids: &[Id]) -> Result<Banner, Failure> {
-        let (mut sent, mut handled, mut deleted) = (0, 0, 0);
+        let mut sent = 0;
+        let mut handled = 0;
+        let mut deleted = 0;
         for id in ids {
-            let found = self.visit.user.entries(target.whole_entry(*id)).await?;
+            let found = self.context.user.entries(target.whole_entry(*id)).await?;
             if !found.gaps.is_empty() {
                 let message = format!(
                     "the shard has no leader. {sent} of {} were sent; try again to send the rest",
@@ -205,8 +207,8 @@ impl CommandRunner<'_> {
     }
 
     async fn policy(&mut self, change: &PolicyChange) -> Result<Banner, Failure> {
-        let (result, redis_cli) =
-            (policies::apply(self.visit.user, change).await?, self.visit.backend.redis_cli());
+        let result = policies::apply(self.context.user, change).await?;
+        let redis_cli = self.context.backend.redis_cli();
         self.lines.extend(
             result.commands.iter().map(|command| shell::line(&redis_cli, policies::db(change), command)),
         );
@@ -214,7 +216,7 @@ impl CommandRunner<'_> {
     }
 
     async fn operation(&mut self, operation: Operation) -> Result<Banner, Failure> {
-        self.visit.user.operate(operation).await?;
+        self.context.user.operate(operation).await?;
         let (headline, arguments) = match operation {
             Operation::Lead { shard, node } => (
                 format!("Node {node} is taking over shard {shard}."),

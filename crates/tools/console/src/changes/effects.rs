@@ -4,8 +4,8 @@ use rivermark_inspect::peek::{DryRun, DryRunRequest, DryRunStep, Effect, GroupEf
 use rivermark_inspect::{Failure, JobState, Text};
 use rivermark_output::human;
 
+use crate::context::{RequestContext, Target};
 use crate::html::{Block, Grid, Heading, Line, Row, Span, Tone, counted, sentence, spans};
-use crate::visit::{Target, Visit};
 
 pub struct Effects {
     pub blocks: Vec<Block>,
@@ -13,14 +13,22 @@ pub struct Effects {
     pub is_harmful: bool,
 }
 
-pub async fn of_command(visit: &Visit<'_>, target: &Target, command: &[Text]) -> Result<Effects, Failure> {
-    of(visit, target, vec![DryRunStep::Command(command.to_vec())]).await
+pub async fn of_command(
+    context: &RequestContext<'_>,
+    target: &Target,
+    command: &[Text],
+) -> Result<Effects, Failure> {
+    of(context, target, vec![DryRunStep::Command(command.to_vec())]).await
 }
 
 /// # Errors
 /// The shard would refuse the change.
-pub async fn of(visit: &Visit<'_>, target: &Target, steps: Vec<DryRunStep>) -> Result<Effects, Failure> {
-    match visit.user.dry_run(DryRunRequest { target: target.policy(), steps }).await {
+pub async fn of(
+    context: &RequestContext<'_>,
+    target: &Target,
+    steps: Vec<DryRunStep>,
+) -> Result<Effects, Failure> {
+    match context.user.dry_run(DryRunRequest { target: target.policy(), steps }).await {
         Ok(run) => {
             let mut all = run.groups.iter().flat_map(|group| &group.effects);
             let is_harmful = all.any(|(effect, _)| wording(*effect, true).0.is_some());

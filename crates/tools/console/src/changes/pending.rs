@@ -7,21 +7,22 @@ use rivermark_inspect::{EntriesRequest, Failure, Id, JobState, Parameters, Text}
 use rivermark_types::limits::IDEMPOTENT_PAIRS_DEFAULT;
 
 use super::effects;
-use super::plan::{Confirmation, Offer, Plan, Work, words};
+use super::plan::{Confirmation, Plan, ProposedChange, Work, words};
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{Block, Input, counted, sentence};
 use crate::views::tables;
-use crate::visit::{Action, Target, Visit};
 
 /// The number of ids that a stream remembers for one idempotent producer.
 const ENTRIES_MAX: usize = IDEMPOTENT_PAIRS_DEFAULT as usize;
 
-pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Result<Plan, Failure> {
-    let ((target, _), ids) = (visit.group()?, visit.query.ids()?);
-    visit.check(action, &target)?;
+pub async fn plan(action: Action, context: &RequestContext<'_>, form: &Parameters) -> Result<Plan, Failure> {
+    let (target, _) = context.group()?;
+    let ids = context.query.ids()?;
+    context.check(action, &target)?;
     if !(1..=ENTRIES_MAX).contains(&ids.len()) {
         return Err(Failure::Invalid(format!("go back and select between 1 and {ENTRIES_MAX} entries")));
     }
-    let found = visit
+    let found = context
         .user
         .entries(EntriesRequest { ids: ids.clone(), limit: ENTRIES_MAX, ..target.entries() })
         .await?;
@@ -48,7 +49,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
         }
         let copies = chosen.iter().filter(|_| action == Action::SendAgain).map(|id| DryRunStep::AddCopy(*id));
         let effects =
-            effects::of(visit, &target, copies.chain([DryRunStep::Command(command.clone())]).collect())
+            effects::of(context, &target, copies.chain([DryRunStep::Command(command.clone())]).collect())
                 .await?;
         preview.extend(effects.blocks);
         let mut offer = offer(action, &target, chosen, command);
@@ -57,7 +58,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
         }
         if action == Action::Reassign {
             let input = Input::new("text", "consumer", "Consumer").value(consumer.as_ref());
-            offer.inputs.push(input.suggest(consumers(visit, &target).await));
+            offer.inputs.push(input.suggest(consumers(context, &target).await));
             if consumer.is_none() {
                 offer.work = Err("enter a consumer name".to_owned());
             }
@@ -65,7 +66,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
         offered = Some(offer);
     }
     preview.push(Block::grid_or(
-        tables::pending(visit, &target, &found.entries),
+        tables::pending(context, &target, &found.entries),
         "None of the selected entries is still pending.",
     ));
     Ok(Plan { target: Some(target), preview, offer: offered })
@@ -90,7 +91,7 @@ pub fn claim(target: &Target, consumer: Text, ids: &[Id]) -> Vec<Text> {
     words("XCLAIM", target, [consumer, Text::of("0")].into_iter().chain(listed).chain([Text::of("JUSTID")]))
 }
 
-fn offer(action: Action, target: &Target, ids: Vec<Id>, command: Vec<Text>) -> Offer {
+fn offer(action: Action, target: &Target, ids: Vec<Id>, command: Vec<Text>) -> ProposedChange {
     let entries = counted(ids.len() as u64, "entry", "entries");
     let (button, confirmation) = match action {
         Action::SendAgain => (format!("Send {entries} again"), Confirmation::Button),
@@ -107,11 +108,11 @@ fn offer(action: Action, target: &Target, ids: Vec<Id>, command: Vec<Text>) -> O
     } else {
         Work::Command(target.clone(), command)
     };
-    Offer { parameters, inputs: Vec::new(), confirmation, button, work: Ok(work) }
+    ProposedChange { parameters, inputs: Vec::new(), confirmation, button, work: Ok(work) }
 }
 
-async fn consumers(visit: &Visit<'_>, target: &Target) -> Vec<String> {
-    let groups = visit.user.groups(target.groups()).await.unwrap_or_default();
+async fn consumers(context: &RequestContext<'_>, target: &Target) -> Vec<String> {
+    let groups = context.user.groups(target.groups()).await.unwrap_or_default();
     let consumers = groups.rows.iter().flat_map(|row| &row.consumer_rows);
     consumers.filter_map(|row| row.consumer.readable().map(str::to_owned)).collect()
 }

@@ -5,18 +5,18 @@ use rivermark_inspect::policy::PolicyChange;
 use rivermark_inspect::{Failure, Gap, Id, Parameters, Text};
 
 use crate::backend::Operation;
+use crate::context::Target;
 use crate::html::{Block, Input};
-use crate::visit::Target;
 
 pub struct Plan {
     /// `None` for a change of the cluster, and while no stream is named.
     pub target: Option<Target>,
     pub preview: Vec<Block>,
     /// `None` while something is still to be chosen.
-    pub offer: Option<Offer>,
+    pub offer: Option<ProposedChange>,
 }
 
-pub struct Offer {
+pub struct ProposedChange {
     /// Pins the change to the state that was previewed.
     pub parameters: Parameters,
     pub inputs: Vec<Input>,

@@ -3,20 +3,20 @@
 //! A policy is set in two steps: a form, and then a preview that has no inputs, so that what runs is what it shows.
 
 use rivermark_inspect::policy::{
-    Creation, DeadLettersRequest, LetterAction, Options, PolicyChange, PolicyChangeResult, PolicyOption,
+    Creation, DeadLetterAction, DeadLettersRequest, Options, PolicyChange, PolicyChangeResult, PolicyOption,
     REDRIVE_COUNT_DEFAULT, REDRIVE_COUNT_MAX, RemovalRequest, parse_pause,
 };
 use rivermark_inspect::{Failure, Parameters, Text};
 use rivermark_output::human;
 
-use super::plan::{Confirmation, Offer, Plan, Work};
+use super::plan::{Confirmation, Plan, ProposedChange, Work};
 use super::{policy_effects, policy_form, shell};
+use crate::context::{Action, PolicyAction, RequestContext, Target};
 use crate::html::{Block, Form, Input, Line, Span, Tone, counted, name, sentence, spans};
 use crate::policies;
-use crate::views::{letters, policy};
-use crate::visit::{Action, PolicyAction, Target, Visit};
+use crate::views::{dead_letters, policy};
 
-const LETTERS_SHOWN: usize = 10;
+const DEAD_LETTERS_SHOWN: usize = 10;
 const CHOSEN_MAX: usize = 100;
 
 /// A change, and what the page says before it is confirmed.
@@ -28,24 +28,28 @@ struct Preview {
     button: String,
 }
 
-pub async fn plan(action: PolicyAction, visit: &Visit<'_>, form: &Parameters) -> Result<Plan, Failure> {
+pub async fn plan(
+    action: PolicyAction,
+    context: &RequestContext<'_>,
+    form: &Parameters,
+) -> Result<Plan, Failure> {
     let target = match action {
         PolicyAction::SetDefault | PolicyAction::RemoveDefault => {
             Target { stream: Text::default(), db: 0, group: None }
         }
-        PolicyAction::SetStream | PolicyAction::RemoveStream => visit.stream()?,
-        _ => visit.group()?.0,
+        PolicyAction::SetStream | PolicyAction::RemoveStream => context.stream()?,
+        _ => context.group()?.0,
     };
-    visit.check(Action::Policy(action), &target)?;
+    context.check(Action::Policy(action), &target)?;
     let plan = match action {
-        PolicyAction::SetDefault => return set_default(visit).await,
-        PolicyAction::RemoveDefault => return remove_default(visit).await,
-        PolicyAction::SetGroup | PolicyAction::SetStream => set(action, visit, &target).await,
-        PolicyAction::RemoveGroup | PolicyAction::RemoveStream => remove(visit, &target).await,
-        PolicyAction::Pause | PolicyAction::Resume => pause(action, visit, &target, form).await,
-        PolicyAction::Redrive => redrive(visit, &target).await,
-        PolicyAction::RedriveChosen => chosen(LetterAction::Redrive, visit, &target).await,
-        PolicyAction::Discard => chosen(LetterAction::Discard, visit, &target).await,
+        PolicyAction::SetDefault => return set_default(context).await,
+        PolicyAction::RemoveDefault => return remove_default(context).await,
+        PolicyAction::SetGroup | PolicyAction::SetStream => set(action, context, &target).await,
+        PolicyAction::RemoveGroup | PolicyAction::RemoveStream => remove(context, &target).await,
+        PolicyAction::Pause | PolicyAction::Resume => pause(action, context, &target, form).await,
+        PolicyAction::Redrive => redrive(context, &target).await,
+        PolicyAction::RedriveChosen => chosen(DeadLetterAction::Redrive, context, &target).await,
+        PolicyAction::Discard => chosen(DeadLetterAction::Discard, context, &target).await,
     }?;
     Ok(Plan { target: Some(target), ..plan })
 }
@@ -72,7 +76,7 @@ pub fn result(change: &PolicyChange, result: &PolicyChangeResult) -> Line {
         PolicyChange::Remove { .. } => "removed the policy".to_owned(),
         PolicyChange::Pause { ms: 0, .. } => "resumed the group".to_owned(),
         PolicyChange::Pause { ms, .. } => format!("paused the group for {}", human::exact_duration(*ms)),
-        PolicyChange::Chosen { action: LetterAction::Discard, .. } => {
+        PolicyChange::Chosen { action: DeadLetterAction::Discard, .. } => {
             format!("discarded {}", counted(result.discarded.unwrap_or(0), "dead letter", "dead letters"))
         }
         PolicyChange::Chosen { .. } | PolicyChange::Redrive { .. } => {
@@ -89,16 +93,21 @@ impl Preview {
     }
 
     /// Fails if the change would be refused.
-    async fn offer(self, visit: &Visit<'_>) -> Result<Plan, Failure> {
+    async fn offer(self, context: &RequestContext<'_>) -> Result<Plan, Failure> {
         let Self { change, mut blocks, parameters, confirmation, button } = self;
         let line =
-            |command: &Vec<Text>| shell::line(&visit.backend.redis_cli(), policies::db(&change), command);
-        let commands = policies::commands(visit.user, &change).await?;
-        blocks.extend(policy_effects::of(visit, &change, &commands).await?);
+            |command: &Vec<Text>| shell::line(&context.backend.redis_cli(), policies::db(&change), command);
+        let commands = policies::commands(context.user, &change).await?;
+        blocks.extend(policy_effects::of(context, &change, &commands).await?);
         let lines: Vec<String> = commands.iter().map(line).collect();
         blocks.push(Block::Code(lines.join("\n")));
-        let offer =
-            Offer { parameters, inputs: Vec::new(), confirmation, button, work: Ok(Work::Policy(change)) };
+        let offer = ProposedChange {
+            parameters,
+            inputs: Vec::new(),
+            confirmation,
+            button,
+            work: Ok(Work::Policy(change)),
+        };
         Ok(Plan { target: None, preview: blocks, offer: Some(offer) })
     }
 }
@@ -106,20 +115,20 @@ impl Preview {
 /// Shows the preview once the form was submitted and is valid, and otherwise the form.
 async fn form_or_preview(
     action: PolicyAction,
-    visit: &Visit<'_>,
+    context: &RequestContext<'_>,
     form: Vec<Block>,
     preview: impl Future<Output = Result<Preview, Failure>>,
 ) -> Result<Plan, Failure> {
     let with_form = |blocks: Vec<Block>| Plan { target: None, preview: blocks, offer: None };
-    if !visit.query.flag("preview")? {
+    if !context.query.flag("preview")? {
         return Ok(with_form(form));
     }
     let offered = async {
         let mut preview = preview.await?;
-        let back = Action::Policy(action).href(visit.query.without(&["do", "preview"]));
+        let back = Action::Policy(action).href(context.query.without(&["do", "preview"]));
         preview.blocks.push(Block::Text(spans![Span::link("Edit the options", back)]));
         preview.parameters = preview.parameters.with("preview", "true");
-        preview.offer(visit).await
+        preview.offer(context).await
     };
     match offered.await {
         Err(failure @ (Failure::Invalid(_) | Failure::Forbidden(_))) => {
@@ -129,14 +138,14 @@ async fn form_or_preview(
     }
 }
 
-async fn set(action: PolicyAction, visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
-    let may_create = visit.query.flag("create")?;
+async fn set(action: PolicyAction, context: &RequestContext<'_>, target: &Target) -> Result<Plan, Failure> {
+    let may_create = context.query.flag("create")?;
     if may_create
         && (target.stream.0.is_empty() || target.group.as_ref().is_none_or(|group| group.0.is_empty()))
     {
         return Err(Failure::Invalid("go back and enter the names of the stream and the group".to_owned()));
     }
-    let report = match visit.user.policy(target.policy(), 0).await {
+    let report = match context.user.policy(target.policy(), 0).await {
         Err(Failure::Missing(_)) if may_create => None,
         report => Some(report?),
     };
@@ -151,9 +160,9 @@ async fn set(action: PolicyAction, visit: &Visit<'_>, target: &Target) -> Result
     let current = if before.0.is_empty() { Options::initial() } else { before.clone() };
     let parameters = target.parameters().with_all("create", may_create.then_some("true"));
     let form = Form::get(&Action::Policy(action).href(parameters.clone().with("preview", "true")));
-    let form = vec![Block::Form(policy_form::with_inputs(form, &current, visit.query).button("Preview"))];
+    let form = vec![Block::Form(policy_form::with_inputs(form, &current, context.query).button("Preview"))];
     let preview = async {
-        let options = policy_form::changed(&current, visit.query)?;
+        let options = policy_form::changed(&current, context.query)?;
         if options.0.is_empty() {
             return Err(Failure::Invalid("no option differs from what is set now".to_owned()));
         }
@@ -165,7 +174,7 @@ async fn set(action: PolicyAction, visit: &Visit<'_>, target: &Target) -> Result
         }
         let parameters = parameters.and(options.parameters());
         let change = PolicyChange::Set { target: target.policy(), options, create };
-        let deletions = deletions(visit, &change).await;
+        let deletions = deletions(context, &change).await;
         let confirmation = if deletions.is_empty() {
             Confirmation::Button
         } else {
@@ -174,13 +183,13 @@ async fn set(action: PolicyAction, visit: &Visit<'_>, target: &Target) -> Result
         blocks.extend(deletions);
         Ok(Preview { confirmation, ..Preview::new(change, parameters, "Set the policy", blocks) })
     };
-    form_or_preview(action, visit, form, preview).await
+    form_or_preview(action, context, form, preview).await
 }
 
 /// Says what new retention deletes, now and later.
-async fn deletions(visit: &Visit<'_>, change: &PolicyChange) -> Vec<Block> {
+async fn deletions(context: &RequestContext<'_>, change: &PolicyChange) -> Vec<Block> {
     let Some(RemovalRequest { options, .. }) = RemovalRequest::of(change) else { return Vec::new() };
-    let amount = match policies::removal(visit.user, change).await {
+    let amount = match policies::removal(context.user, change).await {
         Ok(removal) => {
             let tone = if removal.needs_consent() { Tone::Bad } else { Tone::Plain };
             spans![Span::Badge(format!("This removes {}", removal.show()), tone)]
@@ -206,8 +215,8 @@ async fn deletions(visit: &Visit<'_>, change: &PolicyChange) -> Vec<Block> {
     [amount].into_iter().chain(rules).map(Block::Text).collect()
 }
 
-async fn remove(visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
-    let report = visit.user.policy(target.policy(), 0).await?;
+async fn remove(context: &RequestContext<'_>, target: &Target) -> Result<Plan, Failure> {
+    let report = context.user.policy(target.policy(), 0).await?;
     let (options, meaning) = if target.group.is_some() {
         let meaning = "leases no longer end, and no entry is retried or given up. Entries without a consumer stay pending until one claims them";
         (report.group_options().cloned().unwrap_or_default(), meaning)
@@ -220,26 +229,26 @@ async fn remove(visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
     let change = PolicyChange::Remove { target: target.policy() };
     let confirmation = Confirmation::Checkbox("No program relies on this policy");
     Preview { confirmation, ..Preview::new(change, target.parameters(), "Remove the policy", blocks) }
-        .offer(visit)
+        .offer(context)
         .await
 }
 
 async fn pause(
     action: PolicyAction,
-    visit: &Visit<'_>,
+    context: &RequestContext<'_>,
     target: &Target,
     form: &Parameters,
 ) -> Result<Plan, Failure> {
     let change = |ms| PolicyChange::Pause { target: target.policy(), ms };
     if action == PolicyAction::Resume {
         let blocks = vec![Block::Text(sentence("readers of the group get entries again"))];
-        return Preview::new(change(0), target.parameters(), "Resume the group", blocks).offer(visit).await;
+        return Preview::new(change(0), target.parameters(), "Resume the group", blocks).offer(context).await;
     }
-    policies::commands(visit.user, &change(0)).await?;
+    policies::commands(context.user, &change(0)).await?;
     let typed = form.text("for").map_or_else(|| "1h".to_owned(), |typed| typed.to_string());
     let meaning = "readers get no entries until the time has passed or you resume the group. Acks, heartbeats, leases \
                    and waits go on";
-    let offer = Offer {
+    let offer = ProposedChange {
         parameters: target.parameters(),
         inputs: vec![Input::new("text", "for", "For how long").hint("10m").value(Some(&typed))],
         confirmation: Confirmation::Button,
@@ -249,11 +258,11 @@ async fn pause(
     Ok(Plan { target: None, preview: vec![Block::Text(sentence(meaning))], offer: Some(offer) })
 }
 
-async fn redrive(visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
-    let wanted = visit.query.number("count", 1..=REDRIVE_COUNT_MAX)?.unwrap_or(REDRIVE_COUNT_DEFAULT);
-    let report = visit.user.policy(target.policy(), 0).await?;
+async fn redrive(context: &RequestContext<'_>, target: &Target) -> Result<Plan, Failure> {
+    let wanted = context.query.number("count", 1..=REDRIVE_COUNT_MAX)?.unwrap_or(REDRIVE_COUNT_DEFAULT);
+    let report = context.user.policy(target.policy(), 0).await?;
     let request = DeadLettersRequest { limit: wanted, ..target.letters() };
-    let mut found = policies::letters(visit.user, &report, request).await?;
+    let mut found = policies::letters(context.user, &report, request).await?;
     // Dead letters that arrive after the preview are not sent back unseen.
     let count = if found.next.is_some() { wanted } else { found.letters.len() };
     if count == 0 {
@@ -262,7 +271,7 @@ async fn redrive(visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
     }
     let up_to = if found.letters.len() < count { "up to " } else { "" };
     let button = format!("Redrive {up_to}{}", counted(count as u64, "dead letter", "dead letters"));
-    let hidden = found.letters.drain(found.letters.len().min(LETTERS_SHOWN)..).count() as u64;
+    let hidden = found.letters.drain(found.letters.len().min(DEAD_LETTERS_SHOWN)..).count() as u64;
     let meaning =
         "the oldest dead letters are deleted, and their jobs return to this group, with a new delivery count";
     let input = Input::new("text", "count", "How many at most").value(Some(wanted.to_string()));
@@ -270,46 +279,53 @@ async fn redrive(visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
     let mut blocks = vec![
         Block::Text(sentence(meaning)),
         Block::Form(Form::get(&href).input(input).button("Preview")),
-        Block::grid_or(letters::table(visit, target, &found), "The stream begins with other entries."),
+        Block::grid_or(dead_letters::table(context, target, &found), "The stream begins with other entries."),
     ];
-    blocks.extend((hidden > 0).then(|| Block::Footer(spans![format!("and {} more", human::count(hidden))])));
+    if hidden > 0 {
+        blocks.push(Block::Footer(spans![format!("and {} more", human::count(hidden))]));
+    }
     let parameters = target.parameters().with("count", count.to_string());
     Preview::new(PolicyChange::Redrive { target: target.policy(), count }, parameters, &button, blocks)
-        .offer(visit)
+        .offer(context)
         .await
 }
 
-async fn chosen(action: LetterAction, visit: &Visit<'_>, target: &Target) -> Result<Plan, Failure> {
-    let ids = visit.query.ids()?;
+async fn chosen(
+    action: DeadLetterAction,
+    context: &RequestContext<'_>,
+    target: &Target,
+) -> Result<Plan, Failure> {
+    let ids = context.query.ids()?;
     if !(1..=CHOSEN_MAX).contains(&ids.len()) {
         return Err(Failure::Invalid(format!("go back and select between 1 and {CHOSEN_MAX} dead letters")));
     }
-    let report = visit.user.policy(target.policy(), 0).await?;
-    let found = policies::letters(visit.user, &report, policies::only(&ids, target.letters())).await?;
+    let report = context.user.policy(target.policy(), 0).await?;
+    let found = policies::letters(context.user, &report, policies::only(&ids, target.letters())).await?;
     if found.letters.is_empty() {
         let preview =
             vec![Block::Empty(sentence("the group no longer has any of the selected dead letters"))];
         return Ok(Plan { target: None, preview, offer: None });
     }
     let (verb, meaning, confirmation) = match action {
-        LetterAction::Redrive => {
+        DeadLetterAction::Redrive => {
             ("Redrive", "their jobs return to this group, with a new delivery count", Confirmation::Button)
         }
-        LetterAction::Discard => (
+        DeadLetterAction::Discard => (
             "Discard",
             "the dead letters are deleted permanently",
             Confirmation::Checkbox("These jobs need no further processing"),
         ),
     };
     let button = format!("{verb} {}", counted(found.letters.len() as u64, "dead letter", "dead letters"));
-    let blocks = vec![Block::Text(sentence(meaning)), Block::Grid(letters::table(visit, target, &found))];
+    let blocks =
+        vec![Block::Text(sentence(meaning)), Block::Grid(dead_letters::table(context, target, &found))];
     let parameters = target.parameters().with_all("id", ids.iter().map(ToString::to_string));
     let change = PolicyChange::Chosen { target: target.policy(), action, ids };
-    Preview { confirmation, ..Preview::new(change, parameters, &button, blocks) }.offer(visit).await
+    Preview { confirmation, ..Preview::new(change, parameters, &button, blocks) }.offer(context).await
 }
 
-fn default_of(visit: &Visit<'_>, pattern: &Text) -> Result<Option<Options>, Failure> {
-    let mut rows = visit.user.default_policies()?.rows.into_iter();
+fn default_of(context: &RequestContext<'_>, pattern: &Text) -> Result<Option<Options>, Failure> {
+    let mut rows = context.user.default_policies()?.rows.into_iter();
     Ok(rows.find(|row| row.pattern == *pattern).map(|row| row.options))
 }
 
@@ -317,9 +333,10 @@ fn matching(pattern: &Text, rest: &str) -> Block {
     Block::Text(spans!["Streams that match ", Span::Code(name(pattern)), rest])
 }
 
-async fn set_default(visit: &Visit<'_>) -> Result<Plan, Failure> {
-    let (is_new, pattern) = (visit.query.flag("new")?, visit.query.text("pattern").unwrap_or_default());
-    let before = default_of(visit, &pattern)?.unwrap_or_default();
+async fn set_default(context: &RequestContext<'_>) -> Result<Plan, Failure> {
+    let is_new = context.query.flag("new")?;
+    let pattern = context.query.text("pattern").unwrap_or_default();
+    let before = default_of(context, &pattern)?.unwrap_or_default();
     let current = Options::initial().with_all(PolicyOption::OF_STREAM).and(&before);
     let fixed = if is_new { ("new", Text::of("true")) } else { ("pattern", pattern.clone()) };
     let fixed = Parameters::default().with(fixed.0, fixed.1).with("preview", "true");
@@ -333,10 +350,10 @@ async fn set_default(visit: &Visit<'_>) -> Result<Plan, Failure> {
         matching(&pattern, ", and their groups.")
     };
     let tips = "leave `ackwait` empty to give groups no policy. A `*` in `deadletter` stands for the name of the stream";
-    let form = policy_form::with_inputs(form, &current, visit.query).button("Preview");
+    let form = policy_form::with_inputs(form, &current, context.query).button("Preview");
     let form = vec![introduction, Block::Text(sentence(tips)), Block::Form(form)];
     let preview = async {
-        let changed = policy_form::changed(&current, visit.query)?;
+        let changed = policy_form::changed(&current, context.query)?;
         let mut options = current.clone().and(&changed);
         // The form always has a backoff.
         if !PolicyOption::OF_GROUP
@@ -356,18 +373,18 @@ async fn set_default(visit: &Visit<'_>) -> Result<Plan, Failure> {
         let change = PolicyChange::SetDefault { pattern: pattern.clone(), options };
         Ok(Preview::new(change, parameters, "Set the default", blocks))
     };
-    form_or_preview(PolicyAction::SetDefault, visit, form, preview).await
+    form_or_preview(PolicyAction::SetDefault, context, form, preview).await
 }
 
-async fn remove_default(visit: &Visit<'_>) -> Result<Plan, Failure> {
-    let pattern = visit.query.text("pattern").unwrap_or_default();
-    let options = default_of(visit, &pattern)?.ok_or_else(|| policies::no_default(&pattern))?;
+async fn remove_default(context: &RequestContext<'_>) -> Result<Plan, Failure> {
+    let pattern = context.query.text("pattern").unwrap_or_default();
+    let options = default_of(context, &pattern)?.ok_or_else(|| policies::no_default(&pattern))?;
     let blocks = vec![
         matching(&pattern, ", and their groups, no longer get this. Those that exist keep their policies."),
         Block::Text(policy::in_line(&options)),
     ];
     let parameters = Parameters::default().with("pattern", &pattern);
     Preview::new(PolicyChange::RemoveDefault { pattern }, parameters, "Remove the default", blocks)
-        .offer(visit)
+        .offer(context)
         .await
 }

@@ -45,7 +45,9 @@ pub fn changed(current: &Options, typed: &Parameters) -> Result<Options, String>
             continue;
         };
         let new = option.parse(&text).map_err(|error| format!("`{}`: {error}", option.name()))?;
-        changed.0.extend((new != *value).then_some((*option, new)));
+        if new != *value {
+            changed.0.insert(*option, new);
+        }
     }
     Ok(changed)
 }

@@ -12,8 +12,12 @@ pub fn line(redis_cli: &str, db: u8, command: &[Text]) -> String {
     }
     let is_plain = command.iter().all(|word| word.to_string().as_bytes() == word.0);
     let mut line = vec![redis_cli.to_owned()];
-    line.extend((db != 0).then(|| format!("-n {db}")));
-    line.extend((!is_plain).then(|| "--quoted-input".to_owned()));
+    if db != 0 {
+        line.push(format!("-n {db}"));
+    }
+    if !is_plain {
+        line.push("--quoted-input".to_owned());
+    }
     line.extend(command.iter().map(|word| {
         quote(if is_plain { word.to_string() } else { format!("\"{}\"", word.0.escape_ascii()) })
     }));

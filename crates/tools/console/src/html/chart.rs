@@ -134,7 +134,9 @@ fn short(value: f64) -> String {
 /// The line and the area below it, both interrupted where a value is missing. Heights are between 0 and 1.
 fn paths(heights: &[Option<f64>]) -> (String, String) {
     let x = |index: usize| index as f64 * SIZE / (heights.len() - 1) as f64;
-    let (mut line, mut area, mut start) = (String::new(), String::new(), 0);
+    let mut line = String::new();
+    let mut area = String::new();
+    let mut start = 0;
     for run in heights.split(Option::is_none) {
         let point =
             |(index, height): (usize, &f64)| format!("{:.0},{:.0}", x(start + index), SIZE * (1.0 - height));
@@ -157,7 +159,8 @@ fn ticks(times: &[u64], range: Range) -> Vec<(String, String)> {
         Range::Week => DAY_MS,
     };
     let tick = |(index, at): (usize, &u64)| {
-        let (percent, utc) = (index as f64 * 100.0 / (times.len() - 1) as f64, human::utc(*at));
+        let percent = index as f64 * 100.0 / (times.len() - 1) as f64;
+        let utc = human::utc(*at);
         let label =
             if range == Range::Week { WEEKDAYS[(at / DAY_MS % 7) as usize] } else { utc.get(11..16)? };
         (at.is_multiple_of(every_ms) && percent <= 96.0).then(|| (format!("{percent:.1}"), label.to_owned()))

@@ -3,15 +3,15 @@
 use rivermark_inspect::Failure;
 use rivermark_output::human;
 
+use crate::context::RequestContext;
 use crate::html::{Block, Form, Grid, Heading, Input, Page, Row, Section, name, spans};
-use crate::visit::Visit;
 
-pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let channels = visit.user.channels(visit.query.text("match")).await?;
+pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let channels = context.user.channels(context.query.text("match")).await?;
     let mut page = Page::live("Channels", "channels");
     page.subtitle =
         spans!["Channels and patterns that have subscribers on any node. Messages are not stored."];
-    let input = Input::new("search", "match", "Pattern").hint("news:*").value(visit.query.text("match"));
+    let input = Input::new("search", "match", "Pattern").hint("news:*").value(context.query.text("match"));
     let rows = channels.rows.iter().map(|row| {
         Row::new(
             format!("{} {}", row.kind, row.name),

@@ -3,8 +3,8 @@
 use rivermark_inspect::{Failure, Range, SeriesRequest, link};
 use rivermark_output::human;
 
+use crate::context::{RequestContext, Target};
 use crate::html::{Block, Chart, Line, Metric, Section, Span, Tone, spans};
-use crate::visit::{Target, Visit};
 
 const ADDED: Metric =
     Metric { label: "Added", value: |point| Some(point.added_per_second), format: human::rate };
@@ -18,15 +18,18 @@ const BACKLOG: Metric = Metric {
 };
 
 /// `None` if the user may not see the series, or if the node knows no shard yet. Without a target, it is the cluster's.
-pub async fn section(visit: &Visit<'_>, target: Option<&Target>) -> Result<Option<Section>, Failure> {
-    let range = Range::parse(visit.query)?;
+pub async fn section(
+    context: &RequestContext<'_>,
+    target: Option<&Target>,
+) -> Result<Option<Section>, Failure> {
+    let range = Range::parse(context.query)?;
     let request = SeriesRequest {
         stream: target.map(|target| target.stream.clone()),
         db: target.map_or(0, |target| target.db),
         group: target.and_then(|target| target.group.clone()),
         range,
     };
-    let Ok(series) = visit.user.series(request).await else { return Ok(None) };
+    let Ok(series) = context.user.series(request).await else { return Ok(None) };
     let occurs = |metric: &Metric| series.points.iter().filter_map(metric.value).any(|value| value > 0.0);
     let is_known = |metric: &Metric| series.points.iter().filter_map(metric.value).next().is_some();
     let has_groups =
@@ -43,13 +46,13 @@ pub async fn section(visit: &Visit<'_>, target: Option<&Target>) -> Result<Optio
         )
     };
     let path = target.map_or("./", |target| if target.group.is_some() { "group" } else { "stream" });
-    Ok(Some(Section::new("Activity", [block]).aside(ranges(visit, path, range))))
+    Ok(Some(Section::new("Activity", [block]).aside(ranges(context, path, range))))
 }
 
-fn ranges(visit: &Visit<'_>, path: &str, current: Range) -> Line {
+fn ranges(context: &RequestContext<'_>, path: &str, current: Range) -> Line {
     let choice = |range: Range| {
         let label = range.name()[..1].to_uppercase() + &range.name()[1..];
-        let query = visit.query.without(&["range", "after"]).with("range", range.name());
+        let query = context.query.without(&["range", "after"]).with("range", range.name());
         if range == current {
             Span::Badge(label, Tone::Plain)
         } else {

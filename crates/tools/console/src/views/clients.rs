@@ -4,15 +4,16 @@ use rivermark_inspect::clients::{CLIENT_ROWS_MAX, ClientColumn, ClientListing, C
 use rivermark_inspect::{Failure, Parameters, Text, link};
 use rivermark_output::human;
 
+use crate::context::{Action, RequestContext};
 use crate::html::{
     Banner, Block, Form, Grid, Heading, Input, Line, Page, Row, Section, Span, Tone, counted, name, sentence,
     spans,
 };
-use crate::visit::{Action, Visit};
 
-pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let (query, request) = (visit.query, ClientsRequest::parse(visit.query)?);
-    let listing = visit.user.clients(request.clone()).await?;
+pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let query = context.query;
+    let request = ClientsRequest::parse(context.query)?;
+    let listing = context.user.clients(request.clone()).await?;
     let mut page = Page::live("Clients", "clients");
     let place = request.node.map(|node| format!(" to node {node}")).unwrap_or_default();
     page.subtitle = spans![
@@ -35,17 +36,18 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         .input(contains.value(query.text("contains")))
         .input(Input::new("number", "node", "Node").hint("all").value(query.text("node")))
         .button("Filter");
-    let grid = Block::grid_or(grid(visit, &request, &listing.rows), "No connection matches.");
+    let grid = Block::grid_or(grid(context, &request, &listing.rows), "No connection matches.");
     let blocks = [Block::Form(filter), grid].into_iter().chain(pager(query, &request, &listing));
     page.sections.push(Section::new("", blocks));
     Ok(page)
 }
 
-fn grid(visit: &Visit<'_>, request: &ClientsRequest, rows: &[ClientRow]) -> Grid {
-    let may_close = !visit.is_read_only && visit.user.may("client|kill", 0, b"");
+fn grid(context: &RequestContext<'_>, request: &ClientsRequest, rows: &[ClientRow]) -> Grid {
+    let may_close = !context.is_read_only && context.user.may("client|kill", 0, b"");
     let sortable = |(column, label): (ClientColumn, &str)| {
-        let (is_sorted, mut heading) = (column == request.sort, Heading::numeric(label));
-        let sorted = visit.query.without(&["sort", "reverse", "offset"]).with("sort", column.name());
+        let is_sorted = column == request.sort;
+        let mut heading = Heading::numeric(label);
+        let sorted = context.query.without(&["sort", "reverse", "offset"]).with("sort", column.name());
         heading.href = Some(link(
             "clients",
             &sorted.with_all("reverse", (is_sorted && !request.reverse).then_some("1")),
@@ -75,7 +77,9 @@ fn grid(visit: &Visit<'_>, request: &ClientsRequest, rows: &[ClientRow]) -> Grid
             spans![human::bytes(row.memory_bytes)],
         ];
         let close = Span::Button("Close".to_owned(), Action::CloseClient.href(parameters(row)));
-        cells.extend(may_close.then(|| spans![close]));
+        if may_close {
+            cells.push(spans![close]);
+        }
         Row::new(format!("{} {}", row.node, row.id), cells)
     };
     Grid::new(headings.chain(may_close.then(|| Heading::numeric("Action"))), rows.iter().map(row))
@@ -117,10 +121,14 @@ fn pager(query: &Parameters, request: &ClientsRequest, listing: &ClientListing) 
     let [first, last, all] = [offset as u64 + 1, end, listing.matched].map(human::count);
     let position = if listing.rows.is_empty() { String::new() } else { format!("{first}–{last} of {all}") };
     let mut pager = spans![Span::Muted(position)];
-    pager.0.extend((offset > 0).then(|| Span::link("Previous", at(offset.saturating_sub(limit)))));
-    pager.0.extend((end < listing.matched).then(|| match offset + 2 * limit {
-        ..=CLIENT_ROWS_MAX => Span::link("Next", at(offset + limit)),
-        _ => "Filter to see the others".into(),
-    }));
+    if offset > 0 {
+        pager.0.push(Span::link("Previous", at(offset.saturating_sub(limit))));
+    }
+    if end < listing.matched {
+        pager.0.push(match offset + 2 * limit {
+            ..=CLIENT_ROWS_MAX => Span::link("Next", at(offset + limit)),
+            _ => "Filter to see the others".into(),
+        });
+    }
     (pager.0.len() > 1).then_some(Block::Footer(pager))
 }

@@ -5,13 +5,14 @@ use std::cmp::Reverse;
 use futures_util::join;
 use rivermark_inspect::{Failure, GroupColumn, GroupState, ListRequest, Parameters, Totals};
 use rivermark_output::human;
+use rivermark_wire::peer::NodeStatus;
 
 use super::{charts, lists, problems, resources, tables, verdict};
-use crate::backend::{Backend, Cluster, Node, Shard};
+use crate::backend::{Backend, Cluster, Shard};
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{
     Banner, Block, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, sentence, spans,
 };
-use crate::visit::{Action, Target, Visit};
 
 const ROWS: usize = 5;
 const PROBLEM_GROUPS_SHOWN: usize = 10;
@@ -20,13 +21,15 @@ const EVENTS_SHOWN: usize = 50;
 /// With more nodes, a column for each would not fit.
 const NODE_COLUMNS_MAX: usize = 6;
 
-pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> Page {
-    let may_operate = visit.as_ref().is_ok_and(|visit| !visit.is_read_only && visit.user.is_unrestricted());
-    let is_unlocked = visit.as_ref().is_ok_and(|visit| visit.is_unlocked);
-    let shows_all_events = visit.as_ref().is_ok_and(|visit| visit.query.text("events").is_some());
+pub async fn page(backend: &dyn Backend, context: Result<RequestContext<'_>, Failure>) -> Page {
+    let may_operate =
+        context.as_ref().is_ok_and(|context| !context.is_read_only && context.user.is_unrestricted());
+    let is_unlocked = context.as_ref().is_ok_and(|context| context.is_unlocked);
+    let shows_all_events = context.as_ref().is_ok_and(|context| context.query.text("events").is_some());
     let mut page = Page::live("Cluster", "./");
-    let (cluster, losses) = join!(backend.cluster(), async { add_streams(&mut page, &visit?).await });
-    let (now, may_operate) = (backend.now(), may_operate && cluster.health != "down");
+    let (cluster, losses) = join!(backend.cluster(), async { add_streams(&mut page, &context?).await });
+    let now = backend.now();
+    let may_operate = may_operate && cluster.health != "down";
     page.banners.insert(0, verdict::of_cluster(&cluster, now));
     let hint =
         |(what, advice): &(String, String)| Banner::new(Tone::Plain, sentence(what)).line(sentence(advice));
@@ -64,21 +67,25 @@ pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> P
 }
 
 /// Returns the latest losses of entries, as events.
-async fn add_streams(page: &mut Page, visit: &Visit<'_>) -> Result<Vec<(u64, Line)>, Failure> {
-    let top_groups = |sort, limit| visit.user.groups(ListRequest { sort, limit, ..ListRequest::default() });
-    let top_streams = visit.user.streams(ListRequest { limit: ROWS, ..ListRequest::default() });
+async fn add_streams(page: &mut Page, context: &RequestContext<'_>) -> Result<Vec<(u64, Line)>, Failure> {
+    let top_groups = |sort, limit| context.user.groups(ListRequest { sort, limit, ..ListRequest::default() });
+    let top_streams = context.user.streams(ListRequest { limit: ROWS, ..ListRequest::default() });
     let (streams, groups, groups_with_losses, charts) = join!(
         top_streams,
         top_groups(GroupColumn::State, PROBLEM_GROUPS_SHOWN),
         top_groups(GroupColumn::LastLost, ROWS),
-        charts::section(visit, None)
+        charts::section(context, None)
     );
-    let (streams, mut groups) = (streams?, groups?);
+    let streams = streams?;
+    let mut groups = groups?;
     page.banners.extend(
-        verdict::of_gaps(&streams.gaps, visit.now).or_else(|| verdict::of_groups(&groups.totals, visit.now)),
+        verdict::of_gaps(&streams.gaps, context.now)
+            .or_else(|| verdict::of_groups(&groups.totals, context.now)),
     );
     if streams.matched == 0 && groups.matched == 0 {
-        page.sections.extend(streams.gaps.is_empty().then(|| lists::first_steps(visit)));
+        if streams.gaps.is_empty() {
+            page.sections.push(lists::first_steps(context));
+        }
         return Ok(Vec::new());
     }
     page.tiles = tiles(&streams.totals, &groups.totals);
@@ -86,15 +93,16 @@ async fn add_streams(page: &mut Page, visit: &Visit<'_>) -> Result<Vec<(u64, Lin
     if !groups.rows.is_empty() {
         let section = Section::new(
             "Groups that need attention",
-            [Block::Grid(problems::table(visit, &groups.rows, &groups.gaps))],
+            [Block::Grid(problems::table(context, &groups.rows, &groups.gaps))],
         );
         page.sections.push(section.aside(spans![Span::link("All groups", "groups")]));
     }
     page.sections.extend(charts?);
-    let busiest = Section::new("Busiest streams", [Block::Grid(tables::streams(&streams.rows, visit.now))]);
+    let busiest = Section::new("Busiest streams", [Block::Grid(tables::streams(&streams.rows, context.now))]);
     page.sections.push(busiest.aside(spans![Span::link("All streams", "streams")]));
     let losses = groups_with_losses?.rows.into_iter().filter_map(|row| {
-        let (target, lost) = (Target::of(&row), counted(row.worst_loss()?, "entry", "entries"));
+        let target = Target::of(&row);
+        let lost = counted(row.worst_loss()?, "entry", "entries");
         Some((
             row.last_lost_at?,
             spans![
@@ -126,28 +134,27 @@ fn tiles(streams: &Totals, groups: &Totals) -> Vec<Tile> {
 }
 
 fn nodes(cluster: &Cluster, may_operate: bool) -> Section {
-    let row =
-        |node: &Node| {
-            let (state, tone) = match (node.is_up, node.is_draining) {
-                (false, _) => ("unreachable", Tone::Bad),
-                (true, true) => ("draining", Tone::Warn),
-                (true, false) => ("up", Tone::Good),
-            };
-            let mut cells = vec![
-                spans![format!("Node {}", node.id)],
-                spans![Span::Badge(state.to_owned(), tone)],
-                resources::cpu(node),
-                resources::memory(node),
-                resources::disk(node),
-                spans![node.is_up.then_some(node.clients)],
-                spans![node.is_up.then_some(&*node.version)],
-                spans![Span::Code(node.resp_address.clone())],
-            ];
-            cells.extend(may_operate.then(|| {
-                spans![Action::Drain.button(Parameters::default().with("node", node.id.to_string()))]
-            }));
-            Row::new(node.id, cells)
+    let row = |node: &NodeStatus| {
+        let (state, tone) = match (node.reachable, node.is_draining) {
+            (false, _) => ("unreachable", Tone::Bad),
+            (true, true) => ("draining", Tone::Warn),
+            (true, false) => ("up", Tone::Good),
         };
+        let mut cells = vec![
+            spans![format!("Node {}", node.id)],
+            spans![Span::Badge(state.to_owned(), tone)],
+            resources::cpu(node),
+            resources::memory(node),
+            resources::disk(node),
+            spans![node.reachable.then_some(node.clients)],
+            spans![node.reachable.then_some(&*node.version)],
+            spans![Span::Code(client_address(node).to_owned())],
+        ];
+        if may_operate {
+            cells.push(spans![Action::Drain.button(Parameters::default().with("node", node.id.to_string()))]);
+        }
+        Row::new(node.id, cells)
+    };
     let headings =
         ["Node", "State", "CPU", "Memory", "Disk", "Clients", "Version", "Address"].map(Heading::text);
     let headings = headings.into_iter().chain(may_operate.then(|| Heading::numeric("Action")));
@@ -158,7 +165,7 @@ fn nodes(cluster: &Cluster, may_operate: bool) -> Section {
 }
 
 fn shards(cluster: &Cluster, may_operate: bool) -> Section {
-    let grid = |nodes: &[Node]| {
+    let grid = |nodes: &[NodeStatus]| {
         let row = |shard: &Shard| {
             let purpose = if shard.id == 0 { Some("metadata") } else { shard.inactive };
             let purpose = Span::Muted(purpose.map(|word| format!(" {word}")).unwrap_or_default());
@@ -196,7 +203,9 @@ fn replica(shard: &Shard, node: u64, may_operate: bool) -> Line {
     };
     let mut line = spans![Span::Badge(role, tone), " "];
     let place = Parameters::default().with("shard", shard.id.to_string()).with("node", node.to_string());
-    line.0.extend((may_operate && replica.role == "follower").then(|| Action::Lead.button(place)));
+    if may_operate && replica.role == "follower" {
+        line.0.push(Action::Lead.button(place));
+    }
     line
 }
 
@@ -213,8 +222,12 @@ fn recent_events(mut events: Vec<(u64, Line)>, shows_all: bool, now: u64) -> Sec
     };
     let (latest, earlier) = events.split_at(events.len().min(ROWS));
     let mut blocks = vec![Block::grid_or(grid(latest), "This node has seen no events in the last week.")];
-    blocks.extend(
-        (!earlier.is_empty()).then(|| Block::Folded(format!("{} earlier", earlier.len()), grid(earlier))),
-    );
+    if !earlier.is_empty() {
+        blocks.push(Block::Folded(format!("{} earlier", earlier.len()), grid(earlier)));
+    }
     Section::new("Recent events", blocks).aside(Line(Vec::from_iter(all)))
+}
+
+fn client_address(node: &NodeStatus) -> &str {
+    if node.resp_address.is_empty() { &node.resp_tls_address } else { &node.resp_address }
 }

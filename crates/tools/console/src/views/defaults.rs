@@ -4,18 +4,20 @@ use rivermark_inspect::policy::{DefaultPolicyRow, PolicyOption};
 use rivermark_inspect::{Failure, Parameters};
 
 use super::policy;
+use crate::context::{Action, PolicyAction, RequestContext};
 use crate::html::{Block, Form, Grid, Heading, Input, Line, Page, Row, Section, Span, name, spans};
-use crate::visit::{Action, PolicyAction, Visit};
 
-pub fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let defaults = visit.user.default_policies()?;
+pub fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let defaults = context.user.default_policies()?;
     let mut page = Page::live("Default policies", "policies");
     page.subtitle =
         spans!["A stream or a group gets a copy when it is created. The longest pattern that matches wins."];
-    let may = |command| !visit.is_read_only && visit.user.may(command, 0, b"");
-    let (set, remove) =
-        (Action::Policy(PolicyAction::SetDefault), Action::Policy(PolicyAction::RemoveDefault));
-    page.actions.0.extend(may("xdefault|set").then(|| set.button(Parameters::default().with("new", "true"))));
+    let may = |command| !context.is_read_only && context.user.may(command, 0, b"");
+    let set = Action::Policy(PolicyAction::SetDefault);
+    let remove = Action::Policy(PolicyAction::RemoveDefault);
+    if may("xdefault|set") {
+        page.actions.0.push(set.button(Parameters::default().with("new", "true")));
+    }
     let row = |row: &DefaultPolicyRow| {
         let of = |wanted| {
             let line = policy::in_line(&row.options.only(wanted));
@@ -37,12 +39,14 @@ pub fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         Row::new(&row.pattern, cells)
     };
     let mut headings = Vec::from(["Pattern", "For groups", "For streams"].map(Heading::wide));
-    headings.extend((may("xdefault|set") || may("xdefault|del")).then(|| Heading::text("Change")));
+    if may("xdefault|set") || may("xdefault|del") {
+        headings.push(Heading::text("Change"));
+    }
     let grid = Grid::new(headings, defaults.rows.iter().map(row));
     let if_empty =
         "There are none. With one, a program that creates its own groups gets retries and dead letters.";
     page.sections.push(Section::new("", [Block::grid_or(grid, if_empty)]));
-    page.sections.extend((!visit.is_read_only).then(creation));
+    page.sections.extend((!context.is_read_only).then(creation));
     Ok(page)
 }
 

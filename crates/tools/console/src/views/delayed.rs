@@ -3,23 +3,23 @@
 use rivermark_inspect::{EntriesRequest, Failure, link};
 
 use super::{tables, verdict};
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{Block, Form, Page, Section, Span, spans};
-use crate::visit::{Action, Target, Visit};
 
 pub fn link_to(target: &Target) -> Span {
     Span::link("Show the delayed entries", link("delayed", &target.parameters()))
 }
 
-pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let target = visit.stream()?;
-    let from = visit.query.span("from")?.map(|(first, _)| first);
-    let found = visit.user.entries(EntriesRequest { delayed: true, from, ..target.entries() }).await?;
+pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let target = context.stream()?;
+    let from = context.query.span("from")?.map(|(first, _)| first);
+    let found = context.user.entries(EntriesRequest { delayed: true, from, ..target.entries() }).await?;
     let mut page = Page::live("Delayed entries", "streams");
-    page.subtitle = spans!["Of ", visit.stream_link(&target), ", the earliest first"];
-    page.banners.extend(verdict::of_gaps(&found.gaps, visit.now));
-    let mut grid = tables::delayed(&found.entries, visit.now);
+    page.subtitle = spans!["Of ", context.stream_link(&target), ", the earliest first"];
+    page.banners.extend(verdict::of_gaps(&found.gaps, context.now));
+    let mut grid = tables::delayed(&found.entries, context.now);
     let mut blocks = Vec::new();
-    if grid.rows.is_empty() || visit.offered(&[Action::DeleteEntries], &target, &found.gaps).is_empty() {
+    if grid.rows.is_empty() || context.offered(&[Action::DeleteEntries], &target, &found.gaps).is_empty() {
         blocks.push(Block::grid_or(grid, "There are none."));
     } else {
         for row in &mut grid.rows {

@@ -5,67 +5,71 @@ use rivermark_inspect::{EntriesRequest, Entry, Failure, Id, Text, link};
 use rivermark_output::human;
 
 use super::{tables, value, verdict};
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{Banner, Block, Page, Section, Span, Tone, counted, name, spans};
-use crate::visit::{Action, Target, Visit};
 
 const SHOWN_BYTES_MAX: usize = 64 * 1024;
 const SHOWN_FIELDS_MAX: usize = 200;
 const NEIGHBOURS: usize = 4;
 
-fn id(visit: &Visit<'_>) -> Result<Id, Failure> {
-    Ok(visit.query.span("at")?.ok_or_else(|| "the URL has no `at` parameter (the entry id)".to_owned())?.0)
+fn id(context: &RequestContext<'_>) -> Result<Id, Failure> {
+    Ok(context.query.span("at")?.ok_or_else(|| "the URL has no `at` parameter (the entry id)".to_owned())?.0)
 }
 
 /// With the group if the link names one that has the entry pending, because only the group may still have its fields.
-async fn holder(visit: &Visit<'_>, id: Id) -> Result<Target, Failure> {
-    let Ok((target, _)) = visit.group() else { return visit.stream() };
-    let found = visit.user.entries(EntriesRequest { ids: vec![id], ..target.entries() }).await;
+async fn holder(context: &RequestContext<'_>, id: Id) -> Result<Target, Failure> {
+    let Ok((target, _)) = context.group() else { return context.stream() };
+    let found = context.user.entries(EntriesRequest { ids: vec![id], ..target.entries() }).await;
     let has_fields = found.is_ok_and(|found| found.entries.iter().any(|entry| !entry.fields.is_empty()));
     Ok(if has_fields { target } else { target.whole() })
 }
 
-pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let (target, id) = (visit.stream()?, id(visit)?);
+pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let target = context.stream()?;
+    let id = id(context)?;
     let around =
-        |from, to| visit.user.entries(EntriesRequest { from, to, limit: NEIGHBOURS, ..target.entries() });
-    let holder = holder(visit, id).await?;
+        |from, to| context.user.entries(EntriesRequest { from, to, limit: NEIGHBOURS, ..target.entries() });
+    let holder = holder(context, id).await?;
     let opened = EntriesRequest {
         bytes_max: Some(SHOWN_BYTES_MAX),
         fields_max: Some(SHOWN_FIELDS_MAX),
         ..holder.whole_entry(id)
     };
     let (found, newer, older) =
-        try_join!(visit.user.entries(opened), around(Some(id), None), around(None, Some(id)))?;
+        try_join!(context.user.entries(opened), around(Some(id), None), around(None, Some(id)))?;
     let mut page = Page { tab: "streams", ..Page::dialog(&format!("Entry {id}")) };
-    page.subtitle = spans!["In ", visit.stream_link(&target)];
-    page.banners.extend(verdict::of_gaps(&found.gaps, visit.now));
+    page.subtitle = spans!["In ", context.stream_link(&target)];
+    page.banners.extend(verdict::of_gaps(&found.gaps, context.now));
     if let Some(entry) = found.entries.first() {
         page.subtitle
             .0
-            .extend(id.time().iter().flat_map(|at| [", added at ".into(), Span::time(*at, visit.now)]));
-        let deletion = visit
+            .extend(id.time().iter().flat_map(|at| [", added at ".into(), Span::time(*at, context.now)]));
+        let deletion = context
             .offered(&[Action::DeleteEntries], &target, &found.gaps)
             .pop()
             .filter(|_| holder.group.is_none());
         page.actions
             .0
             .extend(deletion.map(|action| action.button(target.parameters().with("id", id.to_string()))));
-        page.sections = fields(&holder, entry, visit.query.number("switch", 0..=SHOWN_FIELDS_MAX)?);
+        page.sections = fields(&holder, entry, context.query.number("switch", 0..=SHOWN_FIELDS_MAX)?);
     } else {
         let gone = Banner::new(Tone::Warn, spans!["This entry is not in the stream."]);
         page.banners.push(gone.line(spans!["It was trimmed or deleted, or it never existed."]));
     }
     let mut neighbours: Vec<Entry> = newer.entries.into_iter().rev().chain(older.entries).collect();
     neighbours.retain(|entry| entry.id != id);
-    let neighbours =
-        Block::grid_or(tables::entries(&target, &neighbours, visit.now), "The stream has no other entries.");
+    let neighbours = Block::grid_or(
+        tables::entries(&target, &neighbours, context.now),
+        "The stream has no other entries.",
+    );
     page.sections.push(Section::new("Neighbours", [neighbours]));
     Ok(page)
 }
 
 /// `switched` is the field that is shown as hex although it is text, or the reverse.
 fn fields(target: &Target, entry: &Entry, switched: Option<usize>) -> Vec<Section> {
-    let (here, mut sections) = (target.parameters().with("at", entry.id.to_string()), Vec::new());
+    let here = target.parameters().with("at", entry.id.to_string());
+    let mut sections = Vec::new();
     for (place, ((field, value), bytes)) in entry.fields.iter().zip(&entry.value_bytes).enumerate() {
         let is_switched = switched == Some(place);
         let is_text = value.is_text() != is_switched;
@@ -106,9 +110,10 @@ fn fields(target: &Target, entry: &Entry, switched: Option<usize>) -> Vec<Sectio
 }
 
 /// The name of the file and its content. No user's text is part of the name, so no spreadsheet claims the file.
-pub async fn download(visit: &Visit<'_>) -> Result<(String, Text), Failure> {
-    let (id, place) = (id(visit)?, visit.query.number("field", 0..=u32::MAX as usize)?.unwrap_or(0));
-    let found = visit.user.entries(holder(visit, id).await?.whole_entry(id)).await?;
+pub async fn download(context: &RequestContext<'_>) -> Result<(String, Text), Failure> {
+    let id = id(context)?;
+    let place = context.query.number("field", 0..=u32::MAX as usize)?.unwrap_or(0);
+    let found = context.user.entries(holder(context, id).await?.whole_entry(id)).await?;
     let field = found.entries.first().and_then(|entry| entry.fields.get(place));
     let (_, value) =
         field.ok_or_else(|| Failure::Missing(format!("there is no entry {id} with that field")))?;

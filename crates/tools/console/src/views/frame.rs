@@ -23,18 +23,31 @@ pub fn wrap(mut page: Page, gate: &Gate, principal: Option<&Principal>, here: &s
     let may = |command| principal.is_some_and(|principal| principal.user.may(command, 0, b""));
     let mut tabs =
         vec![("Cluster", "./"), ("Streams", "streams"), ("Groups", "groups"), ("Failed", "failed")];
-    tabs.extend(may("scan").then_some(("Keys", "keys")));
-    tabs.extend(may("pubsub|channels").then_some(("Channels", "channels")));
-    tabs.extend(may("xdefault|list").then_some(("Policies", "policies")));
-    tabs.extend(may("client|list").then_some(("Clients", "clients")));
-    tabs.extend((may("slowlog|get") || may("info")).then_some(("Slow", "slow")));
-    tabs.extend(may("acl|list").then_some(("Users", "users")));
+    if may("scan") {
+        tabs.push(("Keys", "keys"));
+    }
+    if may("pubsub|channels") {
+        tabs.push(("Channels", "channels"));
+    }
+    if may("xdefault|list") {
+        tabs.push(("Policies", "policies"));
+    }
+    if may("client|list") {
+        tabs.push(("Clients", "clients"));
+    }
+    if may("slowlog|get") || may("info") {
+        tabs.push(("Slow", "slow"));
+    }
+    if may("acl|list") {
+        tabs.push(("Users", "users"));
+    }
     let (account, account_forms) = account(&page, gate, principal, here);
     Frame { page, node: gate.policy.node, tabs, account, account_forms, elsewhere: Line(elsewhere.collect()) }
 }
 
 fn account(page: &Page, gate: &Gate, principal: Option<&Principal>, here: &str) -> (Line, Vec<Form>) {
-    let (mut spans, mut forms) = (Vec::new(), Vec::new());
+    let mut spans = Vec::new();
+    let mut forms = Vec::new();
     let ticket = principal.and_then(|principal| principal.ticket.as_ref());
     let token = ticket.map(|ticket| gate.signer.token(ticket)).unwrap_or_default();
     let unlocked_ms = ticket.map_or(0, |ticket| ticket.locks_at.saturating_sub(gate.backend.now()));

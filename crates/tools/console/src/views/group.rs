@@ -8,49 +8,49 @@ use rivermark_inspect::{
 use rivermark_output::human;
 
 use super::{charts, problems, tables, verdict};
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{
     Banner, Block, Form, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, name, sentence,
     spans,
 };
-use crate::visit::{Action, Target, Visit};
 
 const CONSUMERS_SHOWN: usize = 50;
 /// The view of failed entries shows this many groups, and as many entries of each.
 const FAILED_SHOWN: usize = 10;
 
-pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let (target, group) = visit.group()?;
-    let listing = visit.user.groups(target.groups()).await?;
+pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let (target, group) = context.group()?;
+    let listing = context.user.groups(target.groups()).await?;
     let row = listing.rows.first().ok_or_else(|| Failure::no_group(&target.stream, &group))?;
     let mut page = Page::live(&name(&group), "groups");
     page.subtitle = spans![
         "Group of ",
-        visit.stream_link(&target),
+        context.stream_link(&target),
         format!(" · delivered up to {}", row.last_delivered_id)
     ];
     page.actions.0.extend(
-        visit
+        context
             .offered(&[Action::Move, Action::DeleteGroup], &target, &listing.gaps)
             .iter()
             .map(|action| action.button(target.parameters())),
     );
-    page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
-    let problems = problems::of(row, visit.now);
-    page.banners.extend(problems.iter().map(|problem| problem.banner(visit, row, &listing.gaps)));
+    page.banners.extend(verdict::of_gaps(&listing.gaps, context.now));
+    let problems = problems::of(row, context.now);
+    page.banners.extend(problems.iter().map(|problem| problem.banner(context, row, &listing.gaps)));
     match page.banners.iter_mut().rev().take(problems.len()).next_back() {
         Some(worst) => worst.lines.insert(0, verdict::figures(row)),
-        None => page.banners.push(verdict::of_group(row, visit.now)),
+        None => page.banners.push(verdict::of_group(row, context.now)),
     }
     page.tiles = tiles(row);
-    page.tiles.extend(dead_letters(row, visit.now));
+    page.tiles.extend(dead_letters(row, context.now));
     page.sections.extend(row.account.map(super::policy::account));
-    page.sections.extend(super::policy::summary(visit, &target).await);
-    page.sections.extend(charts::section(visit, Some(&target)).await?);
-    if visit.may("xinfo|consumers", &target) {
-        page.sections.push(consumers(visit, row, &listing.gaps));
+    page.sections.extend(super::policy::summary(context, &target).await);
+    page.sections.extend(charts::section(context, Some(&target)).await?);
+    if context.may("xinfo|consumers", &target) {
+        page.sections.push(consumers(context, row, &listing.gaps));
     }
-    if visit.may("xpending", &target) {
-        page.sections.push(pending(visit, &target, row.ack_wait_ms.is_some()).await?);
+    if context.may("xpending", &target) {
+        page.sections.push(pending(context, &target, row.ack_wait_ms.is_some()).await?);
     }
     Ok(page)
 }
@@ -77,7 +77,8 @@ fn tiles(row: &GroupRow) -> Vec<Tile> {
 }
 
 fn dead_letters(row: &GroupRow, now: u64) -> Option<Tile> {
-    let (letters, stored) = (row.dead_letters.as_ref()?, row.stored_dead_letters());
+    let letters = row.dead_letters.as_ref()?;
+    let stored = row.stored_dead_letters();
     let rate =
         letters.per_second.filter(|rate| *rate > 0.0).map(|rate| format!("{} per second", human::rate(rate)));
     let oldest = stored
@@ -89,12 +90,15 @@ fn dead_letters(row: &GroupRow, now: u64) -> Option<Tile> {
         .then(|| Tile::new("Dead letters", stored.map(DeadLetterCount::show), spans![notes.join(" · ")]))
 }
 
-fn consumers(visit: &Visit<'_>, group: &GroupRow, gaps: &[Gap]) -> Section {
-    let (target, now) = (Target::of(group), visit.now);
-    let actions = visit.offered(&Action::ON_CONSUMER, &target, gaps);
+fn consumers(context: &RequestContext<'_>, group: &GroupRow, gaps: &[Gap]) -> Section {
+    let target = Target::of(group);
+    let now = context.now;
+    let actions = context.offered(&Action::ON_CONSUMER, &target, gaps);
     let row = |row: &ConsumerRow| {
         let mut title = spans![name(&row.consumer), " "];
-        title.0.extend(row.is_stuck.then(|| GroupState::Stuck.into()));
+        if row.is_stuck {
+            title.0.push(GroupState::Stuck.into());
+        }
         let active = row.active_at.map(|at| Span::ago(at, now));
         let mut cells = vec![title, spans![row.pending], spans![Span::ago(row.seen_at, now)], spans![active]];
         let can_claim = row.pending > 0 && group.ack_wait_ms.is_none();
@@ -115,19 +119,24 @@ fn consumers(visit: &Visit<'_>, group: &GroupRow, gaps: &[Gap]) -> Section {
     section
 }
 
-async fn pending(visit: &Visit<'_>, target: &Target, has_policy: bool) -> Result<Section, Failure> {
-    let (failed, from) = (visit.query.flag("failed")?, visit.query.span("from")?.map(|(first, _)| first));
-    let state = visit.query.job_state()?;
-    let found = visit.user.entries(EntriesRequest { failed, from, state, ..target.entries() }).await?;
+async fn pending(
+    context: &RequestContext<'_>,
+    target: &Target,
+    has_policy: bool,
+) -> Result<Section, Failure> {
+    let failed = context.query.flag("failed")?;
+    let from = context.query.span("from")?.map(|(first, _)| first);
+    let state = context.query.job_state()?;
+    let found = context.user.entries(EntriesRequest { failed, from, state, ..target.entries() }).await?;
     let is_by_id = failed || from.is_some() || state.is_some();
     let mut blocks =
-        vec![Block::Text(state_links(target, state, has_policy)), selectable(visit, target, &found)];
+        vec![Block::Text(state_links(target, state, has_policy)), selectable(context, target, &found)];
     if let Some(next) = found.entries.last().and_then(|entry| entry.id.0.successor()).filter(|_| found.more) {
         let (label, from) =
             if is_by_id { ("Next", next.to_string()) } else { ("Page through all by id", "0".to_owned()) };
         blocks.push(Block::Footer(spans![Span::link(
             label,
-            link("group", &visit.query.without(&["from"]).with("from", from))
+            link("group", &context.query.without(&["from"]).with("from", from))
         )]));
     }
     let order = Span::Muted(if is_by_id { "Oldest first" } else { "Longest idle first" }.to_owned());
@@ -155,9 +164,9 @@ fn state_links(target: &Target, shown: Option<JobState>, has_policy: bool) -> Li
 }
 
 /// Pending entries, with checkboxes if the user can do anything with them.
-fn selectable(visit: &Visit<'_>, target: &Target, found: &Entries) -> Block {
-    let mut grid = tables::pending(visit, target, &found.entries);
-    let mut actions = visit.offered(&Action::ON_PENDING, target, &found.gaps);
+fn selectable(context: &RequestContext<'_>, target: &Target, found: &Entries) -> Block {
+    let mut grid = tables::pending(context, target, &found.entries);
+    let mut actions = context.offered(&Action::ON_PENDING, target, &found.gaps);
     actions.retain(|action| found.entries.iter().any(|entry| action.obstacle(entry).is_none()));
     if actions.is_empty() || grid.rows.is_empty() {
         return Block::grid_or(grid, "There are none.");
@@ -175,36 +184,36 @@ fn selectable(visit: &Visit<'_>, target: &Target, found: &Entries) -> Block {
     Block::Form(actions.iter().fold(form, |form, action| form.choice(action.label(), action.word())))
 }
 
-pub async fn failed(visit: &Visit<'_>) -> Result<Page, Failure> {
+pub async fn failed(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let request =
         ListRequest { sort: GroupColumn::Failed, limit: FAILED_SHOWN + 1, ..ListRequest::default() };
-    let mut listing = visit.user.groups(request).await?;
+    let mut listing = context.user.groups(request).await?;
     listing.rows.retain(|row| row.failed > 0);
     let mut page = Page::live("Failed entries", "failed");
     page.subtitle =
         spans!["Pending entries that were delivered 5 times or more, or that a consumer has given up on."];
-    page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
+    page.banners.extend(verdict::of_gaps(&listing.gaps, context.now));
     if let count @ 1.. = listing.totals.groups_dead_lettering {
         let groups = Span::link(&counted(count, "group has", "groups have"), "groups?state=failing");
         page.banners.push(Banner::new(Tone::Warn, spans![groups, " new dead letters."]));
     } else if listing.rows.is_empty() && listing.gaps.is_empty() {
         page.banners.push(Banner::new(Tone::Good, spans!["No entry keeps failing."]));
     }
-    page.sections = join_all(listing.rows.iter().take(FAILED_SHOWN).map(|row| failed_in(visit, row))).await;
+    page.sections = join_all(listing.rows.iter().take(FAILED_SHOWN).map(|row| failed_in(context, row))).await;
     if listing.rows.len() > FAILED_SHOWN {
         page.actions = spans![Span::link("More groups have failed entries", "groups?sort=failed")];
     }
     Ok(page)
 }
 
-async fn failed_in(visit: &Visit<'_>, row: &GroupRow) -> Section {
+async fn failed_in(context: &RequestContext<'_>, row: &GroupRow) -> Section {
     let target = Target::of(row);
-    let block = match visit
+    let block = match context
         .user
         .entries(EntriesRequest { failed: true, limit: FAILED_SHOWN, ..target.entries() })
         .await
     {
-        Ok(found) => selectable(visit, &target, &found),
+        Ok(found) => selectable(context, &target, &found),
         Err(failure) => Block::Empty(sentence(failure.message())),
     };
     let all = Span::Link(counted(row.failed, "failed entry", "failed entries"), target.failed_href());

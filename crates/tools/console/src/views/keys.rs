@@ -9,21 +9,21 @@ use rivermark_inspect::{Failure, link};
 use rivermark_output::human;
 
 use super::{value as shown, verdict};
+use crate::context::{RequestContext, Target};
 use crate::html::{Block, Form, Grid, Heading, Input, Page, Row, Section, Span, Tile, name, spans};
-use crate::visit::{Target, Visit};
 
 const ROWS: usize = 50;
 const MEMBER_BYTES_MAX: usize = 1024;
 const STRING_BYTES_MAX: usize = 64 * 1024;
 
-pub async fn list(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let before = visit.query.number("shown", 0..=ROWS - 1)?.unwrap_or(0);
-    let query = visit.query.without(&["shown"]);
+pub async fn list(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let before = context.query.number("shown", 0..=ROWS - 1)?.unwrap_or(0);
+    let query = context.query.without(&["shown"]);
     let request = KeysRequest { limit: ROWS - before, ..KeysRequest::parse(&query)? };
-    let listing = visit.user.keys(request).await?;
+    let listing = context.user.keys(request).await?;
     let mut page = Page { tab: "keys", continuation: Some(String::new()), ..Page::dialog("Keys") };
     page.subtitle = spans!["Streams and values of all databases, in no particular order"];
-    page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
+    page.banners.extend(verdict::of_gaps(&listing.gaps, context.now));
     let types = ["any".to_owned()].into_iter().chain(Type::all().into_iter().map(String::from)).collect();
     let form = Form::get("keys")
         .input(Input::new("search", "match", "Pattern").hint("lock:*").value(query.text("match")))
@@ -69,17 +69,17 @@ fn table(rows: &[KeyRow]) -> Grid {
     Grid::new(headings, rows.iter().map(row))
 }
 
-pub async fn value(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let target = visit.stream()?;
-    let offset = visit.query.number("offset", 0..=u32::MAX as usize)?.unwrap_or(0);
+pub async fn value(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let target = context.stream()?;
+    let offset = context.query.number("offset", 0..=u32::MAX as usize)?.unwrap_or(0);
     let whole = ValueRequest { offset, limit: ROWS, ..ValueRequest::of(target.stream.clone(), target.db) };
-    let read = |bytes_max| visit.user.value(ValueRequest { bytes_max: Some(bytes_max), ..whole.clone() });
+    let read = |bytes_max| context.user.value(ValueRequest { bytes_max: Some(bytes_max), ..whole.clone() });
     let mut found = read(MEMBER_BYTES_MAX).await?;
     if found.row.kind.0 == KeyType::Value(ValueType::String) && found.members.iter().any(is_clipped) {
         found = read(STRING_BYTES_MAX).await?;
     }
     let mut page = Page::live(&target.stream_label(), "keys");
-    page.banners.extend(verdict::of_gaps(&found.gaps, visit.now));
+    page.banners.extend(verdict::of_gaps(&found.gaps, context.now));
     let (length, contents) = contents(&found, &target, offset);
     page.tiles = vec![
         Tile::new("Type", found.row.kind.name(), spans![]),

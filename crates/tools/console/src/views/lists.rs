@@ -4,46 +4,46 @@ use rivermark_inspect::{Column, Failure, GroupState, ListRequest, Listing, Param
 use rivermark_output::human;
 
 use super::{tables, verdict};
+use crate::context::{Action, RequestContext};
 use crate::html::{Block, Form, Grid, Heading, Input, Page, Section, Span, counted, sentence, spans};
-use crate::visit::{Action, Visit};
 
-pub async fn streams(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let request = request(visit.query)?;
-    let listing = visit.user.streams(request.clone()).await?;
+pub async fn streams(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let request = request(context.query)?;
+    let listing = context.user.streams(request.clone()).await?;
     let mut page = Page::live("Streams", "streams");
-    page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
+    page.banners.extend(verdict::of_gaps(&listing.gaps, context.now));
     page.banners.extend(verdict::of_invalid_times(listing.totals.invalid_times, None));
     if listing.matched == 0 && listing.gaps.is_empty() && request == ListRequest::default() {
-        page.sections.push(first_steps(visit));
+        page.sections.push(first_steps(context));
         return Ok(page);
     }
-    let (entries, bytes) =
-        (counted(listing.totals.entries, "entry", "entries"), human::bytes(listing.totals.bytes));
+    let entries = counted(listing.totals.entries, "entry", "entries");
+    let bytes = human::bytes(listing.totals.bytes);
     page.subtitle =
         spans![counted(listing.matched, "stream", "streams"), format!(" with {entries} in {bytes}")];
-    page.actions.0.extend(add_anywhere(visit).filter(|_| listing.gaps.is_empty()));
-    let list = List { path: "streams", query: visit.query, request: &request };
+    page.actions.0.extend(add_anywhere(context).filter(|_| listing.gaps.is_empty()));
+    let list = List { path: "streams", query: context.query, request: &request };
     let grid = Grid {
         headings: list.sortable(tables::stream_columns()),
-        ..tables::streams(&listing.rows, visit.now)
+        ..tables::streams(&listing.rows, context.now)
     };
     page.sections.push(list.section(Block::grid_or(grid, "No stream matches."), &listing));
     Ok(page)
 }
 
-pub async fn groups(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let mut request = request(visit.query)?;
+pub async fn groups(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let mut request = request(context.query)?;
     let mut abandoned = 0;
     if request.states.is_empty() {
         let count =
             ListRequest { states: vec![GroupState::Abandoned], offset: 0, limit: 0, ..request.clone() };
-        abandoned = visit.user.groups(count).await?.matched;
+        abandoned = context.user.groups(count).await?.matched;
         request.states =
             GroupState::ALL.into_iter().filter(|state| *state != GroupState::Abandoned).collect();
     }
-    let listing = visit.user.groups(request.clone()).await?;
+    let listing = context.user.groups(request.clone()).await?;
     let mut page = Page::live("Groups", "groups");
-    page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
+    page.banners.extend(verdict::of_gaps(&listing.gaps, context.now));
     let states = listing
         .totals
         .groups
@@ -51,41 +51,42 @@ pub async fn groups(visit: &Visit<'_>) -> Result<Page, Failure> {
         .rev()
         .map(|(state, count)| format!("{} {}", human::count(*count), state.name()));
     page.subtitle = spans![states.collect::<Vec<_>>().join(" · ")];
-    let list = List { path: "groups", query: visit.query, request: &request };
+    let list = List { path: "groups", query: context.query, request: &request };
     let grid =
-        Grid { headings: list.sortable(tables::group_columns()), ..tables::groups(visit, &listing.rows) };
-    let is_filtered = *visit.query != Parameters::default();
+        Grid { headings: list.sortable(tables::group_columns()), ..tables::groups(context, &listing.rows) };
+    let is_filtered = *context.query != Parameters::default();
     let if_empty =
         if is_filtered { "No group matches." } else { "No group is in use. Create one with XGROUP CREATE." };
     let mut section = list.section(Block::grid_or(grid, if_empty), &listing);
     if abandoned > 0 {
         let label = format!("Show {}", counted(abandoned, "abandoned group", "abandoned groups"));
-        let href = link("groups", &visit.query.without(&["offset"]).with("state", "abandoned"));
+        let href = link("groups", &context.query.without(&["offset"]).with("state", "abandoned"));
         section.blocks.push(Block::Footer(spans![Span::Link(label, href)]));
     }
     page.sections.push(section);
     Ok(page)
 }
 
-pub fn first_steps(visit: &Visit<'_>) -> Section {
-    if !visit.user.is_unrestricted() {
+pub fn first_steps(context: &RequestContext<'_>) -> Section {
+    if !context.user.is_unrestricted() {
         return Section::new("No streams", [Block::Empty(spans!["There are no streams that you may see."])]);
     }
     let mut blocks = vec![
         Block::Text(sentence(
             "a stream begins with its first entry. Add one with any Redis client, and it appears here",
         )),
-        Block::Code(format!("{} XADD orders '*' item book quantity 2", visit.backend.redis_cli())),
+        Block::Code(format!("{} XADD orders '*' item book quantity 2", context.backend.redis_cli())),
         Block::Text(sentence(
             "to bring your streams over from Redis, run `rivermark import redis://HOST:6379`",
         )),
     ];
-    blocks.extend(add_anywhere(visit).map(|button| Block::Text(spans![button])));
+    blocks.extend(add_anywhere(context).map(|button| Block::Text(spans![button])));
     Section::new("No streams yet", blocks)
 }
 
-fn add_anywhere(visit: &Visit<'_>) -> Option<Span> {
-    (!visit.is_read_only && visit.user.is_unrestricted()).then(|| Action::Add.button(Parameters::default()))
+fn add_anywhere(context: &RequestContext<'_>) -> Option<Span> {
+    (!context.is_read_only && context.user.is_unrestricted())
+        .then(|| Action::Add.button(Parameters::default()))
 }
 
 /// A filter without `*` or `?` finds the names that contain it.
@@ -111,7 +112,8 @@ struct List<'a, C> {
 impl<C: Column> List<'_, C> {
     fn sortable(&self, columns: impl IntoIterator<Item = (C, Heading)>) -> Vec<Heading> {
         let sortable = |(column, mut heading): (C, Heading)| {
-            let (is_sorted, reverse) = (column == self.request.sort, self.request.reverse);
+            let is_sorted = column == self.request.sort;
+            let reverse = self.request.reverse;
             let query = self.query.without(&["sort", "reverse", "offset"]).with("sort", column.name());
             heading.href =
                 Some(link(self.path, &query.with_all("reverse", (is_sorted && !reverse).then_some("true"))));
@@ -129,7 +131,8 @@ impl<C: Column> List<'_, C> {
         let filter = Form::get(&link(self.path, &self.query.without(&["match", "offset"])))
             .input(input)
             .button("Filter");
-        let (offset, limit) = (self.request.offset, self.request.limit);
+        let offset = self.request.offset;
+        let limit = self.request.limit;
         let at = |offset: usize| {
             link(self.path, &self.query.without(&["offset"]).with("offset", offset.to_string()))
         };
@@ -140,8 +143,12 @@ impl<C: Column> List<'_, C> {
         } else {
             format!("{first}–{last} of {all}")
         })];
-        pager.0.extend((offset > 0).then(|| Span::link("Previous", at(offset.saturating_sub(limit)))));
-        pager.0.extend((end < listing.matched).then(|| Span::link("Next", at(offset + limit))));
+        if offset > 0 {
+            pager.0.push(Span::link("Previous", at(offset.saturating_sub(limit))));
+        }
+        if end < listing.matched {
+            pager.0.push(Span::link("Next", at(offset + limit)));
+        }
         let pager = (pager.0.len() > 1).then_some(Block::Footer(pager));
         Section::new("", [Block::Form(filter), rows].into_iter().chain(pager))
     }

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use rivermark_inspect::{Failure, UserRow};
 
 use crate::backend::{AclDenial, NodeLogs, SlowCommand, Timing};
+use crate::context::RequestContext;
 use crate::html::{Block, Grid, Heading, Page, Row, Section, Span, Tone, listed, name, sentence, spans};
-use crate::visit::Visit;
 
 const ROWS: usize = 50;
 
@@ -33,19 +33,20 @@ fn millis(micros: u64) -> String {
     format!("{:.decimals$} ms", micros as f64 / 1000.0)
 }
 
-pub async fn slow(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let (logs, mut page) = (visit.user.logs().await, Page::live("Slow commands", "slow"));
+pub async fn slow(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let logs = context.user.logs().await;
+    let mut page = Page::live("Slow commands", "slow");
     page.subtitle =
         sentence("commands that took longer than `slowlog-log-slower-than`, including disk and quorum");
-    if visit.user.may("slowlog|get", 0, b"") {
-        let grid = slowest(&largest(&logs, |logs| &logs.slow, |command| command.micros), visit.now);
+    if context.user.may("slowlog|get", 0, b"") {
+        let grid = slowest(&largest(&logs, |logs| &logs.slow, |command| command.micros), context.now);
         page.sections.push(section(
             "Slowest on all nodes",
             &logs,
             Block::grid_or(grid, "No command was slow."),
         ));
     }
-    if visit.user.may("info", 0, b"") {
+    if context.user.may("info", 0, b"") {
         let grid = timings(&largest(&logs, |logs| &logs.timings, |timing| timing.p99_micros));
         page.sections.push(section(
             "Latency by command",
@@ -95,7 +96,7 @@ fn timings(timings: &[(u64, &Timing)]) -> Grid {
     )
 }
 
-pub async fn users(visit: &Visit<'_>) -> Result<Page, Failure> {
+pub async fn users(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let mut page = Page::live("Users", "users");
     page.subtitle =
         sentence("users are the same on all nodes. Change them with `rivermark users set` or `ACL SETUSER`");
@@ -103,15 +104,15 @@ pub async fn users(visit: &Visit<'_>) -> Result<Page, Failure> {
         ["User", "State", "Password"].map(Heading::text).into_iter().chain([Heading::wide("Rules")]);
     page.sections.push(Section::new(
         "Permissions",
-        [Block::Grid(Grid::new(headings, visit.user.users()?.iter().map(user)))],
+        [Block::Grid(Grid::new(headings, context.user.users()?.iter().map(user)))],
     ));
-    if visit.user.may("acl|log", 0, b"") {
-        let logs = visit.user.logs().await;
+    if context.user.may("acl|log", 0, b"") {
+        let logs = context.user.logs().await;
         let refusals = largest(&logs, |logs| &logs.refusals, |refused| refused.at);
         let headings =
             ["Time", "Node", "User", "Count"].map(Heading::text).into_iter().chain([Heading::wide("Denied")]);
         let grid =
-            Grid::new(headings, refusals.iter().map(|(node, refused)| refusal(*node, refused, visit.now)));
+            Grid::new(headings, refusals.iter().map(|(node, refused)| refusal(*node, refused, context.now)));
         page.sections.push(section("Recent denials", &logs, Block::grid_or(grid, "Nothing was denied.")));
     }
     Ok(page)

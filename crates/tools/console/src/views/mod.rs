@@ -3,13 +3,13 @@
 pub(crate) mod channels;
 pub(crate) mod clients;
 pub(crate) mod cluster;
+pub(crate) mod dead_letters;
 pub(crate) mod defaults;
 pub(crate) mod delayed;
 pub(crate) mod entry;
 pub(crate) mod frame;
 pub(crate) mod group;
 pub(crate) mod keys;
-pub(crate) mod letters;
 pub(crate) mod lists;
 pub(crate) mod logs;
 pub(crate) mod policy;
@@ -19,6 +19,6 @@ pub(crate) mod tables;
 
 mod charts;
 mod problems;
-mod resources;
+pub(crate) mod resources;
 mod value;
 mod verdict;

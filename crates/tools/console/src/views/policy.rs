@@ -7,10 +7,10 @@ use rivermark_inspect::{Account, Failure, JobState, link};
 use rivermark_output::human;
 
 use super::verdict;
+use crate::context::{Action, PolicyAction, RequestContext, Target};
 use crate::html::{
     Banner, Block, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, name, sentence, spans,
 };
-use crate::visit::{Action, PolicyAction, Target, Visit};
 
 const GROUPS_SHOWN: usize = 50;
 const NONE_OF_GROUP: &str =
@@ -25,28 +25,34 @@ pub fn letters_href(target: &Target) -> String {
     link("letters", &target.parameters())
 }
 
-pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let target = Target { group: visit.query.text("group"), ..visit.stream()? };
-    let report = visit.user.policy(target.policy(), GROUPS_SHOWN).await?;
+pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let target = Target { group: context.query.text("group"), ..context.stream()? };
+    let report = context.user.policy(target.policy(), GROUPS_SHOWN).await?;
     let (mut page, actions) = match report.groups.first().filter(|_| target.group.is_some()) {
-        Some(row) => of_group(visit, &target, row),
-        None => of_stream(visit, &target, &report),
+        Some(row) => of_group(context, &target, row),
+        None => of_stream(context, &target, &report),
     };
     let actions: Vec<Action> = actions.into_iter().map(Action::Policy).collect();
-    let offered = visit.offered(&actions, &target, &report.gaps);
+    let offered = context.offered(&actions, &target, &report.gaps);
     page.actions.0.extend(offered.iter().map(|action| action.button(target.parameters())));
-    page.banners.extend(verdict::of_gaps(&report.gaps, visit.now));
-    page.banners.extend(report.is_suspended.then(|| {
+    page.banners.extend(verdict::of_gaps(&report.gaps, context.now));
+    if report.is_suspended {
         let why =
             "They resume once the restore or import ends, or the damaged entries are restored or trimmed.";
-        Banner::new(Tone::Warn, spans!["The policies of this stream are suspended."]).line(spans![why])
-    }));
+        page.banners.push(
+            Banner::new(Tone::Warn, spans!["The policies of this stream are suspended."]).line(spans![why]),
+        );
+    }
     Ok(page)
 }
 
-fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, Vec<PolicyAction>) {
+fn of_group(
+    context: &RequestContext<'_>,
+    target: &Target,
+    row: &GroupPolicyRow,
+) -> (Page, Vec<PolicyAction>) {
     let mut page = Page::live(&format!("Policy of {}", name(&row.group)), "groups");
-    page.subtitle = spans!["Group ", target.link(), " of ", visit.stream_link(target)];
+    page.subtitle = spans!["Group ", target.link(), " of ", context.stream_link(target)];
     page.sections.extend(row.account.map(account));
     let of_stream = spans![Span::link("Policy of the stream", href(&target.whole()))];
     let Some(options) = &row.options else {
@@ -57,13 +63,13 @@ fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, 
         return (page, vec![PolicyAction::SetGroup]);
     };
     page.banners.extend(row.paused_until.map(|until| {
-        Banner::new(Tone::Warn, spans!["Paused until ", Span::time(until, visit.now), "."])
+        Banner::new(Tone::Warn, spans!["Paused until ", Span::time(until, context.now), "."])
             .line(spans!["Readers get no entries. Acks, leases and waits go on."])
     }));
     page.banners.extend(
         row.mismatch.map(|it| Banner::new(Tone::Warn, spans![it.effect()]).line(spans![it.advice()])),
     );
-    let letters = if has_letters(row) {
+    let letters = if has_dead_letters(row) {
         spans!["in total · ", Span::link("Show the dead letters", letters_href(target))]
     } else {
         spans!["no dead-letter stream"]
@@ -77,9 +83,9 @@ fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, 
     if options.order().is_some() {
         page.tiles.insert(3, Tile::new("Queued", row.queued, spans!["behind an entry of their key"]));
     }
-    page.sections.extend(longest_queues(visit, target, row));
+    page.sections.extend(longest_queues(context, target, row));
     let next =
-        row.next_due_at.map(|at| spans![format!("The next lease or wait ends {}", due(at, visit.now))]);
+        row.next_due_at.map(|at| spans![format!("The next lease or wait ends {}", due(at, context.now))]);
     page.sections.push(
         Section::new("Options", [options_table(&options.with_all(PolicyOption::OF_GROUP))]).aside(of_stream),
     );
@@ -88,7 +94,7 @@ fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, 
     (page, vec![PolicyAction::SetGroup, pause, PolicyAction::RemoveGroup])
 }
 
-fn longest_queues(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> Option<Section> {
+fn longest_queues(context: &RequestContext<'_>, target: &Target, row: &GroupPolicyRow) -> Option<Section> {
     let field = name(row.options.as_ref()?.order()?);
     let describe = |KeyQueue { key, queued, first_id, first }: &KeyQueue| {
         let state = match first.state() {
@@ -96,7 +102,7 @@ fn longest_queues(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> O
                 "leased by ",
                 first.consumer.as_ref().map(name),
                 " ",
-                first.delivered_at.map(|at| Span::ago(at, visit.now))
+                first.delivered_at.map(|at| Span::ago(at, context.now))
             ],
             JobState::Parked => {
                 spans![Span::Badge("given up".to_owned(), Tone::Bad), " until it is acknowledged"]
@@ -126,7 +132,7 @@ fn longest_queues(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> O
         .then(|| Section::new("Longest queues", [Block::Grid(grid)]).aside(spans!["By ", field]))
 }
 
-fn has_letters(row: &GroupPolicyRow) -> bool {
+fn has_dead_letters(row: &GroupPolicyRow) -> bool {
     !row.origins.is_empty() || row.options.as_ref().and_then(Options::dead_letter).is_some()
 }
 
@@ -164,10 +170,14 @@ fn totals(row: &GroupPolicyRow) -> Section {
     Section::new("Totals", [Block::Facts(Grid::new(headings, rows))])
 }
 
-fn of_stream(visit: &Visit<'_>, target: &Target, report: &PolicyReport) -> (Page, Vec<PolicyAction>) {
+fn of_stream(
+    context: &RequestContext<'_>,
+    target: &Target,
+    report: &PolicyReport,
+) -> (Page, Vec<PolicyAction>) {
     let mut page = Page::live(&format!("Policy of {}", target.stream_label()), "streams");
-    page.subtitle = spans!["Stream ", visit.stream_link(target)];
-    let next = report.next_due_at.map(|at| format!("the next is due {}", due(at, visit.now)));
+    page.subtitle = spans!["Stream ", context.stream_link(target)];
+    let next = report.next_due_at.map(|at| format!("the next is due {}", due(at, context.now)));
     page.tiles = vec![
         Tile::new("Delayed", report.delayed, spans![next.unwrap_or_else(|| "added for later".to_owned())]),
         Tile::new("Lost", report.lost, spans!["removed by retention, unfinished"]),
@@ -183,7 +193,9 @@ fn of_stream(visit: &Visit<'_>, target: &Target, report: &PolicyReport) -> (Page
         page.sections.push(section);
     }
     let mut actions = vec![PolicyAction::SetStream];
-    actions.extend((!report.options.summary().is_empty()).then_some(PolicyAction::RemoveStream));
+    if !report.options.summary().is_empty() {
+        actions.push(PolicyAction::RemoveStream);
+    }
     (page, actions)
 }
 
@@ -245,20 +257,17 @@ fn due(at: u64, now: u64) -> String {
 
 /// The sections on the page of a group or a stream. They are left out if the user may not see the policy, or the shard's nodes
 /// are of an earlier release.
-pub async fn summary(visit: &Visit<'_>, target: &Target) -> Vec<Section> {
-    let Ok(report) = visit.user.policy(target.policy(), 0).await else { return Vec::new() };
-    let (mut links, mut state) = (spans![Span::link("Open the policy", href(target))], Vec::new());
-    links.0.extend(
-        report
-            .groups
-            .first()
-            .is_some_and(has_letters)
-            .then(|| Span::link("Dead letters", letters_href(target))),
-    );
+pub async fn summary(context: &RequestContext<'_>, target: &Target) -> Vec<Section> {
+    let Ok(report) = context.user.policy(target.policy(), 0).await else { return Vec::new() };
+    let mut links = spans![Span::link("Open the policy", href(target))];
+    let mut state = Vec::new();
+    if report.groups.first().is_some_and(has_dead_letters) {
+        links.0.push(Span::link("Dead letters", letters_href(target)));
+    }
     let none = |text: &str| spans![Span::Muted(text.to_owned())];
     let options = match report.groups.first() {
         Some(row @ GroupPolicyRow { options: Some(options), .. }) => {
-            let until = |at| [paused(), " until ".into(), Span::time(at, visit.now), " · ".into()];
+            let until = |at| [paused(), " until ".into(), Span::time(at, context.now), " · ".into()];
             state.extend(row.paused_until.into_iter().flat_map(until));
             let [leased, waiting, ready, letters] =
                 [row.leased, row.waiting, row.ready, row.dead_lettered].map(human::count);
@@ -275,7 +284,7 @@ pub async fn summary(visit: &Visit<'_>, target: &Target) -> Vec<Section> {
         Some(_) => none(NONE_OF_GROUP),
         None => {
             let delayed = counted(report.delayed, "delayed entry", "delayed entries");
-            let next = |at| Span::from(format!("{delayed}; the next is due {}", due(at, visit.now)));
+            let next = |at| Span::from(format!("{delayed}; the next is due {}", due(at, context.now)));
             state.extend(report.next_due_at.map(next));
             Some(in_line(&report.options))
                 .filter(|line| !line.0.is_empty())
@@ -284,11 +293,12 @@ pub async fn summary(visit: &Visit<'_>, target: &Target) -> Vec<Section> {
     };
     let mut policy = Section::new("Policy", [Block::Text(Line(state)), Block::Text(options)]).aside(links);
     if let Some(GroupPolicyRow { options: Some(options), mismatch: Some(_), .. }) = report.groups.first() {
-        let warnings = crate::policies::trial(visit.user, TrialRequest::new(&target.policy(), options)).await;
+        let warnings =
+            crate::policies::trial(context.user, TrialRequest::new(&target.policy(), options)).await;
         policy
             .blocks
             .extend(warnings.iter().flatten().map(|warning| Block::Text(sentence(&warning.message))));
     }
-    let queues = report.groups.first().and_then(|row| longest_queues(visit, target, row));
+    let queues = report.groups.first().and_then(|row| longest_queues(context, target, row));
     [policy].into_iter().chain(queues).collect()
 }

@@ -3,8 +3,8 @@
 use rivermark_inspect::{Bottleneck, DeadLetterStats, Gap, GroupRow, GroupState, Mismatch};
 use rivermark_output::human;
 
+use crate::context::{Action, PolicyAction, RequestContext, Target};
 use crate::html::{Banner, Grid, Heading, Line, Row, Span, Tone, counted, spans};
-use crate::visit::{Action, PolicyAction, Target, Visit};
 
 pub struct Problem {
     state: GroupState,
@@ -152,16 +152,17 @@ impl Problem {
         Some(Self { state, headline, facts, advice })
     }
 
-    pub fn banner(&self, visit: &Visit<'_>, row: &GroupRow, gaps: &[Gap]) -> Banner {
+    pub fn banner(&self, context: &RequestContext<'_>, row: &GroupRow, gaps: &[Gap]) -> Banner {
         let mut text = self.facts.clone();
         text.0.push(format!(" {}", self.advice).into());
         Banner::new(Tone::of(self.state), self.headline.clone())
             .line(text)
-            .line(self.actions(visit, row, gaps))
+            .line(self.actions(context, row, gaps))
     }
 
-    fn actions(&self, visit: &Visit<'_>, row: &GroupRow, gaps: &[Gap]) -> Line {
-        let (target, set_policy) = (Target::of(row), Action::Policy(PolicyAction::SetGroup));
+    fn actions(&self, context: &RequestContext<'_>, row: &GroupRow, gaps: &[Gap]) -> Line {
+        let target = Target::of(row);
+        let set_policy = Action::Policy(PolicyAction::SetGroup);
         let (link, actions) = match self.state {
             _ if mismatch_in(self.state, row).is_some() => (None, vec![set_policy]),
             GroupState::Stuck => (None, vec![Action::ClaimAll, Action::RemoveConsumer, set_policy]),
@@ -173,28 +174,28 @@ impl Problem {
             }
             _ => (None, Vec::new()),
         };
-        let offered = visit.offered(&actions, &target, gaps);
-        let link = link.filter(|_| visit.may("xpending", &target));
+        let offered = context.offered(&actions, &target, gaps);
+        let link = link.filter(|_| context.may("xpending", &target));
         let all = link.into_iter().chain(offered.iter().map(|action| action.button(target.parameters())));
         Line(all.flat_map(|span| [span, " ".into()]).collect())
     }
 }
 
 /// A row for each problem of each group.
-pub fn table(visit: &Visit<'_>, rows: &[GroupRow], gaps: &[Gap]) -> Grid {
+pub fn table(context: &RequestContext<'_>, rows: &[GroupRow], gaps: &[Gap]) -> Grid {
     let rows_of = |row: &GroupRow| {
         let target = Target::of(row);
         let describe = |problem: Problem| {
-            let actions = problem.actions(visit, row, gaps);
+            let actions = problem.actions(context, row, gaps);
             let cells = [
-                spans![target.link(), Span::Muted(" of ".to_owned()), visit.stream_link(&target)],
+                spans![target.link(), Span::Muted(" of ".to_owned()), context.stream_link(&target)],
                 spans![problem.state],
                 problem.facts,
                 if actions.0.is_empty() { spans![problem.advice] } else { actions },
             ];
             Row::new(format!("{} {} {}", target.stream_label(), row.group, problem.state.name()), cells)
         };
-        of(row, visit.now).into_iter().map(describe).collect::<Vec<_>>()
+        of(row, context.now).into_iter().map(describe).collect::<Vec<_>>()
     };
     let headings = [
         Heading::wide("Group"),

@@ -1,26 +1,42 @@
 //! The CPU, memory and disk of nodes, against their limits.
 
 use rivermark_output::human;
+use rivermark_wire::peer::NodeStatus;
+use rivermark_wire::peer::StorageStatus;
 
-use crate::backend::{Cluster, Gauge, Node};
+use crate::backend::Cluster;
 use crate::html::{Block, Grid, Heading, Line, Row, Section, Span, Tone, spans};
 
 const WARNING_PERCENT: u64 = 80;
+const YEAR_SECONDS: u64 = 365 * 86_400;
 
-pub fn cpu(node: &Node) -> Line {
+/// How much of a resource is in use.
+#[derive(Clone, Copy, Debug)]
+struct Gauge {
+    used: u64,
+    limit: Option<u64>,
+}
+
+pub fn cpu(node: &NodeStatus) -> Line {
     let limit = |millicores| {
         format!("{} core{}", millicores as f64 / 1000.0, if millicores == 1000 { "" } else { "s" })
     };
     let used = |millicores| format!("{:.2}", millicores as f64 / 1000.0);
-    meter(node.cpu_millicores, used, limit, false)
+    let gauge =
+        node.usage.map(|usage| Gauge { used: usage.cpu_millicores, limit: usage.cpu_limit_millicores });
+    meter(gauge, used, limit, false)
 }
 
-pub fn memory(node: &Node) -> Line {
-    meter(node.memory_bytes, human::bytes, human::bytes, node.is_memory_short)
+pub fn memory(node: &NodeStatus) -> Line {
+    let gauge =
+        node.usage.map(|usage| Gauge { used: usage.memory_resident_bytes, limit: usage.memory_limit_bytes });
+    meter(gauge, human::bytes, human::bytes, node.vitals.is_some_and(|pressure| pressure.lacks_memory))
 }
 
-pub fn disk(node: &Node) -> Line {
-    meter(node.disk_bytes, human::bytes, human::bytes, node.is_disk_short)
+pub fn disk(node: &NodeStatus) -> Line {
+    let gauge =
+        node.storage.map(|storage| Gauge { used: storage.disk_used_bytes, limit: storage.disk_limit_bytes });
+    meter(gauge, human::bytes, human::bytes, node.storage.is_some_and(|storage| storage.is_disk_short))
 }
 
 /// `is_short` says that the node refuses writes for lack of this resource.
@@ -43,13 +59,14 @@ fn meter(
 }
 
 pub fn storage(cluster: &Cluster) -> Option<Section> {
-    let row = |node: &Node| {
-        let [memory, hits, _, full_in] = node.storage.clone()?;
+    let row = |node: &NodeStatus| {
+        let storage = node.storage?;
+        let stored = node.usage.map(|usage| Gauge { used: usage.stored_bytes, limit: usage.maxmemory_bytes });
+        let [memory, hits, _, full_in] = describe_storage(&storage);
         let full_in =
-            if node.is_disk_short { spans![Span::Badge(full_in, Tone::Bad)] } else { spans![full_in] };
-        let is_full =
-            node.stored_bytes.is_some_and(|stored| stored.limit.is_some_and(|max| stored.used > max));
-        let stored = meter(node.stored_bytes, human::bytes, human::bytes, is_full);
+            if storage.is_disk_short { spans![Span::Badge(full_in, Tone::Bad)] } else { spans![full_in] };
+        let is_full = stored.is_some_and(|stored| stored.limit.is_some_and(|max| stored.used > max));
+        let stored = meter(stored, human::bytes, human::bytes, is_full);
         let cells = [spans![format!("Node {}", node.id)], stored, spans![memory], spans![hits], full_in];
         Some(Row::new(node.id, cells))
     };
@@ -64,6 +81,30 @@ pub fn values(cluster: &Cluster) -> Option<Section> {
     });
     let headings = [Heading::text("Type"), Heading::numeric("Keys"), Heading::numeric("Memory")];
     (!cluster.values.is_empty()).then(|| Section::new("Values", [Block::Grid(Grid::new(headings, rows))]))
+}
+
+/// For people: the memory for entries, the cache's hit ratio, the disk, and when it is full.
+pub fn describe_storage(storage: &StorageStatus) -> [String; 4] {
+    let share = |used, limit: Option<u64>| match limit {
+        Some(limit) => format!("{} of {}", human::bytes(used), human::bytes(limit)),
+        None => human::bytes(used),
+    };
+    let hits = storage
+        .cache_hits
+        .saturating_mul(100)
+        .checked_div(storage.cache_hits.saturating_add(storage.cache_misses));
+    let full_in = match storage.disk_full_in_seconds {
+        _ if storage.is_disk_short => "now".to_owned(),
+        Some(seconds) if seconds > YEAR_SECONDS => "over a year".to_owned(),
+        Some(seconds) => human::duration(seconds * 1000),
+        None => "-".to_owned(),
+    };
+    [
+        share(storage.history_memory_bytes, Some(storage.history_memory_max_bytes)),
+        hits.map_or_else(|| "-".to_owned(), |percent| format!("{percent}%")),
+        share(storage.disk_used_bytes, storage.disk_limit_bytes),
+        full_in,
+    ]
 }
 
 #[cfg(test)]

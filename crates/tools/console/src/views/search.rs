@@ -8,11 +8,11 @@ use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, Text, link};
 use rivermark_output::human;
 
 use super::tables;
+use crate::context::{RequestContext, Target};
 use crate::html::{
     Banner, Block, Form, Grid, Heading, Input, Line, Page, Row, Section, Span, Tone, counted, name, sentence,
     spans,
 };
-use crate::visit::{Target, Visit};
 
 const ROWS: usize = 50;
 const INPUTS: [&str; 4] = ["contains", "where", "from", "to"];
@@ -49,10 +49,11 @@ fn filter_inputs(target: &Target, query: &Parameters) -> Form {
         .input(conditions.value(query.text("where")))
 }
 
-pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let (target, query) = (visit.stream()?, visit.query);
+pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let target = context.stream()?;
+    let query = context.query;
     let mut page = Page { tab: "streams", continuation: Some(String::new()), ..Page::dialog("Search") };
-    page.subtitle = spans!["In the entries of ", visit.stream_link(&target), ", newest first"];
+    page.subtitle = spans!["In the entries of ", context.stream_link(&target), ", newest first"];
     let bound =
         |name, label| Input::new("text", name, label).hint("2026-02-09T10:00").value(query.text(name));
     let form = filter_inputs(&target, query)
@@ -75,8 +76,8 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
             without_field: number("without-field", max)? as u64,
         },
     };
-    match search(visit, &target, ROWS - before.shown).await {
-        Ok(results) => show(&mut page, visit, &target, &before, &results),
+    match search(context, &target, ROWS - before.shown).await {
+        Ok(results) => show(&mut page, context, &target, &before, &results),
         // The form stays, with what was typed.
         Err(Failure::Invalid(message)) => {
             page.banners.push(Banner::new(Tone::Bad, sentence(&message)));
@@ -87,23 +88,33 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     Ok(page)
 }
 
-async fn search(visit: &Visit<'_>, target: &Target, limit: usize) -> Result<SearchResults, Failure> {
+async fn search(
+    context: &RequestContext<'_>,
+    target: &Target,
+    limit: usize,
+) -> Result<SearchResults, Failure> {
     let typed = INPUTS.into_iter().chain(["cursor"]).fold(Parameters::default(), |typed, name| {
         // Pasted text often has spaces around it.
-        typed.with_all(name, visit.query.all(name).map(|text| text.0.trim_ascii()))
+        typed.with_all(name, context.query.all(name).map(|text| text.0.trim_ascii()))
     });
     let request = SearchRequest::parse(&typed.with("stream", &target.stream))?;
     let scope = EntriesRequest { from: request.scope.from, to: request.scope.to, limit, ..target.entries() };
     if scope.from.or(scope.to).is_some() && request.cursor.is_none() {
-        let newest = visit.user.entries(EntriesRequest { limit: 1, ..target.entries() }).await?.entries;
+        let newest = context.user.entries(EntriesRequest { limit: 1, ..target.entries() }).await?.entries;
         for (entry, bound) in newest.iter().flat_map(|entry| [(entry, "from"), (entry, "to")]) {
-            entry.id.check_position(&visit.query.word(bound).unwrap_or_default())?;
+            entry.id.check_position(&context.query.word(bound).unwrap_or_default())?;
         }
     }
-    visit.user.search(SearchRequest { scope, ..request }).await
+    context.user.search(SearchRequest { scope, ..request }).await
 }
 
-fn show(page: &mut Page, visit: &Visit<'_>, target: &Target, before: &Progress, results: &SearchResults) {
+fn show(
+    page: &mut Page,
+    context: &RequestContext<'_>,
+    target: &Target,
+    before: &Progress,
+    results: &SearchResults,
+) {
     let found = results.entries.len();
     let total = Progress {
         searched: before.searched + results.searched as usize,
@@ -114,7 +125,7 @@ fn show(page: &mut Page, visit: &Visit<'_>, target: &Target, before: &Progress, 
     let Skipped { undecoded, incomparable, without_field } = total.skipped;
     let counts = [("undecoded", undecoded), ("incomparable", incomparable), ("without-field", without_field)];
     let next = results.cursor.map(|cursor| {
-        let query = visit.query.without(&["cursor", "searched", "matched", "shown"]);
+        let query = context.query.without(&["cursor", "searched", "matched", "shown"]);
         (counts.iter().filter(|(_, count)| *count > 0))
             .fold(query, |query, (name, count)| query.without(&[name]).with(name, count.to_string()))
             .with("cursor", cursor.to_string())
@@ -129,7 +140,7 @@ fn show(page: &mut Page, visit: &Visit<'_>, target: &Target, before: &Progress, 
             format!("A follower of shard {} was searched, so the newest entries may be missing.", gap.shard);
         Banner::new(Tone::Warn, spans![headline]).line(sentence(&gap.reason))
     }));
-    let rows = results.entries.iter().map(|found| row(target, found, visit.now));
+    let rows = results.entries.iter().map(|found| row(target, found, context.now));
     let grid = Grid::new([Heading::text("Id"), Heading::text("Added"), Heading::wide("Fields")], rows);
     let mut blocks = vec![match (total.shown, total.matched, &next) {
         (1.., ..) => Block::Grid(grid),
@@ -144,7 +155,11 @@ fn show(page: &mut Page, visit: &Visit<'_>, target: &Target, before: &Progress, 
     );
     let title = counted(total.matched as u64, "match", "matches")
         + if results.cursor.is_some() { " so far" } else { "" };
-    page.sections.push(Section::new(&title, blocks).aside(extent(total.searched as u64, results, visit.now)));
+    page.sections.push(Section::new(&title, blocks).aside(extent(
+        total.searched as u64,
+        results,
+        context.now,
+    )));
 }
 
 /// Says how far the search has come.
@@ -165,7 +180,8 @@ fn extent(searched: u64, results: &SearchResults, now: u64) -> Line {
 
 /// Fields that matched show the match instead of their beginning, even if the list would leave them out.
 fn row(target: &Target, Match { entry, excerpts }: &Match, now: u64) -> Row {
-    let (mut fields, mut left_out) = (tables::fields(entry), Vec::new());
+    let mut fields = tables::fields(entry);
+    let mut left_out = Vec::new();
     for excerpt in excerpts.iter().rev() {
         if excerpt.field < entry.fields.len() {
             fields.0[excerpt.field] = marked(excerpt);

@@ -5,26 +5,27 @@ use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, link};
 use rivermark_output::human;
 
 use super::{charts, search, tables, verdict};
+use crate::context::{Action, RequestContext, Target};
 use crate::html::{Block, Feed, Form, Input, Page, Row, Section, Span, Tile, counted, spans};
-use crate::visit::{Action, Target, Visit};
 
 const GROUPS_SHOWN: usize = 10;
 /// A refresh draws this many new entries, and counts the others.
 const DRAWN_MAX: usize = 20;
 
-pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
-    let (target, after) = (visit.stream()?, visit.query.span("after")?.map(|(id, _)| id));
+pub async fn page(context: &RequestContext<'_>) -> Result<Page, Failure> {
+    let target = context.stream()?;
+    let after = context.query.span("after")?.map(|(id, _)| id);
     let mut page = Page { refresh_ms: Some(1000), ..Page::live(&target.stream_label(), "streams") };
-    let detail = visit.user.detail(target.detail(after)).await?;
+    let detail = context.user.detail(target.detail(after)).await?;
     let row = &detail.row;
     let leader = detail.leader.map(|node| format!(", led by node {node}")).unwrap_or_default();
     page.subtitle = spans![format!("Stream in shard {}{leader}", row.shard)];
     page.subtitle.0.extend(
-        detail.expires_at.iter().flat_map(|at| [" · expires at ".into(), Span::time(*at, visit.now)]),
+        detail.expires_at.iter().flat_map(|at| [" · expires at ".into(), Span::time(*at, context.now)]),
     );
-    let actions = visit.offered(&[Action::Add, Action::Trim, Action::DeleteStream], &target, &detail.gaps);
+    let actions = context.offered(&[Action::Add, Action::Trim, Action::DeleteStream], &target, &detail.gaps);
     page.actions.0.extend(actions.iter().map(|action| action.button(target.parameters())));
-    page.banners.extend(verdict::of_gaps(&detail.gaps, visit.now));
+    page.banners.extend(verdict::of_gaps(&detail.gaps, context.now));
     let example = detail.first_invalid_time.as_ref().map(|(id, field)| {
         spans![
             "The oldest is ",
@@ -33,22 +34,21 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         ]
     });
     page.banners.extend(verdict::of_invalid_times(row.invalid_times.unwrap_or(0), example));
-    page.tiles = tiles(&detail, visit.now);
-    page.sections.extend(charts::section(visit, Some(&target)).await?);
+    page.tiles = tiles(&detail, context.now);
+    page.sections.extend(charts::section(context, Some(&target)).await?);
     if !detail.groups.is_empty() {
         let shown = &detail.groups[..detail.groups.len().min(GROUPS_SHOWN)];
-        let mut section = Section::new("Groups", [Block::Grid(tables::groups(visit, shown))]);
+        let mut section = Section::new("Groups", [Block::Grid(tables::groups(context, shown))]);
         let all =
             link("groups", &Parameters::default().with("stream", &row.stream).with("db", row.db.to_string()));
-        section.aside.0.extend(
-            (detail.groups.len() > GROUPS_SHOWN)
-                .then(|| Span::Link(format!("All {}", human::count(row.groups)), all)),
-        );
+        if detail.groups.len() > GROUPS_SHOWN {
+            section.aside.0.push(Span::Link(format!("All {}", human::count(row.groups)), all));
+        }
         page.sections.push(section);
     }
-    page.sections.extend(super::policy::summary(visit, &target).await);
-    if visit.may("xrange", &target) {
-        page.sections.push(entries(visit, &target, &detail, after).await?);
+    page.sections.extend(super::policy::summary(context, &target).await);
+    if context.may("xrange", &target) {
+        page.sections.push(entries(context, &target, &detail, after).await?);
     }
     Ok(page)
 }
@@ -77,26 +77,27 @@ fn tiles(detail: &Detail, now: u64) -> Vec<Tile> {
 
 /// With `after`, the browser has the entries up to that id and gets only the newer ones.
 async fn entries(
-    visit: &Visit<'_>,
+    context: &RequestContext<'_>,
     target: &Target,
     detail: &Detail,
     after: Option<Id>,
 ) -> Result<Section, Failure> {
-    let (to, newest) = (visit.query.span("to")?.map(|(_, last)| last), detail.row.last_id);
-    newest.check_position(&visit.query.word("to").unwrap_or_default())?;
+    let to = context.query.span("to")?.map(|(_, last)| last);
+    let newest = detail.row.last_id;
+    newest.check_position(&context.query.word("to").unwrap_or_default())?;
     // If the leader is behind the browser, the stream was recreated under the same name.
     let after = after.filter(|after| detail.row.entries > 0 && (*after <= newest || detail.leader.is_none()));
     // Entries that arrive after `detail` was read are left to the next refresh, so that its count stays exact.
     let request = EntriesRequest { to: to.or(Some(newest)), ..target.entries() };
     let page_size = request.limit;
-    let mut found = visit
+    let mut found = context
         .user
         .entries(EntriesRequest { limit: after.map_or(page_size, |_| DRAWN_MAX), ..request })
         .await?;
     let oldest = found.entries.last().map(|entry| entry.id);
     let from_here = |id: Id| format!("{}&to={id}", target.href());
     found.entries.retain(|entry| Some(entry.id) > after);
-    let mut grid = tables::entries(target, &found.entries, visit.now);
+    let mut grid = tables::entries(target, &found.entries, context.now);
     let added = after.and(detail.entries_above_cut);
     let skipped = added.unwrap_or(0).saturating_sub(DRAWN_MAX as u64);
     if let Some(next) = oldest.and_then(|id| id.0.predecessor()).filter(|_| skipped > 0) {
@@ -110,7 +111,7 @@ async fn entries(
     grid.feed = drawn.map(|newest| Feed { newest: newest.to_string(), added });
     let input = Input::new("text", "to", "Go back to an id or a time (UTC)")
         .hint("2026-02-09T10:00")
-        .value(visit.query.text("to"));
+        .value(context.query.text("to"));
     let if_empty = if to.is_some() {
         "No entry is that old."
     } else if detail.row.delayed > Some(0) {

@@ -4,8 +4,8 @@ use rivermark_inspect::{Entry, GroupColumn, GroupRow, GroupState, JobState, Stre
 use rivermark_output::human;
 
 use super::value;
+use crate::context::{RequestContext, Target};
 use crate::html::{Grid, Heading, Line, Row, Span, Sparkline, Tone, counted, name, spans};
-use crate::visit::{Target, Visit};
 
 /// A sparkline has space for one point every three minutes.
 const SPARKLINE_POINTS_MAX: usize = 20;
@@ -24,8 +24,8 @@ pub fn stream_columns() -> [(StreamColumn, Heading); 7] {
 
 pub fn streams(rows: &[StreamRow], now: u64) -> Grid {
     let row = |row: &StreamRow| {
-        let (target, worst) =
-            (Target { stream: row.stream.clone(), db: row.db, group: None }, row.worst_group.as_ref());
+        let target = Target { stream: row.stream.clone(), db: row.db, group: None };
+        let worst = row.worst_group.as_ref();
         let group = worst.map(|worst| {
             spans![worst.state, " ", Target { group: Some(worst.group.clone()), ..target.clone() }.link()]
         });
@@ -73,12 +73,12 @@ pub fn group_columns() -> [(GroupColumn, Heading); 10] {
     ]
 }
 
-pub fn groups(visit: &Visit<'_>, rows: &[GroupRow]) -> Grid {
+pub fn groups(context: &RequestContext<'_>, rows: &[GroupRow]) -> Grid {
     let row = |row: &GroupRow| {
         let target = Target::of(row);
         let cells = [
             spans![target.link()],
-            spans![visit.stream_link(&target)],
+            spans![context.stream_link(&target)],
             spans![state(row), " ", sparkline(&row.history, row.backlog() as f64)],
             spans![row.undelivered],
             spans![row.pending],
@@ -95,7 +95,8 @@ pub fn groups(visit: &Visit<'_>, rows: &[GroupRow]) -> Grid {
 
 /// The column is sorted by the total, so that is shown too if it is more.
 fn dead_letters(row: &GroupRow) -> Option<String> {
-    let (stored, total) = (row.stored_dead_letters()?, row.dead_lettered()?);
+    let stored = row.stored_dead_letters()?;
+    let total = row.dead_lettered()?;
     Some(if total > stored.count {
         format!("{} of {}", stored.show(), human::count(total))
     } else {
@@ -132,11 +133,12 @@ pub fn delayed(entries: &[Entry], now: u64) -> Grid {
     Grid::new([Heading::text("Id"), Heading::text("Due"), Heading::wide("Fields")], entries.iter().map(row))
 }
 
-pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
+pub fn pending(context: &RequestContext<'_>, target: &Target, entries: &[Entry]) -> Grid {
     let row = |entry: &Entry| {
-        let (id, delivery) = (entry.id.to_string(), entry.delivery.clone().unwrap_or_default());
+        let id = entry.id.to_string();
+        let delivery = entry.delivery.clone().unwrap_or_default();
         let (id, content) = if entry.fields.is_empty() {
-            let why = if visit.may("xrange", target) { "deleted or trimmed" } else { "hidden" };
+            let why = if context.may("xrange", target) { "deleted or trimmed" } else { "hidden" };
             (id.into(), spans![Span::Muted(why.to_owned())])
         } else {
             (
@@ -150,12 +152,12 @@ pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
                 JobState::Leased => Span::from(delivery.consumer.as_ref().map(name)),
                 JobState::Waiting => Span::Muted(format!(
                     "waiting for {}",
-                    human::duration(entry.due_at.unwrap_or(0).saturating_sub(visit.now))
+                    human::duration(entry.due_at.unwrap_or(0).saturating_sub(context.now))
                 )),
                 state @ (JobState::Ready | JobState::Queued | JobState::Parked) =>
                     Span::Muted(state.name().to_owned()),
             }],
-            spans![delivery.delivered_at.map(|at| human::duration(visit.now.saturating_sub(at)))],
+            spans![delivery.delivered_at.map(|at| human::duration(context.now.saturating_sub(at)))],
             spans![
                 delivery.deliveries.map_or_else(|| Span::Badge("given up".to_owned(), Tone::Bad), Span::from)
             ],

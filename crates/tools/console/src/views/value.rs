@@ -41,10 +41,13 @@ pub fn text(value: &Text) -> String {
 
 /// Changes only the space between the tokens of valid JSON. Parsing it would round numbers and merge repeated names.
 fn indent(json: &str) -> String {
-    let (mut out, mut depth, mut last) = (String::new(), 0, ' ');
+    let mut out = String::new();
+    let mut depth = 0;
+    let mut last = ' ';
     let mut rest = json.chars();
     while let Some(c) = rest.find(|c| !c.is_ascii_whitespace()) {
-        let (opened, closes) = (matches!(last, '{' | '['), matches!(c, '}' | ']'));
+        let opened = matches!(last, '{' | '[');
+        let closes = matches!(c, '}' | ']');
         depth = depth + usize::from(opened) - usize::from(closes);
         if last == ',' || opened != closes {
             out.push('\n');

@@ -37,10 +37,10 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
     let ids = |is: fn(&Shard) -> bool| -> Vec<u32> {
         cluster.active_shards().filter(|shard| is(shard)).map(|shard| shard.id).collect()
     };
-    let (stopped, at_risk) =
-        (ids(|shard| failures_tolerated(shard) < 0), ids(|shard| failures_tolerated(shard) == 0));
+    let stopped = ids(|shard| failures_tolerated(shard) < 0);
+    let at_risk = ids(|shard| failures_tolerated(shard) == 0);
     let electing = ids(|shard| failures_tolerated(shard) >= 0 && shard.leader.is_none());
-    let lost: Vec<u64> = cluster.nodes.iter().filter(|node| !node.is_up).map(|node| node.id).collect();
+    let lost: Vec<u64> = cluster.nodes.iter().filter(|node| !node.reachable).map(|node| node.id).collect();
     let (tone, health, meaning) = match cluster.health {
         _ if cluster.shards.is_empty() => {
             (Tone::Warn, "starting", "This node has been waiting for the others since ")
@@ -69,7 +69,9 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
         }
         _ => {}
     }
-    cluster.findings.iter().for_each(|(what, advice)| say(format!("{what}: {advice}")));
+    for (what, advice) in &cluster.findings {
+        say(format!("{what}: {advice}"));
+    }
     if let Some(node) = most_needed(cluster) {
         say(format!("bring back node {node} first, then the others"));
     } else if let Some(node) = lost.first() {
@@ -90,8 +92,9 @@ fn most_needed(cluster: &Cluster) -> Option<u64> {
         let stopped = cluster.active_shards().filter(|shard| failures_tolerated(shard) < 0);
         stopped.filter(|shard| shard.replicas.iter().any(|replica| replica.node == node)).count()
     };
-    let lost = cluster.nodes.iter().filter(|node| !node.is_up && needs(node.id) > 0);
-    lost.max_by_key(|node| (needs(node.id), node.seen_at, Reverse(node.id))).map(|node| node.id)
+    let lost = cluster.nodes.iter().filter(|node| !node.reachable && needs(node.id) > 0);
+    lost.max_by_key(|node| (needs(node.id), cluster.seen_at.get(&node.id), Reverse(node.id)))
+        .map(|node| node.id)
 }
 
 /// `None` without any groups in use.
@@ -155,10 +158,8 @@ pub fn figures(row: &GroupRow) -> Line {
         Some(lost) => (format!(", {} lost", human::count(lost)), ""),
     };
     let done = row.done_in_ms.map(|ms| format!(", done in {}", human::duration(ms))).unwrap_or_default();
-    let (consumers, waiting) = (
-        counted(row.consumers, "consumer", "consumers"),
-        counted(row.backlog(), "entry waiting", "entries waiting"),
-    );
+    let consumers = counted(row.consumers, "consumer", "consumers");
+    let waiting = counted(row.backlog(), "entry waiting", "entries waiting");
     spans![format!("{consumers}, {waiting}{lost}{done}. {note}")]
 }
 
@@ -196,8 +197,10 @@ pub fn of_invalid_times(count: u64, details: impl IntoIterator<Item = Line>) -> 
 
 #[cfg(test)]
 mod tests {
+    use rivermark_wire::peer::NodeStatus;
+
     use super::*;
-    use crate::backend::{Node, Replica};
+    use crate::backend::Replica;
 
     fn banner_text(health: &'static str, lost: &[u64]) -> String {
         let replica = |node: u64| {
@@ -210,12 +213,14 @@ mod tests {
             replicas: nodes.map(replica).into(),
             inactive: None,
         };
-        // It has no majority yet, which must not show in any verdict.
+        // The shard has no majority yet, which must not show in any verdict.
         let forming =
             Shard { id: 4, replicas: vec![Replica::default(); 3], inactive: Some("forming"), leader: None };
         let cluster = Cluster {
             health,
-            nodes: (1..=5).map(|id| Node { id, is_up: !lost.contains(&id), ..Node::default() }).collect(),
+            nodes: (1..=5)
+                .map(|id| NodeStatus { id, reachable: !lost.contains(&id), ..NodeStatus::default() })
+                .collect(),
             shards: [(1, [1, 2, 3]), (2, [3, 4, 5]), (3, [5, 1, 2])]
                 .map(shard)
                 .into_iter()

@@ -39,7 +39,7 @@ const OF_GROUP: &Known = &[
 /// The options that are switched on, with their values as commands take them.
 type Options = BTreeMap<&'static str, Vec<u8>>;
 
-/// Those of a stream and its groups.
+/// The policies of a stream and its groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Policies {
     /// False if the server has no policies, or does not show them.
@@ -80,11 +80,12 @@ impl Policies {
     /// Reads a group's reply, which was requested at `now`.
     pub fn add_group(&mut self, name: &Name, reply: Value, now: ApproxTime) -> Result<()> {
         let mut info = Info::parse(reply)?;
-        let (options, pause_ms) = (options(&mut info, OF_GROUP)?, info.required("pause", integer)?);
+        let options = options(&mut info, OF_GROUP)?;
+        let pause_ms = info.required("pause", integer)?;
         self.in_transit = self.in_transit.saturating_add(info.required("owed", count)?);
         if !options.is_empty() {
-            let (paused_until, waiting) =
-                ((pause_ms > 0).then(|| now.plus(pause_ms)), info.required("waiting", count)?);
+            let paused_until = (pause_ms > 0).then(|| now.plus(pause_ms));
+            let waiting = info.required("waiting", count)?;
             let queued = info.optional("queued", count)?.unwrap_or(0);
             self.by_owner.insert(Some(name.clone()), Policy { options, paused_until, waiting, queued });
         }

@@ -79,7 +79,7 @@ pub(crate) async fn suspend(writer: &Writer<'_>, upgrade: Upgrade) -> Result<boo
     }
     writer.verify().await?;
     job.queues.suspended.borrow_mut().insert(key.clone(), false);
-    // It is sent alone, because a transaction would not say why it was refused.
+    // The command is sent alone, because a transaction would not say why it was refused.
     if let Err(fault) = job.target.apply(key, vec![key.command("XIMPORT BEGIN")]).await {
         job.queues.refusals.borrow_mut().insert(key.clone(), reason(key, fault)?);
         forget(job, key);
@@ -119,7 +119,8 @@ fn reason(key: &Key, fault: Fault) -> Result<String> {
 
 /// Resumes all streams but those that another run must complete.
 pub(crate) async fn resume(job: &Job<'_>, report: &mut Report) -> anyhow::Result<()> {
-    let (mut keys, differing) = (suspended(job), report.differing());
+    let mut keys = suspended(job);
+    let differing = report.differing();
     keys.retain(|key| !differing.contains(key) && !report.failed.contains_key(key));
     let end = async |key: &Key| {
         job.target.apply(key, vec![key.command("XIMPORT END")]).await.map(|()| forget(job, key))

@@ -137,7 +137,9 @@ impl Table<'_> {
         job.throttle(source.iter().map(Entry::bytes).sum()).await;
         let mut rows: BTreeMap<_, _> =
             source.into_iter().map(|row| (row.id, Row { source: row.fields, target: Vec::new() })).collect();
-        target.into_iter().for_each(|row| rows.entry(row.id).or_default().target = row.fields);
+        for row in target {
+            rows.entry(row.id).or_default().target = row.fields;
+        }
         rows.retain(|id, row| *id <= reached && row.source != row.target);
         Ok(Some(rows))
     }
@@ -150,7 +152,8 @@ impl Table<'_> {
         span: Span,
         matters: impl Fn(&Row) -> bool,
     ) -> Result<Option<EntryId>> {
-        let (mut rest, _permit) = (Some(span), job.reserve_for_group(self.weight()).await);
+        let mut rest = Some(span);
+        let _permit = job.reserve_for_group(self.weight()).await;
         while let Some(rows) = self.compare(job, key, &mut rest).await? {
             if let Some((id, _)) = rows.iter().find(|(_, row)| matters(row)) {
                 return Ok(Some(*id));
@@ -161,12 +164,14 @@ impl Table<'_> {
 
     pub async fn copy(self, writer: &Writer<'_>, span: Span) -> Result<()> {
         let Writer { job, key, .. } = *writer;
-        let (mut rest, _permit) = (Some(span), job.reserve_for_group(self.weight()).await);
+        let mut rest = Some(span);
+        let _permit = job.reserve_for_group(self.weight()).await;
         while let Some(rows) = self.compare(job, key, &mut rest).await? {
             if !rows.is_empty() && !suspend(writer, Upgrade::Avoid).await? {
                 break;
             }
-            let (mut commands, mut bytes) = (Vec::new(), 0);
+            let mut commands = Vec::new();
+            let mut bytes = 0;
             for (id, row) in rows {
                 let command = self.command("XIMPORT SET", key, id).arg(row.source).take();
                 let size = command_bytes(&command);

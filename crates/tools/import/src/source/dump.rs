@@ -62,7 +62,8 @@ impl Dump {
         );
         let file = File::open(&path).with_context(|| format!("cannot read {name}"))?;
         note(&format!("Reading {name} ({}).", human::bytes(metadata.len())));
-        let (mut streams, mut inventory) = (BTreeMap::new(), Inventory::default());
+        let mut streams = BTreeMap::new();
+        let mut inventory = Inventory::default();
         let visit = |Record { database, key, deadline, value }| {
             let key = Key { database: database.try_into().unwrap_or(u32::MAX), name: Name(key) };
             let deadline = deadline.map(approx_time);
@@ -88,6 +89,9 @@ impl Dump {
             note(
                 "The file has the keys of only one cluster node. Import the other primaries' files as well.",
             );
+        }
+        if info.has_functions {
+            note("The file's functions stay behind. Start a redis-server on a copy, and import from there.");
         }
         if arguments.values {
             note("--values has no effect: values in RDB files stay behind.");
@@ -140,7 +144,8 @@ impl Dump {
         let nodes = &nodes[nodes.partition_point(|node| node.last < *request.span.start())..];
         let mut nodes = nodes[..nodes.partition_point(|node| node.first <= *request.span.end())].iter();
         let is_forward = request.order == Order::OldestFirst;
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while let Some(node) = if is_forward { nodes.next() } else { nodes.next_back() } {
             let mut node_entries = self.entries(node)?;
             if !is_forward {
@@ -158,7 +163,8 @@ impl Dump {
     }
 
     fn entries(&self, node: &NodeLocation) -> Result<Vec<Entry>> {
-        let (mut bytes, name) = (vec![0; node.bytes as usize], self.path.display());
+        let mut bytes = vec![0; node.bytes as usize];
+        let name = self.path.display();
         let read = self.file.read_exact_at(&mut bytes, node.offset);
         read.map_err(|error| Fault::Refused(format!("cannot read {name}: {error}")))?;
         let entries =
@@ -175,8 +181,8 @@ impl Dump {
         let consumers: Vec<Name> =
             group.consumers.iter().map(|consumer| Name(consumer.name.to_vec())).collect();
         let owned = group.pending.iter().map(|pending| {
-            let (owner, delivered) =
-                (consumers[pending.consumer].clone(), approx_time(pending.delivery_time));
+            let owner = consumers[pending.consumer].clone();
+            let delivered = approx_time(pending.delivery_time);
             // The target accepts no delivery time in the future, which a server with a fast clock may have written.
             let delivered = Some(ApproxTime { ms: delivered.ms.min(self.opened_ms), ..delivered });
             (pending.id, Pending { owner, delivered, deliveries: pending.delivery_count })

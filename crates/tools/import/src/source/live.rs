@@ -73,7 +73,8 @@ impl Live {
 
     /// Reconnects after an outage, in which the node that the user gave may have died.
     pub fn reconnect(&self) {
-        let (detector, seed) = (self.detector.borrow(), self.server.seed());
+        let detector = self.detector.borrow();
+        let seed = self.server.seed();
         let next = match self.is_cluster.get() {
             true if seed == *self.server.address() => detector.primaries.iter().find(|node| **node != seed),
             true => detector
@@ -97,7 +98,8 @@ impl Live {
             // Nothing rules out an eviction or a flush.
             self.detector.borrow_mut().epoch.key_losses += 1;
         } else if *verified < due {
-            let (reply_count, node_dbs) = (self.server.reply_count(), self.server.node_dbs_read(*verified));
+            let reply_count = self.server.reply_count();
+            let node_dbs = self.server.node_dbs_read(*verified);
             for (node, identity) in
                 try_join_all(node_dbs.into_iter().map(|node_db| self.identify(node_db))).await?
             {

@@ -69,7 +69,9 @@ impl LossDetector {
             self.start_generation(format!("{gone} is no longer a primary"));
         }
         self.primaries = primaries.keys().cloned().collect();
-        primaries.into_iter().for_each(|(node, identity)| self.observe(node, identity));
+        for (node, identity) in primaries {
+            self.observe(node, identity);
+        }
     }
 
     pub fn observe(&mut self, node: Address, now: Identity) {

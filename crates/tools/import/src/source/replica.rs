@@ -89,8 +89,10 @@ pub(super) async fn catch_up(server: &Server, max_wait: Duration) -> Result<()> 
             "The source is a replica, and its primary {primary} cannot be queried: waiting for its next PING."
         ));
     }
-    let (start, max_wait) = (Instant::now(), max_wait.max(WAIT_MIN));
-    let (mut offset, mut changed) = (replication(server, node).await?.offset, start);
+    let start = Instant::now();
+    let max_wait = max_wait.max(WAIT_MIN);
+    let mut offset = replication(server, node).await?.offset;
+    let mut changed = start;
     while target_offset.is_none_or(|target_offset| offset < target_offset) {
         if start.elapsed() > max_wait {
             let lag = target_offset.map_or_else(
@@ -119,7 +121,8 @@ pub(super) async fn catch_up(server: &Server, max_wait: Duration) -> Result<()> 
             break;
         }
         if now.offset != offset {
-            (offset, changed) = (now.offset, Instant::now());
+            offset = now.offset;
+            changed = Instant::now();
         }
     }
     Ok(())

@@ -24,7 +24,8 @@ enum Comparison {
 
 /// Also returns whether the value is a hash with fields that expire.
 async fn load_source<'a>(job: &'a Job<'a>, key: &Key) -> Result<(Loaded<'a>, bool)> {
-    let (source, mut expires) = (Side::source(job)?, false);
+    let source = Side::source(job)?;
+    let mut expires = false;
     let inspect = async |kind, page: &[Member]| {
         expires = expires || (kind == Kind::Hash && source.has_expiring_field(key, page).await?);
         Ok(())
@@ -58,7 +59,9 @@ pub(super) async fn values(
     job.progress.begin_values("Checking", keys.len());
     for (key, result) in job.each(keys, async |key| compare(job, key).await).await? {
         found.differences.remove(key);
-        found.with_expiring_fields.extend(matches!(result, Ok((_, true))).then(|| key.clone()));
+        if matches!(result, Ok((_, true))) {
+            found.with_expiring_fields.insert(key.clone());
+        }
         match result.map(|(comparison, _)| comparison) {
             Ok(Comparison::Equal) => found.count += 1,
             Ok(Comparison::Different(what)) => drop(found.differences.insert(key.clone(), what)),
@@ -115,7 +118,9 @@ pub(crate) async fn forecast(
         };
         Ok(Some((plan::step(Some(source), &target, None, now), source.bytes, has_expiring_fields)))
     };
-    let (mut found, mut bytes, mut replaced) = (ValueFindings::default(), 0, BTreeSet::new());
+    let mut found = ValueFindings::default();
+    let mut bytes = 0;
+    let mut replaced = BTreeSet::new();
     job.progress.begin_values("Reading", keys.len());
     for (key, result) in job.each(keys, forecast).await? {
         match result {
@@ -124,9 +129,14 @@ pub(crate) async fn forecast(
                 drop(found.left_alone.insert(key.clone(), conflict))
             }
             Ok(Some((step, size, has_expiring_fields))) => {
-                (found.count, bytes) = (found.count + 1, bytes + size);
-                found.with_expiring_fields.extend(has_expiring_fields.then(|| key.clone()));
-                replaced.extend((step == Step::Replace).then(|| key.clone()));
+                found.count += 1;
+                bytes += size;
+                if has_expiring_fields {
+                    found.with_expiring_fields.insert(key.clone());
+                }
+                if step == Step::Replace {
+                    replaced.insert(key.clone());
+                }
             }
             Err(reason) => drop(found.failed.insert(key.clone(), reason)),
         }

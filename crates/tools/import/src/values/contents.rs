@@ -49,9 +49,11 @@ pub(super) struct Member {
 impl Member {
     /// Reads the items of a reply. `position` is the number of members before them.
     pub fn parse_all(kind: Kind, items: Vec<Value>, position: usize) -> Result<Vec<Self>> {
-        let (mut items, mut members) = (items.into_iter(), Vec::new());
+        let mut items = items.into_iter();
+        let mut members = Vec::new();
         while let Some(name) = items.next() {
-            let (name, mut hasher) = (bytes(name)?, DefaultHasher::new());
+            let name = bytes(name)?;
+            let mut hasher = DefaultHasher::new();
             let mut next = || items.next().ok_or(Fault::Malformed("pairs"));
             let detail = match kind {
                 Kind::Hash => Some(bytes(next()?)?),

@@ -8,7 +8,7 @@ use crate::plan::Conflict;
 /// Values that are in order are only counted, because there may be millions.
 #[derive(Default)]
 pub(crate) struct ValueFindings {
-    /// Those that are equal, or that a dry run would copy.
+    /// The values that are equal, or that a dry run would copy.
     pub count: u64,
     pub differences: BTreeMap<Key, &'static str>,
     pub failed: BTreeMap<Key, String>,

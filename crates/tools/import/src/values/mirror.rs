@@ -29,8 +29,15 @@ pub(crate) struct Values<'a> {
 
 impl<'a> Values<'a> {
     pub fn new(job: &'a Job<'a>, keys: BTreeSet<Key>) -> Self {
-        let (owned, left_alone, lost, failed) = Default::default();
-        Self { job, keys, has_switched: false, owned, left_alone, lost, failed }
+        Self {
+            job,
+            keys,
+            has_switched: false,
+            owned: Default::default(),
+            left_alone: Default::default(),
+            lost: Default::default(),
+            failed: Default::default(),
+        }
     }
 
     pub fn owned(&self) -> BTreeSet<Key> {
@@ -47,7 +54,8 @@ impl<'a> Values<'a> {
 
     /// The keys that held no value when they were visited.
     pub fn unknown(&self) -> BTreeSet<Key> {
-        let (owned, left_alone) = (self.owned.borrow(), self.left_alone.borrow());
+        let owned = self.owned.borrow();
+        let left_alone = self.left_alone.borrow();
         let is_known =
             |key| owned.contains_key(key) || left_alone.contains_key(key) || self.failed.contains_key(key);
         self.keys.iter().filter(|key| !is_known(key)).cloned().collect()
@@ -77,7 +85,11 @@ impl<'a> Values<'a> {
         for (key, result) in self.job.each(keys, async |key| self.update(key, is_thorough).await).await? {
             self.failed.remove(key);
             match result {
-                Ok(has_changed) => changed.extend(has_changed.then(|| key.clone())),
+                Ok(has_changed) => {
+                    if has_changed {
+                        changed.insert(key.clone());
+                    }
+                }
                 Err(reason) => drop(self.failed.insert(key.clone(), reason)),
             }
         }
@@ -86,7 +98,8 @@ impl<'a> Values<'a> {
 
     /// Returns whether the value has changed at the source. If it has not, only a thorough update reads the target.
     async fn update(&self, key: &Key, is_thorough: bool) -> Result<bool> {
-        let (job, owned) = (self.job, self.owned.borrow().get(key).copied());
+        let job = self.job;
+        let owned = self.owned.borrow().get(key).copied();
         let writer = Writer { job, key, epoch: job.source.epoch() };
         let (source, _permit) = Side::source(job)?.load(key).await?;
         let source = source.value();
@@ -106,7 +119,8 @@ impl<'a> Values<'a> {
         };
         // What was read may reflect a loss that has not been noticed yet. Once recorded as a change, it would be hidden.
         let epoch = if owned.is_some() { writer.verify().await? } else { writer.epoch };
-        let (may_replace, has_switched) = (job.arguments.replace, self.has_switched);
+        let may_replace = job.arguments.replace;
+        let has_switched = self.has_switched;
         let now = Circumstances { epoch, now_ms: local_ms(), may_replace, has_switched };
         let step = plan::step(source, &target, owned, now);
         self.left_alone.borrow_mut().remove(key);
@@ -138,7 +152,8 @@ impl<'a> Values<'a> {
 
     /// Checks the copies, and updates those that differ. [`Self::conclude`] checks them again.
     pub async fn check(&mut self) -> anyhow::Result<ValueFindings> {
-        let (mut found, mut keys) = (ValueFindings::default(), self.owned());
+        let mut found = ValueFindings::default();
+        let mut keys = self.owned();
         keys.retain(|key| !self.failed.contains_key(key) && !self.left_alone.borrow().contains_key(key));
         check::values(self.job, &keys, &mut found).await?;
         self.update_all(&found.differences.keys().cloned().collect(), true).await?;

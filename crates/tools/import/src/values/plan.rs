@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn a_value_of_somebody_else_is_replaced_only_on_request_and_before_the_switch() {
-        let (small, mut large) = (set("a b"), set("a b"));
+        let small = set("a b");
+        let mut large = set("a b");
         large.members = None;
         for (source, target, may_replace, has_switched, expected) in [
             (&small, set("b a"), false, true, Step::Keep),

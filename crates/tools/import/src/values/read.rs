@@ -48,7 +48,8 @@ impl<'a> Side<'a> {
         mut inspect: impl AsyncFnMut(Kind, &[Member]) -> Result<()>,
     ) -> Result<Loaded<'a>> {
         let ([kind, time_to_live], now, size) = self.describe(key).await?;
-        let (name, time_to_live) = (text(kind)?, integer(time_to_live)?);
+        let name = text(kind)?;
+        let time_to_live = integer(time_to_live)?;
         let Some(kind) = Kind::named(&name).filter(|_| time_to_live != -2) else {
             return Ok((
                 if time_to_live == -2 || name == "none" { Found::Nothing } else { Found::OtherType },
@@ -105,7 +106,9 @@ impl<'a> Side<'a> {
         }
         let mut command = key.command("HPTTL");
         command.arg("FIELDS").arg(fields.len());
-        fields.iter().for_each(|field| _ = command.arg(&field.name));
+        for field in fields {
+            command.arg(&field.name);
+        }
         let Some(reply) = if_supported(self.server.query(key, command).await)? else {
             self.server.has_field_deadlines.set(false);
             return Ok(false);
@@ -126,7 +129,8 @@ pub(super) struct Pages<'a, 'k> {
 
 impl Pages<'_, '_> {
     fn command(&self, cursor: &[u8]) -> Cmd {
-        let (key, range) = (self.key, (self.position, self.position + self.count - 1));
+        let key = self.key;
+        let range = (self.position, self.position + self.count - 1);
         match self.kind {
             Kind::String => key.command("GET"),
             Kind::Hash => key.command("HSCAN").arg(cursor).arg("COUNT").arg(self.count).take(),
@@ -160,14 +164,16 @@ impl Pages<'_, '_> {
                 (page, is_full.then_some(cursor))
             }
         };
-        let (size, largest) = (page.iter().map(Member::bytes).sum(), page.iter().map(Member::bytes).max());
+        let size = page.iter().map(Member::bytes).sum();
+        let largest = page.iter().map(Member::bytes).max();
         if is_source {
             ensure_fits(self.key, self.kind, largest.unwrap_or(0))?;
             job.throttle(size).await;
         }
         let fitting = (job.page_bytes() * page.len()).checked_div(size).unwrap_or(PAGE_MEMBERS_MAX);
         self.count = fitting.clamp(1, (4 * self.count).min(PAGE_MEMBERS_MAX));
-        (self.cursor, self.position) = (next, self.position + page.len());
+        self.cursor = next;
+        self.position += page.len();
         Ok(Some(page))
     }
 }

@@ -11,6 +11,7 @@ use super::read::Side;
 use crate::fault::Result;
 use crate::job::Writer;
 use crate::model::Key;
+use crate::transactions::count_within;
 
 /// Returns the fingerprint of what the target holds now, unless the source changed so that it is unknown.
 pub(super) async fn value(
@@ -26,7 +27,9 @@ pub(super) async fn value(
 }
 
 async fn large(writer: &Writer<'_>, source: &Contents, target: Option<&Contents>) -> Result<Option<u64>> {
-    let (job, key, kind) = (writer.job, writer.key, source.kind);
+    let job = writer.job;
+    let key = writer.key;
+    let kind = source.kind;
     let kept =
         target.filter(|target| target.kind == kind && (kind != Kind::List || target.is_part_of(source)));
     let mut delete = kept.is_none().then(|| key.command("DEL"));
@@ -59,7 +62,8 @@ async fn large(writer: &Writer<'_>, source: &Contents, target: Option<&Contents>
 
 /// Removes the members of `kept` that `source` lacks. They are listed first, because a removal shifts the ranks of later pages.
 async fn remove(writer: &Writer<'_>, removal: &str, kept: &Contents, source: &Contents) -> Result<()> {
-    let (mut pages, mut surplus) = (Side::target(writer.job).pages(writer.key, kept.kind), Vec::new());
+    let mut pages = Side::target(writer.job).pages(writer.key, kept.kind);
+    let mut surplus = Vec::new();
     while let Some(page) = pages.next().await? {
         let gone = page.into_iter().filter(|member| kept.has(member.hash) && !source.has(member.hash));
         surplus.extend(gone.map(|member| Member { detail: None, ..member }));
@@ -108,11 +112,7 @@ fn deadline_ms(writer: &Writer<'_>, source: &Contents) -> Option<i64> {
 /// Runs of members that fit a page. A larger member is alone in its run.
 fn chunks(mut members: &[Member]) -> impl Iterator<Item = &[Member]> {
     std::iter::from_fn(move || {
-        let mut bytes = 0;
-        let fitting = members.iter().take(PAGE_MEMBERS_MAX).take_while(|member| {
-            bytes += member.bytes();
-            bytes <= PAGE_BYTES
-        });
-        members.split_off(..fitting.count().max(1))
+        let sizes = members.iter().take(PAGE_MEMBERS_MAX).map(Member::bytes);
+        members.split_off(..count_within(sizes, PAGE_BYTES).max(1))
     })
 }

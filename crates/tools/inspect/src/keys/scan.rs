@@ -98,7 +98,8 @@ impl Peek<'_> {
     pub fn keys(&self, request: &KeysRequest, may_scan: &dyn Fn(DatabaseIndex) -> bool) -> ShardKeys {
         let only = request.only_slot();
         let mut found = ShardKeys::default();
-        let (mut examined, mut bytes) = (0, 0);
+        let mut examined = 0;
+        let mut bytes = 0;
         let mut previous = None;
         self.machine.visit_keys(
             KeyPosition::new(request.cursor).max(only.map_or(KeyPosition::START, KeyPosition::of_slot)),

@@ -64,26 +64,26 @@ pub struct GroupEffects {
 /// What happens to an entry in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Effect {
-    /// It is unread, and will never be delivered.
+    /// The entry is unread, and will never be delivered.
     Missed,
     Skipped,
-    /// It ceases to be pending, unfinished.
+    /// The entry ceases to be pending, unfinished.
     Dropped,
-    /// It is deleted, but stays pending.
+    /// The entry is deleted, but stays pending.
     Emptied,
     DeadLettered,
-    /// It becomes a dead letter unless its consumer acknowledges it.
+    /// The entry becomes a dead letter unless its consumer acknowledges it.
     DeadLetteredLater,
     Acknowledged,
     Becomes(JobState),
     Repeated,
     Added,
-    /// It is added behind the other entries of its key.
+    /// The entry is added behind the other entries of its key.
     AddedInOrder,
     AddedAndFiltered,
 }
 
-type Parse<'a> = &'a dyn Fn(&[Text]) -> Result<Command, Failure>;
+pub type Parse<'a> = &'a dyn Fn(&[Text]) -> Result<Command, Failure>;
 
 impl Peek<'_> {
     /// The machine must be an excerpt with the stream.

@@ -113,7 +113,8 @@ impl Peek<'_> {
                 &mut view.entries(from.unwrap_or(EntryId::MIN), EntryId::MAX, Direction::Forward)
             };
             let (letters, next) = search(view, entries, &source, request);
-            let (now, stream_entries) = (self.now.get(), view.length);
+            let now = self.now.get();
+            let stream_entries = view.length;
             Ok(DeadLetters {
                 now,
                 stream: stream.clone(),
@@ -148,7 +149,7 @@ fn group_row(
         next_due_at: info.next_due.map(UnixMillis::get),
         redelivered: info.redelivered,
         dead_lettered: info.dead_lettered,
-        owed: info.owed,
+        owed: info.in_transit,
         lost: info.lost,
         missed: info.missed,
         account: view.group(name).and_then(Account::of),
@@ -163,7 +164,9 @@ fn search(
     source: &GroupRef,
     request: &DeadLettersRequest,
 ) -> (Vec<DeadLetter>, Option<Id>) {
-    let (mut letters, mut examined_bytes, mut response_bytes) = (Vec::new(), 0, 0);
+    let mut letters = Vec::new();
+    let mut examined_bytes = 0;
+    let mut response_bytes = 0;
     let origins = request.origins.decoded();
     for (examined, entry) in entries.enumerate() {
         if request.ids.is_empty()

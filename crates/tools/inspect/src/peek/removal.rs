@@ -1,89 +1,83 @@
-//! Counts what retention or a trim would remove from a stream.
+//! Counts what retention or a trim would remove from a stream, by a dry run.
 
 use std::collections::BTreeSet;
 
-use rivermark_commands::query::Direction;
+use rivermark_commands::command::QueueCommand;
 use rivermark_stream::inspect::StreamView;
-use rivermark_types::EntryId;
-use rivermark_types::limits::PLAUSIBLE_TIMES_MS;
+use rivermark_types::{EntryId, GroupName};
 
 use super::Peek;
+use super::dry_run::Parse;
 use crate::permissions::{Failure, Visibility};
-use crate::policy::{Creation, Options, PolicyOption, Removal, RemovalRequest, Value};
+use crate::policy::{Removal, RemovalRequest};
 
 type IdRange = (EntryId, EntryId);
 
 impl Peek<'_> {
-    /// It visits pending entries, so it needs a copy of the machine.
-    pub fn removal(&self, request: &RemovalRequest) -> Result<Removal, Failure> {
-        let RemovalRequest { target, options, create, trim } = request;
-        self.read((&target.stream, target.db), Visibility::Groups, |view| {
-            let options = view.policy().map(Options::of_stream).unwrap_or_default().and(options);
-            let is_new = target
-                .group
-                .as_ref()
-                .is_some_and(|name| view.groups().all(|group| *group.name.as_bytes() != name.0));
-            let new_cursor = create
-                .filter(|_| is_new)
-                .map(|how| if how == Creation::OnlyNew { view.last_id } else { EntryId::MIN });
-            let cursor = view.groups().map(|group| group.cursor).chain(new_cursor).min();
-            let cut =
-                trim.map(|id| id.0).or_else(|| self.last_removed(view, &options)).unwrap_or(EntryId::MIN);
-            let up_to = |id| view.length.saturating_sub(view.count_after(id));
-            let mut removal = Removal { entries: view.length, removed: up_to(cut), unfinished: 0 };
-            let Some(cursor) = cursor else { return Ok(removal) };
-            let pending: BTreeSet<EntryId> = view
-                .groups()
-                .flat_map(|group| group.pending_between(&view.first_id, &EntryId::MAX))
-                .map(|pending| pending.id)
-                .filter(|id| *id <= cursor)
-                .collect();
-            let pending_removed = pending.range(..=cut).count() as u64;
-            removal.unfinished =
-                removal.removed.min(removal.removed.saturating_sub(up_to(cursor)) + pending_removed);
-            if trim.is_none()
-                && options.is_on(PolicyOption::RetainAcked)
-                && let Some(first) = cut.successor().filter(|first| *first <= cursor)
-            {
-                let count = |(first, last): IdRange| {
-                    let pending = pending.range(first..=last).count() as u64;
-                    up_to(last).saturating_sub(first.predecessor().map_or(0, up_to) + pending)
-                };
-                let skipped = view
-                    .groups()
-                    .fold(vec![(first, cursor)], |ranges, group| intersection(&ranges, group.skipped()));
-                removal.removed += count((first, cursor));
-                removal.unfinished += skipped.into_iter().map(count).sum::<u64>();
+    /// The machine must be an excerpt with the stream.
+    pub fn removal(&self, request: &RemovalRequest, parse: Parse<'_>) -> Result<Removal, Failure> {
+        let target = &request.target;
+        let unreadable = || Failure::Unavailable(format!("cannot read `{}` now", target.stream));
+        self.read((&target.stream, target.db), Visibility::Groups, |before| {
+            let group = target.group.clone().map(|name| GroupName::new(name.0));
+            let new_group = group.filter(|name| before.group(name).is_none());
+            let mut commands = Vec::new();
+            // A suspension only postpones the removal.
+            if !self.machine.is_active(before.key) {
+                commands
+                    .push(QueueCommand::SetImporting { key: before.key.clone(), is_importing: false }.into());
+                commands.push(QueueCommand::Suspend { key: before.key.clone(), is_suspended: false }.into());
             }
-            Ok(removal)
+            for words in request.commands(new_group.is_some()) {
+                commands.push(parse(&words)?);
+            }
+            let Ok(machine) =
+                self.machine.after(&commands, self.now, self.blobs).map_err(|_| unreadable())?
+            else {
+                // A change that the shard refuses removes nothing.
+                return Ok(Removal { entries: before.length, ..Removal::default() });
+            };
+            let after = machine.view_of(before.key, self.now, self.blobs).ok_or_else(unreadable)?;
+            let new_cursor = new_group.and_then(|name| Some(after.group(&name)?.cursor));
+            let count_removed =
+                |range| count_within(before, range).saturating_sub(count_within(after, range));
+            Ok(Removal {
+                entries: before.length,
+                removed: count_removed((EntryId::MIN, before.last_id)),
+                unfinished: unfinished_ranges(before, new_cursor).into_iter().map(count_removed).sum(),
+                is_partial: machine.next_deadline().is_some_and(|deadline| deadline <= self.now),
+            })
         })
-    }
-
-    /// By RETAIN-AGE or RETAIN-BYTES.
-    fn last_removed(&self, view: StreamView<'_>, options: &Options) -> Option<EntryId> {
-        let limit = |option| match options.get(option) {
-            Value::Number(limit @ 1..) => Some(limit),
-            _ => None,
-        };
-        let by_age = limit(PolicyOption::RetainAge).and_then(|age_s| {
-            let last =
-                EntryId::new(self.now.get().checked_sub(age_s.saturating_mul(1000))?, 0).predecessor()?;
-            // With accounts, an entry whose id is no time stays until a later one is too old.
-            let has_accounts = self.machine.version() >= rivermark_types::versions::ACCOUNTS;
-            let first = EntryId::new(if has_accounts { PLAUSIBLE_TIMES_MS.start } else { 0 }, 0);
-            view.entries(first, EntryId::MAX, Direction::Forward)
-                .next()
-                .filter(|entry| entry.id <= last)
-                .map(|_| last)
-        });
-        by_age.max(
-            limit(PolicyOption::RetainBytes)
-                .and_then(|max| view.last_beyond(max, options.is_on(PolicyOption::FullError))),
-        )
     }
 }
 
-/// Of two ordered lists of disjoint ranges.
+fn count_within(view: StreamView<'_>, (first, last): IdRange) -> u64 {
+    if first == last {
+        return u64::from(first >= view.first_id && view.entry(first).is_some());
+    }
+    let from_first = first.predecessor().map_or(view.length, |id| view.count_after(id));
+    from_first.saturating_sub(view.count_after(last))
+}
+
+/// Disjoint ranges with the entries that some group has yet to read or to acknowledge, or that every group has skipped.
+fn unfinished_ranges(view: StreamView<'_>, new_cursor: Option<EntryId>) -> Vec<IdRange> {
+    let Some(cursor) = view.groups().map(|group| group.cursor).chain(new_cursor).min() else {
+        return Vec::new();
+    };
+    let skipped = view
+        .groups()
+        .fold(vec![(EntryId::MIN, cursor)], |ranges, group| intersection(&ranges, group.skipped()));
+    let pending: BTreeSet<IdRange> = view
+        .groups()
+        .flat_map(|group| group.pending_between(&EntryId::MIN, &cursor))
+        .map(|job| (job.id, job.id))
+        .filter(|range| intersection(&[*range], &skipped).is_empty())
+        .collect();
+    let unread = cursor.successor().filter(|first| *first <= view.last_id).map(|first| (first, view.last_id));
+    skipped.into_iter().chain(pending).chain(unread).collect()
+}
+
+/// The intersection of two ordered lists of disjoint ranges.
 fn intersection(one: &[IdRange], other: &[IdRange]) -> Vec<IdRange> {
     let within = |&(first, last): &IdRange| {
         let later = other[other.partition_point(|range| range.1 < first)..].iter();

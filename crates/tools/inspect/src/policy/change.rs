@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rivermark_commands::policy::StreamPolicy;
 use serde::{Deserialize, Serialize};
 
-use super::letters::DeadLetter;
+use super::dead_letters::DeadLetter;
 use super::option::{Options, PolicyOption};
 use super::report::{PolicyReport, PolicyTarget};
 use super::value::parse_pause;
@@ -42,7 +42,7 @@ pub enum PolicyChange {
     /// Acts on dead letters, by their ids in the dead-letter stream.
     Chosen {
         target: PolicyTarget,
-        action: LetterAction,
+        action: DeadLetterAction,
         ids: Vec<Id>,
     },
     /// Replaces the pattern's whole default.
@@ -56,12 +56,12 @@ pub enum PolicyChange {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LetterAction {
+pub enum DeadLetterAction {
     Redrive,
     Discard,
 }
 
-impl LetterAction {
+impl DeadLetterAction {
     /// One for each stream that holds some of these dead letters.
     pub fn commands(self, target: &PolicyTarget, letters: &[DeadLetter]) -> Vec<Vec<Text>> {
         let command = |stream: &Text| {
@@ -137,9 +137,9 @@ impl PolicyChange {
                     given.word("for").ok_or_else(|| "missing parameter `for`, as in for=10m".to_owned())?;
                 Self::Pause { target: PolicyTarget::among_with_group(given)?, ms: parse_pause(&typed)? }
             }
-            "dead-letters/discard" => Self::chosen(LetterAction::Discard, given)?,
+            "dead-letters/discard" => Self::chosen(DeadLetterAction::Discard, given)?,
             "dead-letters/redrive" if given.text("id").is_some() => {
-                Self::chosen(LetterAction::Redrive, given)?
+                Self::chosen(DeadLetterAction::Redrive, given)?
             }
             "dead-letters/redrive" => {
                 only(&["stream", "db", "group", "count"], false)?;
@@ -158,7 +158,7 @@ impl PolicyChange {
         })
     }
 
-    fn chosen(action: LetterAction, given: &Parameters) -> Result<Self, String> {
+    fn chosen(action: DeadLetterAction, given: &Parameters) -> Result<Self, String> {
         given.only(&["stream", "db", "group", "id"])?;
         let ids = given.ids()?;
         if !(1..=REDRIVE_COUNT_MAX).contains(&ids.len()) {
@@ -185,7 +185,7 @@ impl PolicyChange {
                 ("dead-letters/redrive", target.parameters().with("count", count.to_string()))
             }
             Self::Chosen { target, action, ids } => (
-                if *action == LetterAction::Redrive {
+                if *action == DeadLetterAction::Redrive {
                     "dead-letters/redrive"
                 } else {
                     "dead-letters/discard"
@@ -213,7 +213,7 @@ impl PolicyChange {
     }
 
     /// The commands that make the change, in order. `current` is the report of the target, if that exists. Those for chosen dead
-    /// letters come from [`LetterAction::commands`].
+    /// letters come from [`DeadLetterAction::commands`].
     ///
     /// # Errors
     /// The shard would reject one of them, possibly after the others have run.
@@ -260,7 +260,8 @@ fn set(
     create: Option<Creation>,
     current: Option<&PolicyReport>,
 ) -> Result<Vec<Vec<Text>>, String> {
-    let (group, stream) = (options.only(PolicyOption::OF_GROUP), options.only(PolicyOption::OF_STREAM));
+    let group = options.only(PolicyOption::OF_GROUP);
+    let stream = options.only(PolicyOption::OF_STREAM);
     if options.0.is_empty() {
         return Err("name at least one option, such as `ackwait` or `retain-age`".to_owned());
     }
@@ -284,11 +285,13 @@ fn set(
         }
         commands.push(of_group("SETPOLICY", target, group.arguments()));
     }
-    commands.extend((!stream.0.is_empty()).then(|| of_stream(target, &stream)));
+    if !stream.0.is_empty() {
+        commands.push(of_stream(target, &stream));
+    }
     Ok(commands)
 }
 
-fn creating(target: &PolicyTarget, how: Creation) -> Vec<Vec<Text>> {
+pub(super) fn creating(target: &PolicyTarget, how: Creation) -> Vec<Vec<Text>> {
     let rest = [if how == Creation::OnlyNew { "$" } else { "0" }, "MKSTREAM"].map(Text::of);
     if target.group.is_some() {
         return vec![of_group("CREATE", target, rest)];
@@ -333,6 +336,6 @@ fn of_group(subcommand: &str, target: &PolicyTarget, rest: impl IntoIterator<Ite
     head.into_iter().chain(target.group.clone()).chain(rest).collect()
 }
 
-fn of_stream(target: &PolicyTarget, options: &Options) -> Vec<Text> {
+pub(super) fn of_stream(target: &PolicyTarget, options: &Options) -> Vec<Text> {
     [Text::of("XCFGSET"), target.stream.clone()].into_iter().chain(options.arguments()).collect()
 }

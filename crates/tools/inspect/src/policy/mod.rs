@@ -2,7 +2,7 @@
 //! [`PolicyOption`], which has a row for each option.
 
 mod change;
-mod letters;
+mod dead_letters;
 mod option;
 mod removal;
 mod report;
@@ -10,9 +10,9 @@ pub(crate) mod trial;
 mod value;
 
 pub use change::{
-    Creation, LetterAction, PolicyChange, PolicyChangeResult, REDRIVE_COUNT_DEFAULT, REDRIVE_COUNT_MAX,
+    Creation, DeadLetterAction, PolicyChange, PolicyChangeResult, REDRIVE_COUNT_DEFAULT, REDRIVE_COUNT_MAX,
 };
-pub use letters::{DeadLetter, DeadLetters, DeadLettersRequest, LETTERS_MAX};
+pub use dead_letters::{DEAD_LETTERS_MAX, DeadLetter, DeadLetters, DeadLettersRequest};
 pub use option::{Options, PolicyOption};
 pub use removal::{Removal, RemovalRequest};
 pub use report::{DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, KeyQueue, PolicyReport, PolicyTarget};

@@ -177,7 +177,7 @@ impl PolicyOption {
 }
 
 impl Options {
-    /// It has the options for order and filters only if they are set, because earlier releases reject an option that they do
+    /// The result has the options for order and filters only if they are set, because earlier releases reject an option that they do
     /// not know.
     pub fn of_group(policy: &GroupPolicy) -> Self {
         let selection = [
@@ -221,7 +221,9 @@ impl Options {
             (PolicyOption::DelayField, Value::Name(policy.delay_field.clone().map(Text))),
             (PolicyOption::GapError, Value::Flag(policy.gap_error)),
         ]));
-        options.0.extend(policy.full_error.then_some((PolicyOption::FullError, Value::Flag(true))));
+        if policy.full_error {
+            options.0.insert(PolicyOption::FullError, Value::Flag(true));
+        }
         options
     }
 

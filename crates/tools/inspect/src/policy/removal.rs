@@ -4,14 +4,16 @@ use rivermark_output::human::count;
 use serde::{Deserialize, Serialize};
 
 use super::change::{Creation, PolicyChange};
+use super::change::{creating, of_stream};
 use super::option::{Options, PolicyOption};
 use super::report::PolicyTarget;
+use crate::Text;
 use crate::text::Id;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RemovalRequest {
     pub target: PolicyTarget,
-    /// Those that change.
+    /// Only the options that change.
     pub options: Options,
     pub create: Option<Creation>,
     /// Asks about a trim up to this id instead.
@@ -23,8 +25,11 @@ pub struct Removal {
     /// The length of the stream.
     pub entries: u64,
     pub removed: u64,
-    /// Those among `removed` that some group has yet to read or to acknowledge, or that every group has skipped.
+    /// The entries among `removed` that some group has yet to read or to acknowledge, or that every group has skipped.
     pub unfinished: u64,
+    /// Whether the dry run ended before retention had finished, so that the counts are lower bounds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
 }
 
 impl RemovalRequest {
@@ -38,12 +43,32 @@ impl RemovalRequest {
                 || create == Some(Creation::OnlyNew);
         may_remove.then_some(Self { target, options, create, trim: None })
     }
+
+    /// The commands of the change that may remove entries.
+    pub(crate) fn commands(&self, is_group_missing: bool) -> Vec<Vec<Text>> {
+        if let Some(Id(last)) = self.trim {
+            let bound = match last.successor() {
+                Some(first_kept) => ["MINID".to_owned(), first_kept.to_string()],
+                None => ["MAXLEN".to_owned(), "0".to_owned()],
+            };
+            return vec![[[Text::of("XTRIM"), self.target.stream.clone()], bound.map(Text::of)].concat()];
+        }
+        let mut commands = match self.create {
+            Some(how) if is_group_missing => creating(&self.target, how),
+            _ => Vec::new(),
+        };
+        let options = self.options.only(PolicyOption::OF_STREAM);
+        if !options.0.is_empty() {
+            commands.push(of_stream(&self.target, &options));
+        }
+        commands
+    }
 }
 
 impl Removal {
     /// Whether it takes unfinished jobs or most of the stream.
     pub fn needs_consent(&self) -> bool {
-        self.unfinished > 0 || self.removed > self.entries / 2
+        self.is_partial || self.unfinished > 0 || self.removed > self.entries / 2
     }
 
     /// What follows "removes".
@@ -53,6 +78,7 @@ impl Removal {
             1 => ", including 1 unfinished job".to_owned(),
             jobs => format!(", including {} unfinished jobs", count(jobs)),
         };
-        format!("{} of {} entries{unfinished}", count(self.removed), count(self.entries))
+        let at_least = if self.is_partial { "at least " } else { "" };
+        format!("{at_least}{} of {} entries{unfinished}", count(self.removed), count(self.entries))
     }
 }

@@ -141,7 +141,7 @@ impl PolicyReport {
     /// The streams that may hold dead letters of the group that was requested, the current DEADLETTER last.
     ///
     /// # Errors
-    /// It has none.
+    /// The group has no dead-letter stream.
     pub fn dead_letter_streams(&self) -> Result<Vec<Text>, String> {
         let none = || "the group has no dead-letter stream: set `deadletter` in its policy".to_owned();
         let known =

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::text::Text;
 
 const OFF: &str = "off";
-/// They read like "no name", and would silently become one.
+/// These words read like "no name", and would silently become one.
 const NO_NAMES: [&str; 11] = [OFF, "none", "no", "false", "null", "nil", "0", "disabled", "-", "''", "\"\""];
 
 /// Numbers have the unit of the command's argument.
@@ -165,8 +165,8 @@ fn parse_duration(word: &str, unit_ms: u64, range: RangeInclusive<u64>) -> Resul
     if nanos > 0 && !word.ends_with(char::is_alphabetic) {
         return Err(format!("`{word}` needs a unit, as in {word}s or {word}m"));
     }
-    let (unit_nanos, shown) =
-        (u128::from(unit_ms) * 1_000_000, |units| human::exact_duration(units * unit_ms));
+    let unit_nanos = u128::from(unit_ms) * 1_000_000;
+    let shown = |units| human::exact_duration(units * unit_ms);
     let units = u64::try_from(nanos / unit_nanos).ok().filter(|units| nanos == 0 || range.contains(units));
     match units {
         None => Err(format!("`{word}` is not between {} and {}", shown(*range.start()), shown(*range.end()))),

@@ -21,7 +21,8 @@ impl Decimal {
         if !is_digits(whole) || !is_digits(fraction) || (whole.len() > 1 && whole.starts_with('0')) {
             return None;
         }
-        let (exponent, all) = (i64::from(exponent.parse::<i32>().ok()?), [whole, fraction].concat());
+        let exponent = i64::from(exponent.parse::<i32>().ok()?);
+        let all = [whole, fraction].concat();
         let significant = all.trim_start_matches('0');
         if significant.is_empty() {
             return Some(Self::default());

@@ -5,8 +5,7 @@ use std::fmt;
 use rivermark_commands::path::SyntaxError;
 use serde::{Deserialize, Serialize};
 
-use super::condition::{self};
-use super::matcher::Matcher;
+use crate::search::condition::{self, Matcher};
 use crate::text::Text;
 
 const FILTER_BYTES_MAX: usize = 1024;

@@ -5,13 +5,12 @@ mod condition;
 mod decimal;
 mod excerpt;
 mod filter;
-mod matcher;
 mod request;
 mod scan;
 mod text;
 
-pub use excerpt::Excerpt;
-pub use filter::{Filter, FilterError};
-pub use request::{Order, SearchRequest};
-pub use scan::{Match, SearchResults, Skipped};
-pub(crate) use text::find_text;
+pub use self::excerpt::Excerpt;
+pub use self::filter::{Filter, FilterError};
+pub use self::request::{Order, SearchRequest};
+pub use self::scan::{Match, SearchResults, Skipped};
+pub(crate) use self::text::find_text;

@@ -6,14 +6,14 @@ use rivermark_stream::inspect::{EntryView, PendingView, StreamView};
 use rivermark_types::{EntryId, GroupName};
 use serde::{Deserialize, Serialize};
 
-use super::excerpt::{EXCERPT_BYTES_MAX, Excerpt};
-use super::matcher::{Matcher, Miss};
-use super::request::{Order, SearchRequest};
 use crate::entry::Entry;
 use crate::peek::{Peek, RESPONSE_BYTES_TARGET, clipped, delivery, response_bytes};
 use crate::permissions::{Failure, Visibility};
 use crate::request::EntriesRequest;
 use crate::row::Gap;
+use crate::search::condition::{Matcher, Miss};
+use crate::search::excerpt::{EXCERPT_BYTES_MAX, Excerpt};
+use crate::search::request::{Order, SearchRequest};
 use crate::text::Id;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +66,8 @@ impl Peek<'_> {
         let matcher = filter.compile().map_err(|error| error.to_string())?;
         let is_backward = *order == Order::NewestFirst && scope.group.is_none();
         let range_from = |cursor: Option<Id>| {
-            let (from, to) = (scope.from.unwrap_or_default().0, scope.to.map_or(EntryId::MAX, |id| id.0));
+            let from = scope.from.unwrap_or_default().0;
+            let to = scope.to.map_or(EntryId::MAX, |id| id.0);
             match cursor {
                 Some(Id(cursor)) if is_backward => (from, to.min(cursor)),
                 Some(Id(cursor)) => (from.max(cursor), to),
@@ -104,7 +105,8 @@ fn scan<'a>(
     scope: &EntriesRequest,
     is_time_up: &dyn Fn() -> bool,
 ) -> SearchResults {
-    let (mut results, mut bytes) = (SearchResults::default(), 0);
+    let mut results = SearchResults::default();
+    let mut bytes = 0;
     for (id, view, pending) in candidates.by_ref() {
         results.searched += 1;
         results.searched_from.get_or_insert(Id(id));

@@ -37,7 +37,8 @@ fn rewritten(mut value: &[u8], rewrite: Rewrite) -> Vec<u8> {
 
 /// The bytes of the value that were rewritten to `found`.
 fn source_range(value: &[u8], rewrite: Rewrite, found: Range<usize>) -> Range<usize> {
-    let (mut source, mut out) = (0..0, Vec::new());
+    let mut source = 0..0;
+    let mut out = Vec::new();
     while out.len() < found.end {
         if out.len() <= found.start {
             source.start = source.end;

@@ -12,8 +12,8 @@ use crate::GroupState::{Failing, Losing, Ok};
 use crate::policy::{DeadLetter, DeadLetters, DeadLettersRequest, RemovalRequest};
 use crate::series::Subject;
 use crate::{
-    Checkpoint, Checkpoints, CountRequest, DeadLetterCount, EntriesRequest, Id, LetterIndex, StatsScan, Text,
-    Visibility,
+    Checkpoint, Checkpoints, CountRequest, DeadLetterCount, DeadLetterIndex, EntriesRequest, Id, StatsScan,
+    Text, Visibility,
 };
 
 const QUEUE: &str = "XGROUP CREATE s g 0 MKSTREAM; XGROUP SETPOLICY s g ACKWAIT 3600000; XADD s 1 f v; XADD s 2 f v; XREADGROUP GROUP g c STREAMS s >;";
@@ -44,7 +44,9 @@ fn an_old_loss_stays_old_in_another_shard_and_after_an_upgrade() {
     let current = replica.run(TRIMMED_RETRIES).scan().checkpoint();
     let mut earlier = Vec::new();
     (Subject::group(0, &"s".into(), &"g".into()), (2u64, Some(replica.now))).encode(&mut earlier);
-    (0..3).for_each(|_| None::<u64>.encode(&mut earlier));
+    for _ in 0..3 {
+        None::<u64>.encode(&mut earlier);
+    }
     let now = replica.after(10 * MINUTE).now;
     for (bytes, state) in [(current, Ok), (earlier.into(), Ok), (Bytes::new(), Losing)] {
         let inherited = Checkpoint::decode(&bytes, now);
@@ -78,7 +80,7 @@ fn a_job_that_only_the_group_has_shows_its_fields() {
 }
 
 /// For the group `g` of `s`, which was called `old` for its jobs up to 100. Also returns the cost.
-fn count(replica: &Replica, index: &mut LetterIndex, budget: u64) -> (DeadLetterCount, u64) {
+fn count(replica: &Replica, index: &mut DeadLetterIndex, budget: u64) -> (DeadLetterCount, u64) {
     let origins = r#"[{"deadletter": "d", "stream": "old", "ids": ["0-0", "100-0"]}]"#;
     let [dead_letter, stream, group] = ["d", "s", "g"].map(Text::of);
     let request = CountRequest {
@@ -88,7 +90,8 @@ fn count(replica: &Replica, index: &mut LetterIndex, budget: u64) -> (DeadLetter
         group,
         origins: serde_json::from_str(origins).expect("valid"),
     };
-    let (key, mut left) = (StreamKey::new(DatabaseIndex::default(), "d".into()), budget);
+    let key = StreamKey::new(DatabaseIndex::default(), "d".into());
+    let mut left = budget;
     let view = replica.machine.view_of(&key, UnixMillis::new(replica.now), &NoBlobs).expect("it exists");
     index.update(view, &mut left);
     (index.count(view, &request, &mut left), budget - left)
@@ -104,7 +107,7 @@ fn counting_has_a_budget_and_reads_again_only_what_has_changed() {
     };
     let mut replica =
         Replica::with(&(1..=20_000).map(|id| add(id, ["s", "t"][id as usize % 2], id)).collect::<String>());
-    let mut index = LetterIndex::default();
+    let mut index = DeadLetterIndex::default();
     let (first, _) = count(&replica, &mut index, 1 << 20);
     assert!(first.is_partial && (1..5000).contains(&first.count), "{first:?}");
     for (commands, expected, cost_max) in [
@@ -154,6 +157,7 @@ fn a_preview_says_what_retention_then_removes() {
         (read, "retain-bytes=1", 200, 50),
         (read, "retain-bytes=1&full-error=yes", 150, 0),
         (read, "retain-acked=no", 150, 0),
+        ("XGROUP CREATE s g 0; XREADGROUP GROUP g c COUNT 250 STREAMS s >", "retain-age=100s", 200, 200),
         ("", "retain-acked=no", 0, 0),
         ("", "retain-age=100s&group=g&create", 200, 200),
         ("", "retain-acked=no&group=g&create&only-new", 300, 300),
@@ -161,10 +165,14 @@ fn a_preview_says_what_retention_then_removes() {
         ("DEL s; XADD s 1 f v", "retain-age=1s", 0, 0),
     ] {
         let mut replica = with_accounts("");
-        (0..300).for_each(|_| _ = replica.run("XADD s * f v").after(1000));
+        for _ in 0..300 {
+            replica.run("XADD s * f v").after(1000);
+        }
         let change = change(&format!("policy/set?stream=s&{options}")).expect(options);
         let request = RemovalRequest::of(&change).expect(options);
-        let found = peek(replica.run(setup), &Visibility::ALL, |peek| peek.removal(&request)).expect(options);
+        let found =
+            peek(replica.run(setup), &Visibility::ALL, |peek| peek.removal(&request, &super::parse_command))
+                .expect(options);
         assert_eq!((found.removed, found.unfinished), (removed, unfinished), "{options}");
         let commands = change.commands(None).expect(options);
         replica.apply(commands.iter().map(|words| words.iter().filter_map(Text::readable).collect()));
@@ -176,4 +184,16 @@ fn a_preview_says_what_retention_then_removes() {
             .entries;
         assert_eq!(found.entries - left, removed, "{options}");
     }
+}
+
+#[test]
+fn a_preview_counts_the_trim_that_release_0_4_0_asks_about() {
+    let mut replica =
+        with_accounts("XADD s 1 f v; XADD s 2 f v; XADD s 3 f v; XADD s 4 f v; XGROUP CREATE s g 0");
+    replica.run("XREADGROUP GROUP g c COUNT 2 STREAMS s >; XACK s g 1");
+    let mut request = RemovalRequest { trim: Some(Id(EntryId::new(3, 0))), ..RemovalRequest::default() };
+    request.target.stream = Text::of("s");
+    let found = peek(&mut replica, &Visibility::ALL, |peek| peek.removal(&request, &super::parse_command))
+        .expect("a count");
+    assert_eq!((found.entries, found.removed, found.unfinished), (4, 3, 2));
 }

@@ -97,7 +97,8 @@ fn what_cannot_be_decoded_is_reported() {
     let ending_with =
         |text: &str, length: usize| zstd(&[&vec![b' '; length - text.len()], text.as_bytes()].concat());
     assert_eq!(search(ending_with("needle", SEARCHED_BYTES_MAX), "p ~ needle"), Ok(()));
-    let (whole, nested) = (gzip(JSON.as_bytes()), [vec![0x91; 100_000], vec![1]].concat());
+    let whole = gzip(JSON.as_bytes());
+    let nested = [vec![0x91; 100_000], vec![1]].concat();
     assert_eq!(
         search(r#"{"a": 1, "b": NaN}"#, "p.a = 1"),
         Err(Skipped { undecoded: 1, ..Skipped::default() })

@@ -9,7 +9,8 @@ use crate::tests::Replica;
 /// The names in order, and the number of pages.
 fn list(shards: &mut [Replica], query: &str) -> (Vec<String>, usize) {
     let mut request = KeysRequest::parse(&Parameters::parse(query.as_bytes())).expect(query);
-    let (mut names, mut pages) = (Vec::new(), 1);
+    let mut names = Vec::new();
+    let mut pages = 1;
     loop {
         let page = request
             .merge(shards.iter_mut().map(|it| it.peek().keys(&request, &|_| true)).collect(), Vec::new());

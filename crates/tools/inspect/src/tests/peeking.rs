@@ -9,7 +9,8 @@ use crate::tests::Replica;
 
 fn peek(replica: &mut Replica, query: &str, visible: &[Visibility]) -> Result<Entries, Failure> {
     replica.scan();
-    let (table, now) = (replica.table.as_ref().expect("scanned"), UnixMillis::new(replica.now));
+    let table = replica.table.as_ref().expect("scanned");
+    let now = UnixMillis::new(replica.now);
     let request = EntriesRequest::parse(&Parameters::parse(query.as_bytes()).with("stream", "s"))?;
     Peek {
         machine: &replica.machine,

@@ -14,7 +14,8 @@ use crate::tests::Replica;
 
 pub(super) fn peek<T>(replica: &mut Replica, visible: &[Visibility], read: impl FnOnce(Peek<'_>) -> T) -> T {
     replica.scan();
-    let (table, now) = (replica.table.as_ref().expect("scanned"), UnixMillis::new(replica.now));
+    let table = replica.table.as_ref().expect("scanned");
+    let now = UnixMillis::new(replica.now);
     let may = &|visibility, _, _: &[u8]| visible.contains(&visibility);
     read(Peek { machine: &replica.machine, blobs: &NoBlobs, table, now, may })
 }
@@ -167,7 +168,8 @@ fn a_report_has_the_options_and_the_state_of_each_group() {
     );
     let stream = PolicyTarget { stream: Text::of("s"), db: 0, group: None };
     let whole = report(&mut replica, &stream).expect("visible");
-    let (row, now) = (&whole.groups[0], replica.now);
+    let row = &whole.groups[0];
+    let now = replica.now;
     assert_eq!((row.leased, row.paused_until, row.next_due_at), (2, Some(now + 700), Some(now + 5000)));
     assert_eq!((whole.groups.len(), whole.groups_left_out), (1, 1));
     assert_eq!(whole.dead_letter_streams(), Ok(vec![Text::of("d")]));
@@ -181,7 +183,7 @@ fn a_report_has_the_options_and_the_state_of_each_group() {
     assert_eq!(seeing(&[Visibility::Policy]).map(|report| report.groups), Ok(Vec::new()));
 }
 
-fn add_letter(id: u64, stream: &str, group: &str) -> String {
+fn add_dead_letter(id: u64, stream: &str, group: &str) -> String {
     format!(
         "XADD d {id} job {id} dead-letter-stream {stream} dead-letter-group {group} dead-letter-id 7-{id} \
          dead-letter-reason fatal dead-letter-deliveries 4 dead-letter-consumer ann;"
@@ -198,12 +200,12 @@ fn letters(replica: &mut Replica, query: &str) -> DeadLetters {
 fn the_search_for_letters_skips_those_of_others_and_is_bounded() {
     let others = (5..10_010).map(|id| format!("XADD d {id} f v;")).collect::<String>();
     let first = [
-        add_letter(1, "s", "g"),
-        add_letter(2, "s", "other"),
-        add_letter(3, "t", "g"),
-        add_letter(4, "s", "g"),
+        add_dead_letter(1, "s", "g"),
+        add_dead_letter(2, "s", "other"),
+        add_dead_letter(3, "t", "g"),
+        add_dead_letter(4, "s", "g"),
     ];
-    let mut replica = Replica::with(&(first.concat() + &others + &add_letter(20_000, "s", "g")));
+    let mut replica = Replica::with(&(first.concat() + &others + &add_dead_letter(20_000, "s", "g")));
     for (query, ids, next) in [
         ("limit=1", &[1][..], Some(4)),
         ("", &[1, 4], Some(10_001)),

@@ -47,7 +47,8 @@ fn a_time_can_be_typed_as_the_page_shows_it() {
 
 #[test]
 fn binary_values_are_base64_in_json() {
-    let (texts, json) = ([Text::of("ä\n"), Text::of(b"\xff")], r#"["ä\n",{"base64":"/w=="}]"#);
+    let texts = [Text::of("ä\n"), Text::of(b"\xff")];
+    let json = r#"["ä\n",{"base64":"/w=="}]"#;
     assert_eq!(serde_json::to_string(&texts).expect("plain data"), json);
     assert_eq!(serde_json::from_str::<[Text; 2]>(json).expect("valid"), texts);
 }

@@ -23,14 +23,16 @@ fn a_scan_starts_over_when_slots_that_it_has_passed_leave() {
     part.push(&MigrationCommand::Detach { id: 7, kept: slots_from(8192) }.into());
     replica.commit(part);
     while scan.step(&replica.machine, &NoBlobs) {}
-    let (table, kept) = (scan.finish(), names.iter().filter(|name| Slot::of(name.as_bytes()).get() >= 8192));
+    let table = scan.finish();
+    let kept = names.iter().filter(|name| Slot::of(name.as_bytes()).get() >= 8192);
     assert_eq!((table.slot_epoch(), table.streams().count()), (7, kept.count()));
 }
 
 #[test]
 fn the_series_of_a_stream_follows_its_slot() {
-    let (mut replica, mut source, mut target) =
-        (Replica::with(""), Recording::default(), Recording::default());
+    let mut replica = Replica::with("");
+    let mut source = Recording::default();
+    let mut target = Recording::default();
     replica.scan();
     source.record(replica.after(MINUTE).run("XADD a * f v; XADD b * f v").scan(), 10);
     let recorded = |recording: &Recording| {
@@ -51,7 +53,8 @@ fn the_sums_cover_the_time_before_a_shard_was_added_and_after_it_was_removed() {
         minutes.iter().map(|minute| Point { at: minute * MINUTE, backlog, ..Point::default() }).collect()
     };
     let sums = |permanent: Option<Vec<Point>>| -> Vec<u64> {
-        let (removed, added) = (points(&[0, 1], 10), points(&[3], 100));
+        let removed = points(&[0, 1], 10);
+        let added = points(&[3], 100);
         let series = Series::merge(Range::Hour, permanent, [removed, added], 3 * MINUTE);
         series.points.iter().map(|point| point.backlog).collect()
     };

@@ -21,12 +21,14 @@ fn step(
     visible: &[Visibility],
 ) -> Result<SearchResults, Failure> {
     replica.scan();
-    let (table, now) = (replica.table.as_ref().expect("scanned"), UnixMillis::new(replica.now));
+    let table = replica.table.as_ref().expect("scanned");
+    let now = UnixMillis::new(replica.now);
     let request = SearchRequest::parse(&query.with("stream", "s"))?;
     let url = request.path();
     let encoded = url.strip_prefix("/v1/search?").expect("the route");
     assert_eq!(SearchRequest::parse(&Parameters::parse(encoded.as_bytes())).as_ref(), Ok(&request));
-    let (may, examined) = (|visibility, _, _: &[u8]| visible.contains(&visibility), Cell::new(0));
+    let may = |visibility, _, _: &[u8]| visible.contains(&visibility);
+    let examined = Cell::new(0);
     Peek { machine: &replica.machine, blobs: &NoBlobs, table, now, may: &may }
         .search(&request, &|| examined.replace(examined.get() + 1) + 1 >= budget)
 }
@@ -159,7 +161,8 @@ fn conditions_on_json() {
 
 #[test]
 fn an_invalid_condition_says_what_is_missing_and_where() {
-    let (long_path, many) = (["a"; 17].join("."), ["a"; 9].join(" and "));
+    let long_path = ["a"; 17].join(".");
+    let many = ["a"; 9].join(" and ");
     assert_eq!((validate(&long_path[2..]), validate(&many[6..])), (Ok(()), Ok(())));
     for (conditions, hint) in [
         ("= 1", "a field name at `= 1`"),
@@ -252,7 +255,8 @@ fn path_and_document() -> impl Strategy<Value = (String, Value)> {
     );
     steps.prop_map(|steps| {
         steps.into_iter().rev().fold((String::new(), json!(42)), |(path, inner), (kind, bare, any, index)| {
-            let (quoted, other) = (json!(any).to_string(), format!("{any} too"));
+            let quoted = json!(any).to_string();
+            let other = format!("{any} too");
             let array = |inner| Value::Array([vec![json!(43); index], vec![inner, json!(43)]].concat());
             let (step, document) = match kind {
                 0 => (format!(".{bare}"), json!({bare: inner, "0": 43})),
@@ -268,8 +272,9 @@ fn path_and_document() -> impl Strategy<Value = (String, Value)> {
 
 /// A number in one of its many spellings. Its value is `thousandths / 1000`.
 fn spell(thousandths: i128, zeros: usize, has_exponent: bool) -> String {
-    let (sign, size, padding) =
-        (if thousandths < 0 { "-" } else { "" }, thousandths.unsigned_abs(), "0".repeat(zeros));
+    let sign = if thousandths < 0 { "-" } else { "" };
+    let size = thousandths.unsigned_abs();
+    let padding = "0".repeat(zeros);
     if has_exponent && size > 0 {
         format!("{sign}{size}{padding}e-{}", 3 + zeros)
     } else {

@@ -17,7 +17,8 @@ fn rates(point: &Point) -> (f64, Option<f64>, Option<f64>) {
 #[test]
 fn rates_are_the_same_at_every_resolution_and_however_scans_fall() {
     let mut replica = Replica::with("XGROUP CREATE s g $ MKSTREAM; XGROUP CREATE s other $");
-    let (mut recording, mut id) = (Recording::default(), 0);
+    let mut recording = Recording::default();
+    let mut id = 0;
     replica.scan();
     for seconds in [7, 13, 70, 30].into_iter().cycle().take(12) {
         for _ in 0..seconds {
@@ -44,7 +45,8 @@ fn rates_are_the_same_at_every_resolution_and_however_scans_fall() {
 
 #[test]
 fn a_series_keeps_a_week_in_a_fixed_size_and_can_be_restored() {
-    let (mut replica, mut recording) = (Replica::with(ADD), Recording::default());
+    let mut replica = Replica::with(ADD);
+    let mut recording = Recording::default();
     replica.scan();
     let mut sizes = Vec::new();
     for _ in 0..2 {
@@ -70,7 +72,8 @@ fn a_series_keeps_a_week_in_a_fixed_size_and_can_be_restored() {
 
 #[test]
 fn only_the_busiest_streams_have_a_series_but_the_sum_covers_all() {
-    let (mut replica, mut recording) = (Replica::with("XADD idle * f v"), Recording::default());
+    let mut replica = Replica::with("XADD idle * f v");
+    let mut recording = Recording::default();
     replica.scan();
     let busy: String = (1..=15).map(|number| format!("XADD s{number} * f v;").repeat(number)).collect();
     recording.record(replica.after(MINUTE).run(&busy).scan(), 3);
@@ -88,8 +91,8 @@ fn only_the_busiest_streams_have_a_series_but_the_sum_covers_all() {
 
 #[test]
 fn reads_are_unknown_until_the_upgrade_is_complete() {
-    let (mut replica, mut recording) =
-        (Replica::before_upgrade("XGROUP CREATE s g $ MKSTREAM"), Recording::default());
+    let mut replica = Replica::before_upgrade("XGROUP CREATE s g $ MKSTREAM");
+    let mut recording = Recording::default();
     replica.scan();
     recording.record(replica.after(10_000).run(ADD).scan(), 3);
     assert_eq!(rates(&recording.points(&SeriesRequest::default(), replica.now)[0]), (0.1, None, None));

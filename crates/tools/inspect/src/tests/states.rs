@@ -196,7 +196,8 @@ fn a_lease_that_damage_has_suspended_does_not_hide_that_a_group_has_stopped() {
     let mut replica = waiting(0);
     replica.upgrade_to(versions::ACCOUNTS).run("XGROUP SETPOLICY s g ACKWAIT 1000; XADD s 1 f v").run(READ);
     replica.run("XADD s 2 f v").scan();
-    let (mut part, lost) = (PartBuilder::new(SessionId::NONE, 0, 0), EntryId::new(2, 0));
+    let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+    let lost = EntryId::new(2, 0);
     let key = StreamKey::new(DatabaseIndex::default(), "s".into());
     part.push(&Command::Queue(QueueCommand::SetDamaged { key, ranges: vec![(lost, lost)] }.into()));
     assert_eq!(replica.commit(part).after(MINUTE).group().state, Stopped);

@@ -11,7 +11,8 @@ use crate::text::{Id, Text};
 const FAILED_CHECKED_MAX: usize = 16;
 
 pub(super) fn describe(shard: u32, stream: &StreamView<'_>, group: GroupView<'_>, now: u64) -> GroupRow {
-    let (undelivered, totals) = (group.undelivered(), group.totals());
+    let undelivered = group.undelivered();
+    let totals = group.totals();
     let account = Account::of(group);
     GroupRow {
         stream: Text(stream.key.name().clone()),
@@ -43,7 +44,8 @@ pub(super) fn describe(shard: u32, stream: &StreamView<'_>, group: GroupView<'_>
 /// Whether a failed entry needs a person. MAXDELIVER turns such entries into dead letters, except those that would loop.
 pub(super) fn is_failing(group: GroupView<'_>) -> bool {
     let Some(max @ 1..) = group.policy().map(|policy| policy.max_deliver) else { return group.failed > 0 };
-    let (from, to) = (EntryId::MIN, EntryId::MAX);
+    let from = EntryId::MIN;
+    let to = EntryId::MAX;
     let mut oldest = group.failed_between(&from, &to).take(FAILED_CHECKED_MAX);
     oldest.any(|entry| entry.holder.is_none() && entry.deliveries.is_none_or(|count| count >= max))
 }

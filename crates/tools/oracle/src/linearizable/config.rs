@@ -98,7 +98,8 @@ impl Config {
 
     /// Whether a read of this state, forward or backward, returns `result`.
     pub(crate) fn shows(&self, result: &RangeResult, forward: bool) -> bool {
-        let (start, end) = (result.window.start, result.window.end);
+        let start = result.window.start;
+        let end = result.window.end;
         let from_code = if result.open_start { 2 * start } else { 2 * start + 1 };
         let to_code = if result.open_end { 2 * end + 1 } else { 2 * end };
         let from = self.live.partition_point(|entry| *entry < from_code);

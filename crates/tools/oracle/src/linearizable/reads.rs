@@ -99,7 +99,8 @@ pub(crate) fn reads_of<'a>(
     stream: &StreamEvidence<'a>,
     chain: &Chain<'_>,
 ) -> (Vec<Read<'a>>, Vec<Violation>) {
-    let (mut reads, mut violations) = (Vec::new(), Vec::new());
+    let mut reads = Vec::new();
+    let mut violations = Vec::new();
     let mut end_ns = 0;
     for call in &stream.calls {
         let call: &'a Call = call;

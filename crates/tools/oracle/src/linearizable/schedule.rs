@@ -31,7 +31,8 @@ pub(crate) fn check(
     // A retry that got a reply saw its entry, whichever call added it.
     for (place, link) in chain.links.iter().enumerate() {
         for writer in &link.writers {
-            let (from_ns, by_ns) = (writer.invoked_ns, writer.effective_by_ns());
+            let from_ns = writer.invoked_ns;
+            let by_ns = writer.effective_by_ns();
             by_least[place + 1].push(BoundedRead { call: Some(writer), from_ns, by_ns, most: total });
         }
     }
@@ -118,7 +119,8 @@ fn prefix_bounds(shape: &Shape, total: usize) -> Result<(usize, usize), String> 
         Shape::Length(length) => Ok((*length, *length)),
         Shape::Resolved(place) => Ok((*place, *place)),
         Shape::Forward(result) => {
-            let (start, end) = (result.window.start, result.window.end);
+            let start = result.window.start;
+            let end = result.window.end;
             contiguous(&result.places)?;
             match (result.places.first(), result.places.last()) {
                 (Some(first), _) if *first != start => Err("skips the first requested entry".to_owned()),
@@ -129,7 +131,8 @@ fn prefix_bounds(shape: &Shape, total: usize) -> Result<(usize, usize), String> 
             }
         }
         Shape::Backward(result) => {
-            let (start, end) = (result.window.start, result.window.end);
+            let start = result.window.start;
+            let end = result.window.end;
             contiguous(&result.places)?;
             match (result.places.first(), result.places.last()) {
                 (Some(first), _) if !result.is_full() && *first != start => {

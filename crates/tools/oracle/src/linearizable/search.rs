@@ -47,7 +47,9 @@ pub(crate) fn check(stream: &StreamEvidence<'_>, chain: &Chain<'_>, reads: &[Rea
     for (_, ends, index) in moments {
         if !ends {
             search.open.push(index);
-            configs.iter_mut().for_each(|config| search.settle_one(config, index));
+            for config in &mut configs {
+                search.settle_one(config, index);
+            }
             continue;
         }
         let before = configs.len();
@@ -124,7 +126,8 @@ fn items_of<'a>(stream: &StreamEvidence<'a>, chain: &Chain<'a>, reads: &'a [Read
         }
     }
     for read in reads {
-        let (from_ns, by_ns) = (read.from_ns, read.by_ns);
+        let from_ns = read.from_ns;
+        let by_ns = read.by_ns;
         items.push(Item { call: read.call, from_ns, by_ns, step: Step::Observe(&read.shape) });
     }
     items
@@ -169,7 +172,11 @@ impl Search<'_> {
             if self.steps > STEPS_MAX {
                 return None;
             }
-            todo.extend(next.into_iter().filter(|config| seen.insert(config.clone())));
+            for config in next {
+                if seen.insert(config.clone()) {
+                    todo.push(config);
+                }
+            }
         }
         if kept.len() > 1 {
             let mut distinct = HashSet::new();
@@ -208,7 +215,9 @@ impl Search<'_> {
             next.add(max_len);
             found.push(next);
         }
-        found.iter_mut().for_each(|config| self.settle(config));
+        for config in &mut found {
+            self.settle(config);
+        }
         found
     }
 
@@ -254,7 +263,9 @@ impl Search<'_> {
 
     /// Adds every outstanding read that fits this state to its order.
     fn settle(&self, config: &mut Config) {
-        self.open.iter().for_each(|index| self.settle_one(config, *index));
+        for index in &self.open {
+            self.settle_one(config, *index);
+        }
     }
 
     fn settle_one(&self, config: &mut Config, index: usize) {

@@ -17,7 +17,8 @@ pub(crate) fn check(
     removals: &Removals,
     reads: &[Read<'_>],
 ) -> Vec<Violation> {
-    let (lengths, settled) = (Lengths::of(chain), CertainPrefix::of(chain));
+    let lengths = Lengths::of(chain);
+    let settled = CertainPrefix::of(chain);
     let mut violations = Vec::new();
     for read in reads {
         let found = match &read.shape {
@@ -53,7 +54,8 @@ fn contradict(
         return Some(format!("shows {} before its XADD began", chain.links[*place].id));
     }
     // What COUNT may have cut off lies beyond the last entry in the direction of the read.
-    let (first, last) = (result.places.first().copied(), result.places.last().copied());
+    let first = result.places.first().copied();
+    let last = result.places.last().copied();
     let from = if forward || !result.is_full() { result.window.start } else { first? };
     let to = if !forward || !result.is_full() { result.window.end } else { last? + 1 };
     // Most of a long history comes after the read, which did not have to show any of that.

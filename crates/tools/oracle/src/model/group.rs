@@ -53,7 +53,12 @@ impl Group {
                 Reply::Deliveries { entries: delivered }
             }
             Operation::Xack { ids, .. } => {
-                let acked = ids.iter().filter(|id| self.pending.remove(id).is_some()).count();
+                let mut acked: usize = 0;
+                for id in ids {
+                    if self.pending.remove(id).is_some() {
+                        acked += 1;
+                    }
+                }
                 Reply::Count { count: acked as u64 }
             }
             Operation::Xclaim { consumer, min_idle_ms, ids, form, .. } => {
@@ -143,7 +148,9 @@ impl Group {
 
     fn claim_from(&mut self, start: EntryId, count: usize, claim: &Claim<'_>) -> Reply {
         let scanned: Vec<EntryId> = self.pending.range(start..).map(|(id, _)| *id).collect();
-        let (mut entries, mut deleted, mut next) = (Vec::new(), Vec::new(), EntryId::MIN);
+        let mut entries = Vec::new();
+        let mut deleted = Vec::new();
+        let mut next = EntryId::MIN;
         for id in scanned {
             if entries.len() + deleted.len() == count {
                 next = id;

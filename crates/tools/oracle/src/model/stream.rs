@@ -51,7 +51,12 @@ impl Stream {
                 },
             },
             Operation::Xdel { ids, .. } => {
-                let gone = ids.iter().filter(|id| self.entries.remove(id).is_some()).count();
+                let mut gone: usize = 0;
+                for id in ids {
+                    if self.entries.remove(id).is_some() {
+                        gone += 1;
+                    }
+                }
                 Reply::Count { count: gone as u64 }
             }
             Operation::Xtrim { bound, precision, .. } => self.trim(*bound, *precision),

@@ -2,7 +2,7 @@
 
 use super::evidence::{GroupEvidence, StreamEvidence};
 use super::queue::Queue;
-use super::{entries, leases, letters, limits, order, selection, totals};
+use super::{dead_letters, entries, leases, limits, order, selection, totals};
 use crate::violation::Findings;
 
 /// Checks every promise. Each violation is certain, whatever became of the calls without a reply, and whatever the clocks did.
@@ -14,7 +14,7 @@ pub fn check(queue: &Queue) -> Findings {
     let mut violations = entries::check(&stream, &groups);
     for group in &groups {
         violations.extend(leases::check(group, &holds));
-        for check in [letters::check, order::check, selection::check, limits::check, totals::check] {
+        for check in [dead_letters::check, order::check, selection::check, limits::check, totals::check] {
             violations.extend(check(group));
         }
     }

@@ -15,7 +15,8 @@ pub struct ShardClock {
 
 impl ShardClock {
     pub fn of(calls: &[Call]) -> Self {
-        let (mut floors, mut ceilings) = (Vec::new(), Vec::new());
+        let mut floors = Vec::new();
+        let mut ceilings = Vec::new();
         for call in calls {
             if let (
                 Request::ReadClock | Request::Add { due_ms: None, is_idempotent: false, .. },
@@ -27,7 +28,8 @@ impl ShardClock {
             }
         }
         floors.sort_unstable();
-        let (mut greatest, mut least) = (0, u64::MAX);
+        let mut greatest = 0;
+        let mut least = u64::MAX;
         for (_, ms) in &mut floors {
             greatest = greatest.max(*ms);
             *ms = greatest;
@@ -46,7 +48,7 @@ impl ShardClock {
             .map_or(0, |(_, ms)| *ms)
     }
 
-    /// It showed at most this.
+    /// The clock showed at most this.
     pub fn ceiling_at(&self, ns: u64) -> u64 {
         let next = self.ceilings.partition_point(|(invoked_ns, _)| *invoked_ns <= ns);
         self.ceilings.get(next).map_or(u64::MAX, |(_, ms)| *ms)

@@ -23,7 +23,8 @@ pub struct QueueCounts {
 
 impl QueueCounts {
     pub fn of(queues: &[Queue]) -> Self {
-        let (mut counts, mut delivered) = (Self::default(), BTreeSet::new());
+        let mut counts = Self::default();
+        let mut delivered = BTreeSet::new();
         for queue in queues {
             for call in &queue.calls {
                 counts.calls += 1;

@@ -19,17 +19,16 @@ const COMPARED_MAX: usize = 300;
 
 pub fn check(stream: &StreamEvidence<'_>, groups: &[GroupEvidence<'_>]) -> Vec<Violation> {
     let queue = stream.queue;
-    let may_add_again = queue.is_upgraded
-        && queue.retention != Retention::Forever
-        && groups.iter().any(|group| !group.redrives.is_empty());
-    let (mut found, mut acknowledged) = (Vec::new(), BTreeMap::new());
+
+    let mut found = Vec::new();
+    let mut acknowledged = BTreeMap::new();
     for (payload, ids) in &stream.ids {
         let Some(adds) = stream.adds.get(payload) else {
             found.push(queue.violation(Invariant::OnlyAttempted, &[], &format!("nobody added {payload:?}")));
             continue;
         };
         let replied: BTreeSet<EntryId> = adds.iter().filter_map(|add| added_id(add)).collect();
-        if replied.len() > 1 || (ids.len() > 1 && !may_add_again) {
+        if replied.len() > 1 || ids.len() > 1 {
             found.push(queue.violation(
                 Invariant::AppliedOnce,
                 adds,
@@ -52,7 +51,8 @@ fn added_id(call: &Call) -> Option<EntryId> {
 
 /// An entry that a call showed too early, or too late.
 fn untimely(stream: &StreamEvidence<'_>, call: &Call, id: EntryId, payload: &str) -> Option<Violation> {
-    let (queue, adds) = (stream.queue, stream.adds.get(payload)?);
+    let queue = stream.queue;
+    let adds = stream.adds.get(payload)?;
     if let Request::Add { due_ms: Some(due_ms), .. } = adds[0].request
         && id.ms.min(stream.clock.ceiling(call)) < due_ms
     {
@@ -129,7 +129,8 @@ fn may_be_removed(
 ) -> bool {
     let is_sent = |call: &&Call| call.invoked_ns <= by_ns;
     let may_be_finished = |group: &GroupEvidence<'_>| {
-        let (entry, gives_up) = (group.entries.get(&id), group.policy.dead_letter.is_some());
+        let entry = group.entries.get(&id);
+        let gives_up = group.policy.dead_letter.is_some();
         let is_filtered =
             || stream.ids.iter().any(|(payload, ids)| ids.contains(&id) && group.filters_out(payload));
         !group.policy.filter.is_empty() && is_filtered()

@@ -21,8 +21,13 @@ pub struct StreamEvidence<'a> {
 
 impl<'a> StreamEvidence<'a> {
     pub fn of(queue: &'a Queue) -> Self {
-        let (adds, ids, deletes) = Default::default();
-        let mut stream = Self { queue, clock: ShardClock::of(&queue.calls), adds, ids, deletes };
+        let mut stream = Self {
+            queue,
+            clock: ShardClock::of(&queue.calls),
+            adds: Default::default(),
+            ids: Default::default(),
+            deletes: Default::default(),
+        };
         for call in &queue.calls {
             match &call.request {
                 Request::Add { payload, .. } => {
@@ -100,7 +105,7 @@ pub struct GroupEvidence<'a> {
     pub policy: &'a Policy,
     pub calls: Vec<&'a Call>,
     pub entries: BTreeMap<EntryId, EntryCalls<'a>>,
-    /// Those that may have sent a dead letter back.
+    /// The redrives that may have sent a dead letter back.
     pub redrives: Vec<&'a Call>,
     /// Reads without a reply, which may have got any entry.
     pub unknown_takes: Vec<&'a Call>,
@@ -111,10 +116,20 @@ pub struct GroupEvidence<'a> {
 
 impl<'a> GroupEvidence<'a> {
     pub fn of(stream: &'a StreamEvidence<'a>, name: &'a str, policy: &'a Policy) -> Self {
-        let (calls, entries, redrives, unknown_takes, consumers, open_until_ns) = Default::default();
-        let mut group =
-            Self { stream, name, policy, calls, entries, redrives, unknown_takes, consumers, open_until_ns };
-        stream.queue.calls.iter().filter(|call| call.group == name).for_each(|call| group.add(call));
+        let mut group = Self {
+            stream,
+            name,
+            policy,
+            calls: Default::default(),
+            entries: Default::default(),
+            redrives: Default::default(),
+            unknown_takes: Default::default(),
+            consumers: Default::default(),
+            open_until_ns: Default::default(),
+        };
+        for call in stream.queue.calls.iter().filter(|call| call.group == name) {
+            group.add(call);
+        }
         let wait_ms = policy.backoff_ms.iter().copied().max().unwrap_or_default();
         for entry in group.entries.values_mut() {
             let counted = entry.grants.iter().filter(|grant| entry.is_counted(grant, &stream.clock, wait_ms));
@@ -125,17 +140,23 @@ impl<'a> GroupEvidence<'a> {
 
     fn add(&mut self, call: &'a Call) {
         self.calls.push(call);
-        call.granted().for_each(|id| self.entries.entry(id).or_default().grants.push(call));
-        let (consumer, is_unknown) =
-            (self.consumers.entry(&call.consumer).or_default(), call.reply.is_none());
+        for id in call.granted() {
+            self.entries.entry(id).or_default().grants.push(call);
+        }
+        let consumer = self.consumers.entry(&call.consumer).or_default();
+        let is_unknown = call.reply.is_none();
         consumer.first_connection.get_or_insert(call.connection);
         if !is_unknown {
             self.open_until_ns.insert(call.connection, call.invoked_ns);
         }
         match &call.request {
             Request::Take { source, .. } => {
-                consumer.history_reads.extend((*source == Source::History).then_some(call));
-                self.unknown_takes.extend(is_unknown.then_some(call));
+                if *source == Source::History {
+                    consumer.history_reads.push(call);
+                }
+                if is_unknown {
+                    self.unknown_takes.push(call);
+                }
             }
             Request::Renew { ids, .. } => {
                 for id in ids.iter().filter(|id| is_unknown || call.granted().any(|granted| granted == **id))
@@ -146,10 +167,14 @@ impl<'a> GroupEvidence<'a> {
             Request::DeleteConsumer => consumer.deletions.push(call),
             _ if call.affected().1 == 0 => {}
             Request::Ack { ids } => {
-                ids.iter().for_each(|id| self.entries.entry(*id).or_default().acks.push(call))
+                for id in ids {
+                    self.entries.entry(*id).or_default().acks.push(call);
+                }
             }
             Request::Nack { ids, .. } => {
-                ids.iter().for_each(|id| self.entries.entry(*id).or_default().nacks.push(call))
+                for id in ids {
+                    self.entries.entry(*id).or_default().nacks.push(call);
+                }
             }
             Request::Redrive { .. } => self.redrives.push(call),
             _ => {}
@@ -177,7 +202,7 @@ impl<'a> GroupEvidence<'a> {
     }
 
     pub fn keeps_trimmed(&self) -> bool {
-        self.policy.dead_letter.is_some() && !self.stream.queue.is_upgraded
+        self.policy.dead_letter.is_some()
     }
 
     /// The XGROUP DELCONSUMER calls for a consumer.
@@ -192,7 +217,8 @@ impl<'a> GroupEvidence<'a> {
 
     /// The earliest time on the shard's clock at which the lease of a grant can run out.
     pub fn lease_end_ms(&self, grant: &Call) -> u64 {
-        let (clock, policy) = (&self.stream.clock, self.policy);
+        let clock = &self.stream.clock;
+        let policy = self.policy;
         // After a reconnect, the lease may belong to a connection that is closed already.
         let is_first = self.consumers[&*grant.consumer].first_connection == Some(grant.connection);
         let open_until_ns = if is_first { self.open_until_ns[&grant.connection] } else { grant.invoked_ns };
@@ -202,7 +228,8 @@ impl<'a> GroupEvidence<'a> {
 
     /// Whether anything but the clock can have ended the lease of a grant by this time.
     pub fn may_be_released(&self, id: EntryId, grant: &Call, by_ns: u64) -> bool {
-        let (entry, consumer) = (&self.entries[&id], &self.consumers[&*grant.consumer]);
+        let entry = &self.entries[&id];
+        let consumer = &self.consumers[&*grant.consumer];
         // A history read gives up an entry that has reached MAXDELIVER.
         let history_reads = consumer.history_reads.iter().filter(|_| self.policy.max_deliver > 0);
         let mut releases =

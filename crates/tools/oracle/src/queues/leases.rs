@@ -72,7 +72,8 @@ fn objection(
         return None;
     }
     let clock = &group.stream.clock;
-    let (by_ms, end_ms) = (clock.ceiling(second), group.lease_end_ms(first));
+    let by_ms = clock.ceiling(second);
+    let end_ms = group.lease_end_ms(first);
     let held_ms =
         holds.iter().fold(end_ms, |ms, hold| if ms > hold.from_ms { ms.max(hold.until_ms) } else { ms });
     let nacked_ms = nacks().map(|nack| clock.floor(nack).max(clock.floor(first))).min();

@@ -21,7 +21,8 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
 }
 
 fn over_limit(group: &GroupEvidence<'_>, grant: &Call, earlier: &[&Call]) -> Option<Violation> {
-    let (clock, policy) = (&group.stream.clock, group.policy);
+    let clock = &group.stream.clock;
+    let policy = group.policy;
     [("MAXPENDING", policy.max_pending, None), ("PREFETCH", policy.prefetch, Some(&grant.consumer))]
         .into_iter()
         .filter(|(_, limit, _)| *limit > 0)

@@ -6,10 +6,10 @@
 mod checker;
 mod clock;
 mod counts;
+mod dead_letters;
 mod entries;
 mod evidence;
 mod leases;
-mod letters;
 mod limits;
 mod order;
 mod queue;

@@ -63,7 +63,9 @@ fn by_id(group: &GroupEvidence<'_>, reads: &[&Call]) -> Vec<Violation> {
         && group.redrives.is_empty();
     let mut by_end = reads.to_vec();
     by_end.sort_by_key(|read| read.ended_ns);
-    let (mut ended, mut greatest, mut found) = (by_end.into_iter().peekable(), EntryId::MIN, Vec::new());
+    let mut ended = by_end.into_iter().peekable();
+    let mut greatest = EntryId::MIN;
+    let mut found = Vec::new();
     for read in reads {
         while let Some(earlier) = ended.next_if(|earlier| earlier.precedes(read)) {
             greatest = earlier.granted().fold(greatest, EntryId::max);
@@ -85,7 +87,8 @@ fn by_id(group: &GroupEvidence<'_>, reads: &[&Call]) -> Vec<Violation> {
 
 /// By the entry and the number of the read.
 fn released<'a>(group: &GroupEvidence<'a>) -> BTreeMap<(EntryId, usize), Released<'a>> {
-    let (clock, mut found) = (&group.stream.clock, BTreeMap::new());
+    let clock = &group.stream.clock;
+    let mut found = BTreeMap::new();
     let longest_wait_ms = group.policy.backoff_ms.iter().copied().max().unwrap_or_default();
     // After XNACK FATAL, an entry may rest again whenever it is released.
     let retried = group

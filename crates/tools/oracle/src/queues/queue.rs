@@ -6,7 +6,7 @@ use std::fmt;
 use rivermark_types::EntryId;
 use serde::Serialize;
 
-use crate::accounts::Account;
+use crate::account::Account;
 use crate::id_text;
 use crate::operation::{ClaimForm, Delivery, Entry, Reply, Wait};
 use crate::violation::{Invariant, Violation};
@@ -24,8 +24,6 @@ pub struct Queue {
     pub calls: Vec<Call>,
     /// Some of the leader changes of its shard, in order.
     pub failovers: Vec<Failover>,
-    /// Whether the cluster began at version 8, at which groups have no accounts and do not own their jobs.
-    pub is_upgraded: bool,
     /// `None` if the run did not get that far.
     pub last: Option<FinalQueue>,
 }
@@ -183,7 +181,7 @@ pub struct Letter {
 }
 
 impl Queue {
-    /// It follows from the number at the end of the payload. Runs of two entries share a key, and some entries have none.
+    /// The key follows from the number at the end of the payload. Runs of two entries share a key, and some entries have none.
     pub fn key_of(&self, payload: &str) -> Option<u64> {
         let number: u64 = payload.rsplit('-').next()?.parse().ok()?;
         Some(number.saturating_sub(1) / 2 % (self.keys + 1)).filter(|key| *key < self.keys)

@@ -23,7 +23,8 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
         })
         .collect();
     let job = |(id, payload): (&EntryId, &&str)| {
-        let (key, entry) = (group.stream.queue.key_of(payload)?, group.entries.get(id)?);
+        let key = group.stream.queue.key_of(payload)?;
+        let entry = group.entries.get(id)?;
         let begun_by = entry.grants.iter().map(|grant| grant.ended_ns).min()?;
         Some(KeyedJob { key, id: *id, begun_by, unfinished_until: earliest_end_ns(group, *id, entry) })
     };

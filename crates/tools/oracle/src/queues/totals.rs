@@ -45,18 +45,19 @@ pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
 
 /// Each number is exact unless replies were lost, or a cancellation may have come too late.
 fn wrong_account(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Option<String> {
-    let (account, stream) = (last.account?, group.stream);
+    let account = last.account?;
+    let stream = group.stream;
     let acks = group.calls.iter().filter(|call| matches!(call.request, Request::Ack { .. }));
     let acked =
         acks.map(|ack| ack.affected()).fold((0, 0), |sums, (least, most)| (sums.0 + least, sums.1 + most));
-    let (offered, open) =
-        (added + last.dead_lettered.saturating_sub(last.letters.len() as u64), last.pending.len() as u64);
-    let lost_max = match () {
-        // Version 8 does not record that a pending entry was deleted, so it ends as lost.
-        () if stream.queue.is_upgraded => last.missed + last.lost,
-        () if !stream.trims_unfinished() => 0,
-        () if group.keeps_trimmed() => last.missed,
-        () => last.missed + last.lost,
+    let offered = added + last.dead_lettered.saturating_sub(last.letters.len() as u64);
+    let open = last.pending.len() as u64;
+    let lost_max = if !stream.trims_unfinished() {
+        0
+    } else if group.keeps_trimmed() {
+        last.missed
+    } else {
+        last.missed + last.lost
     };
     let unwanted = |payload: &&&str| group.filters_out(payload);
     let present = stream.queue.last.iter().flat_map(|last| &last.entries);
@@ -76,8 +77,6 @@ fn wrong_account(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Op
         return Some(format!("{account:?} does not balance with {open} open entries"));
     }
     bounds.into_iter().find_map(|(name, number, (least, most))| {
-        // The account has begun during the run.
-        let least = if stream.queue.is_upgraded { 0 } else { least };
         (!(least..=most).contains(&number))
             .then(|| format!("{name} must be {least} to {most} in {account:?}"))
     })
@@ -86,8 +85,8 @@ fn wrong_account(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Op
 /// The counts are exact unless replies were lost.
 fn miscount(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Option<String> {
     let FinalGroup { lost, missed, dead_lettered, .. } = *last;
-    let (stream, added) =
-        (group.stream, added.saturating_sub(last.account.map_or(0, |account| account.filtered)));
+    let stream = group.stream;
+    let added = added.saturating_sub(last.account.map_or(0, |account| account.filtered));
     if !stream.trims_unfinished() && lost + missed > stream.deletes.len() as u64 {
         return Some(format!(
             "lost is {lost} and missed is {missed}, but only {} entries were deleted",
@@ -95,12 +94,18 @@ fn miscount(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Option<
         ));
     }
     let seen = group.entries.values().filter(|entry| !entry.grants.is_empty()).count() as u64;
-    let (mut unseen, mut acked_least, mut acked_most, mut redriven) = (0, 0, 0, 0);
+    let mut unseen = 0;
+    let mut acked_least = 0;
+    let mut acked_most = 0;
+    let mut redriven = 0;
     for call in &group.calls {
         let (least, most) = call.affected();
         match call.request {
             Request::Take { count, .. } if call.reply.is_none() => unseen += count as u64,
-            Request::Ack { .. } => (acked_least, acked_most) = (acked_least + least, acked_most + most),
+            Request::Ack { .. } => {
+                acked_least += least;
+                acked_most += most;
+            }
             Request::Redrive { .. } => redriven += most,
             _ => {}
         }

@@ -121,7 +121,8 @@ impl World {
                 Operation::Xclaim { key, group, consumer, min_idle_ms, ids, form }
             }
             _ => {
-                let (start, count) = (EntryId::MIN, 1 + self.random.below(5));
+                let start = EntryId::MIN;
+                let count = 1 + self.random.below(5);
                 Operation::Xautoclaim { key, group, consumer, min_idle_ms, start, count, form }
             }
         }

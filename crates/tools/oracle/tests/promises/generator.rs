@@ -221,7 +221,9 @@ impl World {
 
     fn read_after(&mut self, operation: &Operation, after: EntryId) -> Option<Reply> {
         let Operation::Xread { key, count, .. } = operation else { return None };
-        let (key, count, from) = (key.clone(), *count, ReadFrom::After(after));
+        let key = key.clone();
+        let count = *count;
+        let from = ReadFrom::After(after);
         self.apply(&Operation::Xread { key, from, count, wait: Wait::No })
     }
 

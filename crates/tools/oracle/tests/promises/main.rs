@@ -1,7 +1,6 @@
 //! Tests of the checkers: correct histories pass, and each kind of violation that is injected into a correct history is
 //! detected by its invariant.
 
-mod accounts;
 mod choices;
 mod examples;
 mod exhaustive;
@@ -14,8 +13,5 @@ mod queue_script;
 mod queues;
 mod random;
 mod scale;
-mod scans;
 mod soundness;
 mod stream_mutations;
-mod trials;
-mod values;

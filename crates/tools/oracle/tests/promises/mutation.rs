@@ -116,8 +116,7 @@ pub fn lose_answer(generated: &mut Generated, event: usize) {
         .map(|(index, _)| index);
     let Some(end) = end else { return };
     events.remove(end);
-    events[end..]
-        .iter_mut()
-        .filter(|event| event.process == process)
-        .for_each(|event| event.process = 1 << 41);
+    for event in events[end..].iter_mut().filter(|event| event.process == process) {
+        event.process = 1 << 41;
+    }
 }

@@ -4,12 +4,11 @@
 //! which begins with `&` overlaps the previous one. An entry is named by the milliseconds of its id, and its payload is the same
 //! number. The reply `?` is none.
 
-use rivermark_oracle::Reply;
-use rivermark_oracle::accounts::Account;
 use rivermark_oracle::operation::{ClaimForm, Delivery, Entry, Wait};
 use rivermark_oracle::queues::{
     Call, Failover, FinalGroup, FinalQueue, Letter, NackMode, Policy, Queue, Request, Source,
 };
+use rivermark_oracle::{Account, Reply};
 use rivermark_types::EntryId;
 
 const GROUP: &str = "g";
@@ -36,12 +35,16 @@ pub fn numbers(text: &str) -> Vec<u64> {
 
 pub fn queue(policy: &Policy, script: &str) -> Queue {
     let mut queue = Queue { groups: [(GROUP.to_owned(), policy.clone())].into(), ..Queue::default() };
-    let (mut now_ns, mut began_ns) = (0, 0);
+    let mut now_ns = 0;
+    let mut began_ns = 0;
     for line in script.split(';').map(str::trim) {
         let (command, reply) = line.trim_start_matches('&').split_once("=>").unwrap_or((line, ""));
         let mut words = command.trim().splitn(4, ' ');
         let mut word = || words.next().unwrap_or_default();
-        let (ms, consumer, name, arguments) = (word().parse().expect("a time"), word(), word(), word());
+        let ms = word().parse().expect("a time");
+        let consumer = word();
+        let name = word();
+        let arguments = word();
         now_ns += 100;
         began_ns = if line.starts_with('&') { began_ns + 1 } else { now_ns };
         let reading = || Some(Reply::Added { id: id(ms) });
@@ -56,7 +59,9 @@ pub fn queue(policy: &Policy, script: &str) -> Queue {
         push(&mut queue, (now_ns + 20, now_ns + 30), "", Request::ReadClock, reading());
     }
     queue.calls.sort_by_key(|call| call.invoked_ns);
-    queue.calls.iter_mut().enumerate().for_each(|(number, call)| call.number = number);
+    for (number, call) in queue.calls.iter_mut().enumerate() {
+        call.number = number;
+    }
     queue
 }
 

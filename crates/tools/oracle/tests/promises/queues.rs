@@ -14,7 +14,7 @@ fn policy() -> Policy {
     Policy { ack_wait_ms: 1_000, backoff_ms: vec![100, 500], ..Policy::default() }
 }
 
-fn with_letters() -> Policy {
+fn with_dead_letters() -> Policy {
     Policy { max_deliver: 2, dead_letter: Some("dead".to_owned()), ..policy() }
 }
 
@@ -77,7 +77,8 @@ fn entries_of_one_key_come_one_after_the_other() {
         ("1100 p add 3; 1100 b read => 3; 1200 a ack 1; 1200 a read => 2", &[]),
     ];
     for (script, expected) in cases {
-        let queue = queue(&Policy { is_ordered: true, ..with_letters() }, &format!("{LEASED}; {script}"));
+        let queue =
+            queue(&Policy { is_ordered: true, ..with_dead_letters() }, &format!("{LEASED}; {script}"));
         assert_finds(&Queue { keys: 2, ..queue }, expected, script);
     }
 }
@@ -201,7 +202,7 @@ fn ready_entries_come_first() {
             ("1000 p add 3; 1000 c read => ?; 1000 b read => 3; 2100 b read => 2", &[]),
         ],
     );
-    let strict = Policy { max_pending: 1, backoff_ms: vec![0], ..with_letters() };
+    let strict = Policy { max_pending: 1, backoff_ms: vec![0], ..with_dead_letters() };
     assert_all(
         &strict,
         &[("2000 b read => 1; 3000 b read => 2", &[]), ("2000 b read => 2; 3000 b read => 1", &[ReadyFirst])],
@@ -231,7 +232,7 @@ fn readers_stay_within_the_limits() {
 #[test]
 fn an_entry_is_given_up_in_time() {
     assert_all(
-        &with_letters(),
+        &with_dead_letters(),
         &[
             ("1500 a history => 1; 2000 a history => 1", &[OneLetter]),
             ("1050 a history => 1; 1100 a history => 1", &[]),
@@ -264,35 +265,33 @@ fn every_entry_is_acked_or_becomes_one_letter() {
         ("1100 a fatal 1; 1100 p redrive; 1100 b read => 1; 1100 b ack 1", "dead-lettered 1", &[]),
         ("1100 a fatal 1; 1100 p redrive", "dead-lettered 1", &[DeliveredAtLeastOnce]),
     ] {
-        let mut queue = queue(&with_letters(), &format!("1 p add 1; 1000 a read => 1; {script}"));
+        let mut queue = queue(&with_dead_letters(), &format!("1 p add 1; 1000 a read => 1; {script}"));
         queue.last = Some(final_state(&format!("entries 1, added 1, {last}")));
         assert_finds(&queue, expected, &format!("{script} with {last}"));
     }
 }
 
 #[test]
-fn a_trimmed_job_becomes_a_dead_letter_from_version_9_on() {
+fn a_trimmed_job_becomes_a_dead_letter() {
     let age = Retention::AgeSeconds(2);
-    for (retention, is_upgraded, last, expected) in [
-        (age, false, "trimmed 1, dead-lettered 1, account 1 0 0 1 0 0", &[][..]),
-        (age, false, "trimmed 1, dead-lettered 1, account 1 1 0 0 0 0", &[AccountExact]),
-        (age, false, "trimmed 1, dead-lettered 1, account 0 0 0 0 0 0", &[AccountExact]),
-        (age, true, "trimmed 1, dead-lettered 1, account 0 0 0 0 0 0", &[]),
-        (age, false, "lost 1, account 1 0 0 0 0 1", &[DeliveredAtLeastOnce, AccountExact]),
-        (age, true, "lost 1, account 1 0 0 0 0 1", &[]),
-        (age, true, "lost 1, account 1 0 0 0 0 0", &[AccountExact]),
-        (Retention::UntilAcked, false, "trimmed 1, dead-lettered 1", &[OneLetter]),
+    for (retention, last, expected) in [
+        (age, "trimmed 1, dead-lettered 1, account 1 0 0 1 0 0", &[][..]),
+        (age, "trimmed 1, dead-lettered 1, account 1 1 0 0 0 0", &[AccountExact]),
+        (age, "trimmed 1, dead-lettered 1, account 0 0 0 0 0 0", &[AccountExact]),
+        (age, "lost 1, account 1 0 0 0 0 1", &[DeliveredAtLeastOnce, AccountExact]),
+        (Retention::UntilAcked, "trimmed 1, dead-lettered 1", &[OneLetter]),
     ] {
-        let calls = queue(&with_letters(), "1 p add 1; 1000 a read => 1; 4000 p range");
-        let queue =
-            Queue { retention, is_upgraded, last: Some(final_state(&format!("added 1, {last}"))), ..calls };
+        let calls = queue(&with_dead_letters(), "1 p add 1; 1000 a read => 1; 4000 p range");
+        let queue = Queue { retention, last: Some(final_state(&format!("added 1, {last}"))), ..calls };
         assert_finds(&queue, expected, last);
     }
 }
 
 #[test]
 fn retention_removes_what_it_should_and_counts_it() {
-    let (age, bytes, acked) = (Retention::AgeSeconds(2), Retention::Bytes(100), Retention::UntilAcked);
+    let age = Retention::AgeSeconds(2);
+    let bytes = Retention::Bytes(100);
+    let acked = Retention::UntilAcked;
     for (retention, script, last, expected) in [
         (age, "2000 p range => 2 1; 2001 p range => 2; 4000 p range", "lost 1, missed 1", &[][..]),
         (age, "2000 p range => 2; 4000 p range", "lost 1, missed 1", &[RetentionExact]),

@@ -38,7 +38,9 @@ impl Role {
         let mut roles = vec![Self::ClockReader, Self::Producer];
         for (group, policy) in plan.queue.groups.iter().filter(|(group, _)| *group != IDLE_GROUP) {
             roles.extend([Self::Worker(group.clone()), Self::Worker(group.clone())]);
-            roles.extend(policy.dead_letter.is_some().then(|| Self::Operator(group.clone())));
+            if policy.dead_letter.is_some() {
+                roles.push(Self::Operator(group.clone()));
+            }
         }
         roles
     }
@@ -59,7 +61,8 @@ impl Actor {
     pub fn new(queue: &Rc<SharedQueue>, role: Role, number: u64, seed: u64, pause_ms_max: u64) -> Self {
         let mut client = QueueClient::new(queue, number);
         if let Role::Operator(group) | Role::Worker(group) = &role {
-            (client.group, client.consumer) = (group.clone(), format!("worker-{number}"));
+            client.group = group.clone();
+            client.consumer = format!("worker-{number}");
         }
         let random = StdRng::seed_from_u64(seed.rotate_left(7) ^ (number + 1).rotate_left(32));
         Self { client, role, random, number, iterations: 0, pause_ms_max, forgotten: Vec::new() }
@@ -85,12 +88,14 @@ impl Actor {
     }
 
     async fn produce(&mut self) -> Result<()> {
-        let (queue, random) = (Rc::clone(&self.client.queue), &mut self.random);
+        let queue = Rc::clone(&self.client.queue);
+        let random = &mut self.random;
         let due_ms =
             (queue.clock_ms.get() + random.random_range(0..DELAY_MS_MAX)) / DUE_STEP_MS * DUE_STEP_MS;
         let due_ms =
             (queue.plan.delays && queue.clock_ms.get() > 0 && random.random_bool(0.4)).then_some(due_ms);
-        let (payload, is_idempotent) = (format!("job-{}", self.iterations), random.random_bool(0.5));
+        let payload = format!("job-{}", self.iterations);
+        let is_idempotent = random.random_bool(0.5);
         let add = Request::Add { payload, due_ms, is_idempotent };
         for _ in 0..if is_idempotent { SENDS_MAX } else { 1 } {
             let Some(Reply::Added { id }) = self.client.call(add.clone()).await? else { continue };

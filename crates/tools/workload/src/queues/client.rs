@@ -1,7 +1,9 @@
 //! A client that records its calls in a queue.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -10,11 +12,13 @@ use rivermark_oracle::queues::{Call, FinalQueue, Queue, Request};
 use rivermark_resp::Reply as Wire;
 use tokio::time::{Instant, sleep};
 
-use super::plans::Plan;
-use super::wire;
-use crate::client::RECONNECT_PAUSE;
-use crate::commands::is_refusal;
-use crate::connection::{Connection, Nodes};
+use crate::connection::Nodes;
+use crate::exchange::Exchange;
+use crate::queues::plans::Plan;
+use crate::queues::wire;
+use crate::recorder::Recorder;
+use crate::replies::is_refusal;
+use crate::session::{RECONNECT_PAUSE, Session};
 
 /// Errors that no fault explains.
 const UNEXPECTED: &[&str] = &["ERR", "NOGROUP", "WRONGTYPE"];
@@ -27,29 +31,28 @@ pub struct SharedQueue {
     /// The latest reading of the shard's clock.
     pub clock_ms: Cell<u64>,
     pub last: RefCell<Option<FinalQueue>>,
-    /// `None` for a call that was refused.
-    calls: RefCell<Vec<Option<Call>>>,
+    /// The calls that were not refused, by the numbers of their exchanges.
+    calls: RefCell<BTreeMap<usize, Call>>,
     nodes: Rc<dyn Nodes>,
-    now: Rc<dyn Fn() -> u64>,
-    last_ns: Cell<u64>,
-    connections: Cell<u64>,
+    recorder: Arc<Recorder>,
 }
 
 impl SharedQueue {
-    pub fn new(plan: Plan, nodes: Rc<dyn Nodes>, now: Rc<dyn Fn() -> u64>) -> Rc<Self> {
-        let (clock_ms, last, calls, last_ns, connections) = Default::default();
-        Rc::new(Self { plan, clock_ms, last, calls, nodes, now, last_ns, connections })
+    pub fn new(plan: Plan, nodes: Rc<dyn Nodes>, recorder: Arc<Recorder>) -> Rc<Self> {
+        Rc::new(Self {
+            plan,
+            clock_ms: Cell::default(),
+            last: RefCell::default(),
+            calls: RefCell::default(),
+            nodes,
+            recorder,
+        })
     }
 
+    /// The input of the checker of queues, which leaves out refused calls.
     pub fn recorded(&self) -> Queue {
-        let calls = self.calls.borrow().iter().flatten().cloned().collect();
+        let calls = self.calls.borrow().values().cloned().collect();
         Queue { calls, last: self.last.borrow().clone(), ..self.plan.queue.clone() }
-    }
-
-    /// No two events have the same time, so their order shows even where simulated time stands still.
-    fn timestamp(&self) -> u64 {
-        self.last_ns.set((self.now)().max(self.last_ns.get() + 1));
-        self.last_ns.get()
     }
 }
 
@@ -57,9 +60,7 @@ pub struct QueueClient {
     pub queue: Rc<SharedQueue>,
     pub group: String,
     pub consumer: String,
-    home: u64,
-    /// With its number.
-    connection: Option<(Connection, u64)>,
+    session: Session,
 }
 
 impl QueueClient {
@@ -69,8 +70,7 @@ impl QueueClient {
             queue: Rc::clone(queue),
             group: String::new(),
             consumer: String::new(),
-            home,
-            connection: None,
+            session: Session::new(&queue.recorder, Rc::clone(&queue.nodes), home),
         }
     }
 
@@ -79,40 +79,40 @@ impl QueueClient {
     /// # Errors
     /// If it gets a reply that no fault explains.
     pub async fn call(&mut self, request: Request) -> Result<Option<Reply>> {
-        let Some((mut connection, connection_number)) = self.connect().await else { return Ok(None) };
-        let queue = &*self.queue;
-        let (number, invoked_ns) = (queue.calls.borrow().len(), queue.timestamp());
-        let (group, consumer) = (self.group.clone(), self.consumer.clone());
-        let mut call = Call {
-            number,
-            connection: connection_number,
-            invoked_ns,
-            ended_ns: u64::MAX,
-            group,
-            consumer,
-            request,
-            reply: None,
+        if !self.connect().await {
+            return Ok(None);
+        }
+        let words = wire::words(&self.queue.plan, &self.group, &self.consumer, &request);
+        let note = |open: &Exchange| {
+            let call = Call {
+                number: open.number,
+                connection: open.connection,
+                invoked_ns: open.invoked_ns,
+                ended_ns: open.ended_ns,
+                group: self.group.clone(),
+                consumer: self.consumer.clone(),
+                request: request.clone(),
+                reply: None,
+            };
+            self.queue.calls.borrow_mut().insert(open.number, call);
         };
-        queue.calls.borrow_mut().push(Some(call.clone()));
-        let words = wire::words(&queue.plan, &call);
-        let reply = match connection.command(&words).await {
-            Ok(Wire::Error(error)) if is_refusal(&error) => {
-                queue.calls.borrow_mut()[number] = None;
-                check_refusal(&words, &error)?;
-                None
-            }
-            Ok(Wire::Error(_)) | Err(_) => return Ok(None),
-            Ok(wire) => {
-                let reply = wire::parse_reply(&queue.plan.queue.key, &call.request, &wire);
-                let reply =
-                    reply.with_context(|| format!("{}: unexpected reply {wire:?}", words.join(" ")))?;
-                (call.ended_ns, call.reply) = (queue.timestamp(), Some(reply.clone()));
-                queue.calls.borrow_mut()[number] = Some(call);
-                Some(reply)
-            }
+        let exchange = self.session.call_noting(&words, note).await;
+        if let Some(error) = exchange.refusal() {
+            self.queue.calls.borrow_mut().remove(&exchange.number);
+            check_refusal(&words, error)?;
+            return Ok(None);
+        }
+        let Some(success) = exchange.success() else {
+            self.close();
+            return Ok(None);
         };
-        self.connection = Some((connection, connection_number));
-        Ok(reply)
+        let reply = wire::parse_reply(&self.queue.plan.queue.key, &request, success)
+            .with_context(|| format!("unexpected reply: {exchange}"))?;
+        let mut calls = self.queue.calls.borrow_mut();
+        let call = calls.get_mut(&exchange.number).expect("the call was noted before it was sent");
+        call.ended_ns = exchange.ended_ns;
+        call.reply = Some(reply.clone());
+        Ok(Some(reply))
     }
 
     pub async fn read_clock(&mut self) -> Result<()> {
@@ -122,7 +122,7 @@ impl QueueClient {
         Ok(())
     }
 
-    /// Sends a command that is not recorded, until it gets a reply. BUSYGROUP counts as one.
+    /// Sends a command that the checker does not look at, until it gets a reply. BUSYGROUP counts as one.
     ///
     /// # Errors
     /// If there is none, or one that no fault explains.
@@ -130,34 +130,29 @@ impl QueueClient {
         let words: Vec<String> = words.iter().map(|word| word.as_ref().to_owned()).collect();
         let deadline = Instant::now() + ASK_TIMEOUT;
         while Instant::now() < deadline {
-            let Some((mut connection, number)) = self.connect().await else { continue };
-            match connection.command(&words).await {
+            if !self.connect().await {
+                continue;
+            }
+            match self.session.call(&words).await.reply {
                 Ok(Wire::Error(error)) if !error.starts_with("BUSYGROUP") => check_refusal(&words, &error)?,
-                Ok(reply) => {
-                    self.connection = Some((connection, number));
-                    return Ok(reply);
-                }
+                Ok(reply) => return Ok(reply),
                 Err(_) => {}
             }
+            self.close();
             sleep(RECONNECT_PAUSE).await;
         }
         bail!("{}: no reply within {ASK_TIMEOUT:?}", words.join(" "))
     }
 
     pub fn close(&mut self) {
-        self.connection = None;
+        self.session.close();
     }
 
-    async fn connect(&mut self) -> Option<(Connection, u64)> {
-        if let Some(open) = self.connection.take() {
-            return Some(open);
-        }
-        let Some(connection) = self.queue.nodes.connect_any(self.home).await else {
+    async fn connect(&mut self) -> bool {
+        if !self.session.connect().await {
             sleep(RECONNECT_PAUSE).await;
-            return None;
-        };
-        self.queue.connections.update(|count| count + 1);
-        Some((connection, self.queue.connections.get()))
+        }
+        self.session.is_connected()
     }
 }
 

@@ -35,7 +35,8 @@ pub fn all(QueueOptions { seed, prefix, has_keys, .. }: &QueueOptions<'_>) -> Ve
         let key = format!("{}{name}", prefix(number));
         let dead_letter = distance.map(|distance| format!("{}{name}:dead", prefix(number + distance)));
         let policy = Policy { ack_wait_ms: random.random_range(400..=1_200), dead_letter, ..policy };
-        let (clock_key, groups) = (format!("{key}:clock"), [(GROUP.to_owned(), policy)].into());
+        let clock_key = format!("{key}:clock");
+        let groups = [(GROUP.to_owned(), policy)].into();
         Plan { queue: Queue { key, retention, groups, ..Queue::default() }, clock_key, ..Plan::default() }
     };
     let policy = |backoff_ms: &[u64], max_deliver| Policy {

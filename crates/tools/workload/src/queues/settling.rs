@@ -10,10 +10,10 @@ use rivermark_resp::Reply as Wire;
 use rivermark_types::EntryId;
 use tokio::time::{Instant, sleep};
 
-use super::client::QueueClient;
-use super::plans::IDLE_GROUP;
-use super::wire;
-use crate::commands::{account, field, id};
+use crate::queues::client::QueueClient;
+use crate::queues::plans::IDLE_GROUP;
+use crate::queues::wire;
+use crate::replies::{self, account, entry, field, id, payload_field};
 
 /// A run may end with a few leader changes, after each of which leases are held for 15 s. The oracle reports what is left.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,7 +30,8 @@ pub async fn prepare(client: &mut QueueClient) -> Result<()> {
     }
     if client.queue.plan.queue.groups.contains_key(IDLE_GROUP) {
         client.call(Request::Add { payload: "first".to_owned(), due_ms: None, is_idempotent: false }).await?;
-        (client.group, client.consumer) = (IDLE_GROUP.to_owned(), IDLE_CONSUMER.to_owned());
+        client.group = IDLE_GROUP.to_owned();
+        client.consumer = IDLE_CONSUMER.to_owned();
         client.call(Request::Take { source: Source::Next(Wait::No), count: 1 }).await?;
     }
     Ok(())
@@ -42,7 +43,8 @@ pub async fn settle(client: &mut QueueClient) -> Result<()> {
     sleep(IN_FLIGHT_TIME).await;
     let deadline = Instant::now() + DRAIN_TIMEOUT;
     if queue.groups.contains_key(IDLE_GROUP) {
-        (client.group, client.consumer) = (IDLE_GROUP.to_owned(), IDLE_CONSUMER.to_owned());
+        client.group = IDLE_GROUP.to_owned();
+        client.consumer = IDLE_CONSUMER.to_owned();
         while client.call(Request::DeleteConsumer).await?.is_none() && Instant::now() < deadline {}
     }
     "drain".clone_into(&mut client.consumer);
@@ -85,7 +87,8 @@ async fn drain(client: &mut QueueClient) -> Result<Option<usize>> {
 async fn observe(client: &mut QueueClient) -> Result<FinalQueue> {
     let shared = Rc::clone(&client.queue);
     let key = &*shared.plan.queue.key;
-    let entries = read_pages(client, &["XRANGE", key], &["COUNT", PAGE], wire::entry).await?;
+    let entries =
+        read_pages(client, &["XRANGE", key], &["COUNT", PAGE], |item| entry(item, payload_field)).await?;
     let added = number(&client.ask(&["XINFO", "STREAM", key]).await?, "entries-added")?;
     let mut last = FinalQueue { entries, added, ..FinalQueue::default() };
     for (group, policy) in &shared.plan.queue.groups {
@@ -100,7 +103,10 @@ async fn observe(client: &mut QueueClient) -> Result<FinalQueue> {
         let info = client.ask(&["XINFO", "POLICY", key, group]).await?;
         let [dead_lettered, owed, lost, missed] =
             ["dead-lettered", "owed", "lost", "missed"].map(|name| number(&info, name));
-        let (dead_lettered, owed, lost, missed) = (dead_lettered?, owed?, lost?, missed?);
+        let dead_lettered = dead_lettered?;
+        let owed = owed?;
+        let lost = lost?;
+        let missed = missed?;
         let account = account(&client.ask(&["XINFO", "POLICY", key, group, "ACCOUNT"]).await?);
         last.groups.insert(
             group.clone(),
@@ -117,7 +123,8 @@ async fn read_pages<T>(
     after: &[&str],
     parse: impl Fn(&Wire) -> Option<T>,
 ) -> Result<Vec<T>> {
-    let (mut found, mut start) = (Vec::new(), Some(EntryId::MIN));
+    let mut found = Vec::new();
+    let mut start = Some(EntryId::MIN);
     while let Some(from) = start {
         let page = client.ask(&[before, &[&from.to_string(), "+"], after].concat()).await?;
         for item in page.items() {
@@ -135,5 +142,5 @@ fn first_id(item: &Wire) -> Option<EntryId> {
 }
 
 fn number(info: &Wire, name: &str) -> Result<u64> {
-    field(info, name).and_then(wire::number).with_context(|| format!("no number for {name} in {info:?}"))
+    field(info, name).and_then(replies::number).with_context(|| format!("no number for {name} in {info:?}"))
 }

@@ -1,12 +1,13 @@
 //! Translates the calls of a queue into commands, and their replies back.
 
-use rivermark_oracle::operation::{ClaimForm, Delivery, Entry, Reply, Wait};
-use rivermark_oracle::queues::{Call, Letter, NackMode, Policy, Request, Retention, Source};
+use rivermark_oracle::operation::{ClaimForm, Reply, Wait};
+use rivermark_oracle::queues::{Letter, NackMode, Policy, Request, Retention, Source};
 use rivermark_resp::Reply as Wire;
 use rivermark_types::EntryId;
 
-use super::plans::Plan;
-use crate::commands::{BLOCK_MS, FIELD, field, id, single_stream_entries};
+use crate::commands::{BLOCK_MS, FIELD};
+use crate::queues::plans::Plan;
+use crate::replies::{Shape, field, id, payload_field, single_stream_entries};
 
 const DUE_FIELD: &str = "due";
 const KEY_FIELD: &str = "key";
@@ -19,9 +20,10 @@ fn with_ids(before: &[&str], ids: &[EntryId], after: &[&str]) -> Vec<String> {
     [owned(before), ids.iter().map(EntryId::to_string).collect(), owned(after)].concat()
 }
 
-pub fn words(plan: &Plan, call: &Call) -> Vec<String> {
-    let (key, group, consumer) = (&*plan.queue.key, &*call.group, &*call.consumer);
-    match &call.request {
+pub fn words(plan: &Plan, group: &str, consumer: &str, request: &Request) -> Vec<String> {
+    let key = &*plan.queue.key;
+
+    match request {
         Request::ReadClock => owned(&["XADD", &plan.clock_key, "MAXLEN", "1", "*", "tick", ""]),
         Request::Add { payload, due_ms, is_idempotent } => {
             let idempotence = if *is_idempotent { owned(&["IDMP", "producer", payload]) } else { Vec::new() };
@@ -67,7 +69,8 @@ pub fn words(plan: &Plan, call: &Call) -> Vec<String> {
 
 /// The commands that create a queue. Each can be repeated.
 pub fn creation(plan: &Plan) -> Vec<Vec<String>> {
-    let (key, mut commands) = (&*plan.queue.key, Vec::new());
+    let key = &*plan.queue.key;
+    let mut commands = Vec::new();
     for (group, policy) in &plan.queue.groups {
         let Policy {
             ack_wait_ms,
@@ -119,37 +122,16 @@ pub fn creation(plan: &Plan) -> Vec<Vec<String>> {
 
 /// `None` if it has the wrong type for the command.
 pub fn parse_reply(key: &str, request: &Request, wire: &Wire) -> Option<Reply> {
-    let deliveries = |list: &Wire| {
-        Some(Reply::Deliveries { entries: list.items().iter().map(delivery).collect::<Option<_>>()? })
+    let (shape, part) = match request {
+        Request::ReadClock | Request::Add { .. } => (Shape::Id, wire),
+        Request::Range { .. } => (Shape::Entries, wire),
+        Request::Take { source: Source::Claim, .. } => (Shape::Deliveries, wire.items().get(1)?),
+        Request::Take { .. } => (Shape::Deliveries, single_stream_entries(wire, key)?),
+        Request::Renew { .. } => (Shape::Deliveries, wire),
+        Request::Pause { .. } => (Shape::Done, wire),
+        _ => (Shape::Count, wire),
     };
-    match request {
-        Request::ReadClock | Request::Add { .. } => id(wire).map(|id| Reply::Added { id }),
-        Request::Range { .. } => {
-            Some(Reply::Entries { entries: wire.items().iter().map(entry).collect::<Option<_>>()? })
-        }
-        Request::Take { source: Source::Claim, .. } => deliveries(wire.items().get(1)?),
-        Request::Take { .. } => deliveries(single_stream_entries(wire, key)?.unwrap_or(&Wire::Null)),
-        Request::Renew { .. } => deliveries(wire),
-        Request::Pause { .. } => (wire.text()? == "OK").then_some(Reply::Done),
-        _ => number(wire).map(|count| Reply::Count { count }),
-    }
-}
-
-pub fn number(wire: &Wire) -> Option<u64> {
-    if let Wire::Integer(value) = wire { u64::try_from(*value).ok() } else { None }
-}
-
-fn delivery(item: &Wire) -> Option<Delivery> {
-    match item.items() {
-        [entry, fields] => {
-            Some(Delivery { id: id(entry)?, payload: field(fields, FIELD).and_then(Wire::text) })
-        }
-        _ => Some(Delivery { id: id(item)?, payload: None }),
-    }
-}
-
-pub fn entry(item: &Wire) -> Option<Entry> {
-    delivery(item).and_then(|Delivery { id, payload }| Some(Entry { id, payload: payload? }))
+    shape.parse(part, payload_field)
 }
 
 /// `None` unless it is a dead letter from this group.

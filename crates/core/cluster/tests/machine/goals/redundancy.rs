@@ -38,7 +38,8 @@ impl Model {
     }
 
     fn recover(&mut self, shard: u32, nodes: &[u64], latest: Option<Topology>) {
-        let (shard, number) = (ShardId::new(shard), self.machine.topology().next_recovery_number());
+        let shard = ShardId::new(shard);
+        let number = self.machine.topology().next_recovery_number();
         let recovery =
             Recovery { shard, number, survivor: ReplicaId::new(id(nodes[0]), number), ..Recovery::default() };
         let replicas: Vec<NodeId> = nodes.iter().copied().map(id).collect();
@@ -69,7 +70,8 @@ fn nothing_is_rebuilt_for_a_third_of_the_nodes_or_without_room_or_when_it_is_off
     model.down = [id(3), id(6)].into();
     assert_eq!(model.review(u64::MAX), []);
 
-    (model.down, model.disk_limit) = ([id(6)].into(), 10 * GIB);
+    model.down = [id(6)].into();
+    model.disk_limit = 10 * GIB;
     model.bytes = (0..=6).map(|shard| (shard, 9 * GIB)).collect();
     model.review(DELAY_MS);
     assert!(
@@ -115,7 +117,9 @@ fn nodes_are_replaced_and_added_by_name_while_the_cluster_scales() {
     let mut model = Model::current(3, 3, 0);
     model.down.insert(id(2));
     model.set(GoalChange::Scale(5)).expect("possible");
-    (0..3).for_each(|_| model.round(|_| true));
+    for _ in 0..3 {
+        model.round(|_| true);
+    }
     model.apply(&Command::AddNode(node(9)));
     model.depart(2, Departure::ReplaceWith(id(9)));
     model.finish();
@@ -154,7 +158,8 @@ fn replicas_move_before_shards_split_and_splits_share_the_free_space() {
 
     // The shards take 60 % of each disk, and so does each one 20 % more while it is rewritten.
     let mut model = Model::current(3, 3, 0);
-    (model.bytes, model.disk_limit) = ((1..=3).map(|shard| (shard, 2 * GIB)).collect(), 10 * GIB);
+    model.bytes = (1..=3).map(|shard| (shard, 2 * GIB)).collect();
+    model.disk_limit = 10 * GIB;
     model.set(GoalChange::Reshard(6)).expect("possible");
     while model.migrations == 0 {
         model.round(|_| true);
@@ -185,7 +190,8 @@ fn the_successor_of_a_node_that_was_rebuilt_elsewhere_gets_replicas() {
 #[test]
 fn a_recovered_shard_admits_no_earlier_replica_and_gets_its_number_back() {
     let mut model = Model::current(5, 2, 0);
-    let (shard, old) = (ShardId::new(2), ReplicaId::new(id(4), 0));
+    let shard = ShardId::new(2);
+    let old = ReplicaId::new(id(4), 0);
     model.down = [id(4), id(5)].into();
     model.recover(2, &[3], None);
     let topology = model.machine.topology();
@@ -212,8 +218,12 @@ fn a_configured_goal_is_adopted_once_and_removes_no_node() {
     let adopt = |model: &mut Model, nodes, shards, may_split| {
         let configured = ConfiguredGoal { nodes: Some(nodes), shards: Some(shards), replication: Some(3) };
         let adoption = model.machine.topology().adopt(configured, may_split, Some("a WATCH"));
-        adoption.changes.iter().for_each(|request| model.apply(&Command::RequestGoal(request.clone())));
-        adoption.record.into_iter().for_each(|record| model.apply(&Command::RecordConfiguredGoal(record)));
+        for request in &adoption.changes {
+            model.apply(&Command::RequestGoal(request.clone()));
+        }
+        if let Some(record) = adoption.record {
+            model.apply(&Command::RecordConfiguredGoal(record));
+        }
         (Vec::from_iter(adoption.changes.iter().map(|request| request.change)), adoption.refusals.len())
     };
     assert_eq!(adopt(&mut model, 3, 3, true), (vec![], 0));

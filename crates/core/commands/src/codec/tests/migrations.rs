@@ -40,7 +40,7 @@ proptest! {
     #[test]
     fn migrations_round_trip(command in migration_command(), epoch: u64) {
         assert_round_trip(&Command::from(command));
-        assert_round_trip(&Query::Drained { epoch });
+        assert_round_trip(&Query::Drained { epoch });assert_round_trip(&Query::ReadIndex);
         assert_round_trip(&Query::SlotEpoch(epoch));
     }
 

@@ -11,7 +11,8 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
     let values =
         (group_ref(), consumer_ref(), fields(), any::<Option<u64>>(), any::<bool>(), option::of(bytes()));
     values.prop_flat_map(|(source, target, letter, number, flag, name)| {
-        let (key, steps) = (target.key.clone(), Some(Vec::from_iter(number)));
+        let key = target.key.clone();
+        let steps = Some(Vec::from_iter(number));
         let group = GroupPolicyChange {
             ack_wait_ms: number,
             backoff_ms: steps,
@@ -34,7 +35,8 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
         let info =
             ClusterInfo { epoch: 7, owners: vec![(key.slot(), ShardId::new(2))], defaults: vec![default] };
         let idempotence = XCfgSet { key: key.clone(), duration_s: None, pairs_max: Some(1) };
-        let (start, reply) = (EntryId::MIN, ClaimReply::Ids);
+        let start = EntryId::MIN;
+        let reply = ClaimReply::Ids;
         let claim =
             XAutoClaim { target: target.clone(), min_idle_ms: 2, start, count: 2, reply, connection: number };
         let range = (EntryId::MIN, EntryId::MAX);
@@ -58,8 +60,12 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
             QueueCommand::SetGroupPolicy { target: source.clone(), change: group },
             QueueCommand::SetStreamPolicy { idempotence, change: stream },
             QueueCommand::ConnectionClosed { target, connection: number.unwrap_or(0) },
-            QueueCommand::AddLetter { key: key.clone(), source: source.clone(), letter: letter.clone() },
-            QueueCommand::TakeLetters { key: key.clone(), source: source.clone(), ids: vec![EntryId::MAX] },
+            QueueCommand::AddDeadLetter { key: key.clone(), source: source.clone(), letter: letter.clone() },
+            QueueCommand::TakeDeadLetters {
+                key: key.clone(),
+                source: source.clone(),
+                ids: vec![EntryId::MAX],
+            },
             QueueCommand::SetImporting { key: key.clone(), is_importing: flag },
             QueueCommand::ImportRow {
                 key: key.clone(),
@@ -86,7 +92,8 @@ fn selection(order_field: Option<Bytes>, max_queued: Option<u64>, is_path: bool)
 }
 
 fn history_commands(source: &GroupRef, flag: bool) -> [Command; 5] {
-    let (key, start) = (&source.key, EntryId::MIN);
+    let key = &source.key;
+    let start = EntryId::MIN;
     let message_id =
         MessageId { shard_pair: ShardPair { from: ShardId::new(1), to: ShardId::new(2) }, number: 3 };
     let amended = AmendedRange {

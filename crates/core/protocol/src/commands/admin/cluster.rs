@@ -61,7 +61,8 @@ pub(crate) fn count_keys_in_slot(mut arguments: Arguments<'_>) -> Result<Parsed,
 
 /// `CLUSTER GETKEYSINSLOT slot count`
 pub(crate) fn keys_in_slot(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (number, count) = (arguments.integer()?, arguments.integer()?);
+    let number = arguments.integer()?;
+    let count = arguments.integer()?;
     let slot = slot(number).ok_or(ReplyError::InvalidSlotOrCount)?;
     let count = u64::try_from(count).map_err(|_| ReplyError::InvalidSlotOrCount)?;
     Ok(Parsed::Query(Query::KeysInSlot(KeysInSlot { slot, count })))

@@ -1,13 +1,11 @@
 //! `COMMAND ...`: the command table in the form that clients read. Names, flags and structure are those of
 //! Redis, because cluster clients use them for routing.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 
 use crate::commands::args::Arguments;
 use crate::commands::parsed::Parsed;
-use crate::commands::spec::{CommandSpec, KeySpec};
+use crate::commands::spec::{CommandSpec, KeyIndexes, KeySpec};
 use crate::commands::{resolve, table};
 use crate::reply_error::ReplyError;
 use crate::resp::{Frame, Request};
@@ -88,16 +86,16 @@ pub(crate) fn get_keys(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
 pub(crate) fn get_keys_and_flags(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let (spec, request, keys) = command_and_keys(&arguments)?;
     let with_flags = |index| {
-        let flags = access(spec.access_to(&request, index, &keys));
+        let flags = access(spec.access_to(&request, index));
         Some(Frame::Array(vec![Frame::Bulk(request.bytes(index)?), flags]))
     };
-    reply(Frame::Array(keys.clone().filter_map(with_flags).collect()))
+    reply(Frame::Array(keys.filter_map(with_flags).collect()))
 }
 
 /// Returns the command in the arguments, and the indexes of its keys.
 fn command_and_keys(
     arguments: &Arguments<'_>,
-) -> Result<(&'static CommandSpec, Request, Range<usize>), ReplyError> {
+) -> Result<(&'static CommandSpec, Request, KeyIndexes), ReplyError> {
     let request = Request::from_arguments(arguments.request().iter().skip(arguments.position()));
     let spec = match resolve::resolve(&request) {
         Ok(spec) => spec,
@@ -144,6 +142,8 @@ fn description(spec: &CommandSpec) -> Frame {
         // The last key is relative to the end, as in Redis.
         KeySpec::Range { first, last } => (as_integer(first), last as i64, 1),
         KeySpec::Channels { last } => (1, last as i64, 1),
+        KeySpec::Stored { is_counted } => (1, if is_counted { 1 } else { -1 }, 1),
+        KeySpec::Pairs => (1, -1, 2),
         KeySpec::None | KeySpec::Counted { .. } | KeySpec::Streams { .. } => (0, 0, 0),
     };
     let categories = spec.categories.names().map(|name| Frame::Simple(format!("@{name}").into()));
@@ -161,10 +161,15 @@ fn description(spec: &CommandSpec) -> Frame {
     ])
 }
 
-/// Returns one specification, or two if the command treats its last key differently.
+/// Returns one specification, or two if the command treats its destination differently.
 fn key_specifications(spec: &CommandSpec) -> Vec<Frame> {
     let by_index =
-        |first, relative| (search("index", [("index", Frame::Integer(first))]), range(relative, 0));
+        |first, relative| (search("index", [("index", Frame::Integer(first))]), range(relative, 1, 0));
+    let counted = |at| {
+        let find =
+            [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)].map(|(name, it)| (name, Frame::Integer(it)));
+        (by_index(at, 0).0, search("keynum", find))
+    };
     let described = |access: &[&'static str], (begin, find): (Frame, Frame)| {
         let access = access.iter().map(|flag| Frame::simple(flag)).collect();
         Frame::fields([("flags", Frame::Set(access)), ("begin_search", begin), ("find_keys", find)])
@@ -178,15 +183,16 @@ fn key_specifications(spec: &CommandSpec) -> Vec<Frame> {
             found
         }
         KeySpec::Channels { last } => vec![described(spec.key_access, by_index(1, last.min(0) as i64))],
-        KeySpec::Counted { count } => {
-            let find = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]
-                .map(|(name, it)| (name, Frame::Integer(it)));
-            vec![described(spec.key_access, (by_index(as_integer(count), 0).0, search("keynum", find)))]
-        }
+        KeySpec::Counted { count } => vec![described(spec.key_access, counted(as_integer(count)))],
+        KeySpec::Stored { is_counted } => vec![
+            described(spec.destination_access.unwrap_or_default(), by_index(1, 0)),
+            described(spec.key_access, if is_counted { counted(2) } else { by_index(2, -1) }),
+        ],
+        KeySpec::Pairs => vec![described(spec.key_access, (by_index(1, 0).0, range(-1, 2, 0)))],
         KeySpec::Streams { from } => {
             let from = Frame::Integer(as_integer(from));
             let begin = search("keyword", [("keyword", Frame::literal("STREAMS")), ("startfrom", from)]);
-            vec![described(spec.key_access, (begin, range(-1, 2)))]
+            vec![described(spec.key_access, (begin, range(-1, 1, 2)))]
         }
     }
 }
@@ -199,8 +205,8 @@ fn search<const N: usize>(kind: &'static str, spec: [(&'static str, Frame); N]) 
     Frame::fields([("type", Frame::literal(kind)), ("spec", Frame::fields(spec))])
 }
 
-fn range(last: i64, limit: i64) -> Frame {
-    let integers = [("lastkey", last), ("keystep", 1), ("limit", limit)];
+fn range(last: i64, step: i64, limit: i64) -> Frame {
+    let integers = [("lastkey", last), ("keystep", step), ("limit", limit)];
     search("range", integers.map(|(name, value)| (name, Frame::Integer(value))))
 }
 

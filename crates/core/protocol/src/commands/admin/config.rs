@@ -17,7 +17,8 @@ pub(crate) fn set(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     }
     let mut parameters: Vec<(bytes::Bytes, bytes::Bytes)> = Vec::new();
     while arguments.left() > 0 {
-        let (name, value) = (arguments.bytes()?, arguments.bytes()?);
+        let name = arguments.bytes()?;
+        let value = arguments.bytes()?;
         if parameters.iter().any(|(other, _)| other.eq_ignore_ascii_case(&name)) {
             return Err(ReplyError::ConfigRefused(name, bytes::Bytes::from_static(b"duplicate parameter")));
         }

@@ -5,7 +5,11 @@ use crate::commands::parsed::{NodeCommand, Parsed, Shutdown, ShutdownSave};
 use crate::reply_error::ReplyError;
 
 pub(crate) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (mut no_save, mut save, mut now, mut force, mut abort) = (false, false, false, false, false);
+    let mut no_save = false;
+    let mut save = false;
+    let mut now = false;
+    let mut force = false;
+    let mut abort = false;
     let given = arguments.left();
     while arguments.left() > 0 {
         let option = match () {

@@ -135,7 +135,9 @@ pub(crate) fn unblock(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError
 /// ON is refused unless OPTIN leaves that to CLIENT CACHING.
 pub(crate) fn tracking(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let switch = switch(&mut arguments)?;
-    let (mut opt_in, mut no_loop, mut needs_invalidation) = (false, false, false);
+    let mut opt_in = false;
+    let mut no_loop = false;
+    let mut needs_invalidation = false;
     while arguments.left() > 0 {
         if arguments.option("OPTIN", 0) {
             opt_in = true;

@@ -21,7 +21,8 @@ pub(crate) fn unsubscribe(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyE
 
 /// `PUBLISH | SPUBLISH channel message`
 pub(crate) fn publish(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (topic, channel) = (topic(&arguments), within_limit(arguments.bytes()?)?);
+    let topic = topic(&arguments);
+    let channel = within_limit(arguments.bytes()?)?;
     if is_for_events_only(topic, &channel) {
         return Err(ReplyError::ChannelReserved(channel));
     }

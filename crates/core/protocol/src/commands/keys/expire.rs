@@ -53,7 +53,10 @@ fn expire(
 }
 
 fn condition(arguments: &mut Arguments<'_>) -> Result<(ExpireCondition, ExistingOnly), ReplyError> {
-    let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
+    let mut nx = false;
+    let mut xx = false;
+    let mut gt = false;
+    let mut lt = false;
     while arguments.left() > 0 {
         let given = if arguments.option("NX", 0) {
             &mut nx

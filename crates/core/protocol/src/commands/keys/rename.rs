@@ -18,13 +18,16 @@ pub(crate) fn rename_if_free(arguments: Arguments<'_>) -> Result<Parsed, ReplyEr
 }
 
 fn renamed(mut arguments: Arguments<'_>, if_exists: IfExists) -> Result<Parsed, ReplyError> {
-    let (from, to) = (arguments.key()?, arguments.key()?);
+    let from = arguments.key()?;
+    let to = arguments.key()?;
     Ok(Parsed::Command(Command::Rename(Rename { from, to, if_exists })))
 }
 
 pub(crate) fn copy(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (from, name) = (arguments.key()?, arguments.bytes()?);
-    let (mut database, mut if_exists) = (arguments.database(), IfExists::Keep);
+    let from = arguments.key()?;
+    let name = arguments.bytes()?;
+    let mut database = arguments.database();
+    let mut if_exists = IfExists::Keep;
     while arguments.left() > 0 {
         if arguments.option("REPLACE", 0) {
             if_exists = IfExists::Replace;
@@ -49,8 +52,13 @@ pub(crate) fn dump(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
 
 /// IDLETIME and FREQ are validated as in Redis, but have no effect, because neither is tracked.
 pub(crate) fn restore(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (key, ttl, payload) = (arguments.key()?, arguments.text()?, arguments.bytes()?);
-    let (mut if_exists, mut absolute, mut idle, mut frequency) = (IfExists::Keep, false, false, false);
+    let key = arguments.key()?;
+    let ttl = arguments.text()?;
+    let payload = arguments.bytes()?;
+    let mut if_exists = IfExists::Keep;
+    let mut absolute = false;
+    let mut idle = false;
+    let mut frequency = false;
     while arguments.left() > 0 {
         if arguments.option("REPLACE", 0) {
             if_exists = IfExists::Replace;

@@ -5,9 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use rivermark_commands::command::GroupRef;
 use rivermark_commands::policy::DefaultPolicy;
+use rivermark_commands::script::Publish;
 use rivermark_types::EntryId;
 use rivermark_types::StreamKey;
 
+use super::script::ScriptCommand;
 use super::{AclCommand, Block, Topic};
 
 /// A command for the node or the cluster.
@@ -49,6 +51,7 @@ pub enum NodeCommand {
     PubSub(PubSubCommand),
     Sentinel(SentinelCommand),
     Queue(QueueRequest),
+    Script(ScriptCommand),
 }
 
 /// The commands about policies that no single shard can execute.
@@ -76,13 +79,6 @@ pub enum PubSubCommand {
     Subscribers(Topic, Vec<Bytes>),
     /// NUMPAT.
     Patterns,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Publish {
-    pub is_for_shard: bool,
-    pub channel: Bytes,
-    pub payload: Bytes,
 }
 
 /// SENTINEL's subcommands. A name is a master's, and has neither spaces nor control characters.

@@ -18,7 +18,8 @@ use crate::reply_error::ReplyError;
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let key = arguments.key()?;
     let mut missing_key = MissingKey::Create;
-    let (mut trim, mut producer) = (TrimOptions::default(), None);
+    let mut trim = TrimOptions::default();
+    let mut producer = None;
     loop {
         if arguments.peek() == Some(b"*") {
             break;
@@ -88,7 +89,8 @@ pub(super) fn fields(arguments: &mut Arguments<'_>) -> Result<Fields, ReplyError
     if left == 0 || !left.is_multiple_of(2) {
         return Err(arguments.wrong_arity());
     }
-    let (first, request) = (arguments.position(), arguments.request());
+    let first = arguments.position();
+    let request = arguments.request();
     let argument = |index: usize| request.get(index).unwrap_or_default();
     Ok(Fields::from_pairs((first..request.len()).step_by(2).map(|at| (argument(at), argument(at + 1)))))
 }

@@ -18,7 +18,8 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
         ConsumerRef { key: arguments.key()?, group: arguments.group()?, consumer: arguments.consumer()? };
     let min_idle_ms = xclaim::min_idle_ms(&mut arguments, "XAUTOCLAIM")?;
     let start = ids::range_start(arguments.text()?)?;
-    let (mut count, mut reply) = (COUNT_DEFAULT, ClaimReply::Entries);
+    let mut count = COUNT_DEFAULT;
+    let mut reply = ClaimReply::Entries;
     while arguments.left() > 0 {
         if arguments.option("COUNT", 1) {
             count = match arguments.integer_or(ReplyError::CountNotPositive)? {

@@ -13,7 +13,9 @@ use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let key = arguments.key()?;
-    let (mut duration_s, mut pairs_max, mut change) = (None, None, StreamPolicyChange::default());
+    let mut duration_s = None;
+    let mut pairs_max = None;
+    let mut change = StreamPolicyChange::default();
     while arguments.left() > 0 {
         if arguments.option("IDMP-DURATION", 1) {
             if duration_s.is_some() {

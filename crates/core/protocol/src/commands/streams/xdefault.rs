@@ -10,7 +10,8 @@ use crate::reply_error::ReplyError;
 /// `XDEFAULT SET pattern option value [option value ...]`
 pub(super) fn set(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let pattern = policy::name("the pattern", arguments.bytes()?)?;
-    let (mut group, mut stream) = (GroupPolicyChange::default(), StreamPolicyChange::default());
+    let mut group = GroupPolicyChange::default();
+    let mut stream = StreamPolicyChange::default();
     while policy::take_of_group(&mut arguments, &mut group)?
         || policy::take_of_stream(&mut arguments, &mut stream)?
     {}

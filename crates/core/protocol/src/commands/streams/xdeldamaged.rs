@@ -9,7 +9,8 @@ use crate::commands::streams::options::ids;
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (key, start, end) =
-        (arguments.key()?, ids::range_start(arguments.text()?)?, ids::range_end(arguments.text()?)?);
+    let key = arguments.key()?;
+    let start = ids::range_start(arguments.text()?)?;
+    let end = ids::range_end(arguments.text()?)?;
     arguments.end().map(|()| Parsed::Command(Command::XDelDamaged(XDelDamaged { key, start, end })))
 }

@@ -75,7 +75,8 @@ pub(super) fn delete_consumer(mut arguments: Arguments<'_>) -> Result<Parsed, Re
 
 /// `XGROUP SETPOLICY key group option value [option value ...]`
 pub(super) fn set_policy(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (target, mut change) = (target(&mut arguments)?, GroupPolicyChange::default());
+    let target = target(&mut arguments)?;
+    let mut change = GroupPolicyChange::default();
     while policy::take_of_group(&mut arguments, &mut change)?
         || policy::take_pause(&mut arguments, &mut change)?
     {}
@@ -88,7 +89,9 @@ pub(super) fn set_policy(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyEr
 /// `XGROUP REDRIVE key group [COUNT n]`
 pub(super) fn redrive(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let target = target(&mut arguments)?;
-    let (mut count, mut from, mut ids) = (None, None, None);
+    let mut count = None;
+    let mut from = None;
+    let mut ids = None;
     while arguments.left() > 0 {
         if count.is_none() && arguments.option("COUNT", 1) {
             count = Some(policy::number("COUNT", arguments.text()?, 1..=POLICY_COUNT_MAX)?);

@@ -21,15 +21,18 @@ pub(super) fn end(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
 
 /// `XIMPORT SET key table id [field value ...]`
 pub(super) fn set(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (key, table, id) = (arguments.key()?, table(&mut arguments)?, ids::strict(arguments.text()?)?);
+    let key = arguments.key()?;
+    let table = table(&mut arguments)?;
+    let id = ids::strict(arguments.text()?)?;
     let fields = (arguments.left() > 0).then(|| xadd::fields(&mut arguments)).transpose()?;
     Ok(Parsed::Command(QueueCommand::ImportRow { key, table, id, fields }.into()))
 }
 
 /// `XINFO EXPORT key table start`
 pub(super) fn export(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (key, table, start) =
-        (arguments.key()?, table(&mut arguments)?, ids::range_start(arguments.text()?)?);
+    let key = arguments.key()?;
+    let table = table(&mut arguments)?;
+    let start = ids::range_start(arguments.text()?)?;
     arguments.end().map(|()| Parsed::Query(Query::XInfoExport(key, table, start)))
 }
 

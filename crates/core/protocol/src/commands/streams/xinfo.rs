@@ -35,7 +35,8 @@ pub(super) fn groups(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError>
 
 /// `XINFO CONSUMERS key group`
 pub(super) fn consumers(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (key, group) = (arguments.key()?, arguments.group()?);
+    let key = arguments.key()?;
+    let group = arguments.group()?;
     Ok(Parsed::Query(Query::XInfoConsumers(XInfoConsumers { key, group })))
 }
 

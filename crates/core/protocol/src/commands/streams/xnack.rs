@@ -18,12 +18,14 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
     let target = GroupRef { key: arguments.key()?, group: arguments.group()? };
     let mode = MODES.into_iter().find(|(word, _)| arguments.option(word, 0)).map(|(_, mode)| mode);
     let mode = mode.ok_or(ReplyError::NackMode)?;
-    let (mut listed, mut retry_count, mut force) = (None, None, Force::No);
+    let mut listed = None;
+    let mut retry_count = None;
+    let mut force = Force::No;
     let mut details = NackDetails::default();
     while arguments.left() > 0 {
         if arguments.option("IDS", 1) {
-            let (not_positive, mismatch) =
-                (ReplyError::NackIdCountNotPositive, ReplyError::NackIdCountMismatch);
+            let not_positive = ReplyError::NackIdCountNotPositive;
+            let mismatch = ReplyError::NackIdCountMismatch;
             listed = Some(IdBlock::take(&mut arguments, not_positive, mismatch)?);
         } else if arguments.option("FORCE", 0) {
             force = Force::Yes;

@@ -9,7 +9,8 @@ use crate::commands::streams::options::ids;
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (key, group) = (arguments.key()?, arguments.group()?);
+    let key = arguments.key()?;
+    let group = arguments.group()?;
     match arguments.left() {
         0 => return Ok(Parsed::Query(Query::XPendingSummary(PendingSummary { key, group }))),
         3..=6 => {}
@@ -22,9 +23,11 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
             return Err(ReplyError::Syntax);
         }
     }
-    let (start, end) = (arguments.text()?, arguments.text()?);
+    let start = arguments.text()?;
+    let end = arguments.text()?;
     let count = u64::try_from(arguments.integer()?).unwrap_or(0);
-    let (start, end) = (ids::range_start(start)?, ids::range_end(end)?);
+    let start = ids::range_start(start)?;
+    let end = ids::range_end(end)?;
     let consumer = if arguments.left() > 0 { Some(arguments.consumer()?) } else { None };
     let range = PendingRange { key, group, min_idle_ms, start, end, count, consumer };
     Ok(Parsed::Query(Query::XPendingRange(range)))

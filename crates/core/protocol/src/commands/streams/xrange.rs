@@ -18,13 +18,16 @@ pub(super) fn parse_reverse(arguments: Arguments<'_>) -> Result<Parsed, ReplyErr
 
 fn range(mut arguments: Arguments<'_>, direction: Direction) -> Result<Parsed, ReplyError> {
     let key = arguments.key()?;
-    let (first, second) = (arguments.text()?, arguments.text()?);
+    let first = arguments.text()?;
+    let second = arguments.text()?;
     let (start, end) = match direction {
         Direction::Forward => (first, second),
         Direction::Backward => (second, first),
     };
-    let (start, end) = (ids::range_start(start)?, ids::range_end(end)?);
-    let (mut count, mut query): (_, fn(XRange) -> Query) = (None, Query::XRange);
+    let start = ids::range_start(start)?;
+    let end = ids::range_end(end)?;
+    let mut count = None;
+    let mut query: fn(XRange) -> Query = Query::XRange;
     while arguments.left() > 0 {
         if arguments.option("COUNT", 1) {
             count = Some(u64::try_from(arguments.integer()?).unwrap_or(0));

@@ -14,9 +14,11 @@ const FIELD_DEFAULT: &[u8] = b"run_at";
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let key = arguments.key()?;
-    let (min, max) = (arguments.text()?, arguments.text()?);
+    let min = arguments.text()?;
+    let max = arguments.text()?;
     let (start, end) = scores::range(min, max)?;
-    let (mut field, mut count) = (Bytes::from_static(FIELD_DEFAULT), None);
+    let mut field = Bytes::from_static(FIELD_DEFAULT);
+    let mut count = None;
     while arguments.left() > 0 {
         if arguments.option("BY", 1) {
             field = arguments.bytes()?;

@@ -12,7 +12,9 @@ use crate::commands::streams::options::{budget, ids};
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (mut count, mut block, mut budget) = (None, None, ReadBudget::UNLIMITED);
+    let mut count = None;
+    let mut block = None;
+    let mut budget = ReadBudget::UNLIMITED;
     loop {
         if arguments.option("BLOCK", 1) {
             block = Some(block::timeout(&mut arguments)?);

@@ -12,8 +12,11 @@ use crate::commands::streams::options::{budget, ids};
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (mut count, mut block, mut group) = (None, None, None);
-    let (mut budget, mut claim_min_idle_ms) = (ReadBudget::UNLIMITED, None);
+    let mut count = None;
+    let mut block = None;
+    let mut group = None;
+    let mut budget = ReadBudget::UNLIMITED;
+    let mut claim_min_idle_ms = None;
     let mut acknowledgement = Acknowledgement::Explicit;
     loop {
         if arguments.option("BLOCK", 1) {

@@ -12,7 +12,9 @@ use crate::reply_error::ReplyError;
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let key = arguments.key()?;
     let last_id = ids::strict(arguments.text()?)?;
-    let (mut entries_added, mut max_deleted_id, mut is_forced) = (None, None, false);
+    let mut entries_added = None;
+    let mut max_deleted_id = None;
+    let mut is_forced = false;
     while arguments.left() > 0 {
         if arguments.option("ENTRIESADDED", 1) {
             let added = u64::try_from(arguments.integer()?);

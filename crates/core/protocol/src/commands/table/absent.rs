@@ -6,27 +6,19 @@
 pub(super) const ABSENT: &[(&[&str], &str)] = &[
     (
         &[
-            "append", "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo", "arinsert",
-            "arlastitems", "arlen", "armget", "armset", "arnext", "arop", "arring", "arscan", "arseek", "arset",
-            "bitcount", "bitfield", "bitfield_ro", "bitop", "bitpos", "blmove", "blmovem", "blmpop", "blpop", "brpop",
-            "brpoplpush", "bzmpop", "bzpopmax", "bzpopmin", "digest", "geoadd", "geodist", "geohash", "geopos",
-            "georadius", "georadius_ro", "georadiusbymember", "georadiusbymember_ro", "geosearch", "geosearchstore",
-            "getbit", "getex", "getrange", "getset", "hexpire", "hexpireat", "hexpiretime", "hgetdel", "hgetex",
-            "himport", "himport|discard", "himport|discardall", "himport|prepare", "himport|set", "hincrbyfloat",
-            "hkeys", "hpersist", "hpexpire", "hpexpireat", "hpexpiretime", "hpttl", "hrandfield", "hsetex", "hsetnx",
-            "hstrlen", "httl", "hvals", "incrbyfloat", "increx", "lcs", "linsert", "lmove", "lmovem", "lmpop", "lpop",
-            "lpos", "lpushx", "mset", "msetex", "msetnx", "pfadd", "pfcount", "pfdebug", "pfmerge", "pfselftest",
-            "rpop", "rpoplpush", "rpushx", "sdiff", "sdiffcard", "sdiffstore", "setbit", "setrange", "sinter",
-            "sintercard", "sinterstore", "smismember", "smove", "sort", "sort_ro", "spop", "srandmember", "strlen",
-            "substr", "sunion", "sunioncard", "sunionstore", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo",
-            "vismember", "vlinks", "vrandmember", "vrange", "vrem", "vsetattr", "vsim", "zdiff", "zdiffstore",
-            "zincrby", "zinter", "zintercard", "zinterstore", "zlexcount", "zmpop", "zmscore", "zpopmax", "zrandmember",
-            "zrangebylex", "zrangestore", "zrank", "zremrangebylex", "zremrangebyrank", "zrevrange", "zrevrangebylex",
-            "zrevrangebyscore", "zrevrank", "zscan", "zunion", "zunionstore",
+            "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo", "arinsert",
+            "arlastitems", "arlen", "armget", "armset", "arnext", "arop", "arring", "arscan", "arseek",
+            "arset", "bitop", "bitpos", "blmovem", "digest", "geoadd", "geodist", "geohash", "geopos",
+            "georadius", "georadius_ro", "georadiusbymember", "georadiusbymember_ro", "geosearch",
+            "geosearchstore", "hexpire", "hexpireat", "hexpiretime", "hgetdel", "hgetex", "himport",
+            "himport|discard", "himport|discardall", "himport|prepare", "himport|set", "hpersist", "hpexpire",
+            "hpexpireat", "hpexpiretime", "hpttl", "hsetex", "httl", "increx", "lcs", "lmovem", "msetex",
+            "pfadd", "pfcount", "pfdebug", "pfmerge", "pfselftest", "sdiffcard", "sort", "sort_ro",
+            "sunioncard", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks",
+            "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
         ],
-        "Of strings, hashes, sets, sorted sets and lists, Rivermark has the commands that programs use \
-         [beside their streams](values.md), and none that blocks or writes several keys. It has no arrays, bitmaps, \
-         geographical indexes, HyperLogLogs or vector sets.",
+        "Strings, hashes, sets, sorted sets and lists have [the commands of Redis 7.2](values.md), except LCS and SORT. \
+         Fields do not expire, and there are no arrays, geographical indexes, HyperLogLogs or vector sets.",
     ),
     (
         &[
@@ -55,12 +47,9 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
     ),
     (
         &[
-            "eval_ro", "evalsha_ro", "fcall", "fcall_ro", "function", "function|delete", "function|dump",
-            "function|flush", "function|help", "function|kill", "function|list", "function|load", "function|restore",
-            "function|stats", "script|debug", "script|kill",
+            "script|debug",
         ],
-        "There is no Lua: a script can run for any length of time, and every replica would have to run it. MULTI, \
-         WATCH and IFEQ can do what short scripts do.",
+        "A script that waits in a debugger would stop its shard.",
     ),
     (
         &[

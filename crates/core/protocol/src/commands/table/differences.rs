@@ -5,7 +5,10 @@
 const OWN: &str = "This command is Rivermark's own. Redis does not have it.";
 const NO_DIGESTS: &str = "IFDEQ and IFDNE are refused.";
 const ARGUMENTS_FIRST: &str = "Arguments are checked before the key is looked up.";
-const LOCKS_ONLY: &str = "Knows only [the lock scripts of some libraries](values.md#locks).";
+const SCRIPTS: &str = "Has limits, and needs its keys on one shard: see [scripts](scripts.md).";
+const ENDS_BY_ITSELF: &str = "Has no effect: a script ends by itself within `script-timeout-ms`.";
+const MOVES_WHEN_FULL: &str = "Also works at `maxmemory`.";
+const REPEATS: &str = "A negative count may ask for at most a million members.";
 const SUBSCRIPTION: &str = "Is refused in a transaction. A subscriber that [may have missed a message](values.md#pubsub) is disconnected.";
 const PUBLICATION: &str = "Counts the receivers in the whole cluster, and needs a majority of its nodes.";
 const SUBSCRIBERS: &str = "Covers the whole cluster, or with `cluster-redirects` the node.";
@@ -87,12 +90,29 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("lindex", ARGUMENTS_FIRST),
     ("lset", ARGUMENTS_FIRST),
     ("zadd", "A score is a decimal number or `inf`, and -0 is stored as 0."),
-    ("zrange", "BYLEX is refused."),
-    ("eval", LOCKS_ONLY),
-    ("evalsha", LOCKS_ONLY),
-    ("script|exists", LOCKS_ONLY),
-    ("script|load", LOCKS_ONLY),
-    ("script|flush", "Has no effect."),
+    ("zscan", ARGUMENTS_FIRST),
+    ("getex", ARGUMENTS_FIRST),
+    ("lmove", MOVES_WHEN_FULL),
+    ("blmove", MOVES_WHEN_FULL),
+    ("rpoplpush", MOVES_WHEN_FULL),
+    ("brpoplpush", MOVES_WHEN_FULL),
+    ("hrandfield", REPEATS),
+    ("srandmember", REPEATS),
+    ("zrandmember", REPEATS),
+    ("eval", SCRIPTS),
+    ("evalsha", SCRIPTS),
+    ("fcall", SCRIPTS),
+    ("eval_ro", SCRIPTS),
+    ("evalsha_ro", SCRIPTS),
+    ("fcall_ro", SCRIPTS),
+    ("script|kill", ENDS_BY_ITSELF),
+    ("function|kill", ENDS_BY_ITSELF),
+    ("mset", "Keys on several shards are set as by a transaction."),
+    (
+        "function|load",
+        "Loading the very same code again is no error, because cluster clients send it to every node.",
+    ),
+    ("function|stats", "Never names a running function."),
     ("copy", "Like RENAME. DB accepts any database."),
     (
         "dbsize",
@@ -330,7 +350,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("sentinel|ckquorum", "Every node counts as a sentinel."),
     (
         "sentinel|get-master-addr-by-name",
-        "Accepts any name. The master is the node that leads the metadata shard.",
+        "Accepts any name. The master is the node that leads the only stream shard, or else the metadata shard.",
     ),
     ("sentinel|master", "Accepts any name. The times of pings and the settings of Sentinel are missing."),
     ("sentinel|masters", "Lists the same node under each name of the setting `sentinel-names`."),

@@ -1,12 +1,11 @@
 //! The commands on sets.
 
-use rivermark_commands::command::{SetWrite, ValueWrite};
+use rivermark_commands::command::{MultiKeyWrite, SetWrite, ValueWrite};
 use rivermark_commands::query::{SetRead, ValueRead};
 use rivermark_commands::value::ValueType;
 
-use super::{Parsing, member_scan, read, write};
+use super::{Parsing, multi_key, optional_count, plain_scan, read, write};
 use crate::commands::args::Arguments;
-use crate::reply_error::ReplyError;
 
 pub(crate) fn add(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |it| Ok(ValueWrite::Set(SetWrite::Add(it.rest()?))))
@@ -29,8 +28,25 @@ pub(crate) fn length(arguments: Arguments<'_>) -> Parsing {
 }
 
 pub(crate) fn scan(arguments: Arguments<'_>) -> Parsing {
-    read(arguments, |it| match member_scan(it)? {
-        (scan, true) => Ok(ValueRead::Set(SetRead::Scan(scan))),
-        (_, false) => Err(ReplyError::NoValuesOutsideHash),
-    })
+    read(arguments, |it| Ok(ValueRead::Set(SetRead::Scan(plain_scan(it)?))))
+}
+
+pub(crate) fn are_members(arguments: Arguments<'_>) -> Parsing {
+    read(arguments, |it| Ok(ValueRead::Set(SetRead::AreMembers(it.rest()?))))
+}
+
+pub(crate) fn random(arguments: Arguments<'_>) -> Parsing {
+    super::random(arguments, ValueType::Set, None)
+}
+
+pub(crate) fn pop(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |it| Ok(ValueWrite::Set(SetWrite::Pop { count: optional_count(it)?, seed: 0 })))
+}
+
+pub(crate) fn move_member(mut arguments: Arguments<'_>) -> Parsing {
+    Ok(multi_key(MultiKeyWrite::MoveMember {
+        from: arguments.key()?,
+        to: arguments.key()?,
+        member: arguments.bytes()?,
+    }))
 }

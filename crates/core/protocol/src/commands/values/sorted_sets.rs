@@ -1,11 +1,12 @@
 //! The commands on sorted sets.
 
-use rivermark_commands::command::{SortedSetWrite, ValueWrite, ZAddOptions};
-use rivermark_commands::query::{Direction, Selection, SortedSetRead, ValueRead};
-use rivermark_commands::value::{ScoreRange, ValueType};
+use bytes::Bytes;
+use rivermark_commands::command::{MultiKeyWrite, SortedSetWrite, ValueWrite, ZAddOptions};
+use rivermark_commands::query::{Direction, SortedSetRead, ValueRead};
+use rivermark_commands::value::{NameBound, NameRange, ScoreRange, Selection, ValueType};
 use rivermark_types::Score;
 
-use super::{Parsing, index_range, read, write};
+use super::{Parsing, index_range, multi_key, optional_count, plain_scan, read, write};
 use crate::commands::args::Arguments;
 use crate::reply_error::ReplyError;
 
@@ -38,18 +39,63 @@ pub(crate) fn remove_range(arguments: Arguments<'_>) -> Parsing {
     })
 }
 
-/// `ZPOPMIN key [count]`
-pub(crate) fn pop_min(arguments: Arguments<'_>) -> Parsing {
+pub(crate) fn remove_ranks(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |it| {
-        let count = match it.left() {
-            0 => None,
-            1 => Some(
-                it.integer_or(ReplyError::NotPositive)?.try_into().map_err(|_| ReplyError::NotPositive)?,
-            ),
-            _ => return Err(ReplyError::Syntax),
-        };
-        Ok(ValueWrite::SortedSet(SortedSetWrite::PopMin(count)))
+        Ok(ValueWrite::SortedSet(SortedSetWrite::RemoveSelection(Selection::ByRank(index_range(it)?))))
     })
+}
+
+pub(crate) fn remove_names(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |it| {
+        let selection =
+            Selection::ByName { range: names(it.bytes()?, it.bytes()?)?, offset: 0, count: u64::MAX };
+        Ok(ValueWrite::SortedSet(SortedSetWrite::RemoveSelection(selection)))
+    })
+}
+
+pub(crate) fn increment_by(arguments: Arguments<'_>) -> Parsing {
+    let options = ZAddOptions { incr: true, ..ZAddOptions::default() };
+    write(arguments, |it| Ok(ValueWrite::SortedSet(SortedSetWrite::Add(options, vec![scored_member(it)?]))))
+}
+
+pub(crate) fn pop_min(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |it| Ok(ValueWrite::SortedSet(SortedSetWrite::PopMin(optional_count(it)?))))
+}
+
+pub(crate) fn pop_max(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |it| Ok(ValueWrite::SortedSet(SortedSetWrite::PopMax(optional_count(it)?))))
+}
+
+pub(crate) fn several_scores(arguments: Arguments<'_>) -> Parsing {
+    read(arguments, |it| Ok(ValueRead::SortedSet(SortedSetRead::Scores(it.rest()?))))
+}
+
+pub(crate) fn count_names(arguments: Arguments<'_>) -> Parsing {
+    read(arguments, |it| {
+        Ok(ValueRead::SortedSet(SortedSetRead::CountNames(names(it.bytes()?, it.bytes()?)?)))
+    })
+}
+
+/// `ZRANK | ZREVRANK key member [WITHSCORE]`
+pub(crate) fn rank(arguments: Arguments<'_>) -> Parsing {
+    if arguments.left() > 3 {
+        return Err(arguments.wrong_arity());
+    }
+    read(arguments, |it| {
+        Ok(ValueRead::SortedSet(SortedSetRead::Rank {
+            member: it.bytes()?,
+            direction: direction_in_name(it),
+            with_score: it.option("WITHSCORE", 0),
+        }))
+    })
+}
+
+pub(crate) fn random(arguments: Arguments<'_>) -> Parsing {
+    super::random(arguments, ValueType::SortedSet, Some("WITHSCORES"))
+}
+
+pub(crate) fn scan(arguments: Arguments<'_>) -> Parsing {
+    read(arguments, |it| Ok(ValueRead::SortedSet(SortedSetRead::Scan(plain_scan(it)?))))
 }
 
 pub(crate) fn score(arguments: Arguments<'_>) -> Parsing {
@@ -64,41 +110,82 @@ pub(crate) fn length(arguments: Arguments<'_>) -> Parsing {
     super::length(arguments, ValueType::SortedSet)
 }
 
-/// `ZRANGE key start stop [BYSCORE] [REV] [LIMIT offset count] [WITHSCORES]`, and ZRANGEBYSCORE, which lacks the first two options.
+/// ZRANGE and its older forms.
 pub(crate) fn range(arguments: Arguments<'_>) -> Parsing {
     read(arguments, |it| {
-        let (mut indexes, start, stop, is_general) =
-            (it.clone(), it.text()?, it.text()?, it.command() == "zrange");
-        let (mut by_score, mut direction) = (!is_general, Direction::Forward);
-        let (mut offset, mut count, mut with_scores) = (0, -1, false);
-        while it.left() > 0 {
-            if it.option("WITHSCORES", 0) {
-                with_scores = true;
-            } else if it.option("LIMIT", 2) {
-                (offset, count) = (it.integer()?, it.integer()?);
-            } else if is_general && direction == Direction::Forward && it.option("REV", 0) {
-                direction = Direction::Backward;
-            } else if !by_score && it.option("BYSCORE", 0) {
-                by_score = true;
-            } else {
-                let is_lexical =
-                    !by_score && it.peek().is_some_and(|word| word.eq_ignore_ascii_case(b"BYLEX"));
-                return Err(if is_lexical { ReplyError::ByLexUnsupported } else { ReplyError::Syntax });
-            }
-        }
-        let selection = if by_score {
-            let range =
-                if direction == Direction::Forward { scores(start, stop)? } else { scores(stop, start)? };
-            // A negative offset selects nothing, and a negative count everything.
-            let [offset, count] = [offset, count].map(|number| u64::try_from(number).unwrap_or(u64::MAX));
-            Selection::ByScore { range, offset, count }
-        } else if count != -1 {
-            return Err(ReplyError::LimitWithRanks);
-        } else {
-            Selection::ByRank(index_range(&mut indexes)?)
-        };
+        let (selection, direction, with_scores) = range_arguments(it)?;
         Ok(ValueRead::SortedSet(SortedSetRead::Range { selection, direction, with_scores }))
     })
+}
+
+pub(crate) fn store_range(mut arguments: Arguments<'_>) -> Parsing {
+    let to = arguments.key()?;
+    let from = arguments.key()?;
+    let (selection, direction, _) = range_arguments(&mut arguments)?;
+    Ok(multi_key(MultiKeyWrite::StoreRange { to, from, selection, direction }))
+}
+
+/// `start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`. The older forms have the first two options in their names.
+fn range_arguments(arguments: &mut Arguments<'_>) -> Parsing<(Selection, Direction, bool)> {
+    let name = arguments.command();
+    let mut indexes = arguments.clone();
+    let mut bounds = [arguments.bytes()?, arguments.bytes()?];
+    let is_general = matches!(name, "zrange" | "zrangestore");
+    let mut by_score = name.ends_with("byscore");
+    let mut by_name = name.ends_with("bylex");
+    let mut direction = direction_in_name(arguments);
+    let mut limit = [0, -1];
+    let mut with_scores = false;
+    while arguments.left() > 0 {
+        let may_choose_order = is_general && !by_score && !by_name;
+        if name != "zrangestore" && arguments.option("WITHSCORES", 0) {
+            with_scores = true;
+        } else if arguments.option("LIMIT", 2) {
+            limit = [arguments.integer()?, arguments.integer()?];
+        } else if is_general && direction == Direction::Forward && arguments.option("REV", 0) {
+            direction = Direction::Backward;
+        } else if may_choose_order && arguments.option("BYSCORE", 0) {
+            by_score = true;
+        } else if may_choose_order && arguments.option("BYLEX", 0) {
+            by_name = true;
+        } else {
+            return Err(ReplyError::Syntax);
+        }
+    }
+    if direction == Direction::Backward {
+        bounds.reverse();
+    }
+    let [min, max] = bounds;
+    // A negative offset selects nothing, and a negative count everything.
+    let [offset, count] = limit.map(|number| u64::try_from(number).unwrap_or(u64::MAX));
+    let selection = if by_score {
+        Selection::ByScore { range: scores(&min, &max)?, offset, count }
+    } else if by_name && with_scores {
+        return Err(ReplyError::ScoresWithNames);
+    } else if by_name {
+        Selection::ByName { range: names(min, max)?, offset, count }
+    } else if limit[1] != -1 {
+        return Err(ReplyError::LimitWithRanks);
+    } else {
+        Selection::ByRank(index_range(&mut indexes)?)
+    };
+    Ok((selection, direction, with_scores))
+}
+
+fn direction_in_name(arguments: &Arguments<'_>) -> Direction {
+    if arguments.command().starts_with("zrev") { Direction::Backward } else { Direction::Forward }
+}
+
+/// A name behind `[` is included, and one behind `(` is excluded.
+fn names(min: Bytes, max: Bytes) -> Parsing<NameRange> {
+    let bound = |text: Bytes, is_min: bool| match (&text[..], is_min) {
+        (b"-", _) => Ok(NameBound::Lowest),
+        (b"+", _) => Ok(NameBound::Highest),
+        ([b'[', ..], true) | ([b'(', ..], false) => Ok(NameBound::Before(text.slice(1..))),
+        ([b'(', ..], true) | ([b'[', ..], false) => Ok(NameBound::After(text.slice(1..))),
+        _ => Err(ReplyError::InvalidNameBound),
+    };
+    Ok(NameRange { min: bound(min, true)?, max: bound(max, false)? })
 }
 
 fn add_options(arguments: &mut Arguments<'_>) -> ZAddOptions {
@@ -111,7 +198,7 @@ fn add_options(arguments: &mut Arguments<'_>) -> ZAddOptions {
     options
 }
 
-fn scored_member(arguments: &mut Arguments<'_>) -> Parsing<(Score, bytes::Bytes)> {
+fn scored_member(arguments: &mut Arguments<'_>) -> Parsing<(Score, Bytes)> {
     Ok((Score::parse_number(arguments.text()?).ok_or(ReplyError::NotAFloat)?, arguments.bytes()?))
 }
 

@@ -1,13 +1,14 @@
-//! SET, GET, DELEX, INCR and their variants.
+//! The commands on strings.
 
 use bytes::Bytes;
 use rivermark_commands::Query;
 use rivermark_commands::command::{
-    Comparison, Deadline, SetCondition, SetExpiry, SetReply, SetString, StringWrite, ValueWrite,
+    Comparison, Deadline, MultiKeyWrite, SetCondition, SetExpiry, SetReply, SetString, StringWrite,
+    ValueWrite,
 };
-use rivermark_commands::query::ValueRead;
+use rivermark_commands::query::{StringRead, ValueRead};
 
-use super::{Parsing, read};
+use super::{Parsing, index_range, multi_key, read};
 use crate::commands::args::Arguments;
 use crate::commands::block::FUTURE_MS_MAX;
 use crate::commands::parsed::Parsed;
@@ -32,7 +33,8 @@ fn write(arguments: Arguments<'_>, rest: impl FnOnce(&mut Arguments<'_>) -> Pars
 /// As in Redis, an option may be repeated, and the last one counts.
 pub(crate) fn set(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |arguments| {
-        let (mut set, mut expiry) = (plain(arguments.bytes()?), None);
+        let mut set = plain(arguments.bytes()?);
+        let mut expiry = None;
         while arguments.left() > 0 {
             if arguments.option("GET", 0) {
                 set.reply = SetReply::Previous;
@@ -60,7 +62,8 @@ pub(crate) fn set(arguments: Arguments<'_>) -> Parsing {
 /// `SETNX key value`
 pub(crate) fn set_if_missing(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |arguments| {
-        let (condition, reply) = (SetCondition::IfMissing, SetReply::Count);
+        let condition = SetCondition::IfMissing;
+        let reply = SetReply::Count;
         Ok(StringWrite::Set(SetString { condition, reply, ..plain(arguments.bytes()?) }))
     })
 }
@@ -114,6 +117,59 @@ pub(crate) fn decrement_by(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |it| {
         it.integer()?.checked_neg().map(StringWrite::Increment).ok_or(ReplyError::DecrementOverflow)
     })
+}
+
+pub(crate) fn increment_by_float(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |it| it.bytes().map(StringWrite::IncrementFloat))
+}
+
+pub(crate) fn get_and_set(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |it| Ok(StringWrite::Set(SetString { reply: SetReply::Previous, ..plain(it.bytes()?) })))
+}
+
+/// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`
+pub(crate) fn get_and_expire(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |it| {
+        let expiry = if it.left() == 0 {
+            SetExpiry::Keep
+        } else if it.option("PERSIST", 0) {
+            SetExpiry::Never
+        } else {
+            let option = expiry_option(it).filter(|option| *option != Expiry::Keep && it.left() == 1);
+            time(it, option.ok_or(ReplyError::Syntax)?)?
+        };
+        Ok(StringWrite::GetAndExpire(expiry))
+    })
+}
+
+/// `MSET | MSETNX key value [key value ...]`
+pub(crate) fn set_many(mut arguments: Arguments<'_>) -> Parsing {
+    let mut pairs = Vec::new();
+    while arguments.left() > 0 {
+        pairs.push((arguments.key()?, arguments.bytes()?));
+    }
+    let write =
+        if arguments.command() == "mset" { MultiKeyWrite::SetStrings } else { MultiKeyWrite::SetNewStrings };
+    Ok(multi_key(write(pairs)))
+}
+
+pub(crate) fn append(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |it| it.bytes().map(StringWrite::Append))
+}
+
+pub(crate) fn set_range(arguments: Arguments<'_>) -> Parsing {
+    write(arguments, |it| {
+        let offset = it.integer()?.try_into().map_err(|_| ReplyError::OffsetOutOfRange)?;
+        Ok(StringWrite::SetRange(offset, it.bytes()?))
+    })
+}
+
+pub(crate) fn get_range(arguments: Arguments<'_>) -> Parsing {
+    read(arguments, |it| Ok(ValueRead::Substring(StringRead::Range(index_range(it)?))))
+}
+
+pub(crate) fn length(arguments: Arguments<'_>) -> Parsing {
+    read(arguments, |_| Ok(ValueRead::Substring(StringRead::Length)))
 }
 
 fn plain(text: Bytes) -> SetString {

@@ -12,7 +12,7 @@ use rivermark_commands::{BlobResult, Outcome, Rejection};
 use rivermark_types::{StreamKey, versions};
 
 use super::sender::post_barrier;
-use crate::commands::queue::letters;
+use crate::commands::queue::dead_letters;
 use crate::commands::rename::put;
 use crate::commands::{Change, integer, transaction};
 use crate::keyspace::object::Object;
@@ -51,7 +51,8 @@ pub(super) fn deliver(
 
 /// The sender is done with all earlier moves, so whatever is left of them here belongs to lost log entries.
 fn take_barrier(change: &mut Change<'_>, barrier: MessageId, is_answer: bool) -> BlobResult<Outcome> {
-    let (state, ShardPair { from, to }) = (&*change.cross_shard, barrier.shard_pair);
+    let state = &*change.cross_shard;
+    let ShardPair { from, to } = barrier.shard_pair;
     if state.inbox.is_queued(barrier) {
         return Ok(Outcome::Nil);
     }
@@ -120,7 +121,7 @@ fn return_or_keep(
     via: DeliveryPath,
 ) -> Outcome {
     let has_router =
-        matches!(message, InboxMessage::Part(part) if QueueCommand::unpack_letter(part).is_none());
+        matches!(message, InboxMessage::Part(part) if QueueCommand::unpack_dead_letter(part).is_none());
     if via == DeliveryPath::Router || !has_router {
         return outcome;
     }
@@ -184,7 +185,7 @@ fn apply_queued(change: &mut Change<'_>, shard_pair: ShardPair) -> BlobResult<()
 
 /// Applies what may have waited for a reservation that has ended.
 fn apply_all_queued(change: &mut Change<'_>) -> BlobResult<()> {
-    letters::send_held(change)?;
+    dead_letters::send_held(change)?;
     change
         .cross_shard
         .inbox

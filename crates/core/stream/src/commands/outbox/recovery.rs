@@ -36,8 +36,8 @@ pub(super) fn resume(change: &mut Change<'_>, resume: &Resume) -> BlobResult<Out
     senders.extend(reserving);
     // A shard that was removed has sent all its messages, and cannot answer.
     for shard_pair in senders.into_iter().filter(|pair| !resume.peers.contains(&pair.from)) {
-        let (last, barrier) =
-            (MessageId { shard_pair, number: u64::MAX - 1 }, InboxMessage::Barrier { is_answer: true });
+        let last = MessageId { shard_pair, number: u64::MAX - 1 };
+        let barrier = InboxMessage::Barrier { is_answer: true };
         receiver::deliver(change, last, &barrier, DeliveryPath::OutboxRelay)?;
     }
     Ok(Outcome::Done)

@@ -134,7 +134,10 @@ fn take(change: &mut Change<'_>, moved: Move) -> Result<OutboxMessage, Rejection
     let object = match moved.kind {
         MoveKind::Rename => {
             let taken = change.keyspace.take(&moved.from);
-            taken.inspect(|_| change.effects.push(Effect::KeyRemoved(moved.from.clone())))
+            if taken.is_some() {
+                change.effects.push(Effect::KeyRemoved(moved.from.clone()));
+            }
+            taken
         }
         MoveKind::Copy => {
             change.note_shared_blobs();

@@ -23,7 +23,7 @@ pub(crate) fn delayed_id(
         NewEntryId::Exact(EntryId { ms, .. }) | NewEntryId::AutoSequence(ms) => {
             let ms = match ms {
                 _ if version < versions::ACCOUNTS || ms < PLAUSIBLE_TIMES_MS.end => ms,
-                // It may have been written as a date.
+                // The number may have been written as a date.
                 ..=DUE_MS_MAX => return Err(Rejection::AmbiguousDueId),
                 _ => 0,
             };

@@ -6,7 +6,7 @@ use rivermark_commands::dead_letter::{self, Origin, job_id, original_fields, ori
 use rivermark_commands::{BlobResult, Blobs, Fields, Outcome, Rejection};
 use rivermark_types::{EntryId, StreamKey};
 
-use super::letters::{self, Path, fits, path, send};
+use super::dead_letters::{self, Path, fits, path, send};
 use crate::commands::{Change, integer};
 use crate::stream::Stream;
 use crate::stream::account::End;
@@ -23,10 +23,11 @@ pub(super) fn take(
     origins: Option<&[Origin]>,
     ids: &[EntryId],
 ) -> BlobResult<Outcome> {
-    if letters::would_hold(change, key, &source.key) {
+    if dead_letters::would_hold(change, key, &source.key) {
         return Ok(Outcome::Rejected(Rejection::Fenced));
     }
-    let (mut taken, mut last_message) = (0, None);
+    let mut taken = 0;
+    let mut last_message = None;
     for id in ids {
         let Some(path) = path(change, key, &source.key).filter(|path| !matches!(path, Path::Held)) else {
             break;
@@ -46,7 +47,8 @@ pub(super) fn take(
         stream.count_deleted(&mut [*id]);
         stream.touch();
         drop(stream);
-        let (target, from) = (source.clone(), key.clone());
+        let target = source.clone();
+        let from = key.clone();
         let command = match origins {
             Some(_) => QueueCommand::RequeueJob { target, from, letter },
             None => QueueCommand::Requeue { target, from, letter },
@@ -64,7 +66,8 @@ pub(super) fn requeue_job(
     from: &StreamKey,
     letter: &Fields,
 ) -> BlobResult<()> {
-    let (watchers, fields) = (change.metadata_watchers(), original_fields(letter));
+    let watchers = change.metadata_watchers();
+    let fields = original_fields(letter);
     let original =
         dead_letter::value(letter.iter(), dead_letter::ID).and_then(|id| EntryId::parse(id, 0).ok());
     let stream = change.keyspace.get(&target.key).filter(|stream| !stream.is_suspended());
@@ -75,8 +78,8 @@ pub(super) fn requeue_job(
     };
     let Some(id) = id else {
         let back =
-            QueueCommand::AddLetter { key: from.clone(), source: target.clone(), letter: letter.clone() };
-        return send(change, letters::forced_path(change, &target.key, from), &back).map(drop);
+            QueueCommand::AddDeadLetter { key: from.clone(), source: target.clone(), letter: letter.clone() };
+        return send(change, dead_letters::forced_path(change, &target.key, from), &back).map(drop);
     };
     let mut stream = change.keyspace.get_mut(&target.key).expect("it was found above");
     stream.last_id = stream.last_id.max(id);
@@ -94,7 +97,8 @@ pub(super) fn requeue_job(
     let mut unanswered =
         group.account.as_mut().map(|account| account.take_unanswered(id)).unwrap_or_default();
     group.change_job(id, |job| {
-        (job.presence, job.fields) = (Presence::Redriven, Some(fields));
+        job.presence = Presence::Redriven;
+        job.fields = Some(fields);
         job.expired = unanswered.pop().or(job.expired);
         job.superseded.extend(unanswered);
     });
@@ -142,14 +146,17 @@ pub(super) fn requeue(
             .is_some_and(|entry| entry.fields().eq(fields.iter())),
         // The group cannot take it any more, so it goes back.
         None if let Some(path) = path(change, &target.key, from) => {
-            let back =
-                QueueCommand::AddLetter { key: from.clone(), source: target.clone(), letter: letter.clone() };
+            let back = QueueCommand::AddDeadLetter {
+                key: from.clone(),
+                source: target.clone(),
+                letter: letter.clone(),
+            };
             return send(change, path, &back).map(drop);
         }
         None => false,
     };
     if !has_original {
-        return letters::append(change, &target.key, &fields);
+        return dead_letters::append(change, &target.key, &fields);
     }
     let mut stream = change.keyspace.get_mut(&target.key).expect("it was found above");
     stream.count_change(watchers);

@@ -51,13 +51,16 @@ pub(crate) fn remove_if_acked(
 /// Returns the steps that it took.
 pub(super) fn enforce(change: &mut Change<'_>, key: &StreamKey, budget: u64) -> BlobResult<u64> {
     change.expire(key);
-    let (version, settings, context, now) =
-        (change.version(), &*change.settings, change.context, change.stamp);
+    let version = change.version();
+    let settings = &*change.settings;
+    let context = change.context;
+    let now = change.stamp;
     let copy_limits = change.copy_limits();
     let Some(mut stream) = change.keyspace.get_mut(key).filter(|stream| !stream.is_suspended()) else {
         return Ok(0);
     };
-    let (length, blocks) = (stream.length(), stream.entries.block_count());
+    let length = stream.length();
+    let blocks = stream.entries.block_count();
     let mut steps = 1 + stream.groups.len() as u64;
     let trimmer = Trimmer { trim: &ALL_ACKED, settings, version, copy_limits, context };
     if let Some(last) =
@@ -143,12 +146,13 @@ fn last_within_budget(stream: &Stream, budget: u64, blobs: &dyn Blobs) -> BlobRe
 /// Visits about `budget` pending records up to an id, and removes those of groups that do not own their jobs. Returns how many it has
 /// visited, and the last id if there may be more.
 fn drop_pending(stream: &mut Stream, last: EntryId, budget: u64) -> (u64, Option<EntryId>) {
-    let (cursor, budget) = (lowest_cursor(stream), usize::try_from(budget).unwrap_or(usize::MAX));
+    let cursor = lowest_cursor(stream);
+    let budget = usize::try_from(budget).unwrap_or(usize::MAX);
     let pending = Referrers::of(stream, EntryId::MIN).pending_up_to(stream, last, budget);
     let mut lost = Vec::new();
     for (id, name) in &pending {
         let mut group = stream.group_mut(name).expect("retention removes no group");
-        // Those after the lowest cursor are counted when they are trimmed.
+        // The entries after the lowest cursor are counted when they are trimmed.
         if *id <= cursor && !group.keeps_trimmed() && group.jobs.presence(*id) == Presence::InStream {
             lost.push(*id);
         }

@@ -81,7 +81,8 @@ fn deciding_commands<'a>(change: &Change<'_>, steps: &'a [Step]) -> Vec<(usize, 
             Step::Command(Command::Rename(_) | Command::Copy(_) | Command::Restore(_) | Command::Queue(_))
         )
     });
-    let (mut keys, mut deciding) = (BTreeSet::new(), Vec::new());
+    let mut keys = BTreeSet::new();
+    let mut deciding = Vec::new();
     for (number, step) in steps.iter().enumerate().rev() {
         let Step::Command(command) = step else { continue };
         let is_limited = matches!(command, Command::XAdd(add) if may_set_limit || has_limit(change.keyspace, change.queues, &add.key));

@@ -19,7 +19,9 @@ pub(in crate::commands) fn apply(change: &mut Change<'_>, lock: &Lock) -> Result
         }
         LockAction::Acquire(ms) => {
             let deadline = Deadline::InMs(ms).time(change.stamp);
-            keys.iter().for_each(|key| string::store(change, key, token, Some(deadline)));
+            for key in keys {
+                string::store(change, key, token, Some(deadline));
+            }
         }
         LockAction::Extend(extension) => {
             for key in keys {
@@ -29,7 +31,9 @@ pub(in crate::commands) fn apply(change: &mut Change<'_>, lock: &Lock) -> Result
                     return Ok(integer(0));
                 }
             }
-            keys.iter().for_each(|key| extend(change, key, extension));
+            for key in keys {
+                extend(change, key, extension);
+            }
         }
         LockAction::Release => {
             let held = keys.iter().map(|key| is_held(change, key)).collect::<Result<Vec<_>, _>>()?;

@@ -1,15 +1,17 @@
-//! SET, GETDEL, DELEX and INCRBY, with their variants.
+//! The commands that change a string.
 
 use rivermark_commands::command::{Comparison, SetCondition, SetExpiry, SetReply, SetString, StringWrite};
+use rivermark_commands::value::ValueOutcome;
 use rivermark_commands::{Outcome, Rejection};
+use rivermark_types::limits::STRING_BYTES_MAX;
 use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::commands::Change;
 use crate::commands::keys::remove;
 use crate::keyspace::object::ObjectRef;
-use crate::value::Value;
 use crate::value::member::{Text, incremented};
 use crate::value::reply::bulk_or_nil;
+use crate::value::{Value, float, substring};
 
 pub(super) fn apply(
     change: &mut Change<'_>,
@@ -27,6 +29,30 @@ pub(super) fn apply(
         StringWrite::DeleteIf(comparison) => {
             let current = get(change, key).map_err(|_| Rejection::ComparedNoString)?;
             Ok(Outcome::Integer((holds(comparison, current) && remove(change, key)).into()))
+        }
+        StringWrite::GetAndExpire(expiry) => get_and_expire(change, key, *expiry),
+        StringWrite::Append(text) => {
+            let offset = get(change, key)?.map_or(0, |old| old.len());
+            overwrite(change, key, offset as u64, text)
+        }
+        StringWrite::SetRange(_, text) if text.is_empty() => {
+            Ok(Outcome::Integer(get(change, key)?.map_or(0, |old| old.len() as i64)))
+        }
+        StringWrite::SetRange(offset, text) => overwrite(change, key, *offset, text),
+        StringWrite::SetBit(offset, bit) => edit(change, key, u64::from(offset / 8 + 1), |text| {
+            Outcome::Integer(substring::set_bit(text, *offset as usize, *bit).into())
+        }),
+        StringWrite::BitFields(fields) => edit(change, key, substring::length_for(fields), |text| {
+            let mut results = Vec::new();
+            for field in fields {
+                results.push(substring::apply_field(text, field));
+            }
+            ValueOutcome::Mixed(results).into()
+        }),
+        StringWrite::IncrementFloat(by) => {
+            let sum = float::sum(get(change, key)?, by, Rejection::NotAFloat)?;
+            store(change, key, &sum, deadline(change, key));
+            Ok(bulk_or_nil(Some(&sum)))
         }
         StringWrite::Increment(by) => {
             let sum = incremented(get(change, key)?, *by, Rejection::NotAnInteger)?;
@@ -78,6 +104,61 @@ fn set(change: &mut Change<'_>, key: &StreamKey, arguments: &SetString) -> Resul
         store(change, key, text, deadline);
     }
     Ok(outcome)
+}
+
+fn get_and_expire(change: &mut Change<'_>, key: &StreamKey, expiry: SetExpiry) -> Result<Outcome, Rejection> {
+    let outcome = bulk_or_nil(get(change, key)?);
+    change.tally.count_lookup(outcome != Outcome::Nil);
+    match expiry {
+        SetExpiry::At(at) if at.time(change.stamp) <= change.stamp => _ = remove(change, key),
+        SetExpiry::At(at) => change.keyspace.set_deadline(key, Some(at.time(change.stamp))),
+        SetExpiry::Never if deadline(change, key).is_some() => change.keyspace.set_deadline(key, None),
+        SetExpiry::Never | SetExpiry::Keep => {}
+    }
+    Ok(outcome)
+}
+
+fn overwrite(
+    change: &mut Change<'_>,
+    key: &StreamKey,
+    offset: u64,
+    new: &[u8],
+) -> Result<Outcome, Rejection> {
+    edit(change, key, offset.saturating_add(new.len() as u64), |text| {
+        text[offset as usize..][..new.len()].copy_from_slice(new);
+        Outcome::Integer(text.len() as i64)
+    })
+}
+
+/// Lets `act` change a string in place, once that exists and has at least this length.
+fn edit(
+    change: &mut Change<'_>,
+    key: &StreamKey,
+    length: u64,
+    act: impl FnOnce(&mut [u8]) -> Outcome,
+) -> Result<Outcome, Rejection> {
+    let is_missing = get(change, key)?.is_none();
+    if length > STRING_BYTES_MAX.saturating_sub(key.name().len()) as u64 {
+        return Err(Rejection::StringTooLong);
+    }
+    if is_missing {
+        store(change, key, b"", None);
+    }
+    let outcome =
+        change.keyspace.change_value(key, |value| (act(value.padded_string(length as usize)), true));
+    Ok(outcome.expect("the string exists"))
+}
+
+/// About how many bytes a write copies besides those that it brings, if the string has this length.
+pub(super) fn copied_by(length: usize, write: &StringWrite) -> usize {
+    let needed = match write {
+        StringWrite::Append(_) => return length,
+        StringWrite::SetRange(offset, text) => offset.saturating_add(text.len() as u64),
+        StringWrite::SetBit(offset, _) => u64::from(offset / 8 + 1),
+        StringWrite::BitFields(fields) => substring::length_for(fields),
+        _ => 0,
+    };
+    if needed > length as u64 { needed.min(STRING_BYTES_MAX as u64) as usize } else { 0 }
 }
 
 fn holds(comparison: &Comparison, current: Option<&Text>) -> bool {

@@ -129,7 +129,8 @@ impl<'a> Read<'a> {
         } else if let Some(min_idle_ms) = self.command.claim_min_idle_ms {
             // Later slices claim only what the first one could have, and nothing that it has delivered.
             let since = |began| min_idle_ms.max(1).saturating_add(self.now.since_ms(began));
-            let (min_idle_ms, now) = (began.map_or(min_idle_ms, since), self.now);
+            let min_idle_ms = began.map_or(min_idle_ms, since);
+            let now = self.now;
             self.redeliver(|record| record.is_idle_for(min_idle_ms, now), blobs)?;
         }
         self.deliver_new(blobs)
@@ -139,8 +140,9 @@ impl<'a> Read<'a> {
     /// policy, entries that no longer exist are skipped and stay pending.
     fn redeliver(&mut self, available: impl Fn(&PendingRecord) -> bool, blobs: &dyn Blobs) -> BlobResult<()> {
         let group = &self.stream.groups[&self.command.group];
-        let (mut claimed, mut gone, mut finder) =
-            (Vec::new(), Vec::new(), Finder::new(&self.stream.entries, blobs));
+        let mut claimed = Vec::new();
+        let mut gone = Vec::new();
+        let mut finder = Finder::new(&self.stream.entries, blobs);
         let claims = self.command.claim_min_idle_ms.is_some();
         for (id, record) in group.pending.by_claim_order().take_while(|(_, record)| available(record)) {
             if self.count == 0 || gone.len() + self.exhausted.len() >= SKIPPED_MAX {
@@ -149,7 +151,9 @@ impl<'a> Read<'a> {
                 break;
             }
             let Some(entry) = group.jobs.entry(id, &mut finder)? else {
-                gone.extend(self.has_policy.then_some(id));
+                if self.has_policy {
+                    gone.push(id);
+                }
                 continue;
             };
             if group.is_exhausted(id, record.delivery_count) {
@@ -172,22 +176,26 @@ impl<'a> Read<'a> {
             self.count -= 1;
             self.redelivered += u64::from(record.delivery_count > 0);
             entry.copy_to(&mut self.entries);
-            self.deliveries.extend(claims.then_some(delivery));
+            if claims {
+                self.deliveries.push(delivery);
+            }
             claimed.push((id, record.delivery_count.saturating_add(1).min(DELIVERY_COUNT_MAX)));
         }
         if claimed.is_empty() && gone.is_empty() {
             return Ok(());
         }
         let mut group = self.stream.group_mut(&self.command.group).expect("every group was found above");
-        gone.into_iter().for_each(|id| _ = group.lose(id));
+        for id in gone {
+            group.lose(id);
+        }
         group.count_redelivered(self.redelivered);
         group.count_started(claimed.len() as u64 - self.redelivered);
         if !claimed.is_empty() {
             group.consumers.get_mut(self.holder.consumer).active_time = Some(self.now);
         }
-        claimed
-            .into_iter()
-            .for_each(|(id, delivery_count)| group.assign(id, self.holder, self.now, delivery_count));
+        for (id, delivery_count) in claimed {
+            group.assign(id, self.holder, self.now, delivery_count);
+        }
         Ok(())
     }
 
@@ -200,12 +208,15 @@ impl<'a> Read<'a> {
         let Some(start) = group.last_id.successor().filter(|_| self.count > 0) else { return Ok(()) };
         // After the cursor was moved back, a policy brings pending entries back by their own leases.
         let skips_pending = self.has_policy && group.pending.edges().is_some_and(|(_, last)| last >= start);
-        let (wanted, before, mut skipped) =
-            (self.entries.len().saturating_add(self.count), self.entries.len(), 0);
+        let wanted = self.entries.len().saturating_add(self.count);
+        let before = self.entries.len();
+        let mut skipped = 0;
         let selection = group.selection().cloned();
         let selector = selection.as_ref().map(|selection| Selector::new(selection, &group));
         let count = if skips_pending || selector.is_some() { u64::MAX } else { self.count as u64 };
-        let (cursor, pending_before, mut passed_bytes) = (group.last_id, group.pending.len(), 0);
+        let cursor = group.last_id;
+        let pending_before = group.pending.len();
+        let mut passed_bytes = 0;
         self.fields = group.field_counts();
         let visited = entries.visit(Span::starting_at(start, count), blobs, |entry| {
             if skips_pending && skip_started(&mut group, entry.id, &progress) {
@@ -234,7 +245,9 @@ impl<'a> Read<'a> {
                 // If the entry was already pending, because the cursor was moved back, it moves to this
                 // consumer and its delivery count starts again.
                 group.assign(entry.id, self.holder, self.now, 1);
-                order_key.into_iter().for_each(|order_key| group.pending.join(entry.id, order_key));
+                if let Some(order_key) = order_key {
+                    group.pending.join(entry.id, order_key);
+                }
             }
             self.entries.len() < wanted
         });
@@ -266,7 +279,9 @@ impl<'a> Read<'a> {
         let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
 
         let Some(start) = after.successor() else { return Ok(()) };
-        let (mut entries, mut gone, mut renewed) = (Finder::new(entries, blobs), Vec::new(), Vec::new());
+        let mut entries = Finder::new(entries, blobs);
+        let mut gone = Vec::new();
+        let mut renewed = Vec::new();
         for &(id, ()) in group.consumers.get(self.holder.consumer).pending.range_from(&start) {
             if self.entries.len() >= self.count || gone.len() + self.exhausted.len() >= SKIPPED_MAX {
                 break;
@@ -292,7 +307,8 @@ impl<'a> Read<'a> {
         for (id, began) in renewed {
             self.redelivered += 1;
             group.pending.update(id, |record| {
-                (record.delivery_time, record.connection) = (self.now, self.holder.connection);
+                record.delivery_time = self.now;
+                record.connection = self.holder.connection;
                 record.delivery_count =
                     record.delivery_count.saturating_add(began.is_none().into()).min(DELIVERY_COUNT_MAX);
             });
@@ -303,7 +319,9 @@ impl<'a> Read<'a> {
                 });
             }
         }
-        gone.into_iter().for_each(|id| _ = group.lose(id));
+        for id in gone {
+            group.lose(id);
+        }
         group.count_redelivered(self.redelivered);
         Ok(())
     }

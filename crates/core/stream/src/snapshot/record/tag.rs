@@ -41,8 +41,8 @@ pub const QUEUES: u8 = 37;
 // The tags from here on need `versions::RESHARDING`.
 pub const MIGRATION: u8 = 38;
 pub const SLOT_IMAGE: u8 = 39;
-pub const IMAGE_LETTER: u8 = 40;
-pub const HELD_LETTER: u8 = 41;
+pub const IMAGE_DEAD_LETTER: u8 = 40;
+pub const HELD_DEAD_LETTER: u8 = 41;
 // The tags from here on need `versions::ACCOUNTS`.
 pub const GROUP_WITH_ACCOUNT: u8 = 42;
 pub const JOB: u8 = 43;
@@ -53,7 +53,7 @@ pub const SHARING: u8 = 47;
 pub const OUTBOX_BARRIER: u8 = 48;
 pub const VALUE: u8 = 49;
 pub const MEMBER: u8 = 50;
-pub const WAITING_LETTER: u8 = 51;
+pub const WAITING_DEAD_LETTER: u8 = 51;
 pub const QUEUE_HEAD: u8 = 52;
 pub const QUEUED_JOB: u8 = 53;
 // The tags from here on need `versions::TIME_RESET`.
@@ -62,3 +62,4 @@ pub const STREAM_POLICY_WITH_OFFSET: u8 = 55;
 pub const REMOVED_KEYS: u8 = 56;
 pub const IMAGE_REMOVED_KEYS: u8 = 57;
 pub const GROUP_WITH_FIELDS: u8 = 58;
+pub const POSITION: u8 = 59;

@@ -1,19 +1,10 @@
 //! What ORDERFIELD, MAXQUEUED and FILTER mean for a group.
 
-use bytes::Bytes;
-use rivermark_commands::allowance::ReplySize;
-use rivermark_commands::command::Acknowledgement;
-use rivermark_commands::policy::{FieldCounts, Filter, GroupPolicy, Locator, Miss, Selection};
-use rivermark_commands::{BlobResult, Blobs, Rejection};
-use rivermark_types::limits::PENDING_TO_ORDER_MAX;
-use rivermark_types::{EntryId, GroupName};
+use rivermark_commands::policy::{FieldCounts, Filter, Locator, Miss, Selection};
 
-use crate::stream::Stream;
 use crate::stream::block::BlockEntry;
-use crate::stream::entries::Finder;
 use crate::stream::group::Group;
-use crate::stream::pending::Pending;
-use crate::stream::pending::key_queues::OrderKey;
+use crate::stream::pending::{OrderKey, Pending};
 
 /// What a read does with the entry after the cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +70,7 @@ impl<'a> Selector<'a> {
     }
 }
 
-fn is_full(selection: &Selection, pending: &Pending, ahead: u64) -> bool {
+pub(crate) fn is_full(selection: &Selection, pending: &Pending, ahead: u64) -> bool {
     pending.queued().saturating_sub(ahead) >= selection.max_queued
 }
 
@@ -88,130 +79,4 @@ pub(crate) fn order_key_of<'a>(
     order: &Locator<'_>,
 ) -> Option<OrderKey> {
     order.key_of(fields).map(|key| OrderKey::of(&key))
-}
-
-impl Group {
-    /// `None` unless the group orders or filters.
-    #[inline]
-    pub fn field_counts(&self) -> Option<FieldCounts> {
-        self.selection()?;
-        self.policy.as_ref().map(|policy| policy.fields)
-    }
-
-    /// `None` if reads deliver every entry that they reach.
-    #[inline]
-    pub fn selection(&self) -> Option<&Selection> {
-        self.policy.as_ref().map(|policy| &policy.options.selection).filter(|selection| selection.is_on())
-    }
-
-    #[inline]
-    pub fn order_field(&self) -> Option<&Bytes> {
-        self.policy.as_ref()?.options.selection.order_field.as_ref()
-    }
-
-    pub fn order(&self) -> Option<Locator<'_>> {
-        self.policy.as_ref()?.options.selection.order()
-    }
-
-    /// Stores the counts after a read that has queued so many entries.
-    pub fn keep_counts(&mut self, fields: FieldCounts, queued: u64) {
-        if let Some((policy, counts)) = self.policy.as_mut().zip(self.counts.as_mut()) {
-            policy.fields = fields;
-            counts.unstarted = counts.unstarted.saturating_add(queued);
-        }
-    }
-
-    /// Records that consumers have got so many pending entries whose delivery count was zero.
-    pub fn count_started(&mut self, count: u64) {
-        if let Some(counts) = &mut self.counts {
-            counts.unstarted = counts.unstarted.saturating_sub(count);
-        }
-    }
-
-    /// Whether MAXQUEUED stops the cursor.
-    pub fn is_queue_full(&self) -> bool {
-        self.selection().is_some_and(|selection| {
-            is_full(selection, &self.pending, self.pending.count_after(self.last_id))
-        })
-    }
-
-    pub fn filtered(&self) -> u64 {
-        self.account.as_ref().map_or(0, |account| account.filtered)
-    }
-
-    /// The key queue in which a pending entry, or one that is about to be, belongs.
-    pub fn find_order_key(&self, id: EntryId, entries: &mut Finder<'_>) -> BlobResult<Option<OrderKey>> {
-        let Some(field) = &self.order() else { return Ok(None) };
-        Ok(self.jobs.entry(id, entries)?.and_then(|entry| order_key_of(entry.pairs().into_iter(), field)))
-    }
-
-    /// The selection, even while an import suspends it.
-    fn configured_selection(&self) -> Option<&Selection> {
-        self.configured_policy().map(|policy| &policy.options.selection)
-    }
-
-    /// Whether it has an ORDERFIELD, even while an import suspends that.
-    pub fn is_ordered(&self) -> bool {
-        self.configured_selection().is_some_and(|selection| selection.order_field.is_some())
-    }
-
-    /// Why the group must not deliver entries to a reader. Without its policy, it would neither order nor filter them.
-    #[inline]
-    pub fn refusal(&self, acknowledgement: Acknowledgement) -> Option<Rejection> {
-        let selection = self.configured_selection().filter(|selection| selection.is_on())?;
-        if self.policy.is_none() {
-            return Some(Rejection::SelectionSuspended);
-        }
-        (acknowledgement == Acknowledgement::Implicit && selection.order_field.is_some())
-            .then_some(Rejection::OrderNeedsAck)
-    }
-
-    /// Whether the policy may become `new`. Returns whether that changes the key queues.
-    pub fn check_reordering(&self, new: Option<&GroupPolicy>) -> Result<bool, Rejection> {
-        let field = new.and_then(|policy| policy.selection.order());
-        let (queued, pending) = (self.pending.queued(), self.pending.len() as u64);
-        if field == self.order() {
-            Ok(false)
-        } else if queued > 0 && (field.is_some() || new.is_none()) {
-            Err(Rejection::EntriesQueued(queued))
-        } else if field.is_some() && pending > PENDING_TO_ORDER_MAX {
-            Err(Rejection::TooManyToOrder(pending))
-        } else {
-            Ok(true)
-        }
-    }
-}
-
-impl Stream {
-    /// Reads the key of each pending entry of a group.
-    pub fn rebuild_key_queues(&mut self, name: &GroupName, blobs: &dyn Blobs) -> BlobResult<()> {
-        let group = &self.groups[name];
-        let keys = self.find_order_keys(group, group.order(), u64::MAX, blobs)?;
-        self.group_mut(name).expect("the group was found above").set_order_keys(keys.unwrap_or_default());
-        Ok(())
-    }
-
-    /// The key queues in which a field puts the pending entries of a group. `None` if that would read more than `bytes_max`.
-    pub fn find_order_keys(
-        &self,
-        group: &Group,
-        field: Option<Locator<'_>>,
-        mut bytes_max: u64,
-        blobs: &dyn Blobs,
-    ) -> BlobResult<Option<Vec<(EntryId, OrderKey)>>> {
-        let (mut entries, mut members) = (Finder::new(&self.entries, blobs), Vec::new());
-        let is_same_field = group.order() == field;
-        let Some(field) = &field else { return Ok(Some(members)) };
-        for (id, _) in group.pending.iter() {
-            let Some(entry) = group.jobs.entry(*id, &mut entries)? else {
-                let kept = group.pending.order_key_of(*id).filter(|_| is_same_field);
-                members.extend(kept.map(|key| (*id, key)));
-                continue;
-            };
-            let Some(left) = bytes_max.checked_sub(entry.kept_bytes()) else { return Ok(None) };
-            bytes_max = left;
-            members.extend(order_key_of(entry.pairs().into_iter(), field).map(|key| (*id, key)));
-        }
-        Ok(Some(members))
-    }
 }

@@ -51,7 +51,8 @@ impl Shard {
     }
 
     fn receive(&mut self, sender: &Self, number: u64) {
-        let (message_id, via) = (message_id(number), DeliveryPath::Router);
+        let message_id = message_id(number);
+        let via = DeliveryPath::Router;
         let message = match sender.machine.outbox_message(message_id).expect("it is in the outbox") {
             OutboxMessage::Part(part) => InboxMessage::Part(part),
             OutboxMessage::Move(pending) => InboxMessage::Reserve(pending.reservation.clone()),
@@ -70,11 +71,14 @@ impl Shard {
 
     /// Replays the log from an entry on, as if the earlier ones were in a snapshot.
     fn pruned(&self, ledger: &Ledger, snapshot_entries: usize) -> PrunedShard {
-        let (mut machine, mut pruner) = (Self::new().machine, Pruner::new(ledger, PAIR.to));
-        self.log[..snapshot_entries].iter().for_each(|batch| drop(machine.apply(batch)));
-        self.log[snapshot_entries..]
-            .iter()
-            .for_each(|batch| pruner.apply(&mut machine, batch, &NoBlobs).expect("nothing is cold"));
+        let mut machine = Self::new().machine;
+        let mut pruner = Pruner::new(ledger, PAIR.to);
+        for batch in &self.log[..snapshot_entries] {
+            machine.apply(batch);
+        }
+        for batch in &self.log[snapshot_entries..] {
+            pruner.apply(&mut machine, batch, &NoBlobs).expect("nothing is cold");
+        }
         pruner.finish(machine)
     }
 }
@@ -113,9 +117,12 @@ fn lengths(completed: &CompletedShard) -> String {
 
 #[test]
 fn applied_queued_and_unsent_parts_count_once_and_in_order() {
-    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+    let mut sender = Shard::new();
+    let mut receiver = Shard::new();
     sender.post(xadd("s"));
-    (21..24).for_each(|ms| sender.post(xadd_at("s", ms)));
+    for ms in 21..24 {
+        sender.post(xadd_at("s", ms));
+    }
     receiver.receive(&sender, 0);
     receiver.receive(&sender, 2);
     sender.acknowledge(2);
@@ -126,11 +133,16 @@ fn applied_queued_and_unsent_parts_count_once_and_in_order() {
 
 #[test]
 fn a_reserved_key_gets_its_stream_only_if_the_move_is_decided() {
-    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
-    (0..5).for_each(|_| drop(receiver.run(xadd("new"))));
+    let mut sender = Shard::new();
+    let mut receiver = Shard::new();
+    for _ in 0..5 {
+        receiver.run(xadd("new"));
+    }
     sender.begin_rename();
     sender.post(xadd("new"));
-    (0..2).for_each(|number| receiver.receive(&sender, number));
+    for number in 0..2 {
+        receiver.receive(&sender, number);
+    }
     assert_eq!(lengths(&complete(&receiver.machine, &ledger(&sender, &receiver))), "new 6");
     sender.decide(0);
     let completed = complete(&receiver.machine, &ledger(&sender, &receiver));
@@ -139,22 +151,28 @@ fn a_reserved_key_gets_its_stream_only_if_the_move_is_decided() {
 
 #[test]
 fn a_stream_never_replaces_a_key_that_is_not_reserved() {
-    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+    let mut sender = Shard::new();
+    let mut receiver = Shard::new();
     sender.begin_rename();
     sender.decide(0);
     assert_eq!(lengths(&complete(&receiver.machine, &ledger(&sender, &receiver))), "new 1");
-    (0..5).for_each(|_| drop(receiver.run(xadd("new"))));
+    for _ in 0..5 {
+        receiver.run(xadd("new"));
+    }
     let completed = complete(&receiver.machine, &ledger(&sender, &receiver));
     assert_eq!((lengths(&completed).as_str(), completed.displaced.len()), ("new 5", 1));
 }
 
 #[test]
 fn acknowledged_messages_are_recovered_from_the_senders_log() {
-    let (mut sender, stale) = (Shard::new(), Shard::new());
+    let mut sender = Shard::new();
+    let stale = Shard::new();
     sender.post(xadd("s"));
     sender.begin_rename();
     sender.decide(1);
-    (0..2).for_each(|number| sender.acknowledge(number));
+    for number in 0..2 {
+        sender.acknowledge(number);
+    }
     let mut ledger = ledger(&sender, &stale);
     assert_eq!(ledger.pairs_with_gaps(), BTreeSet::from([PAIR]));
     let mut machine = Shard::new().machine;
@@ -168,13 +186,16 @@ fn acknowledged_messages_are_recovered_from_the_senders_log() {
 
 #[test]
 fn orphans_are_left_out_and_later_writes_keep_their_outcomes() {
-    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+    let mut sender = Shard::new();
+    let mut receiver = Shard::new();
     sender.begin_rename();
     let stale = sender.clone();
     receiver.receive(&sender, 0);
     sender.decide(0);
     sender.post(xadd("s"));
-    (0..2).for_each(|number| receiver.receive(&sender, number));
+    for number in 0..2 {
+        receiver.receive(&sender, number);
+    }
     let Outcome::KeyVersions(versions) =
         receiver.machine.query(at(10), &rivermark_commands::Query::KeyVersions(vec![key("s")]))
     else {
@@ -195,7 +216,9 @@ fn orphans_are_left_out_and_later_writes_keep_their_outcomes() {
 
 #[test]
 fn orphans_stay_if_a_later_write_needs_them() {
-    let (stale, mut sender, mut receiver) = (Shard::new(), Shard::new(), Shard::new());
+    let stale = Shard::new();
+    let mut sender = Shard::new();
+    let mut receiver = Shard::new();
     sender.post(xgroup_create("s", GroupStart::After(EntryId::MIN)));
     receiver.receive(&sender, 0);
     receiver.run(xadd("s"));
@@ -207,7 +230,8 @@ fn orphans_stay_if_a_later_write_needs_them() {
 
 #[test]
 fn a_missing_shard_affects_only_the_shard_pairs_that_were_used() {
-    let (mut sender, mut ledger) = (Shard::new(), Ledger::default());
+    let mut sender = Shard::new();
+    let mut ledger = Ledger::default();
     ledger.add(PAIR.from, &sender.machine);
     assert!(ledger.pairs_of_missing_shards().is_empty());
     sender.post(xadd("s"));

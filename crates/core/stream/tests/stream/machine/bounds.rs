@@ -18,9 +18,12 @@ fn transaction(commands: [Command; 2]) -> Command {
 
 #[test]
 fn keys_of_other_slots_are_refused_also_after_a_snapshot() {
-    let (mut machine, mut restore) = (Machine::new(Settings::default()), SnapshotRestore::new());
+    let mut machine = Machine::new(Settings::default());
+    let mut restore = SnapshotRestore::new();
     run(&mut machine, 1, Command::Bound(Bound::Slots(vec![(key("a").slot(), key("a").slot())])));
-    machine.snapshot().chunks().for_each(|chunk| restore.push(&chunk).unwrap());
+    for chunk in machine.snapshot().chunks() {
+        restore.push(&chunk).unwrap();
+    }
     let mut machine = restore.finish().unwrap();
     let foreign = Outcome::Rejected(Rejection::ForeignSlot);
     assert_eq!(run(&mut machine, 1, xadd("b")), foreign);

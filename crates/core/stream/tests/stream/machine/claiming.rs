@@ -26,7 +26,8 @@ fn claim(min_idle_ms: u64) -> Command {
 
 fn xnack(ms: u64) -> Command {
     let target = GroupRef { key: key("s"), group: group("g") };
-    let (ids, retry_count) = (vec![id(ms)], None);
+    let ids = vec![id(ms)];
+    let retry_count = None;
     Command::XNack(XNack {
         details: Default::default(),
         target,

@@ -46,7 +46,8 @@ fn what_an_earlier_version_has_deleted_is_in_no_dump_and_can_be_erased() {
     assert_eq!(absent_from_state(&mut host), [0; 0]);
     let Ok(Outcome::Bytes(dump)) = ask(&host, &Query::Dump(key("s"))) else { panic!("no dump") };
     assert_eq!(absent_from(&dump), REMOVED);
-    let (mut from, mut blocks) = (None, Vec::new());
+    let mut from = None;
+    let mut blocks = Vec::new();
     loop {
         let found = host.machine.scan_for_erasure(from.as_ref(), 2, &host.files).expect("intact");
         blocks.extend(found.blocks);

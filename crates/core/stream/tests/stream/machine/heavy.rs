@@ -21,7 +21,8 @@ fn a_heavy_batch_leaves_the_machine_alone_and_has_the_same_result_on_the_copy() 
     for light in [xreadgroup("a", LIGHT_STEPS_MAX), xreadgroup("empty", u64::MAX)] {
         assert!(matches!(machine.apply_if_light(&payload(light), &NoBlobs), Ok(Attempt::Applied { .. })));
     }
-    let (heavy, before) = (payload(xreadgroup("a", LIGHT_STEPS_MAX + 1)), machine.digest());
+    let heavy = payload(xreadgroup("a", LIGHT_STEPS_MAX + 1));
+    let before = machine.digest();
     assert!(matches!(machine.apply_if_light(&heavy, &NoBlobs), Ok(Attempt::Heavy)));
     let mut copy = machine.fork();
     let applied = copy.apply_payload(&heavy, &NoBlobs);
@@ -76,7 +77,8 @@ fn the_cost_of_a_read_depends_on_its_result_and_not_on_the_stream() {
 
 #[test]
 fn large_values_are_dropped_by_the_host() {
-    let (machine, delete) = (long_stream(), |name| Command::Delete(vec![key(name)]));
+    let machine = long_stream();
+    let delete = |name| Command::Delete(vec![key(name)]);
     for (command, count) in [(delete("empty"), 0), (delete("a"), 1), (Command::FlushAll, 1)] {
         let mut machine = machine.clone();
         apply(&mut machine, 2, &[command]);

@@ -8,6 +8,7 @@ use rivermark_commands::query::{
 };
 use rivermark_commands::{
     Answer, ApplyError, Attempt, BlobLocation, BlobResult, MissingBlob, Query, Rejection, StateMachine,
+    Tiered,
 };
 use rivermark_stream::{Readiness, WaitCondition, streams_with_sections_of};
 use rivermark_types::limits::{FIELD_INDEX_ENTRIES_MIN, RESTORE_PAYLOAD_BYTES_MAX};
@@ -110,7 +111,10 @@ fn counters_groups_and_keys_need_no_blob() {
     run(&mut host, xreadgroup("s", 32));
     host.evict_all();
     host.files.written.clear();
-    let (s, g, start, end) = (|| key("s"), || group("g"), EntryId::MIN, EntryId::MAX);
+    let s = || key("s");
+    let g = || group("g");
+    let start = EntryId::MIN;
+    let end = EntryId::MAX;
     assert_eq!(ask(&host, &Query::XLen(s())), Ok(Outcome::Integer(100)));
     assert!(
         matches!(ask(&host, &Query::XInfoGroups(s())), Ok(Outcome::Groups(groups)) if groups[0].lag == Some(68))
@@ -201,7 +205,8 @@ fn a_missing_blob_never_becomes_an_outcome() {
     let target = ConsumerRef { key: key("s"), group: group("g"), consumer: ConsumerName::new("c".into()) };
     let reading =
         |query| Command::Transaction(Transaction { watches: Vec::new(), steps: vec![Step::Query(query)] });
-    let (from, to) = (rivermark_types::ShardId::new(2), rivermark_types::ShardId::new(1));
+    let from = rivermark_types::ShardId::new(2);
+    let to = rivermark_types::ShardId::new(1);
     let message_id = MessageId { shard_pair: ShardPair { from, to }, number: 0 };
     let message = InboxMessage::Part(crate::machine::outbox_v2::adding("s").pack());
     let mut host = cold_stream(99);
@@ -226,7 +231,8 @@ fn a_missing_blob_never_becomes_an_outcome() {
         reading(Query::Dump(key("s"))),
         OutboxCommand::Deliver { message_id, message, via: DeliveryPath::Router }.into(),
     ] {
-        let (mut machine, payload) = (host.machine.clone(), batch(std::slice::from_ref(&command)).encode());
+        let mut machine = host.machine.clone();
+        let payload = batch(std::slice::from_ref(&command)).encode();
         let Err(ApplyError::Missing(missing)) = machine.apply_payload(&payload, &NoBlobs) else {
             panic!("{command:?} has an outcome")
         };
@@ -237,12 +243,14 @@ fn a_missing_blob_never_becomes_an_outcome() {
 
 #[test]
 fn a_load_that_lacks_a_section_is_not_taken_for_invalid() {
-    let (mut source, mut target) = (cold_stream(15), cold_stream(0));
+    let mut source = cold_stream(15);
+    let mut target = cold_stream(0);
     run(&mut source, Command::XGroupDestroy(GroupRef { key: key("s"), group: group("g") }));
     let snapshot = source.machine.snapshot();
     let image = snapshot.stream_images().next().expect("a stream");
     for (position, record) in (0..).zip(image.records(&source.files)) {
-        let (mut records, counters) = (Vec::new(), image.outline().counters);
+        let mut records = Vec::new();
+        let counters = image.outline().counters;
         record.and_then(|record| record.write(&mut records, &mut Vec::new())).expect("no blob is missing");
         let load = Load {
             key: key("t"),
@@ -267,7 +275,9 @@ fn a_load_that_lacks_a_section_is_not_taken_for_invalid() {
 fn dropping_missing_entries_names_the_gaps_and_keeps_the_rest() {
     let mut host = cold_stream(100);
     let gaps = [(6, 10), (41, 60), (91, 95), (96, 100)];
-    gaps.iter().for_each(|(first, last)| _ = lose(&mut host, *first, *last));
+    for (first, last) in &gaps {
+        lose(&mut host, *first, *last);
+    }
     assert_eq!(
         host.machine.drop_missing_entries(&host.files),
         Ok(gaps.map(|(first, last)| location(first, last)).into())
@@ -353,7 +363,7 @@ fn time_of_producing(mut host: Host, length: u64) -> (Duration, BTreeSet<BlobRef
             next += 1;
             let keep = [TrimKeep::MaxLength(length), TrimKeep::MinId(id(next - length))][next as usize % 2];
             let adding = batch(&[add(next, b"v", Some(keeping(keep, TrimPrecision::Exact)))]).encode();
-            while let Attempt::Needs(blobs) =
+            while let Attempt::PrefetchPlan(blobs) =
                 host.machine.apply_if_light(&adding, &host.files).expect("known")
             {
                 host.files.cache.extend(blobs);

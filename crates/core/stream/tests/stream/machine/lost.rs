@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rivermark_commands::{InFlight, MissingBlob, Query, Rejection, StateMachine, Unreadable};
+use rivermark_commands::{InFlight, MissingBlob, Query, Rejection, StateMachine, Tiered, Unreadable};
 use rivermark_types::{BlobRef, versions};
 
 use super::history::{BLOCKS, add, ask, batch, cold_stream, found, location, lose, run, xrange, xtrim};
@@ -34,9 +34,9 @@ fn is_refused(host: &Host, lost: &BTreeSet<BlobRef>, before: Option<Command>, co
     let [earlier, payload] =
         [Vec::from_iter(before), vec![command]].map(|commands| batch(&commands).encode());
     let in_flight = [InFlight { payload: earlier.clone(), summary: None }];
-    let screened =
+    let substitute =
         host.machine.dry_run(&payload, &in_flight, &unreadable, &host.files).expect("no other is missing");
-    let (record, payload) = screened.map_or((None, payload), |it| {
+    let (record, payload) = substitute.map_or((None, payload), |it| {
         (it.record, Batch { stamp: it.stamp, parts: it.parts.into_iter().flatten().collect() }.encode())
     });
     let mut machine = host.machine.clone();
@@ -77,9 +77,9 @@ fn a_part_that_needs_a_suspected_blob_waits_and_the_others_do_not() {
     let payload = Batch { stamp: at(1).into(), parts: parts.to_vec() }.encode();
     let dry_run = |unreadable| host.machine.dry_run(&payload, &[], &unreadable, &host.files);
     assert!(matches!(dry_run(Unreadable::default()), Err(MissingBlob(blob)) if blobs.contains(&blob)));
-    let screened = dry_run(Unreadable { suspected: blobs.into(), ..Unreadable::default() });
+    let substitute = dry_run(Unreadable { suspected: blobs.into(), ..Unreadable::default() });
     let [first, _, last] = parts.map(Some);
-    assert_eq!(screened.expect("no other is missing").expect("it has changed").parts, [first, None, last]);
+    assert_eq!(substitute.expect("no other is missing").expect("it has changed").parts, [first, None, last]);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn an_amendment_lets_a_committed_read_apply_and_the_group_miss_no_intact_entry()
     let Err(MissingBlob(blob)) = host.machine.clone().try_apply(&read, &host.files) else {
         panic!("it applies")
     };
-    let amendment = host.machine.amendment(7, blob, &blobs, &host.files).expect("an amendment");
+    let amendment = host.machine.plan_amendment(7, blob, &blobs, &host.files).expect("an amendment");
     assert_eq!(
         Vec::from_iter(amendment.ranges.iter().map(|it| (it.first, it.last))),
         [(id(first), id(last))]
@@ -138,11 +138,12 @@ fn an_amendment_lets_a_committed_read_apply_and_the_group_miss_no_intact_entry()
 fn a_replay_is_amended_only_if_that_can_change_no_other_stream() {
     let (mut host, blobs, _) = damaged(LOSSES[0]);
     let blob = *blobs.first().expect("a blob");
-    let amendment = host.machine.amendment(7, blob, &blobs, &host.files).expect("an amendment");
-    let confines =
-        |host: &Host, command: Command| host.machine.confines(&amendment, &batch(&[command]).encode());
+    let amendment = host.machine.plan_amendment(7, blob, &blobs, &host.files).expect("an amendment");
+    let is_safe_to_replay = |host: &Host, command: Command| {
+        host.machine.is_safe_to_replay(&amendment, &batch(&[command]).encode())
+    };
     for text in ["XADD s MAXLEN ~ 9 * f v", "XREADGROUP GROUP g c STREAMS s >", "XACK s g 1", "RENAME a b"] {
-        assert!(confines(&host, command(text)), "{text}");
+        assert!(is_safe_to_replay(&host, command(text)), "{text}");
     }
     for text in [
         "RENAME s b",
@@ -150,14 +151,14 @@ fn a_replay_is_amended_only_if_that_can_change_no_other_stream() {
         "XREADGROUP GROUP g c NOACK STREAMS s >",
         "XGROUP SETPOLICY s g ACKWAIT 900",
     ] {
-        assert!(!confines(&host, command(text)), "{text}");
+        assert!(!is_safe_to_replay(&host, command(text)), "{text}");
     }
     let transaction = |watches, text| {
         Command::Transaction(Transaction { watches, steps: vec![Step::Command(command(text))] })
     };
-    assert!(confines(&host, transaction(Vec::new(), "XDEL s 31")));
-    assert!(!confines(&host, transaction(Vec::new(), "COPY s b")));
-    assert!(!confines(&host, transaction(vec![(key("a"), 1)], "XADD a * f v")));
+    assert!(is_safe_to_replay(&host, transaction(Vec::new(), "XDEL s 31")));
+    assert!(!is_safe_to_replay(&host, transaction(Vec::new(), "COPY s b")));
+    assert!(!is_safe_to_replay(&host, transaction(vec![(key("a"), 1)], "XADD a * f v")));
     run(&mut host, command("XGROUP SETPOLICY s g ACKWAIT 900 DEADLETTER dead"));
-    assert!(!confines(&host, xadd("other")), "any batch may end a lease");
+    assert!(!is_safe_to_replay(&host, xadd("other")), "any batch may end a lease");
 }

@@ -35,7 +35,9 @@ fn busy() -> Machine {
     commands.push(Command::XDel(XDel { key: key("s"), ids: vec![EntryId::new(10, 3)] }));
     let target = GroupRef { key: key("s"), group: group("g") };
     let ids = vec![EntryId::new(10, 2), EntryId::new(10, 1)];
-    let (mode, retry_count, force) = (NackMode::Fail, None, Force::No);
+    let mode = NackMode::Fail;
+    let retry_count = None;
+    let force = Force::No;
     commands.push(Command::XNack(XNack {
         details: Default::default(),
         target,
@@ -103,7 +105,8 @@ proptest! {
 #[test]
 fn renaming_and_copying_wake_readers_of_the_new_name() {
     let mut machine = busy();
-    let (from, to) = (key("s"), key("t"));
+    let from = key("s");
+    let to = key("t");
     let rename = |if_exists| Command::Rename(Rename { from: from.clone(), to: to.clone(), if_exists });
     apply(&mut machine, 11, &[expire_in("s", 100)]);
     let before = full(&machine, "s");

@@ -81,7 +81,8 @@ fn a_part_from_a_router_of_version_2_fills_its_place_in_the_order() {
 
 #[test]
 fn requests_for_the_new_key_wait_for_the_stream() {
-    let (mut sender, mut receiver) = (shard(), shard());
+    let mut sender = shard();
+    let mut receiver = shard();
     sender.run(xadd("a"));
     sender.run(begin(IfExists::Replace));
     assert_eq!(receiver.run(deliver(0, reserve("b", 1))), Outcome::Integer(0));
@@ -133,7 +134,8 @@ fn an_empty_piece_aborts_a_move_unless_its_stream_has_arrived() {
         if_exists: IfExists::Replace,
     };
     for halves in 0..=2 {
-        let (mut sender, mut receiver) = (shard(), shard());
+        let mut sender = shard();
+        let mut receiver = shard();
         apply(&mut sender.machine, 1, &[xadd("a"), begin(IfExists::Replace).into()]);
         receiver.run(deliver(0, reserve("b", 1)));
         sender.run(decide(0, MoveTarget::Missing));
@@ -199,7 +201,9 @@ fn a_cancellation_frees_the_key_whenever_it_arrives() {
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
         let mut receiver = shard();
         receiver.run(deliver(2, part_adding("b")));
-        order.iter().for_each(|step| drop(receiver.run(steps[*step].clone())));
+        for step in &order {
+            receiver.run(steps[*step].clone());
+        }
         assert_eq!(receiver.length(key("b")), 1, "{order:?}");
         assert_eq!(receiver.run(deliver(3, reserve("b", 1))), Outcome::Integer(1));
         assert_eq!(receiver.run(deliver(4, reserve("b", 1))), CONTENDED);
@@ -227,12 +231,15 @@ fn a_lease_blocks_moves_and_its_release_reports_if_one_happened() {
 
 #[test]
 fn watermarks_detect_inconsistent_states_of_two_shards() {
-    let (mut sender, mut receiver) = (shard(), shard());
+    let mut sender = shard();
+    let mut receiver = shard();
     apply(&mut sender.machine, 1, &[xadd("a"), begin(IfExists::Replace).into()]);
-    let (has_source, lacks_target) = (sender.machine.move_watermarks(), receiver.machine.move_watermarks());
+    let has_source = sender.machine.move_watermarks();
+    let lacks_target = receiver.machine.move_watermarks();
     receiver.run(deliver(0, reserve("b", 1)));
     sender.run(decide(0, MoveTarget::Missing));
-    let (lacks_source, is_reserved) = (sender.machine.move_watermarks(), receiver.machine.move_watermarks());
+    let lacks_source = sender.machine.move_watermarks();
+    let is_reserved = receiver.machine.move_watermarks();
     receiver.run(sender.pieces().remove(0));
     let has_target = receiver.machine.move_watermarks();
     let changing = MoveWatermarks::between(&has_source, lacks_source.clone());
@@ -294,7 +301,8 @@ fn a_session_is_suspended_until_its_refusal_is_acknowledged() {
     let mut run = |session, first, acknowledged, commands: &[Command]| {
         outcomes(apply_parts(&mut receiver.machine, 1, vec![part(session, first, acknowledged, commands)]))
     };
-    let (skipped, entry) = (Outcome::Rejected(Rejection::Skipped), |n| Outcome::EntryId(EntryId::new(1, n)));
+    let skipped = Outcome::Rejected(Rejection::Skipped);
+    let entry = |n| Outcome::EntryId(EntryId::new(1, n));
     assert_eq!(run(1, 1, 1, &[xadd("c"), xadd("b"), xadd("c")]), [entry(0), reserved(0), skipped.clone()]);
     assert_eq!(run(1, 4, 3, &[xadd("c")]), [skipped]);
     assert_eq!(run(2, 1, 1, &[xadd("c")]), [entry(1)]);

@@ -22,8 +22,11 @@ impl Shard {
 
     pub fn run(&mut self, command: impl Into<Command>) -> Outcome {
         let outcome = outcomes(apply(&mut self.machine, self.stamp, &[command.into()])).remove(0);
-        let (snapshot, mut restore) = (self.machine.snapshot(), SnapshotRestore::new());
-        snapshot.chunks().for_each(|chunk| restore.push(&chunk).expect("an intact chunk"));
+        let snapshot = self.machine.snapshot();
+        let mut restore = SnapshotRestore::new();
+        for chunk in snapshot.chunks() {
+            restore.push(&chunk).expect("an intact chunk");
+        }
         self.machine = restore.finish().expect("a whole snapshot");
         assert_eq!(self.machine.digest(), snapshot.digest());
         outcome
@@ -43,7 +46,8 @@ impl Shard {
         let [(message_id, OutboxMessage::Stream(stream))] = &self.machine.pending_messages(9)[..] else {
             panic!("expected one stream in the outbox")
         };
-        let (message_id, if_exists) = (*message_id, stream.if_exists());
+        let message_id = *message_id;
+        let if_exists = stream.if_exists();
         let pieces = (0..).zip(pieces_of(stream));
         pieces
             .map(|(index, piece)| OutboxCommand::ReceivePiece { message_id, index, piece, if_exists })
@@ -130,7 +134,8 @@ fn a_full_outbox_refuses_the_whole_transaction() {
 
 #[test]
 fn a_stream_arrives_whole_and_appears_with_its_last_piece() {
-    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+    let mut sender = Shard::new();
+    let mut receiver = Shard::new();
     // One piece ends within the large entry, and the next one among the pending entries.
     let Command::XAdd(small) = xadd("a") else { unreachable!() };
     let fields = Fields::from_pairs([(&b"f"[..], &vec![7; (2 << 20) - 10_000][..])]);
@@ -141,7 +146,8 @@ fn a_stream_arrives_whole_and_appears_with_its_last_piece() {
     let dumped = sender.ask(Query::Dump(key("a")));
     sender.run(rename(IfExists::Replace));
     assert_eq!((sender.length(key("a")), sender.ask(Query::Receipt(message_id(0)))), (0, Outcome::Nil));
-    let (pieces, early) = (sender.pieces(), receiver.machine.move_balance());
+    let pieces = sender.pieces();
+    let early = receiver.machine.move_balance();
     for (index, arrived) in [(0, 1), (2, 1), (0, 1), (1, 2)] {
         assert_eq!(receiver.run(pieces[index].clone()), Outcome::Integer(arrived));
         assert_eq!(receiver.length(key("b")), 0);
@@ -158,7 +164,8 @@ fn a_stream_arrives_whole_and_appears_with_its_last_piece() {
 
 #[test]
 fn a_stream_may_expire_on_its_way() {
-    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+    let mut sender = Shard::new();
+    let mut receiver = Shard::new();
     apply(&mut sender.machine, 1, &[xadd("a"), expire_in("a", 5), rename(IfExists::Replace).into()]);
     receiver.stamp = 6;
     assert_eq!(receiver.run(sender.pieces().remove(0)), Outcome::Done);
@@ -168,7 +175,8 @@ fn a_stream_may_expire_on_its_way() {
 #[test]
 fn a_stream_whose_new_key_was_taken_meanwhile_is_not_lost() {
     for is_old_key_taken in [false, true] {
-        let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+        let mut sender = Shard::new();
+        let mut receiver = Shard::new();
         apply(&mut sender.machine, 1, &[xadd("a"), xadd("a"), rename(IfExists::Keep).into()]);
         receiver.run(xadd("b"));
         for _ in 0..2 {

@@ -8,7 +8,7 @@ use super::*;
 use crate::host::Host;
 use crate::machine::outbox_v2::{PAIR, adding, message_id, post};
 
-/// It restarts from a snapshot after each command.
+/// A shard that restarts from a snapshot after each command.
 #[derive(Clone)]
 struct Shard {
     host: Host,
@@ -85,7 +85,8 @@ fn assert_settled(sender: &Shard, receiver: &Shard, length: i64) {
 
 #[test]
 fn a_recovered_sender_repeats_no_message_and_its_new_ones_arrive() {
-    let (mut sender, mut receiver) = (shard(), shard());
+    let mut sender = shard();
+    let mut receiver = shard();
     sender.run(post(adding("b").pack()));
     let survivor = sender.clone();
     sender.run(post(adding("b").pack()));
@@ -100,7 +101,8 @@ fn a_recovered_sender_repeats_no_message_and_its_new_ones_arrive() {
 
 #[test]
 fn a_recovered_receiver_does_not_wait_for_what_it_has_lost() {
-    let (mut sender, mut receiver) = (shard(), shard());
+    let mut sender = shard();
+    let mut receiver = shard();
     let survivor = receiver.clone();
     sender.run(post(adding("b").pack()));
     relay(&mut sender, &mut receiver);

@@ -42,7 +42,9 @@ fn memory_usage() -> Query {
 
 fn restored(snapshot: &Snapshot) -> Machine {
     let mut restore = SnapshotRestore::new();
-    snapshot.chunks().for_each(|chunk| restore.push(&chunk).expect("a whole snapshot restores"));
+    for chunk in snapshot.chunks() {
+        restore.push(&chunk).expect("a whole snapshot restores");
+    }
     restore.finish().expect("a whole snapshot restores")
 }
 
@@ -56,7 +58,8 @@ fn busy() -> Machine {
 #[test]
 fn a_read_makes_an_index_and_changes_no_state() {
     let machine = busy();
-    let (digest, before) = (machine.digest(), memory(&machine));
+    let digest = machine.digest();
+    let before = memory(&machine);
     assert_eq!(found(&machine.query(at(50), &due(20))), [1, 2]);
     assert_eq!(machine.digest(), digest);
     let (Outcome::Integer(before), Outcome::Integer(after)) = (before, memory(&machine)) else {
@@ -67,7 +70,8 @@ fn a_read_makes_an_index_and_changes_no_state() {
 
 #[test]
 fn replicas_agree_with_and_without_an_index() {
-    let (mut read, mut unread) = (busy(), busy());
+    let mut read = busy();
+    let mut unread = busy();
     read.query(at(50), &due(20));
     let steps = vec![
         Step::Query(memory_usage()),

@@ -1,6 +1,6 @@
 //! A stream that moves to another shard as references to its blobs.
 
-use rivermark_commands::{Query, StateMachine};
+use rivermark_commands::{Query, Tiered};
 use rivermark_stream::OutboxMessage;
 use rivermark_types::versions;
 
@@ -70,7 +70,8 @@ fn a_committed_stream_has_its_entries_and_groups_and_none_was_written_again() {
 #[test]
 fn pieces_replace_a_staged_stream() {
     let (mut receiver, attempt, stream) = staged();
-    let (mut pieces, mut outcome) = (StreamPieces::new(stream), Outcome::Nil);
+    let mut pieces = StreamPieces::new(stream);
+    let mut outcome = Outcome::Nil;
     for index in 0.. {
         let Some(piece) = pieces.next(&receiver.files).expect("intact") else { break };
         let if_exists = IfExists::Keep;

@@ -64,7 +64,9 @@ fn chunks_are_bounded_even_for_large_values() {
     assert_eq!(chunks.len(), 4);
     assert!(chunks.iter().all(|chunk| chunk.len() <= SNAPSHOT_CHUNK_BYTES_MAX));
     let mut restore = SnapshotRestore::new();
-    chunks.iter().for_each(|chunk| restore.push(chunk).expect("a whole snapshot restores"));
+    for chunk in &chunks {
+        restore.push(chunk).expect("a whole snapshot restores");
+    }
     let restored = restore.finish().expect("a whole snapshot restores");
     assert_eq!(restored.query(at(1), &Query::XLen(key("s"))), Outcome::Integer(1));
 }
@@ -102,7 +104,8 @@ fn a_last_id_that_is_set_back_past_a_tombstone_survives_a_snapshot() {
         Command::XAdd(XAdd { id: NewEntryId::Exact(id(ms)), ..add })
     };
     let set = |last, max_deleted: Option<u64>| {
-        let (last_id, max_deleted_id) = (id(last), max_deleted.map(id));
+        let last_id = id(last);
+        let max_deleted_id = max_deleted.map(id);
         Command::XSetId(XSetId { key: key("s"), last_id, entries_added: None, max_deleted_id })
     };
     let delete = Command::XDel(XDel { key: key("s"), ids: vec![id(2), id(8), id(9)] });

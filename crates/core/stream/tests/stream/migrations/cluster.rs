@@ -10,7 +10,7 @@ use rivermark_commands::command::{
 };
 use rivermark_commands::{
     Answer, Batch, Command, ImageLookup, MachineKind, NoBlobs, Outcome, PartBuilder, PartOutcome, Query,
-    SlotImage, StateMachine,
+    SlotImage, Tiered,
 };
 use rivermark_protocol::Parsed;
 use rivermark_stream::invariants::check;
@@ -22,7 +22,7 @@ use crate::text::{command, parse};
 
 pub const START: u64 = 1_800_000_000_000;
 pub const KIND: MachineKind = streams_with_sections_of::<2>();
-/// It has the slot of `j`, and `dead` is in the other half.
+/// This half has the slot of `j`, and `dead` is in the other half.
 pub const LOW: RangeInclusive<u16> = 0..=8191;
 pub const HIGH: RangeInclusive<u16> = 8192..=16_383;
 
@@ -50,7 +50,9 @@ pub struct Migration {
 
 pub fn batch(stamp: u64, route: &Route, commands: &[Command]) -> Batch {
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
-    commands.iter().for_each(|command| part.push_routed(route, command));
+    for command in commands {
+        part.push_routed(route, command);
+    }
     Batch { stamp: UnixMillis::new(stamp).into(), parts: vec![part.finish()] }
 }
 
@@ -168,7 +170,8 @@ impl Cluster {
         let pending =
             |cluster: &Self| cluster.shards.values().find_map(|it| it.fresh.pending_messages(1).pop());
         while let Some((message_id, OutboxMessage::Part(part))) = pending(self) {
-            let (message, via) = (InboxMessage::Part(part), DeliveryPath::OutboxRelay);
+            let message = InboxMessage::Part(part);
+            let via = DeliveryPath::OutboxRelay;
             self.housekeep(
                 message_id.shard_pair.to.get(),
                 OutboxCommand::Deliver { message_id, message, via },

@@ -56,7 +56,8 @@ fn a_command_for_another_slot_epoch_is_refused_even_without_keys() {
         lease(1).into(),
         QueueCommand::Suspend { key: key("dead"), is_suspended: true }.into(),
     ]);
-    let (digest, epoch) = (cluster.machine(1).digest(), cluster.route(1).slot_epoch);
+    let digest = cluster.machine(1).digest();
+    let epoch = cluster.route(1).slot_epoch;
     for command in commands {
         for slot_epoch in [0, epoch - 1, epoch + 1] {
             let route = Route { slot_epoch, ..cluster.route(1) };
@@ -78,10 +79,13 @@ fn a_command_for_another_slot_epoch_is_refused_even_without_keys() {
 #[test]
 fn a_retired_shard_repeats_its_outcomes_and_refuses_the_rest() {
     let mut cluster = Cluster::of_two();
-    let (old, now) = (cluster.route(2), UnixMillis::new(cluster.now));
+    let old = cluster.route(2);
+    let now = UnixMillis::new(cluster.now);
     let of_session = |count| {
         let mut part = PartBuilder::new(SessionId::new(7), 1, 0);
-        (1..=count).for_each(|ms| part.push_routed(&old, &command(&format!("XADD dead {ms} n 1"))));
+        for ms in 1..=count {
+            part.push_routed(&old, &command(&format!("XADD dead {ms} n 1")));
+        }
         Batch { stamp: now.into(), parts: vec![part.finish()] }
     };
     let added = cluster.apply_batch(2, &of_session(1)).remove(0);
@@ -110,7 +114,8 @@ fn a_fence_refuses_new_work_and_waits_for_what_has_begun() {
     let mut cluster = Cluster::of_two();
     cluster.run("XADD j 1 n 1");
     assert!(matches!(cluster.apply(1, &cluster.route(1), post(1, 2)), Outcome::Posted { .. }));
-    let (stale, migration) = (cluster.route(1), cluster.fence(2, 3, 16_000..=16_383));
+    let stale = cluster.route(1);
+    let migration = cluster.fence(2, 3, 16_000..=16_383);
     for (shard, command) in [(1, post(1, 2)), (2, post(2, 1)), (1, begin_move()), (2, lease(2))] {
         assert_eq!(cluster.apply(shard, &cluster.route(shard), command.clone()), FENCED, "{command:?}");
     }
@@ -140,8 +145,8 @@ fn a_queued_message_from_or_at_a_fenced_shard_is_waited_for() {
         let mut cluster = Cluster::of_two();
         let migration = cluster.fence(2, 3, HIGH);
         for (number, busy) in [(1, vec![to]), (0, Vec::new())] {
-            let (message_id, message) =
-                (MessageId { shard_pair: pair(from, to), number }, InboxMessage::Part(EMPTY.pack()));
+            let message_id = MessageId { shard_pair: pair(from, to), number };
+            let message = InboxMessage::Part(EMPTY.pack());
             cluster.housekeep(to, OutboxCommand::Deliver { message_id, message, via: DeliveryPath::Router });
             assert_eq!(cluster.busy(migration.id), busy);
         }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use rivermark_commands::command::{Bound, MigrationCommand, Route, Settings, Transaction};
 use rivermark_commands::{
-    ApplyError, Attempt, Command, Effect, ImageLookup, NoBlobs, Outcome, Query, StateMachine,
+    ApplyError, Attempt, Command, Effect, ImageLookup, NoBlobs, Outcome, Query, StateMachine, Tiered,
 };
 use rivermark_stream::Machine;
 use rivermark_stream::invariants::check;
@@ -53,10 +53,11 @@ fn with_lease() -> Cluster {
 
 #[test]
 fn an_attach_changes_nothing_until_it_has_its_image() {
-    let (mut source, mut target) = (host_with("j"), host_with("dead"));
+    let mut source = host_with("j");
+    let mut target = host_with("dead");
     let payload = batch(START + 1, &Route::default(), &[command("XADD dead * n 1"), attach_all()]).encode();
-    let (digest, needed) =
-        (target.machine.digest(), ApplyError::NeedsImage { source: ShardId::new(1), id: 5 });
+    let digest = target.machine.digest();
+    let needed = ApplyError::NeedsImage { source: ShardId::new(1), id: 5 };
     assert_eq!(target.machine.apply_payload(&payload, &NoBlobs).err(), Some(needed));
     assert_eq!(target.machine.apply_if_light(&payload, &NoBlobs).err(), Some(needed));
     assert!(matches!(source.machine.slot_image(5), ImageLookup::NotYet));
@@ -159,7 +160,8 @@ fn leases_are_held_for_as_long_as_the_pause_took() {
 
 #[test]
 fn blobs_with_the_same_id_stay_apart() {
-    let (mut source, mut target) = (host_with("j"), host_with("dead"));
+    let mut source = host_with("j");
+    let mut target = host_with("dead");
     apply(&mut source, detach_all());
     let image = image_of(&source.machine, 5);
     source.evict_all();
@@ -194,7 +196,8 @@ fn many_keys_take_the_heavy_path() {
         let version = batch(START, &Route::default(), &[Command::Version(versions::RESHARDING)]);
         machine.try_apply(&version, &NoBlobs).map(|_| machine).expect("nothing is cold")
     };
-    let (mut source, mut target) = (new(), new());
+    let mut source = new();
+    let mut target = new();
     let adds = Vec::from_iter((0..keys).map(|index| command(&format!("XADD k{index} 1 n 1"))));
     source.try_apply(&batch(START, &Route::default(), &adds), &NoBlobs).expect("nothing is cold");
     let apply_heavy = |machine: &mut Machine, command: Command| {

@@ -68,30 +68,38 @@ impl Case {
     fn client_step(&mut self) {
         if self.below(6) == 0 {
             let ms = self.below(120) as u64;
-            [&mut self.whole, &mut self.split].into_iter().for_each(|cluster| cluster.tick(ms));
+            for cluster in [&mut self.whole, &mut self.split] {
+                cluster.tick(ms);
+            }
         }
         let name = QUEUES[self.below(QUEUES.len())];
         let request = self.request(name);
         if let Outcome::EntryId(id) = self.compare(&request) {
             self.known.push((name, id));
         }
-        // An alarm that a command causes is left to the next batch, and a migration adds batches.
-        [&mut self.whole, &mut self.split].into_iter().for_each(|cluster| cluster.tick(0));
+        // A timer that a command causes is left to the next batch, and a migration adds batches.
+        for cluster in [&mut self.whole, &mut self.split] {
+            cluster.tick(0);
+        }
     }
 
     /// Clients go on between the steps, except during the pause.
     fn migrate(&mut self) {
         let shards = Vec::from_iter(self.split.shards.keys().copied());
-        let (source, other) = (shards[self.below(shards.len())], shards[self.below(shards.len())]);
+        let source = shards[self.below(shards.len())];
+        let other = shards[self.below(shards.len())];
         let is_new = source == other && shards.len() < SHARDS_MAX;
         let target = if is_new { self.random.next_u32() / 2 + 2 } else { other };
-        let (one, another) = (self.below(SLOT_COUNT.into()) as u16, self.below(SLOT_COUNT.into()) as u16);
+        let one = self.below(SLOT_COUNT.into()) as u16;
+        let another = self.below(SLOT_COUNT.into()) as u16;
         let slots = if self.below(3) == 0 { 0..=SLOT_COUNT - 1 } else { one.min(another)..=one.max(another) };
         if source == target || !slots.clone().any(|raw| self.split.owner(slot(raw)) == source) {
             return;
         }
         let migration = self.split.fence(source, target, slots);
-        (0..self.below(8)).for_each(|_| self.client_step());
+        for _ in 0..self.below(8) {
+            self.client_step();
+        }
         self.split.relay();
         assert_eq!(self.split.busy(migration.id), [0; 0]);
         let keys = self.split.machine(source).key_count();
@@ -99,11 +107,15 @@ impl Case {
         self.totals[0] += keys - self.split.machine(source).key_count();
         self.split.attach(&migration);
         self.split.switch(&migration);
-        (0..self.below(8)).for_each(|_| self.client_step());
+        for _ in 0..self.below(8) {
+            self.client_step();
+        }
         self.totals[2] +=
-            self.split.shards.values().map(|shard| shard.fresh.held_letters().len()).sum::<usize>();
+            self.split.shards.values().map(|shard| shard.fresh.held_dead_letters().len()).sum::<usize>();
         self.split.set_maps(Some(&migration), None);
-        (0..self.below(3)).for_each(|_| self.client_step());
+        for _ in 0..self.below(3) {
+            self.client_step();
+        }
         self.split.set_maps(None, None);
         if self.split.machine(source).bounds().slots.is_empty() {
             assert!(!self.split.busy(migration.id).contains(&source));
@@ -151,7 +163,8 @@ impl Case {
 #[test]
 fn migrations_change_no_reply_and_no_stream() {
     let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse().expect(name));
-    let (first, mut totals) = (setting("MIGRATION_SEED", 0), [0; 3]);
+    let first = setting("MIGRATION_SEED", 0);
+    let mut totals = [0; 3];
     for seed in first..first + setting("MIGRATION_CASES", CASES) {
         let random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
         let mut case =

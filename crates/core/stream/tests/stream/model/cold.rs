@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use rivermark_commands::command::{OutboxCommand, Slice};
-use rivermark_commands::{Answer, Command, MachineKind, NoBlobs, Outcome, PartOutcome, Query, StateMachine};
+use rivermark_commands::{Answer, Command, MachineKind, NoBlobs, Outcome, PartOutcome, Query, Tiered};
 use rivermark_stream::invariants::check;
 use rivermark_stream::{Machine, OutboxMessage, Readiness, STREAMS, WaitCondition, streams_with_sections_of};
 use rivermark_types::{BlobId, GroupName, UnixMillis, versions};
@@ -87,7 +87,8 @@ impl Case<'_> {
         };
         let without_history = batch_of(self.now, &commands.iter().map(earlier).collect::<Vec<_>>());
         assert_eq!(self.plain.apply(&without_history), applied);
-        let (batch, digest) = (batch_of(self.now, &commands), self.fresh.digest());
+        let batch = batch_of(self.now, &commands);
+        let digest = self.fresh.digest();
         for index in 0..self.replicas.len() {
             let host = &mut self.replicas[index].host;
             let (own, path) = catch_unwind(AssertUnwindSafe(|| host.apply(&batch))).unwrap_or_else(|panic| {
@@ -141,8 +142,10 @@ impl Case<'_> {
     }
 
     fn move_blobs(&mut self, index: usize) {
-        let (workload, replica) = (&mut self.workload, &mut self.replicas[index]);
-        let (host, has_history) = (&mut replica.host, self.fresh.footprint().has_history);
+        let workload = &mut self.workload;
+        let replica = &mut self.replicas[index];
+        let host = &mut replica.host;
+        let has_history = self.fresh.footprint().has_history;
         if workload.one_in(12) {
             host.restart();
             replica.reading = None;
@@ -167,8 +170,11 @@ impl Case<'_> {
     }
 
     fn compare_reads(&mut self, index: usize) {
-        let (now, query) = (UnixMillis::new(self.now), self.workload.query());
-        let (key, after, group) = (key_of(0), self.workload.id(), GroupName::new("g".into()));
+        let now = UnixMillis::new(self.now);
+        let query = self.workload.query();
+        let key = key_of(0);
+        let after = self.workload.id();
+        let group = GroupName::new("g".into());
         let Replica { host: Host { machine, files, .. }, reading, .. } = &mut self.replicas[index];
         let expected = self.plain.query(now, &query);
         files.take_reads();
@@ -204,7 +210,8 @@ impl Case<'_> {
 /// Removes every blob that the roots do not lead to, after checking that the machine can read all the others.
 fn collect(host: &mut Host) {
     host.write_out();
-    let (reachable, mut cold) = (host.reachable(), host.clone());
+    let reachable = host.reachable();
+    let mut cold = host.clone();
     cold.evict_all();
     let footprint = cold.machine.footprint();
     assert_eq!(cold.machine.drop_missing_entries(&cold.files), Ok(Vec::new()));
@@ -217,7 +224,8 @@ fn collect(host: &mut Host) {
 #[test]
 fn replicas_with_cold_blobs_match_one_without() {
     let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse().expect(name));
-    let (first, mut counts) = (setting("COLD_SEED", 0), Counts::new());
+    let first = setting("COLD_SEED", 0);
+    let mut counts = Counts::new();
     for seed in first..first + setting("COLD_CASES", CASES) {
         let kind = KINDS[seed as usize % KINDS.len()];
         let replica = |is_bare| Replica { host: Host::new(kind), is_bare, written_upto: None, reading: None };

@@ -42,7 +42,8 @@ fn read<T: PartialEq + Debug>(bytes: &[u8], decode: Decode<T>, encode: Encode<T>
 fn query() -> impl Strategy<Value = Query> {
     let key = || key_of(0);
     let group = || GroupName::new(Bytes::from_static(b"g"));
-    let (start, end) = (EntryId::MIN, EntryId::MAX);
+    let start = EntryId::MIN;
+    let end = EntryId::MAX;
     let read = vec![(key(), ReadFrom::After(start)), (key(), ReadFrom::Last), (key(), ReadFrom::LastEntry)];
     let field = Bytes::from_static(b"f");
     prop::sample::select(vec![
@@ -97,7 +98,8 @@ fn a_machine_that_applies_damaged_batches_stays_valid() {
         if batch.parts.iter().any(|part| part.check().is_err()) {
             return;
         }
-        let (mut machine, mut replica) = (busy(), busy());
+        let mut machine = busy();
+        let mut replica = busy();
         let applied = machine.apply(&batch);
         assert_eq!(replica.apply(&batch), applied);
         assert_eq!(check(&machine, &NoBlobs), Ok(()));

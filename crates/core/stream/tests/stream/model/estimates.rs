@@ -19,16 +19,19 @@ const FIXED_BYTES_MAX: usize = 256;
 /// Answers a query, and checks its estimate.
 pub fn answer(machine: &Machine, now: u64, query: &Query) -> Outcome {
     let now = UnixMillis::new(now);
-    let (outcome, mut encoded) = (machine.query(now, query), Vec::new());
+    let outcome = machine.query(now, query);
+    let mut encoded = Vec::new();
     outcome.encode(&mut encoded);
-    let (bytes, estimate) = (encoded.len(), machine.estimate_bytes(now, query, &NoBlobs));
+    let bytes = encoded.len();
+    let estimate = machine.estimate_bytes(now, query, &NoBlobs);
     assert!(bytes <= 4 * estimate + FIXED_BYTES_MAX, "{bytes} bytes were estimated at {estimate}: {query:?}");
     outcome
 }
 
 #[test]
 fn large_replies_have_large_estimates() {
-    let (long, mut machine) = ("x".repeat(2000), machine());
+    let long = "x".repeat(2000);
+    let mut machine = machine();
     let mut lines = vec!["XGROUP CREATE s g 0 MKSTREAM".to_owned(), format!("XADD large * f {long}")];
     for number in 0..100 {
         lines.push("XADD s * f v".to_owned());
@@ -61,7 +64,8 @@ fn large_replies_have_large_estimates() {
         answer(&machine, 1, &query).encode(&mut encoded);
         assert!(encoded.len() > FIXED_BYTES_MAX, "{line}: the reply is too small to show anything");
     }
-    let (database, pattern) = (DatabaseIndex::default(), Bytes::from("*"));
+    let database = DatabaseIndex::default();
+    let pattern = Bytes::from("*");
     answer(&machine, 1, &Query::Keys(Keys { database, pattern }));
     answer(
         &machine,

@@ -25,7 +25,7 @@ pub struct Pending {
     pub consumer: Option<ConsumerName>,
     pub time: u64,
     pub count: u64,
-    /// Its position among the released entries.
+    /// The entry's position among the released entries.
     pub release_order: u64,
 }
 
@@ -146,7 +146,8 @@ impl Stream {
 
     /// How many entries were ever added up to an id, if the counters determine it. Redis estimates it in the same way.
     pub(super) fn distance(&self, id: EntryId) -> Option<u64> {
-        let (added, length) = (self.entries_added, self.length());
+        let added = self.entries_added;
+        let length = self.length();
         if added == 0 {
             Some(0)
         } else if length == 0 && id <= self.last_id {
@@ -215,7 +216,9 @@ pub fn pack<'a>(items: impl IntoIterator<Item = (EntryId, Option<&'a Fields>)>) 
             None => out.deleted(id),
             Some(fields) => {
                 out.begin(id, fields.pairs());
-                fields.iter().for_each(|(field, value)| out.pair(field, value));
+                for (field, value) in fields.iter() {
+                    out.pair(field, value);
+                }
             }
         }
     }
@@ -350,7 +353,8 @@ impl Naive {
     fn xsetid(&mut self, command: &XSetId) -> Outcome {
         let Some(stream) = self.keys.get_mut(&command.key) else { return rejected(Rejection::NoSuchKey) };
         let given = command.max_deleted_id.unwrap_or(EntryId::MIN);
-        let (is_forced, supports_force) = (command.last_id < given, self.version >= versions::FORCED_SET_ID);
+        let is_forced = command.last_id < given;
+        let supports_force = self.version >= versions::FORCED_SET_ID;
         if is_forced && !supports_force {
             return rejected(Rejection::SetIdBelowGivenMaxDeleted);
         }
@@ -506,7 +510,8 @@ impl Naive {
         group.see(&target.consumer, now);
         let candidates: Vec<Pending> =
             group.pending.iter().filter(|record| record.id >= command.start).cloned().collect();
-        let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
+        let mut claimed = Vec::new();
+        let mut deleted = Vec::new();
         let mut cursor = EntryId::MIN;
         for (at, record) in candidates.iter().enumerate() {
             if at as u64 == command.count * 10 || (claimed.len() + deleted.len()) as u64 == command.count {

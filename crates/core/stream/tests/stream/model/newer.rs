@@ -66,7 +66,9 @@ impl Stream {
     }
 
     fn drop_references(&mut self, id: EntryId) {
-        self.groups.values_mut().for_each(|group| group.pending.retain(|record| record.id != id));
+        for group in self.groups.values_mut() {
+            group.pending.retain(|record| record.id != id);
+        }
     }
 
     pub fn trim_entries(&mut self, trim: &Trim, run_entries_max: usize, version: u32) {
@@ -223,7 +225,8 @@ impl Naive {
                 NackMode::Fatal => i64::MAX as u64,
             };
             handled += 1;
-            let (count, release_order) = (command.retry_count.unwrap_or(counted), release_count + handled);
+            let count = command.retry_count.unwrap_or(counted);
+            let release_order = release_count + handled;
             group.set(Pending { id: *id, consumer: None, time: 0, count, release_order });
         }
         self.release_count += handled;

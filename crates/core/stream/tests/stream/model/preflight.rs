@@ -1,6 +1,6 @@
 //! Whatever a leader has checked behind its batches in flight can be applied without any other blob.
 
-use rivermark_commands::{Batch, Command, InFlight, Needs, StateMachine, Unreadable};
+use rivermark_commands::{Batch, Command, InFlight, PrefetchPlan, StateMachine, Tiered, Unreadable};
 use rivermark_stream::streams_with_sections_of;
 use rivermark_types::versions;
 
@@ -17,7 +17,8 @@ const ROUNDS: u64 = 30;
 fn count_rounds(check: impl Fn(Host, &[Batch], &mut Workload) -> bool) -> usize {
     let mut counted = 0;
     for seed in 0..CASES {
-        let (mut workload, mut host) = (Workload::new(seed), Host::new(streams_with_sections_of::<2>()));
+        let mut workload = Workload::new(seed);
+        let mut host = Host::new(streams_with_sections_of::<2>());
         let setup = vec![Command::Configure(workload.settings()), Command::Version(versions::ACCOUNTS)];
         host.apply(&batch_of(100, &[setup, prelude()].concat()));
         let mut fresh = host.machine.clone();
@@ -44,10 +45,10 @@ fn batches_in_flight_read_only_what_was_foreseen() {
         for batch in batches {
             let mut next = InFlight { payload: batch.encode(), summary: None };
             loop {
-                match host.machine.foresee(&mut next, &in_flight, &host.files) {
-                    Needs::Unknown => return false,
-                    Needs::Blobs(missing) if missing.is_empty() => break,
-                    Needs::Blobs(missing) => host.files.cache.extend(missing),
+                match host.machine.plan_prefetch(&mut next, &in_flight, &host.files) {
+                    PrefetchPlan::Unknown => return false,
+                    PrefetchPlan::Blobs(missing) if missing.is_empty() => break,
+                    PrefetchPlan::Blobs(missing) => host.files.cache.extend(missing),
                 }
             }
             in_flight.push(next);
@@ -63,8 +64,8 @@ fn batches_in_flight_read_only_what_was_foreseen() {
 }
 
 #[test]
-fn screened_batches_need_no_lost_blob() {
-    let screened = count_rounds(|mut host, batches, workload| {
+fn substitutes_need_no_lost_blob() {
+    let substitute = count_rounds(|mut host, batches, workload| {
         // What another shard has committed to cannot be refused, and needs an amendment.
         let reachable = Vec::from_iter(host.reachable());
         if reachable.is_empty()
@@ -75,10 +76,11 @@ fn screened_batches_need_no_lost_blob() {
         let lost = reachable[workload.below(reachable.len() as u64) as usize];
         host.files.written.remove(&lost);
         let unreadable = Unreadable { lost: std::sync::Arc::new([lost].into()), ..Unreadable::default() };
-        let (mut in_flight, mut has_changed) = (Vec::new(), false);
+        let mut in_flight = Vec::new();
+        let mut has_changed = false;
         for mut payload in batches.iter().map(Batch::encode) {
-            let screened = host.machine.dry_run(&payload, &in_flight, &unreadable, &host.files);
-            if let Some(it) = screened.expect("no other blob is missing") {
+            let substitute = host.machine.dry_run(&payload, &in_flight, &unreadable, &host.files);
+            if let Some(it) = substitute.expect("no other blob is missing") {
                 in_flight.extend(it.record.map(|payload| InFlight { payload, summary: None }));
                 payload = Batch { stamp: it.stamp, parts: it.parts.into_iter().flatten().collect() }.encode();
                 has_changed = true;
@@ -90,7 +92,7 @@ fn screened_batches_need_no_lost_blob() {
         }
         has_changed
     });
-    assert!(screened > 50, "only {screened} rounds have needed the lost blob");
+    assert!(substitute > 50, "only {substitute} rounds have needed the lost blob");
 }
 
 fn commands_of(batches: &[Batch]) -> Vec<Command> {

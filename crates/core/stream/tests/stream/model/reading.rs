@@ -119,7 +119,8 @@ impl Reading<'_> {
     }
 
     fn deliver(&self, group: &mut Group, left: &mut Budget) -> (ReadEntries, Vec<Delivery>) {
-        let (mut returned, mut deliveries) = (Vec::new(), Vec::new());
+        let mut returned = Vec::new();
+        let mut deliveries = Vec::new();
         let consumer = Some(self.command.consumer.clone());
         if let Some(min_idle) = self.command.claim_min_idle_ms {
             let mut candidates: Vec<Pending> = group.pending.clone();

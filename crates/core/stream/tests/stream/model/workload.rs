@@ -23,7 +23,7 @@ const INCOMING: ShardPair = ShardPair { from: OUTGOING.to, to: OUTGOING.from };
 pub struct Workload {
     runner: TestRunner,
     commands: BoxedStrategy<Command>,
-    /// Those of the busy stream's entries, and some that were deleted.
+    /// The ids of the busy stream's entries, and some that were deleted.
     ids: Vec<EntryId>,
     /// The next steps of operations that have begun.
     pub later: VecDeque<Command>,
@@ -68,7 +68,8 @@ impl Workload {
     }
 
     pub fn batch(&mut self, machine: &Machine) -> Vec<Command> {
-        let (key, now) = (key_of(0), UnixMillis::default());
+        let key = key_of(0);
+        let now = UnixMillis::default();
         self.ids.retain(|id| id.seq == 1 && id.ms + 20 > machine.last_stamp().get());
         let view = machine.view_of(&key, now, &NoBlobs);
         let all =
@@ -77,9 +78,10 @@ impl Workload {
         self.ids.sort();
         self.ids.dedup();
         if self.ids.len() < 40 && self.one_in(3) {
-            let is_plain = |command: &Command| matches!(command, Command::XAdd(add) if add.trim.is_none());
+            let affects_only =
+                |command: &Command| matches!(command, Command::XAdd(add) if add.trim.is_none());
             let count = self.below(60);
-            return (0..count).map(|_| self.matching(is_plain)).chain(commands::prelude()).collect();
+            return (0..count).map(|_| self.matching(affects_only)).chain(commands::prelude()).collect();
         }
         let count = [1, 1, 2, 3, 5, 8, 24][self.below(7) as usize];
         let is_any = self.one_in(2);
@@ -87,7 +89,8 @@ impl Workload {
     }
 
     pub fn query(&mut self) -> Query {
-        let (key, count) = (self.key(), Some(self.below(8)).filter(|count| *count < 7));
+        let key = self.key();
+        let count = Some(self.below(8)).filter(|count| *count < 7);
         match self.below(12) {
             0..5 => {
                 let (start, end) = match (self.id(), self.id(), self.below(3)) {
@@ -134,7 +137,8 @@ impl Workload {
 
     /// Consecutive ones empty whole blocks.
     fn spread_ids(&mut self, ids: &mut [EntryId]) {
-        let (first, are_consecutive) = (self.id(), self.one_in(2));
+        let first = self.id();
+        let are_consecutive = self.one_in(2);
         let at = self.ids.partition_point(|id| *id < first);
         for (id, at) in ids.iter_mut().zip(at..) {
             *id = self.ids.get(at).copied().filter(|_| are_consecutive).unwrap_or_else(|| self.id());
@@ -161,7 +165,9 @@ impl Workload {
         };
         match &mut command {
             Command::XAdd(add) => {
-                add.trim.iter_mut().for_each(|trim| self.spread_trim(trim));
+                if let Some(trim) = &mut add.trim {
+                    self.spread_trim(trim);
+                }
                 if matches!(add.id, NewEntryId::Exact(_)) {
                     add.id = NewEntryId::Auto;
                 }
@@ -254,16 +260,21 @@ impl Workload {
     }
 
     fn load(&mut self, machine: &Machine) -> Option<Command> {
-        let (snapshot, from, key) = (machine.snapshot(), self.key(), key_of(2));
+        let snapshot = machine.snapshot();
+        let from = self.key();
+        let key = key_of(2);
         let image =
             snapshot.stream_images().find(|image| image.key == from).filter(|_| self.later.is_empty())?;
         let all: Vec<_> = image.records(&NoBlobs).collect::<Result<_, _>>().expect("nothing is cold");
-        let (counters, each) = (image.outline().counters, all.len() / 4 + 1);
+        let counters = image.outline().counters;
+        let each = all.len() / 4 + 1;
         for (position, some) in (0..).step_by(each).zip(all.chunks(each)) {
             let mut records = Vec::new();
-            some.iter()
-                .for_each(|record| record.write(&mut records, &mut Vec::new()).expect("nothing is cold"));
-            let (key, records) = (key.clone(), records.into());
+            for record in some {
+                record.write(&mut records, &mut Vec::new()).expect("nothing is cold");
+            }
+            let key = key.clone();
+            let records = records.into();
             self.later.push_back(Command::Load(Load {
                 value_type: None,
                 key,
@@ -310,8 +321,8 @@ impl Workload {
                 OutboxCommand::Post { from: OUTGOING.from, own: self.transaction(), others: Vec::new() }
             }
             (1 | 2, _) => {
-                let (message_id, message) =
-                    (self.next_incoming(), InboxMessage::Part(self.transaction().pack()));
+                let message_id = self.next_incoming();
+                let message = InboxMessage::Part(self.transaction().pack());
                 let deliver = OutboxCommand::Deliver { message_id, message, via };
                 if self.one_in(2) {
                     // The following ones have to wait for it.
@@ -321,7 +332,8 @@ impl Workload {
                 deliver
             }
             (_, Some((sent, OutboxMessage::Stream(leaving)))) if self.later.is_empty() => {
-                let (message_id, all) = (self.next_incoming(), pieces(&leaving, &NoBlobs));
+                let message_id = self.next_incoming();
+                let all = pieces(&leaving, &NoBlobs);
                 for (index, piece) in (0..).zip(all.chunks(all.len() / 3 + 1).map(Bytes::copy_from_slice)) {
                     let if_exists = IfExists::Replace;
                     self.later.push_back(

@@ -61,7 +61,9 @@ fn what_retain_acked_removes_without_an_acknowledgement_is_lost() {
         ("XGROUP SETID j g $|XGROUP SETID j g 1|XREADGROUP GROUP g a NOACK STREAMS j >", 1),
     ] {
         let mut shards = Shards::with_account("ACKWAIT 0", 6);
-        commands.split('|').for_each(|command| drop(shards.run(command)));
+        for command in commands.split('|') {
+            shards.run(command);
+        }
         shards.ok("XCFGSET j RETAIN-ACKED 0");
         shards.wait(1000);
         assert_eq!((shards.integer("XLEN j"), shards.stream("j").lost), (0, lost), "{commands}");

@@ -11,7 +11,7 @@ use crate::queues::order::keyed;
 use crate::queues::shards::{START, Shards};
 use crate::text::key;
 
-/// It has a leased, a waiting, a ready and a delayed entry.
+/// The stream has a leased, a waiting, a ready and a delayed entry.
 fn busy() -> Shards {
     let mut shards = Shards::with_queue("ACKWAIT 100 BACKOFF 50 DEADLETTER dead", 5);
     shards.ok("XCFGSET j DELAY-FIELD at GAP-ERROR 1");
@@ -88,7 +88,8 @@ fn a_prefixed_copy_has_a_dead_letter_stream_of_its_own() {
 fn load_slowly(source: &Shards, target: &mut Shards) {
     let snapshot = source.both[0].fresh.snapshot();
     let image = snapshot.stream_images().next().expect("one stream");
-    let (outline, count) = (image.outline(), image.records(&NoBlobs).count() as u64);
+    let outline = image.outline();
+    let count = image.records(&NoBlobs).count() as u64;
     for (position, record) in (0..).zip(image.records(&NoBlobs)) {
         let mut records = Vec::new();
         record.and_then(|record| record.write(&mut records, &mut Vec::new())).expect("nothing is cold");
@@ -109,8 +110,8 @@ fn load_slowly(source: &Shards, target: &mut Shards) {
 
 #[test]
 fn a_backup_has_the_key_queues() {
-    let (mut source, mut target) =
-        (keyed("ORDERFIELD k FILTER k=a,b", "abcaba"), Shards::at_version(versions::SELECTION));
+    let mut source = keyed("ORDERFIELD k FILTER k=a,b", "abcaba");
+    let mut target = Shards::at_version(versions::SELECTION);
     source.read("a", 9);
     load_slowly(&source, &mut target);
     assert_eq!(target.group("j g").passed, source.group("j g").passed);
@@ -120,10 +121,13 @@ fn a_backup_has_the_key_queues() {
 
 #[test]
 fn a_stream_from_a_backup_is_left_alone_until_it_is_resumed() {
-    let (mut source, mut target) = (busy(), Shards::new());
+    let mut source = busy();
+    let mut target = Shards::new();
     load_slowly(&source, &mut target);
     assert_eq!((target.states(), target.stream("j").delayed), ([1, 1, 1], 1));
     target.apply(&QueueCommand::Suspend { key: key("j"), is_suspended: false }.into());
-    [&mut source, &mut target].into_iter().for_each(|shards| shards.wait(1000));
+    for shards in [&mut source, &mut target] {
+        shards.wait(1000);
+    }
     assert_eq!((target.stream("j"), target.group("j g")), (source.stream("j"), source.group("j g")));
 }

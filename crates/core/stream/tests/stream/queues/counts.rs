@@ -6,14 +6,16 @@ use rivermark_types::versions;
 use crate::queues::shards::Shards;
 
 fn add(shards: &mut Shards, ids: std::ops::RangeInclusive<u64>) {
-    ids.for_each(|ms| drop(shards.run(&format!("XADD j {ms} n 1"))));
+    for ms in ids {
+        shards.run(&format!("XADD j {ms} n 1"));
+    }
 }
 
 #[test]
 fn trims_and_deletions_count_only_what_is_after_the_cursor() {
     let mut shards = Shards::new();
     add(&mut shards, 1..=20);
-    // Its lag is unknown.
+    // The group's lag is unknown.
     shards.ok("XGROUP CREATE j g 5");
     for (text, missed) in [
         ("XDEL j 4 7 7 99", 1),

@@ -24,7 +24,8 @@ fn offsets(shards: &mut Shards, text: &str) -> Vec<(u64, u64)> {
 #[test]
 fn an_entry_is_appended_under_its_id_at_its_time() {
     let mut shards = delaying();
-    let (soon, later) = (START + 10, START + 20);
+    let soon = START + 10;
+    let later = START + 20;
     for (add, id) in [
         (format!("* at {later}"), (20, 0)),
         (format!("{soon}-* at {later}"), (10, 0)),
@@ -49,7 +50,8 @@ fn an_entry_is_appended_under_its_id_at_its_time() {
 
 #[test]
 fn the_id_of_a_cancelled_entry_is_not_reused() {
-    let (mut shards, due) = (delaying(), START + 10);
+    let mut shards = delaying();
+    let due = START + 10;
     shards.run(&format!("XADD j {due}-{} n 1", u64::MAX));
     assert_eq!(shards.integer(&format!("XDEL j {due}-{}", u64::MAX)), 1);
     for seq in 0..2 {

@@ -2,7 +2,7 @@
 
 use rivermark_commands::{Command, Outcome, Rejection};
 
-use crate::queues::letters::values;
+use crate::queues::dead_letters::values;
 use crate::queues::shards::Shards;
 use crate::text::command;
 
@@ -33,10 +33,9 @@ fn a_job_that_crashes_its_worker_is_the_only_dead_letter() {
         );
         let mut delivered = shards.read("a", 9);
         for _ in 0..9 {
-            delivered
-                .iter()
-                .take_while(|ms| **ms != 2)
-                .for_each(|ms| drop(shards.run(&format!("XACK j g {ms}"))));
+            for ms in delivered.iter().take_while(|ms| **ms != 2) {
+                shards.run(&format!("XACK j g {ms}"));
+            }
             shards.wait(if read.ends_with("j 0") { 1 } else { 100 });
             delivered = shards.ms(read);
         }

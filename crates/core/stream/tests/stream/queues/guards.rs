@@ -28,7 +28,8 @@ fn a_full_queue_refuses_until_its_jobs_are_finished() {
         ("RETAIN-BYTES 600", "* n 1", 9..=15),
         ("RETAIN-BYTES 600", "* at +1s", 6..=8),
     ] {
-        let (mut shards, add) = (Shards::with_account("ACKWAIT 60000", 0), format!("XADD j {add}"));
+        let mut shards = Shards::with_account("ACKWAIT 60000", 0);
+        let add = format!("XADD j {add}");
         shards.ok(format!("XCFGSET j FULL-ERROR 1 DELAY-FIELD at {option}").trim());
         let added = fill(&mut shards, &add);
         assert!(capacity.contains(&added), "{add}: {added}");
@@ -36,7 +37,9 @@ fn a_full_queue_refuses_until_its_jobs_are_finished() {
         assert_eq!(shards.read("a", 99).len(), added);
         assert!(fill(&mut shards, &add) == 0 || !option.is_empty(), "{add}: pending jobs are unfinished");
         let Outcome::PendingRange(pending) = shards.run("XPENDING j g - + 99") else { panic!("no range") };
-        pending.iter().for_each(|entry| drop(shards.run(&format!("XACK j g {}", entry.id))));
+        for entry in &pending {
+            shards.run(&format!("XACK j g {}", entry.id));
+        }
         assert!(fill(&mut shards, &add) > 0, "{add}");
         shards.wait(2000);
         assert_eq!(shards.account("j g").1[2..], [0; 3], "{add}");

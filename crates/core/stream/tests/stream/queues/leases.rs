@@ -119,7 +119,8 @@ fn limits_count_only_leases_and_a_pause_ends_by_itself() {
 fn a_blocked_reader_is_ready_only_if_its_read_would_get_something() {
     let mut shards = Shards::with_queue("ACKWAIT 9000 MAXPENDING 2 PREFETCH 1", 2);
     let available = |shards: &Shards, consumer: &'static str, acknowledgement| {
-        let (machine, group) = (&shards.both[0].fresh, GroupName::new("g".into()));
+        let machine = &shards.both[0].fresh;
+        let group = GroupName::new("g".into());
         let quota = machine.reader_quota(
             (&key("j"), &group),
             &ConsumerName::new(consumer.into()),

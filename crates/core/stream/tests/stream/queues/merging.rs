@@ -20,9 +20,13 @@ fn queue() -> Shards {
 fn back_up(shards: &Shards) -> (Load, Merge) {
     let snapshot = shards.both[0].fresh.snapshot();
     let image = snapshot.stream_images().find(|image| image.key == key("j")).expect("the stream");
-    let (mut records, counters, from) = (Vec::new(), image.outline().counters, key("{j}merging"));
+    let mut records = Vec::new();
+    let counters = image.outline().counters;
+    let from = key("{j}merging");
     let all: Vec<_> = image.records(&NoBlobs).collect::<Result<_, _>>().expect("nothing is cold");
-    all.iter().for_each(|record| record.write(&mut records, &mut Vec::new()).expect("nothing is cold"));
+    for record in &all {
+        record.write(&mut records, &mut Vec::new()).expect("nothing is cold");
+    }
     let load = Load {
         value_type: None,
         key: from.clone(),
@@ -109,7 +113,9 @@ fn delayed_entries_return_once() {
 fn delayed_entries_that_have_run_or_were_cancelled_do_not_return() {
     let mut shards = queue();
     shards.ok("XCFGSET j DELAY-FIELD at");
-    [70, 9000].iter().for_each(|ms| drop(shards.run(&format!("XADD j * at {}", START + ms))));
+    for ms in &[70, 9000] {
+        shards.run(&format!("XADD j * at {}", START + ms));
+    }
     let backup = back_up(&shards);
     shards.wait(100);
     shards.run(&format!("XDEL j {}", START + 9000));
@@ -122,7 +128,9 @@ fn delayed_entries_whose_ids_are_taken_get_others() {
     let mut shards = queue();
     let schedule = |shards: &mut Shards, names: &[&str]| {
         shards.ok("XCFGSET j DELAY-FIELD at");
-        names.iter().for_each(|name| drop(shards.run(&format!("XADD j * to {name} at {}", START + 500))));
+        for name in names {
+            shards.run(&format!("XADD j * to {name} at {}", START + 500));
+        }
     };
     schedule(&mut shards, &["ann", "bob", "cy"]);
     let backup = back_up(&shards);
@@ -146,9 +154,9 @@ fn retention_by_age_refuses_a_merge_only_if_nothing_would_stay() {
             shards.wait(5000);
         }
         let backup = back_up(&shards);
-        ["DEL j", "XADD j * f v", &format!("XCFGSET j RETAIN-AGE {age_s}")]
-            .iter()
-            .for_each(|line| drop(shards.run(line)));
+        for line in &["DEL j", "XADD j * f v", &format!("XCFGSET j RETAIN-AGE {age_s}")] {
+            shards.run(line);
+        }
         assert_eq!(merge(&mut shards, &backup) != MergeResult::Refused(MergeRefusal::Retention), is_merged);
     }
 }
@@ -163,7 +171,9 @@ fn a_refusal_changes_nothing() {
     ] {
         let mut shards = queue();
         let (load, command) = back_up(&shards);
-        mistake.split("; ").for_each(|line| drop(shards.run(line)));
+        for line in mistake.split("; ") {
+            shards.run(line);
+        }
         let before = shards.run("DUMP j");
         assert_eq!(merge(&mut shards, &(load, Merge { first_id, ..command })), MergeResult::Refused(refusal));
         assert_eq!(shards.run("DUMP j"), before, "{mistake}");

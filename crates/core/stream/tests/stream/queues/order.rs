@@ -5,7 +5,7 @@ use rivermark_commands::{Command, Fields, NoBlobs, Outcome, Rejection};
 use rivermark_stream::{Readiness, WaitCondition};
 use rivermark_types::{GroupName, UnixMillis, versions};
 
-use crate::queues::letters::{TARGETS, values};
+use crate::queues::dead_letters::{TARGETS, values};
 use crate::queues::shards::{Shards, ids};
 use crate::text::{command, key};
 
@@ -35,7 +35,9 @@ fn queued(shards: &mut Shards) -> u64 {
 fn drain(shards: &mut Shards) -> Vec<Vec<u64>> {
     let round = || {
         let got = shards.read("z", 9);
-        got.iter().for_each(|ms| assert_eq!(shards.integer(&format!("XACK j g {ms}")), 1));
+        for ms in &got {
+            assert_eq!(shards.integer(&format!("XACK j g {ms}")), 1);
+        }
         Some(got).filter(|got| !got.is_empty())
     };
     std::iter::from_fn(round).collect()
@@ -139,10 +141,14 @@ fn entries_that_are_offered_again_rejoin_by_id() {
             shards.run(&format!("XACK j g {ms}"));
         }
         assert_eq!(shards.read("a", 9), [3]);
-        then.iter().for_each(|line| drop(shards.run(line)));
+        for line in then {
+            shards.run(line);
+        }
         (drain(&mut shards).concat(), shards.account("j g"))
     };
-    let (seek, ack, read) = ("XGROUP SETID j g 0", "XACK j g 3", "XREADGROUP GROUP g b STREAMS j >");
+    let seek = "XGROUP SETID j g 0";
+    let ack = "XACK j g 3";
+    let read = "XREADGROUP GROUP g b STREAMS j >";
     assert_eq!(
         rewound(&[seek, read, ack]),
         (vec![1, 2, 4, 5], (10, [7, 0, 0, 3, 0])),
@@ -156,7 +162,9 @@ fn entries_that_are_offered_again_rejoin_by_id() {
 /// The first entry of each key is acknowledged, and the cursor is back at the start.
 fn rewound(options: &str, keys: &str) -> Shards {
     let mut shards = ordered(options, keys);
-    shards.read("a", 9).into_iter().for_each(|ms| drop(shards.run(&format!("XACK j g {ms}"))));
+    for ms in shards.read("a", 9) {
+        shards.run(&format!("XACK j g {ms}"));
+    }
     shards.ok("XGROUP SETID j g 0");
     shards
 }
@@ -184,9 +192,9 @@ fn a_group_keeps_the_jobs_that_wait_for_its_cursor() {
 fn jobs_that_wait_for_the_cursor_neither_stop_it_nor_count_as_new() {
     let mut shards = ordered("", "aaaab");
     shards.read("a", 9);
-    ["XACK j g 1 5", "XGROUP SETPOLICY j g MAXQUEUED 2 FILTER k=b", "XGROUP SETID j g 0"]
-        .into_iter()
-        .for_each(|line| drop(shards.run(line)));
+    for line in ["XACK j g 1 5", "XGROUP SETPOLICY j g MAXQUEUED 2 FILTER k=b", "XGROUP SETID j g 0"] {
+        shards.run(line);
+    }
     assert!(is_ready(&shards));
     assert_eq!(drain(&mut shards), [vec![2, 5], vec![3], vec![4]]);
 }
@@ -314,7 +322,9 @@ fn entries_that_are_pending_already_join_as_they_are() {
     ];
     for (way, first) in ways.into_iter().flat_map(|way| [(way, 1), (way, 2)]) {
         let mut shards = keyed("BACKOFF 5000", "aaa");
-        way.iter().for_each(|line| drop(shards.run(line)));
+        for line in way {
+            shards.run(line);
+        }
         shards.run(&format!("XACK j g {first}"));
         assert_eq!(shards.read("b", 9), NONE, "{way:?}");
         shards.ok("XGROUP SETPOLICY j g ORDERFIELD k");
@@ -369,7 +379,8 @@ fn copy_jobs(source: &mut Shards, target: &mut Shards) {
 
 #[test]
 fn an_import_keeps_entries_ready_that_were_so_before_the_order_began() {
-    let (mut source, mut copy) = (ordered("", "aaaa"), ordered("", "aaaa"));
+    let mut source = ordered("", "aaaa");
+    let mut copy = ordered("", "aaaa");
     source.read("a", 3);
     source.ok("XGROUP SETPOLICY j g ORDERFIELD ");
     source.ok("XGROUP SETPOLICY j g ORDERFIELD k");
@@ -384,10 +395,13 @@ fn an_import_keeps_entries_ready_that_were_so_before_the_order_began() {
 #[test]
 fn a_removed_entry_on_lease_keeps_its_key_through_an_import() {
     for removal in ["XDEL j 1", "XTRIM j MINID 2", "XTRIM j MINID 3"] {
-        let (mut source, mut copy) = (ordered("", "aaaa"), ordered("", "aaaa"));
+        let mut source = ordered("", "aaaa");
+        let mut copy = ordered("", "aaaa");
         source.read("a", 9);
         source.run(removal);
-        ["XIMPORT BEGIN j", removal, "XGROUP SETID j g 4"].into_iter().for_each(|line| drop(copy.run(line)));
+        for line in ["XIMPORT BEGIN j", removal, "XGROUP SETID j g 4"] {
+            copy.run(line);
+        }
         copy_jobs(&mut source, &mut copy);
         // A later import of the same stream must not forget the key either.
         source.ok("XIMPORT BEGIN j");
@@ -455,7 +469,9 @@ fn no_command_during_an_import_lets_a_queued_entry_overtake() {
             shards.read("a", 9);
             shards.run(&format!("XACK j g {ms}"));
         }
-        ["XIMPORT BEGIN j", line, "XIMPORT END j"].into_iter().for_each(|line| drop(shards.run(line)));
+        for line in ["XIMPORT BEGIN j", line, "XIMPORT END j"] {
+            shards.run(line);
+        }
         assert_eq!(drain(&mut shards), expected.iter().map(|ms| vec![*ms]).collect::<Vec<_>>(), "{line}");
     }
 }

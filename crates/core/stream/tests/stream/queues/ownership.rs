@@ -5,7 +5,7 @@ use rivermark_commands::{BlobLocation, Command, NoBlobs, Outcome};
 use rivermark_types::EntryId;
 use rivermark_types::limits::KEPT_JOBS_BYTES_MAX_WHEN_SHORT;
 
-use crate::queues::letters::{TARGETS, values};
+use crate::queues::dead_letters::{TARGETS, values};
 use crate::queues::shards::Shards;
 use crate::text::{command, key};
 
@@ -115,7 +115,8 @@ fn xdeldamaged_counts_what_a_group_had_not_finished_as_lost() {
 fn damaged_jobs_are_lost_without_being_read() {
     let mut shards = Shards::with_account("ACKWAIT 100 DEADLETTER {j}dead", 12);
     shards.read("a", 9);
-    let (first, last) = (EntryId::new(4, 0), EntryId::new(6, 0));
+    let first = EntryId::new(4, 0);
+    let last = EntryId::new(6, 0);
     record_damage(&mut shards, first, last);
     assert_eq!(shards.integer("XTRIM j MINID 10"), 9);
     shards.apply(&QueueCommand::Suspend { key: key("j"), is_suspended: false }.into());

@@ -10,7 +10,7 @@ use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::{Command, NoBlobs, Outcome};
 use rivermark_types::{EntryId, GroupName, UnixMillis, versions};
 
-use crate::queues::letters::redrive;
+use crate::queues::dead_letters::redrive;
 use crate::queues::shards::{Shards, ids};
 use crate::text::{command, key};
 
@@ -48,7 +48,10 @@ impl Case {
     }
 
     fn command(&mut self) -> Command {
-        let (group, consumer, id, other) = (self.pick("g|g|g|h"), self.pick("a|b"), self.id(), self.id());
+        let group = self.pick("g|g|g|h");
+        let consumer = self.pick("a|b");
+        let id = self.id();
+        let other = self.id();
         command(&match self.below(if self.selects { 34 } else { 32 }) {
             32.. => format!(
                 "XGROUP SETPOLICY j {group} {}",
@@ -99,7 +102,9 @@ impl Case {
         let commands: Vec<_> = (0..=self.below(4)).map(|_| self.command()).collect();
         for (command, outcome) in commands.iter().zip(self.shards.apply_at(0, &commands)) {
             self.count_acknowledged(command, &outcome);
-            self.known.extend(matches!(outcome, Outcome::EntryId(_)).then(|| ids(&outcome)[0]));
+            if matches!(outcome, Outcome::EntryId(_)) {
+                self.known.push(ids(&outcome)[0]);
+            }
         }
         self.shards.is_relay_down = self.below(4) == 0;
         self.shards.relay();
@@ -130,12 +135,15 @@ impl Case {
             }
             _ => return,
         };
-        self.acknowledged.iter_mut().for_each(|counts| counts[usize::from(group.as_bytes() == "h")] += count);
+        if let Some(counts) = &mut self.acknowledged {
+            counts[usize::from(group.as_bytes() == "h")] += count;
+        }
     }
 
     /// Returns the totals of what became of entries, to show that the cases do something.
     fn check(&mut self) -> [u64; 4] {
-        let (stream, machine) = (key("j"), &self.shards.both[0].fresh);
+        let stream = key("j");
+        let machine = &self.shards.both[0].fresh;
         let arrived = self.redriven - self.shards.both[1].fresh.pending_messages(usize::MAX).len() as u64;
         let view = machine.view_of(&stream, UnixMillis::default(), &NoBlobs).expect("the stream");
         for name in ["g", "h"].map(|name| GroupName::new(name.into())) {
@@ -163,7 +171,7 @@ impl Case {
         }
         let info = self.shards.group("j g");
         let letters: i64 = TARGETS.map(|name| self.shards.integer(&format!("XLEN {name}"))).iter().sum();
-        assert_eq!(letters.unsigned_abs() + info.owed + self.redriven, info.dead_lettered);
+        assert_eq!(letters.unsigned_abs() + info.in_transit + self.redriven, info.dead_lettered);
         [info.dead_lettered, info.redelivered, info.lost, info.missed.unwrap_or(0)]
     }
 }
@@ -171,12 +179,14 @@ impl Case {
 #[test]
 fn every_entry_and_letter_is_accounted_for() {
     let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse().expect(name));
-    let (first, mut totals) = (setting("QUEUE_SEED", 0), [0; 4]);
+    let first = setting("QUEUE_SEED", 0);
+    let mut totals = [0; 4];
     for seed in first..first + setting("QUEUE_CASES", CASES) {
         let mut shards = Shards::with_queue("ACKWAIT 100 BACKOFF 20", 0);
         shards.ok("XGROUP CREATE j h 0");
         shards.ok("XCFGSET j DELAY-FIELD at");
-        let (acknowledged, is_lossless) = ((seed % 4 > 0).then_some([0; 2]), seed % 4 == 3);
+        let acknowledged = (seed % 4 > 0).then_some([0; 2]);
+        let is_lossless = seed % 4 == 3;
         if acknowledged.is_some() {
             shards.everywhere(&Command::Version(versions::ACCOUNTS));
             shards.ok("XGROUP SETPOLICY j g DEADLETTER dead");
@@ -199,7 +209,9 @@ fn every_entry_and_letter_is_accounted_for() {
         let run = || (0..BATCHES).map(|_| (case.step(), case.check()).1).last().unwrap_or_default();
         let counts =
             catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| panic!("QUEUE_SEED={seed} fails"));
-        totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
+        for (total, count) in totals.iter_mut().zip(counts) {
+            *total += count;
+        }
     }
     assert!(totals.iter().all(|total| *total > 50), "some cases are rare: {totals:?}");
 }

@@ -1,6 +1,6 @@
 //! Retention by age, bytes and acknowledgement.
 
-use rivermark_commands::{NoBlobs, Outcome, Rejection, StateMachine};
+use rivermark_commands::{NoBlobs, Outcome, Rejection, Tiered};
 use rivermark_types::EntryId;
 
 use crate::queues::shards::{START, Shards, batch};
@@ -85,7 +85,9 @@ fn an_entry_goes_once_every_group_has_finished_it() {
 #[test]
 fn with_gap_error_a_reader_learns_that_its_next_entries_are_gone() {
     let mut shards = Shards::new();
-    (1..=8).for_each(|ms| drop(shards.run(&format!("XADD j {ms} n 1"))));
+    for ms in 1..=8 {
+        shards.run(&format!("XADD j {ms} n 1"));
+    }
     shards.ok("XCFGSET j GAP-ERROR 1");
     let gap = |after, first| Outcome::Rejected(Rejection::Trimmed(EntryId::new(after, 0), first));
     for (length, trimmed) in [(7, 1), (5, 3), (1, 7)] {

@@ -1,19 +1,19 @@
-//! Alarms and reads do a bounded amount of work in a batch, and alarms none while nothing is due.
+//! Timers and reads do a bounded amount of work in a batch, and timers none while nothing is due.
 
 use rivermark_commands::command::Settings;
 use rivermark_commands::{Batch, Command, NoBlobs, Outcome, PartBuilder, PartOutcome, Rejection};
 use rivermark_protocol::Parsed;
 use rivermark_stream::Machine;
 use rivermark_types::limits::{
-    ALARM_STEPS_PER_BATCH, LIGHT_STEPS_MAX, MAX_QUEUED_DEFAULT, PENDING_TO_ORDER_BYTES_MAX,
-    PENDING_TO_ORDER_MAX, SLICE_ENTRIES, UNDELIVERED_SCAN_BYTES_MAX, UNDELIVERED_SCAN_MAX,
+    LIGHT_STEPS_MAX, MAX_QUEUED_DEFAULT, PENDING_TO_ORDER_BYTES_MAX, PENDING_TO_ORDER_MAX, SLICE_ENTRIES,
+    TIMER_STEPS_PER_BATCH, UNDELIVERED_SCAN_BYTES_MAX, UNDELIVERED_SCAN_MAX,
 };
 use rivermark_types::{SessionId, UnixMillis, versions};
 
 use crate::queues::shards::{START, batch, cluster_info, ids};
 use crate::text::{command, parse};
 
-const MANY: u64 = 20 * ALARM_STEPS_PER_BATCH;
+const MANY: u64 = 20 * TIMER_STEPS_PER_BATCH;
 
 fn machine(texts: impl IntoIterator<Item = String>) -> Machine {
     let setup = [Command::Version(versions::QUEUES), Command::ClusterInfo(Box::new(cluster_info()))];
@@ -46,7 +46,8 @@ fn length(machine: &Machine, name: &str) -> Outcome {
 
 #[test]
 fn what_is_due_at_once_is_spread_over_batches() {
-    let (read, delayed) = ("XREADGROUP GROUP g a STREAMS j >", format!("XADD j * at {}", START + 5));
+    let read = "XREADGROUP GROUP g a STREAMS j >";
+    let delayed = format!("XADD j * at {}", START + 5);
     for (setting, add, name, entries, batches) in [
         ("XGROUP SETPOLICY j g ACKWAIT 100 BACKOFF 0", "XADD j * n 1", "j", MANY, 20),
         (
@@ -159,8 +160,11 @@ fn an_order_field_is_refused_for_too_many_pending_entries() {
 
 /// Applies a part of a new session, and a PERSIST behind it. Returns how many entries are left, and whether the PERSIST had to wait.
 fn trim_in_a_session(start: &Machine, texts: &[&str]) -> (u64, bool) {
-    let (mut machine, mut part) = (start.clone(), PartBuilder::new(SessionId::new(1), 1, 1));
-    texts.iter().chain(&["PERSIST j"]).for_each(|text| part.push(&command(text)));
+    let mut machine = start.clone();
+    let mut part = PartBuilder::new(SessionId::new(1), 1, 1);
+    for text in texts.iter().chain(&["PERSIST j"]) {
+        part.push(&command(text));
+    }
     let batch = Batch { stamp: UnixMillis::new(START).into(), parts: vec![part.finish()] };
     let applied = machine.try_apply(&batch, &NoBlobs).expect("nothing is cold").parts.pop();
     let (Some(PartOutcome::Applied(outcomes)), Outcome::Integer(left)) = (applied, length(&machine, "j"))
@@ -176,7 +180,9 @@ fn trim_in_a_session(start: &Machine, texts: &[&str]) -> (u64, bool) {
 fn the_trims_of_a_batch_stop_after_a_bounded_number_of_jobs() {
     let mut machine = backlog("ORDERFIELD k DEADLETTER dead", &[("a", 40_000)]);
     assert_eq!(trim_in_a_session(&machine, &["XTRIM j MAXLEN 0"]), (0, false), "no entry is a job yet");
-    (0..2).for_each(|_| drop(run(&mut machine, READ)));
+    for _ in 0..2 {
+        drop(run(&mut machine, READ));
+    }
     let left = 40_000 - LIGHT_STEPS_MAX.next_multiple_of(100);
     for (texts, expected) in [
         (&["XTRIM j MAXLEN 0"][..], (left, true)),
@@ -192,7 +198,9 @@ fn the_trims_of_a_batch_stop_after_a_bounded_number_of_jobs() {
     ] {
         assert_eq!(trim_in_a_session(&machine, texts), expected, "{}", texts[0]);
     }
-    (0..3).for_each(|number| drop(run(&mut machine, &format!("XGROUP CREATE j {number} 0"))));
+    for number in 0..3 {
+        drop(run(&mut machine, &format!("XGROUP CREATE j {number} 0")));
+    }
     assert_eq!(
         trim_in_a_session(&machine, &["XTRIM j MAXLEN 0 DELREF"]),
         (35_900, true),
@@ -206,7 +214,8 @@ fn an_xadd_that_full_error_has_checked_trims_whole_blocks_at_once() {
     for text in ["XGROUP SETID j g $", "XCFGSET j FULL-ERROR 1"] {
         assert_eq!(run(&mut machine, text), Outcome::Done);
     }
-    let (long, rest) = ("XADD j MAXLEN 3000 DELREF * k a", "XTRIM j MAXLEN 10 DELREF");
+    let long = "XADD j MAXLEN 3000 DELREF * k a";
+    let rest = "XTRIM j MAXLEN 10 DELREF";
     for (texts, expected) in [
         (&[long][..], (3000, false)),
         (&[long, rest], (10, false)),
@@ -220,10 +229,14 @@ fn an_xadd_that_full_error_has_checked_trims_whole_blocks_at_once() {
 #[test]
 fn a_read_passes_a_bounded_number_of_entries_that_waited_for_the_cursor() {
     let mut machine = backlog("ORDERFIELD k", &[("a", 3 * SLICE_ENTRIES), ("b", 1)]);
-    (0..2).for_each(|_| drop(run(&mut machine, READ)));
-    [format!("XACK j g {START}-0 {START}-{}", 3 * SLICE_ENTRIES), "XGROUP SETID j g 0".to_owned()]
-        .iter()
-        .for_each(|text| drop(run(&mut machine, text)));
+    for _ in 0..2 {
+        drop(run(&mut machine, READ));
+    }
+    for text in
+        &[format!("XACK j g {START}-0 {START}-{}", 3 * SLICE_ENTRIES), "XGROUP SETID j g 0".to_owned()]
+    {
+        drop(run(&mut machine, text));
+    }
     assert_eq!([(); 2].map(|()| read_and_count(&mut machine)), [(1, 3 * SLICE_ENTRIES - 1); 2]);
 }
 

@@ -38,7 +38,9 @@ pub struct Shards {
 
 pub fn batch(stamp: u64, commands: &[Command]) -> Batch {
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
-    commands.iter().for_each(|command| part.push(command));
+    for command in commands {
+        part.push(command);
+    }
     Batch { stamp: UnixMillis::new(stamp).into(), parts: vec![part.finish()] }
 }
 
@@ -90,7 +92,9 @@ impl Shards {
         let mut shards = Self::new();
         shards.ok("XGROUP CREATE j g 0 MKSTREAM");
         shards.ok(&format!("XGROUP SETPOLICY j g {options}"));
-        (1..=count).for_each(|ms| drop(shards.run(&format!("XADD j {ms} n {ms}"))));
+        for ms in 1..=count {
+            shards.run(&format!("XADD j {ms} n {ms}"));
+        }
         shards
     }
 
@@ -117,10 +121,8 @@ impl Shards {
         let Outcome::Account(info) = self.run(&format!("XINFO POLICY {stream} g ACCOUNT")) else {
             panic!("no group")
         };
-        let (ids, target) = (
-            ids(&self.run(&format!("XRANGE {from} - +"))),
-            GroupRef { key: key(stream), group: GroupName::new("g".into()) },
-        );
+        let ids = ids(&self.run(&format!("XRANGE {from} - +")));
+        let target = GroupRef { key: key(stream), group: GroupName::new("g".into()) };
         match self.apply(&QueueCommand::Redrive { key: key(from), target, origins: info.origins, ids }.into())
         {
             Outcome::Posted { own, .. } if let [Outcome::Integer(sent)] = own[..] => sent.unsigned_abs(),
@@ -129,7 +131,9 @@ impl Shards {
     }
 
     pub fn everywhere(&mut self, command: &Command) {
-        (0..2).for_each(|index| drop(self.apply_at(index, std::slice::from_ref(command))));
+        for index in 0..2 {
+            drop(self.apply_at(index, std::slice::from_ref(command)));
+        }
     }
 
     pub fn apply_at(&mut self, index: usize, commands: &[Command]) -> Vec<Outcome> {
@@ -237,7 +241,8 @@ impl Shards {
         while let Some((message_id, OutboxMessage::Part(part))) =
             pending(self).filter(|_| !self.is_relay_down)
         {
-            let (message, via) = (InboxMessage::Part(part), DeliveryPath::OutboxRelay);
+            let message = InboxMessage::Part(part);
+            let via = DeliveryPath::OutboxRelay;
             let deliver = Command::from(OutboxCommand::Deliver { message_id, message, via });
             let index = message_id.shard_pair.to.get() as usize - 1;
             self.apply_at(index, &[deliver.clone(), deliver]);

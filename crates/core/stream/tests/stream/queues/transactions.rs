@@ -52,7 +52,8 @@ fn an_earlier_log_replays_as_it_ran() {
 #[test]
 fn a_part_that_was_admitted_exceeds_the_limit_and_trims_no_job() {
     let mut shards = with_room_for_one(versions::WHOLE_REFUSALS);
-    let (shard, part) = (ShardId::new(1), transaction(&[ADD]).pack());
+    let shard = ShardId::new(1);
+    let part = transaction(&[ADD]).pack();
     let admission = Query::PartAdmission { shard, keys: vec![key("j")], part: part.clone() };
     let ask =
         |shards: &Shards| shards.both[0].fresh.try_query(UnixMillis::new(shards.now), &admission, &NoBlobs);

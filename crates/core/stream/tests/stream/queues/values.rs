@@ -9,7 +9,7 @@ use rivermark_commands::value::ValueOutcome;
 use rivermark_commands::{NoBlobs, Outcome, Rejection};
 use rivermark_types::versions;
 
-use crate::queues::letters::{TARGETS, values};
+use crate::queues::dead_letters::{TARGETS, values};
 use crate::queues::shards::Shards;
 use crate::text::{command, key};
 
@@ -105,9 +105,11 @@ fn commands_of_queues_refuse_a_value() {
 /// `Shards` compares a replica with one that restarts from a snapshot after each command.
 #[test]
 fn collections_grow_and_shrink_past_their_packed_size_alike_on_all_replicas() {
-    let (mut shards, mut random) = (with_values(), TestRng::deterministic_rng(RngAlgorithm::ChaCha));
+    let mut shards = with_values();
+    let mut random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     for round in 0..400 {
-        let (low, count) = (random.next_u32() % 90, 1 + random.next_u32() % 24);
+        let low = random.next_u32() % 90;
+        let count = 1 + random.next_u32() % 24;
         let padding = "x".repeat(if round % 7 == 0 { 150 } else { 0 });
         let each =
             |text: &str| (low..low + count).map(|n| text.replace('#', &n.to_string())).collect::<String>();
@@ -130,7 +132,8 @@ fn collections_grow_and_shrink_past_their_packed_size_alike_on_all_replicas() {
 fn a_scan_returns_each_member_that_stays_while_others_come_and_go() {
     let mut shards = with_values();
     shards.run(&format!("SADD s{}", (0..200).map(|n| format!(" stays{n} goes{n}")).collect::<String>()));
-    let (mut cursor, mut seen) = (0, BTreeSet::<Bytes>::new());
+    let mut cursor = 0;
+    let mut seen = BTreeSet::<Bytes>::new();
     for round in 0.. {
         let Outcome::Value(ValueOutcome::Page { cursor: next, items }) =
             shards.run(&format!("SSCAN s {cursor} COUNT 7"))

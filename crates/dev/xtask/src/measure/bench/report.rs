@@ -3,6 +3,9 @@
 use comfy_table::{CellAlignment, Table};
 use serde::{Deserialize, Serialize};
 
+/// The peer that makes the same promise as Rivermark.
+pub const REFERENCE: &str = "redis-2-disks";
+
 /// A line of `rivermark bench --json`, and the cost that is measured here.
 #[derive(Default, Deserialize, Serialize)]
 pub struct Window {
@@ -20,7 +23,7 @@ pub struct Window {
     pub cost: Cost,
 }
 
-/// Of one operation, in all processes of a server.
+/// The cost of one operation, in all processes of a server.
 #[derive(Default, Deserialize, Serialize)]
 pub struct Cost {
     pub cpu_us: Option<f64>,
@@ -60,23 +63,27 @@ pub fn table(windows: &[Window]) -> String {
     let mut table = Table::new();
     table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
     let titles = ["load", "target"].into_iter().chain(COLUMNS.map(|column| column.title));
-    table.set_header(titles.chain(["x p50", "x ops/s", "x ops/s range", "errors"]));
+    table.set_header(titles.chain(["x p50", "x ops/s", "x ops/s range", "vs Redis", "errors"]));
     for of_load in windows.chunk_by(|a, b| load(a) == load(b)) {
         let of = |target: &str| of_load.iter().filter(|window| window.target == target).collect::<Vec<_>>();
         let targets = of_load.iter().take_while(|window| window.target != last.target).chain([last]);
-        table.add_rows(targets.map(|window| row(&of(&window.target), &of(&last.target))));
+        table.add_rows(targets.map(|window| row(&of(&window.target), &of(&last.target), &of(REFERENCE))));
     }
-    table.column_iter_mut().skip(2).for_each(|column| column.set_cell_alignment(CellAlignment::Right));
+    for column in table.column_iter_mut().skip(2) {
+        column.set_cell_alignment(CellAlignment::Right);
+    }
     let legend =
         format!("x: {}'s median divided by the row's. The range is that of single rounds.", last.target);
-    format!("{table}\nMedians of windows taken in turn. {legend}\n")
+    format!(
+        "{table}\nMedians of windows taken in turn. {legend}\nvs Redis: the row's rate divided by that of {REFERENCE}.\n"
+    )
 }
 
 fn load(window: &Window) -> String {
     format!("{} {}x{}", window.workload, window.connections, window.pipeline)
 }
 
-fn row(own: &[&Window], of_last: &[&Window]) -> Vec<String> {
+fn row(own: &[&Window], of_last: &[&Window], of_reference: &[&Window]) -> Vec<String> {
     let cell =
         |value: Option<f64>, decimals| value.map(|value| format!("{value:.decimals$}")).unwrap_or_default();
     let mut cells = vec![load(own[0]), own[0].target.clone()];
@@ -88,6 +95,10 @@ fn row(own: &[&Window], of_last: &[&Window]) -> Vec<String> {
     );
     let ratios = || of_last.iter().zip(own).map(|(last, own)| last.ops_per_second / own.ops_per_second);
     cells.push(format!("{:.2} to {:.2}", ratios().fold(f64::MAX, f64::min), ratios().fold(0.0, f64::max)));
+    cells.push(cell(
+        RATE.median(own).zip(RATE.median(of_reference)).map(|(own, reference)| own / reference),
+        2,
+    ));
     cells.push(own.iter().map(|window| window.errors).sum::<u64>().to_string());
     cells
 }
@@ -110,22 +121,22 @@ mod tests {
             ..Window::default()
         };
         let windows = [
-            (1, "peer", 100.0, Some(10.0)),
+            (1, REFERENCE, 100.0, Some(10.0)),
             (1, "ours", 300.0, Some(4.0)),
-            (1, "peer", 900.0, Some(10.0)),
+            (1, REFERENCE, 900.0, Some(10.0)),
             (1, "ours", 400.0, Some(5.0)),
-            (1, "peer", 200.0, Some(70.0)),
+            (1, REFERENCE, 200.0, Some(70.0)),
             (1, "ours", 500.0, Some(6.0)),
-            (50, "peer", 800.0, None),
+            (50, REFERENCE, 800.0, None),
             (50, "ours", 200.0, Some(1.0)),
         ];
         let table = table(&windows.map(window)).replace(' ', "");
         let rows: Vec<&str> = table.lines().skip(2).take(4).collect();
         let expected = [
-            "|feed1x1|peer|200|1.00|2.00|10.0||0.500|1.00|2.00|0.44to3.00|0|",
-            "|feed1x1|ours|400|1.00|4.00|5.0||0.500|1.00|1.00|1.00to1.00|0|",
-            "|feed50x1|peer|800|1.00|8.00|||0.500|1.00|0.25|0.25to0.25|0|",
-            "|feed50x1|ours|200|1.00|2.00|1.0||0.500|1.00|1.00|1.00to1.00|0|",
+            "|feed1x1|redis-2-disks|200|1.00|2.00|10.0||0.500|1.00|2.00|0.44to3.00|1.00|0|",
+            "|feed1x1|ours|400|1.00|4.00|5.0||0.500|1.00|1.00|1.00to1.00|2.00|0|",
+            "|feed50x1|redis-2-disks|800|1.00|8.00|||0.500|1.00|0.25|0.25to0.25|1.00|0|",
+            "|feed50x1|ours|200|1.00|2.00|1.0||0.500|1.00|1.00|1.00to1.00|0.25|0|",
         ];
         assert_eq!(rows, expected);
     }

@@ -4,15 +4,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use super::report::Cost;
+use super::report::{Cost, REFERENCE};
 use super::traffic::{Traffic, messages_between, traffic};
 use crate::measure::launchers::Disk;
-use crate::measure::leaders::{sleep, wait_for_balance};
+use crate::measure::leaders::client_ports;
 use crate::measure::process::Process;
 use crate::measure::resp::Connection;
 use crate::measure::servers::{
     NATS_PORT, NatsSync, REDIS_PORT, REPLICATED_REDIS_PORT, RIVERMARK_PORT, Server, info, start_cluster_at,
-    start_nats, start_rabbitmq, start_redis_with, start_replicated_redis,
+    start_nats, start_redis_with, start_replicated_redis,
 };
 use crate::tools::{NEWEST_REDIS, PYTHON_BENCH};
 
@@ -83,7 +83,7 @@ impl Target {
     }
 }
 
-/// Of all shards that the node has a replica of.
+/// The log entries of all shards that the node has a replica of.
 fn applied_log_entries(port: u16) -> Result<u64> {
     let replication = info(port, "replication")?;
     let offset = replication.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));
@@ -125,8 +125,8 @@ impl Targets {
         let first = self.next_cluster_port;
         let cluster = start_cluster_at(first, dev, &self.data.join(name), nodes, shards)?;
         self.next_cluster_port += nodes;
-        wait_for_balance(binary, first, nodes, sleep)?;
-        let addresses: Vec<String> = (first..first + nodes).map(|port| format!("127.0.0.1:{port}")).collect();
+        let ports = client_ports(binary, first, nodes, shards)?;
+        let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         self.add(name, &addresses.join(","), vec![cluster], Kind::Rivermark(first));
         Ok(())
     }
@@ -136,12 +136,12 @@ impl Targets {
         let command = || self.disk.command(&program);
         let single = start_redis_with(command(), &self.data.join("redis"), REDIS_PORT, &[])?;
         let port = REPLICATED_REDIS_PORT;
-        let replicated = start_replicated_redis(command, &self.data.join("replicated-redis"), port)?;
+        let replicated = start_replicated_redis(command, &self.data.join("replicated-redis"), port, port)?;
         let about = info(REDIS_PORT, "server")?;
         let version = about.lines().find_map(|line| line.strip_prefix("redis_version:"));
         println!("comparing with redis-server {}", version.context("INFO has no redis_version")?);
         self.add("redis-1-disk", &format!("127.0.0.1:{REDIS_PORT}"), vec![single], Kind::Redis(REDIS_PORT));
-        self.add("redis-2-disks", &format!("127.0.0.1:{port}?wait=1"), replicated, Kind::Redis(port));
+        self.add(REFERENCE, &format!("127.0.0.1:{port}?wait=1"), replicated, Kind::Redis(port));
         Ok(())
     }
 
@@ -157,12 +157,6 @@ impl Targets {
             let (servers, addresses) = start_nats(command, &self.data.join(name), port, nodes, sync)?;
             self.add(name, &format!("nats://{addresses}?replicas={nodes}"), servers, Kind::Other);
         }
-        Ok(())
-    }
-
-    pub fn start_rabbitmq(&mut self) -> Result<()> {
-        let (servers, addresses) = start_rabbitmq(&self.disk, &self.data.join("rabbitmq"))?;
-        self.add("rabbitmq-2-disks", &format!("amqp://{addresses}"), servers, Kind::Other);
         Ok(())
     }
 }

@@ -44,8 +44,8 @@ mod tests {
                     "0 0 h:{local} h:{peer} users:((\"a b\",pid={pid},fd=6)) segs_out:999 data_segs_out:{sent}\n"
                 )
             };
-            let (between, of_client) =
-                (line(1, 2, 10, sent) + &line(2, 1, 11, 2 * sent), line(4, 3, 110, 50));
+            let between = line(1, 2, 10, sent) + &line(2, 1, 11, 2 * sent);
+            let of_client = line(4, 3, 110, 50);
             parse(&(between + &of_client + &line(3, 4, 10, 100 * sent)), &[10, 11])
         };
         assert_eq!(messages_between(&sockets(1), &sockets(5)), 12);

@@ -11,11 +11,14 @@ const fn row(name: &'static str, load: &'static str) -> Use {
     Use { name, load, pipeline_order: "default" }
 }
 
-pub const USES: [Use; 12] = [
+pub const USES: [Use; 15] = [
     row("activity", "--workload activity"),
     row("feed", "--workload feed"),
     row("expiring", "--workload expiring"),
     Use { pipeline_order: "relaxed", ..row("expiring-relaxed", "--workload expiring") },
+    row("mixed", "--workload mixed"),
+    row("transactions", "--workload transactions"),
+    row("ack-and-read", "--workload ack-and-read"),
     row("workers", "--workload workers"),
     row("stages", "--workload stages"),
     row("request-reply", "--workload request-reply"),

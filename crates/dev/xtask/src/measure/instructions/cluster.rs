@@ -59,7 +59,9 @@ impl Callgrind {
         let mut nodes = (PORT..PORT + NODES).map(Connection::open).collect::<Result<Vec<_>>>()?;
         for _ in 0..time.as_millis() / IDLE_STEP.as_millis() {
             self.clock.advance(IDLE_STEP)?;
-            nodes.iter_mut().try_for_each(|node| node.call("PING").map(drop))?;
+            for node in &mut nodes {
+                node.call("PING").map(drop)?;
+            }
             std::thread::sleep(IDLE_PAUSE);
         }
         Ok(())

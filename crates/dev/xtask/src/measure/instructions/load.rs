@@ -84,7 +84,9 @@ impl Load {
     /// Returns the number of writes. After each reply to a pipeline, `on_reply` gets that pipeline's share of the
     /// time of a round.
     pub fn run(&mut self, rounds: u32, on_reply: impl Fn(Duration) -> Result<()> + Sync) -> Result<u64> {
-        let (shape, nodes, on_reply) = (self.shape, u32::from(NODES), &on_reply);
+        let shape = self.shape;
+        let nodes = u32::from(NODES);
+        let on_reply = &on_reply;
         let run_client = move |number: u32, connections: &mut [Connection]| {
             (0..rounds).try_for_each(|round| {
                 let connection = &mut connections[((number + round * nodes / rounds) % nodes) as usize];

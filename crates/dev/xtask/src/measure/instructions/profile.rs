@@ -21,7 +21,10 @@ pub fn allocations(profile: &str) -> u64 {
 
 /// Sums the calls for which `counts(caller, callee)` holds.
 fn count_calls(profile: &str, counts: impl Fn(&str, &str) -> bool) -> u64 {
-    let (mut names, mut caller, mut callee, mut total) = (BTreeMap::new(), "", "", 0);
+    let mut names = BTreeMap::new();
+    let mut caller = "";
+    let mut callee = "";
+    let mut total = 0;
     // The suffix `'2` marks a recursive call.
     let function = |name| str::split(name, '\'').next().unwrap_or(name);
     for (kind, value) in profile.lines().filter_map(|line| line.split_once('=')) {
@@ -44,8 +47,10 @@ fn is_mimalloc(function: &str) -> bool {
 /// The files with a function that one call site calls at least `calls_min` times. Functions that were inlined are not seen. A call names its
 /// file only if that differs from the caller's.
 pub fn files_called(profile: &str, calls_min: u64) -> BTreeSet<&str> {
-    let (mut names, mut files) = (BTreeMap::new(), BTreeSet::new());
-    let (mut caller, mut callee) = ("", None);
+    let mut names = BTreeMap::new();
+    let mut files = BTreeSet::new();
+    let mut caller = "";
+    let mut callee = None;
     for (kind, value) in profile.lines().filter_map(|line| line.split_once('=')) {
         match kind {
             "fl" | "fi" | "fe" => caller = resolve(&mut names, value),
@@ -53,7 +58,9 @@ pub fn files_called(profile: &str, calls_min: u64) -> BTreeSet<&str> {
             "calls" => {
                 let calls = value.split(' ').next().and_then(|calls| calls.parse::<u64>().ok());
                 let file = callee.take().unwrap_or(caller);
-                files.extend((calls >= Some(calls_min)).then_some(file));
+                if calls >= Some(calls_min) {
+                    files.insert(file);
+                }
             }
             _ => {}
         }
@@ -66,7 +73,8 @@ pub fn files_called(profile: &str, calls_min: u64) -> BTreeSet<&str> {
 pub fn costs_by_library(profile: &str) -> Costs {
     let mut names = BTreeMap::new();
     let mut costs = Costs::new();
-    let (mut library, mut is_callee_cost) = (String::new(), false);
+    let mut library = String::new();
+    let mut is_callee_cost = false;
     for line in profile.lines() {
         if let Some(name) = line.strip_prefix("fn=") {
             library = library_of(resolve(&mut names, name));

@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn each_build_has_its_own_figure() {
-        let (x86, arm) = (build("x86_64", "1.0.0"), build("aarch64", "1.0.0"));
+        let x86 = build("x86_64", "1.0.0");
+        let arm = build("aarch64", "1.0.0");
         let mut records = Records(Vec::new());
         for (build, instructions) in [(&x86, 1), (&arm, 2), (&x86, 3)] {
             records.set(build.clone(), instructions);

@@ -26,7 +26,8 @@ pub fn never_acknowledged(
 ) -> Vec<Finding> {
     let stream = generation.stream;
     let mut first_deliveries: BTreeMap<(&str, EntryId), (u64, bool)> = BTreeMap::new();
-    let (mut groups, mut received_again) = (BTreeSet::new(), BTreeSet::new());
+    let mut groups = BTreeSet::new();
+    let mut received_again = BTreeSet::new();
     for record in generation.records.iter().filter(|record| record.exchange.origin == Origin::Program) {
         let Operation::Xreadgroup { group, .. } = &record.operation else { continue };
         groups.insert(group);
@@ -34,9 +35,9 @@ pub fn never_acknowledged(
             let delivery = (record.exchange.ended_ns, record.exchange.was_received);
             for entry in entries {
                 let first = *first_deliveries.entry((group, entry.id)).or_insert(delivery);
-                received_again.extend(
-                    (first != delivery && first.1 && delivery.1).then_some((group.as_str(), entry.id)),
-                );
+                if first != delivery && first.1 && delivery.1 {
+                    received_again.insert((group.as_str(), entry.id));
+                }
             }
         }
     }

@@ -54,7 +54,10 @@ pub fn not_checked(recording: &Recording, state: &FinalState, run: &ProgramRun<'
             "whether each event was written once; --unique FIELD checks that",
         ),
         (produces, "events that the program dropped without sending them"),
-        (recording.has_values, "values and locks, because the check models only streams"),
+        (
+            !consumes && !produces && !recording.value_records.is_empty(),
+            "whether the program did the jobs that it keeps in values",
+        ),
         (recording.has_messages, "pub/sub messages, which a subscriber misses while it is disconnected"),
         (
             run.stall_ns_max.is_none() && !run.faults.is_empty(),
@@ -101,7 +104,8 @@ fn of_results(all: &[results::Comparison<'_>]) -> Vec<String> {
 
 /// A mistyped name, or a group that starts at `$`, leaves no open job behind.
 fn of_unread(recording: &Recording, generations: &[Generation<'_>], run: &ProgramRun<'_>) -> Vec<String> {
-    let (mut unread, mut late) = (Vec::new(), Vec::new());
+    let mut unread = Vec::new();
+    let mut late = Vec::new();
     for Generation { stream, records, .. } in
         generations.iter().filter(|it| Some(&*recording.key_name(it.stream)) != run.results)
     {
@@ -114,8 +118,12 @@ fn of_unread(recording: &Recording, generations: &[Generation<'_>], run: &Progra
             matches!(record.operation, Operation::XgroupCreate { cursor: Cursor::Newest, .. })
                 && record.reply().is_some()
         };
-        unread.extend((!records.iter().any(is_read)).then_some(*stream));
-        late.extend(records[first..].iter().any(starts_late).then_some(*stream));
+        if !records.iter().any(is_read) {
+            unread.push(*stream);
+        }
+        if records[first..].iter().any(starts_late) {
+            late.push(*stream);
+        }
     }
     let describe = |(streams, what, why): (Vec<&str>, _, _)| {
         let others = if streams.len() > 3 { " and others" } else { "" };

@@ -55,7 +55,7 @@ pub fn out_of_order(
     results: &ResultPositions<'_>,
     run: &ProgramRun<'_>,
 ) -> Vec<Finding> {
-    // They bring old jobs back on purpose.
+    // Redrives bring old jobs back on purpose.
     if recording.policies.has_redrives {
         return Vec::new();
     }
@@ -118,9 +118,9 @@ fn by_results<'a>(
 ) -> BTreeMap<EntryId, Overtaken<'a>> {
     let value_of = |job: &Job<'_>| recording.job_keys.get(job.digest?)?.iter().flatten().next();
     let mut uses = HashMap::<&String, usize>::new();
-    jobs.iter()
-        .filter_map(|(_, _, job)| value_of(job))
-        .for_each(|value| *uses.entry(value).or_default() += 1);
+    for value in jobs.iter().filter_map(|(_, _, job)| value_of(job)) {
+        *uses.entry(value).or_default() += 1;
+    }
     compare(jobs, |id, job| {
         let by_value = || results.get(value_of(job).filter(|value| uses[value] == 1)?.as_str());
         results.get(&*id.to_string()).or_else(by_value).copied()
@@ -151,7 +151,9 @@ fn jobs_by_group<'a>(generation: &Generation<'a>) -> BTreeMap<&'a str, BTreeMap<
         };
         match (&record.operation, record.received()) {
             (Operation::Xack { ids, .. }, _) if !matches!(record.outcome, Outcome::Refused(_)) => {
-                ids.iter().for_each(|id| jobs.entry(*id).or_default().acks.push(record));
+                for id in ids {
+                    jobs.entry(*id).or_default().acks.push(record);
+                }
             }
             (_, Some(Reply::Deliveries { entries } | Reply::Claimed { entries, .. })) => {
                 for entry in entries.iter().filter(|entry| entry.payload.is_some()) {
@@ -163,7 +165,9 @@ fn jobs_by_group<'a>(generation: &Generation<'a>) -> BTreeMap<&'a str, BTreeMap<
             _ => {}
         }
     }
-    groups.iter_mut().for_each(|(group, jobs)| mark_replayed(generation, group, jobs));
+    for (group, jobs) in &mut groups {
+        mark_replayed(generation, group, jobs);
+    }
     groups
 }
 
@@ -189,7 +193,9 @@ fn mark_replayed(generation: &Generation<'_>, group: &str, jobs: &mut BTreeMap<E
 fn greatest_before(timed: impl Iterator<Item = (u64, EntryId)>) -> impl Fn(u64) -> Option<EntryId> {
     let mut timed: Vec<_> = timed.collect();
     timed.sort_unstable();
-    (1..timed.len()).for_each(|at| timed[at].1 = timed[at].1.max(timed[at - 1].1));
+    for at in 1..timed.len() {
+        timed[at].1 = timed[at].1.max(timed[at - 1].1);
+    }
     move |before_ns| timed[..timed.partition_point(|(at_ns, _)| *at_ns < before_ns)].last().map(|(_, id)| *id)
 }
 
@@ -218,7 +224,8 @@ mod tests {
 
     #[test]
     fn parallel_workers_are_told_to_set_an_order_field() {
-        let (ack_1, ack_2) = ("XACK s g 1-0 => :1", "XACK s g 2-0 => :1");
+        let ack_1 = "XACK s g 1-0 => :1";
+        let ack_2 = "XACK s g 2-0 => :1";
         let finding =
             found(Some("k"), None, &[&read(1, "a"), &read(2, "a"), ack_2, ack_1]).expect("a finding");
         assert!(finding.contains("k a: 2-0 before 1-0") && finding.contains("ORDERFIELD k"), "{finding}");
@@ -229,7 +236,8 @@ mod tests {
 
     #[test]
     fn only_the_jobs_that_setid_offers_again_are_left_out() {
-        let ([one, two, three], seek) = ([1, 2, 3].map(|id| read(id, "a")), "XGROUP SETID s g 0 => +OK");
+        let [one, two, three] = [1, 2, 3].map(|id| read(id, "a"));
+        let seek = "XGROUP SETID s g 0 => +OK";
         let [ack_1, ack_2, ack_3] = [1, 2, 3].map(|id| format!("XACK s g {id}-0 => :1"));
         let is_found = |steps: &[&str]| found(Some("k"), None, steps).is_some();
         assert!(is_found(&[seek, &one, &two, &ack_2, &ack_1]));
@@ -240,7 +248,8 @@ mod tests {
     #[test]
     fn a_second_attempt_that_ends_after_the_next_job_is_found_and_a_retried_ack_is_not() {
         let with = |first_ack| {
-            let (one, two) = (read(1, "a"), read(2, "a"));
+            let one = read(1, "a");
+            let two = read(2, "a");
             found(
                 None,
                 None,

@@ -15,7 +15,8 @@ pub fn written_twice(
     generation: &Generation<'_>,
     attribution: &Attribution<'_>,
 ) -> Option<Finding> {
-    let (field, stream) = (recording.unique_field.as_deref(), generation.stream);
+    let field = recording.unique_field.as_deref();
+    let stream = generation.stream;
     // By the value of the unique field, or else by the digest.
     let mut copies: BTreeMap<Result<&String, &str>, Vec<(EntryId, &Attempt<'_>)>> = BTreeMap::new();
     let is_own = |writer: &Attempt<'_>| writer.record.exchange.origin == Origin::Program;
@@ -74,21 +75,17 @@ pub fn never_written(
             && (is_complete || !attempt.is_unknown())
     });
     handled.extend(open.iter().filter_map(|attempt| event(attempt.digest)));
-    let cases = failed.iter().filter(|attempt| attempt.record.has_failed()).filter_map(|attempt| {
-        let (event, at_ns) = (event(attempt.digest)?, attempt.record.exchange.ended_ns);
-        handled
-            .insert(event)
-            .then(|| (at_ns, format!("{field} {event}, which failed {}", moment(at_ns, run.faults))))
-    });
+    let mut cases = Vec::new();
+    for attempt in failed.iter().filter(|attempt| attempt.record.has_failed()) {
+        let Some(event) = event(attempt.digest) else { continue };
+        let at_ns = attempt.record.exchange.ended_ns;
+        if handled.insert(event) {
+            cases.push((at_ns, format!("{field} {event}, which failed {}", moment(at_ns, run.faults))));
+        }
+    }
     let summary =
         |events| format!("{events} lost, because a failed write to {} was not retried", generation.stream);
-    Finding::new(
-        FindingKind::NeverWritten,
-        cases.collect(),
-        ["event was", "events were"],
-        summary,
-        fixes::retry(),
-    )
+    Finding::new(FindingKind::NeverWritten, cases, ["event was", "events were"], summary, fixes::retry())
 }
 
 /// Events that the stream took for retries of other events. Only with `--unique`, like [`never_written`].
@@ -101,16 +98,21 @@ pub fn reused_ids(
     let event = |digest: &str| recording.unique_values.get(digest);
     let mut handled: BTreeSet<&String> =
         attribution.entries.values().filter_map(|digest| event(digest)).collect();
-    let cases = attribution.attempts.iter().filter_map(|attempt| {
-        let (key, own) = (attempt.idempotence?, event(attempt.digest)?);
-        let other = event(attribution.entries.get(&attempt.id?)?)?;
-        let text = || format!("{field} {own} and {field} {other} were both sent as {}", key.number);
-        handled.insert(own).then(|| (attempt.record.exchange.ended_ns, text()))
-    });
+    let mut cases = Vec::new();
+    for attempt in &attribution.attempts {
+        let Some(key) = attempt.idempotence else { continue };
+        let Some(own) = event(attempt.digest) else { continue };
+        let stored = attempt.id.and_then(|id| attribution.entries.get(&id));
+        let Some(other) = stored.and_then(|digest| event(digest)) else { continue };
+        if handled.insert(own) {
+            let text = format!("{field} {own} and {field} {other} were both sent as {}", key.number);
+            cases.push((attempt.record.exchange.ended_ns, text));
+        }
+    }
     let summary = |events| format!("{events} lost, because {} took the write for a retry", generation.stream);
     Finding::new(
         FindingKind::IdempotentIdReused,
-        cases.collect(),
+        cases,
         ["event was", "events were"],
         summary,
         fixes::use_distinct_ids(),

@@ -27,7 +27,9 @@ pub fn never_received(
     let mut entries: BTreeSet<EntryId> = attribution.entries.keys().copied().collect();
     for note in &generation.notes {
         if let Effect::Removal(Operation::Xdel { ids, .. }) = &note.effect {
-            ids.iter().for_each(|id| _ = entries.remove(id));
+            for id in ids {
+                entries.remove(id);
+            }
         }
     }
     let stream = generation.stream;
@@ -56,7 +58,8 @@ pub fn never_received(
 
 /// The entries between the last one before a fault, and the first that a read from `$` returned after it.
 fn skipped_by_tail(records: &[&Record], last: &FinalStream, run: &ProgramRun<'_>) -> Vec<Case> {
-    let (received, mut cases) = (received(records), Vec::new());
+    let received = received(records);
+    let mut cases = Vec::new();
     // The newest entry that a read has returned, and when.
     let mut newest: Option<(EntryId, u64)> = None;
     for record in records.iter().filter(|record| record.exchange.was_received) {

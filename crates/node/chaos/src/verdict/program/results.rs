@@ -54,7 +54,9 @@ pub fn compare<'a>(
     }
     let mut comparisons = Vec::new();
     for (stream, entries, finished) in stages {
-        let (mut found, mut missing, mut has_repeats) = (BTreeSet::new(), Vec::new(), false);
+        let mut found = BTreeSet::new();
+        let mut missing = Vec::new();
+        let mut has_repeats = false;
         for (id, at_ns, key) in
             finished.into_iter().filter_map(|(id, at_ns)| Some((id, at_ns, key_of(entries.get(&id)?))))
         {
@@ -70,12 +72,9 @@ pub fn compare<'a>(
                 ));
             }
         }
-        comparisons.extend((found.len() + missing.len() > 0).then_some(Comparison {
-            stream,
-            found,
-            has_repeats,
-            missing,
-        }));
+        if found.len() + missing.len() > 0 {
+            comparisons.push(Comparison { stream, found, has_repeats, missing });
+        }
     }
     comparisons
 }
@@ -110,7 +109,8 @@ pub fn missing(recording: &Recording, generations: &[Generation<'_>], run: &Prog
 
 /// The jobs from before the end of the faults that none of the stream's readers will get again, each with its last delivery.
 fn finished(generation: &Generation<'_>, run: &ProgramRun<'_>) -> BTreeMap<EntryId, u64> {
-    let (mut by_group, mut acknowledged) = (BTreeMap::<&str, BTreeMap<EntryId, u64>>::new(), BTreeSet::new());
+    let mut by_group = BTreeMap::<&str, BTreeMap<EntryId, u64>>::new();
+    let mut acknowledged = BTreeSet::new();
     for record in generation.records.iter().filter(|record| record.exchange.origin == Origin::Program) {
         let Some(group) = record.operation.group() else { continue };
         match (&record.operation, &record.outcome) {
@@ -128,12 +128,14 @@ fn finished(generation: &Generation<'_>, run: &ProgramRun<'_>) -> BTreeMap<Entry
     }
     for (group, jobs) in &mut by_group {
         let end = run.ends.get(&(generation.stream.to_owned(), (*group).to_owned()));
-        // One that was not acknowledged may be a dead letter.
+        // An entry that was not acknowledged may be a dead letter.
         let may_give_up = generation.automation.gives_up(group);
         jobs.retain(|id, _| Some(id) <= end && (!may_give_up || acknowledged.contains(&(*group, *id))));
         let pending =
             generation.last.and_then(|last| last.groups.get(*group)).into_iter().flat_map(|it| &it.pending);
-        pending.for_each(|pending| _ = jobs.remove(&pending.id));
+        for pending in pending {
+            jobs.remove(&pending.id);
+        }
     }
     let in_both = |mut all: BTreeMap<_, _>, other: BTreeMap<_, _>| {
         all.retain(|id, _| other.contains_key(id));

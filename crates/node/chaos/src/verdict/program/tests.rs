@@ -6,7 +6,9 @@ use crate::clock::SECOND_NS;
 use crate::recording::script::{final_state, record, record_into};
 
 fn findings(unique: Option<&str>, script: &str, entries: &str, pending: &str) -> Vec<Finding> {
-    let (name, description, healed_ns) = ("kill".to_owned(), String::new(), 5 * SECOND_NS / 2);
+    let name = "kill".to_owned();
+    let description = String::new();
+    let healed_ns = 5 * SECOND_NS / 2;
     let fault = FaultSpan {
         name,
         description,
@@ -39,7 +41,8 @@ fn assert_finds(found: &[Finding], expected: Option<(FindingKind, &str)>, script
 
 #[test]
 fn a_producer_is_told_what_it_duplicated() {
-    let (f, twice) = (Some("f"), "1-0 a, 2-0 a");
+    let f = Some("f");
+    let twice = "1-0 a, 2-0 a";
     for (unique, script, entries, expected) in [
         (
             f,
@@ -126,7 +129,8 @@ fn read(consumer: &str, reply: &str) -> String {
 
 #[test]
 fn a_worker_is_told_what_it_left_undone() {
-    let (lost, idle) = (read("a", "!{s [[1-0 [f v]]]}"), read("a", "nil"));
+    let lost = read("a", "!{s [[1-0 [f v]]]}");
+    let idle = read("a", "nil");
     let script = |second: &str, last: &str| format!("{idle}; {second}; PING => ?; {last}");
     let claim = "XAUTOCLAIM s g a 5000 0 => [0-0 [] []]";
     for (script, pending, expected) in [
@@ -149,7 +153,7 @@ fn a_worker_is_told_what_it_left_undone() {
         ),
         (script(&lost, &idle), "3-0 a", Some((NeverReceived, "before XGROUP DELCONSUMER"))),
         (script(&lost, &lost.replace('!', "")), "3-0 a", None),
-        // It was delivered after the last fault.
+        // The entry was delivered after the last fault.
         (script(&idle, &idle), "3-0 a", None),
         (
             script("XPENDING s g IDLE 40000 - + 10 => []", &idle),
@@ -216,7 +220,8 @@ fn a_consumer_that_finished_before_the_faults_is_not_missing() {
 #[test]
 fn a_tailing_reader_is_told_what_it_skipped() {
     let read = |from: &str, id: &str| format!("XREAD STREAMS s {from} => {{s [[{id} [f v]]]}}");
-    let (first, idle) = (read("$", "1-0"), "PING => +PONG; PING => +PONG; PING => +PONG");
+    let first = read("$", "1-0");
+    let idle = "PING => +PONG; PING => +PONG; PING => +PONG";
     for (script, expected) in [
         (format!("{first}; {}", read("$", "3-0")), Some((NeverReceived, "2-0, which was skipped"))),
         (format!("{first}; {}; {}", read("1-0", "2-0"), read("$", "3-0")), None),
@@ -229,7 +234,8 @@ fn a_tailing_reader_is_told_what_it_skipped() {
 
 #[test]
 fn an_entry_that_is_trimmed_before_its_delivery_is_never_received() {
-    let (first, idle) = (read("a", "{s [[1-0 [f v]]]}"), read("a", "nil"));
+    let first = read("a", "{s [[1-0 [f v]]]}");
+    let idle = read("a", "nil");
     for (removal, expected) in
         [("XTRIM s MAXLEN 0", Some((NeverReceived, "2-0, which was in no reply"))), ("XDEL s 2-0", None)]
     {
@@ -240,12 +246,15 @@ fn an_entry_that_is_trimmed_before_its_delivery_is_never_received() {
 
 #[test]
 fn a_worker_under_a_policy_need_not_claim() {
-    let (got, lost, idle) =
-        (read("a", "{s [[1-0 [f v]]]}"), read("a", "!{s [[1-0 [f v]]]}"), read("a", "nil"));
+    let got = read("a", "{s [[1-0 [f v]]]}");
+    let lost = read("a", "!{s [[1-0 [f v]]]}");
+    let idle = read("a", "nil");
     let set = |options: &str| format!("XGROUP SETPOLICY s g ACKWAIT 1000{options} => +OK");
-    let (leases, letters) = (set(""), set(" MAXDELIVER 1 DEADLETTER dead"));
+    let leases = set("");
+    let letters = set(" MAXDELIVER 1 DEADLETTER dead");
     let default = "XDEFAULT SET s* ACKWAIT 1000 => +OK".to_owned();
-    let (ack, nack) = ("XACK s g 0-1 => :1", "XNACK s g FAIL IDS 1 1-0 => :1");
+    let ack = "XACK s g 0-1 => :1";
+    let nack = "XNACK s g FAIL IDS 1 1-0 => :1";
     for (policy, first, second, pending, expected) in [
         (&leases, &got, ack, "1-0 a", None),
         (&leases, &got, nack, "1-0 a", None),
@@ -295,9 +304,12 @@ fn jobs_that_nobody_reads_or_that_all_fail_are_findings() {
     ] {
         let mut state = final_state("1-0 a, 2-0 b, 3-0 c", "9-0 a");
         let groups = state.streams.values_mut().flat_map(|stream| stream.groups.values_mut());
-        groups.for_each(|group| group.last_delivered = EntryId::new(cursor, 0));
+        for group in groups {
+            group.last_delivered = EntryId::new(cursor, 0);
+        }
         let account = state.accounts.entry(("s".to_owned(), "g".to_owned())).or_default();
-        (account.acknowledged, account.dead_lettered) = (acknowledged, dead_lettered);
+        account.acknowledged = acknowledged;
+        account.dead_lettered = dead_lettered;
         let run = ProgramRun { ends: up_to(2), dead_letters_max, ..ProgramRun::default() };
         assert_finds(&check_program(&record(None, script), &state, &run), expected, script);
     }

@@ -42,7 +42,8 @@ pub(super) struct NodeRow {
 
 impl Cluster {
     pub(super) fn sentence(&self) -> String {
-        let (up, all) = (self.nodes.iter().filter(|node| node.reachable).count(), self.nodes.len());
+        let up = self.nodes.iter().filter(|node| node.reachable).count();
+        let all = self.nodes.len();
         format!(
             "The cluster has been {} for {}. Nodes up: {up} of {all}.",
             self.health,

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn the_table_scrolls_only_when_the_cursor_leaves_the_screen() {
-        let (mut cursor, rows) = (Cursor::default(), rows("abcdefgh"));
+        let mut cursor = Cursor::default();
+        let rows = rows("abcdefgh");
         for (step, visible) in [(2, 0..3), (1, 1..4), (-2, 1..4), (isize::MAX, 5..8), (isize::MIN, 0..3)] {
             cursor.move_by(step, &rows);
             assert_eq!(cursor.scroll(rows.len(), 3), visible, "{step}");

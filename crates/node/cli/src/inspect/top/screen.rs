@@ -48,12 +48,16 @@ impl<'a> ScreenFetcher<'a> {
     }
 
     pub(super) async fn fetch(&mut self, query: &Query) -> anyhow::Result<Screen> {
-        let (client, view, limit) = (self.client, query.view, self.selection.limit);
+        let client = self.client;
+        let view = query.view;
+        let limit = self.selection.limit;
         let streams = self.path::<StreamColumn>(query, View::Streams);
         let groups = self.path::<GroupColumn>(query, View::Groups);
         let (cluster, streams, mut groups): (_, _, Listing<GroupRow>) =
             tokio::try_join!(client.ask::<Cluster>("/v1/status"), client.ask(&streams), client.ask(&groups))?;
-        let (mut commands, mut nodes, mut nodes_left_out) = (Vec::new(), Vec::new(), Vec::new());
+        let mut commands = Vec::new();
+        let mut nodes = Vec::new();
+        let mut nodes_left_out = Vec::new();
         let last_reading = self.last_reading.take();
         if view == View::Commands {
             let (then, before) = match last_reading {
@@ -61,7 +65,8 @@ impl<'a> ScreenFetcher<'a> {
                 None => (Instant::now(), read_commands(client, &cluster).await?),
             };
             tokio::time::sleep(READINGS_APART_MIN.saturating_sub(then.elapsed())).await;
-            let (now, after) = (Instant::now(), read_commands(client, &cluster).await?);
+            let now = Instant::now();
+            let after = read_commands(client, &cluster).await?;
             commands = query.arrange(
                 commands::rows(&before, &after, now - then),
                 COMMAND_ORDERS,
@@ -89,13 +94,17 @@ impl<'a> ScreenFetcher<'a> {
         request.pattern =
             query.pattern.clone().filter(|_| matches!(query.view, View::Groups | View::Streams));
         if let Some(Subject::Stream { db, stream } | Subject::Group { db, stream, .. }) = &query.opened {
-            (request.db, request.stream) = (Some(*db), Some(stream.clone()));
+            request.db = Some(*db);
+            request.stream = Some(stream.clone());
             request.pattern.take_if(|_| view == View::Streams || query.lists_consumers());
         }
         match &query.opened {
             _ if query.view != view => request.limit = 0,
             Some(Subject::Group { group, .. }) => request.group = Some(group.clone()),
-            _ => (request.sort, request.reverse) = (C::ALL[query.column], query.reverse),
+            _ => {
+                request.sort = C::ALL[query.column];
+                request.reverse = query.reverse;
+            }
         }
         request.path()
     }
@@ -127,7 +136,8 @@ impl Screen {
 
     /// The lines above the table.
     pub(super) fn summary(&self) -> Vec<String> {
-        let (streams, groups) = (&self.streams.totals, &self.groups.totals);
+        let streams = &self.streams.totals;
+        let groups = &self.groups.totals;
         let in_trouble = GroupState::ALL
             .into_iter()
             .filter(|state| *state != GroupState::Ok && groups.groups_in(*state) > 0);

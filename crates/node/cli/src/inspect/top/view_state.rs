@@ -109,7 +109,10 @@ impl ViewState {
         let before = self.query.clone();
         let query = &mut self.query;
         match (&mut self.typed, key) {
-            (_, KeyCode::Esc) => (self.typed, query.pattern) = (None, None),
+            (_, KeyCode::Esc) => {
+                self.typed = None;
+                query.pattern = None;
+            }
             (Some(_), KeyCode::Enter) => self.typed = None,
             (Some(typed), KeyCode::Backspace) => drop(typed.pop()),
             (Some(typed), KeyCode::Char(character)) => typed.push(character),
@@ -156,7 +159,8 @@ impl ViewState {
             (None, Some(_)) => "  Esc back",
             (None, None) => "",
         };
-        let (column, reversed) = (self.query.columns()[*column], if *reverse { " (reversed)" } else { "" });
+        let column = self.query.columns()[*column];
+        let reversed = if *reverse { " (reversed)" } else { "" };
         let filter = pattern.as_ref().map(|pattern| format!(": {pattern}")).unwrap_or_default();
         [
             format!("o sort: {column}{reversed}  r reverse  / filter{filter}{escape}"),

@@ -11,7 +11,7 @@ use rivermark_types::DatabaseIndex;
 
 /// A user that clients can log in as.
 #[derive(Debug)]
-pub struct Account {
+pub struct Principal {
     name: Bytes,
     /// The epoch at which the user was created. A user that is later created with the same name is a different user.
     /// Zero for `default`, which is always the same user.
@@ -21,9 +21,10 @@ pub struct Account {
     login: Login,
     passwords: Passwords,
     permissions: Permissions,
+    encoded_permissions: Bytes,
 }
 
-impl Account {
+impl Principal {
     fn from_record(name: &Bytes, record: &UserRecord) -> Self {
         let created = if name == DEFAULT_USER { 0 } else { record.created };
         Self { created, revision: record.revision, ..Self::new(name.clone(), &record.user) }
@@ -37,6 +38,7 @@ impl Account {
             login: user.login,
             passwords: user.passwords.clone(),
             permissions: Permissions::of(user),
+            encoded_permissions: user.encode_permissions(),
         }
     }
 
@@ -46,6 +48,11 @@ impl Account {
 
     pub fn permissions(&self) -> &Permissions {
         &self.permissions
+    }
+
+    /// For the leader that runs a script. `None` if there is nothing to check.
+    pub fn encoded_permissions(&self) -> Option<&Bytes> {
+        if self.permissions.allows_everything() { None } else { Some(&self.encoded_permissions) }
     }
 
     /// Whether the user may run a command, named as in ACL SETUSER, on a key. Commands without keys ignore both.
@@ -62,7 +69,9 @@ impl Account {
     pub fn fingerprint(&self) -> Vec<u8> {
         let mut bytes = self.revision.to_be_bytes().to_vec();
         if let Passwords::AnyOf(hashes) = &self.passwords {
-            hashes.iter().for_each(|hash| bytes.extend(hash.0));
+            for hash in hashes {
+                bytes.extend(hash.0);
+            }
         }
         bytes
     }
@@ -88,27 +97,27 @@ impl Account {
 }
 
 #[derive(Debug)]
-pub struct Accounts {
+pub struct Principals {
     epoch: u64,
     users: Users,
-    by_name: BTreeMap<Bytes, Arc<Account>>,
-    default: Arc<Account>,
+    by_name: BTreeMap<Bytes, Arc<Principal>>,
+    default: Arc<Principal>,
 }
 
-impl Accounts {
+impl Principals {
     /// Compiles the users. Accounts in `former` whose user has not changed are reused.
     pub fn compile(users: &Users, initial_default: &User, former: Option<&Self>) -> Self {
         let compiled = |name: &Bytes, record: &UserRecord| {
             let unchanged =
                 former.filter(|former| former.users.get(name).is_some_and(|known| *known == *record));
             let same = unchanged.and_then(|former| former.by_name.get(name));
-            same.cloned().unwrap_or_else(|| Arc::new(Account::from_record(name, record)))
+            same.cloned().unwrap_or_else(|| Arc::new(Principal::from_record(name, record)))
         };
         let by_name: BTreeMap<_, _> =
             users.iter().map(|(name, record)| (name.clone(), compiled(name, record))).collect();
         let default = by_name.get(DEFAULT_USER).cloned();
         let default = default
-            .unwrap_or_else(|| Arc::new(Account::new(Bytes::from_static(DEFAULT_USER), initial_default)));
+            .unwrap_or_else(|| Arc::new(Principal::new(Bytes::from_static(DEFAULT_USER), initial_default)));
         Self { epoch: users.version(), users: users.clone(), by_name, default }
     }
 
@@ -122,16 +131,16 @@ impl Accounts {
     }
 
     /// The user that every connection starts as.
-    pub fn default_user(&self) -> &Arc<Account> {
+    pub fn default_user(&self) -> &Arc<Principal> {
         &self.default
     }
 
-    pub fn get(&self, name: &[u8]) -> Option<&Arc<Account>> {
+    pub fn get(&self, name: &[u8]) -> Option<&Arc<Principal>> {
         if name == DEFAULT_USER { Some(&self.default) } else { self.by_name.get(name) }
     }
 
     /// The current account of the same user. `None` if the user was deleted, even if its name has been reused.
-    pub fn current(&self, account: &Account) -> Option<&Arc<Account>> {
+    pub fn current(&self, account: &Principal) -> Option<&Arc<Principal>> {
         self.get(&account.name).filter(|now| now.created == account.created)
     }
 }
@@ -165,8 +174,8 @@ mod tests {
         machine.apply(&Command::SetUser(set)).into_result().expect("a good user");
     }
 
-    fn compile(machine: &Machine, former: Option<&Accounts>) -> Accounts {
-        Accounts::compile(machine.topology().users(), &User::initial_default(), former)
+    fn compile(machine: &Machine, former: Option<&Principals>) -> Principals {
+        Principals::compile(machine.topology().users(), &User::initial_default(), former)
     }
 
     #[test]
@@ -203,7 +212,7 @@ mod tests {
         let before = compile(&machine, None);
         set(&mut machine, "eve", User::default());
         let after = compile(&machine, Some(&before));
-        let bob = |accounts: &Accounts| Arc::clone(accounts.get(b"bob").expect("there"));
+        let bob = |accounts: &Principals| Arc::clone(accounts.get(b"bob").expect("there"));
         assert!(Arc::ptr_eq(&bob(&before), &bob(&after)));
     }
 }

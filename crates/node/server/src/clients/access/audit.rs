@@ -9,33 +9,14 @@ use rivermark_dial::LogThrottle;
 use rivermark_protocol::{CommandSpec, Request};
 use rivermark_types::DatabaseIndex;
 
-use super::accounts::Account;
+use super::accounts::Principal;
 
 const REDACTED: &[u8] = b"(redacted)";
 /// Clients choose their addresses, so the throttle tells only so many groups of them apart.
 const ADDRESS_GROUPS: u64 = 64;
 
-/// Whether a command is logged when a Redis client sends it. The console's are all logged.
-pub fn is_audited(spec: &CommandSpec) -> bool {
-    matches!(
-        spec.name,
-        "acl|setuser"
-            | "acl|deluser"
-            | "config|set"
-            | "config|rewrite"
-            | "xcfgset"
-            | "xgroup|setpolicy"
-            | "xdefault|set"
-            | "xdefault|del"
-            | "flushall"
-            | "flushdb"
-            | "xdeldamaged"
-            | "shutdown"
-    )
-}
-
 pub fn of_command(
-    account: &Account,
+    account: &Principal,
     address: SocketAddr,
     database: DatabaseIndex,
     spec: &'static CommandSpec,
@@ -53,11 +34,23 @@ pub fn of_command(
         };
         if is_secret { REDACTED } else { word }
     });
-    let subject = arguments.next().unwrap_or_default();
+    let subject = match spec.name {
+        // The first line of a library has its name.
+        "function|load" => {
+            request.iter().next_back().and_then(|code| code.split(|byte| *byte == b'\n').next())
+        }
+        "function|restore" => None,
+        _ => arguments.next(),
+    };
+    let subject = subject.unwrap_or_default();
     let event =
         AuditEvent::new(account.name(), Some(address), spec.name, subject).in_database(database.get());
-    // The fields of an entry are the users' data.
-    if spec.name == "xadd" { event } else { event.with_details(arguments) }
+    // The fields of an entry and the code of a library are the users' data.
+    if spec.name == "xadd" || matches!(spec.name, "function|load" | "function|restore") {
+        event
+    } else {
+        event.with_details(arguments)
+    }
 }
 
 /// Logs one failed login a minute for each user and address.
@@ -69,7 +62,7 @@ pub(super) struct FailedLogins {
 
 impl FailedLogins {
     /// A name without an account is left out, because it may be a password in the wrong field.
-    pub(super) fn record(&self, account: Option<&Account>, address: SocketAddr) {
+    pub(super) fn record(&self, account: Option<&Principal>, address: SocketAddr) {
         let user = account.map_or(Bytes::from_static(b"unknown user"), |account| account.name().clone());
         let key = (user.clone(), self.hasher.hash_one(address.ip()) % ADDRESS_GROUPS);
         if let Some(suppressed) = self.throttle.admit(key, std::time::Instant::now()) {

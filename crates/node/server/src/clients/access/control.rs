@@ -14,7 +14,7 @@ use rivermark_protocol::commands::CommandSpec;
 use rivermark_types::DatabaseIndex;
 use rivermark_types::limits::ACL_LOG_TEXT_BYTES_MAX;
 
-use super::accounts::{Account, Accounts};
+use super::accounts::{Principal, Principals};
 use super::audit::FailedLogins;
 use super::denied::log_subject;
 use super::log::{AclLog, Attempt, Context, Reason};
@@ -30,7 +30,7 @@ pub struct Access {
     cluster: Arc<ClusterHandle>,
     /// The user `default` for as long as the cluster stores no definition of it.
     initial_default: User,
-    accounts: RwLock<Arc<Accounts>>,
+    accounts: RwLock<Arc<Principals>>,
     /// ACL LOG.
     pub log: AclLog,
     failed_logins: FailedLogins,
@@ -42,7 +42,7 @@ impl Access {
         if let Some(clear) = config.requirepass.get().reveal() {
             initial_default.passwords = Passwords::AnyOf(vec![password::hash(clear.as_bytes())]);
         }
-        let accounts = Accounts::compile(&Users::default(), &initial_default, None);
+        let accounts = Principals::compile(&Users::default(), &initial_default, None);
         let accounts = RwLock::new(Arc::new(accounts));
         Self {
             config,
@@ -84,12 +84,12 @@ impl Access {
     }
 
     /// The current users.
-    pub fn accounts(&self) -> Arc<Accounts> {
+    pub fn accounts(&self) -> Arc<Principals> {
         self.accounts_of(&self.cluster.topology())
     }
 
     /// The users of a topology, or of a later one.
-    pub fn accounts_of(&self, topology: &Topology) -> Arc<Accounts> {
+    pub fn accounts_of(&self, topology: &Topology) -> Arc<Principals> {
         // The users' own version can go back, if the metadata shard has lost changes. The epoch cannot.
         let epoch = topology.epoch();
         let known = Arc::clone(&self.accounts.read());
@@ -99,7 +99,7 @@ impl Access {
         let mut accounts = self.accounts.write();
         if accounts.epoch() < epoch {
             *accounts = Arc::new(
-                Accounts::compile(topology.users(), &self.initial_default, Some(&accounts)).at_epoch(epoch),
+                Principals::compile(topology.users(), &self.initial_default, Some(&accounts)).at_epoch(epoch),
             );
         }
         Arc::clone(&accounts)
@@ -112,7 +112,7 @@ impl Access {
     pub fn authorise(
         &self,
         client: &Client,
-        account: &Account,
+        account: &Principal,
         spec: &'static CommandSpec,
         request: &Request,
         database: DatabaseIndex,
@@ -130,7 +130,8 @@ impl Access {
     /// Records a failed login; `command` is the command name as the client sent it.
     pub fn record_failed_login(&self, client: &Client, username: &Bytes, command: &Bytes, context: Context) {
         self.failed_logins.record(self.accounts().get(username).map(Arc::as_ref), client.peer());
-        let (object, username) = (truncated(command), truncated(username));
+        let object = truncated(command);
+        let username = truncated(username);
         self.record(client, Attempt { reason: Reason::Auth, context, object, username });
     }
 

@@ -5,19 +5,12 @@ use rivermark_acl::Denial;
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{ReplyError, Request};
 
-use super::accounts::Account;
+use super::accounts::Principal;
 use super::log::Reason;
 
 /// The reply to a request that was denied on arrival.
-pub fn denied(denial: Denial, account: &Account, spec: &'static CommandSpec) -> ReplyError {
-    let forbidden = |name: &'static str| ReplyError::CommandForbidden(account.name().clone(), name.into());
-    match denial {
-        Denial::Command => forbidden(spec.name),
-        Denial::ScriptCommand(name) => forbidden(name),
-        Denial::Key(_) => ReplyError::KeyForbidden,
-        Denial::Channel(_) => ReplyError::ChannelForbidden,
-        Denial::Database => ReplyError::DatabaseForbidden,
-    }
+pub fn denied(denial: Denial, account: &Principal, spec: &'static CommandSpec) -> ReplyError {
+    denial.reply(account.name(), spec)
 }
 
 /// The reply to a request that MULTI queued and EXEC denied, because the user's permissions had changed in between.

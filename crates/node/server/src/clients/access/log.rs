@@ -47,6 +47,8 @@ pub enum Context {
     TopLevel,
     /// Between MULTI and EXEC, or in EXEC.
     Multi,
+    /// In a script.
+    Lua,
 }
 
 impl Context {
@@ -55,6 +57,7 @@ impl Context {
         match self {
             Self::TopLevel => "toplevel",
             Self::Multi => "multi",
+            Self::Lua => "lua",
         }
     }
 }

@@ -9,7 +9,7 @@ mod permit;
 mod retire;
 mod users_known;
 
-pub use accounts::{Account, Accounts};
+pub use accounts::{Principal, Principals};
 pub use control::Access;
 pub use denied::{denied, denied_by_exec, denied_in_dry_run, log_subject};
 pub use log::{AclLog, Context, Entry, Reason};

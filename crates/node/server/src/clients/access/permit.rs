@@ -7,7 +7,7 @@ use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{ReplyError, Request};
 use rivermark_types::DatabaseIndex;
 
-use super::accounts::Account;
+use super::accounts::Principal;
 use super::control::Access;
 use super::denied::denied;
 use super::log::Context;
@@ -16,7 +16,7 @@ use crate::clients::Client;
 /// A request that was allowed when it was dispatched.
 #[derive(Debug)]
 pub struct Permit {
-    account: Arc<Account>,
+    account: Arc<Principal>,
     spec: &'static CommandSpec,
     request: Request,
     database: DatabaseIndex,
@@ -24,7 +24,7 @@ pub struct Permit {
 
 impl Permit {
     pub fn new(
-        account: &Arc<Account>,
+        account: &Arc<Principal>,
         spec: &'static CommandSpec,
         request: &Request,
         database: DatabaseIndex,
@@ -35,7 +35,7 @@ impl Permit {
     /// Whether this COPY would also be allowed with another destination in the same database.
     ///
     /// # Errors
-    /// It would not. The attempt has been recorded in the ACL log.
+    /// The user lacks the permission. The attempt has been recorded in the ACL log.
     pub fn check_destination(
         &self,
         name: &[u8],

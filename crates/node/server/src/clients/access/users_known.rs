@@ -15,7 +15,7 @@ impl UsersKnown {
     /// Guards an operation that depends on the current users.
     ///
     /// # Errors
-    /// They are not known yet.
+    /// The users are not known yet.
     pub fn check(self) -> Result<(), ReplyError> {
         match self {
             Self::Yes => Ok(()),

@@ -33,7 +33,8 @@ impl Gaps {
     pub fn record(&mut self, nodes: impl IntoIterator<Item = NodeId>, now: Instant) {
         for node in nodes {
             let (number, at) = self.recorded.entry(node).or_insert((0, now));
-            (*number, *at) = (*number + 1, now);
+            *number += 1;
+            *at = now;
         }
     }
 
@@ -68,9 +69,11 @@ mod tests {
 
     #[test]
     fn each_gap_is_news_once_and_outdates_earlier_requests() {
-        let ([one, two], start) = ([1, 2].map(NodeId::new), Instant::now());
+        let [one, two] = [1, 2].map(NodeId::new);
+        let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let (mut sender, mut receiver) = (Gaps::new(7), Gaps::new(8));
+        let mut sender = Gaps::new(7);
+        let mut receiver = Gaps::new(8);
         let before = sender.report_to(two, at(0));
         assert_eq!(receiver.take_report(one, &before, at(1)), Report::Known);
         sender.record([two], at(10));

@@ -22,7 +22,8 @@ struct Listener {
 
 impl Listeners {
     pub fn add(&self) -> (u64, mpsc::UnboundedReceiver<PubSubRequest>) {
-        let ((requests, receiver), mut number) = (mpsc::unbounded_channel(), 0);
+        let (requests, receiver) = mpsc::unbounded_channel();
+        let mut number = 0;
         self.0.send_modify(|(last, all)| {
             *last += 1;
             number = *last;

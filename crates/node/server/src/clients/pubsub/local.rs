@@ -10,7 +10,7 @@ use rivermark_config::Config;
 use rivermark_mux::{Calls, Method};
 use rivermark_protocol::commands::parsed::Topic;
 use rivermark_router::redirect::{Redirect, redirect};
-use rivermark_types::{NodeId, versions};
+use rivermark_types::NodeId;
 use rivermark_wire::peer::{Hello, PubSubRequest, PubSubResponse};
 use tonic::Status;
 
@@ -43,14 +43,17 @@ pub(super) fn timeout(request: &PubSubRequest, hops: u32) -> Duration {
 
 /// Adds the counts of another node or router.
 pub(super) fn add(total: &mut PubSubResponse, part: PubSubResponse) {
-    total.receivers.iter_mut().zip(part.receivers).for_each(|(total, part)| *total += part);
+    for (total, part) in total.receivers.iter_mut().zip(part.receivers) {
+        *total += part;
+    }
     total.counts.extend(part.counts);
 }
 
 impl Local {
     /// Carries out a request for this process's own clients.
     pub async fn deliver(&self, request: &PubSubRequest) -> PubSubResponse {
-        let (limit, mut steps) = (self.config.client_output_buffer_limit.get().pubsub(), 0);
+        let limit = self.config.client_output_buffer_limit.get().pubsub();
+        let mut steps = 0;
         let mut response = PubSubResponse::default();
         if let Some(query) = &request.query {
             response.counts = self.subscribers.count(query).await;
@@ -73,7 +76,8 @@ impl Local {
 
     /// A cluster client subscribes at a slot's new leader, and expects the former one to end the subscription, as Redis Cluster does.
     pub async fn follow_slots(&self) {
-        let (mut topologies, mut leaders) = (self.cluster.watch_topology(), self.cluster.raft.leaders());
+        let mut topologies = self.cluster.watch_topology();
+        let mut leaders = self.cluster.raft.leaders();
         loop {
             let topology = self.cluster.topology();
             let redirects = topology.settings().redirects() != Redirects::Forward;
@@ -97,18 +101,13 @@ impl Local {
         }
     }
 
-    /// Resolves once the cluster has pub/sub. Before that, nothing is published.
-    pub async fn upgraded(&self) {
-        _ = self.cluster.watch_topology().wait_for(|topology| topology.version() >= versions::VALUES).await;
-    }
-
     pub fn hello(&self, node: NodeId) -> Option<Hello> {
         let cluster_id = self.cluster.topology().cluster_id()?.to_be_bytes().to_vec().into();
         Some(Hello { from_node: self.cluster.id().get(), to_node: node.get(), cluster_id })
     }
 
     pub async fn connect(&self, node: NodeId) -> Option<Calls> {
-        self.cluster.raft.peers().mux(node)?.connect().await.ok()?
+        self.cluster.raft.peers().mux(node)?.connect().await.ok()
     }
 
     pub async fn call(

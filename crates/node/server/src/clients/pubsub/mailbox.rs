@@ -16,7 +16,7 @@ use crate::clients::reply_budget::{ReplyBudget, Share};
 
 /// What a waiting message takes besides its channel and its payload.
 const MESSAGE_BYTES: usize = 64;
-/// The same for `maxmemory-clients`, which needs the real size.
+/// The overhead of a message for `maxmemory-clients`, which needs the real size.
 const ALLOCATED_BYTES: usize = 192;
 /// An empty mailbox keeps room for this many messages, which does not count.
 const KEPT_CAPACITY: usize = 16;
@@ -28,7 +28,7 @@ pub(super) struct SharedMessage {
     receivers: usize,
 }
 
-/// It counts against the budget until it has left the last mailbox and the last output.
+/// A message counts against the budget until it has left the last mailbox and the last output.
 struct CountedBytes {
     bytes: Vec<u8>,
     _share: Share,
@@ -141,7 +141,8 @@ impl Mailbox {
 
     /// Takes the oldest messages, until they have this many bytes.
     pub fn take(&self, bytes_max: usize) -> Vec<Frame> {
-        let (mut queue, mut frames) = (self.queue.lock(), Vec::new());
+        let mut queue = self.queue.lock();
+        let mut frames = Vec::new();
         let left = queue.bytes.saturating_sub(bytes_max);
         while queue.bytes > left
             && let Some((pattern, message)) = queue.messages.pop_front()

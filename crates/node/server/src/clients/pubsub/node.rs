@@ -62,7 +62,9 @@ impl NodePart {
         let (mut total, responses) = join(own, self.call_all(&up, &request)).await;
         let (mut reached, failed): (Vec<_>, Vec<_>) =
             up.iter().partition(|node| responses.contains_key(node));
-        responses.into_values().for_each(|response| add(&mut total, response));
+        for response in responses.into_values() {
+            add(&mut total, response);
+        }
         // Without a majority the publisher gets an error, and nobody has missed an answered message.
         if publishes && !failed.is_empty() && reached.len() >= needed {
             let notice = PubSubRequest { skipped: self.skip(&failed), ..PubSubRequest::default() };
@@ -80,7 +82,7 @@ impl NodePart {
                 () = self.local.subscribers.any() => {}
                 () = self.listeners.any() => {}
             }
-            self.local.upgraded().await;
+            self.local.cluster.raft.caught_up().await;
             let (others, needed) = self.others();
             let reached = self.call_all(&others, &PubSubRequest::default()).await.len();
             failed = if reached < needed { failed + 1 } else { 0 };
@@ -93,7 +95,8 @@ impl NodePart {
     }
 
     pub fn add_to(self: &Arc<Self>, routes: Routes) -> Routes {
-        let (serving, listened) = (Arc::clone(self), Arc::clone(self));
+        let serving = Arc::clone(self);
+        let listened = Arc::clone(self);
         let routes = routes.with(Method::PubSub, move |mut requests: Inbox<PubSubRequest>| {
             let part = Arc::clone(&serving);
             async move {
@@ -146,7 +149,9 @@ impl NodePart {
         let of_routers = self.listeners.ask(&forwarded, timeout(request, 0));
         let mut total = self.local.deliver(request).await;
         drop(turn);
-        of_routers.await.into_iter().for_each(|response| add(&mut total, response));
+        for response in of_routers.await {
+            add(&mut total, response);
+        }
         total
     }
 
@@ -166,7 +171,8 @@ impl NodePart {
 
     /// The subscribers are disconnected under the lock, so that no other request finds the gap known before that.
     fn take_gap(&self, from: NodeId, gap: Option<&Gap>) -> Report {
-        let (mut gaps, now) = (self.gaps.lock(), Instant::now());
+        let mut gaps = self.gaps.lock();
+        let now = Instant::now();
         let report = gap.map_or(Report::Known, |gap| gaps.take_report(from, gap, now));
         if let Report::New(at) = report {
             self.local.subscribers.close_at_gap(at);
@@ -184,7 +190,8 @@ impl NodePart {
 
     /// The other nodes, and how many of them make a majority with this one. A node that is no member has none.
     fn others(&self) -> (Vec<NodeId>, usize) {
-        let (topology, own) = (self.local.cluster.topology(), self.local.cluster.id());
+        let topology = self.local.cluster.topology();
+        let own = self.local.cluster.id();
         let others = topology.nodes().keys().copied().filter(|node| *node != own).collect();
         (others, if topology.node(own).is_some() { topology.nodes().len() / 2 } else { usize::MAX })
     }
@@ -196,8 +203,8 @@ impl NodePart {
 
     /// Returns the caller.
     fn check(&self, hello: Option<&Hello>) -> Result<NodeId, Status> {
-        let (hello, cluster) =
-            (hello.ok_or_else(|| Status::invalid_argument("no hello"))?, &self.local.cluster);
+        let hello = hello.ok_or_else(|| Status::invalid_argument("no hello"))?;
+        let cluster = &self.local.cluster;
         check_hello(hello, cluster.id(), cluster.topology().cluster_id())
             .map(|()| NodeId::new(hello.from_node))
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use rivermark_mux::{Inbox, Method};
 use rivermark_protocol::ReplyError;
-use rivermark_types::{NodeId, versions};
+use rivermark_types::NodeId;
 use rivermark_wire::peer::{ListenerMessage, PubSubRequest, PubSubResponse};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -34,7 +34,8 @@ impl RouterPart {
 
     /// Tries the next node only if the last one has certainly done nothing.
     pub async fn broadcast(&self, request: PubSubRequest) -> Result<PubSubResponse, ReplyError> {
-        let (request, local) = (PubSubRequest { is_for_cluster: true, ..request }, &self.local);
+        let request = PubSubRequest { is_for_cluster: true, ..request };
+        let local = &self.local;
         for node in self.nodes_from(0) {
             let Ok(Some(calls)) = tokio::time::timeout(CONNECT_TIMEOUT, local.connect(node)).await else {
                 continue;
@@ -52,13 +53,9 @@ impl RouterPart {
 
     /// Listens to one node after another. Messages may be missed in between, so its subscribers are disconnected then.
     pub async fn listen(&self) {
-        let Local { cluster, subscribers, .. } = &*self.local;
+        let subscribers = &self.local.subscribers;
         for attempt in 0.. {
             subscribers.any().await;
-            if cluster.topology().version() < versions::VALUES {
-                self.local.upgraded().await;
-                subscribers.close_at_gap(Instant::now());
-            }
             if let Some(node) = self.nodes_from(attempt).next()
                 && let Ok(Some((responses, requests))) =
                     tokio::time::timeout(CONNECT_TIMEOUT, self.open(node)).await

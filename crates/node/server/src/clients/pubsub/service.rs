@@ -11,7 +11,6 @@ use rivermark_config::{Config, Role};
 use rivermark_mux::Routes;
 use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Publish, Topic};
-use rivermark_types::versions;
 use rivermark_wire::peer::{PubSubRequest, PubSubResponse, Publication, SubscriberCount, SubscriptionQuery};
 use tokio_util::sync::CancellationToken;
 
@@ -102,7 +101,6 @@ impl PubSub {
 
     async fn count_for(&self, query: SubscriptionQuery, is_for_cluster: bool) -> BTreeMap<Bytes, u64> {
         let request = PubSubRequest { query: Some(query), ..Default::default() };
-        let is_for_cluster = is_for_cluster && self.local.cluster.topology().version() >= versions::VALUES;
         let response = if is_for_cluster { self.broadcast(request.clone()).await.ok() } else { None };
         let includes_own = response.is_some() && self.is_listening();
         let mut counts = response.map(|response| response.counts).unwrap_or_default();
@@ -110,15 +108,15 @@ impl PubSub {
             counts.extend(self.local.deliver(&request).await.counts);
         }
         let mut by_name = BTreeMap::new();
-        counts.into_iter().for_each(|SubscriberCount { name, subscribers }| {
-            *by_name.entry(name).or_default() += subscribers
-        });
+        for SubscriberCount { name, subscribers } in counts {
+            *by_name.entry(name).or_default() += subscribers;
+        }
         by_name
     }
 
     /// Whether a new subscription gets every message from now on.
     pub fn is_ready(&self) -> bool {
-        self.is_listening() || self.local.cluster.topology().version() < versions::VALUES
+        self.is_listening() || self.local.cluster.topology().cluster_id().is_none()
     }
 
     /// Waits for [`Self::is_ready`]. Returns false if that takes too long.

@@ -34,7 +34,7 @@ pub enum Receives {
 #[derive(Debug, Default)]
 pub struct Subscribers {
     by_topic: RwLock<[ByName; Topic::ALL.len()]>,
-    /// Those that get published messages, and since when. An earlier gap does not concern them.
+    /// The mailboxes that get published messages, and since when. An earlier gap does not concern them.
     mailboxes: watch::Sender<BTreeMap<ConnectionId, (Instant, Arc<Mailbox>)>>,
 }
 
@@ -111,8 +111,8 @@ impl Subscribers {
         } else {
             (Topic::Channel, candidates(&self.by_topic.read()[Topic::Pattern as usize], &message.channel))
         };
-        let (mut delivered, mut shared) =
-            (Delivered { steps: 1 + patterns.len(), ..Delivered::default() }, None);
+        let mut delivered = Delivered { steps: 1 + patterns.len(), ..Delivered::default() };
+        let mut shared = None;
         let patterns = matching(patterns, |pattern| (pattern.clone(), message.channel.clone())).await;
         let by_topic = self.by_topic.read();
         let direct = by_topic[topic as usize].get(&message.channel).map(|subscribers| (None, subscribers));
@@ -137,7 +137,8 @@ impl Subscribers {
 
     /// Leaves out the names without subscribers.
     pub(super) async fn count(&self, query: &SubscriptionQuery) -> Vec<SubscriberCount> {
-        let (topic, mut names) = (query.topic as usize, Vec::new());
+        let topic = query.topic as usize;
+        let mut names = Vec::new();
         if let Some(pattern) = &query.pattern {
             let all = self.by_topic.read().get(topic).into_iter().flat_map(ByName::keys).cloned().collect();
             names = matching(all, |name| (pattern.clone(), name.clone())).await;
@@ -178,7 +179,10 @@ impl Subscribers {
 
     pub(super) fn remove(&self, topic: Topic, name: &Bytes, client: ConnectionId) {
         let by_name = &mut self.by_topic.write()[topic as usize];
-        if by_name.get_mut(name).is_some_and(|all| all.remove(&client).is_some() && all.is_empty()) {
+        if let Some(all) = by_name.get_mut(name)
+            && all.remove(&client).is_some()
+            && all.is_empty()
+        {
             by_name.remove(name);
         }
     }
@@ -186,10 +190,13 @@ impl Subscribers {
 
 /// The names whose pattern and text match. No lock is held meanwhile, because thousands of long patterns can take seconds.
 async fn matching(names: Vec<Bytes>, pattern_and_text: impl Fn(&Bytes) -> (Bytes, Bytes)) -> Vec<Bytes> {
-    let (mut found, mut steps) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut steps = 0;
     for name in names {
         let (pattern, text) = pattern_and_text(&name);
-        found.extend(glob_matches(&pattern, &text).then_some(name));
+        if glob_matches(&pattern, &text) {
+            found.push(name);
+        }
         steps += glob_steps(&pattern, &text);
         if steps >= YIELD_STEPS {
             steps = 0;
@@ -235,8 +242,8 @@ mod tests {
 
     #[tokio::test]
     async fn long_patterns_let_other_tasks_run() {
-        let (pattern, channel) =
-            (Bytes::from([b"*", &b"?".repeat(4000)[..], b"b*"].concat()), Bytes::from(vec![b'a'; 4096]));
+        let pattern = Bytes::from([b"*", &b"?".repeat(4000)[..], b"b*"].concat());
+        let channel = Bytes::from(vec![b'a'; 4096]);
         let other = tokio::spawn(async {});
         assert!(matching(vec![pattern; 3], |it| (it.clone(), channel.clone())).await.is_empty());
         assert!(other.is_finished());

@@ -14,7 +14,7 @@ use super::mailbox::{self, Mailbox};
 use super::subscribers::{Receives, Subscribers};
 use crate::clients::Client;
 
-/// They end when this is dropped.
+/// The subscriptions end when this is dropped.
 #[derive(Debug)]
 pub struct Subscriptions {
     subscribers: Arc<Subscribers>,
@@ -25,7 +25,8 @@ pub struct Subscriptions {
 
 impl Subscriptions {
     pub fn new(subscribers: &Arc<Subscribers>, client: &Arc<Client>) -> Self {
-        let (subscribers, client) = (Arc::clone(subscribers), Arc::clone(client));
+        let subscribers = Arc::clone(subscribers);
+        let client = Arc::clone(client);
         let mailbox = Arc::new(Mailbox::new(Arc::clone(&client)));
         Self { subscribers, client, names: Default::default(), mailbox }
     }
@@ -71,7 +72,9 @@ impl Subscriptions {
         if names.is_empty() {
             names.extend(self.names[topic as usize].iter().cloned());
         }
-        names.iter().for_each(|name| self.subscribers.remove(topic, name, self.client.id));
+        for name in &names {
+            self.subscribers.remove(topic, name, self.client.id);
+        }
         let mut frames = Vec::from_iter(names.is_empty().then(|| self.confirm(topic, KINDS, Frame::Null)));
         for name in names {
             self.names[topic as usize].remove(&name);
@@ -122,7 +125,9 @@ impl Subscriptions {
 impl Drop for Subscriptions {
     fn drop(&mut self) {
         for (topic, names) in Topic::ALL.into_iter().zip(&self.names) {
-            names.iter().for_each(|name| self.subscribers.remove(topic, name, self.client.id));
+            for name in names {
+                self.subscribers.remove(topic, name, self.client.id);
+            }
         }
         self.subscribers.forget(self.client.id);
         self.client.io_stats.set_messages(0, 0);
@@ -141,11 +146,12 @@ mod tests {
 
     use super::*;
     use crate::clients::Clients;
-    use crate::clients::access::Accounts;
+    use crate::clients::access::Principals;
 
     fn connect(clients: &Arc<Clients>, subscribers: &Arc<Subscribers>) -> Subscriptions {
-        let accounts = Accounts::compile(&Users::default(), &User::initial_default(), None);
-        let (peer, account) = (SocketAddr::from(([127, 0, 0, 1], 1)), Arc::clone(accounts.default_user()));
+        let accounts = Principals::compile(&Users::default(), &User::initial_default(), None);
+        let peer = SocketAddr::from(([127, 0, 0, 1], 1));
+        let account = Arc::clone(accounts.default_user());
         Subscriptions::new(
             subscribers,
             &clients.enter(9, Transport::Plain, peer, peer, account, 0).expect("there is room"),
@@ -176,7 +182,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_subscriber_is_disconnected_and_others_continue() {
-        let (clients, subscribers) = Default::default();
+        let clients = Default::default();
+        let subscribers = Default::default();
         let [slow, quick] = [(); 2].map(|()| {
             let mut subscriptions = connect(&clients, &subscribers);
             subscriptions.add(Topic::Channel, &["news".into()], |_| Receives::Yes).expect("there is room");
@@ -194,13 +201,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_gap_disconnects_only_those_who_may_have_missed_a_message() {
-        let (clients, subscribers) = Default::default();
+        let clients = Default::default();
+        let subscribers = Default::default();
         let subscribe = |receives: Receives| {
             let mut subscriptions = connect(&clients, &subscribers);
             subscriptions.add(Topic::Pattern, &["*".into()], |_| receives).expect("there is room");
             subscriptions
         };
-        let (early, for_events, gap) = (subscribe(Receives::Yes), subscribe(Receives::Never), Instant::now());
+        let early = subscribe(Receives::Yes);
+        let for_events = subscribe(Receives::Never);
+        let gap = Instant::now();
         std::thread::sleep(std::time::Duration::from_millis(1));
         let late = subscribe(Receives::Yes);
         subscribers.close_at_gap(gap);

@@ -12,7 +12,7 @@ const IN_USE_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 #[derive(Debug)]
 pub struct MasterNames {
     configured: Vec<String>,
-    /// Those that clients have asked for, and when. The most recent one is last.
+    /// The names that clients have asked for, and when. The most recent one is last.
     requested: VecDeque<(String, Instant)>,
 }
 
@@ -60,7 +60,9 @@ mod tests {
     fn requests_displace_only_the_names_that_were_requested_longest_ago() {
         let mut names = MasterNames::new(&["a", "b", "c"].map(str::to_owned));
         for number in 0..2 * SENTINEL_NAMES_MAX {
-            ["a", "often", &number.to_string()].into_iter().for_each(|name| names.remember(name));
+            for name in ["a", "often", &number.to_string()] {
+                names.remember(name);
+            }
         }
         assert_eq!(names.configured(), ["a", "b", "c"]);
         assert_eq!(names.all().count(), 3 + SENTINEL_NAMES_MAX);

@@ -10,11 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use rivermark_commands::command::{IfExists, MessageId, MoveKind, OutboxCommand, ShardPair};
-use rivermark_commands::{Outcome, Rejection, StateMachine};
+use rivermark_commands::{Outcome, Rejection, Tiered};
 use rivermark_raft::{PinnedBlobs, ReadColdError, Replica};
 use rivermark_shards::Unavailable;
 use rivermark_stream::{LeavingStream, Machine, StreamPieces};
-use rivermark_types::{BlobRef, NodeId, versions};
+use rivermark_types::{BlobRef, NodeId};
 use rivermark_wire::peer as wire;
 use rivermark_wire::peer::history_client::HistoryClient;
 use tokio::time::timeout;
@@ -73,8 +73,9 @@ impl Transfer<'_> {
     }
 
     fn may_share(self, kind: MoveKind, bytes: u64) -> bool {
-        let (ShardPair { from, to }, topology, raft) =
-            (self.message_id.shard_pair, self.shards.topology(), &self.cluster.raft);
+        let ShardPair { from, to } = self.message_id.shard_pair;
+        let topology = self.shards.topology();
+        let raft = &self.cluster.raft;
         let stays = || {
             topology
                 .shard(from)
@@ -82,7 +83,6 @@ impl Transfer<'_> {
         };
         let stored = || raft.replica(to).map_or(0, |replica| replica.with_machine(Machine::footprint).cold);
         kind == MoveKind::Rename
-            && topology.version() >= versions::ACCOUNTS
             && bytes >= raft.history_file_bytes() / 4
             && bytes >= stored() / SHARED_PART_MIN
             && stays()
@@ -119,7 +119,8 @@ impl Transfer<'_> {
     }
 
     async fn link(self, node: NodeId, attempt: u64) -> Option<()> {
-        let (ShardPair { from, to }, raft) = (self.message_id.shard_pair, &self.cluster.raft);
+        let ShardPair { from, to } = self.message_id.shard_pair;
+        let raft = &self.cluster.raft;
         if node == self.cluster.id() {
             return raft.replica(to)?.link_staged(from, attempt).await.then_some(());
         }
@@ -135,8 +136,12 @@ impl Transfer<'_> {
         stream: Arc<LeavingStream>,
         blobs: &PinnedBlobs,
     ) -> Result<Option<Rejection>, Unavailable> {
-        let (message_id, if_exists, mut left) = (self.message_id, stream.if_exists(), stream.entry_bytes());
-        let (mut arrived, mut checked_at, mut pieces) = (0, u64::MAX, StreamPieces::new(stream));
+        let message_id = self.message_id;
+        let if_exists = stream.if_exists();
+        let mut left = stream.entry_bytes();
+        let mut arrived = 0;
+        let mut checked_at = u64::MAX;
+        let mut pieces = StreamPieces::new(stream);
         for index in 0.. {
             let piece;
             (pieces, piece) = match blobs.read(pieces, |pieces, blobs| pieces.next(blobs)).await {
@@ -174,7 +179,9 @@ impl Transfer<'_> {
 
     /// The entries are expected to compress as well as those on this node.
     async fn lack_of_space_for_copy(self, entry_bytes: u64) -> Option<Rejection> {
-        (entry_bytes >= CHECKED_BYTES_MIN).then_some(())?;
+        if entry_bytes < CHECKED_BYTES_MIN {
+            return None;
+        }
         let stats = self.cluster.raft.history_stats();
         let on_disk =
             (u128::from(entry_bytes) * u128::from(stats.file_bytes)).checked_div(stats.cold_bytes.into());
@@ -183,11 +190,7 @@ impl Transfer<'_> {
             (self.disk_room)(node).await.filter(|room| *room < bytes).map(|_| node.get())
         };
         let node = join_all(self.receivers().into_iter().map(if_short)).await.into_iter().flatten().next()?;
-        Some(if self.shards.version() >= versions::ACCOUNTS {
-            Rejection::NoDiskSpace { node, bytes }
-        } else {
-            Rejection::DiskShort
-        })
+        Some(Rejection::NoDiskSpace { node, bytes })
     }
 
     async fn damage_at(self, lost: BlobRef) -> Option<Rejection> {
@@ -210,7 +213,7 @@ impl Transfer<'_> {
         {
             Outcome::Done => Ok(None),
             Outcome::Rejected(rejection) => {
-                // Its client may have given up waiting.
+                // The move's client may have given up waiting.
                 tracing::error!(shard = %message_id.shard_pair.from, ?cause, "a RENAME or COPY to another shard is undone");
                 Ok(Some(cause.unwrap_or(rejection)))
             }

@@ -11,7 +11,7 @@ use rivermark_commands::command::{MoveWatermarks, Scope};
 use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_router::needs_new_plan;
 use rivermark_shards::{ShardClients, Unavailable};
-use rivermark_types::{ShardId, versions};
+use rivermark_types::ShardId;
 
 use super::leases::{LeaseError, MoveLease};
 
@@ -31,11 +31,15 @@ pub struct Reads<'a> {
 
 impl<'a> Reads<'a> {
     pub fn new(parts: Vec<(ShardId, Vec<Query>)>, topology: &'a Topology) -> Self {
-        let has_watermarks = parts.len() > 1 && topology.version() >= versions::ORDERED_OUTBOX;
+        let has_watermarks = parts.len() > 1;
         let finish = |(shard, mut queries): (ShardId, Vec<Query>)| {
-            queries.extend(has_watermarks.then_some(Query::MoveWatermarks));
+            if has_watermarks {
+                queries.push(Query::MoveWatermarks);
+            }
             let slot_epoch = topology.slot_epoch(shard);
-            queries.extend((slot_epoch > 0).then_some(Query::SlotEpoch(slot_epoch)));
+            if slot_epoch > 0 {
+                queries.push(Query::SlotEpoch(slot_epoch));
+            }
             (shard, queries.into())
         };
         Self { topology, parts: parts.into_iter().map(finish).collect(), has_watermarks }

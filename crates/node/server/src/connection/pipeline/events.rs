@@ -11,6 +11,8 @@ pub enum Event {
     Promised(usize),
     /// A write has been collected that returns data. The estimate of its size may be too low.
     DataWrite(usize),
+    /// That write is a transaction, and no current replica has made the estimate.
+    GuessedReply,
     /// No message may be written before the reply to the request that was just decoded.
     PrecedesMessages,
     /// The input holds no complete request.
@@ -40,7 +42,7 @@ pub enum Event {
 /// How a connection closes, from the most graceful to the most abrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CloseMode {
-    /// It stays open.
+    /// The connection stays open.
     No,
     /// The in-flight requests are answered first: QUIT, a deleted user, or a node that stops.
     Drain,

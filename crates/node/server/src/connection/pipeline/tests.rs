@@ -34,7 +34,7 @@ fn kind(request: char, order: PipelineOrder) -> Kind {
         let request = Request::from_arguments(line.split(' ').map(str::as_bytes));
         let parsed = resolve(&request).and_then(|spec| spec.parse(&request, DatabaseIndex::default()));
         let Ok(Parsed::Command(command)) = parsed else { panic!("no command: {line}") };
-        Kind::Propose(Footprint::of_write(shard, &command, order).under(slot_map).as_transaction_if(true))
+        Kind::Propose(OrderScope::of_write(shard, &command, order).under(slot_map).as_transaction_if(true))
     };
     match request.to_ascii_lowercase() {
         'k' => Kind::Known,
@@ -43,7 +43,7 @@ fn kind(request: char, order: PipelineOrder) -> Kind {
         'j' => write("XADD jobs * f v"),
         't' => write("XADD s ACKED MAXLEN 1 * f v"),
         'd' => write("DEL s"),
-        'r' => Kind::Query(Footprint::of_read([shard].into_iter(), order)),
+        'r' => Kind::Query(OrderScope::of_read([shard].into_iter(), order)),
         'a' => Kind::Exclusive,
         _ => panic!("no request: {request}"),
     }
@@ -159,7 +159,8 @@ impl ScriptedConnection {
     }
 
     fn answer(&mut self, run: &str) {
-        let (requests, bytes) = (run.len(), run.len() * self.reply_bytes);
+        let requests = run.len();
+        let bytes = run.len() * self.reply_bytes;
         self.unsent += bytes;
         self.pipeline.observe(Event::Completion { requests, bytes });
     }

@@ -6,11 +6,11 @@ use rivermark_protocol::RedisVersion;
 
 use super::{Lines, lines};
 use crate::cluster::handle::ClusterHandle;
+use crate::cluster::health::HealthSummary;
 use crate::cluster::shards::Shards;
-use crate::health::history::HealthHistory;
 use crate::process::shutdown_signals::ShutdownSignals;
 
-/// Every node accepts writes forevery key, which is what clients want to know when they check the role. CLUSTER SHARDS
+/// Every node accepts writes for every key, which is what clients want to know when they check the role. CLUSTER SHARDS
 /// shows the replicas of each shard.
 pub(super) fn replication(lifetime: &ShutdownSignals, cluster: &ClusterHandle) -> Lines {
     lines([
@@ -26,17 +26,17 @@ pub(super) fn replication(lifetime: &ShutdownSignals, cluster: &ClusterHandle) -
 
 /// The cluster's health at the last check, which was at most a few seconds ago. INFO must not wait for unresponsive
 /// nodes.
-pub(super) fn health(history: &HealthHistory) -> Lines {
+pub(super) fn health(summary: Option<HealthSummary>) -> Lines {
     let mut section = lines([("cluster_enabled", "1".to_owned())]);
-    let Some((health, lasts, findings)) = history.latest() else { return section };
+    let Some(HealthSummary { name, lasts, findings }) = summary else { return section };
     section.extend(lines([
-        ("cluster_health", health.name().to_owned()),
+        ("cluster_health", name.to_owned()),
         ("cluster_health_seconds", lasts.as_secs().to_string()),
         ("cluster_findings", findings.len().to_string()),
     ]));
     section.extend(findings.into_iter().enumerate().map(|(number, finding)| {
         // A line break would end the line of INFO.
-        let what = finding.what.replace(char::is_control, " ");
+        let what = finding.replace(char::is_control, " ");
         (format!("cluster_finding{number}"), what)
     }));
     section

@@ -58,7 +58,8 @@ pub(super) fn command_stats(stats: &Stats) -> Lines {
         let calls = stats.calls.get();
         let micros = stats.micros.load(Ordering::Relaxed);
         let each = micros as f64 / calls.max(1) as f64;
-        let (rejected, failed) = (stats.rejected.get(), stats.failed.get());
+        let rejected = stats.rejected.get();
+        let failed = stats.failed.get();
         let value = format!(
             "calls={calls},usec={micros},usec_per_call={each:.2},rejected_calls={rejected},failed_calls={failed}"
         );

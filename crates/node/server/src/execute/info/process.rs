@@ -5,11 +5,12 @@ use std::time::Duration;
 use rivermark_config::Config;
 use rivermark_shards::ShardHost;
 use rivermark_types::versions;
+use rivermark_wire::peer::StorageStatus;
 
-use super::{Lines, lines};
 use crate::clients::Clients;
 use crate::cluster::handle::ClusterHandle;
-use crate::health::status::StorageStatus;
+use crate::execute::info::{Lines, lines};
+use crate::node::Node;
 use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
 use crate::process::shutdown_signals::ShutdownSignals;
@@ -80,8 +81,15 @@ pub(super) fn clients(
 }
 
 /// Resident memory is reported as used, because the allocator does not report how much of it is free.
-pub(super) fn memory(config: &Config, clients: &Clients, stored: u64) -> Lines {
-    let (resident, peak, system) = (usage::resident_bytes(), usage::peak_bytes(), usage::system_bytes());
+pub(super) fn memory(node: &Node) -> Lines {
+    let Node { config, clients, .. } = node;
+    let stored = node.memory.stored_bytes();
+    let (scripts, script_bytes) = node.scripts.usage();
+    let topology = node.cluster.topology();
+    let functions: usize = topology.libraries().iter().map(|library| library.functions.len()).sum();
+    let resident = usage::resident_bytes();
+    let peak = usage::peak_bytes();
+    let system = usage::system_bytes();
     let max = config.maxmemory.get();
     lines([
         ("used_memory", resident.to_string()),
@@ -94,6 +102,10 @@ pub(super) fn memory(config: &Config, clients: &Clients, stored: u64) -> Lines {
         ("used_memory_dataset", stored.to_string()),
         ("total_system_memory", system.to_string()),
         ("total_system_memory_human", human(system)),
+        ("used_memory_scripts_eval", script_bytes.to_string()),
+        ("number_of_cached_scripts", scripts.to_string()),
+        ("number_of_functions", functions.to_string()),
+        ("number_of_libraries", topology.libraries().len().to_string()),
         ("maxmemory", max.to_string()),
         ("maxmemory_human", human(max)),
         ("maxmemory_policy", "noeviction".to_owned()),

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rivermark_commands::command::{QueueCommand, Step};
 use rivermark_commands::{Command, Outcome, Query, Rejection};
-use rivermark_protocol::{Frame, ReplyError};
+use rivermark_protocol::ReplyError;
 use rivermark_stream::dead_letters_in_dump;
-use rivermark_types::{StreamKey, versions};
+use rivermark_types::StreamKey;
 
 use crate::clients::Client;
 use crate::clients::access::{Context, Permit};
@@ -52,7 +52,9 @@ pub async fn check_copies(
     let mut earlier: BTreeMap<StreamKey, Carried> = BTreeMap::new();
     let mut sources = Vec::new();
     for (.., source) in &mut prepared.replies {
-        sources.extend(matches!(source, Source::NextStep).then_some(source));
+        if matches!(source, Source::NextStep) {
+            sources.push(source);
+        }
     }
     for (index, step) in std::mem::take(&mut prepared.transaction.steps).into_iter().enumerate() {
         if let Step::Command(command) = &step {
@@ -62,7 +64,7 @@ pub async fn check_copies(
                 let check =
                     |name: &Bytes| permit.check_destination(name, &node.access, client, Context::Multi);
                 if let Err(error) = names.iter().try_for_each(check) {
-                    *sources[index] = Source::Known(Frame::Error(error));
+                    *sources[index] = Source::Known(error.into());
                     continue;
                 }
             }
@@ -99,9 +101,6 @@ async fn dead_letters(
     node: &Node,
     Carried { streams, mut names }: Carried,
 ) -> Result<BTreeSet<Bytes>, ReplyError> {
-    if node.shards.version() < versions::QUEUES {
-        return Ok(names);
-    }
     for key in streams {
         let Outcome::Groups(groups) = query(node, Query::XInfoGroups(key.clone())).await? else { continue };
         let queries: Vec<_> = groups

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rivermark_commands::command::{ConsumerRef, QueueCommand, XAutoClaim, XClaim, XReadGroup};
 use rivermark_commands::{Command, NoBlobs, Outcome, Query};
 use rivermark_stream::Machine;
-use rivermark_types::{UnixMillis, versions};
+use rivermark_types::UnixMillis;
 
 use crate::clients::Client;
 use crate::clients::connection_state::ConnectionState;
@@ -26,31 +26,28 @@ impl<'a> Marker<'a> {
     pub fn mark(self, command: &mut Command) {
         if let Command::XReadGroup(read) = command {
             self.mark_read(read);
-        } else if let Command::XNack(nack) = command
-            && self.version >= versions::ACCOUNTS
-        {
+        } else if let Command::XNack(nack) = command {
             nack.details.connection = self.state.consumers.as_ref().map(|consumers| consumers.number);
         } else if let Command::XClaim(XClaim { target, connection, .. })
         | Command::XAutoClaim(XAutoClaim { target, connection, .. }) = command
         {
-            *connection = self.consumers().map(|consumers| {
-                consumers.record(&target.key, &target.group, &target.consumer);
-                consumers.number
-            });
+            let consumers = self.consumers();
+            consumers.record(&target.key, &target.group, &target.consumer);
+            *connection = Some(consumers.number);
         }
     }
 
     pub fn mark_read(self, read: &mut XReadGroup) {
-        read.connection = self.consumers().map(|consumers| {
-            read.streams.iter().for_each(|(key, _)| consumers.record(key, &read.group, &read.consumer));
-            consumers.number
-        });
+        let consumers = self.consumers();
+        for (key, _) in &read.streams {
+            consumers.record(key, &read.group, &read.consumer);
+        }
+        read.connection = Some(consumers.number);
     }
 
-    /// `None` while replicas of earlier releases may see the command.
-    fn consumers(self) -> Option<&'a mut Consumers> {
+    fn consumers(self) -> &'a mut Consumers {
         let new = || Box::new(Consumers::new(self.node.cluster.raft.session_seed(), self.client.id));
-        (self.version >= versions::QUEUES).then(|| &mut **self.state.consumers.get_or_insert_with(new))
+        self.state.consumers.get_or_insert_with(new)
     }
 }
 

@@ -10,7 +10,7 @@ use rivermark_commands::query::{ReadFrom, XRead};
 use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_protocol::{Frame, ReplyError};
 use rivermark_types::limits::{BATCH_BYTES_TARGET, KEPT_JOBS_BYTES_MAX, SLICE_ENTRIES};
-use rivermark_types::{EntryId, StreamKey, versions};
+use rivermark_types::{EntryId, StreamKey};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::reply::internal;
@@ -31,8 +31,7 @@ pub(super) async fn execute(
 ) -> Result<Frame, ReplyError> {
     let info = policy_of(shards, source).await?;
     let origins = origins_if_accepting(shards, source).await?;
-    let mut names =
-        dead_letter::streams(origins.as_deref().unwrap_or_default(), info.policy.dead_letter.as_ref());
+    let mut names = dead_letter::streams(&origins, info.policy.dead_letter.as_ref());
     if names.is_empty() || info.policy.ack_wait_ms == 0 {
         return Err(ReplyError::NoDeadLetter);
     }
@@ -40,14 +39,13 @@ pub(super) async fn execute(
     if names.is_empty() {
         return Err(ReplyError::RedriveRefused("FROM names no dead-letter stream of the group".into()));
     }
-    if info.owed > 0 {
-        let _ = timeout(ARRIVAL_TIMEOUT, until_nothing_is_owed(shards, source)).await;
+    if info.in_transit > 0 {
+        let _ = timeout(ARRIVAL_TIMEOUT, until_nothing_is_in_transit(shards, source)).await;
     }
     let mut sent = 0;
     for name in names {
         let letters = StreamKey::new(source.key.database(), name.clone());
-        let mut redrive =
-            Redrive { shards, source, origins: origins.as_deref(), letters, count, sent: &mut sent };
+        let mut redrive = Redrive { shards, source, origins: &origins, letters, count, sent: &mut sent };
         let result = match &ids {
             Some(ids) => redrive.take_chosen(ids).await,
             None => redrive.take_oldest().await,
@@ -73,11 +71,8 @@ pub(super) async fn execute(
     Ok(Frame::Integer(sent.cast_signed()))
 }
 
-/// `None` before `versions::ACCOUNTS`. It fails if the group cannot take more jobs now.
-async fn origins_if_accepting(shards: &Shards, source: &GroupRef) -> Result<Option<Vec<Origin>>, ReplyError> {
-    if shards.version() < versions::ACCOUNTS {
-        return Ok(None);
-    }
+/// Fails if the group cannot take more jobs now.
+async fn origins_if_accepting(shards: &Shards, source: &GroupRef) -> Result<Vec<Origin>, ReplyError> {
     let reason = match shards.query(Query::XInfoAccount(source.key.clone(), source.group.clone())).await? {
         Outcome::Account(info) if info.is_suspended => {
             "the stream is being restored or imported, or has damaged entries"
@@ -85,7 +80,7 @@ async fn origins_if_accepting(shards: &Shards, source: &GroupRef) -> Result<Opti
         Outcome::Account(info) if info.redriven_bytes >= KEPT_JOBS_BYTES_MAX as u64 => {
             "the group holds too many redriven jobs; let its workers finish some"
         }
-        Outcome::Account(info) => return Ok(Some(info.origins)),
+        Outcome::Account(info) => return Ok(info.origins),
         other => return Err(refusal(other)),
     };
     Err(ReplyError::RedriveRefused(reason.into()))
@@ -100,8 +95,8 @@ async fn policy_of(shards: &Shards, source: &GroupRef) -> Result<GroupPolicyInfo
 }
 
 /// So that a redrive finds the dead letter of an XNACK just before it.
-async fn until_nothing_is_owed(shards: &Shards, source: &GroupRef) {
-    while policy_of(shards, source).await.is_ok_and(|info| info.owed > 0) {
+async fn until_nothing_is_in_transit(shards: &Shards, source: &GroupRef) {
+    while policy_of(shards, source).await.is_ok_and(|info| info.in_transit > 0) {
         sleep(ARRIVAL_POLL_INTERVAL).await;
     }
 }
@@ -110,7 +105,7 @@ struct Redrive<'a> {
     shards: &'a Shards,
     source: &'a GroupRef,
     letters: StreamKey,
-    origins: Option<&'a [Origin]>,
+    origins: &'a [Origin],
     count: u64,
     sent: &'a mut u64,
 }
@@ -135,10 +130,12 @@ impl Redrive<'_> {
             let mut ids = Vec::new();
             for entry in page.entries.iter() {
                 after = entry.id;
-                let is_letter = entry.fields.is_some_and(|fields| {
-                    dead_letter::job_id(fields, self.source, self.origins.unwrap_or_default()).is_some()
-                });
-                ids.extend((is_letter && entry.id <= end).then_some(entry.id));
+                let is_dead_letter = entry
+                    .fields
+                    .is_some_and(|fields| dead_letter::job_id(fields, self.source, self.origins).is_some());
+                if is_dead_letter && entry.id <= end {
+                    ids.push(entry.id);
+                }
                 if *self.sent + ids.len() as u64 == self.count {
                     break;
                 }
@@ -163,11 +160,10 @@ impl Redrive<'_> {
         if policy_of(self.shards, self.source).await?.policy.ack_wait_ms == 0 {
             return Err(ReplyError::NoDeadLetter);
         }
-        let (key, target) = (self.letters.clone(), self.source.clone());
-        let take = match origins_if_accepting(self.shards, self.source).await? {
-            Some(origins) => QueueCommand::Redrive { key, target, origins, ids },
-            None => QueueCommand::TakeLetters { key, source: target, ids },
-        };
+        let key = self.letters.clone();
+        let target = self.source.clone();
+        let origins = origins_if_accepting(self.shards, self.source).await?;
+        let take = QueueCommand::Redrive { key, target, origins, ids };
         let (numbers, own) = match self.shards.propose(take.into()).await? {
             Outcome::Posted { numbers, own } => (numbers, own),
             other => return Err(refusal(other)),

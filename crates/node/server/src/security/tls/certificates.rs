@@ -79,8 +79,9 @@ impl Certificates {
         if !config.uses_tls() {
             return Ok(None);
         }
-        let (files, auth_clients, between_nodes) =
-            (Files::of(config), config.tls_auth_clients, config.tls_cluster);
+        let files = Files::of(config);
+        let auth_clients = config.tls_auth_clients;
+        let between_nodes = config.tls_cluster;
         let contents = files.read()?;
         let current = RwLock::new(make(&files, contents, auth_clients, between_nodes)?);
         let last_error = Mutex::default();
@@ -112,7 +113,7 @@ impl Certificates {
     /// Whether a new connection would accept this node's certificate. Open ones go on regardless.
     ///
     /// # Errors
-    /// It has expired or, with `tls-cluster`, the CA file does not trust it.
+    /// The certificate has expired or, with `tls-cluster`, the CA file does not trust it.
     pub fn check(&self) -> Result<(), TlsError> {
         self.current.read().check(&self.files)
     }
@@ -130,7 +131,7 @@ impl Certificates {
     /// Reloads the files. Returns whether they have changed, in which case the new certificates are active.
     ///
     /// # Errors
-    /// Those of [`Self::load`] and [`Self::check`]. Everything stays as it was.
+    /// The errors of [`Self::load`] and [`Self::check`]. Everything stays as it was.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let contents = self.files.read()?;
         if self.current.read().contents == contents {

@@ -37,7 +37,8 @@ impl Dialer for TlsDialer {
     }
 
     fn secure(&self, address: String, connection: Connection) -> BoxFuture<'static, io::Result<Connection>> {
-        let (config, last_errors) = (self.certificates.for_dialing(), Arc::clone(&self.last_errors));
+        let config = self.certificates.for_dialing();
+        let last_errors = Arc::clone(&self.last_errors);
         Box::pin(async move {
             let config = config.ok_or_else(|| io::Error::other("tls-cluster is off"))?;
             let secured = handshake(&address, connection, config).await;

@@ -107,7 +107,8 @@ async fn connects(
 
 #[tokio::test]
 async fn nodes_accept_only_node_certificates() {
-    let (authority, foreign) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let foreign = Authority::new();
     let node = authority.node();
     let accepting = || node.for_nodes().expect("tls-cluster");
     let dialing = node.for_dialing().expect("tls-cluster");
@@ -213,8 +214,10 @@ gw==
 
 #[tokio::test]
 async fn each_refused_certificate_has_its_reason() {
-    let (authority, foreign) = (Authority::new(), Authority::new());
-    let (node, key) = (authority.node(), KeyPair::generate().expect("a key"));
+    let authority = Authority::new();
+    let foreign = Authority::new();
+    let node = authority.node();
+    let key = KeyPair::generate().expect("a key");
     let issue = |by: &Authority, change: fn(&mut CertificateParams)| {
         let mut params = CertificateParams::default();
         change(&mut params);

@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 
 use crate::error::{FatalError, ReplicaError};
-use crate::mutants::{self, Mutant};
 use crate::node::bootstrap::discovery::Discovery;
 use crate::node::data_directory::DataDirectory;
 use crate::node::options::InitialCluster;

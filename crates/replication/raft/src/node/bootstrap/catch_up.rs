@@ -5,44 +5,96 @@
 //! good enough for authentication: a user who has since been revoked would be let in. So the node proposes a no-op
 //! command to the metadata leader. The response carries the current epoch, and the node has caught up once its own
 //! topology reaches that epoch.
+//!
+//! A cluster that is older than the previous release first [rises to its version](crate::node::version).
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use rivermark_cluster::Topology;
 use rivermark_cluster::{Command, Outcome};
-use tokio_util::sync::CancellationToken;
+use rivermark_types::versions;
 
+use crate::error::FatalError;
 use crate::node::cluster_view::ClusterView;
+use crate::node::lifetime::Lifetime;
 use crate::node::metadata::MetadataProposer;
+use crate::node::options::NodeOptions;
+use crate::node::version::check_peers;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs until the node has caught up, or stops.
-pub(crate) async fn run(
-    view: Arc<ClusterView>,
-    metadata: Arc<MetadataProposer>,
-    stopping: CancellationToken,
-) {
-    tokio::select! {
-        () = catch_up(&view, &metadata) => {}
-        () = stopping.cancelled() => {}
-    }
+const PEER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(crate) struct CatchUp {
+    pub(crate) options: NodeOptions,
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) metadata: Arc<MetadataProposer>,
+    pub(crate) lifetime: Arc<Lifetime>,
 }
 
-async fn catch_up(view: &ClusterView, metadata: &MetadataProposer) {
-    let mut topology = view.follow_topology();
-    // Waiting cannot fail, because `view` holds the sender.
-    let _ = topology.wait_for(|topology| topology.cluster_id().is_some()).await;
-    let epoch = current_epoch(metadata).await;
-    let _ = topology.wait_for(|topology| topology.epoch() >= epoch).await;
-    view.set_caught_up();
-    tracing::info!(epoch, "caught up with the cluster's metadata");
+impl CatchUp {
+    /// Runs until the node has caught up, or stops.
+    pub(crate) async fn run(self) {
+        if let Some(Err(error)) = self.lifetime.stopping().run_until_cancelled(self.catch_up()).await {
+            self.lifetime.fail(error);
+        }
+    }
+
+    async fn catch_up(&self) -> Result<(), FatalError> {
+        // Waiting cannot fail, because `view` holds the sender.
+        let _ = self.view.follow_topology().wait_for(|topology| topology.cluster_id().is_some()).await;
+        // A simulated node of an earlier release supports less.
+        let version = versions::PREVIOUS.min(self.options.protocol_version);
+        loop {
+            let topology = tokio::select! {
+            biased;
+            error = self.meet_older_peer() => return Err(error),
+            topology = self.current_topology() => topology,
+            };
+            if topology.version() >= version {
+                self.view.set_caught_up();
+                tracing::info!(epoch = topology.epoch(), "caught up with the cluster's metadata");
+                return Ok(());
+            }
+            // The quorum that has just answered may include an older node.
+            self.check_peers().await?;
+            // Members that are down are refused until they are upgraded too.
+            let supported_by = topology.nodes().keys().copied().collect();
+            match self.metadata.propose(&Command::RaiseVersion { version, supported_by }).await {
+                Ok(Outcome::Changed { .. }) => tracing::info!(target: "rivermark_raft::node::version",
+                    version,
+                    "cluster version raised; nodes of earlier releases will be refused"
+                ),
+                Ok(_) | Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn current_topology(&self) -> Arc<Topology> {
+        let epoch = current_epoch(&self.metadata).await;
+        let _ = self.view.follow_topology().wait_for(|topology| topology.epoch() >= epoch).await;
+        self.view.topology()
+    }
+
+    /// Returns once a member of an old cluster answers with an earlier release. There may never be a quorum then.
+    async fn meet_older_peer(&self) -> FatalError {
+        loop {
+            if let Err(error) = self.check_peers().await {
+                return error;
+            }
+            tokio::time::sleep(PEER_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn check_peers(&self) -> Result<(), FatalError> {
+        check_peers(&self.metadata.caller.peers, &self.view.topology(), &self.options).await
+    }
 }
 
 /// Returns an epoch that includes everything acknowledged before the call. Retries until a leader responds, because
 /// only a quorum can determine it.
 async fn current_epoch(metadata: &MetadataProposer) -> u64 {
-    // This sets no settings. Nodes of earlier releases know it, unlike a new command.
     let noop = Command::noop();
     loop {
         match metadata.propose(&noop).await.map(Outcome::into_result) {

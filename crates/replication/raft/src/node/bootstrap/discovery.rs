@@ -16,20 +16,20 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rivermark_cluster::Topology;
 use rivermark_store::ClusterId;
+use rivermark_tasks::Ticker;
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::NodeId;
 use rivermark_wire::raft as wire;
 use tokio::time::Instant;
 
+use self::contacts::{CallGuard, Contacts};
+use self::probe::probe;
+use self::rules::{CallerInfo, LocalIdentity, Offer, PeerIdentity, ProbeResult};
 use crate::error::FatalError;
-use crate::mutants::{self, Mutant};
-use crate::node::bootstrap::discovery::contacts::{CallGuard, Contacts};
-use crate::node::bootstrap::discovery::probe::probe;
-use crate::node::bootstrap::discovery::rules::{CallerInfo, LocalIdentity, Offer, PeerIdentity, ProbeResult};
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::lifetime::Lifetime;
 use crate::node::options::{InitialCluster, Role};
-use crate::ticker::Ticker;
 use crate::transport::Peers;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -79,7 +79,8 @@ impl Discovery {
 
     /// Points the channel of each node at its best known address.
     pub(crate) fn update_addresses(&self) {
-        let (candidates, overrides) = (self.candidates(), self.contacts.overrides());
+        let candidates = self.candidates();
+        let overrides = self.contacts.overrides();
         self.peers.update(candidates.iter().map(|(node, addresses)| {
             let found = overrides.get(node).filter(|found| addresses.contains(found));
             (*node, found.unwrap_or(&addresses[0]).as_str())
@@ -228,7 +229,8 @@ impl Discovery {
     /// Looks for the nodes that do not answer at their most trusted address. One that was found elsewhere is looked for again
     /// in each round, so that the process at the recorded address wins if it returns.
     async fn find_moved_nodes(&self) {
-        let (before, cluster) = (self.contacts.overrides(), self.cluster());
+        let before = self.contacts.overrides();
+        let cluster = self.cluster();
         let mut sought = self.candidates();
         sought.retain(|node, addresses| {
             addresses.len() > 1 && (before.contains_key(node) || !self.view.peers.is_up(*node))
@@ -262,14 +264,16 @@ impl Discovery {
         let suspects = self.suspects();
         let answers = join_all(suspects.iter().map(|(_, address)| probe(&self.peers, address))).await;
         let probe_results = suspects.iter().zip(&answers).filter_map(|((expected, address), identity)| {
-            let (expected, is_configured) = (*expected, self.is_configured(address));
+            let expected = *expected;
+            let is_configured = self.is_configured(address);
             Some(ProbeResult { expected, address, is_configured, identity: identity.as_ref()? })
         });
         let conflicts = rules::conflicts(&self.own, cluster, &probe_results.collect::<Vec<_>>());
         let before = self.contacts.set_conflicts(conflicts.clone());
         for conflict in &conflicts {
             if before.iter().all(|known| known.cluster != conflict.cluster) {
-                let (cluster, nodes) = (ClusterId::new(conflict.cluster), &conflict.nodes);
+                let cluster = ClusterId::new(conflict.cluster);
+                let nodes = &conflict.nodes;
                 tracing::error!(%cluster, ?nodes, "another cluster has this node as a member");
             }
             if conflict.is_majority && !self.has_majority() && self.listened_for() >= CONFLICT_GRACE {

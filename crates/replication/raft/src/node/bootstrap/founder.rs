@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rivermark_cluster::{Command, Outcome, Shard, Topology};
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tasks::offload;
 use rivermark_types::{ReplicaId, ShardId};
 
 use crate::error::ReplicaError;
-use crate::mutants::{self, Mutant};
 use crate::node::metadata::MetadataProposer;
 use crate::node::starter::ReplicaStarter;
-use crate::offload::offload;
 use crate::replica::data::has_voted_alone;
 
 /// Whether a shard was added to the running cluster, and not all its replicas vote yet.
@@ -40,7 +40,8 @@ impl Founder {
 
     /// Takes the next step for a forming shard that is placed on this node. The topology must have caught up.
     pub(crate) async fn advance(&self, starter: &ReplicaStarter, shard: &Shard) -> Result<(), ReplicaError> {
-        let (node, id) = (starter.context.node, shard.id);
+        let node = starter.context.node;
+        let id = shard.id;
         match shard.founder {
             None => self.claim(starter, shard).await?,
             Some(founder) if founder.node() != node => drop(starter.start(id).await?),
@@ -60,7 +61,8 @@ impl Founder {
 
     /// Every node starts its replica, so that it is ready to join. The first that is up proposes its own as the founder.
     async fn claim(&self, starter: &ReplicaStarter, shard: &Shard) -> Result<(), ReplicaError> {
-        let (node, id) = (starter.context.node, shard.id);
+        let node = starter.context.node;
+        let id = shard.id;
         // After damage to unknown parts of the log, every shard counts as damaged at first. This one has never voted.
         if starter.hosted.get(id).is_none() && starter.context.log.shard(id).corruption().is_some() {
             starter.directory.remove_replica(id).await?;
@@ -95,7 +97,8 @@ impl Founder {
         if shard == ShardId::METADATA || replica.number() == 0 || starter.initial.replication == 1 {
             return false;
         }
-        let (log, snapshots) = (starter.context.log.shard(shard), starter.context.snapshots.clone());
+        let log = starter.context.log.shard(shard);
+        let snapshots = starter.context.snapshots.clone();
         // If it cannot be read, its start finds the damage.
         let is_alone =
             matches!(offload(move || has_voted_alone(&log, &snapshots, replica)).await, Ok(Ok(true)));

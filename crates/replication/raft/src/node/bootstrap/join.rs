@@ -84,9 +84,10 @@ impl Joiner {
     /// Asks the shard's leader to add a replica. This may be repeated until the leader has sent the membership to the
     /// replica.
     pub(crate) async fn request_join(self: Arc<Self>, replica: Arc<Replica>) {
-        let (shard, successor) = (replica.shard(), replica.id.number());
+        let shard = replica.shard();
+        let successor = replica.id.number();
         let joined = self.join(shard, JoinArgs { successor, replaces_replica: false, abandoned: None }).await;
-        // Its founder may not have started it yet, which is no failure.
+        // The shard's founder may not have started it yet, which is no failure.
         if self.view.topology().shard(shard).is_some_and(is_forming) {
             return tokio::time::sleep(FORMING_INTERVAL).await;
         }
@@ -116,7 +117,8 @@ impl Joiner {
         let withdrawn = if replica.is_leader() {
             replica.remove_learner(learner).await.map_err(|error| error.to_string())
         } else {
-            let (successor, abandoned) = (replica.id.number(), Some(learner.number()));
+            let successor = replica.id.number();
+            let abandoned = Some(learner.number());
             self.join(shard, JoinArgs { successor, replaces_replica: false, abandoned }).await
         };
         if let Err(reason) = withdrawn {

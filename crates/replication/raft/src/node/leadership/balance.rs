@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rivermark_cluster::leader_targets;
+use rivermark_tasks::Ticker;
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clocks::{CLOCK_DIFFERENCE_MAX_MS, Clocks};
-use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
 use crate::node::leadership::handover::HANDOVER_AFTER;
@@ -21,7 +22,6 @@ use crate::node::lifetime::Lifetime;
 use crate::node::peers::node_info::NodeInfo;
 use crate::replica::membership::lag_tracker::LAG_SAMPLE_INTERVAL;
 use crate::replica::status::stall::STALL_REPORTED_AFTER;
-use crate::ticker::Ticker;
 use crate::transport::Peers;
 
 /// How long the cluster must be stable before a leader moves.
@@ -71,14 +71,18 @@ impl LeaderBalancer {
                 _ = rounds.tick() => {}
             }
             // These samples show which replicas have caught up, and so may lead or vote.
-            self.hosted.all().iter().for_each(|replica| replica.sample_log_end());
+            for replica in &self.hosted.all() {
+                replica.sample_log_end();
+            }
             if self.should_avoid_leadership() {
                 last_reason = Some(Instant::now());
             }
             self.set_avoids_leadership(last_reason.is_some_and(|at| at.elapsed() < AVOIDANCE_HOLD));
             let now = self.observe();
             if now != observed {
-                (observed, since, targets) = (now, Instant::now(), None);
+                observed = now;
+                since = Instant::now();
+                targets = None;
             } else if since.elapsed() >= STABLE_FOR {
                 let targets = targets.get_or_insert_with(|| {
                     leader_targets(&self.view.topology(), &observed.leaders, &observed.may_lead)
@@ -131,7 +135,8 @@ impl LeaderBalancer {
         if self.lifetime.is_draining() {
             return false;
         }
-        let (mut has_moved, stalls) = (false, self.view.peers.stalls());
+        let mut has_moved = false;
+        let stalls = self.view.peers.stalls();
         // A leader without a quorum does not count as the leader, and so may be its own target.
         for &(shard, target) in targets.iter().filter(|(_, target)| *target != self.node) {
             let Some(replica) = self.hosted.get(shard).filter(|replica| replica.is_leader()) else {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use rivermark_tasks::{Ticker, spawn};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::hosted::HostedReplicas;
@@ -12,8 +13,6 @@ use crate::node::leadership::stall_monitor::StallMonitor;
 use crate::node::leadership::{fast_failover, quorum_loss, transfer};
 use crate::replica::Replica;
 use crate::replica::leadership::Leadership;
-use crate::runtime::spawn;
-use crate::ticker::Ticker;
 use crate::timing::Timing;
 
 /// How many election timeouts a replica waits before it checks whether an election can succeed.

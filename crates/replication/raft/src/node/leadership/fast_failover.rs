@@ -19,16 +19,16 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tasks::spawn;
 use rivermark_types::{NodeId, ReplicaId};
 use rivermark_wire::raft::raft_client::RaftClient;
 use tonic::Status;
 
-use crate::mutants::{self, Mutant};
 use crate::node::hosted::HostedReplicas;
 use crate::node::lifetime::Lifetime;
 use crate::replica::membership::members::is_majority;
 use crate::replica::{Replica, convert};
-use crate::runtime::spawn;
 use crate::type_config::{LogId, TypeConfig, Vote};
 
 /// How long the other replicas may take to report their last log id.
@@ -188,7 +188,8 @@ mod tests {
         let id = |node| ReplicaId::new(NodeId::new(node), 0);
         let at = |term, node, index| Some(LogId { leader_id: LeaderId { term, node_id: id(node) }, index });
         let voters = [BTreeSet::from([1, 2, 3].map(id))];
-        let (first, second) = ((id(1), true, at(1, 1, 7)), (id(2), true, at(1, 1, 6)));
+        let first = (id(1), true, at(1, 1, 7));
+        let second = (id(2), true, at(1, 1, 6));
         assert!(is_needed(at(2, 3, 7), &voters, &[first, second]));
         assert!(!is_needed(at(2, 3, 7), &voters, &[first]), "nobody elects it");
         assert!(!is_needed(at(2, 3, 7), &voters, &[first, (id(2), false, at(1, 1, 6))]));

@@ -67,7 +67,8 @@ impl StalledLeader {
     /// A leader that still applies its log, although an operation on its disk hangs. It may be unable to serve reads, or to
     /// replicate to the very node that the balancer would choose.
     pub(crate) fn on_hung_disk(voters: usize) -> Self {
-        let (stalled_for, disk_wait) = (STALL_REPORTED_AFTER, STALL_REPORTED_AFTER);
+        let stalled_for = STALL_REPORTED_AFTER;
+        let disk_wait = STALL_REPORTED_AFTER;
         Self { work: Work::Apply, stalled_for, disk_wait, voters }
     }
 
@@ -158,7 +159,8 @@ mod tests {
 
     #[test]
     fn a_leader_on_a_hung_disk_hands_over_to_any_replica_on_a_working_one() {
-        let (lagging, hung) = ([0, 2000, 0, 0], [0, 0, 30_000, 30_000]);
+        let lagging = [0, 2000, 0, 0];
+        let hung = [0, 0, 30_000, 30_000];
         let decide = |followers| StalledLeader::on_hung_disk(3).decide(&sorted(followers));
         assert_eq!(
             [&[lagging, FAST], &[FAST, hung], &[hung, hung]].map(|it| decide(it)),

@@ -174,7 +174,8 @@ mod tests {
 
     #[test]
     fn the_greatest_term_wins_and_the_local_replica_wins_ties() {
-        let (leaders, shard) = (Leaders::new(NodeId::new(3)), ShardId::new(1));
+        let leaders = Leaders::new(NodeId::new(3));
+        let shard = ShardId::new(1);
         assert_eq!(leaders.leader_of(shard), None);
         leaders.record_remote([(shard, known(3, 2))].into_iter());
         leaders.record_remote([(shard, known(2, 1))].into_iter());
@@ -190,14 +191,16 @@ mod tests {
 
     #[test]
     fn reports_that_this_node_leads_are_ignored() {
-        let (leaders, shard) = (Leaders::new(NodeId::new(3)), ShardId::new(1));
+        let leaders = Leaders::new(NodeId::new(3));
+        let shard = ShardId::new(1);
         leaders.record_remote([(shard, known(4, 3))].into_iter());
         assert_eq!(leaders.leader_of(shard), None);
     }
 
     #[test]
     fn only_the_leader_can_report_a_removal() {
-        let (leaders, shard) = (Leaders::new(NodeId::new(3)), ShardId::new(1));
+        let leaders = Leaders::new(NodeId::new(3));
+        let shard = ShardId::new(1);
         let removed = |term| leaders.is_removed(shard, Term::new(term), ReplicaId::from(3));
         leaders.record_remote([(shard, known(3, 1))].into_iter());
         assert!(!removed(3), "a follower does not know");
@@ -213,7 +216,8 @@ mod tests {
 
     #[test]
     fn a_replica_that_lost_an_election_learns_of_its_removal() {
-        let (leaders, shard) = (Leaders::new(NodeId::new(3)), ShardId::new(1));
+        let leaders = Leaders::new(NodeId::new(3));
+        let shard = ShardId::new(1);
         let members = [1.into(), 2.into()].into();
         leaders.record_remote([(shard, KnownLeader { members, ..known(3, 1) })].into_iter());
         let removed = |leader, of_last_log_entry| {

@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rivermark_fs::{DiskMonitor, PendingOperation};
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tasks::spawn;
 use rivermark_types::NodeId;
 use tokio::sync::watch;
 
-use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
 use crate::node::leadership::handover::{HANDOVER_AFTER, Handover, StalledLeader, followers, writers_wait};
 use crate::node::leadership::transfer;
 use crate::node::peers::node_info::{NodeInfo, NodeStalls};
 use crate::replica::Replica;
 use crate::replica::status::stall::{STALL_REPORTED_AFTER, Stall, StallReport, StallTimer, Work};
-use crate::runtime::spawn;
 
 /// Peers learn of stalls in steps of this length, from the second step up to [`ANNOUNCED_MAX`]. Each step is a message to each.
 const STEP_MS: u128 = 250;
@@ -43,16 +43,20 @@ pub(crate) struct StallMonitor {
 impl StallMonitor {
     /// Must be called once per tick.
     pub(crate) fn sample(&mut self, replicas: &[Arc<Replica>]) -> NodeStalls {
-        let (oldest, peers) = (self.disk.oldest(), self.view.peers.stalls());
+        let oldest = self.disk.oldest();
+        let peers = self.view.peers.stalls();
         let disk = self.disk_timer.sample(oldest.as_ref().map(|oldest| oldest.number), false, self.tick);
         let hung = oldest.filter(|_| disk.current >= CAUSE_AFTER);
-        let (mut own, mut is_stalled) = (NodeStalls { disk: announced(disk), ..Default::default() }, false);
+        let mut own = NodeStalls { disk: announced(disk), ..Default::default() };
+        let mut is_stalled = false;
         for replica in replicas {
             let (work, mut stall) = self.sample_replica(replica, hung.as_ref(), &peers);
             is_stalled |= work != Some(Work::Commit) && !stall.current.is_zero();
             let stalled = work.filter(|_| stall.current >= HANDOVER_AFTER);
             if (stalled.is_some() || disk.current >= STALL_REPORTED_AFTER) && replica.is_leader() {
-                let (stalled_for, disk_wait, voters) = (stall.current, disk.current, replica.voters().len());
+                let stalled_for = stall.current;
+                let disk_wait = disk.current;
+                let voters = replica.voters().len();
                 let leader = stalled.map_or(StalledLeader::on_hung_disk(voters), |work| StalledLeader {
                     work,
                     stalled_for,
@@ -90,12 +94,12 @@ impl StallMonitor {
         let (work, applied_next) = replica.next_work();
         let position = work.map(|_| applied_next);
         let stall = replica.stalls.lock().timer.sample(position, work == Some(Work::Commit), self.tick);
-        let screening = *replica.proposals.screening.lock();
-        let screening = replica.stalls.lock().screening_timer.sample(screening, false, self.tick);
-        let work = if screening.current > stall.current { Some(Work::Propose) } else { work };
+        let preflight = *replica.proposals.preflight.lock();
+        let preflight = replica.stalls.lock().preflight_timer.sample(preflight, false, self.tick);
+        let work = if preflight.current > stall.current { Some(Work::Propose) } else { work };
         let stall = Stall {
-            current: stall.current.max(screening.current),
-            recent: stall.recent.max(screening.recent),
+            current: stall.current.max(preflight.current),
+            recent: stall.recent.max(preflight.recent),
         };
         let led_for =
             if replica.is_leader() { replica.stalls.lock().led_for + self.tick } else { Duration::ZERO };
@@ -112,7 +116,8 @@ impl StallMonitor {
         let stalled = peers.iter().filter(|(_, of)| !of.of_shard(replica.shard).current.is_zero());
         let mut stalls = replica.stalls.lock();
         stalls.led_for = led_for;
-        (stalls.report, stalls.peers) = (report, stalled.map(|(node, _)| *node).collect());
+        stalls.report = report;
+        stalls.peers = stalled.map(|(node, _)| *node).collect();
         (work, stall)
     }
 }

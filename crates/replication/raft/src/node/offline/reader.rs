@@ -11,6 +11,7 @@ use rivermark_fs::SharedFileSystem;
 use rivermark_history::HistoryStore;
 use rivermark_raft_log::{EntryCodec, Options, RaftLog, SegmentPreparation, WriterMode};
 use rivermark_store::{NodeIdentity, SnapshotStore};
+use rivermark_tiering::HistoryOptions;
 use rivermark_types::limits::BATCH_BYTES_MAX;
 use rivermark_types::{BlobRef, LogIndex, ShardId};
 
@@ -20,7 +21,6 @@ use crate::node::offline::read_only_overlay::ReadOnlyOverlay;
 use crate::node::options::history_files;
 use crate::replica::convert::log_id_from_log;
 use crate::replica::data::check_history;
-use crate::replica::history::budget::HistoryOptions;
 use crate::replica::legacy_promise;
 use crate::type_config::LogId;
 
@@ -67,7 +67,7 @@ impl OfflineReader {
     /// The caller makes sure that no node runs on the directory.
     ///
     /// # Errors
-    /// It cannot be read, or belongs to no cluster.
+    /// The directory cannot be read, or belongs to no cluster.
     pub fn open(path: &Path) -> io::Result<Self> {
         let fs: SharedFileSystem = Arc::new(ReadOnlyOverlay::default());
         let identity = NodeIdentity::read(&*fs, path)?;
@@ -86,8 +86,8 @@ impl OfflineReader {
             RaftLog::open(Arc::clone(&fs), path.join(LOG_DIRECTORY), options).map_err(io::Error::other)?;
         let history =
             HistoryStore::open(Arc::clone(&fs), path, history_files(HistoryOptions::default()), CACHE_BYTES);
-        let (history, snapshots) =
-            (history.map_err(io::Error::other)?, SnapshotStore::open(fs, path).map_err(io::Error::other)?);
+        let history = history.map_err(io::Error::other)?;
+        let snapshots = SnapshotStore::open(fs, path).map_err(io::Error::other)?;
         Ok(Self { cluster, log, snapshots, history })
     }
 
@@ -126,7 +126,8 @@ impl OfflineReader {
     /// Whether this directory's log, which ends later, lacks an entry that `other` has committed. False if a log cannot
     /// be read.
     pub fn lacks_commit_of(&self, other: &Self, shard: ShardId) -> bool {
-        let (own, other) = (self.log.shard(shard), other.log.shard(shard));
+        let own = self.log.shard(shard);
+        let other = other.log.shard(shard);
         let Ok(Some(committed)) = other.committed() else { return false };
         let checksums = own.checksum_of(committed).zip(other.checksum_of(committed));
         match own.id_at(committed.index) {

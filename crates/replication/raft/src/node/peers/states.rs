@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rivermark_types::NodeId;
 use tokio::sync::watch;
 
-use crate::node::peers::node_info::{NodeInfo, NodeStalls, upgrade_required_error};
+use crate::node::peers::node_info::{NodeInfo, NodeStalls};
 
 #[derive(Debug, Default)]
 pub(crate) struct PeerStates {
@@ -46,10 +46,12 @@ impl PeerStates {
 
     /// Waits until every reachable peer has reported this epoch or a later one.
     pub(crate) async fn wait_for_epoch(&self, epoch: u64) {
-        let (mut up, mut epochs) = (self.up.subscribe(), self.epochs.subscribe());
+        let mut up = self.up.subscribe();
+        let mut epochs = self.epochs.subscribe();
         loop {
             {
-                let (up, epochs) = (up.borrow_and_update(), epochs.borrow_and_update());
+                let up = up.borrow_and_update();
+                let epochs = epochs.borrow_and_update();
                 if up.iter().all(|peer| epochs.get(peer).is_some_and(|known| *known >= epoch)) {
                     return;
                 }
@@ -94,24 +96,6 @@ impl PeerStates {
         self.info.lock().get(&peer).map(|info| info.protocol_version)
     }
 
-    /// The reachable peers that do not support replica numbers.
-    pub(crate) fn first_release_peers(&self) -> BTreeSet<NodeId> {
-        let info = self.info.lock();
-        let is_first = |peer: &&NodeId| info.get(peer).is_none_or(|info| info.protocol_version == 0);
-        self.up.borrow().iter().filter(is_first).copied().collect()
-    }
-
-    /// Checks that every reachable peer supports replica numbers.
-    ///
-    /// # Errors
-    /// A human-readable message that names a peer that does not.
-    pub(crate) fn check_replica_number_support(&self) -> Result<(), String> {
-        match self.first_release_peers().first() {
-            Some(node) => Err(upgrade_required_error(*node)),
-            None => Ok(()),
-        }
-    }
-
     /// Whether all reachable peers have this protocol version.
     pub(crate) fn all_on_version(&self, version: u32) -> bool {
         let info = self.info.lock();
@@ -134,23 +118,13 @@ mod tests {
     #[test]
     fn only_reachable_peers_matter() {
         let peers = PeerStates::default();
-        assert!(
-            peers.check_replica_number_support().is_ok() && peers.all_on_version(PROTOCOL_VERSION),
-            "nobody answers"
-        );
+        assert!(peers.all_on_version(PROTOCOL_VERSION), "nobody answers");
         peers.record_info(PEER, NodeInfo::default());
-        assert!(peers.check_replica_number_support().is_ok() && peers.all_on_version(PROTOCOL_VERSION));
+        assert!(peers.all_on_version(PROTOCOL_VERSION));
         assert!(peers.set_up(PEER, true) && !peers.set_up(PEER, true));
-        assert_eq!(peers.first_release_peers(), BTreeSet::from([PEER]));
-        assert!(
-            peers.check_replica_number_support().is_err_and(|reason| reason.contains("node 2"))
-                && !peers.all_on_version(PROTOCOL_VERSION)
-        );
+        assert!(!peers.all_on_version(PROTOCOL_VERSION));
         peers.record_info(PEER, NodeInfo { protocol_version: PROTOCOL_VERSION + 1, ..NodeInfo::default() });
-        assert!(
-            peers.check_replica_number_support().is_ok() && !peers.all_on_version(PROTOCOL_VERSION),
-            "it runs a later release"
-        );
+        assert!(!peers.all_on_version(PROTOCOL_VERSION), "it runs a later release");
         peers.record_info(PEER, NodeInfo { protocol_version: PROTOCOL_VERSION, ..NodeInfo::default() });
         assert!(peers.all_on_version(PROTOCOL_VERSION));
     }
@@ -164,7 +138,7 @@ mod tests {
         assert!(!know(7));
         peers.record_epoch(PEER, 8);
         assert!(know(7) && know(8) && !know(9));
-        // It has restarted with an older topology.
+        // The peer has restarted with an older topology.
         peers.record_epoch(PEER, 3);
         assert!(!know(7));
         peers.set_up(PEER, false);

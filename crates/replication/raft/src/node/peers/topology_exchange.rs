@@ -22,7 +22,7 @@ const FETCH_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct TopologyExchange {
     latest: Mutex<Option<Fingerprinted>>,
     fetching: tokio::sync::Mutex<()>,
-    /// Of all topologies that peers have sent.
+    /// The size of all topologies that peers have sent.
     pub(crate) received_bytes: AtomicU64,
 }
 
@@ -36,7 +36,8 @@ struct Fingerprinted {
 impl TopologyExchange {
     /// Returns `None` for the topology of a node that knows none.
     pub(crate) fn announcement(&self, topology: &Arc<Topology>) -> Option<wire::TopologyAnnouncement> {
-        let (version, epoch) = (topology.version(), topology.epoch());
+        let version = topology.version();
+        let epoch = topology.epoch();
         let fingerprint = topology.cluster_id().map(|_| self.fingerprints(topology).whole)?;
         Some(wire::TopologyAnnouncement { version, epoch, fingerprint })
     }
@@ -88,7 +89,7 @@ impl TopologyExchange {
         decoded.ok().filter(|topology| topology.cluster_id().is_some())
     }
 
-    /// They are computed once for all watchers, and those of the users once for all epochs.
+    /// The fingerprints are computed once for all watchers, and those of the users once for all epochs.
     fn fingerprints(&self, topology: &Arc<Topology>) -> Fingerprinted {
         let mut latest = self.latest.lock();
         let users = match &*latest {

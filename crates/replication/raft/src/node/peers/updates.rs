@@ -27,7 +27,8 @@ pub(crate) async fn updates(
         _ => Form::Whole,
     };
     let (guard, mut duplicate_at) = discovery.accept(request).await;
-    let (own, view) = (discovery.own.clone(), Arc::clone(&discovery.view));
+    let own = discovery.own.clone();
+    let view = Arc::clone(&discovery.view);
     let mut watched = Watched {
         topology: view.follow_topology(),
         leaders: view.leaders.local(),
@@ -86,8 +87,8 @@ impl Watched {
         update.leaders = unsent.map(leader_to_wire).collect();
         match self.form {
             Form::Changes => {
-                (update.announcement, self.sent_leaders) =
-                    (self.view.exchange.announcement(&topology), leaders)
+                update.announcement = self.view.exchange.announcement(&topology);
+                self.sent_leaders = leaders;
             }
             _ if topology.cluster_id().is_none() => {}
             Form::Whole => update.topology = topology.encode(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rivermark_cluster::Topology;
+use rivermark_tasks::spawn;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{NodeId, ReplicaId, ShardId, Term};
 use rivermark_wire::raft as wire;
@@ -24,7 +25,6 @@ use crate::node::cluster_view::ClusterView;
 use crate::node::leadership::fast_failover::{FastFailover, is_connection_refused};
 use crate::node::leadership::leaders::KnownLeader;
 use crate::node::peers::node_info::NodeInfo;
-use crate::runtime::spawn;
 use crate::transport::Peers;
 
 /// A peer that has just stopped responding is retried immediately and often, to find out whether its process exited or
@@ -114,7 +114,9 @@ impl PeerWatcher {
         let mut client = RaftClient::new(channel.clone()).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let opened = client.watch_topology(self.discovery.request_to(peer)).await;
         let mut updates = opened.inspect_err(|_| self.discovery.forget_offer(peer))?.into_inner();
-        let (mut is_refused, mut fetched, mut leaders) = (false, None, BTreeMap::new());
+        let mut is_refused = false;
+        let mut fetched = None;
+        let mut leaders = BTreeMap::new();
         while let Some(mut update) = updates.message().await? {
             // The peer does not repeat them, so they are kept until they can be recorded.
             leaders.extend(std::mem::take(&mut update.leaders).into_iter().map(leader_from_wire));
@@ -128,7 +130,9 @@ impl PeerWatcher {
                 // No node calls a router, so this may be its only way to learn that the nodes have swapped addresses.
                 let own = self.view.topology().cluster_id();
                 let of_own_cluster = topology.filter(|topology| topology.cluster_id() == own);
-                of_own_cluster.into_iter().for_each(|topology| self.view.publish(Arc::new(topology)));
+                if let Some(topology) = of_own_cluster {
+                    self.view.publish(Arc::new(topology));
+                }
                 self.peers.disconnect(peer);
                 return Err(Status::failed_precondition(format!(
                     "the peer's address is in use by node {other}"
@@ -161,7 +165,9 @@ impl PeerWatcher {
                 .map(|of| of.epoch)
                 .or(topology.as_ref().map(Topology::epoch))
                 .unwrap_or(0);
-            topology.into_iter().for_each(|topology| self.view.publish(Arc::new(topology)));
+            if let Some(topology) = topology {
+                self.view.publish(Arc::new(topology));
+            }
             self.view.peers.record_epoch(peer, epoch);
             self.view.peers.record_process(peer, identity.process);
             if self.view.peers.set_up(peer, true) {
@@ -207,6 +213,7 @@ impl PeerWatcher {
 
 fn leader_from_wire(known: wire::ShardLeader) -> (ShardId, KnownLeader) {
     let members = known.members.into_iter().map(ReplicaId::from).collect();
-    let (term, leader) = (Term::new(known.term), NodeId::new(known.leader));
+    let term = Term::new(known.term);
+    let leader = NodeId::new(known.leader);
     (ShardId::new(known.shard), KnownLeader { term, leader, members })
 }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_cluster::command::Recover;
 use rivermark_cluster::{Recovery, Topology};
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 use rivermark_wire::raft::{InspectReplicaResponse, InspectedLog};
 
-use crate::mutants::{self, Mutant};
 use crate::replica::membership::members::is_majority;
 
 /// More elections than old voters hold while they are cut off. Routers prefer the leader with the greatest term.
@@ -56,7 +56,8 @@ pub(crate) fn assess(
     let responses = || inspections.values().flatten();
     let logs: Vec<&InspectedLog> = responses().filter_map(|response| response.log.as_ref()).collect();
     let best = choose(topology, shard, &logs)?;
-    let (inspected, last) = (ReplicaId::from(best.replica), best.last.unwrap_or_default());
+    let inspected = ReplicaId::from(best.replica);
+    let last = best.last.unwrap_or_default();
     let acknowledged = highest_watermarks(responses());
     let earlier = topology.recovery(shard);
     let known =

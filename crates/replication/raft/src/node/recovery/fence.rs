@@ -7,9 +7,9 @@ use std::sync::Arc;
 use rivermark_cluster::{Recovery, Topology};
 use rivermark_raft_log::ShardLog;
 use rivermark_store::DropReason;
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::{LogIndex, ShardId};
 
-use crate::mutants::{self, Mutant};
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::replica::divergence::save_entries;
@@ -35,14 +35,10 @@ pub(crate) fn quarantine_if_fenced(
     shard: ShardId,
 ) -> bool {
     let recovery = fenced_by(topology, directory, shard).filter(|_| directory.holds_data(shard));
-    let node = recovery.map(|recovery| recovery.survivor.node());
-    node.inspect(|node| {
-        hosted.quarantine(
-            shard,
-            format!("its shard was recovered from node {node}, and has gone on without it"),
-        )
-    })
-    .is_some()
+    let Some(recovery) = recovery else { return false };
+    let node = recovery.survivor.node();
+    hosted.quarantine(shard, format!("its shard was recovered from node {node}, and has gone on without it"));
+    true
 }
 
 /// An empty one is started again with a number that its shard admits.
@@ -67,7 +63,7 @@ pub(crate) async fn save_lost_writes(topology: &Topology, directory: &DataDirect
             None => None,
         };
         let Some((first, reason)) = lost else { return Ok(None) };
-        let saved = save_entries(log.clone(), Arc::clone(&directory.histories), first, reason).await?;
+        let saved = save_entries(log.clone(), Arc::clone(&directory.lineages), first, reason).await?;
         io::Result::Ok(saved.map(|file| (file, reason)))
     };
     match saving.await {
@@ -81,7 +77,8 @@ pub(crate) async fn save_lost_writes(topology: &Topology, directory: &DataDirect
 }
 
 fn first_lost(recovery: &Recovery, log: &ShardLog) -> io::Result<Option<(LogIndex, DropReason)>> {
-    let (state, (term, index)) = (log.state()?, recovery.last_entry);
+    let state = log.state()?;
+    let (term, index) = recovery.last_entry;
     if state.last.is_none_or(|last| (last.leader.term.get(), last.index.get()) <= recovery.last_entry) {
         return Ok(None);
     }

@@ -9,6 +9,5 @@
 //! If the program dies in between, the shard stays down with all its data, and the steps can be repeated.
 
 pub(crate) mod assessment;
-pub(crate) mod client;
 pub(crate) mod fence;
 pub(crate) mod survivor;

@@ -10,17 +10,17 @@ use rivermark_cluster::{Command, Recovery};
 use rivermark_commands::{Batch, BatchBuilder, PartBuilder};
 use rivermark_raft_log::{EntryCodec, LeaderId, LogEntry, LogId, OnDurable, ShardLog, Vote};
 use rivermark_store::SnapshotStore;
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tasks::offload;
 use rivermark_types::{LogIndex, ReplicaId, SessionId, ShardId, Stamp, Term, UnixMillis};
 use rivermark_wire::raft as wire;
 use tokio::time::timeout;
 
 use crate::clocks::{CLOCK_DIFFERENCE_MAX_MS, Clocks};
 use crate::codec::{Codec, decode_snapshot_meta};
-use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
-use crate::offload::offload;
 use crate::replica::convert::{leader_to_log, log_id_from_log, log_id_to_wire};
 use crate::replica::data::{check_history, find_damage};
 use crate::type_config::{Entry, Membership, Payload};
@@ -41,11 +41,12 @@ pub(crate) struct Survivor {
 impl Survivor {
     pub(crate) async fn inspect(&self, shard: ShardId) -> wire::InspectReplicaResponse {
         let stored = async {
-            let (log, snapshots) =
-                (self.directory.log.as_ref()?.shard(shard), self.directory.snapshots.clone());
+            let log = self.directory.log.as_ref()?.shard(shard);
+            let snapshots = self.directory.snapshots.clone();
             offload(move || inspect_log(&log, &snapshots)).await.ok()?.ok()?
         };
-        let (stored, running) = (stored.await, self.hosted.get(shard));
+        let stored = stored.await;
+        let running = self.hosted.get(shard);
         let voters = running.iter().flat_map(|replica| replica.members().0.voters);
         let log = stored.map(|stored| wire::InspectedLog {
             replica: self.directory.replica_id(shard).get(),
@@ -75,13 +76,15 @@ impl Survivor {
         let Ok(Command::Recover(recover)) = Command::decode(&command) else {
             return Err("this is no recovery".to_owned());
         };
-        let (recovery, _alone) = (&recover.recovery, self.taking_over.lock().await);
+        let recovery = &recover.recovery;
+        let _alone = self.taking_over.lock().await;
         let payloads = if recovery.shard == ShardId::METADATA {
             vec![command]
         } else {
             self.first_batches(recovery).await?
         };
-        let (shard, log) = (recovery.shard, self.directory.log.as_ref().ok_or("it hosts no replicas")?);
+        let shard = recovery.shard;
+        let log = self.directory.log.as_ref().ok_or("it hosts no replicas")?;
         if self.directory.replica_id(shard) != inspected {
             return Err("its replica has been replaced meanwhile".to_owned());
         }
@@ -113,9 +116,11 @@ impl Survivor {
         // Without a stamp of its own, the first makes no timer due before these commands have run.
         let batches = [(Stamp::default(), commands), (Stamp { epoch, at: now }, Vec::new())].map(
             |(stamp, commands)| {
-                let (mut batch, mut part) =
-                    (BatchBuilder::new(stamp), PartBuilder::new(SessionId::NONE, 0, 0));
-                commands.iter().for_each(|command| part.push(command));
+                let mut batch = BatchBuilder::new(stamp);
+                let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+                for command in &commands {
+                    part.push(command);
+                }
                 batch.push_part(&part.finish());
                 batch.finish()
             },
@@ -163,8 +168,8 @@ async fn append_first_entries(
     recovery: &Recovery,
     payloads: Vec<Bytes>,
 ) -> io::Result<()> {
-    let (leader, read) =
-        (LeaderId { term: Term::new(recovery.term), replica: recovery.survivor }, log.clone());
+    let leader = LeaderId { term: Term::new(recovery.term), replica: recovery.survivor };
+    let read = log.clone();
     let last = offload(move || last_entry(&read, &snapshots))
         .await??
         .ok_or_else(|| io::Error::other("it is empty"))?;

@@ -22,7 +22,9 @@ const PAUSE_FACTOR: u32 = 99;
 /// every replica has answered and no majority agrees.
 fn inconsistent_replicas(replicas: usize, digests: &[(NodeId, u64)]) -> Vec<NodeId> {
     let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
-    digests.iter().for_each(|(_, digest)| *counts.entry(*digest).or_default() += 1);
+    for (_, digest) in digests {
+        *counts.entry(*digest).or_default() += 1;
+    }
     let majority = counts.iter().find(|(_, count)| **count * 2 > replicas).map(|(digest, _)| *digest);
     let is_known = majority.is_some() || digests.len() == replicas;
     let differs = |(_, digest): &&(NodeId, u64)| is_known && Some(*digest) != majority;

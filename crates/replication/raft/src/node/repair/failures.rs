@@ -7,14 +7,13 @@ use std::sync::Arc;
 
 use rivermark_raft_log::{LogError, RaftLog};
 use rivermark_store::SnapshotStore;
+use rivermark_tasks::{offload, spawn};
 use rivermark_types::ShardId;
 
 use crate::error::FatalError;
 use crate::node::hosted::HostedReplicas;
 use crate::node::lifetime::Lifetime;
-use crate::offload::offload;
 use crate::replica::data::find_damage;
-use crate::runtime::spawn;
 
 /// Returns the callback for a replica whose engine has stopped.
 pub(crate) fn on_fatal(
@@ -23,11 +22,15 @@ pub(crate) fn on_fatal(
     log: &RaftLog,
     snapshots: &SnapshotStore,
 ) -> Arc<dyn Fn(FatalError) + Send + Sync> {
-    let (hosted, lifetime) = (Arc::downgrade(hosted), Arc::clone(lifetime));
-    let (log, snapshots) = (log.clone(), snapshots.clone());
+    let hosted = Arc::downgrade(hosted);
+    let lifetime = Arc::clone(lifetime);
+    let log = log.clone();
+    let snapshots = snapshots.clone();
     Arc::new(move |error| {
         let Some(hosted) = hosted.upgrade() else { return };
-        let (lifetime, log, snapshots) = (Arc::clone(&lifetime), log.clone(), snapshots.clone());
+        let lifetime = Arc::clone(&lifetime);
+        let log = log.clone();
+        let snapshots = snapshots.clone();
         spawn(async move {
             if let Err(error) = take_out_of_service(&hosted, log, snapshots, error).await {
                 lifetime.fail(error);
@@ -39,7 +42,7 @@ pub(crate) fn on_fatal(
 /// Takes the replica out of service if its data explains why its engine stopped.
 ///
 /// # Errors
-/// Its data does not explain that, and the node must stop.
+/// The replica's data does not explain the failure, and the node must stop.
 async fn take_out_of_service(
     hosted: &HostedReplicas,
     log: RaftLog,
@@ -81,6 +84,8 @@ pub(crate) fn on_rollback(hosted: &Arc<HostedReplicas>) -> Arc<dyn Fn(ShardId) +
 pub(crate) fn on_history_lost(hosted: &Arc<HostedReplicas>) -> Arc<dyn Fn(ShardId, String) + Send + Sync> {
     let hosted = Arc::downgrade(hosted);
     Arc::new(move |shard, what| {
-        hosted.upgrade().into_iter().for_each(|hosted| hosted.quarantine(shard, what.clone()))
+        if let Some(hosted) = hosted.upgrade() {
+            hosted.quarantine(shard, what.clone());
+        }
     })
 }

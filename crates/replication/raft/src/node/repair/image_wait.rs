@@ -1,11 +1,12 @@
-//! Helps a replica whose Attach has been waiting for its slot image ([`crate::replica::history::attach`]).
+//! Helps a replica whose Attach has been waiting for its slot image ([`rivermark_tiering`]).
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use rivermark_tiering::AwaitedImage;
+
 use crate::node::cluster_view::ClusterView;
 use crate::replica::Replica;
-use crate::replica::history::attach::AwaitedImage;
 
 /// A source's replica that is merely a follower has the image well within this time.
 const WAIT_MAX: Duration = Duration::from_millis(200);

@@ -30,13 +30,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rivermark_store::{DropReason, ReplicaNumbers};
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tasks::{Ticker, spawn};
 use rivermark_types::{NodeId, ShardId};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::ReplicaError;
-use crate::mutants::{self, Mutant};
 use crate::node::bootstrap::founder::is_forming;
 use crate::node::bootstrap::join::{FORMING_INTERVAL, JoinArgs, Joiner};
 use crate::node::cluster_view::ClusterView;
@@ -48,9 +49,7 @@ use crate::node::repair::damage::ScrubCounters;
 use crate::node::repair::image_wait;
 use crate::node::repair::removal::{Permit, Removal, RemovalGuard};
 use crate::replica::Replica;
-use crate::replica::divergence::history::Divergence;
-use crate::runtime::spawn;
-use crate::ticker::Ticker;
+use crate::replica::divergence::lineage::Divergence;
 
 /// How often to look for replicas that are damaged or have not joined their shards.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -75,7 +74,8 @@ impl ReplicaRebuilder {
     /// Rebuilds damaged replicas and joins new ones to their shards, each in its own task, until the node stops.
     pub(crate) async fn run(self: Arc<Self>, ticker: Ticker, stopping: CancellationToken) {
         let mut tasks: BTreeMap<ShardId, JoinHandle<()>> = BTreeMap::new();
-        let (mut rounds, mut topology) = (ticker.ticks(INTERVAL), self.view.follow_topology());
+        let mut rounds = ticker.ticks(INTERVAL);
+        let mut topology = self.view.follow_topology();
         loop {
             // Here, because the reconciler may be waiting for the very replica that has to stop.
             fence::stop_fenced(&self.view.topology(), &self.directory, &self.hosted).await;
@@ -115,7 +115,9 @@ impl ReplicaRebuilder {
                 () = tokio::time::sleep(FORMING_INTERVAL), if is_joining => {}
             }
         }
-        tasks.into_values().for_each(|task| task.abort());
+        for task in tasks.into_values() {
+            task.abort();
+        }
     }
 
     async fn rebuild(self: Arc<Self>, shard: ShardId) {
@@ -143,12 +145,12 @@ impl ReplicaRebuilder {
     }
 
     async fn replace_diverged(&self, replica: &Replica, divergence: Divergence) -> Result<(), String> {
-        let (shard, Divergence { leader, index, .. }) = (replica.shard(), divergence);
+        let shard = replica.shard();
+        let Divergence { leader, index, .. } = divergence;
         let purged = replica.log.shard(shard).state().map_err(|error| error.to_string())?.purged;
         if purged.is_some_and(|purged| purged.index >= index) {
             return Err("some of these entries exist only in its snapshot, so its data is kept".to_owned());
         }
-        self.view.peers.check_replica_number_support()?;
         let permit = self.removals.permit(shard, Removal::Own { voters: None })?;
         // With a new number, the leader has to commit an entry. Another diverged replica responds to its heartbeats
         // until it detects the divergence, but never accepts its entries.
@@ -183,7 +185,6 @@ impl ReplicaRebuilder {
     }
 
     async fn replace(&self, shard: ShardId, successor: u64) -> Result<(), String> {
-        self.view.peers.check_replica_number_support()?;
         let permit = self.removals.permit(shard, Removal::Own { voters: None })?;
         let is_placed_here = self.view.placement(shard).contains(&self.node);
         let may_count = is_placed_here || !self.hosted.is_removed(shard, self.directory.replica_id(shard));

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_cluster::Topology;
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tasks::spawn;
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
 
-use crate::mutants::{self, Mutant};
 use crate::node::recovery::fence::fenced_by;
 use crate::node::repair::verification::Verifier;
-use crate::runtime::spawn;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Callers ask again and again. If they stop, the removal is done or no longer wanted.
@@ -54,7 +54,7 @@ fn evidence_for(
         Removal::Own { .. } if topology.is_shard_forgotten(shard) => {
             Some(Evidence::OtherVotersOf(topology.slot_owners().map(|owner| owner.id).collect()))
         }
-        // Its keys and files have passed to another shard's replica on this node.
+        // A removed shard's keys and files have passed to another shard's replica on this node.
         Removal::Own { .. } if topology.is_shard_removed(shard) => None,
         Removal::Own { voters } => {
             // A successor on this node keeps the history files. One on another node has verified all that it received.

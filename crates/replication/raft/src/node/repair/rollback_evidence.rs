@@ -1,5 +1,5 @@
 //! Maintains the evidence that exposes a data directory restored from a copy: the ack watermarks of other replicas
-//! ([`crate::replica::watermarks`]), and which leaders wrote this node's logs ([`crate::replica::divergence::histories`]).
+//! ([`crate::replica::watermarks`]), and which leaders wrote this node's logs ([`crate::replica::divergence::lineages`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,19 +8,18 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use rivermark_commands::PartBuilder;
 use rivermark_raft_log::LeaderId;
+use rivermark_tasks::{Ticker, offload};
 use rivermark_types::{LogIndex, ReplicaId, SessionId, ShardId};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
-use crate::offload::offload;
 use crate::replica::Replica;
 use crate::replica::convert::leader_to_log;
-use crate::replica::divergence::histories::Histories;
+use crate::replica::divergence::lineages::Lineages;
 use crate::replica::propose::queue::EncodedPart;
 use crate::replica::watermarks::Acknowledged;
-use crate::ticker::Ticker;
 use crate::type_config::LogId;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +53,7 @@ pub(crate) async fn run(
         if now != saved && directory.save_watermarks(now.clone()).await {
             saved = now;
         }
-        update_histories(&directory.histories, &replicas).await;
+        update_histories(&directory.lineages, &replicas).await;
     }
 }
 
@@ -82,20 +81,20 @@ fn commit_marker_if_degraded(
     log_ends.insert(leader.shard, end);
 }
 
-async fn update_histories(histories: &Arc<Histories>, replicas: &[Arc<Replica>]) {
+async fn update_histories(lineages: &Arc<Lineages>, replicas: &[Arc<Replica>]) {
     let logs = replicas.iter().map(|replica| (replica.id, replica.log.shard(replica.shard)));
-    let outdated: Vec<_> = logs.filter(|(replica, log)| histories.is_behind(*replica, log)).collect();
-    let has_losses = !histories.dropped.lost().is_empty();
+    let outdated: Vec<_> = logs.filter(|(replica, log)| lineages.is_behind(*replica, log)).collect();
+    let has_losses = !lineages.dropped.lost().is_empty();
     // An idle node should not wake a thread.
     if outdated.is_empty() && !has_losses {
         return;
     }
-    let histories = Arc::clone(histories);
+    let lineages = Arc::clone(lineages);
     let update = move || {
-        if has_losses && let Err(error) = histories.dropped.rescan() {
+        if has_losses && let Err(error) = lineages.dropped.rescan() {
             tracing::warn!(%error, "cannot check for files of lost writes");
         }
-        histories.update(&outdated)
+        lineages.update(&outdated)
     };
     if let Ok(Err(error)) = offload(update).await {
         tracing::warn!(%error, "cannot save the history of the logs");

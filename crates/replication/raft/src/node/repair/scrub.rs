@@ -5,7 +5,7 @@
 //! * in a shard's log: the replica is rebuilt from its peers ([`crate::node::repair::rebuild`]);
 //! * in a snapshot: the machine in memory is intact, so a new snapshot replaces the damaged one. If that fails, the replica is
 //!   rebuilt;
-//! * in a history file: the blobs are fetched from peers, and the file is replaced ([`crate::replica::history`]);
+//! * in a history file: the blobs are fetched from peers, and the file is replaced ([`rivermark_tiering`]);
 //! * in one copy of the node's identity: the copy is rewritten from memory;
 //! * in the cache: it is wiped at the next start, and nothing depends on it.
 
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use rivermark_raft_log::ScrubReport;
 use rivermark_store::{SnapshotStore, StoreError};
+use rivermark_tasks::offload;
 use rivermark_types::ShardId;
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +23,6 @@ use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::options::ScrubOptions;
 use crate::node::repair::damage::ScrubCounters;
-use crate::offload::offload;
 use crate::replica::Replica;
 
 /// How long it may take to replace a damaged snapshot.

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use rivermark_tasks::spawn;
+use rivermark_tiering::Fetcher;
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
@@ -18,7 +20,6 @@ use crate::node::peers::node_info::upgrade_required_error;
 use crate::node::repair::scrub::Scrubber;
 use crate::node::rpc::caller::RpcCaller;
 use crate::replica::Replica;
-use crate::runtime::spawn;
 
 /// The leader and each leaving replica ask in turn, and keep asking while another replica is damaged. So a pass is valid for so many
 /// times as long as it took, and at least for [`PASS_VALID_MIN`].
@@ -98,7 +99,7 @@ impl Verifier {
             return Ok(());
         }
         self.scrubber.scrub_now(&replica).await?;
-        replica.history.check_complete().await?;
+        Fetcher::new(&replica.history).check_complete().await?;
         self.intact_replica(shard)?;
         let valid_until = Instant::now() + (began.elapsed() * PASS_VALID_FACTOR).max(PASS_VALID_MIN);
         passes.insert(shard, Pass { subject, valid_until });
@@ -111,7 +112,7 @@ impl Verifier {
             return Err(damage.what);
         }
         let replica = self.scrubber.hosted.get(shard).ok_or("the replica is not running")?;
-        match replica.history.failure() {
+        match replica.history.failure().map(crate::error::ReplicaError::HistoryDamaged) {
             Some(failure) => Err(failure.to_string()),
             None => Ok(replica),
         }

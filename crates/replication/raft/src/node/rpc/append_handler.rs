@@ -10,7 +10,7 @@ use rivermark_wire::raft as wire;
 use tonic::Status;
 
 use crate::node::rpc::replica_lookup::{ReplicaLookup, engine_stopped};
-use crate::replica::divergence::history::History;
+use crate::replica::divergence::lineage::Lineage;
 use crate::replica::{Replica, convert};
 use crate::type_config::AppendRequest;
 
@@ -32,7 +32,7 @@ async fn respond(
     let replica = lookup.replica(first.target)?;
     let leader = convert::leader_to_log(convert::vote_from_wire(first.vote)?.leader_id);
     let log_end =
-        replica.compare_history(leader, &History::from_wire(std::mem::take(&mut first.history))).await?;
+        replica.compare_history(leader, &Lineage::from_wire(std::mem::take(&mut first.history))).await?;
     let receiver = Arc::clone(&replica);
     let check = move |request: AppendRequest| match request.entries.first() {
         Some(entry) if entry.log_id.index < log_end => {
@@ -63,6 +63,6 @@ async fn respond(
 }
 
 async fn compare(replica: Arc<Replica>, request: AppendRequest) -> Result<AppendRequest, Status> {
-    let histories = Arc::clone(&replica.network.histories);
-    histories.offload(move || replica.compare_entries(&request).map(|()| request)).await?
+    let lineages = Arc::clone(&replica.network.lineages);
+    lineages.offload(move || replica.compare_entries(&request).map(|()| request)).await?
 }

@@ -40,11 +40,18 @@ pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<Au
         }
         Command::SetDefaultPolicy(policy) => ("xdefault|set", text(&policy.pattern)),
         Command::RemoveDefaultPolicy(pattern) => ("xdefault|del", text(pattern)),
+        Command::AddLibraries(change) => {
+            ("function|restore", Vec::from_iter(change.libraries.iter().map(|it| &it.name[..])).join(" "))
+        }
+        Command::RemoveLibrary(name) => ("function|delete", name.clone()),
+        Command::FlushScripts => ("script|flush", String::new()),
         // The shards that these are about log their own calls.
         Command::Recover(_) | Command::ResetTime(_) => return None,
         Command::Bootstrap(_)
         | Command::BootstrapAt { .. }
         | Command::UpdateNode(_)
+        | Command::CacheScript(_)
+        | Command::FindScript(_)
         | Command::MarkBootstrapped(_)
         | Command::TakeSteps { .. }
         | Command::Join { .. }
@@ -61,7 +68,7 @@ pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<Au
 
 pub(super) fn finish(event: AuditEvent, result: &Result<Outcome, ProposeError>) {
     match result {
-        Ok(Outcome::Changed { .. } | Outcome::Unchanged { .. }) => event.finish(None),
+        Ok(Outcome::Changed { .. } | Outcome::Unchanged { .. } | Outcome::Found { .. }) => event.finish(None),
         Ok(Outcome::Rejected(rejection)) => event.finish(Some(&rejection.to_string())),
         Err(error) => event.finish(Some(&error.to_string())),
     }

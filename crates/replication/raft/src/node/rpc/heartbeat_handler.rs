@@ -73,7 +73,8 @@ impl HeartbeatHandler {
         let replica = self.lookup.replica(request.target)?;
         let acknowledged = request.acknowledged.clone();
         let request = convert::append_from_wire(request)?;
-        let (leader, previous) = (request.vote.leader_id, request.prev_log_id);
+        let leader = request.vote.leader_id;
+        let previous = request.prev_log_id;
         let committed = request.leader_commit;
         replica.check_leader(convert::leader_to_log(leader))?;
         let response = replica.raft.append_entries(request).await;

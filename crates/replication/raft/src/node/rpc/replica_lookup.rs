@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
 use tonic::Status;
 
-use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;

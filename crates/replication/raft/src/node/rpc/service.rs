@@ -8,6 +8,9 @@ use openraft::raft::TransferLeaderRequest;
 use rivermark_audit::AuditEvent;
 use rivermark_cluster::{Command, Topology};
 use rivermark_store::SnapshotStore;
+use rivermark_tasks::spawn;
+use rivermark_tiering::Fetcher;
+use rivermark_tiering::send_frames;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{BlobId, BlobRef, NodeId, ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
@@ -32,14 +35,12 @@ use crate::node::rpc::audited;
 use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
 use crate::node::rpc::replica_lookup::{ReplicaLookup, engine_stopped};
 use crate::node::time::reset_time;
-use crate::replica::divergence::history::History;
-use crate::replica::history::fetch::send_frames;
+use crate::replica::divergence::lineage::Lineage;
 use crate::replica::snapshot::SnapshotData;
 use crate::replica::snapshot::receiving::{contradiction, next_part, receive};
 use crate::replica::snapshot::sending::SNAPSHOT_CHUNKS_AHEAD;
 use crate::replica::watermarks::AckWatermarks;
 use crate::replica::{Replica, convert};
-use crate::runtime::spawn;
 use crate::transport::dialer::Dialer;
 use crate::transport::relay::pump;
 use crate::type_config::TypeConfig;
@@ -126,11 +127,12 @@ impl RaftCalls for Service {
         let Some(wire::snapshot_part::Part::Header(header)) = next_part(&mut parts).await? else {
             return Err(Status::invalid_argument("the snapshot header is missing"));
         };
-        let (from, replica) = (sender(header.target.as_ref()).node(), self.lookup.replica(header.target)?);
+        let from = sender(header.target.as_ref()).node();
+        let replica = self.lookup.replica(header.target)?;
         let vote = convert::vote_from_wire(header.vote)?;
         let meta = decode_snapshot_meta(header.meta.clone());
         let meta = meta.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let history = History::from_wire(header.history);
+        let history = Lineage::from_wire(header.history);
         replica.compare_history(convert::leader_to_log(vote.leader_id), &history).await?;
         let committed_history = history.before(meta.last_log_id.map_or(0, |id| id.index + 1));
         tracing::info!(shard = %replica.shard(), last = meta.last_log_id.map(|id| id.index), "receiving snapshot");
@@ -142,7 +144,7 @@ impl RaftCalls for Service {
         let snapshot = EngineSnapshot { meta, snapshot: SnapshotData::Received(Box::new(received)) };
         let response = replica.raft.install_full_snapshot(vote, snapshot).await.map_err(engine_stopped)?;
         if response.vote == vote {
-            replica.network.histories.learn(replica.shard, replica.id, committed_history);
+            replica.network.lineages.learn(replica.shard, replica.id, committed_history);
         }
         Ok(Response::new(wire::SnapshotResponse { vote: Some(convert::vote_to_wire(&response.vote)) }))
     }
@@ -150,14 +152,15 @@ impl RaftCalls for Service {
     /// The files are served even if their replica does not run: they may have the last intact copy.
     async fn fetch_blobs(&self, request: Request<wire::FetchBlobsRequest>) -> Reply<Self::FetchBlobsStream> {
         let wire::FetchBlobsRequest { target, ids, fingerprints } = request.into_inner();
-        let (caller, shard) = (sender(target.as_ref()), self.lookup.shard(target)?);
+        let caller = sender(target.as_ref());
+        let shard = self.lookup.shard(target)?;
         let blobs: Vec<_> = ids
             .into_iter()
             .zip(fingerprints)
             .map(|(id, fingerprint)| BlobRef { id: BlobId::new(id), fingerprint })
             .collect();
-        let (replica, files) =
-            (self.lookup.hosted.get(shard), self.lookup.directory.history.store.shard(shard));
+        let replica = self.lookup.hosted.get(shard);
+        let files = self.lookup.directory.history.store.shard(shard);
         let (out, frames) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
         let mut first = wire::FetchBlobsResponse::default();
         // A replica from before a recovery will never have more than it has now.
@@ -169,7 +172,7 @@ impl RaftCalls for Service {
         spawn(async move {
             let mut transfers = Arc::default();
             if let Some(replica) = replica {
-                first = replica.history.prepare_to_serve(caller, &blobs).await;
+                first = Fetcher::new(&replica.history).prepare_to_serve(caller, &blobs).await;
                 transfers = Arc::clone(&replica.network.snapshot_transfers);
             }
             if out.send(first).await.is_ok() {
@@ -234,7 +237,8 @@ impl RaftCalls for Service {
             request.into_inner();
         let from = NodeId::new(target.as_ref().map_or(0, |target| target.from_node));
         let shard = self.lookup.shard(target)?;
-        let (hosted, topology) = (&self.lookup.hosted, self.view.topology());
+        let hosted = &self.lookup.hosted;
+        let topology = self.view.topology();
         let args = JoinArgs { successor, replaces_replica, abandoned };
         let result = match handle_join(hosted, shard, &topology, from, args, recovery).await {
             Ok(()) => R::Joined(Joined {}),

@@ -6,13 +6,12 @@ use rivermark_commands::{Batch, Command, PartBuilder};
 use rivermark_fs::{OsFileSystem, SharedFileSystem};
 use rivermark_history::HistoryStore;
 use rivermark_raft_log::Options;
+use rivermark_tiering::{HistoryContext, NodeHistory};
 use rivermark_types::{Clock, DatabaseIndex, NodeId, SessionId, StreamKey, UnixMillis};
 
-use super::*;
 use crate::clocks::Clocks;
-use crate::replica::divergence::histories::Histories;
-use crate::replica::history::HistoryContext;
-use crate::replica::history::budget::NodeHistory;
+use crate::replica::apply::*;
+use crate::replica::divergence::lineages::Lineages;
 use crate::replica::network::ReplicaNetwork;
 use crate::replica::watermarks::AckWatermarks;
 use crate::transport::Peers;
@@ -45,7 +44,7 @@ impl Clock for StoppedClock {
     }
 }
 
-/// That of a replica without peers.
+/// The history of a replica without peers.
 fn history_of(
     cell: &Arc<MachineCell>,
     log: &RaftLog,
@@ -75,7 +74,7 @@ fn history_of(
         peers,
         cluster: Arc::default(),
         watermarks: Arc::new(AckWatermarks::decode(Bytes::new())),
-        histories: Arc::new(Histories::open(fs, path).expect("opened")),
+        lineages: Arc::new(Lineages::open(fs, path).expect("opened")),
         pin_snapshot: node.snapshot_pinner(),
         quorum_evidence: Arc::default(),
         log_end: Default::default(),
@@ -92,9 +91,9 @@ fn history_of(
         move_throttle: Arc::default(),
         version: Arc::new(|| 0),
         on_lost: Arc::new(|_, _| {}),
-        on_fatal: Arc::new(|_| {}),
+        on_fatal: Arc::new(|_, _| {}),
     };
-    ReplicaHistory::start(Arc::clone(cell), context, network, Default::default())
+    ReplicaHistory::start(Arc::clone(cell), context, Box::new(network), Default::default())
 }
 
 #[tokio::test]
@@ -112,7 +111,8 @@ async fn a_replica_that_catches_up_yields_to_other_tasks() {
     let cell = Arc::new(MachineCell::new(rivermark_stream::STREAMS));
     let applied = cell.applied_next();
     let history = history_of(&cell, &log, &fs, directory.path());
-    let mut applier = Applier::new(ShardId::new(1), cell, history, snapshots, log, observers);
+    let mut applier =
+        Applier::new(ShardId::new(1), cell, history, snapshots, log, observers, Default::default());
     // The engine passes each commit separately, without yielding between them.
     let mut applying = pin!(async {
         for index in 0..10 {

@@ -65,7 +65,7 @@ pub(crate) struct PendingParts {
 pub(crate) struct ExpectedBatch {
     /// The commands that were answered, in flight or waiting at that moment.
     pub(crate) commands: usize,
-    /// The same for all shards of the node.
+    /// The expected commands for all shards of the node.
     pub(crate) on_node: usize,
     /// How long the answered batch took.
     pub(crate) commit_time: Duration,
@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn a_batch_waits_for_the_expected_commands_but_not_for_long() {
-        let (since, ms) = (Instant::now(), Duration::from_millis);
+        let since = Instant::now();
+        let ms = Duration::from_millis;
         for (case, expected, commit_ms, commands, bytes, waited_ms, until_ms) in [
             ("some are missing", 16, 1, 5, 100, 0, Some(2)),
             ("all are back", 16, 1, 16, 100, 0, None),
@@ -126,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_batch_waits_for_announced_commands_for_half_a_commit() {
-        let (since, us) = (Instant::now(), Duration::from_micros);
+        let since = Instant::now();
+        let us = Duration::from_micros;
         for (case, commit_us, waiting, waited_us, until_us) in [
             ("the read is missing", 800, 1, 0, Some(400)),
             ("it has arrived", 800, 2, 100, None),
@@ -140,12 +142,14 @@ mod tests {
 
     #[test]
     fn a_shard_with_few_commands_waits_for_them_only_on_a_busy_node() {
-        let (load, since) = (Arc::<NodeLoad>::default(), Instant::now());
+        let load = Arc::<NodeLoad>::default();
+        let since = Instant::now();
         let waits = |commands| {
             let expected = ExpectedBatch { commands, on_node: load.commands(), commit_time: LINGER_MAX };
             expected.linger_until(PendingParts { commands: 1, bytes: 100, since }, since).is_some()
         };
-        let (_own, others) = (load.count(3), load.count(ON_NODE_MIN - 3));
+        let _own = load.count(3);
+        let others = load.count(ON_NODE_MIN - 3);
         assert_eq!((waits(3), waits(1)), (true, false));
         drop(others);
         assert!(!waits(3));

@@ -65,17 +65,27 @@ pub(crate) struct Plan {
     /// When the first of a series of refusals was settled.
     refused_since: Option<Instant>,
     paused_until: Option<Instant>,
+    /// Whether the last batch had scripts. The next one is likely to, so it grows until nothing is in flight.
+    pub(crate) has_scripts: bool,
 }
 
 impl Plan {
     pub(crate) fn new(retry_max: Duration) -> Self {
-        Self { retry_max, next_number: 0, steady_from: 0, refused_since: None, paused_until: None }
+        Self {
+            retry_max,
+            next_number: 0,
+            steady_from: 0,
+            refused_since: None,
+            paused_until: None,
+            has_scripts: false,
+        }
     }
 
     /// A new term begins as if nothing had been proposed before.
     pub(crate) fn leadership_changed(&mut self) {
         self.steady_from = self.next_number;
-        (self.refused_since, self.paused_until) = (None, None);
+        self.refused_since = None;
+        self.paused_until = None;
     }
 
     pub(crate) fn next(&mut self, at: &Situation) -> Step {
@@ -97,7 +107,7 @@ impl Plan {
         if is_steady {
             self.refused_since = None;
         }
-        let in_flight_max = if is_steady { BATCHES_IN_FLIGHT_MAX } else { 1 };
+        let in_flight_max = if is_steady && !self.has_scripts { BATCHES_IN_FLIGHT_MAX } else { 1 };
         if !at.has_waiting || at.in_flight >= in_flight_max {
             return Step::Wait(None);
         }
@@ -113,7 +123,8 @@ impl Plan {
         self.steady_from = refusals.last + 1;
         let since = *self.refused_since.get_or_insert(at.now);
         if !refusals.only_for_lease || at.now - since >= self.retry_max {
-            (self.refused_since, self.paused_until) = (None, None);
+            self.refused_since = None;
+            self.paused_until = None;
             return Step::GiveBack;
         }
         self.paused_until = Some(at.now + RETRY_INTERVAL);
@@ -150,7 +161,8 @@ mod tests {
     /// Runs a new leader's plan through a series of decisions. Each row has a time in milliseconds, the situation, and
     /// the expected step, in the notation of [`situation`] and [`describe`].
     fn check(rows: &[(u64, &str, &str)]) {
-        let (start, mut plan) = (Instant::now(), Plan::new(RETRY_MAX));
+        let start = Instant::now();
+        let mut plan = Plan::new(RETRY_MAX);
         for (ms, words, expected) in rows {
             if *words == "new term" {
                 plan.leadership_changed();

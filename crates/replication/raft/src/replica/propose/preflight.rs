@@ -1,25 +1,33 @@
 //! Reads what a batch needs before it is proposed, and takes out the commands whose entries no replica can read.
 //!
 //! The machine can usually tell which blobs a batch may read, and that it can read them all is then enough. Otherwise the batch is
-//! tried on a copy of the machine.
+//! tried on a copy of the machine. A batch with scripts always is, which replaces them by their writes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rivermark_commands::{InFlight, MissingBlob, Needs, Screened, StateMachine};
+use rivermark_commands::{
+    BlobResult, Blobs, InFlight, MissingBlob, PrefetchPlan, ScriptRunner, StateMachine, Substitute, Tiered,
+    Unreadable,
+};
+use rivermark_tasks::mutants::{self, Mutant};
+use rivermark_tasks::{offload, spawn};
+use rivermark_tiering::Fetcher;
+use rivermark_tiering::{EntryBlobs, MachineCell, ReplicaHistory};
 use tokio::time::timeout;
 
-use crate::mutants::{self, Mutant};
-use crate::offload::offload;
-use crate::replica::history::ReplicaHistory;
-use crate::replica::history::reading::EntryBlobs;
-use crate::replica::machine_cell::MachineCell;
+use super::queue::Flag;
 use crate::replica::propose::queue::ProposeQueue;
-use crate::runtime::spawn;
 
 /// All writes to the shard wait for a repair. One that takes longer goes on in the background.
 const REPAIR_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The batch for deadlines counts as in flight until a moment after it is applied.
+const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+type Attempt<T> =
+    dyn Fn(&dyn StateMachine, &[InFlight], &Unreadable, &dyn Blobs) -> BlobResult<T> + Send + Sync;
 
 /// The number of a batch; `None` for the one that makes deadlines take effect.
 pub(super) type BatchNumber = Option<u64>;
@@ -31,24 +39,25 @@ pub(crate) struct Preflight {
     /// What the machine may not show yet, in log order, and the batch that each was proposed for.
     in_flight: Vec<InFlight>,
     numbers: Vec<BatchNumber>,
+    scripts: Option<Arc<dyn ScriptRunner>>,
     /// The end of the log when this node became the leader. What those log entries do is known only once they are applied.
     inherited_next: u64,
-    screenings: u64,
+    checks: u64,
 }
 
-/// Shows in the queue until it is dropped.
-struct Screening(Arc<ProposeQueue>);
+/// While this guard exists, the queue reports that the proposer is reading for a batch.
+struct RunningCheck(Arc<ProposeQueue>);
 
-impl Screening {
+impl RunningCheck {
     fn begin(queue: Arc<ProposeQueue>, number: u64) -> Self {
-        *queue.screening.lock() = Some(number);
+        *queue.preflight.lock() = Some(number);
         Self(queue)
     }
 }
 
-impl Drop for Screening {
+impl Drop for RunningCheck {
     fn drop(&mut self) {
-        *self.0.screening.lock() = None;
+        *self.0.preflight.lock() = None;
     }
 }
 
@@ -57,15 +66,17 @@ impl Preflight {
         history: Arc<ReplicaHistory>,
         cell: Arc<MachineCell>,
         queue: Arc<ProposeQueue>,
+        scripts: Option<Arc<dyn ScriptRunner>>,
     ) -> Self {
         Self {
+            scripts,
             history,
             cell,
             queue,
             in_flight: Vec::new(),
             numbers: Vec::new(),
             inherited_next: 0,
-            screenings: 0,
+            checks: 0,
         }
     }
 
@@ -79,22 +90,22 @@ impl Preflight {
         self.in_flight.drain(..answered);
     }
 
-    /// Must be called for every payload that is proposed. Returns it, unless it has to be [screened](Self::screen) first.
-    pub(super) fn admit(&mut self, number: BatchNumber, payload: Bytes) -> Result<Bytes, Bytes> {
+    /// Must be called for every payload that is proposed. Returns false if the payload needs [`Self::prefetch_or_dry_run`] first.
+    pub(super) fn admit(&mut self, number: BatchNumber, payload: &Bytes) -> bool {
         self.forget_answered();
-        let (next, needs) = self.foresee(payload.clone());
+        let (next, needs) = self.plan_prefetch(payload.clone());
         let is_ready =
-            matches!(needs, Needs::Blobs(missing) if missing.is_empty()) && !self.awaits_inherited();
+            matches!(needs, PrefetchPlan::Blobs(missing) if missing.is_empty()) && !self.awaits_inherited();
         if !is_ready && !mutants::is_on(Mutant::LogLostCommands) {
-            return Err(payload);
+            return false;
         }
         self.push(number, next);
-        Ok(payload)
+        true
     }
 
-    /// For what [`Self::screen`] has passed or returned.
-    pub(super) fn admit_screened(&mut self, number: BatchNumber, payload: Bytes) {
-        let (next, _) = self.foresee(payload);
+    /// For what [`Self::prefetch_or_dry_run`] has passed or returned.
+    pub(super) fn admit_checked(&mut self, number: BatchNumber, payload: Bytes) {
+        let (next, _) = self.plan_prefetch(payload);
         self.push(number, next);
     }
 
@@ -103,43 +114,75 @@ impl Preflight {
         self.in_flight.push(next);
     }
 
-    fn foresee(&self, payload: Bytes) -> (InFlight, Needs) {
+    fn plan_prefetch(&self, payload: Bytes) -> (InFlight, PrefetchPlan) {
         let mut next = InFlight { payload, summary: None };
-        let needs = self.cell.read(|machine| machine.foresee(&mut next, &self.in_flight, &*self.history));
+        let needs =
+            self.cell.read(|machine| machine.plan_prefetch(&mut next, &self.in_flight, &*self.history));
         (next, needs)
     }
 
     fn awaits_inherited(&self) -> bool {
         self.inherited_next > 0
             && *self.cell.applied_next().borrow() < self.inherited_next
-            && self.cell.read(StateMachine::footprint).cold > 0
+            && self.cell.read(Tiered::footprint).cold > 0
     }
 
     /// `None` if the payload can be proposed as it is.
-    pub(super) async fn screen(&mut self, payload: &Bytes) -> Option<Screened> {
+    pub(super) async fn prefetch_or_dry_run(&mut self, payload: &Bytes) -> Option<Substitute> {
         if self.awaits_inherited() {
             let _ = self.cell.applied_next().wait_for(|next| *next >= self.inherited_next).await;
         }
-        (self.inherited_next, self.screenings) = (0, self.screenings + 1);
-        let _screening = Screening::begin(Arc::clone(&self.queue), self.screenings);
-        if self.fetch_foreseen(payload).await {
+        self.inherited_next = 0;
+        self.checks += 1;
+        let _check = RunningCheck::begin(Arc::clone(&self.queue), self.checks);
+        if self.fetch_planned(payload).await {
             return None;
         }
+        let payload = payload.clone();
+        self.try_on_fork(Arc::new(move |fork, earlier, unreadable, blobs| {
+            fork.dry_run(&payload, earlier, unreadable, blobs)
+        }))
+        .await?
+    }
+
+    pub(super) fn has_scripts(&self, payload: &Bytes) -> bool {
+        self.cell.read(StateMachine::position) > 0
+            && self.scripts.as_ref().is_some_and(|runner| runner.has_scripts(payload))
+    }
+
+    /// Replaces the scripts by their writes, once the log is applied up to `log_next`. `None` if the node is stopping.
+    pub(super) async fn run_scripts(&mut self, payload: Bytes, log_next: u64) -> Option<Bytes> {
+        let mut applied_next = self.cell.applied_next();
+        applied_next.wait_for(|next| *next >= log_next).await.ok()?;
+        while self.queue.is_in_flight(None) {
+            let _ = timeout(EXPIRY_POLL_INTERVAL, applied_next.changed()).await;
+        }
+        let runner = self.scripts.clone()?;
+        let _running = Flag::raise(&self.queue.runs_scripts);
+        self.try_on_fork(Arc::new(move |fork, _, unreadable, blobs| {
+            runner.evaluate(fork, &payload, unreadable, blobs)
+        }))
+        .await
+    }
+
+    /// Repeats an attempt on another thread, until each blob that it needs is repaired or known to be unreadable.
+    async fn try_on_fork<T: Send + 'static>(&mut self, attempt: Arc<Attempt<T>>) -> Option<T> {
         let mut repaired = None;
         loop {
             self.forget_answered();
-            let (payload, earlier, unreadable) =
-                (payload.clone(), self.in_flight.clone(), self.history.unreadable());
+            let attempt = Arc::clone(&attempt);
+            let earlier = self.in_flight.clone();
+            let unreadable = self.history.unreadable();
             let (fork, blobs) = self.history.pinned(StateMachine::fork);
-            match offload(move || fork.dry_run(&payload, &earlier, &unreadable, &blobs)).await.ok()? {
-                Ok(screened) => return screened,
+            match offload(move || attempt(&*fork, &earlier, &unreadable, &blobs)).await.ok()? {
+                Ok(result) => return Some(result),
                 // The repair could be neither stored nor cached.
                 Err(MissingBlob(blob)) if repaired.replace(blob) == Some(blob) => {
                     self.history.note_unreadable(blob, false);
                 }
                 Err(MissingBlob(blob)) => {
                     let history = Arc::clone(&self.history);
-                    let repair = spawn(async move { _ = history.repair_or_note(blob).await });
+                    let repair = spawn(async move { _ = Fetcher::new(&history).repair_or_note(blob).await });
                     if timeout(REPAIR_TIMEOUT, repair).await.is_err() {
                         self.history.note_unreadable(blob, false);
                     }
@@ -149,14 +192,14 @@ impl Preflight {
     }
 
     /// Whether the machine knows all that the payload may read, and it could be read.
-    async fn fetch_foreseen(&mut self, payload: &Bytes) -> bool {
+    async fn fetch_planned(&mut self, payload: &Bytes) -> bool {
         let history = Arc::clone(&self.history);
-        let (mut next, mut blobs) =
-            (InFlight { payload: payload.clone(), summary: None }, EntryBlobs::new(&history));
+        let mut next = InFlight { payload: payload.clone(), summary: None };
+        let mut blobs = EntryBlobs::new(&history);
         loop {
             self.forget_answered();
-            let Needs::Blobs(missing) =
-                self.cell.read(|machine| machine.foresee(&mut next, &self.in_flight, &blobs))
+            let PrefetchPlan::Blobs(missing) =
+                self.cell.read(|machine| machine.plan_prefetch(&mut next, &self.in_flight, &blobs))
             else {
                 return false;
             };

@@ -61,7 +61,11 @@ pub(crate) struct ProposeQueue {
     pub(crate) is_expiring: Arc<AtomicBool>,
     pub(crate) node_load: Arc<NodeLoad>,
     /// The number of the check that the proposer is in, while that waits for this node's disk.
-    pub(crate) screening: Mutex<Option<u64>>,
+    pub(crate) preflight: Mutex<Option<u64>>,
+    /// Locked for writing from before scripts run until their batch is proposed. A checkpoint in between would make them run again.
+    pub(crate) log_end: tokio::sync::RwLock<()>,
+    /// Scripts have a limit of their own, so a leader that runs them is not stalled.
+    pub(crate) runs_scripts: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -75,7 +79,7 @@ pub(crate) struct QueueState {
     announced: Option<Announced>,
     stopped: bool,
     /// The deadline of each [`super::pause::WritePause`].
-    pub(super) pauses: Vec<Instant>,
+    pub(crate) pauses: Vec<Instant>,
     /// By the batch's number.
     in_flight: BTreeMap<u64, Vec<WaitingPart>>,
     /// By the batch's number. They stay here until all batches in flight are decided.
@@ -136,10 +140,13 @@ impl ProposeQueue {
 
     /// The parts that wait or are in flight, or none if they have more commands or bytes than this.
     pub(crate) fn unanswered(&self, commands_max: u32, bytes_max: usize) -> Vec<EncodedPart> {
-        let (state, mut commands, mut bytes) = (self.state.lock(), 0, 0);
+        let state = self.state.lock();
+        let mut commands = 0;
+        let mut bytes = 0;
         let parts =
             state.in_flight.values().flatten().chain(&state.waiting).map(|WaitingPart { part, .. }| {
-                (commands, bytes) = (commands + part.count.max(1), bytes + part.bytes.len());
+                commands += part.count.max(1);
+                bytes += part.bytes.len();
                 (commands <= commands_max && bytes <= bytes_max).then(|| part.clone())
             });
         parts.collect::<Option<_>>().unwrap_or_default()
@@ -155,6 +162,9 @@ impl ProposeQueue {
 
     /// Whether anything is in flight, or waits although writes are not paused.
     pub(crate) fn has_work(&self) -> bool {
+        if self.runs_scripts.load(Ordering::Acquire) {
+            return false;
+        }
         let state = self.state.lock();
         !state.in_flight.is_empty()
             || self.is_expiring.load(Ordering::Acquire)
@@ -219,7 +229,9 @@ impl ProposeQueue {
         };
         let mut positions = 0..;
         let withdrawn = batch.extract_if(.., |_| positions.next().is_some_and(&is_out)).collect();
-        state.in_flight.extend((!batch.is_empty()).then_some((number, batch)));
+        if !batch.is_empty() {
+            state.in_flight.insert(number, batch);
+        }
         drop(state);
         answer_all(withdrawn, error);
     }
@@ -238,7 +250,9 @@ impl ProposeQueue {
             let mut state = self.state.lock();
             (std::mem::take(&mut state.in_flight), state.take_unproposed())
         };
-        in_flight.into_values().for_each(|batch| answer_all(batch, &ProposeError::OutcomeUnknown));
+        for batch in in_flight.into_values() {
+            answer_all(batch, &ProposeError::OutcomeUnknown);
+        }
         answer_all(unproposed, error);
     }
 
@@ -265,13 +279,15 @@ impl ProposeQueue {
 impl QueueState {
     /// Removes the parts that are certainly not in the log: those that the engine refused, and those that wait.
     fn take_unproposed(&mut self) -> Vec<WaitingPart> {
-        (self.bytes, self.commands) = (0, 0);
+        self.bytes = 0;
+        self.commands = 0;
         let refused = std::mem::take(&mut self.refused).into_values().flat_map(|refused| refused.batch);
         refused.chain(std::mem::take(&mut self.waiting)).collect()
     }
 
     pub(crate) fn situation(&self, leads: bool, deadline_passed: bool, is_expiring: bool) -> Situation {
-        let (now, last_refused) = (Instant::now(), self.refused.last_key_value());
+        let now = Instant::now();
+        let last_refused = self.refused.last_key_value();
         Situation {
             now,
             leads,
@@ -306,7 +322,9 @@ impl QueueState {
 
     /// Moves as many waiting parts as fit into one batch, and returns them.
     pub(crate) fn take_batch(&mut self, number: u64) -> Vec<EncodedPart> {
-        let (mut batch, mut parts, mut size) = (Vec::new(), Vec::new(), BatchSize::default());
+        let mut batch = Vec::new();
+        let mut parts = Vec::new();
+        let mut size = BatchSize::default();
         while let Some(next) = self.waiting.front()
             && size.add(next.part.bytes.len(), next.part.count as usize)
         {
@@ -319,12 +337,25 @@ impl QueueState {
         parts
     }
 
+    /// Undoes [`Self::take_batch`] if earlier batches are in flight or were refused. Returns whether it did.
+    pub(crate) fn put_back_unless_alone(&mut self, number: u64) -> bool {
+        if self.in_flight.len() <= 1 && self.refused.is_empty() {
+            return false;
+        }
+        for waiting in self.in_flight.remove(&number).unwrap_or_default().into_iter().rev() {
+            self.push_front(waiting);
+        }
+        true
+    }
+
     /// Puts the refused batches from number `retry_from` on back at the front of the queue, in their order, and returns the
     /// others.
     pub(crate) fn settle_refused(&mut self, retry_from: Option<u64>) -> Vec<Refused> {
         let retried = retry_from.map(|from| self.refused.split_off(&from)).unwrap_or_default();
         for refused in retried.into_values().rev() {
-            refused.batch.into_iter().rev().for_each(|waiting| self.push_front(waiting));
+            for waiting in refused.batch.into_iter().rev() {
+                self.push_front(waiting);
+            }
         }
         std::mem::take(&mut self.refused).into_values().collect()
     }
@@ -354,6 +385,22 @@ impl Refused {
     /// none.
     pub(crate) fn give_back(self, hint: Option<NodeId>) {
         answer_all(self.batch, &ProposeError::NotLeader { leader: self.leader.or(hint) });
+    }
+}
+
+/// Keeps a flag set until it is dropped.
+pub(super) struct Flag(Arc<AtomicBool>);
+
+impl Flag {
+    pub(super) fn raise(flag: &Arc<AtomicBool>) -> Self {
+        flag.store(true, Ordering::Release);
+        Self(Arc::clone(flag))
+    }
+}
+
+impl Drop for Flag {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Release);
     }
 }
 
@@ -418,9 +465,13 @@ mod tests {
             propose(&queue, number as u64);
         }
         answers.push(submit(&queue, "g"));
-        [2, 0, 1].into_iter().for_each(|number| refuse(&queue, number, None));
+        for number in [2, 0, 1] {
+            refuse(&queue, number, None);
+        }
         let given_back = queue.state.lock().settle_refused(Some(1));
-        given_back.into_iter().for_each(|refused| refused.give_back(Some(NodeId::new(1))));
+        for refused in given_back {
+            refused.give_back(Some(NodeId::new(1)));
+        }
         assert_eq!(propose(&queue, 3), "cdefg");
         let results: Vec<_> = answers.iter_mut().map(|answer| answer.try_recv().ok()).collect();
         assert_eq!(results[..2], [Some(Err(not_leader(Some(1)))), Some(Err(not_leader(Some(1))))]);

@@ -2,17 +2,20 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
-use rivermark_commands::{Batch, BatchBuilder, PartBuilder, Screened};
+use rivermark_commands::{Batch, BatchBuilder, PartBuilder, Substitute};
+use rivermark_tasks::Ticker;
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::{SessionId, ShardId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::queue::Flag;
 use crate::error::ProposeError;
 use crate::replica::apply::Raft;
 use crate::replica::leadership::Leadership;
@@ -20,7 +23,6 @@ use crate::replica::propose::plan::{Plan, Step};
 use crate::replica::propose::preflight::{BatchNumber, Preflight};
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::stamps::{SETTLE_POLL_INTERVAL, Stamps};
-use crate::ticker::Ticker;
 use crate::type_config::{ClientWriteResult, Completion, Payload};
 
 /// The least time between two batches for deadlines. Each does a limited amount of work, and clients get the time in between.
@@ -82,7 +84,8 @@ impl Proposer {
     pub(crate) async fn run(mut self) {
         let queue = Arc::clone(&self.queue);
         let mut heartbeats = self.ticker.heartbeats();
-        let (mut wake_at, mut timer) = (None, DeadlineTimer { check_at: None, not_before: Instant::now() });
+        let mut wake_at = None;
+        let mut timer = DeadlineTimer { check_at: None, not_before: Instant::now() };
         loop {
             let leads = self.leadership.borrow().is_local_leader;
             let wake = tokio::select! {
@@ -104,12 +107,11 @@ impl Proposer {
                 Wake::Deadlines => timer.check_at = None,
                 Wake::Leadership => {
                     self.plan.leadership_changed();
-                    // Their responses bring the other replicas' clocks.
+                    // The heartbeats' responses bring the other replicas' clocks.
                     if self.leadership.borrow().is_local_leader && !self.stamps.is_settled() {
                         self.send_heartbeats().await;
                     }
-                    let log_end = self.raft.metrics().borrow_watched().last_log_index;
-                    self.preflight.begin_term(log_end.map_or(0, |index| index + 1));
+                    self.preflight.begin_term(self.log_next());
                 }
             }
             let deadline_passed = leads
@@ -167,12 +169,16 @@ impl Proposer {
                     let given_back = state.settle_refused(Some(from));
                     drop(state);
                     // This leader is worth asking again.
-                    given_back.into_iter().for_each(|refused| refused.give_back(leadership.leader));
+                    for refused in given_back {
+                        refused.give_back(leadership.leader);
+                    }
                 }
                 Step::GiveBack => {
                     let given_back = state.settle_refused(None);
                     drop(state);
-                    given_back.into_iter().for_each(|refused| refused.give_back(None));
+                    for refused in given_back {
+                        refused.give_back(None);
+                    }
                 }
                 Step::Abandon => {
                     drop(state);
@@ -185,9 +191,42 @@ impl Proposer {
     async fn propose(&mut self, number: u64, parts: &[EncodedPart]) -> Result<(), ProposeError> {
         let bytes = parts.iter().map(|part| part.bytes.len()).sum();
         let mut builder = BatchBuilder::with_capacity(self.stamps.next(), bytes);
-        parts.iter().for_each(|part| builder.push_encoded_part(&part.bytes));
-        let Some(payload) = self.check(Some(number), builder.finish()).await else { return Ok(()) };
-        let (queue, proposed) = (Arc::clone(&self.queue), Instant::now());
+        for part in parts {
+            builder.push_encoded_part(&part.bytes);
+        }
+        let payload = builder.finish();
+        self.plan.has_scripts = self.preflight.has_scripts(&payload);
+        if self.plan.has_scripts {
+            Box::pin(self.propose_scripts(number, payload)).await
+        } else {
+            self.write(number, payload).await
+        }
+    }
+
+    async fn propose_scripts(&mut self, number: u64, payload: Bytes) -> Result<(), ProposeError> {
+        let queue = Arc::clone(&self.queue);
+        if mutants::is_on(Mutant::AcceptMisplacedScript) {
+            self.plan.has_scripts = false;
+        } else if queue.state.lock().put_back_unless_alone(number) {
+            return Ok(());
+        }
+        let log_next = if mutants::is_on(Mutant::AcceptMisplacedScript) { 0 } else { self.log_next() };
+        let term = self.term();
+        let evaluated = term.run(async {
+            let log_end = queue.log_end.write().await;
+            Some((self.preflight.run_scripts(payload, log_next).await?, log_end))
+        });
+        let Some((payload, _log_end)) = evaluated.await.flatten() else {
+            self.give_back(Some(number));
+            return Ok(());
+        };
+        self.write(number, payload).await
+    }
+
+    async fn write(&mut self, number: u64, payload: Bytes) -> Result<(), ProposeError> {
+        let Some(payload) = self.check(Some(number), payload).await else { return Ok(()) };
+        let queue = Arc::clone(&self.queue);
+        let proposed = Instant::now();
         let completion = BatchCompletion { queue, number: Some(number), proposed };
         let completion = Completion::new(move |result| completion.complete(result));
         let request = self.raft.write(Payload(payload)).responder(completion);
@@ -197,23 +236,22 @@ impl Proposer {
 
     /// Returns what to propose for a batch. The parts that this leaves out have been answered.
     async fn check(&mut self, number: BatchNumber, payload: Bytes) -> Option<Bytes> {
-        match self.preflight.admit(number, payload) {
-            Ok(payload) => Some(payload),
-            Err(payload) => Box::pin(self.screen(number, payload)).await,
+        if self.preflight.admit(number, &payload) {
+            return Some(payload);
         }
+        Box::pin(self.prefetch_or_dry_run(number, payload)).await
     }
 
-    async fn screen(&mut self, number: BatchNumber, payload: Bytes) -> Option<Bytes> {
-        let Some(screened) = self.screen_while_leading(&payload).await else {
-            let leader = self.leadership.borrow().leader;
-            self.queue.withdraw(number, |_| true, &ProposeError::NotLeader { leader });
+    async fn prefetch_or_dry_run(&mut self, number: BatchNumber, payload: Bytes) -> Option<Bytes> {
+        let Some(substitute) = self.term().run(self.preflight.prefetch_or_dry_run(&payload)).await else {
+            self.give_back(number);
             return None;
         };
-        let payload = match screened {
+        let payload = match substitute {
             None => payload,
-            Some(Screened { record, stamp, parts }) => {
+            Some(Substitute { record, stamp, parts }) => {
                 if let Some(record) = record {
-                    self.preflight.admit_screened(number, record.clone());
+                    self.preflight.admit_checked(number, record.clone());
                     // The write of the batch notices if the engine has stopped.
                     let _ = self.raft.write(Payload(record)).await;
                 }
@@ -222,25 +260,25 @@ impl Proposer {
                 (!parts.is_empty()).then(|| Batch { stamp, parts }.encode())?
             }
         };
-        self.preflight.admit_screened(number, payload.clone());
+        self.preflight.admit_checked(number, payload.clone());
         Some(payload)
     }
 
-    /// `None` if the term ends first: the disk may hang.
-    async fn screen_while_leading(&mut self, payload: &Bytes) -> Option<Option<Screened>> {
-        let (mut heartbeats, mut leadership) = (self.ticker.heartbeats(), self.leadership.clone());
-        let (term, mut screening) = (leadership.borrow().term, pin!(self.preflight.screen(payload)));
-        let mut term_ended = pin!(async {
-            drop(leadership.wait_for(|now| !now.is_local_leader || now.term != term).await);
-        });
-        loop {
-            tokio::select! {
-                biased;
-                screened = &mut screening => return Some(screened),
-                () = &mut term_ended => return None,
-                () = self.stopping.cancelled() => return None,
-                _ = heartbeats.tick() => drop(self.raft.trigger().heartbeat().await),
-            }
+    fn give_back(&self, number: BatchNumber) {
+        let leader = self.leadership.borrow().leader;
+        self.queue.withdraw(number, |_| true, &ProposeError::NotLeader { leader });
+    }
+
+    fn log_next(&self) -> u64 {
+        self.raft.metrics().borrow_watched().last_log_index.map_or(0, |index| index + 1)
+    }
+
+    fn term(&self) -> LeaderTerm {
+        LeaderTerm {
+            raft: self.raft.clone(),
+            ticker: self.ticker,
+            leadership: self.leadership.clone(),
+            stopping: self.stopping.clone(),
         }
     }
 
@@ -253,8 +291,7 @@ impl Proposer {
 
     async fn propose_expiry(&mut self) {
         self.preflight.forget_answered();
-        self.queue.is_expiring.store(true, Ordering::Release);
-        let flag = ClearOnDrop(Arc::clone(&self.queue.is_expiring));
+        let flag = Flag::raise(&self.queue.is_expiring);
         let completion = Completion::new(move |_| drop(flag));
         // Without any part it would be a checkpoint, and a hundred of those a second displace the one that a comparison needs.
         let mut batch = BatchBuilder::new(self.stamps.next());
@@ -266,11 +303,33 @@ impl Proposer {
     }
 }
 
-struct ClearOnDrop(Arc<AtomicBool>);
+/// What a leader needs to stay one while its proposer is busy.
+struct LeaderTerm {
+    raft: Raft,
+    ticker: Ticker,
+    leadership: watch::Receiver<Leadership>,
+    stopping: CancellationToken,
+}
 
-impl Drop for ClearOnDrop {
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::Release);
+impl LeaderTerm {
+    /// Sends heartbeats while work is done. `None` if the term ends first: the disk may hang.
+    async fn run<T>(self, work: impl Future<Output = T>) -> Option<T> {
+        let Self { raft, ticker, mut leadership, stopping } = self;
+        let mut heartbeats = ticker.heartbeats();
+        let term = leadership.borrow().term;
+        let mut work = pin!(work);
+        let mut term_ended = pin!(async {
+            drop(leadership.wait_for(|now| !now.is_local_leader || now.term != term).await);
+        });
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut work => return Some(result),
+                () = &mut term_ended => return None,
+                () = stopping.cancelled() => return None,
+                _ = heartbeats.tick() => drop(raft.trigger().heartbeat().await),
+            }
+        }
     }
 }
 

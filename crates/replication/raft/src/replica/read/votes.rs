@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use rivermark_tasks::mutants::{self, Mutant};
 use rivermark_types::{NodeId, ReplicaId, Term};
 
-use crate::mutants::{self, Mutant};
 use crate::replica::membership::members::is_majority;
 use crate::type_config::{LeaderId, StoredMembership};
 
@@ -99,7 +99,9 @@ mod tests {
 
     #[test]
     fn each_set_of_voters_needs_a_majority() {
-        let (one, three, five): (&[u64], &[u64], &[u64]) = (&[1], &[1, 2, 3], &[1, 2, 3, 4, 5]);
+        let one: &[u64] = &[1];
+        let three: &[u64] = &[1, 2, 3];
+        let five: &[u64] = &[1, 2, 3, 4, 5];
         for (sets, votes, missing) in [
             (vec![one], vec![], vec![]),
             (vec![three], vec![], vec![2, 3]),

@@ -2,13 +2,14 @@
 
 use openraft::async_runtime::watch::WatchReceiver;
 use rivermark_store::{SnapshotStore, StoreError};
+use rivermark_tasks::offload;
+use rivermark_tiering::Fetcher;
+use rivermark_tiering::free_disk_space;
 use rivermark_types::{LogIndex, NodeId};
 use rivermark_wire::raft as wire;
 use tonic::{Status, Streaming};
 
-use crate::offload::offload;
 use crate::replica::Replica;
-use crate::replica::history::write_out::free_disk_space;
 use crate::replica::snapshot::{Received, restore};
 use crate::type_config::{LogId, SnapshotMeta};
 
@@ -69,7 +70,7 @@ pub(crate) async fn receive(
         .await
         .map_err(|error| Status::internal(error.to_string()))?
         .inspect_err(|error| replica.history.fail_unless_disk_full(error))?;
-    let fill = replica.history.fill(roots, machine.last_attach(), sender).await?;
+    let fill = Fetcher::new(&replica.history).fill(roots, machine.last_attach(), sender).await?;
     Ok(Received { file, machine, fill })
 }
 

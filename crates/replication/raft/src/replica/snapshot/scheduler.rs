@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use rivermark_raft_log::{RaftLog, ShardLog};
+use rivermark_tasks::Ticker;
+use rivermark_tiering::{ReplicaHistory, SnapshotPressure};
 use rivermark_types::limits::LOG_TAIL_BYTES;
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::replica::apply::Raft;
-use crate::replica::history::{ReplicaHistory, SnapshotPressure};
-use crate::ticker::Ticker;
 
 /// How often a shard's log is measured.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,8 +48,10 @@ impl SnapshotScheduler {
         // This is the index that the last requested snapshot covers. A snapshot is not requested twice unless it does not come,
         // for example because the disk was full.
         let mut requested = None;
-        let (mut has_attach, mut last_snapshot) = (true, None);
-        let (mut applied, mut applied_at) = (None, Instant::now());
+        let mut has_attach = true;
+        let mut last_snapshot = None;
+        let mut applied = None;
+        let mut applied_at = Instant::now();
         let mut garbage_since = Instant::now();
         let policy = Policy { log_bytes: self.log_bytes, node: self.node };
         loop {
@@ -60,7 +62,8 @@ impl SnapshotScheduler {
                 _ = interval.tick() => {}
                 () = tokio::time::sleep(ATTACH_CHECK_INTERVAL), if has_attach => {}
             }
-            let (mut log, pressure) = (self.measure(), self.history.snapshot_pressure());
+            let mut log = self.measure();
+            let pressure = self.history.snapshot_pressure();
             if std::mem::replace(&mut applied, log.applied) != log.applied {
                 applied_at = Instant::now();
             }
@@ -73,12 +76,13 @@ impl SnapshotScheduler {
             if pressure.garbage == 0 {
                 garbage_since = Instant::now();
             }
-            (log.is_idle, log.has_old_garbage) =
-                (applied_at.elapsed() >= IDLE_AFTER, garbage_since.elapsed() >= GARBAGE_WAIT);
+            log.is_idle = applied_at.elapsed() >= IDLE_AFTER;
+            log.has_old_garbage = garbage_since.elapsed() >= GARBAGE_WAIT;
             let is_done = requested
                 .is_none_or(|(index, at)| index <= log.snapshot || Instant::elapsed(&at) >= RETRY_AFTER);
             if is_done && policy.is_due(&log, &pressure) {
-                (requested, garbage_since) = (Some((log.applied, Instant::now())), Instant::now());
+                requested = Some((log.applied, Instant::now()));
+                garbage_since = Instant::now();
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
                 }
@@ -97,11 +101,12 @@ impl SnapshotScheduler {
         let edges = self.shard_log.state().ok().and_then(|state| state.first.zip(state.last));
         let (first, last) =
             edges.map_or((u64::MAX, 0), |(first, last)| (first.index.get(), last.index.get()));
-        let (bytes, pinned) = (self.log.bytes_of(self.shard), self.log.full_bytes_pinned_by(self.shard));
+        let bytes = self.log.bytes_of(self.shard);
+        let pinned = self.log.full_bytes_pinned_by(self.shard);
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
-        let (applied, snapshot) =
-            (metrics.last_applied.map(|id| id.index), metrics.snapshot.map(|id| id.index));
+        let applied = metrics.last_applied.map(|id| id.index);
+        let snapshot = metrics.snapshot.map(|id| id.index);
         LogStats { applied, snapshot, first, last, bytes, pinned, ..LogStats::default() }
     }
 }
@@ -303,7 +308,8 @@ mod tests {
 
     #[test]
     fn a_short_disk_gets_back_the_segments_that_a_busy_shard_keeps() {
-        let (usual, log) = (pressure(1_000_000, 500, 0), LogStats { pinned: 600, ..log_of(600) });
+        let usual = pressure(1_000_000, 500, 0);
+        let log = LogStats { pinned: 600, ..log_of(600) };
         let short = SnapshotPressure { is_disk_short: true, ..usual };
         assert_eq!([usual, short].map(|pressure| POLICY.is_due(&log, &pressure)), [false, true]);
         let covered = LogStats { snapshot: log.applied, ..log };
@@ -312,7 +318,8 @@ mod tests {
 
     #[test]
     fn an_attach_gets_a_snapshot_and_is_purged_however_short_the_log_is() {
-        let (log, usual) = (log_of(1), pressure(1_000_000, 500, 0));
+        let log = log_of(1);
+        let usual = pressure(1_000_000, 500, 0);
         let attached = SnapshotPressure { has_new_attach: true, ..usual };
         assert_eq!([usual, attached].map(|pressure| POLICY.is_due(&log, &pressure)), [false, true]);
         let covered = LogStats { snapshot: Some(180), ..log };

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_store::{Snapshot, StoreError};
+use rivermark_tasks::offload;
 use rivermark_types::ReplicaId;
 use rivermark_wire::raft as wire;
 use tokio::sync::mpsc;
-
-use crate::offload::offload;
 
 /// How long a peer may take for a chunk, or to install the snapshot, before the transfer is aborted.
 pub(crate) const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
@@ -80,14 +79,16 @@ pub(crate) async fn send_parts(
     if !send(Part::Header(header)).await {
         return Ok(());
     }
-    let (mut chunks, mut chunk_count) = (snapshot.chunks(), 0);
+    let mut chunks = snapshot.chunks();
+    let mut chunk_count = 0;
     loop {
         let Ok((next, rest)) = offload(move || (chunks.next(), chunks)).await else { return Ok(()) };
         let Some(chunk) = next else { break };
         if !send(Part::Chunk(chunk?)).await {
             return Ok(());
         }
-        (chunks, chunk_count) = (rest, chunk_count + 1);
+        chunks = rest;
+        chunk_count += 1;
     }
     send(Part::End(wire::SnapshotEnd { chunk_count })).await;
     Ok(())

@@ -28,7 +28,7 @@ pub(crate) enum Work {
     /// A leader waits for a quorum.
     Commit,
     Apply,
-    /// It may apply more only once entries have left the memory.
+    /// The replica may apply more only once entries have left the memory.
     WriteOut,
 }
 
@@ -58,7 +58,7 @@ impl StallTimer {
 pub(crate) struct Stalls {
     pub(crate) timer: StallTimer,
     /// Checkpoints bypass the proposer, so the log may move while no command gets into it.
-    pub(crate) screening_timer: StallTimer,
+    pub(crate) preflight_timer: StallTimer,
     /// Zero on a follower.
     pub(crate) led_for: Duration,
     pub(crate) report: Option<StallReport>,
@@ -96,7 +96,9 @@ mod tests {
     #[test]
     fn a_stall_is_remembered_while_similar_ones_recur() {
         let mut timer = StallTimer::default();
-        (0..5).for_each(|_| _ = seconds(&mut timer, Some(0), false));
+        for _ in 0..5 {
+            seconds(&mut timer, Some(0), false);
+        }
         for position in 1..10 {
             let samples = [(); 3].map(|()| seconds(&mut timer, Some(position), false));
             assert_eq!(samples, [(0, 4), (1, 4), (2, 4)]);

@@ -72,9 +72,11 @@ struct LinkDialer {
 impl Dialer for LinkDialer {
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Connection>> {
         let to = 1 + self.addresses.iter().position(|known| *known == address).unwrap() as u64;
-        let (by, links) = (self.by, self.links.clone());
+        let by = self.by;
+        let links = self.links.clone();
         Box::pin(async move {
-            let (there, back) = (Direction::Requests { by, to }, Direction::Responses { by, to });
+            let there = Direction::Requests { by, to };
+            let back = Direction::Responses { by, to };
             let is_open = |held: &BTreeSet<Direction>| !held.contains(&there) && !held.contains(&back);
             if links.break_when_held {
                 links.held.subscribe().wait_for(is_open).await.map_err(io::Error::other)?;
@@ -82,7 +84,8 @@ impl Dialer for LinkDialer {
             let far = TcpStream::connect(address).await?;
             far.set_nodelay(true)?;
             let (near, end) = tokio::io::duplex(BUFFER_BYTES);
-            let ((near_read, near_write), (far_read, far_write)) = (tokio::io::split(end), far.into_split());
+            let (near_read, near_write) = tokio::io::split(end);
+            let (far_read, far_write) = far.into_split();
             let speeds = || Arc::clone(&links.speeds);
             tokio::spawn(forward(near_read, far_write, there, links.held.subscribe(), speeds()));
             tokio::spawn(forward(far_read, near_write, back, links.held.subscribe(), speeds()));

@@ -9,7 +9,7 @@ use rivermark_types::{NodeId, ShardId};
 use super::{Cluster, wait, wait_or_show};
 
 impl Cluster {
-    /// That of the first running node.
+    /// The topology of the first running node.
     pub fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.running().next().unwrap().node.topology().borrow())
     }

@@ -119,7 +119,9 @@ impl Cluster {
     pub fn start_linked(links: &Links) -> Self {
         let mut cluster = Self::prepare(3, 1, 3);
         cluster.links = Some(links.clone());
-        (1..=3).for_each(|id| cluster.start_node(id));
+        for id in 1..=3 {
+            cluster.start_node(id);
+        }
         cluster.wait_for_leaders();
         cluster
     }
@@ -338,7 +340,9 @@ impl Session {
 
     pub fn part(&mut self, commands: &[Command]) -> EncodedPart {
         let mut builder = PartBuilder::new(self.id, self.next, self.next);
-        commands.iter().for_each(|command| builder.push(command));
+        for command in commands {
+            builder.push(command);
+        }
         self.next += commands.len() as u64;
         EncodedPart::new(&builder.finish())
     }

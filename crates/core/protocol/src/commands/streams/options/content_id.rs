@@ -33,7 +33,9 @@ fn hash(half: usize, strings: &[&[u8]]) -> u64 {
     for string in strings {
         mix(string.len() as u64);
         let (words, tail) = string.as_chunks::<8>();
-        words.iter().for_each(|word| mix(u64::from_le_bytes(*word)));
+        for word in words {
+            mix(u64::from_le_bytes(*word));
+        }
         let mut last = [0; 8];
         last[..tail.len()].copy_from_slice(tail);
         mix(u64::from_le_bytes(last));

@@ -22,7 +22,8 @@ pub(crate) fn take(arguments: &mut Arguments<'_>, taken: &mut Option<References>
 pub(crate) fn ids_and_references(
     arguments: &mut Arguments<'_>,
 ) -> Result<(Vec<EntryId>, References), ReplyError> {
-    let (mut listed, mut references) = (None, None);
+    let mut listed = None;
+    let mut references = None;
     while arguments.left() > 0 {
         if arguments.option("IDS", 1) {
             listed =

@@ -11,7 +11,8 @@ pub(crate) type ScoreRange = (Score, Score);
 /// Parses both bounds. A time covers a range of moments: as the lower bound it stands for the first of them,
 /// as the upper bound for the last, and `(` excludes them all.
 pub(crate) fn range(min: &[u8], max: &[u8]) -> Result<ScoreRange, ReplyError> {
-    let (min, max) = (Bound::parse(min)?, Bound::parse(max)?);
+    let min = Bound::parse(min)?;
+    let max = Bound::parse(max)?;
     let start = if min.is_excluded { min.last.successor() } else { Some(min.first) };
     let end = if max.is_excluded { max.first.predecessor() } else { Some(max.last) };
     // There is no score above infinity or below minus infinity, so the range is empty.

@@ -23,14 +23,18 @@ pub(crate) async fn probe(peers: &Peers, address: &str) -> Option<PeerIdentity> 
 
 /// Like [`probe`], for a process whose certificate is issued for the host of `name`.
 pub(crate) async fn probe_as(peers: &Peers, address: &str, name: &str) -> Option<PeerIdentity> {
+    let update = first_update(peers, address, name).await?;
+    Some(identity_from_wire(&update, Topology::decode(&update.topology).ok().as_ref()))
+}
+
+pub(crate) async fn first_update(peers: &Peers, address: &str, name: &str) -> Option<wire::TopologyUpdate> {
     let mut client = RaftClient::new(peers.direct_channel(address, name)?)
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
     let first = async {
         let mut updates = client.watch_topology(wire::WatchTopologyRequest::default()).await.ok()?;
         updates.get_mut().message().await.ok()?
     };
-    let update = tokio::time::timeout(PROBE_TIMEOUT, first).await.ok()??;
-    Some(identity_from_wire(&update, Topology::decode(&update.topology).ok().as_ref()))
+    tokio::time::timeout(PROBE_TIMEOUT, first).await.ok()?
 }
 
 pub(crate) fn identity_from_wire(update: &wire::TopologyUpdate, topology: Option<&Topology>) -> PeerIdentity {

@@ -254,7 +254,8 @@ mod tests {
     /// Node `id` of a cluster whose `size` members are at `host:1`, `host:2` and so on.
     fn member(id: u64, cluster: u128, size: u64) -> PeerIdentity {
         let members = (1..=size).map(|id| (NodeId::new(id), format!("host:{id}"))).collect();
-        let (node, address) = (Some(NodeId::new(id)), Some(format!("host:{id}")));
+        let node = Some(NodeId::new(id));
+        let address = Some(format!("host:{id}"));
         PeerIdentity { node, process: 2, address, cluster: Some(cluster), members }
     }
 
@@ -318,7 +319,9 @@ mod tests {
     #[test]
     fn an_empty_node_prefers_the_cluster_that_has_it_as_a_member() {
         let offer = |cluster, has_member, is_configured| Offer { cluster, has_member, is_configured };
-        let (listed, called, unlisted) = (offer(7, true, true), offer(8, true, false), offer(9, false, true));
+        let listed = offer(7, true, true);
+        let called = offer(8, true, false);
+        let unlisted = offer(9, false, true);
         let fork = offer(rivermark_cluster::fork_id(7, "staging"), true, false);
         for (case, offer, other, has_listened, joins) in [
             ("an initial node lists it", listed, Some(called), false, true),

@@ -1,0 +1,64 @@
+//! Sends the commands of counters and sequences inside scripts, so that their checkers also show that a script is applied once and whole.
+
+use rand::RngExt;
+
+use crate::workload::values::caller::{Caller, Failure, Outcome};
+
+/// Runs the commands in its JSON argument, and returns their replies.
+const EACH: &str = "\
+local replies = {}
+for i, words in ipairs(cjson.decode(ARGV[1])) do replies[i] = redis.pcall(unpack(words)) end
+return replies";
+
+/// It writes the sum, and so undoes any increment that comes between its read and its entry in the log.
+const ADD: &str = "\
+local sum = (redis.call('GET', KEYS[1]) or 0) + ARGV[1]
+redis.call('SET', KEYS[1], sum)
+return sum";
+
+/// Replies as EXEC does. All keys must be on the shard of `key`.
+pub async fn run_each(caller: &mut Caller, key: &str, commands: &[Vec<String>]) -> Outcome {
+    let json = serde_json::to_string(commands).expect("texts are JSON");
+    caller.call(&["EVAL", EACH, "1", key, &json]).await
+}
+
+/// Loads its script and its function only once, so the cluster must keep both through all faults.
+#[derive(Default)]
+pub struct Adder {
+    hash: Option<String>,
+    has_function: bool,
+}
+
+impl Adder {
+    /// Replies as INCRBY does.
+    pub async fn add(&mut self, caller: &mut Caller, key: &str, amount: &str) -> Outcome {
+        if self.hash.is_none() {
+            self.hash = caller.call(&["SCRIPT", "LOAD", ADD]).await.ok().and_then(|hash| hash.text());
+        } else if !self.has_function {
+            let library = format!(
+                "#!lua name=counters\nredis.register_function('add', function(KEYS, ARGV) {ADD} end)"
+            );
+            self.has_function = caller.call(&["FUNCTION", "LOAD", &library]).await.is_ok();
+        } else if caller.random.random_ratio(1, 20) {
+            // A failure leaves nothing to check.
+            _ = add_and_delete_library(caller).await;
+        }
+        let words = match (caller.random.random_range(0..3), &self.hash) {
+            (0, Some(hash)) => ["EVALSHA", hash, "1", key, amount],
+            (1, _) if self.has_function => ["FCALL", "add", "1", key, amount],
+            _ => ["EVAL", ADD, "1", key, amount],
+        };
+        caller.call(&words).await
+    }
+}
+
+async fn add_and_delete_library(caller: &mut Caller) -> Result<(), Failure> {
+    let name = format!("f{}", caller.random.random::<u64>());
+    let library = format!("#!lua name={name}\nredis.register_function('{name}', function() end)");
+    for (words, count) in [(["FUNCTION", "LOAD", &library], 1), (["FUNCTION", "DELETE", &name], 0)] {
+        caller.call(&words).await?;
+        let listed = caller.call(&["FUNCTION", "LIST", "LIBRARYNAME", &name]).await?;
+        assert_eq!(listed.items().len(), count, "after {words:?}: {listed:?}");
+    }
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! The commands of sequences. A word with `$` is drawn at random.
+
+use rivermark_checkers::values::DUMP;
+
+use crate::workload::values::locks::RELEASE;
+
+pub type Template = &'static [&'static str];
+
+pub const KEY: &str = "$key";
+/// Another key than [`KEY`].
+pub const OTHER: &str = "$other";
+pub const WORD: &str = "$word";
+pub const NUMBER: &str = "$number";
+/// A time that no run reaches, whether in seconds or milliseconds.
+const LONG: &str = "100000000";
+
+pub const XADD: Template = &["XADD", KEY, "1-*", "field", "value"];
+
+pub const REFILL: Template = &["RPUSH", KEY, "1", "2", "3", "4", "5", "6", "7", "8"];
+pub const MOVE: Template = &["RPOPLPUSH", KEY, OTHER];
+pub const MSET: Template = &["MSET", KEY, WORD, OTHER, WORD];
+
+/// For each type its name, the command that reads all of it, and its other commands. The first of those creates it.
+#[rustfmt::skip]
+pub const TYPES: [(&str, Template, &[Template]); 6] = [
+    ("string", &["GET", KEY], &[
+        &["SET", KEY, WORD], &["SET", KEY, WORD, "NX", "PX", LONG], &["SET", KEY, WORD, "XX", "KEEPTTL"],
+        &["SET", KEY, WORD, "GET"], &["SET", KEY, WORD, "IFEQ", WORD], &["SETNX", KEY, WORD], &["SETEX", KEY, LONG, WORD],
+        &["PSETEX", KEY, LONG, WORD], &["GETDEL", KEY], &["DELEX", KEY, "IFEQ", WORD], &["INCRBY", KEY, NUMBER],
+        &["EVALSHA", RELEASE, "1", KEY, WORD],
+    ]),
+    ("hash", &["HGETALL", KEY], &[
+        &["HSET", KEY, WORD, WORD, WORD, WORD], &["HMSET", KEY, WORD, WORD], &["HGET", KEY, WORD], &["HMGET", KEY, WORD, WORD],
+        &["HDEL", KEY, WORD, WORD], &["HEXISTS", KEY, WORD], &["HLEN", KEY], &["HINCRBY", KEY, WORD, NUMBER],
+        &["HSCAN", KEY, "0", "COUNT", "100"],
+    ]),
+    ("set", &["SMEMBERS", KEY], &[
+        &["SADD", KEY, WORD, WORD], &["SREM", KEY, WORD, WORD], &["SISMEMBER", KEY, WORD], &["SCARD", KEY],
+        &["SSCAN", KEY, "0", "COUNT", "100"],
+    ]),
+    ("zset", &["ZRANGE", KEY, "0", "-1", "WITHSCORES"], &[
+        &["ZADD", KEY, NUMBER, WORD, NUMBER, WORD, NUMBER, WORD], &["ZREM", KEY, WORD], &["ZSCORE", KEY, WORD], &["ZCARD", KEY],
+        &["ZCOUNT", KEY, NUMBER, "2"], &["ZRANGE", KEY, NUMBER, NUMBER, "WITHSCORES"], &["ZRANGEBYSCORE", KEY, NUMBER, "2"],
+        &["ZREMRANGEBYSCORE", KEY, "-2", NUMBER], &["ZPOPMIN", KEY],
+    ]),
+    ("list", &["LRANGE", KEY, "0", "-1"], &[
+        &["RPUSH", KEY, WORD, WORD, WORD], &["LPUSH", KEY, WORD, WORD], &["LLEN", KEY], &["LRANGE", KEY, NUMBER, NUMBER],
+        &["LINDEX", KEY, NUMBER], &["LSET", KEY, NUMBER, WORD], &["LREM", KEY, NUMBER, WORD], &["LTRIM", KEY, NUMBER, "-1"],
+    ]),
+    ("stream", &["XLEN", KEY], &[XADD]),
+];
+
+/// For keys of any type. None of them is sent in a transaction, where some would get CROSSSLOT.
+#[rustfmt::skip]
+pub const GENERIC: &[Template] = &[
+    &["RENAME", KEY, OTHER], &["RENAMENX", KEY, OTHER], &["COPY", KEY, OTHER], &["COPY", KEY, OTHER, "REPLACE"], &["DUMP", KEY],
+    &["RESTORE", KEY, "0", DUMP, "REPLACE"], &["MGET", KEY, OTHER], &["EXISTS", KEY, OTHER], &["DEL", KEY], &["TYPE", KEY],
+    &["EXPIRE", KEY, LONG], &["PERSIST", KEY], &["TTL", KEY],
+];
+
+/// The writes that each type has from version 10 on, apart from those in `pops.rs`. Their keys must be on one shard.
+#[rustfmt::skip]
+pub const NEWER_WRITES: [(&str, &[Template]); 5] = [
+    ("string", &[
+        &["APPEND", KEY, "z"], &["SETRANGE", KEY, "0", "y"], &["GETSET", KEY, WORD], &["GETEX", KEY, "PERSIST"],
+        &["INCRBYFLOAT", KEY, NUMBER], &["MSETNX", OTHER, WORD], &["SETBIT", KEY, "7", "1"], &["BITFIELD", KEY, "SET", "u1", "7", "1"],
+    ]),
+    ("hash", &[&["HSETNX", KEY, WORD, WORD], &["HINCRBYFLOAT", KEY, WORD, NUMBER]]),
+    ("set", &[
+        &["SMOVE", KEY, OTHER, WORD], &["SUNIONSTORE", OTHER, KEY, OTHER], &["SINTERSTORE", OTHER, KEY, OTHER],
+        &["SDIFFSTORE", OTHER, KEY, OTHER],
+    ]),
+    ("zset", &[
+        &["ZINCRBY", KEY, NUMBER, WORD], &["ZREMRANGEBYRANK", KEY, NUMBER, NUMBER], &["ZREMRANGEBYLEX", KEY, "-", "+"],
+        &["ZRANGESTORE", OTHER, KEY, "0", "-1"], &["ZUNIONSTORE", OTHER, "2", KEY, OTHER], &["ZINTERSTORE", OTHER, "2", KEY, OTHER],
+        &["ZDIFFSTORE", OTHER, "2", KEY, OTHER],
+    ]),
+    ("list", &[
+        &["LPUSHX", OTHER, WORD], &["RPUSHX", KEY, WORD], &["LINSERT", KEY, "BEFORE", WORD, WORD], MOVE,
+
+    ]),
+];

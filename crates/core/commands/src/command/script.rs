@@ -1,0 +1,89 @@
+//! A script on its way to a shard's leader, and what the leader logs in its place.
+
+use bytes::Bytes;
+use rivermark_types::{DatabaseIndex, Slot, StreamKey};
+
+use super::Command;
+use crate::codec::wire_struct;
+use crate::outcome::{Outcome, Rejection};
+use crate::request_keys::RequestKeys;
+use crate::script::{Script, ScriptLimits};
+
+/// EVAL, EVALSHA or FCALL, with everything that the leader needs to run it. No replica applies it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScriptCall {
+    pub script: Script,
+    /// Set if the script is a library.
+    pub function: Option<Bytes>,
+    pub keys: Vec<StreamKey>,
+    /// Chooses the shard of a script that declares no keys.
+    pub routing_key: Option<StreamKey>,
+    /// The slots of its shard, in case that is so new that it does not know them yet.
+    pub initial_slots: Vec<(Slot, Slot)>,
+    pub arguments: Vec<Bytes>,
+    pub is_read_only: bool,
+    pub ignores_maxmemory: bool,
+    /// Whether the client's node is at its own limit of memory.
+    pub is_router_full: bool,
+    pub limits: ScriptLimits,
+    pub seed: u64,
+    pub caller: Caller,
+}
+
+/// The connection that has sent a script.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Caller {
+    pub database: DatabaseIndex,
+    pub is_resp3: bool,
+    /// Whether replies have the fields that Redis added after 7.2.
+    pub has_newer_fields: bool,
+    /// The user's name and encoded permissions, unless the user may do everything.
+    pub user: Option<(Bytes, Bytes)>,
+    /// Calls that take at least so many microseconds are reported with their arguments.
+    pub traced_micros: Option<u64>,
+}
+
+/// The writes and the outcome of a script, or of a transaction with one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Evaluated {
+    /// The position of the machine on which the leader ran the batch. At any other, no part of the batch is applied.
+    pub position: u64,
+    pub writes: Vec<Command>,
+    pub outcome: Outcome,
+}
+
+impl ScriptCall {
+    pub(super) fn routing_keys(&self) -> RequestKeys<'_> {
+        if self.keys.is_empty() {
+            RequestKeys::One(self.routing_key.as_ref())
+        } else {
+            RequestKeys::List(self.keys.iter())
+        }
+    }
+}
+
+impl Evaluated {
+    pub fn refusal(position: u64, rejection: Rejection) -> Self {
+        Self { position, writes: Vec::new(), outcome: Outcome::Rejected(rejection) }
+    }
+
+    pub(super) fn keys(&self) -> RequestKeys<'_> {
+        RequestKeys::Nested(Box::new(self.writes.iter().flat_map(Command::keys)))
+    }
+}
+
+impl Command {
+    /// Whether a leader must replace it by an [`Evaluated`].
+    #[inline]
+    pub fn has_script(&self) -> bool {
+        matches!(self, Self::Script(_)) || matches!(self, Self::Transaction(it) if it.has_script())
+    }
+}
+
+wire_struct! {
+    ScriptCall {
+        script, function, keys, routing_key, initial_slots, arguments, is_read_only, ignores_maxmemory, is_router_full, limits, seed, caller
+    }
+    Caller { database, is_resp3, has_newer_fields, user, traced_micros }
+    Evaluated { position, writes, outcome }
+}

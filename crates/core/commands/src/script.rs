@@ -1,0 +1,125 @@
+//! What requests, outcomes and the cluster's metadata say about scripts.
+
+use bytes::Bytes;
+use rivermark_types::{DatabaseIndex, StreamKey};
+
+use crate::codec::{wire_enum, wire_struct};
+
+/// The code of a script or a library.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Script {
+    /// The SHA-1 of the source, in lower-case hexadecimal.
+    pub hash: Bytes,
+    pub source: Bytes,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FunctionInfo {
+    pub name: Bytes,
+    pub description: Option<Bytes>,
+    pub flags: ScriptFlags,
+}
+
+/// A bit for each of Redis's flags. Only the first two have an effect.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScriptFlags {
+    pub bits: u32,
+}
+
+impl ScriptFlags {
+    const NAMES: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+
+    /// `None` if there is no such flag.
+    pub fn with(self, name: &str) -> Option<Self> {
+        let bit = Self::NAMES.iter().position(|known| known.eq_ignore_ascii_case(name))?;
+        Some(Self { bits: self.bits | 1 << bit })
+    }
+
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        Self::NAMES.into_iter().filter(move |name| self.with(name) == Some(self))
+    }
+
+    pub fn is_read_only(self) -> bool {
+        self.bits & 1 != 0
+    }
+
+    pub fn ignores_maxmemory(self) -> bool {
+        self.bits & 2 != 0
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScriptLimits {
+    pub time_ms: u64,
+    pub memory_bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScriptLimit {
+    Time,
+    Memory,
+    /// The size of its writes, messages and reply.
+    Output,
+    /// The nesting of its reply.
+    Depth,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScriptOutcome {
+    /// In the client's version of RESP.
+    pub reply: Bytes,
+    pub report: ScriptReport,
+}
+
+/// What the router of a script has yet to publish, count and log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScriptReport {
+    pub messages: Vec<Publish>,
+    pub counts: Vec<CallCount>,
+    /// The calls that were denied, and those for MONITOR, the slow log or the audit log.
+    pub calls: Vec<TracedCall>,
+    /// From `redis.log`, each with its level.
+    pub log: Vec<(u8, Bytes)>,
+    /// Two keys of different slots that the script has used.
+    pub colocated: Option<(StreamKey, StreamKey)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Publish {
+    pub is_for_shard: bool,
+    pub channel: Bytes,
+    pub payload: Bytes,
+}
+
+/// The calls of one command, which may be one that only Redis has.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CallCount {
+    pub name: Bytes,
+    pub calls: u64,
+    pub failed: u64,
+    pub rejected: u64,
+    pub micros: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TracedCall {
+    pub database: DatabaseIndex,
+    pub words: Vec<Bytes>,
+    /// `None` if the user lacks the permission.
+    pub micros: Option<u64>,
+    pub has_failed: bool,
+}
+
+wire_enum! {
+    ScriptLimit { 0 => Time, 1 => Memory, 2 => Output, 3 => Depth }
+}
+
+wire_struct! {
+    Script { hash, source }
+    ScriptLimits { time_ms, memory_bytes }
+    ScriptOutcome { reply, report }
+    ScriptReport { messages, counts, calls, log, colocated }
+    Publish { is_for_shard, channel, payload }
+    CallCount { name, calls, failed, rejected, micros }
+    TracedCall { database, words, micros, has_failed }
+}

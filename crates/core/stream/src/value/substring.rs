@@ -1,0 +1,117 @@
+//! The commands on the bytes and bits of a string. Bit 0 is the highest of the first byte.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use rivermark_commands::Outcome;
+use rivermark_commands::query::StringRead;
+use rivermark_commands::value::{BitAction, BitField, IndexRange, Overflow, ValueOutcome};
+
+use super::member::{Text, shared};
+
+pub(crate) fn read(text: Option<&Text>, read: &StringRead) -> Outcome {
+    let text = &text.map(shared).unwrap_or_default();
+    match read {
+        StringRead::Length => Outcome::Integer(text.len() as i64),
+        StringRead::Range(range) => {
+            let part = text.slice(within(*range, text.len()));
+            // A short reply must not keep a long string in memory.
+            Outcome::Bytes(if part.len() < text.len() / 2 { Bytes::copy_from_slice(&part) } else { part })
+        }
+        StringRead::Bit(offset) => Outcome::Integer(bit(text, *offset as usize).into()),
+        StringRead::BitCount { range, is_in_bits: false } => {
+            Outcome::Integer(ones(&text[within(*range, text.len())]))
+        }
+        StringRead::BitCount { range, is_in_bits: true } => {
+            let Range { start, end } = within(*range, 8 * text.len());
+            let in_own_byte_before =
+                |offset: usize| (offset / 8 * 8..offset).filter(|it| bit(text, *it)).count() as i64;
+            Outcome::Integer(
+                ones(&text[start / 8..end / 8]) - in_own_byte_before(start) + in_own_byte_before(end),
+            )
+        }
+        StringRead::BitFields(fields) => ValueOutcome::Mixed(
+            fields.iter().map(|field| ValueOutcome::Integer(value_of(text, field))).collect(),
+        )
+        .into(),
+    }
+}
+
+/// How many bytes of a string of this length a read looks at.
+pub(crate) fn visited_by(length: usize, read: &StringRead) -> usize {
+    match read {
+        StringRead::Length | StringRead::Bit(_) => 0,
+        StringRead::Range(range) => within(*range, length).len(),
+        StringRead::BitCount { .. } => length,
+        StringRead::BitFields(fields) => size_of_val(&fields[..]),
+    }
+}
+
+/// How long a string must be for the operations that write.
+pub(crate) fn length_for(fields: &[BitField]) -> u64 {
+    let written = fields.iter().filter(|field| field.action != BitAction::Get);
+    written.map(|field| offsets(field).end.div_ceil(8) as u64).max().unwrap_or(0)
+}
+
+pub(crate) fn apply_field(text: &mut [u8], field: &BitField) -> ValueOutcome {
+    let old = value_of(text, field);
+    let new = match field.action {
+        BitAction::Get => return ValueOutcome::Integer(old),
+        // Redis takes a negative number for a large one here.
+        BitAction::Set(value, overflow) if !field.is_signed => {
+            fitted(value.cast_unsigned().into(), field, overflow)
+        }
+        BitAction::Set(value, overflow) => fitted(value.into(), field, overflow),
+        BitAction::Increment(by, overflow) => fitted(i128::from(old) + i128::from(by), field, overflow),
+    };
+    let Some(new) = new else { return ValueOutcome::Nil };
+    for (place, offset) in offsets(field).rev().enumerate() {
+        set_bit(text, offset, new >> place & 1 == 1);
+    }
+    ValueOutcome::Integer(if matches!(field.action, BitAction::Set(..)) { old } else { new })
+}
+
+/// Returns the previous bit.
+pub(crate) fn set_bit(text: &mut [u8], offset: usize, is_set: bool) -> bool {
+    let previous = bit(text, offset);
+    if previous != is_set {
+        text[offset / 8] ^= 0x80 >> (offset % 8);
+    }
+    previous
+}
+
+fn bit(text: &[u8], offset: usize) -> bool {
+    text.get(offset / 8).is_some_and(|byte| byte & 0x80 >> (offset % 8) != 0)
+}
+
+fn ones(bytes: &[u8]) -> i64 {
+    bytes.iter().map(|byte| i64::from(byte.count_ones())).sum()
+}
+
+fn offsets(field: &BitField) -> Range<usize> {
+    field.offset as usize..field.offset as usize + usize::from(field.width)
+}
+
+fn value_of(text: &[u8], field: &BitField) -> i64 {
+    let sign = if field.is_signed && bit(text, field.offset as usize) { -1 } else { 0 };
+    offsets(field).fold(sign, |value, offset| value << 1 | i64::from(bit(text, offset)))
+}
+
+fn fitted(value: i128, field: &BitField, overflow: Overflow) -> Option<i64> {
+    let count = 1_i128 << field.width;
+    let min = if field.is_signed { -count / 2 } else { 0 };
+    let nearest = value.clamp(min, min + count - 1);
+    match overflow {
+        Overflow::Wrap => Some(((value - min).rem_euclid(count) + min) as i64),
+        Overflow::Fail if nearest != value => None,
+        Overflow::Saturate | Overflow::Fail => Some(nearest as i64),
+    }
+}
+
+/// Unlike for a list, Redis takes an end before the string for its first byte.
+fn within(IndexRange { start, stop }: IndexRange, length: usize) -> Range<usize> {
+    if stop < start && start < 0 {
+        return 0..0;
+    }
+    IndexRange { start, stop: stop.max(-(length as i64)) }.within(length)
+}

@@ -1,0 +1,110 @@
+//! Hints about what clients ask for and can never have, where their users may see no error.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rivermark_output::human;
+use rivermark_server::clients::pubsub::Subscribers;
+use rivermark_server::clients::sentinel::Sentinel;
+use rivermark_server::telemetry::Telemetry;
+use rivermark_wire::peer::NodeStatus;
+
+use crate::health::Finding;
+
+const LOG_TARGET: &str = "rivermark_server::health::checks::clients";
+const NOTIFICATION_PREFIXES: [&str; 5] =
+    ["__keyspace@", "__keyevent@", "__keyspace*", "__keyevent*", "__key*"];
+/// How many master names a hint lists.
+const NAMES_MAX: usize = 4;
+const REFUSED_COMMANDS: &str = "refused-commands";
+
+pub struct ClientHints {
+    sentinel: Arc<Sentinel>,
+    subscribers: Arc<Subscribers>,
+    telemetry: Arc<Telemetry>,
+    /// The kinds that have been logged.
+    logged: Mutex<BTreeSet<String>>,
+}
+
+impl ClientHints {
+    pub fn new(sentinel: Arc<Sentinel>, subscribers: Arc<Subscribers>, telemetry: Arc<Telemetry>) -> Self {
+        let hints = Self { sentinel, subscribers, telemetry, logged: Mutex::default() };
+        hints.check();
+        hints
+    }
+
+    /// Returns the hints that apply now, and logs the first of each kind.
+    pub fn check(&self) -> Vec<Finding> {
+        let hints: Vec<_> = [self.master_names(), self.notifications(), self.refused_commands()]
+            .into_iter()
+            .flatten()
+            .collect();
+        for Finding { kind, what, advice, .. } in &hints {
+            if self.logged.lock().insert(kind.clone()) {
+                tracing::warn!(target: LOG_TARGET, advice, "{what}");
+            }
+        }
+        hints
+    }
+
+    fn master_names(&self) -> Option<Finding> {
+        let names: Vec<_> = self
+            .sentinel
+            .names
+            .lock()
+            .in_use()
+            .iter()
+            .take(NAMES_MAX)
+            .map(|name| format!("{name:?}"))
+            .collect();
+        let what = format!(
+            "the Sentinel masters {} share their keys, so FLUSHDB through one deletes those of all",
+            names.join(", ")
+        );
+        let advice =
+            "give each program its own database with SELECT and deny it FLUSHALL, or give it its own cluster";
+        (names.len() > 1).then(|| Finding::new("sentinel-names", what, advice))
+    }
+
+    fn refused_commands(&self) -> Option<Finding> {
+        let counts = self.telemetry.stats.absent();
+        if counts.is_empty() {
+            return None;
+        }
+        let what = format!(
+            "clients have sent commands that Rivermark does not have: {}",
+            human::command_counts(counts)
+        );
+        let advice = "a library may hide the error, so check the programs that send them. CONFIG RESETSTAT on this node clears the counts";
+        Some(Finding::new(REFUSED_COMMANDS, what, advice))
+    }
+
+    fn notifications(&self) -> Option<Finding> {
+        let name = NOTIFICATION_PREFIXES
+            .iter()
+            .find_map(|prefix| self.subscribers.name_with_prefix(prefix.as_bytes()))?;
+        let what = format!(
+            "a client has subscribed to \"{}\", but there are no keyspace notifications",
+            name.escape_ascii()
+        );
+        let advice =
+            "find it with CLIENT LIST TYPE pubsub. To act at a deadline, add a delayed entry to a stream";
+        Some(Finding::new("keyspace-notifications", what, advice))
+    }
+}
+
+/// One hint of each kind, from the first node or router that has it. Each of them counts its own refused commands.
+pub(crate) fn reported<'a>(responses: impl Iterator<Item = &'a NodeStatus>) -> Vec<Finding> {
+    let mut by_kind = BTreeMap::new();
+    for response in responses {
+        let of_routers = response.routers.iter().map(|router| (router.node, &router.hints));
+        for (node, hints) in [(response.id, &response.hints)].into_iter().chain(of_routers) {
+            for hint in hints {
+                let owner = if hint.kind == REFUSED_COMMANDS { Some(node) } else { None };
+                by_kind.entry((&hint.kind, owner)).or_insert_with(|| Finding::from(hint.clone()).on(node));
+            }
+        }
+    }
+    by_kind.into_values().collect()
+}

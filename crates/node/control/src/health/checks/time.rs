@@ -1,0 +1,50 @@
+//! Checks the nodes' clocks, and the time that wrong clocks have left in shards.
+
+use rivermark_output::human;
+use rivermark_raft::{CLOCK_DIFFERENCE_MAX_MS, TIME_AHEAD_MAX_MS};
+use rivermark_types::versions;
+use rivermark_wire::peer::NodeStatus;
+
+use crate::health::Finding;
+use crate::health::status::{ClusterStatus, ShardStatus};
+
+pub(super) fn check_clock(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding> {
+    if node.clock_ahead_ms.unsigned_abs() <= CLOCK_DIFFERENCE_MAX_MS {
+        return None;
+    }
+    let way = if node.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
+    let seconds = node.clock_ahead_ms.unsigned_abs() as f64 / 1000.0;
+    let (others, advice) = if status.nodes.iter().filter(|node| node.reachable).count() == 2 {
+        ("that of the other node", "either may be wrong: sync both clocks with NTP")
+    } else {
+        (
+            "the majority of nodes",
+            "sync the clock with NTP; until then the cluster uses the other nodes' time",
+        )
+    };
+    Some(Finding::new(
+        "clock",
+        format!("the clock of node {} is {seconds:.1} s {way} {others}", node.id),
+        advice,
+    ))
+}
+
+pub(super) fn check_shard(status: &ClusterStatus, shard: &ShardStatus) -> Option<Finding> {
+    if shard.time_ahead_ms <= TIME_AHEAD_MAX_MS {
+        return None;
+    }
+    let what = format!(
+        "the time of shard {} is {} ahead of its nodes' clocks, so deadlines that clients give as dates pass early",
+        shard.id,
+        human::duration(shard.time_ahead_ms)
+    );
+    let first = if status.cluster_version < Some(versions::TIME_RESET) {
+        "`rivermark cluster finish-upgrade` and "
+    } else {
+        ""
+    };
+    let advice = format!(
+        "if the clocks are behind, correct them. If they are right, run {first}`rivermark cluster reset-time`"
+    );
+    Some(Finding::new("time-ahead", what, advice).of(shard.id))
+}

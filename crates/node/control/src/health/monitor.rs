@@ -1,0 +1,431 @@
+//! Polls all nodes for their status, and combines the responses into the status of the cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use rivermark_cluster::planner::{self, Absences, Plan};
+use rivermark_cluster::{Adoption, Topology};
+use rivermark_config::{Config, GoalFile, Role};
+use rivermark_raft::{ReplicaStatus, TIME_AHEAD_MAX_MS, offload};
+use rivermark_server::clients::Clients;
+use rivermark_server::cluster::handle::ClusterHandle;
+use rivermark_server::cluster::health::{ClusterHealth, HealthSummary};
+use rivermark_server::node::disk_limit::DiskLimit;
+use rivermark_server::process::version::VERSION;
+use rivermark_server::security::tls::Certificates;
+use rivermark_server::telemetry::Telemetry;
+use rivermark_shards::stored_by;
+use rivermark_types::{NodeId, ShardId};
+use rivermark_wire::peer as wire;
+use rivermark_wire::peer::peer_client::PeerClient;
+use rivermark_wire::peer::{NodeStatus, NodeUsage, ResourcePressure, Router, StatusRequest, StorageStatus};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::health::Finding;
+use crate::health::absences::AbsenceTracker;
+use crate::health::assembly::{all_routers, assemble};
+use crate::health::checks::clients::{self, ClientHints};
+use crate::health::checks::passwords::{ConfiguredPasswords, is_default_open};
+use crate::health::checks::{copies, pressure_findings};
+use crate::health::events::Events;
+use crate::health::goal::{Leaderless, progress, statistics};
+use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
+use crate::health::replica_report::replica_to_wire;
+use crate::health::routers::Routers;
+use crate::health::status::{ClusterStatus, LocalNodeInfo};
+use crate::health::workload::shard_loads;
+
+const LOG_TARGET: &str = "rivermark_server::health::monitor";
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reports this node's status, and monitors the cluster's health by polling the other nodes.
+pub struct HealthMonitor {
+    config: Arc<Config>,
+    pub(crate) cluster: Arc<ClusterHandle>,
+    clients: Arc<Clients>,
+    telemetry: Arc<Telemetry>,
+    certificates: Option<Arc<Certificates>>,
+    passwords: Mutex<ConfiguredPasswords>,
+    pub client_hints: ClientHints,
+    /// What this node's clients did between the last two checks.
+    sampled: Mutex<wire::Workload>,
+    leaderless: Mutex<Leaderless>,
+    absences: Mutex<AbsenceTracker>,
+    /// Whether a shard's time was ahead at the last check.
+    was_time_ahead: AtomicBool,
+    /// What `goal-file` held when it was last read; `None` if there is no such setting.
+    pub goal_file: Mutex<Option<Result<GoalFile, String>>>,
+    started: Instant,
+    /// The cluster's health over successive checks.
+    pub health: HealthHistory,
+    pub events: Events,
+    /// The latest sample of this node.
+    pub pressure: Mutex<ResourcePressure>,
+    disk: Arc<DiskLimit>,
+    pub usage: Mutex<Option<NodeUsage>>,
+    /// The routers that poll this node.
+    pub routers: Routers,
+}
+
+impl HealthMonitor {
+    pub fn new(
+        config: Arc<Config>,
+        cluster: Arc<ClusterHandle>,
+        clients: Arc<Clients>,
+        telemetry: Arc<Telemetry>,
+        certificates: Option<Arc<Certificates>>,
+        client_hints: ClientHints,
+        disk: Arc<DiskLimit>,
+    ) -> Self {
+        let health = HealthHistory::default();
+        let routers = Routers::default();
+        Self {
+            config,
+            cluster,
+            clients,
+            telemetry,
+            certificates,
+            passwords: Mutex::default(),
+            client_hints,
+            sampled: Mutex::default(),
+            leaderless: Mutex::default(),
+            absences: Mutex::default(),
+            was_time_ahead: AtomicBool::new(false),
+            goal_file: Mutex::default(),
+            started: Instant::now(),
+            health,
+            events: Events::default(),
+            pressure: Mutex::default(),
+            disk,
+            usage: Mutex::default(),
+            routers,
+        }
+    }
+
+    /// Checks the cluster periodically, until the node stops.
+    pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
+        let mut ticks = self.cluster.raft.ticks(HEALTH_CHECK_INTERVAL);
+        let mut sampled_at = self.started;
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {}
+                () = stopping.cancelled() => return,
+            }
+            let since = std::mem::replace(&mut sampled_at, Instant::now());
+            self.sample_load(sampled_at - since);
+            if let Some(reason) =
+                pressure_findings(&self.cluster_status().await, self.cluster.id().get()).first()
+                && self.cluster.raft.avoid_leadership()
+            {
+                tracing::warn!(target: LOG_TARGET,
+                    "{}, so it is transferring leadership to other nodes where possible",
+                    reason.what
+                );
+            }
+        }
+    }
+
+    /// ACL SETUSER may have set a password since the node started.
+    pub(super) fn ignored_password(&self) -> Option<String> {
+        self.config.ignored_password().filter(|_| is_default_open(&self.cluster.topology()))
+    }
+
+    fn has_password(&self) -> bool {
+        self.config.requirepass.get().reveal().is_some()
+            || !self.config.requirepass_file.as_os_str().is_empty()
+    }
+
+    fn sample_load(&self, elapsed: Duration) {
+        let topology = self.cluster.topology();
+        let writes = self.telemetry.slot_load.take();
+        *self.sampled.lock() = wire::Workload {
+            shards: shard_loads(&writes, elapsed, |slot| topology.shard_of(slot).map(ShardId::get)),
+            avoidable_waits_per_second: self.telemetry.take_avoidable_waits() / elapsed.as_secs().max(1),
+            cross_shard_waits_per_second: self.telemetry.take_cross_shard_waits() / elapsed.as_secs().max(1),
+            ..wire::Workload::default()
+        };
+    }
+
+    fn workload(&self) -> wire::Workload {
+        let colocation = self.telemetry.colocation.latest().map(|(age, [one, other])| wire::Colocation {
+            age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+            one: one.into(),
+            other: other.into(),
+            node: None,
+        });
+        let topology = self.cluster.topology();
+        let now = self.cluster.raft.now();
+        let recorded = topology.colocation(now).map(|recorded| {
+            let [one, other] = recorded.names.clone();
+            wire::Colocation {
+                age_ms: now.since_ms(recorded.at),
+                one,
+                other,
+                node: Some(recorded.node.get()),
+            }
+        });
+        let colocation = colocation.into_iter().chain(recorded).min_by_key(|it| it.age_ms);
+        wire::Workload { node: self.cluster.id().get(), colocation, ..self.sampled.lock().clone() }
+    }
+
+    /// The role, the addresses and the configuration file of this node.
+    pub fn local_node_info(&self, is_external: bool) -> LocalNodeInfo {
+        let node = self.config.advertised();
+        let view = self.config.address_view(is_external);
+        let external = is_external.then(|| rivermark_config::InitialNode {
+            id: node.id,
+            rpc_address: view.translate(&node.rpc_address),
+            resp_address: view.translate(&node.resp_address),
+            resp_tls_address: view.translate(&node.resp_tls_address),
+            http_address: view.translate(&node.http_address),
+        });
+        let config_file = self.config.file.as_ref().and_then(|file| std::path::absolute(file).ok());
+        LocalNodeInfo { role: self.config.role, node, external, config_file }
+    }
+
+    /// Handles another node's status request.
+    pub fn answer(&self, request: StatusRequest) -> NodeStatus {
+        if let Some(router) = request.router {
+            self.routers.record(router, request.workload);
+        }
+        self.local(request.wants_workloads)
+    }
+
+    fn local(&self, with_workloads: bool) -> NodeStatus {
+        let raft = &self.cluster.raft;
+        let pressure = *self.pressure.lock();
+        let stored = stored_by(&raft.replicas());
+        let to_wire = |status: &ReplicaStatus| replica_to_wire(status, raft.replica(status.shard).as_deref());
+        let lost_files = raft.lost_files().into_iter().map(|file| wire::LostFile {
+            shard: file.shard.get(),
+            path: std::path::absolute(&file.path).unwrap_or(file.path).display().to_string(),
+        });
+        let other_clusters = raft.cluster_conflicts().into_iter().map(|conflict| wire::OtherCluster {
+            id: format!("{:032x}", conflict.cluster),
+            addresses: conflict.nodes.into_values().collect(),
+        });
+        NodeStatus {
+            id: raft.node_id().get(),
+            version: VERSION.to_owned(),
+            uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            topology_epoch: self.cluster.topology().epoch(),
+            replicas: raft.statuses().iter().map(to_wire).collect(),
+            clients: self.clients.count() as u64,
+            clock_ahead_ms: raft.clock_ahead_ms(),
+            detours: raft.relayed_peers().into_iter().map(NodeId::get).collect(),
+            routers: self.routers.recent(),
+            vitals: Some(pressure),
+            disk_stall: raft.disk_stall(),
+            open_to_all: self.config.is_open_to_all(),
+            ignored_password: self.ignored_password().unwrap_or_default(),
+            replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
+            exceeds_maxmemory: (1..stored).contains(&self.config.maxmemory.get()),
+            has_password: Some(self.has_password()),
+            hints: self.client_hints.check().into_iter().map(Into::into).collect(),
+            findings: self.own_findings().into_iter().map(Into::into).collect(),
+            lost_files: lost_files.collect(),
+            disconnected_from: self.disconnected_from(),
+            is_stopping: raft.is_stopping(),
+            other_clusters: other_clusters.collect(),
+            storage: Some(self.disk.storage()),
+            usage: *self.usage.lock(),
+            move_bytes_per_second: Some(self.config.move_bytes_per_second()).filter(|rate| *rate > 0),
+            configured_goal: self
+                .goal_file
+                .lock()
+                .as_ref()
+                .map(|read| format!("{read:?}"))
+                .unwrap_or_default(),
+            workload: with_workloads.then(|| self.workload()),
+            router_workloads: if with_workloads { self.routers.workloads() } else { Vec::new() },
+            ..NodeStatus::default()
+        }
+    }
+
+    fn own_findings(&self) -> Vec<Finding> {
+        let unverified = self.cluster.raft.unverified_shards();
+        let mut findings: Vec<_> =
+            unverified.iter().map(|(shard, reason)| copies::unverified(*shard, reason)).collect();
+        if let Some(Err(error)) = self.certificates.as_ref().map(|certificates| certificates.check()) {
+            let what = format!("new TLS connections to node {} fail: {error}", self.cluster.id());
+            findings.push(Finding::new(
+                "certificate",
+                what,
+                "replace its certificate before you restart any node",
+            ));
+        }
+        findings
+    }
+
+    fn disconnected_from(&self) -> Vec<u64> {
+        let topology = self.cluster.topology();
+        let up = self.cluster.raft.peers_up().borrow().clone();
+        let others = topology.nodes().keys().filter(|id| **id != self.cluster.id());
+        others.filter(|id| !up.contains(id)).map(|id| id.get()).collect()
+    }
+
+    /// Polls every node for its status, and runs the health checks on the responses. A node that does not respond in
+    /// time is shown as unreachable.
+    pub async fn cluster_status(&self) -> ClusterStatus {
+        self.check(self.cluster.topology(), &self.poll_nodes().await).await
+    }
+
+    /// Also returns the responses, which have the workloads of the nodes and routers.
+    pub(super) async fn cluster_status_with_workloads(&self) -> (ClusterStatus, Vec<NodeStatus>) {
+        let topology = self.cluster.topology();
+        let responses = self.poll(true).await;
+        (self.check(topology, &responses).await, responses.into_values().flatten().collect())
+    }
+
+    async fn check(
+        &self,
+        topology: Arc<Topology>,
+        responses: &BTreeMap<NodeId, Option<NodeStatus>>,
+    ) -> ClusterStatus {
+        let mut status = assemble(&topology, responses);
+        status.routers = all_routers(self.as_router(), responses);
+        self.absences.lock().update(&mut status.nodes, Instant::now());
+        if topology.needs_coordinator() || topology.may_need_repair() {
+            let plan = self.plan_from(Arc::clone(&topology), &status).await;
+            let has_work = topology.needs_coordinator() || plan.steps_left() > 0;
+            status.goal = has_work.then(|| progress(&topology, &plan, &status.nodes));
+        }
+        status.hints.extend(self.goal_file_hints());
+        status.hints.extend(clients::reported(responses.values().flatten()));
+        status.hints.extend(self.passwords.lock().update(&topology, responses));
+        self.was_time_ahead
+            .store(status.shards.iter().any(|shard| shard.time_ahead_ms > TIME_AHEAD_MAX_MS), Relaxed);
+        self.health.update(&mut status);
+        self.events.observe(
+            &status,
+            responses.values().flatten().map(|answer| (answer.id, answer.replicas_rebuilt)),
+        );
+        status
+    }
+
+    /// At the last check.
+    pub fn absences(&self) -> Absences {
+        self.absences.lock().latest.clone()
+    }
+
+    /// The status of each node; `None` if it does not respond in time.
+    pub async fn poll_nodes(&self) -> BTreeMap<NodeId, Option<NodeStatus>> {
+        self.poll(false).await
+    }
+
+    async fn poll(&self, wants_workloads: bool) -> BTreeMap<NodeId, Option<NodeStatus>> {
+        let router = self.as_router();
+        let topology = self.cluster.topology();
+        let request =
+            StatusRequest { workload: router.is_some().then(|| self.workload()), router, wants_workloads };
+        let ask = async |id: &NodeId| (*id, self.ask(*id, request.clone(), STATUS_TIMEOUT).await);
+        join_all(topology.nodes().keys().map(ask)).await.into_iter().collect()
+    }
+
+    async fn ask(&self, id: NodeId, request: StatusRequest, timeout: Duration) -> Option<NodeStatus> {
+        if id == self.cluster.id() {
+            return Some(self.local(request.wants_workloads));
+        }
+        let channel = self.cluster.raft.peers().control(id).filter(|_| !self.cluster.raft.is_foreign(id))?;
+        let answer =
+            tokio::time::timeout(timeout, PeerClient::new(channel).status(request)).await.ok()?.ok()?;
+        // The address may belong to another node by now.
+        Some(answer.into_inner()).filter(|answer| answer.id == id.get())
+    }
+
+    /// This node's description in status requests, if it is a router.
+    fn as_router(&self) -> Option<Router> {
+        let addresses = (self.config.role == Role::Router).then(|| self.config.advertised())?;
+        Some(Router {
+            node: self.cluster.id().get(),
+            version: VERSION.to_owned(),
+            resp_address: addresses.resp_address,
+            http_address: addresses.http_address,
+            has_password: Some(self.has_password()),
+            hints: self.client_hints.check().into_iter().map(Into::into).collect(),
+            protocol_version: self.cluster.raft.protocol_version(),
+        })
+    }
+}
+
+/// The cluster's goal: what the goal file asks for, and the steps that are left.
+impl HealthMonitor {
+    /// What follows from `goal-file`, or why it cannot be read.
+    pub fn adoption(&self) -> Option<Result<Adoption, String>> {
+        let read = self.goal_file.lock().clone()?;
+        let topology = self.cluster.topology();
+        let colocation =
+            self.workload().colocation.map(|_| "a command of the last day needed its keys in one shard");
+        topology.cluster_id().map(|_| read.map(|file| topology.adopt(file.goal, file.is_forced, colocation)))
+    }
+
+    fn goal_file_hints(&self) -> Vec<Finding> {
+        let reasons = self.adoption().map(|read| read.map_or_else(|reason| vec![reason], |it| it.refusals));
+        let what = format!("the cluster does not follow {}", self.config.goal_file.display());
+        reasons.into_iter().flatten().map(|reason| Finding::new("goal-file-refused", &what, reason)).collect()
+    }
+
+    /// Plans the steps to a topology's goal, from what the nodes report now.
+    pub async fn plan(&self, topology: Arc<Topology>) -> Plan {
+        let status = assemble(&topology, &self.poll_nodes().await);
+        self.plan_from(topology, &status).await
+    }
+
+    async fn plan_from(&self, topology: Arc<Topology>, status: &ClusterStatus) -> Plan {
+        let mut statistics = statistics(status);
+        self.leaderless.lock().update(&mut statistics, Instant::now());
+        // A plan for a thousand shards takes too long for a thread that serves clients.
+        offload(move || planner::plan(&topology, &statistics)).await.unwrap_or_default()
+    }
+}
+
+// Nodes learn of routers from their health checks.
+const _: () = assert!(HEALTH_CHECK_INTERVAL.as_millis() < rivermark_raft::ROUTERS_KNOWN_AFTER.as_millis());
+
+#[tonic::async_trait]
+impl ClusterHealth for HealthMonitor {
+    /// See [`ConfiguredPasswords::conflict`].
+    async fn password_conflict(&self, is_open: bool) -> Option<String> {
+        if self.has_password() {
+            return None;
+        }
+        self.cluster_status().await;
+        self.passwords.lock().conflict(&self.cluster.topology(), is_open)
+    }
+
+    /// The shards whose time is ahead, each with the milliseconds. It polls the nodes only if the last check has found any.
+    async fn times_ahead(&self) -> BTreeMap<ShardId, u64> {
+        if !self.was_time_ahead.load(Relaxed) {
+            return BTreeMap::new();
+        }
+        let shards = self.cluster_status().await.shards.into_iter();
+        shards
+            .map(|shard| (ShardId::new(shard.id), shard.time_ahead_ms))
+            .filter(|(_, ms)| *ms > TIME_AHEAD_MAX_MS)
+            .collect()
+    }
+
+    /// `None` if the node does not respond in time.
+    async fn storage_of(&self, node: NodeId, timeout: Duration) -> Option<StorageStatus> {
+        Some(self.ask(node, StatusRequest::default(), timeout).await?.storage.unwrap_or_default())
+    }
+
+    fn summary(&self) -> Option<HealthSummary> {
+        let (health, lasts, findings) = self.health.latest()?;
+        Some(HealthSummary {
+            name: health.name(),
+            lasts,
+            findings: findings.into_iter().map(|finding| finding.what).collect(),
+        })
+    }
+
+    fn check_client_hints(&self) {
+        self.client_hints.check();
+    }
+}

@@ -1,0 +1,53 @@
+//! Connects the crate `backup` to this node: its service reads and writes the node's shards.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use rivermark_backup::ShardAccess;
+use rivermark_cluster::Topology;
+use rivermark_commands::command::Route;
+use rivermark_commands::{Command, Outcome, Query};
+use rivermark_server::cluster::health::ClusterHealth;
+use rivermark_server::cluster::shards::Shards;
+use rivermark_shards::EncodedCommands;
+use rivermark_types::ShardId;
+
+use crate::health::monitor::HealthMonitor;
+
+/// The parts of a node that the backup service needs.
+pub struct NodeAccess {
+    pub health_monitor: Arc<HealthMonitor>,
+    pub shards: Arc<Shards>,
+}
+
+impl ShardAccess for NodeAccess {
+    fn submit(
+        &self,
+        shard: ShardId,
+        slot_epoch: u64,
+        command: Command,
+    ) -> BoxFuture<'static, Result<Outcome, String>> {
+        let mut commands = EncodedCommands::routed(Route { slot_epoch, receivers: Vec::new() });
+        if let Err(error) = commands.try_push(&command) {
+            return Box::pin(async move { Err(error.to_string()) });
+        }
+        let submitted = self.shards.clients.submit(shard, commands);
+        Box::pin(async { Ok(submitted.await.map_err(|error| error.to_string())?.remove(0)) })
+    }
+
+    fn slot_map_changed<'a>(&'a self, topology: &'a Topology) -> BoxFuture<'a, bool> {
+        Box::pin(self.shards.slot_map_changed(topology))
+    }
+
+    fn query(&self, query: Query) -> BoxFuture<'_, Result<Outcome, String>> {
+        Box::pin(async { self.shards.query(query).await.map_err(|_| "a shard has no leader".to_owned()) })
+    }
+
+    fn shard_ahead(&self) -> BoxFuture<'_, Option<ShardId>> {
+        Box::pin(async { self.health_monitor.times_ahead().await.into_keys().next() })
+    }
+
+    fn announce_version(&self, shard: ShardId) -> BoxFuture<'_, ()> {
+        Box::pin(self.shards.announce_version(shard))
+    }
+}

@@ -1,0 +1,27 @@
+//! What the data path asks of the control plane, which polls the other nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rivermark_types::{NodeId, ShardId};
+use rivermark_wire::peer::StorageStatus;
+
+#[tonic::async_trait]
+pub trait ClusterHealth: Send + Sync {
+    /// The result of the last check, if there has been one.
+    fn summary(&self) -> Option<HealthSummary>;
+    /// Why the user `default` cannot be stored with or without a password, if the nodes' configurations disagree with that.
+    async fn password_conflict(&self, is_open: bool) -> Option<String>;
+    /// The shards whose time is ahead, each with the milliseconds.
+    async fn times_ahead(&self) -> BTreeMap<ShardId, u64>;
+    /// `None` if the node does not respond in time.
+    async fn storage_of(&self, node: NodeId, timeout: Duration) -> Option<StorageStatus>;
+    /// Looks for clients that expect what the node does not do, without waiting for the next check.
+    fn check_client_hints(&self);
+}
+
+pub struct HealthSummary {
+    pub name: &'static str,
+    pub lasts: Duration,
+    pub findings: Vec<String>,
+}

@@ -1,0 +1,79 @@
+//! Records what a committed script has done: in the statistics, MONITOR and the logs of its client's node.
+
+use std::time::Duration;
+
+use rivermark_commands::Outcome;
+use rivermark_commands::script::{Publish, ScriptReport, TracedCall};
+use rivermark_protocol::Request;
+use rivermark_protocol::commands::{resolve, table};
+
+use crate::clients::Client;
+use crate::clients::access::{Context, audit};
+use crate::node::Node;
+use crate::telemetry::slow_log::SlowLogArgs;
+
+/// Takes the reports out of the outcomes of scripts, and returns the messages to publish.
+pub fn take<'a>(
+    node: &Node,
+    client: &Client,
+    outcomes: impl IntoIterator<Item = &'a mut Outcome>,
+) -> Vec<Publish> {
+    let mut messages = Vec::new();
+    for outcome in outcomes {
+        if let Outcome::Script(script) = outcome {
+            let report = std::mem::take(&mut script.report);
+            record(node, client, &report);
+            messages.extend(report.messages);
+        }
+    }
+    messages
+}
+
+fn record(node: &Node, client: &Client, report: &ScriptReport) {
+    let telemetry = &node.telemetry;
+    for count in &report.counts {
+        if let Some(spec) = table::find_full(&count.name) {
+            let each = Duration::from_micros(count.micros / count.calls.max(1));
+            telemetry.stats.command(spec, count.calls, count.failed, each);
+            telemetry.stats.reject(spec, count.rejected);
+        } else if let Some(name) = table::find_absent(&count.name) {
+            telemetry.stats.refuse_absent(name, count.rejected);
+        }
+    }
+    for call in &report.calls {
+        record_call(node, client, call);
+    }
+    for (level, line) in &report.log {
+        let line = line.escape_ascii();
+        match level {
+            0 | 1 => tracing::debug!(%line, "a script logs"),
+            2 => tracing::info!(%line, "a script logs"),
+            _ => tracing::warn!(%line, "a script logs"),
+        }
+    }
+    if let Some((one, other)) = &report.colocated {
+        telemetry.colocation.record(one, other);
+    }
+}
+
+fn record_call(node: &Node, client: &Client, call: &TracedCall) {
+    let request = Request::from_arguments(&call.words);
+    let Ok(spec) = resolve(&request) else { return };
+    let Some(elapsed) = call.micros.map(Duration::from_micros) else {
+        // Repeating the check adds the denial to ACL LOG.
+        let _ = node.access.authorise(client, &client.account(), spec, &request, call.database, Context::Lua);
+        return;
+    };
+    if spec.is_audited() {
+        audit::of_command(&client.account(), client.peer(), call.database, spec, &request)
+            .finish(call.has_failed.then_some("ERR"));
+    }
+    let telemetry = &node.telemetry;
+    if telemetry.monitors.any() {
+        let result = telemetry.monitors.broadcast(spec, &request, "lua", call.database.get());
+        telemetry.stats.slow_client_disconnects.add(result.disconnected);
+    }
+    if telemetry.is_slow(elapsed) {
+        telemetry.record_slow(vec![SlowLogArgs::keep(spec, request)], elapsed, client);
+    }
+}

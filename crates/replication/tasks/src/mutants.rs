@@ -1,0 +1,141 @@
+//! Deliberate defects. The simulation must find each of them, otherwise it proves nothing.
+//!
+//! They cannot be enabled in builds without debug assertions, which includes every release. The compiler removes the
+//! checks for them.
+
+use std::sync::atomic::{AtomicU8, Ordering};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[repr(u8)]
+pub enum Mutant {
+    /// Data counts as durable although it was never synced. The simulated disk does this.
+    SkipFsync = 1,
+    /// A leader counts a missing response from a follower as an acknowledgement.
+    AnswerBeforeCommit,
+    /// After a restart, a node remembers the terms in its log, but not a vote that it cast later.
+    ForgetVote,
+    /// Repeated commands are not recognised, and take effect again.
+    DropSessions,
+    /// A stream replica adopts the log position of an installed snapshot, but not its state.
+    HalfSnapshot,
+    /// A replica that starts with an empty log reuses its predecessor's id.
+    ReuseReplicaIds,
+    /// A replica responds to messages addressed to its predecessor.
+    AnswerForOthers,
+    /// A leader does not finish a membership change that an earlier leader began.
+    LeaveChangesHalfDone,
+    /// A replica ignores the ack watermarks that its peers have for it.
+    KeepSilent,
+    /// Learners never campaign.
+    KeepLearnersOut,
+    /// A replica's log is removed before the number of its successor is stored.
+    RemoveLogFirst,
+    /// A damaged replica removes its data without its leader's permission.
+    SkipLeave,
+    /// A node neither refuses messages of another cluster, nor stops if its directory belongs to one.
+    IgnoreCluster,
+    /// A cluster bootstraps without waiting for a minority of initial nodes that have not responded.
+    FoundByMajority,
+    /// The incarnation is not derived from the clock, so an empty directory counts from one again.
+    CountStartsFromOne,
+    /// A backup leaves out the parts of transactions that are still in an outbox.
+    SkipCompletion,
+    /// Garbage is collected by the machine in memory rather than by the durable snapshot.
+    CollectBeforeSnapshot,
+    /// A snapshot is published, and the log purged, although its blobs were not written out.
+    PurgeBeforeWriteOut,
+    /// A frame is trusted to have the blob that its file's table says.
+    SkipFingerprint,
+    /// A replica that is filled skips the blobs up to the highest id in its files, rather than up to that of its snapshot.
+    ResumeFromOlderSnapshot,
+    /// A leader logs commands that need entries which are damaged on every replica.
+    LogLostCommands,
+    /// A shard serves requests that were planned for another slot epoch.
+    IgnoreSlotEpoch,
+    /// A connection's later commands do not wait for earlier ones that have to be planned again.
+    OvertakeRefused,
+    /// A retired shard is removed while routers may still be repeating commands to it.
+    RemoveRetiredAtOnce,
+    /// A migration is committed without waiting for cross-shard work to drain.
+    SkipDrain,
+    /// A migration ends before all members of its target have purged the Attach.
+    EndBeforePurge,
+    /// A replica that cannot get the slot image for an Attach keeps waiting, and is not rebuilt.
+    WaitForReleasedImage,
+    /// The founder of a new shard starts it again if it finds no log of it.
+    FoundShardAgain,
+    /// A leader that has work and applies none keeps leading.
+    LeadWhileStalled,
+    /// A replica that has work and applies none does not say so.
+    HideStalls,
+    /// A committed log entry waits for entries that are damaged on every replica.
+    NeverAmend,
+    /// A replica keeps no second copy of the blobs that log entries have read.
+    NoReplayCopies,
+    /// A replica says that it has the files of a staged stream without linking them.
+    ConfirmBeforeLink,
+    /// An erasure leaves the log alone.
+    EraseOnlyHistory,
+    /// The replicas from before a recovery go on, and the recovered shard takes the next term.
+    RecoverWithoutFence,
+    /// A recovered shard goes on as if it had lost nothing.
+    RecoverWithoutResuming,
+    /// No node is ever marked as dead.
+    NeverRebuild,
+    /// The default order of pipelines is the relaxed one.
+    RelaxEveryPipeline,
+    /// A follower's vote confirms a read, also if it is for a later leader.
+    TrustStaleVote,
+    /// A reader with NOACK is woken before the XADD is committed.
+    WakeNoackEarly,
+    /// A reader that was woken for an XADD gets an empty reply if that XADD leaves no entry.
+    TrustEarlyWakeup,
+    /// An XREAD shares the query of another one that has been sent already.
+    JoinSentRead,
+    /// A read that shares a commit with writes goes before the XACKs that were sent ahead of it.
+    ReadBeforeAcks,
+    /// A pipeline does not notice the XADDs and XACKs inside its transactions.
+    IgnoreTransactionSteps,
+    /// The XADDs and XACKs of a run share a commit without being a transaction.
+    MergeWithoutTransaction,
+    /// A blocking read forgets the outcome of the attempt that shared a commit with the writes before it.
+    ForgetFirstAttempt,
+    /// A blocking XREAD is answered by the local replica although no quorum has confirmed it since the read began.
+    ReadUnconfirmedReplica,
+    /// A replica answers reads although it has not applied the read index.
+    IgnoreReadIndex,
+    /// A read shares a request for the read index that has been sent already.
+    JoinSentReadIndex,
+    /// Subscribers stay connected although they may have missed a message.
+    HideMissedMessages,
+    /// A router drops ORDERFIELD from XGROUP SETPOLICY.
+    IgnoreOrderField,
+    /// A pipelined XADD goes before an XACK of its own stream.
+    OvertakeOwnAck,
+    /// A leader goes by its own clock, whatever the other replicas' clocks say.
+    TrustOwnClock,
+    /// The time in a response to a heartbeat counts as that of its arrival.
+    IgnoreHeartbeatDelay,
+    /// Replicas are dropped without verifying those that stay.
+    DropUnverified,
+    /// A transaction over several shards does not ask its receivers whether their streams are full.
+    AdmitFullReceiver,
+    /// A pipelined XACK runs although an XADD before it was refused.
+    AckBehindRefusal,
+    /// A leader runs scripts while earlier batches are in flight, and replicas accept their writes at any position.
+    AcceptMisplacedScript,
+    /// A pop that is sent again is not recognised, and takes another element.
+    RepeatResentPop,
+}
+
+static ON: AtomicU8 = AtomicU8::new(0);
+
+/// Permanently enables a mutant for all nodes in this process. Does nothing in builds without debug assertions.
+pub fn switch_on(mutant: Mutant) {
+    ON.store(mutant as u8, Ordering::Relaxed);
+}
+
+pub fn is_on(mutant: Mutant) -> bool {
+    cfg!(debug_assertions) && ON.load(Ordering::Relaxed) == mutant as u8
+}

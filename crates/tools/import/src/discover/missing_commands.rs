@@ -1,0 +1,59 @@
+//! Warns of the commands that the source has been serving, and that Rivermark would refuse.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivermark_output::human;
+use rivermark_protocol::commands::table::find_absent;
+
+use crate::fault::{Result, if_supported};
+use crate::job::Job;
+use crate::progress::note;
+use crate::server::Fields;
+
+/// Replicas, operators and the import itself send the commands that begin like this.
+const NOT_FROM_PROGRAMS: [&str; 7] = ["psync", "sync", "replconf", "migrate", "cluster|", "module|", "hpttl"];
+
+pub(crate) async fn warn(job: &Job<'_>) -> Result<()> {
+    let Some(live) = job.source.live() else { return Ok(()) };
+    if live.server.may_be_rivermark() || !job.target.may_be_rivermark() {
+        return Ok(());
+    }
+    let nodes: BTreeSet<_> = live.node_dbs().await?.into_iter().map(|(node, _)| node).collect();
+    let mut counts = BTreeMap::new();
+    for node in nodes {
+        let info = if_supported(live.server.info(&(node, 0), &["commandstats"]).await)?.unwrap_or_default();
+        for (name, calls) in missing(&info) {
+            *counts.entry(name).or_default() += calls;
+        }
+    }
+    if !counts.is_empty() {
+        note(&format!(
+            "Warning: the source has served commands that Rivermark does not have: {}. Programs that still send them will get errors.",
+            human::command_counts(counts)
+        ));
+    }
+    Ok(())
+}
+
+fn missing(info: &Fields) -> impl Iterator<Item = (&'static str, u64)> {
+    info.iter().filter_map(|(field, statistics)| {
+        let name = find_absent(field.strip_prefix("cmdstat_")?.as_bytes())?;
+        let calls = statistics.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
+        let is_from_program = !NOT_FROM_PROGRAMS.iter().any(|prefix| name.starts_with(prefix));
+        (calls > 0 && is_from_program).then_some((name, calls))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_missing_commands_of_programs_count() {
+        let rows =
+            [("get", 9), ("pfadd", 3), ("JSON.SET", 2), ("sort", 0), ("psync", 1), ("cluster|meet", 1)];
+        let info =
+            rows.map(|(name, calls)| (format!("cmdstat_{name}"), format!("calls={calls},usec=5"))).into();
+        assert_eq!(missing(&info).collect::<Vec<_>>(), [("json.set", 2), ("pfadd", 3)]);
+    }
+}
