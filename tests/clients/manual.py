@@ -7,11 +7,13 @@ import shlex
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from conftest import BINARY, NODES, ROOT, free_base_port, wait_until
 
 DEFAULT_PORT = 6379
+ENTRY_ID = r"\b\d{13}-\d+\b"
 # The client, TLS, HTTP and RPC ports of a node.
 PORT_OFFSETS = (0, 1000, 2000, 10000)
 
@@ -107,3 +109,33 @@ class Terminal:
 
 def as_shell(language: str, example: str) -> str:
     return f"python3 -c {shlex.quote(example)}\n" if language == "python" else example
+
+
+def matches(shown: str, output: str, ids: dict[str, str]) -> bool:
+    """Whether the output is as the page shows it. `…` stands for anything, and `ids` maps its ids to real ones."""
+    shown, output = (" ".join(text.split()) for text in (shown, output))
+    pattern = ".*".join(re.escape(part.strip()) for part in re.sub(ENTRY_ID, "<id>", shown).split("…"))
+    found = re.fullmatch(pattern.replace("<id>", f"({ENTRY_ID})"), output)
+    if not found:
+        return False
+    pairs = zip(re.findall(ENTRY_ID, shown), found.groups(), strict=True)
+    return all(ids.setdefault(on_page, real) == real for on_page, real in pairs) and len({*ids.values()}) == len(ids)
+
+
+def follow(terminal: Terminal, block: str, ids: dict[str, str], eventually: tuple[str, ...]) -> None:
+    """Types the `$` lines of a block. A reader takes a moment before each, so those in `eventually` are repeated.
+
+    They must change nothing until their output is the expected one.
+    """
+    for command, shown in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.MULTILINE):
+        if command.startswith("rivermark dev"):
+            _, output = terminal.start_cluster(command)
+            assert matches(terminal.localize(shown), output, ids), output
+        elif command.startswith("rivermark server") or command.endswith("&"):
+            terminal.start(f"exec {command.removesuffix('&')}")
+        else:
+            typed = re.sub(ENTRY_ID, lambda on_page: ids[on_page[0]], command)
+            deadline = time.monotonic() + (60 if command.startswith(eventually) else 0)
+            while not matches(shown, output := terminal.attempt(typed)[1], ids):
+                assert time.monotonic() < deadline, f"$ {typed}\n{output}"
+                time.sleep(0.3)

@@ -5,7 +5,6 @@ import re
 import signal
 import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
@@ -13,11 +12,10 @@ from pathlib import Path
 import pytest
 import redis
 from conftest import ROOT, Cluster, program_path, require, wait_until
-from manual import Terminal, as_shell, blocks, promised_output
+from manual import Terminal, as_shell, blocks, follow, promised_output
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-ENTRY_ID = r"\b\d{13}-\d+\b"
 NGINX_STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 
 needs_redis_cli = pytest.mark.usefixtures("redis_cli")
@@ -29,42 +27,13 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
         yield terminal
 
 
-def matches(shown: str, output: str, ids: dict[str, str]) -> bool:
-    """Whether the output is as the page shows it. `…` stands for anything, and `ids` maps its ids to real ones."""
-    shown, output = (" ".join(text.split()) for text in (shown, output))
-    pattern = ".*".join(re.escape(part.strip()) for part in re.sub(ENTRY_ID, "<id>", shown).split("…"))
-    found = re.fullmatch(pattern.replace("<id>", f"({ENTRY_ID})"), output)
-    if not found:
-        return False
-    pairs = zip(re.findall(ENTRY_ID, shown), found.groups(), strict=True)
-    return all(ids.setdefault(on_page, real) == real for on_page, real in pairs) and len({*ids.values()}) == len(ids)
-
-
-def follow(terminal: Terminal, block: str, ids: dict[str, str], eventually: tuple[str, ...]) -> None:
-    """Types the `$` lines of a block. A reader takes a moment before each, so those in `eventually` are repeated.
-
-    They must change nothing until their output is the expected one.
-    """
-    for command, shown in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.MULTILINE):
-        if command.startswith("rivermark dev"):
-            _, output = terminal.start_cluster(command)
-            assert matches(terminal.localize(shown), output, ids), output
-        elif command.startswith("rivermark server") or command.endswith("&"):
-            terminal.start(f"exec {command.removesuffix('&')}")
-        else:
-            typed = re.sub(ENTRY_ID, lambda on_page: ids[on_page[0]], command)
-            deadline = time.monotonic() + (60 if command.startswith(eventually) else 0)
-            while not matches(shown, output := terminal.attempt(typed)[1], ids):
-                assert time.monotonic() < deadline, f"$ {typed}\n{output}"
-                time.sleep(0.3)
-
-
 @pytest.mark.parametrize("after_the_readme", [False, True], ids=["alone", "after-the-readme"])
 def test_the_tutorial(terminal: Terminal, after_the_readme: bool) -> None:
     if after_the_readme:
         dev, _ = terminal.start_cluster("rivermark dev")
-        [program] = blocks("README.md", "python")
-        terminal.run(as_shell(*program))
+        program_path("redis-cli")
+        [(_, example)] = blocks("README.md", "console")
+        follow(terminal, example, {}, ())
         dev.send_signal(signal.SIGINT)
         assert dev.wait() == 0
     ids: dict[str, str] = {}
@@ -80,7 +49,14 @@ def test_the_tutorial(terminal: Terminal, after_the_readme: bool) -> None:
 def test_work_queues(terminal: Terminal) -> None:
     ids: dict[str, str] = {}
     terminal.start_cluster("rivermark dev")
-    for language, block in blocks("docs/queues.md"):
+    # A reader comes from these pages, and keeps the cluster.
+    [(_, example)] = blocks("README.md", "console")
+    follow(terminal, example, {}, ())
+    [(_, idempotent_writes)] = blocks("docs/clients.md#Idempotent writes", "sh")
+    terminal.run(idempotent_writes)
+    diagram, *examples = blocks("docs/queues.md")
+    assert [diagram] == blocks("docs/queues.md#The states of a job", "text")
+    for language, block in examples:
         if language == "python":
             (terminal.directory / "worker.py").write_text(terminal.localize(block))
         else:

@@ -5,9 +5,11 @@ import signal
 from contextlib import closing
 from pathlib import Path
 
+import pytest
 from conftest import NODES, ROOT
-from manual import Terminal, as_shell, blocks, promised_output
+from manual import Terminal, blocks, follow
 
+INLINE_COMMAND = r"`((?:cargo|sudo|docker|rivermark|redis-cli) [^`]+)`"
 DEV = "cargo run --release -- dev"
 INSTALL = "cargo install --locked --path crates/node/cli"
 # Each command, the file that runs it or its equivalent, and the text there that does so. tests/compose runs the lines
@@ -26,24 +28,27 @@ RUN_ELSEWHERE = {
 }
 
 
-def test_the_program_runs_twice_on_the_same_dev_cluster(tmp_path: Path) -> None:
-    [(language, program)] = blocks("README.md", "python")
+@pytest.mark.usefixtures("redis_cli")
+def test_the_example_prints_what_the_readme_shows(tmp_path: Path) -> None:
+    [(_, example)] = blocks("README.md", "console")
     with closing(Terminal(tmp_path)) as terminal:
         dev, printed = terminal.start_cluster(DEV)
         assert all(f"127.0.0.1:{terminal.base + node} " in printed for node in range(NODES)), printed
-        for _ in range(2):
-            assert terminal.run(as_shell(language, program)).splitlines() == promised_output(program)
+        ids: dict[str, str] = {}
+        follow(terminal, example, ids, ())
+        assert len(ids) == 1
         dev.send_signal(signal.SIGINT)
         assert dev.wait() == 0
     assert (tmp_path / "rivermark-data").is_dir()
 
 
 def test_every_command_has_a_test() -> None:
-    assert {language for language, _ in blocks("README.md")} == {"sh", "python"}
+    assert {language for language, _ in blocks("README.md")} == {"sh", "console"}
     commands = {line.split("#")[0].strip() for _, block in blocks("README.md", "sh") for line in block.splitlines()}
-    commands |= set(
-        re.findall(r"`((?:cargo|sudo|docker|rivermark|redis-cli) [^`]+)`", (ROOT / "README.md").read_text())
-    )
+    commands |= set(re.findall(INLINE_COMMAND, (ROOT / "README.md").read_text()))
+    # The README leaves the installation of the packages to this table.
+    installing = (ROOT / "docs/deployment.md").read_text().split("\n## Installing\n")[1].split("\n#")[0]
+    commands |= set(re.findall(rf"\| {INLINE_COMMAND} \|", installing))
     [version] = re.findall(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)
     assert commands == {DEV, INSTALL, *(command.replace("VERSION", version) for command in RUN_ELSEWHERE)}
     for command, (path, text) in RUN_ELSEWHERE.items():
