@@ -111,10 +111,14 @@ fn a_dead_node_is_replaced_while_the_cluster_scales_and_is_not_awaited_later() {
     for id in 4..=6 {
         cluster.start_node(id);
     }
-    assert!(
+    // The goal waits for the new nodes first, and they may have to wait for an election.
+    cluster.wait_until("the goal names the dead node", |cluster| {
         refusal(&cluster.operate(&["scale", "--nodes", "5", "--wait-seconds", "4"]))
             .contains("replace or remove it")
-    );
+    });
+    cluster.wait_until("node 4 has joined", |cluster| {
+        items(&cluster.status(0)["nodes"]).any(|node| node["id"] == 4)
+    });
     expect_success(&cluster.operate(&["replace-node", "2", "4"]));
     cluster.wait_until("the goal is reached", |it| has_copies(it, 3));
     let printed = expect_success(&cluster.operate(&["scale", "--nodes", "5"]));
