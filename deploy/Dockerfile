@@ -2,16 +2,29 @@
 #   docker build -f deploy/Dockerfile -t rivermark .
 # Without a registry, `cargo xtask image` makes the image from a binary that was built on this machine.
 ARG RUST_IMAGE=rust:1.95-bookworm
+
+# The workspace without our code. The engine compiles the dependencies again only if this changes.
+# A cache mount would need BuildKit, which not every engine has.
+FROM ${RUST_IMAGE} AS manifests
+WORKDIR /source
+COPY . .
+RUN find . ! -type d ! -name Cargo.toml ! -name Cargo.lock ! -name lib.rs ! -name main.rs -delete \
+    && find . -type d -empty -delete \
+    && for file in $(find . -name '*.rs'); do echo 'pub fn main() {}' > "$file"; done
+
 FROM ${RUST_IMAGE} AS build
 # `shipped` is optimised as a whole, which takes much longer.
 ARG PROFILE=release
 WORKDIR /source
-COPY . .
 # The C library is linked into the binary, because the image contains nothing else.
 ENV RUSTFLAGS="-C target-feature=+crt-static"
+COPY --from=manifests /source .
 # With an explicit target, that flag does not apply to procedural macros. The Rust image has only its own architecture's target.
-# Cache mounts would need BuildKit, which not every engine has.
+RUN cargo build --profile "$PROFILE" --locked --target "$(rustc --print host-tuple)" --bin rivermark
+COPY . .
+# Cargo goes by modification times, and those of the copied files are from before the empty crates were built.
 RUN target="$(rustc --print host-tuple)" \
+    && find crates -name '*.rs' -exec touch {} + \
     && cargo build --profile "$PROFILE" --locked --target "$target" --bin rivermark \
     && mkdir -p /image/data /image/secret /image/tmp /image/etc/rivermark /image/etc/ssl/certs \
     && cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ \
