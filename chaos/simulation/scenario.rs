@@ -20,6 +20,7 @@ mod outage;
 mod recovery;
 mod rollback;
 mod stalls;
+mod standby;
 mod upgrade;
 
 use std::time::Duration;
@@ -71,6 +72,7 @@ pub enum Scenario {
     RecoveryWithHiddenDamage,
     Upgrade,
     OldCluster,
+    Standby,
 }
 
 impl Scenario {
@@ -99,6 +101,8 @@ impl Scenario {
             Self::HiddenDamage | Self::RecoveryWithHiddenDamage | Self::OldCluster => {
                 &[Goals, Queues, Audits, SlowDisks, Reshard]
             }
+            // A standby refuses the writes of all other features.
+            Self::Standby => return feature == Reshard,
             // The others must know which disks a shard depends on.
             _ => &[Goals],
         };
@@ -144,6 +148,7 @@ impl Scenario {
                 | Self::RepeatedLoss
                 | Self::NewAddresses
                 | Self::HistoryPowerCuts
+                | Self::Standby
         )
     }
 
@@ -177,6 +182,7 @@ impl Scenario {
             Self::HiddenDamage => hidden_damage::lower_replication(world),
             Self::RecoveryWithHiddenDamage => hidden_damage::recover_from_damaged_replicas(world),
             Self::FalseAlarm => false_alarm::depose_live_leaders(world),
+            Self::Standby => standby::follow_and_promote(world),
             Self::Upgrade => upgrade::replace_each_node(world),
             Self::OldCluster => upgrade::replace_all_nodes(world),
         }?;

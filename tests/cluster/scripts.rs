@@ -61,23 +61,28 @@ fn the_cache_survives_a_restart_and_waiting_pops_a_split_that_scripts_make_force
 }
 
 #[test]
-fn the_clients_of_all_nodes_pop_in_order_and_meet_their_own_nodes_memory_limit() {
-    let cluster = Cluster::start(3, 1);
+fn the_clients_of_all_nodes_pop_in_order_through_a_failover_and_meet_their_own_nodes_memory_limit() {
+    let mut cluster = Cluster::start(3, 1);
     cluster.wait_until_healthy();
-    let connection = &mut cluster.connect(0);
-    // On a busy machine, a later client may reach the leader first.
-    cluster.wait_until("six clients are served in order", |cluster| {
-        let workers = [1, 2, 0, 2, 1, 0].map(|node| {
+    // On a busy machine, a later client may reach the leader first. By chance alone, one attempt in 70 would have this order.
+    let is_in_order = (0..3).any(|_| {
+        cluster.wait_until("the first node leads", |it| it.status(0)["shards"][1]["leader"] == 1);
+        let workers = [1, 2, 2, 1, 2, 1, 1, 2].map(|node| {
             let mut own = cluster.connect(node);
             let worker =
                 thread::spawn(move || run(&mut own, "BLPOP jobs 0").items()[1].text().expect("an item"));
-            thread::sleep(Duration::from_millis(200));
+            thread::sleep(Duration::from_millis(300));
             worker
         });
-        run(connection, "RPUSH jobs a b c d e f");
-        workers.map(|worker| worker.join().expect("a reply")).concat() == "abcdef"
+        cluster.kill(0);
+        cluster.restart(0);
+        cluster.wait_until_healthy();
+        run(&mut cluster.connect(1), "RPUSH jobs a b c d e f g h");
+        workers.map(|worker| worker.join().expect("a reply")).concat() == "abcdefgh"
     });
+    assert!(is_in_order);
 
+    let connection = &mut cluster.connect(0);
     ok(connection, "SET k 1");
     let follower = &mut cluster.connect(2);
     ok(follower, "CONFIG SET maxmemory 1");

@@ -27,6 +27,17 @@ def test_each_type_is_shown_and_its_text_stays_text(page: Browser, nodes: Nodes,
     assert page.texts("[data-label=Value]") == [str(number) for number in range(50, 60)]
 
 
+def test_a_library_of_functions_is_shown_as_text(page: Browser, nodes: Nodes, db: Redis) -> None:
+    db.function_load(f"#!lua name=shop\nredis.register_function('greet', function() return '{MARKUP}' end)")
+    try:
+        page.open(nodes.url("functions"))
+        page.sees("shop", "Functions: greet", MARKUP)
+        assert page.texts("main img") == []
+        page.inspect("functions")
+    finally:
+        db.function_delete("shop")
+
+
 def test_a_pattern_is_followed_through_many_keys(page: Browser, nodes: Nodes, db: Redis) -> None:
     pipeline = db.pipeline(transaction=False)
     for number in range(30_000):

@@ -56,7 +56,7 @@ NOT_OFFERED = {
 PHRASES = {
     "deleted": r"permanently deletes (?:the stream with )?(\d+)",
     "added": r"This adds (\d+)",
-    "missed": r"(\d+) (?:unread entr\w+ \w+ never|entr\w+ \w+ skipped)",
+    "missed": r"(\d+) (?:undelivered entr\w+ \w+ never|entr\w+ \w+ skipped)",
     "dropped": r"(\d+) pending entr",
     "dead-lettered": r"(\d+) entr\w+ become[^.]* now",
     **{

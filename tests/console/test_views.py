@@ -52,7 +52,7 @@ def test_a_phone_finds_the_stopped_group_and_watches_it_catch_up(page: Browser, 
     page.inspect("groups")
     page.screen(360, "dark")
     page.click("billing")
-    page.sees("Group of orders", "Stopped since", " local)", "12,400 entries waiting, none lost")
+    page.sees("Group of orders", "Stopped since", " local)", "12,400 entries in the backlog, none lost")
 
     def work() -> bool:
         db.xreadgroup("billing", "worker-1", {"orders": ">"}, count=10, noack=True)
@@ -106,7 +106,7 @@ def test_the_trim_preview_warns_of_unread_entries(page: Browser, nodes: Nodes, d
     page.sees("is neither an id")
     page.submit("Keep entries", ids[4_060])
     page.sees("deletes 4,060 entries", "60 entries stay pending, but cannot")
-    assert page.text().count("4,000 unread entries are never delivered") == 3
+    assert page.text().count("4,000 undelivered entries are never delivered") == 3
     page.inspect("trim")
     page.type("Keep entries", ids[0])
     assert "To confirm" not in page.text()
@@ -139,7 +139,7 @@ def test_an_entry_a_group_and_a_stream_are_deleted(page: Browser, nodes: Nodes, 
     page.sees("Deleted 1 entry.")
     page.open(nodes.url("group?name=orders&group=billing"))
     page.click("Delete the group")
-    page.sees("3 unread entries are never delivered")
+    page.sees("3 undelivered entries are never delivered")
     page.submit("To confirm", "billing")
     page.click("Back")
     page.click("Delete the stream")

@@ -13,6 +13,7 @@ mod program;
 mod queues;
 mod redis_cluster;
 mod sources;
+mod standby;
 mod tls;
 mod values;
 mod verdicts;

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use rivermark_tests::cluster::binary;
 use rustix::process::{Pid, Signal, kill_process};
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
 use crate::import::client::{Client, wait_until};
 
@@ -13,6 +13,8 @@ use crate::import::client::{Client, wait_until};
 pub struct Import {
     child: Child,
     output: NamedTempFile,
+    /// The working directory, which gets the files that the import saves.
+    _directory: TempDir,
 }
 
 pub fn import(source: &Client, target: &Client, options: &str) -> Import {
@@ -24,11 +26,13 @@ impl Import {
         let output = NamedTempFile::new().expect("a temporary file");
         let writer = || output.as_file().try_clone().expect("a second handle");
         let mut command = Command::new(binary());
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        command.current_dir(&directory);
         command.arg("import").args(arguments.split_whitespace());
         command.env_remove("RIVERMARK_PASSWORD").env_remove("RIVERMARK_SOURCE_PASSWORD");
         command.env_remove("RIVERMARK_ADDRESS");
         command.envs(variables.iter().copied()).stdin(Stdio::piped()).stdout(writer()).stderr(writer());
-        Self { child: command.spawn().expect("the program starts"), output }
+        Self { child: command.spawn().expect("the program starts"), output, _directory: directory }
     }
 
     pub fn printed(&self) -> String {
@@ -46,7 +50,11 @@ impl Import {
     }
 
     pub fn interrupt(&self) {
-        kill_process(Pid::from_child(&self.child), Signal::INT).expect("the program runs");
+        self.signal(Signal::INT);
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).expect("the program runs");
     }
 
     pub fn press_enter(&mut self) {

@@ -7,17 +7,17 @@ use crate::cluster::upgrade::for_builds;
 use crate::import::client::{Client, both_sides, fields, number, wait_until};
 use crate::import::program::{Import, import};
 
-fn two_clusters() -> (Client, Client, [Cluster; 2]) {
+pub fn two_clusters() -> (Client, Client, [Cluster; 2]) {
     let clusters = [Cluster::start(1, 1), Cluster::start(1, 2)];
     (Client::open(clusters[0].port(0)), Client::open(clusters[1].port(0)), clusters)
 }
 
-fn policy(client: &mut Client, owner: &str, field: &str) -> i64 {
+pub fn policy(client: &mut Client, owner: &str, field: &str) -> i64 {
     number(&fields(&client.send(&format!("XINFO POLICY {owner}")))[field])
 }
 
 /// Jobs 1 and 2 are dead letters, 3 waits, 4 is ready, 5 is leased and 6 is new. The delayed ones take several pages.
-fn add_queue(source: &mut Client) {
+pub fn add_queue(source: &mut Client) {
     source.fill("jobs", 1..=6);
     source.run(
         "XGROUP CREATE jobs g 0; XGROUP SETPOLICY jobs g ACKWAIT 3600000 BACKOFF 3600000,7200000 MAXDELIVER 5 DEADLETTER dead;

@@ -212,8 +212,14 @@ fn functions_are_copied_and_missing_commands_are_named() {
     load(&mut old, "first");
     import(&old, &new, "").exits_with(0, &["Rivermark does not have: PFADD (2)."]);
     load(&mut old, "second");
-    import(&old, &new, "").exits_with(0, &["the library own, which differs"]);
+    for options in ["", "--check", "--dry-run"] {
+        import(&old, &new, options).exits_with(1, &["the library own, which differs"]);
+    }
     assert_eq!(new.text("FCALL greet 0"), "first");
     import(&old, &new, "--replace").exits_with(0, &[]);
     assert_eq!(new.text("FCALL greet 0"), "second");
+    let mut following = import(&old, &new, "--follow");
+    following.prints("press Enter");
+    old.run("FUNCTION DELETE own");
+    wait_until("the library is deleted", || new.send("FCALL greet 0").is_error());
 }

@@ -24,6 +24,7 @@ const WORKLOADS: &[&str] = &[
     "crates/tools/workload/src/queues/wire.rs",
     "chaos/simulation/history/loss.rs",
     "chaos/simulation/queues/policies.rs",
+    "chaos/simulation/scenario/standby.rs",
     "chaos/simulation/trials/wire.rs",
     "chaos/simulation/workload/values/scripts.rs",
 ];

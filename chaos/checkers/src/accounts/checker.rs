@@ -91,7 +91,7 @@ impl<'a> Checker<'a> {
             && (!self.is_importing || step.action == Action::BeginImport);
         let timer = |is_set: fn(&View) -> bool| has_timers && (is_set(before) || is_set(after));
         let trims = match step.action {
-            Action::Add { trims, .. } => trims && (self.is_importing || !before.has_full_error),
+            Action::Add { trims, .. } => trims && !before.has_full_error,
             _ => matches!(step.action, Action::Trim(_)),
         };
         Change {
@@ -101,7 +101,7 @@ impl<'a> Checker<'a> {
             deleted,
             trimmed,
             is_importing: self.is_importing,
-            may_trim_unfinished: trims
+            may_trim_unfinished: (trims && !self.is_importing)
                 || timer(|view| view.has_retain_age || (view.has_retain_bytes && !view.has_full_error)),
             has_retention: timer(|view| view.has_retain_age || view.has_retain_bytes),
         }

@@ -124,7 +124,7 @@ impl Chooser {
         ]);
         let due: &[&str] = if self.random.random_ratio(1, 6) { &[DUE_FIELD, "+1s"] } else { &[] };
         // Under FULL-ERROR, the oracle may expect DELREF to act as KEEPREF.
-        let is_checked = self.view.has_full_error && !self.is_importing && !trim.is_empty();
+        let is_checked = self.view.has_full_error && !trim.is_empty();
         let references: &[&str] =
             if is_checked && self.payloads.is_multiple_of(2) { &["DELREF"] } else { &[] };
         let mut command = words(

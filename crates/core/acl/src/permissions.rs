@@ -264,7 +264,7 @@ impl CompiledSelector {
         match spec.name {
             "xdefault|set" | "xdefault|del" => return check_default_policy(patterns, spec, request),
             // Like RESTORE, they let the user state a dead letter's origin, which may be a stream of somebody else.
-            "ximport|begin" | "ximport|set"
+            "ximport|begin" | "ximport|set" | "ximport|write"
                 if !table::find(b"restore").is_some_and(|it| self.allows_always(it)) =>
             {
                 return Err(Denial::Command);
@@ -325,7 +325,10 @@ fn databases_used(spec: &CommandSpec, request: &Request, current: DatabaseIndex)
         | "cluster|countkeysinslot"
         | "cluster|getkeysinslot"
         | "xdefault|set"
-        | "xdefault|del" => every_database().collect(),
+        | "xdefault|del"
+        | "xstandby|changes"
+        | "xstandby|follow"
+        | "xstandby|promote" => every_database().collect(),
         "select" | "copy" => match spec.parse(request, current) {
             Ok(Parsed::Connection(ConnectionCommand::Select(selected))) => vec![selected],
             Ok(Parsed::Command(Command::Copy(copy))) => vec![current, copy.to.database()],

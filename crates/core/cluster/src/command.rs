@@ -14,6 +14,7 @@ use crate::goal::{ConfiguredGoal, GoalChange, GoalRequest, Step};
 use crate::recovery::record::Recovery;
 use crate::scripts::{AddLibraries, CachedScript};
 use crate::settings::{Setting, SettingError};
+use crate::standby::StandbyChange;
 use crate::topology::{Node, NodeState, Topology};
 use crate::users::User;
 
@@ -119,6 +120,8 @@ pub enum Command {
     FlushScripts,
     AddLibraries(AddLibraries),
     RemoveLibrary(String),
+    /// Needs `versions::STANDBY`.
+    Standby(StandbyChange),
 }
 
 impl Command {
@@ -157,6 +160,7 @@ impl Command {
             | Self::FlushScripts
             | Self::AddLibraries(_)
             | Self::RemoveLibrary(_) => versions::SCRIPTS,
+            Self::Standby(_) => versions::STANDBY,
             Self::RequestGoal(_) => versions::GUARDED_GOALS,
             Self::ResetTime(_) => versions::TIME_RESET,
             Self::SetGoal(change) if change.version() >= versions::RESHARDING => change.version(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::codec::{Reader, WireValue};
+use rivermark_commands::command::{AssignedRole, Role};
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_commands::script::{FunctionInfo, Script, ScriptFlags};
 use rivermark_types::{NodeId, ReplicaId, ShardId, Slot, UnixMillis};
@@ -25,6 +26,7 @@ use crate::recovery::record::Recovery;
 use crate::scripts::{AddLibraries, CachedScript, Library, ScriptCache};
 use crate::settings::{ClusterSettings, Setting};
 use crate::slots::{SlotOwners, SlotRange, SlotRanges};
+use crate::standby::{CopyProgress, CopySource, Standby, StandbyChange, StandbyRefusal};
 use crate::topology::{FIRST_VERSION, Migration, MigrationPhase, Node, NodeState, Shard, Topology};
 use crate::users::{
     CommandRule, CommandRules, Databases, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords,
@@ -107,17 +109,18 @@ impl User {
     }
 }
 
-pub(crate) fn encode_snapshot(topology: &Topology, scripts: &ScriptCache) -> Bytes {
+pub(crate) fn encode_snapshot(topology: &Topology, scripts: &ScriptCache, progress: &CopyProgress) -> Bytes {
     encode(|out| {
         one::write(out, 1, topology);
         unless_default::write(out, 2, scripts);
+        unless_default::write(out, 3, progress);
     })
 }
 
-pub(crate) fn decode_snapshot(bytes: &[u8]) -> Decoded<(Topology, ScriptCache)> {
+pub(crate) fn decode_snapshot(bytes: &[u8]) -> Decoded<(Topology, ScriptCache, CopyProgress)> {
     let input = Input::new(bytes, UnknownFields::Refuse)?;
-    members!(read input "snapshot" { 1 => topology: one, 2 => scripts: unless_default });
-    Ok((topology, scripts))
+    members!(read input "snapshot" { 1 => topology: one, 2 => scripts: unless_default, 3 => progress: unless_default });
+    Ok((topology, scripts, progress))
 }
 
 converted! {
@@ -181,6 +184,7 @@ variants! {
     35 => FlushScripts {},
     36 => AddLibraries(change) as change,
     37 => RemoveLibrary(name) as name,
+    38 => Standby(change) as change,
 }
 
 message! {
@@ -239,6 +243,7 @@ variants! {
     2 => Unchanged { epoch } as epoch,
     3 => Rejected(reason) as { 1 => reason: rejection },
     4 => Found { 1 => epoch: one, 2 => script: one },
+    5 => Progress { 1 => epoch: one, 2 => progress: one },
 }
 
 variants! {
@@ -286,6 +291,7 @@ variants! {
     42 => NeedsForce(Risk::Split(colocation)) as { 5 => colocation: one },
     43 => ScriptCacheFull {},
     44 => LibraryRefused { 5 => reason: one },
+    45 => Standby(refusal) as { 6 => refusal: one },
 }
 
 message! {
@@ -317,6 +323,7 @@ message! {
         26 => requested_nodes: optional,
     27 => libraries: repeated,
     28 => script_flushes: unless_default,
+    29 => standby: unless_default,
         0 => owners: derived,
     } then complete_topology
 }
@@ -448,6 +455,20 @@ message! { "cached script", CachedScript { 1 => script: one, 2 => is_loaded: one
 message! { "function", FunctionInfo { 1 => name: one, 2 => description: optional, 3 => flags: one } }
 message! { "library", Library { 1 => name: one, 2 => code: one, 3 => functions: repeated } }
 message! { "libraries", AddLibraries { 1 => libraries: repeated, 2 => flushes: one, 3 => replaces: one } }
+
+message! { "standby", Standby { 1 => assigned: one, 2 => source: one, 3 => promoted_at: optional } }
+message! { "assigned role", AssignedRole { 1 => role: one, 2 => epoch: one } }
+variants! { "role", Role: 1 => Primary {}, 2 => Standby { 1 => follower: one }, 3 => Promoting {}, }
+message! { "source", CopySource { 1 => address: one, 2 => cluster_id: one, 3 => selection: one, 4 => losses: one } }
+message! { "progress", CopyProgress { 1 => complete_at: optional, 2 => lag_ms: one, 3 => reported_at: one, 4 => problem: one } }
+numbered! { "standby refusal", StandbyRefusal { 1 => RoleChanged, 2 => NotStandby, 3 => Incomplete, 4 => ReadOnly } }
+variants! { "standby change", StandbyChange:
+    1 => Read {},
+    2 => Follow { 1 => follower: one, 2 => seen_epoch: one, 3 => source: one, 4 => now: one },
+    3 => Report { 1 => follower: one, 2 => progress: one },
+    4 => BeginPromotion { 1 => is_forced: one },
+    5 => EndPromotion { 1 => seen_epoch: one, 2 => now: one },
+}
 
 impl Content for ScriptCache {
     fn write(&self, out: &mut Vec<u8>) {

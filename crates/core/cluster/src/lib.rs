@@ -27,6 +27,7 @@ mod replicated;
 pub mod scripts;
 pub mod settings;
 mod slots;
+pub mod standby;
 pub mod topology;
 pub mod users;
 

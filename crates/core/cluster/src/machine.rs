@@ -26,6 +26,7 @@ use crate::recovery::record::Recovery;
 use crate::scripts::{Library, ScriptCache};
 use crate::settings::Setting;
 use crate::slots::SlotRanges;
+use crate::standby::{CopyProgress, StandbyChange, StandbyRefusal};
 use crate::topology::{
     FIRST_VERSION, Migration, MigrationPhase, Node, NodeState, STREAM_SHARDS_MAX, Shard, Topology,
 };
@@ -52,11 +53,12 @@ impl Change {
 pub struct Machine {
     topology: Arc<Topology>,
     scripts: Arc<ScriptCache>,
+    progress: CopyProgress,
 }
 
 impl Machine {
     pub(crate) fn at(topology: Topology) -> Self {
-        Self { topology: Arc::new(topology), scripts: Arc::default() }
+        Self { topology: Arc::new(topology), ..Self::default() }
     }
 
     /// The machine of a cluster that is not bootstrapped.
@@ -73,6 +75,10 @@ impl Machine {
         &self.scripts
     }
 
+    pub fn copy_progress(&self) -> &CopyProgress {
+        &self.progress
+    }
+
     /// Applies a committed command.
     pub fn apply(&mut self, command: &Command) -> Outcome {
         if let Command::FindScript(hash) = command
@@ -86,6 +92,9 @@ impl Machine {
                 topology.epoch += 1;
                 Outcome::Changed { epoch: topology.epoch }
             }
+            Ok(Change::None) if *command == Command::Standby(StandbyChange::Read) => {
+                Outcome::Progress { epoch: self.topology.epoch, progress: self.progress.clone() }
+            }
             Ok(Change::None) => Outcome::Unchanged { epoch: self.topology.epoch },
             Err(rejection) => Outcome::Rejected(rejection),
         }
@@ -93,7 +102,7 @@ impl Machine {
 
     /// Encodes the whole state. Equal machines give equal bytes.
     pub fn snapshot(&self) -> Bytes {
-        encoding::encode_snapshot(&self.topology, &self.scripts)
+        encoding::encode_snapshot(&self.topology, &self.scripts, &self.progress)
     }
 
     /// Restores the machine from a snapshot.
@@ -101,8 +110,8 @@ impl Machine {
     /// # Errors
     /// The bytes are not a snapshot, have a newer format, or describe a state that no machine can reach.
     pub fn restore(snapshot: &[u8]) -> Result<Self, DecodeError> {
-        let (topology, scripts) = encoding::decode_snapshot(snapshot)?;
-        Ok(Self { topology: Arc::new(topology), scripts: Arc::new(scripts) })
+        let (topology, scripts, progress) = encoding::decode_snapshot(snapshot)?;
+        Ok(Self { topology: Arc::new(topology), scripts: Arc::new(scripts), progress })
     }
 
     /// A checksum of the whole state. It is equal on all replicas that applied the same log.
@@ -135,6 +144,7 @@ impl Machine {
                 if has_room { Ok(Change::None) } else { Err(Rejection::ScriptCacheFull) }
             }
             Command::FindScript(_) => Ok(Change::None),
+            Command::Standby(change) => self.change_standby(change),
             Command::FlushScripts => Ok(self.flush_scripts()),
             Command::AddLibraries(change) => {
                 let libraries = change.apply_to(&self.topology.libraries);
@@ -155,6 +165,9 @@ impl Machine {
             Command::RemoveUsers(names) => self.remove_users(names),
             Command::RaiseVersion { version, supported_by } => self.raise_version(*version, supported_by),
             Command::RecordBackup(time) => Ok(self.record_backup(*time)),
+            Command::BeginRestore(_) if self.topology.standby.is_read_only() => {
+                Err(Rejection::Standby(StandbyRefusal::ReadOnly))
+            }
             Command::BeginRestore(id) => Ok(Change::made_if(self.change().restores.insert(*id))),
             Command::EndRestore(id) => Ok(Change::made_if(self.change().restores.remove(id))),
             Command::SetDefaultPolicy(policy) => self.set_default_policy(&policy.pattern, Some(policy)),
@@ -177,6 +190,16 @@ impl Machine {
                 self.all_or_nothing(|machine| steps.iter().try_for_each(|step| machine.take_step(step)))
             }
         }
+    }
+
+    fn change_standby(&mut self, change: &StandbyChange) -> Result<Change, Rejection> {
+        let mut standby = self.topology.standby.clone();
+        standby.apply(change, &mut self.progress, self.topology.epoch + 1).map_err(Rejection::Standby)?;
+        if standby == self.topology.standby {
+            return Ok(Change::None);
+        }
+        self.change().standby = standby;
+        Ok(Change::Made)
     }
 
     fn flush_scripts(&mut self) -> Change {
@@ -754,6 +777,8 @@ impl Machine {
         let lost: Vec<_> =
             topology.replicas(shard).iter().filter(|it| !replicas.contains(it)).copied().collect();
         topology.dead.extend(lost);
+        let epoch = topology.epoch + 1;
+        Arc::make_mut(&mut self.topology).standby.note_recovery(&mut self.progress, epoch);
         self.place(shard, replicas);
         self.change_shard(shard).is_bootstrapped = true;
         Ok(())

@@ -6,6 +6,7 @@ use rivermark_types::limits::{
 use rivermark_types::{NodeId, ShardId};
 
 use crate::scripts::CachedScript;
+use crate::standby::{CopyProgress, StandbyRefusal};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -21,6 +22,8 @@ pub enum Outcome {
     },
     /// Like [`Self::Unchanged`], with the script that was looked for.
     Found { epoch: u64, script: CachedScript },
+    /// Like [`Self::Unchanged`], with the progress of a standby's copy.
+    Progress { epoch: u64, progress: CopyProgress },
     /// Nothing changed, and things are not as requested.
     Rejected(Rejection),
 }
@@ -147,6 +150,8 @@ pub enum Rejection {
     ScriptCacheFull,
     #[error("{reason}")]
     LibraryRefused { reason: String },
+    #[error(transparent)]
+    Standby(StandbyRefusal),
 }
 
 /// Why a goal must be forced.
@@ -171,7 +176,10 @@ impl Outcome {
     /// The rejection.
     pub fn into_result(self) -> Result<u64, Rejection> {
         match self {
-            Self::Changed { epoch } | Self::Unchanged { epoch } | Self::Found { epoch, .. } => Ok(epoch),
+            Self::Changed { epoch }
+            | Self::Unchanged { epoch }
+            | Self::Found { epoch, .. }
+            | Self::Progress { epoch, .. } => Ok(epoch),
             Self::Rejected(rejection) => Err(rejection),
         }
     }

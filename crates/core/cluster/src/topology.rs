@@ -20,6 +20,7 @@ use crate::recovery::record::{Recovery, TAG_MASK};
 use crate::scripts::Library;
 use crate::settings::{ClusterSettings, PipelineOrder, Setting};
 use crate::slots::{SlotOwners, SlotRanges};
+use crate::standby::Standby;
 use crate::users::Users;
 
 /// The [version](Topology::version) of a cluster that has never recorded one. Nodes of every release can be its members.
@@ -193,6 +194,7 @@ pub struct Topology {
     /// In the order of their names.
     pub(crate) libraries: Vec<Library>,
     pub(crate) script_flushes: u64,
+    pub(crate) standby: Standby,
 }
 
 impl Default for Topology {
@@ -227,6 +229,7 @@ impl Default for Topology {
             requested_nodes: None,
             libraries: Vec::new(),
             script_flushes: 0,
+            standby: Standby::default(),
         }
     }
 }
@@ -569,6 +572,10 @@ impl Topology {
             .collect();
         owners.sort_unstable();
         owners
+    }
+
+    pub fn standby(&self) -> &Standby {
+        &self.standby
     }
 
     /// What a shard needs to know to apply policies.
@@ -965,8 +972,11 @@ impl Topology {
         };
         let map = self.has_migrated().then(|| MigrationCommand::SetMap(self.slot_map(shard)).into());
         let info = rivermark_commands::Command::ClusterInfo(Box::new(self.cluster_info()));
+        let assigned = self.standby.assigned;
+        let role = (assigned.epoch > 0).then_some(rivermark_commands::Command::SetRole(assigned));
         [rivermark_commands::Command::Version(self.version), OutboxCommand::Resume(resume).into(), info]
             .into_iter()
+            .chain(role)
             .chain(map)
             .collect()
     }

@@ -23,6 +23,7 @@ mod outbox;
 mod properties;
 mod queue;
 mod reading;
+mod role;
 mod script;
 mod settings;
 mod slice;
@@ -51,6 +52,7 @@ pub use outbox::{DeliveryPath, InboxMessage, MessageId, OutboxCommand, Resume, S
 pub use properties::{CommandSpread, Fence, Slicing};
 pub use queue::{ClusterInfo, QueueCommand, QueueTable};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
+pub use role::{AssignedRole, NO_FOLLOWER, Role};
 pub use script::{Caller, Evaluated, ScriptCall};
 pub use settings::{ResetTime, Settings};
 pub use slice::{ReadProgress, Slice};
@@ -125,6 +127,7 @@ pub enum Command {
     Erase(Box<Erase>),
     /// Sets the shard's time back. Its outcome is `Nil` while keys are on their way between shards.
     ResetTime(ResetTime),
+    SetRole(AssignedRole),
     /// A slice of a command that reads or removes many entries or keys.
     Slice(Box<Slice>),
     /// EXEC: applies all steps, or none if a watched key has changed.
@@ -183,10 +186,11 @@ wire_enum! {
         52 => Merge(arguments),
         53 => Value(command),
         54 => Lock(arguments),
-55 => ResetTime(arguments),
+        55 => ResetTime(arguments),
         56 => MultiKey(write),
         57 => Script(call),
         58 => Evaluated(evaluated),
+        59 => SetRole(role),
         19 => XDelDamaged(arguments),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),

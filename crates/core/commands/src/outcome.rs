@@ -5,7 +5,7 @@ mod policy;
 mod rejection;
 
 use bytes::Bytes;
-use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, StreamKey};
+use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, KeyPosition, StreamKey, UnixMillis};
 
 pub use self::policy::{Account, AccountInfo, GroupPolicyInfo, PassedEntries, StreamPolicyInfo};
 pub use self::rejection::Rejection;
@@ -25,6 +25,7 @@ pub enum Outcome {
     NilArray,
     EntryId(EntryId),
     EntryIds(Vec<EntryId>),
+    Changes(Box<Changes>),
     Entries(Entries),
     /// Reply of XREAD and XREADGROUP; the null array if there are no streams.
     Streams(StreamsRead),
@@ -139,6 +140,7 @@ impl Outcome {
             | Self::Rejected(_)
             | Self::PartialTrim(_)
             | Self::Waiting { .. }
+            | Self::Changes(_)
             | Self::MoveWatermarks(_)
             | Self::GroupPolicy(_)
             | Self::Account(_)
@@ -429,3 +431,16 @@ pub struct DatabaseCount {
     /// Keys that have a deadline.
     pub expiring: u64,
 }
+
+/// What a follower must know about a shard of its source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Changes {
+    /// The index of the last log entry that the answer covers, or 0 if the replica does not know it.
+    pub index: u64,
+    /// Each with whether it was created or replaced. `None` if the replica does not remember all keys that have changed.
+    pub keys: Option<Vec<(StreamKey, bool)>>,
+    pub losses: Losses,
+}
+
+/// When each database has last lost data that no client has deleted by name, as in a flush or a recovery. Each loss has a later time.
+pub type Losses = Vec<(DatabaseIndex, UnixMillis)>;

@@ -124,6 +124,14 @@ pub enum Query {
     },
     /// What another replica must have applied to answer reads itself, and the shard's time. The host answers it.
     ReadIndex,
+    /// The keys that log entries after this index have changed.
+    Changes {
+        after: u64,
+    },
+    /// Some of the streams that an import has suspended.
+    Importing,
+    /// Has the leader decode a value, so that no write waits for that when the RESTORE of this payload follows.
+    PrepareRestore(StreamKey, Bytes),
 }
 
 wire_enum! {
@@ -170,5 +178,8 @@ wire_enum! {
         71 => PartAdmission { shard, keys, part },
         72 => Followers { wanted, timeout_ms },
         73 => ReadIndex,
+        74 => Changes { after },
+        75 => Importing,
+        76 => PrepareRestore(key, payload),
     }
 }

@@ -36,6 +36,9 @@ pub trait StateMachine: Tiered + Any + Send + Sync {
     /// Applies the blank log entry with which a leader begins its term.
     fn begin_term(&mut self) {}
 
+    /// Tells the machine the index of the log entry that it has just applied. The replicated state must not depend on it.
+    fn note_applied(&mut self, _index: u64) {}
+
     /// A copy that shares memory with the machine until either changes.
     fn fork(&self) -> Box<dyn StateMachine>;
 

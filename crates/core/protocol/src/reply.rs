@@ -75,9 +75,10 @@ pub fn write_outcome(outcome: Outcome, version: RedisVersion, writer: &mut Reply
                 write_outcome(outcome, version, writer);
             }
         }
-        Outcome::Waiting { .. } | Outcome::MoveWatermarks(_) | Outcome::PartialTrim(_) => {
-            writer.error(&ReplyError::OutcomeUnknown)
-        }
+        Outcome::Waiting { .. }
+        | Outcome::MoveWatermarks(_)
+        | Outcome::Changes(_)
+        | Outcome::PartialTrim(_) => writer.error(&ReplyError::OutcomeUnknown),
         Outcome::Rejected(rejection) => writer.error(&ReplyError::from(&rejection)),
     }
 }

@@ -80,6 +80,10 @@ reply_errors! {
     Trimmed(after, first) => "TRIMMED entries after {} are gone, the first left is {}",
     TooManyDefaultPolicies(max) => "ERR the cluster has {} default policies: remove one with XDEFAULT DEL, or use wider patterns",
     NotImporting => "ERR the stream is not being imported: send XIMPORT BEGIN first",
+    ReadOnly => "READONLY this cluster is a standby: write to its source, or run `rivermark promote`",
+    NotFollower => "NOTFOLLOWER the cluster has been promoted, or has another follower",
+    NotStandby => "ERR this cluster is not a standby: check the address",
+    CopyIncomplete => "ERR the copy is incomplete, so even old data may be missing: let the follower finish, or force the promotion (--force)",
     InvalidRow => "ERR the row is not one of XINFO EXPORT, or its job is beyond the stream's last ID",
     UpgradeIncomplete(reason) => "ERR the command needs the cluster's upgrade to be complete: {}",
 

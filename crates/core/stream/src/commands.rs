@@ -31,8 +31,10 @@ use std::slice::from_ref;
 use rivermark_commands::command::{Command, Route, Settings, Slice};
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_commands::{BlobResult, Tally, table};
-use rivermark_types::limits::{KEPT_JOBS_BYTES_MAX, KEPT_JOBS_BYTES_MAX_WHEN_SHORT, SLICE_ENTRIES};
-use rivermark_types::{BlobId, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
+use rivermark_types::limits::{
+    DATABASES, KEPT_JOBS_BYTES_MAX, KEPT_JOBS_BYTES_MAX_WHEN_SHORT, SLICE_ENTRIES,
+};
+use rivermark_types::{BlobId, DatabaseIndex, SessionId, ShardId, Slot, StreamKey, UnixMillis, versions};
 
 use self::transaction::evaluated;
 use self::value::multi_key;
@@ -48,7 +50,7 @@ use crate::outbox::CrossShardState;
 use crate::outbox::sharing::Sharing;
 use crate::queries::{QuerySource, View};
 use crate::queues::QueueState;
-use crate::sizes::{steps_of_bytes, steps_of_records};
+use crate::sizes::steps_of_bytes;
 use crate::stream::blob::BlobContext;
 use crate::stream::jobs::CopyLimits;
 use crate::version::Version;
@@ -71,6 +73,8 @@ pub(crate) struct Change<'a> {
     pub trim_budget: TrimBudget,
     /// Set within a transaction that can no longer be refused.
     pub is_admitted: bool,
+    /// Set within a transaction that begins with XIMPORT WRITE.
+    pub is_import: bool,
     /// Sessions that are to forget their outcomes below a sequence, once the current part no longer uses its own.
     pub forgotten: Vec<(SessionId, u64)>,
     /// Whether all sessions are to end then.
@@ -133,6 +137,23 @@ impl Change<'_> {
         }
     }
 
+    #[inline]
+    pub fn guards_imports(&self) -> bool {
+        !self.is_import && self.version.0 >= versions::STANDBY
+    }
+
+    /// Tells followers that what is missing from a database, or from all of them, may not have been deleted on purpose.
+    pub fn record_loss(&mut self, database: Option<DatabaseIndex>) {
+        if self.version.0 < versions::STANDBY {
+            return;
+        }
+        for lost in
+            (0..DATABASES).filter_map(DatabaseIndex::new).filter(|it| database.is_none_or(|only| only == *it))
+        {
+            self.keyspace.record_loss(lost, self.stamp);
+        }
+    }
+
     /// The bytes that count against the shard's memory limit.
     pub fn memory_bytes(&self) -> usize {
         let in_transit =
@@ -148,6 +169,9 @@ impl Change<'_> {
         }
         if !self.bounds.own(command.keys()) {
             return Some(Rejection::ForeignSlot);
+        }
+        if let Some(rejection) = self.queues.refusal(command) {
+            return Some(rejection);
         }
         if self.bounds.limit_memory(self.stamp)
             && let Some(shortage) = self.bounds.shortage(self.memory_bytes() as u64, self.stamp)
@@ -247,7 +271,7 @@ table! {
         Command::Lock(it) => Ok(value::lock::apply(change, it).unwrap_or_else(Outcome::Rejected)), it.keys.len() as u64, ();
         Command::Rename(it) => Ok(rename::rename(change, it)), 1, accesses.replaced.push(&it.to);
         Command::Copy(it) => Ok(rename::copy(change, it)), 1, accesses.replaced.push(&it.to);
-        Command::Restore(it) => Ok(rename::restore(change, it)), steps_of_records(it.payload.len()), ();
+        Command::Restore(it) => Ok(rename::restore(change, it)), rename::restore_steps(view, it), ();
         Command::Load(it) => load::apply(change, it), 1, accesses.on(&it.key).load(it);
         Command::Merge(it) => merge::apply(change, it), SLICE_ENTRIES, accesses.is_unknown = true;
         Command::Delete(keys) => Ok(keys::delete(change, keys)), keys.len() as u64, ();
@@ -265,6 +289,7 @@ table! {
         Command::Version(it) => version::raise_version(change, *it), steps_of_bytes(view.keyspace.memory_bytes()), ();
         Command::ResetTime(it) => Ok(expire::reset_time::apply(change, *it)), steps_of_bytes(view.keyspace.memory_bytes()), accesses.is_unknown = true;
         Command::ClusterInfo(it) => Ok(queue::set_cluster_info(change, it)), 1, ();
+        Command::SetRole(it) => Ok(queue::import::set_role(change, *it)), 1, ();
         // Keys may arrive, and held dead letters may be appended.
         Command::Migration(it) => migration::apply(change, it), cost::of_migration(view, it), accesses.is_unknown = true;
         Command::Transaction(it) =>

@@ -93,6 +93,11 @@ impl<'a> StreamView<'a> {
         self.stream.policy.as_ref().map_or(0, |state| state.head.lost)
     }
 
+    /// Whether an import has suspended its policies.
+    pub fn is_importing(&self) -> bool {
+        self.stream.is_importing()
+    }
+
     /// Whether a client has added this entry with the fields of a dead letter, which it is not.
     pub fn is_forged(&self, id: EntryId) -> bool {
         self.stream.is_forged(id)

@@ -4,7 +4,9 @@
 //! `totals` agree with the keys; `fresh` has the key of every stream with fresh blobs; no key's version is above `version`. To
 //! keep them, deadlines and counts change only in this module.
 
+mod changes;
 pub(crate) mod object;
+mod prepared;
 mod removed;
 mod stream_mut;
 mod values;
@@ -13,18 +15,21 @@ use std::sync::Arc;
 
 use rivermark_commands::DeferredDrop;
 use rivermark_commands::command::MissingKey;
+use rivermark_commands::outcome::Losses;
 use rivermark_commands::query::MISSING_SINCE;
 use rivermark_types::limits::{DATABASES, SLICE_ENTRIES};
 use rivermark_types::{BlobId, DatabaseIndex, KeyPosition, Slot, StreamKey, UnixMillis};
 
+use self::changes::RecentChanges;
 use self::object::{Object, ObjectRef, in_key_order};
+use self::prepared::PreparedValue;
 pub(crate) use self::removed::RemovedKeys;
 pub(crate) use self::stream_mut::{StreamMut, Watchers};
 pub use self::values::ValueTotals;
 use self::values::Values;
 use crate::chunk_map::ChunkMap;
 use crate::stream::Stream;
-use crate::timers::{TimerIndex, Timers};
+use crate::timers::{Timer, TimerIndex, Timers};
 use crate::usage::Usage;
 use crate::value::{Letters, Value};
 
@@ -66,6 +71,9 @@ pub(crate) struct Keyspace {
     pub discarded: Vec<DeferredDrop>,
     /// Set in a copy whose changes are thrown away.
     pub is_scratch: bool,
+    pub recent: RecentChanges,
+    pub losses: Losses,
+    pub prepared: PreparedValue,
 }
 
 /// What any change of a stream may affect.
@@ -102,6 +110,7 @@ impl Keyspace {
 
     pub fn get_mut(&mut self, key: &StreamKey) -> Option<StreamMut<'_>> {
         let (key, shared) = self.streams.get_key_value_mut(key)?;
+        self.recent.record(key);
         // If a snapshot shares the stream, the indexes move to the new copy: the snapshot does not need them,
         // and cloning them would be wasted work.
         let is_shared = Arc::strong_count(shared) > 1;
@@ -241,6 +250,7 @@ impl Keyspace {
 
     /// Changes the streams that match the predicate, but not their entries or timers.
     pub fn change_where(&mut self, predicate: impl Fn(&Stream) -> bool, mut change: impl FnMut(&mut Stream)) {
+        self.recent.record_all();
         self.streams
             .change_where(|stream| predicate(stream), |shared| _ = self.totals.recount(shared, &mut change));
     }
@@ -274,6 +284,18 @@ impl Keyspace {
 
     fn counts_mut(&mut self, key: &StreamKey) -> &mut Counts {
         &mut self.counts[usize::from(key.database().get())]
+    }
+
+    pub fn record_loss(&mut self, database: DatabaseIndex, now: UnixMillis) {
+        match self.losses.binary_search_by_key(&database, |(database, _)| *database) {
+            Ok(index) => self.losses[index].1 = now.max(self.losses[index].1.plus_ms(1)),
+            Err(index) => self.losses.insert(index, (database, now)),
+        }
+    }
+
+    /// The streams that an import has suspended.
+    pub fn importing(&self) -> impl ExactSizeIterator<Item = &StreamKey> {
+        self.totals.timers.all(Timer::Import)
     }
 
     /// What WATCH records for a key that does not exist.
@@ -318,6 +340,7 @@ impl Keyspace {
         if self.contains(&key) {
             return false;
         }
+        self.recent.record_creation(&key);
         self.counts_mut(&key).keys += 1;
         self.index_deadline(&key, None, object.view().deadline());
         self.restore_version(object.view().version());
@@ -341,7 +364,7 @@ impl Keyspace {
         if let Object::Value(value) = &mut object
             && self.values.has_dead_letters(key)
         {
-            self.values.change(key, |replaced| value.inherit_dead_letters(replaced));
+            self.values.change(key, |_, replaced| value.inherit_dead_letters(replaced));
         }
         self.remove_unrecorded(key);
         object.set_version(self.totals.version + 1);
@@ -412,7 +435,8 @@ impl Keyspace {
         key: &StreamKey,
         change: impl FnOnce(&mut Value) -> (T, bool),
     ) -> Option<T> {
-        self.values.change(key, |value| {
+        self.values.change(key, |key, value| {
+            self.recent.record(key);
             let (result, is_noticed) = change(value);
             if is_noticed {
                 self.totals.version += 1;
@@ -448,6 +472,7 @@ impl Keyspace {
     }
 
     fn count_removal(&mut self, key: &StreamKey, deadline: Option<UnixMillis>) {
+        self.recent.record(&key.detached());
         self.removed += 1;
         self.counts_mut(key).keys -= 1;
         self.index_deadline(key, deadline, None);
@@ -523,8 +548,11 @@ impl Keyspace {
                 }
             }
         }
+        self.recent.record_all();
         let empty = Self {
             removed_keys,
+            recent: self.recent.clone(),
+            losses: self.losses.clone(),
             totals: Totals { version, garbage: garbage + usage.cold_bytes, ..Totals::default() },
             removed: self.removed + self.len() as u64,
             discarded: std::mem::take(&mut self.discarded),
@@ -540,7 +568,7 @@ impl Keyspace {
     /// A copy with only these keys.
     pub fn excerpt<'a>(&self, keys: impl Iterator<Item = &'a StreamKey>) -> Self {
         let removed_keys = self.removed_keys.as_ref().map(|_| RemovedKeys::all_up_to(self.version()));
-        let mut excerpt = Self { removed_keys, ..Self::default() };
+        let mut excerpt = Self { removed_keys, prepared: self.prepared.clone(), ..Self::default() };
         excerpt.restore_version(self.version());
         for key in keys {
             if let Some(object) = self.object(key).filter(|_| !excerpt.contains(key)) {
@@ -552,6 +580,7 @@ impl Keyspace {
 
     /// Removes the keys of some slots. The result continues with the same version.
     pub fn extract(&mut self, leaves: impl Fn(Slot) -> bool) -> Self {
+        self.recent.record_all();
         let predicate = |key: &StreamKey| leaves(key.slot());
         let timers = self.totals.timers.extract(predicate);
         let mut extracted = Self {
@@ -590,6 +619,7 @@ impl Keyspace {
         if let Some(removed) = &other.removed_keys {
             self.removed_keys.get_or_insert_default().merge(removed);
         }
+        self.recent.record_all();
         self.values.merge(&other.values);
         self.streams.merge(&other.streams);
         self.deadlines.merge(&other.deadlines);

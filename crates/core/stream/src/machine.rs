@@ -25,8 +25,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_commands::batch::PartOutcome;
 use rivermark_commands::command::{
-    Acknowledgement, Amend, AmendedRange, Bound, ClusterInfo, Erase, Fence, GroupReadFrom, MessageId,
-    MoveWatermarks, QueueCommand, Settings, SlotMap, Step, Transaction, XReadGroup,
+    Acknowledgement, Amend, AmendedRange, AssignedRole, Bound, ClusterInfo, Erase, Fence, GroupReadFrom,
+    MessageId, MoveWatermarks, QueueCommand, Settings, SlotMap, Step, Transaction, XReadGroup,
 };
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::value::ValueType;
@@ -256,6 +256,9 @@ impl Machine {
         self.cross_shard.advance_time(std::mem::replace(&mut self.last_stamp, stamp), stamp);
         self.sessions.forget_idle(stamp);
         self.keyspace.discarded.clear();
+        if let Some(unused) = self.keyspace.prepared.take_expired(stamp) {
+            self.keyspace.discarded.push(unused);
+        }
         self.queues.begin_batch(stamp);
         let due = self.queues.due(&self.keyspace, stamp);
         let budget = TIMER_STEPS_PER_BATCH + commands.len() as u64;
@@ -331,6 +334,7 @@ impl Machine {
                 stamp,
                 trim_budget: TrimBudget::FULL,
                 is_admitted: false,
+                is_import: false,
                 forgotten: Vec::new(),
                 forgets_sessions: false,
             },
@@ -366,6 +370,15 @@ impl Machine {
 
     pub fn cluster_info(&self) -> &ClusterInfo {
         &self.queues.cluster
+    }
+
+    pub fn role(&self) -> AssignedRole {
+        self.queues.assigned
+    }
+
+    /// The streams that an import has suspended.
+    pub fn importing(&self) -> impl ExactSizeIterator<Item = &StreamKey> {
+        self.keyspace.importing()
     }
 
     /// The streams whose policies have been suspended since a time or earlier, the longest first.

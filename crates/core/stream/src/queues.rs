@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
-use rivermark_commands::command::{ClusterInfo, GroupRef};
+use rivermark_commands::command::{AssignedRole, ClusterInfo, GroupRef, QueueCommand, Role};
 use rivermark_commands::policy::DefaultPolicy;
+use rivermark_commands::{Command, Rejection};
 use rivermark_types::limits::LEASE_HOLD_MS;
 use rivermark_types::{StreamKey, UnixMillis};
 
@@ -21,6 +22,8 @@ pub(crate) struct QueueState {
     pub leases_held_until: UnixMillis,
     /// Set from the beginning of a term until its first batch, whose stamp the hold counts from.
     is_hold_pending: bool,
+    /// A snapshot has it in a record of its own.
+    pub assigned: AssignedRole,
 }
 
 impl WireValue for QueueState {
@@ -31,7 +34,12 @@ impl WireValue for QueueState {
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (cluster, (leases_held_until, is_hold_pending)): (ClusterInfo, _) = WireValue::decode(reader)?;
-        Ok(Self { cluster: Arc::new(cluster.detached()), leases_held_until, is_hold_pending })
+        Ok(Self {
+            cluster: Arc::new(cluster.detached()),
+            leases_held_until,
+            is_hold_pending,
+            assigned: AssignedRole::default(),
+        })
     }
 }
 
@@ -45,8 +53,28 @@ pub(crate) struct Due {
 }
 
 impl QueueState {
+    #[inline]
+    pub fn is_primary(&self) -> bool {
+        self.assigned.role == Role::Primary
+    }
+
+    /// The rejection, if the shard's role does not allow a command.
+    #[inline]
+    pub fn refusal(&self, command: &Command) -> Option<Rejection> {
+        if let Some(import) = command.import() {
+            return (!self.assigned.role.admits(import)).then_some(Rejection::NotFollower);
+        }
+        let is_refused = match self.assigned.role {
+            Role::Primary => false,
+            Role::Promoting if ends_import(command) => false,
+            Role::Standby { .. } | Role::Promoting => command.is_client_write(),
+        };
+        is_refused.then_some(Rejection::ReadOnly)
+    }
+
+    /// The streams of a standby have the policies of their originals, and no others.
     pub fn default_for(&self, key: &StreamKey, version: u32) -> Option<&DefaultPolicy> {
-        DefaultPolicy::find(&self.cluster.defaults, key.name(), version)
+        DefaultPolicy::find(&self.cluster.defaults, key.name(), version).filter(|_| self.is_primary())
     }
 
     /// Without leases there is nothing to hold, and the state stays as earlier releases have it.
@@ -62,6 +90,9 @@ impl QueueState {
 
     /// When a batch is needed next.
     pub fn next_timer(&self, keyspace: &Keyspace) -> Option<UnixMillis> {
+        if !self.is_primary() {
+            return None;
+        }
         let timers = keyspace.timers();
         if self.is_hold_pending || timers.is_empty() {
             return self.is_hold_pending.then_some(UnixMillis::default());
@@ -90,4 +121,8 @@ impl QueueState {
             retention: streams(Timer::Retention).cloned().collect(),
         })
     }
+}
+
+fn ends_import(command: &Command) -> bool {
+    matches!(command, Command::Queue(it) if matches!(**it, QueueCommand::SetImporting { is_importing: false, .. }))
 }

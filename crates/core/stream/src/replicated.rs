@@ -59,6 +59,10 @@ impl StateMachine for Machine {
         self.queues.begin_term(&self.keyspace);
     }
 
+    fn note_applied(&mut self, index: u64) {
+        self.keyspace.recent.note_applied(index);
+    }
+
     fn fork(&self) -> Box<dyn StateMachine> {
         Box::new(self.clone())
     }

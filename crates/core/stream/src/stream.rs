@@ -311,7 +311,9 @@ impl Stream {
         let of_groups = self.groups.earliest_timers();
         let Some(state) = &self.policy else { return of_groups };
         if self.is_suspended() {
-            return Timers::NONE.with(Timer::Suspension, state.suspended_since);
+            return Timers::NONE
+                .with(Timer::Suspension, state.suspended_since)
+                .with(Timer::Import, self.is_importing().then_some(UnixMillis::default()));
         }
         let first_ms = self.first_id().ms.max(state.head.extension.first_time_ms);
         let may_age = self.length() > 0 && state.head.extension.first_time_ms < u64::MAX;
@@ -355,7 +357,7 @@ impl Stream {
 
     #[inline]
     pub fn note_trimmed(&mut self, id: EntryId) {
-        if self.options().is_some_and(|options| options.gap_error) {
+        if self.policy.as_ref().is_some_and(|state| state.head.options.gap_error) {
             self.change_policy(|state| state.head.trimmed_id = state.head.trimmed_id.max(id));
         }
     }
@@ -403,6 +405,24 @@ impl Stream {
             })
     }
 
+    /// Must follow an import's change of the last id. The source has appended the delayed entries that this id has passed, and the
+    /// copy must not append them again when the import ends.
+    #[cold]
+    pub fn drop_passed_delayed(&mut self, now: UnixMillis) {
+        if !self.is_importing() {
+            return;
+        }
+        let last_id = self.last_id;
+        self.change_policy(|state| {
+            state.take(last_id);
+            while let Some((id, _)) =
+                state.delayed.first().filter(|(id, _)| *id < last_id && id.ms <= now.get())
+            {
+                state.take(*id);
+            }
+        });
+    }
+
     /// The delayed entries that [`Self::append_due`] would append.
     pub fn due_entries(&self, now: UnixMillis) -> impl Iterator<Item = &(EntryId, Fields)> {
         let state = self.policy.iter().filter(|_| !self.is_suspended());
@@ -440,7 +460,13 @@ impl Stream {
 impl Stream {
     #[inline]
     pub fn has_full_error(&self) -> bool {
-        self.options().is_some_and(|options| options.full_error)
+        self.policy.as_ref().is_some_and(|state| state.head.options.full_error)
+    }
+
+    /// See [`Trimmer::guards_imports`].
+    #[inline]
+    pub fn enforces_full_error(&self, guards_imports: bool) -> bool {
+        self.has_full_error() && (guards_imports || !self.is_importing())
     }
 
     /// The last id of the oldest blocks that take this many bytes, and the bytes that are left because the newest block is not

@@ -6,7 +6,7 @@ use rivermark_types::UnixMillis;
 
 use crate::chunk_map::ChunkMap;
 
-const KINDS: usize = 5;
+const KINDS: usize = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Timer {
@@ -19,6 +19,8 @@ pub(crate) enum Timer {
     Retention,
     /// The time since which a stream is suspended. It has no other timer meanwhile.
     Suspension,
+    /// Set while an import suspends a stream, so that such streams can be listed. It is never due.
+    Import,
 }
 
 /// The next timer of each kind.
@@ -77,6 +79,10 @@ impl<K: Ord + Clone> TimerIndex<K> {
 
     pub fn next(&self, kind: Timer) -> Option<UnixMillis> {
         self.0[kind as usize].first().map(|((at, _), ())| *at)
+    }
+
+    pub fn all(&self, kind: Timer) -> impl ExactSizeIterator<Item = &K> {
+        self.0[kind as usize].iter().map(|((_, key), ())| key)
     }
 
     /// The keys whose timer is at or before `now`, the earliest first.

@@ -86,3 +86,9 @@ pub const READ_INDEX: u32 = 10;
 pub const WHOLE_TYPES: u32 = 10;
 /// Lua scripts and functions.
 pub const SCRIPTS: u32 = 10;
+
+/// A leader decodes a large value before its RESTORE is proposed.
+pub const PREPARED_RESTORE: u32 = 10;
+
+/// Shards have a role, record their losses and list their changes. A stream's guards hold while an import suspends it.
+pub const STANDBY: u32 = 10;

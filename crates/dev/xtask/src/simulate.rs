@@ -49,6 +49,7 @@ const RUNS: [(&str, &[&str]); 7] = [
             "46:new-addresses+large-move",
             "800:wrong-clocks",
             "830:false-alarm+large-move",
+            "870:standby+reshard",
         ],
     ),
     (

@@ -23,8 +23,8 @@ use rivermark_config::logs;
 
 use self::examples::{
     BENCH_EXAMPLES, COMPLETIONS_EXAMPLES, DEV_EXAMPLES, DOCTOR_EXAMPLES, ERASE_DELETED_EXAMPLES, EXAMPLES,
-    FORK_EXAMPLES, HEALTH_EXAMPLES, LOST_WRITES_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES,
-    SERVER_EXAMPLES, STATUS_EXAMPLES,
+    FORK_EXAMPLES, HEALTH_EXAMPLES, LOST_WRITES_EXAMPLES, MAN_PAGES_EXAMPLES, PROMOTE_EXAMPLES,
+    SECRET_EXAMPLES, SERVER_EXAMPLES, STATUS_EXAMPLES,
 };
 pub use self::operate::{OperateArguments, OperateTarget, WaitFor};
 use self::settings::SettingFlags;
@@ -152,6 +152,9 @@ pub enum Action {
     },
     /// Copy streams from Redis, Valkey or an RDB file, with their groups
     Import(Box<rivermark_import::ImportArguments>),
+    /// Make a standby accept writes, and resume its queues
+    #[command(after_help = PROMOTE_EXAMPLES)]
+    Promote(crate::promote::PromoteArguments),
     /// Turn copies of a cluster's data directories into a separate cluster
     #[command(after_help = FORK_EXAMPLES)]
     Fork {

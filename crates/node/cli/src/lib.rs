@@ -24,6 +24,7 @@ mod operate;
 mod policy;
 mod position;
 mod process;
+mod promote;
 mod secret;
 mod server;
 mod table;
@@ -121,6 +122,7 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
         Action::EraseDeleted { target, format } => on_one_thread(erase::run(&target, format))?,
         Action::LostWrites { file } => lost_writes::print(&file).map(|()| ExitCode::SUCCESS),
         Action::Import(arguments) => import(*arguments),
+        Action::Promote(arguments) => Ok(promote::run(&arguments, admin::endpoint)),
         Action::Fork { name, directories } => fork::run(&name, &directories).map(|()| ExitCode::SUCCESS),
         Action::Secret { show: true, .. } => secret::show().map(|()| ExitCode::SUCCESS),
         Action::Secret { file, .. } => secret::run(file.as_deref()).map(|()| ExitCode::SUCCESS),

@@ -15,6 +15,7 @@ use rivermark_commands::{Outcome, Query};
 use rivermark_raft::FollowerVote;
 use rivermark_types::{ConsumerName, EntryId, GroupName, NodeId, ShardId, StreamKey};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 /// A node that may lead shards. There are two implementations: the local host, and the link to a peer.
 pub trait LeaderEndpoint: Send + Sync + 'static {
@@ -100,7 +101,8 @@ pub enum WaitCondition {
     /// entry that has been pending for long enough. Also if the group was deleted.
     Group(GroupWait),
     /// A blocking pop: one of the keys holds a value of its type.
-    Pop(PopWait),
+    /// The instant at which its client began to wait determines its position, also at a later leader.
+    Pop(PopWait, Instant),
 }
 
 impl WaitCondition {
@@ -109,7 +111,7 @@ impl WaitCondition {
         match self {
             Self::Entries(_) => None,
             Self::Group(wait) => Some((QueueName::Group(wait.group.clone()), &wait.keys)),
-            Self::Pop(wait) => Some((QueueName::Elements(wait.kind), &wait.keys)),
+            Self::Pop(wait, _) => Some((QueueName::Elements(wait.kind), &wait.keys)),
         }
     }
 }
@@ -125,7 +127,6 @@ pub enum QueueName {
 pub struct PopWait {
     pub keys: Vec<StreamKey>,
     pub kind: ValueType,
-    pub count: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -103,6 +103,8 @@ pub trait User: Send + Sync {
 
     fn default_policies(&self) -> Result<DefaultPolicies, Failure>;
 
+    fn libraries(&self) -> Result<Vec<Library>, Failure>;
+
     /// Checks the permissions and the grammar of a command, without running it.
     fn check(&self, db: u8, words: &[Text]) -> Result<(), Failure>;
 
@@ -244,4 +246,11 @@ pub struct AclDenial {
     pub reason: String,
     pub object: Text,
     pub count: u64,
+}
+
+/// A library of Lua functions.
+pub struct Library {
+    pub name: String,
+    pub functions: Vec<String>,
+    pub code: Text,
 }

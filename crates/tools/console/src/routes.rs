@@ -20,8 +20,8 @@ use crate::login::{self, link_with_next};
 use crate::origin::Origin;
 use crate::ticket::{Signer, Ticket};
 use crate::views::{
-    channels, clients, cluster, dead_letters, defaults, delayed, entry, frame, group, keys, lists, logs,
-    policy, search, stream,
+    channels, clients, cluster, dead_letters, defaults, delayed, entry, frame, functions, group, keys, lists,
+    logs, policy, search, stream,
 };
 
 const FORM_BYTES_MAX: usize = 4_000_000;
@@ -152,6 +152,7 @@ impl BrowserRequest<'_> {
             "slow" => logs::slow(&self.context()?).await?,
             "policy" => policy::page(&self.context()?).await?,
             "letters" => dead_letters::page(&self.context()?).await?,
+            "functions" => functions::page(&self.context()?)?,
             "policies" => defaults::page(&self.context()?)?,
             "users" => logs::users(&self.context()?).await?,
             "value" => {

@@ -28,6 +28,10 @@ Examples:
   rivermark import redis://old:6379/20 --to new:6379/2
   # Copy the streams of an RDB file:
   rivermark import dump.rdb
+  # Keep a standby in a second site:
+  rivermark import redis://east:6379 --to west:6379 --standby
+  # After `rivermark promote` there, make the old site a standby:
+  rivermark import redis://west:6379 --to east:6379 --standby --resync
   # Compare both sides:
   rivermark import redis://old:6379 --check
 
@@ -55,7 +59,7 @@ pub struct ImportArguments {
     pub(crate) patterns: Vec<String>,
     /// Skip streams that match this pattern; can be repeated
     #[arg(long, value_name = "PATTERN")]
-    exclude: Vec<String>,
+    pub(crate) exclude: Vec<String>,
     /// Also copy strings, hashes, sets, sorted sets and lists, except from an RDB file. --match and --exclude apply to them
     #[arg(long)]
     pub(crate) values: bool,
@@ -80,6 +84,9 @@ pub struct ImportArguments {
     /// Delete and recopy streams at the target that cannot be resumed, and values that differ. Streams that are ahead of the source are kept
     #[arg(long)]
     pub(crate) replace: bool,
+    /// New file for the entries that --replace or --resync delete at the target [default: rivermark-saved-TIME.jsonl]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) save: Option<PathBuf>,
     /// Write nothing: count the streams, and list what would not be copied
     #[arg(long, conflicts_with_all = ["follow", "check"])]
     pub(crate) dry_run: bool,
@@ -93,6 +100,18 @@ pub struct ImportArguments {
     /// How long to keep retrying when a server is unavailable
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration::parse)]
     pub(crate) retry_for: Duration,
+    /// Make the target a read-only standby of a Rivermark cluster, and keep it up to date until `rivermark promote`. Implies --values
+    #[arg(long, help_heading = "Standby", conflicts_with_all = ["check", "dry_run", "finish_when_idle", "since", "to_db", "retry_for", "final_check"])]
+    pub(crate) standby: bool,
+    /// Save what only the target has, make it an equal standby, and exit. For failing back, and after a loss at the source
+    #[arg(long, help_heading = "Standby", requires = "standby")]
+    pub(crate) resync: bool,
+    /// Also copy users, and delete those that only the standby has. The user of --to stays as it is
+    #[arg(long, help_heading = "Standby", requires = "standby")]
+    pub(crate) users: bool,
+    /// Also copy default policies, and delete those that only the standby has
+    #[arg(long, help_heading = "Standby", requires = "standby")]
+    pub(crate) default_policies: bool,
     /// CA certificate to verify the source with [default: the system's CA certificates]
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     pub(crate) cacert: Option<PathBuf>,
@@ -158,7 +177,7 @@ impl ImportArguments {
         streams: &BTreeSet<Key>,
         values: &BTreeSet<Key>,
     ) -> anyhow::Result<()> {
-        let nor_value = if self.values { " or value" } else { "" };
+        let nor_value = if self.values || self.standby { " or value" } else { "" };
         for pattern in &self.patterns {
             ensure!(
                 streams.iter().chain(values).any(|key| glob_matches(pattern.as_bytes(), &key.name.0)),

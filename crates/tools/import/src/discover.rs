@@ -80,13 +80,18 @@ pub(crate) async fn streams(job: &Job<'_>) -> Result<BTreeSet<Key>> {
 /// type of value would take five, and reading a key shows its type anyway.
 pub(crate) async fn values(job: &Job<'_>) -> Result<BTreeSet<Key>> {
     let Some(live) = job.source.live().filter(|_| job.copies_values()) else { return Ok(BTreeSet::new()) };
-    let mut node_dbs = live.node_dbs().await?;
-    node_dbs.retain(|node_db| job.databases.selects(node_db.1));
-    let mut keys = scan_keys(job, &live.server, &node_dbs, None).await?;
+    let mut keys = keys(job, live).await?;
     for stream in &streams(job).await? {
         keys.remove(stream);
     }
     Ok(keys)
+}
+
+/// The source's selected keys of all types.
+pub(crate) async fn keys(job: &Job<'_>, live: &Live) -> Result<BTreeSet<Key>> {
+    let mut node_dbs = live.node_dbs().await?;
+    node_dbs.retain(|node_db| job.databases.selects(node_db.1));
+    scan_keys(job, &live.server, &node_dbs, None).await
 }
 
 pub(crate) async fn values_of_target(job: &Job<'_>) -> Result<BTreeSet<Key>> {
@@ -102,10 +107,11 @@ pub(crate) async fn streams_of_target(job: &Job<'_>) -> Result<BTreeSet<Key>> {
 }
 
 /// The selected keys at the target. Any Rivermark node lists them all.
-async fn keys_of_target(job: &Job<'_>, kind: Option<&str>) -> Result<BTreeSet<Key>> {
+pub(crate) async fn keys_of_target(job: &Job<'_>, kind: Option<&str>) -> Result<BTreeSet<Key>> {
     let scan_database = async |database| {
         let found = scan_keys(job, &job.target, &[(job.target.seed(), database)], kind).await;
-        if_supported(found).map(Option::unwrap_or_default)
+        // A standby would keep deleted keys, and a resync would not save them.
+        if job.arguments.standby { found } else { if_supported(found).map(Option::unwrap_or_default) }
     };
     // A user who may not run SELECT would be refused for each database.
     let databases =

@@ -12,6 +12,7 @@ use crate::model::{Key, Stream};
 use crate::plan::Conflict;
 use crate::progress::Counts;
 use crate::report::{Findings, Report, Verdict, print};
+use crate::switch::functions;
 use crate::{discover, mirror, queues, read, values};
 
 struct Forecast {
@@ -49,6 +50,7 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     report.values = found;
     bytes += value_bytes;
     queues::report_defaults(job, &mut report).await?;
+    functions::compare(job, &mut report).await?;
     report.print_lists();
     if let Some(error) = &job.target_error {
         print(&format!("The target could not be checked: {error:#}."));

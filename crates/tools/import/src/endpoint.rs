@@ -175,6 +175,10 @@ impl Endpoint {
         }
     }
 
+    pub fn user(&self) -> &str {
+        self.user.as_deref().unwrap_or("default")
+    }
+
     pub fn describe(&self, node: &Address) -> String {
         format!("the {} {node}", self.side.name)
     }

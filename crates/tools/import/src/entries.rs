@@ -60,6 +60,11 @@ impl<'a> Pages<'a> {
         Self { job, key, rest, entry_bytes: source.entry_bytes, count_max, is_small }
     }
 
+    /// Also covers the entries before `--since`.
+    pub fn whole(job: &'a Job<'a>, key: &'a Key, source: &Stream, span: Span) -> Self {
+        Self { rest: Some(span.clone()), ..Self::new(job, key, source, span) }
+    }
+
     pub fn starting_with(self, count_max: usize) -> Self {
         Self { count_max, ..self }
     }
@@ -163,6 +168,17 @@ fn mismatch(source: &[Entry], target: &[Entry], covered: &Span) -> Mismatch {
     }
     found.only_at_target = copies.into_keys().collect();
     found
+}
+
+/// Whether the target has all of the source's entries up to an id.
+pub(crate) async fn are_copied(job: &Job<'_>, key: &Key, source: &Stream, last: EntryId) -> Result<bool> {
+    let mut pages = Pages::new(job, key, source, EntryId::MIN..=last);
+    while let Some(mismatch) = pages.compare(Order::OldestFirst).await? {
+        if !mismatch.missing.is_empty() || !mismatch.unequal.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Adds the source's entries after `copied` to the target's stream, and calls `on_too_large` for those that are too large. Returns the

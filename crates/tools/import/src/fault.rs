@@ -29,6 +29,9 @@ pub(crate) enum Fault {
     /// The user lacks a permission.
     #[error("{0}. Grant the user that permission, or skip the key with --match, --exclude or --db")]
     Forbidden(String),
+    /// Going on could destroy data, and so could repeating the command as it is.
+    #[error("{0}")]
+    Stopped(String),
     /// Any other error reply.
     #[error("{0}")]
     Refused(String),
@@ -53,6 +56,7 @@ impl Fault {
             }
             "NOGROUP" | "BUSYGROUP" | "WRONGTYPE" => Self::ConcurrentChange(text),
             "NOAUTH" | "WRONGPASS" => Self::Login(text),
+            "NOTFOLLOWER" | "READONLY" => Self::Stopped(text),
             "NOPERM" => Self::Forbidden(text),
             "OOM" => {
                 Self::Refused(format!("{text}. Raise its maxmemory, or copy less with --match or --since"))

@@ -63,9 +63,16 @@ impl Groups<'_> {
     /// Updates the groups whose summaries differ, or `all`. Returns a fingerprint of what it read at the source.
     pub async fn copy(&self, writer: &Writer<'_>, all: bool) -> Result<u64> {
         let Self { job, key, .. } = self;
-        let copy = async |name: &Name, source: GroupDetails, target: GroupDetails| {
+        let copy = async |name: &Name, mut source: GroupDetails, target: GroupDetails| {
             let wanted = &self.source.groups[name];
             let present = self.target.groups.get(name);
+            let is_ahead = source.pending.keys().next_back() > Some(&wanted.cursor);
+            if job.arguments.standby
+                && is_ahead
+                && Box::pin(job.source.has_cursor_moved(key, name, wanted.cursor)).await?
+            {
+                source.pending.retain(|id, _| *id <= wanted.cursor);
+            }
             let policy = queues::policy_command(job, key, self.source, name);
             let commands =
                 plan::group(key, name, (wanted, &source), (present, &target), policy, job.target.ahead_ms());

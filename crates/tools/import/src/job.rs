@@ -1,5 +1,8 @@
 //! The shared state of an import: both sides, the limits on work in flight, and the retry logic.
 
+pub(crate) mod follower;
+pub(crate) mod saved;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -10,6 +13,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use redis::Cmd;
 use tokio::sync::{Mutex, OnceCell, Semaphore, SemaphorePermit};
 
+use self::follower::{Follower, Role, RoleInfo};
+use self::saved::SavedFiles;
 use crate::arguments::ImportArguments;
 use crate::databases::Databases;
 use crate::endpoint::Endpoint;
@@ -51,7 +56,12 @@ pub(crate) struct Job<'a> {
     /// How many entries this run has added to the target.
     pub copied: Cell<u64>,
     pub queues: QueueState,
-    transactions: Transactions,
+    /// Set once this run follows for a standby.
+    pub follower: std::cell::OnceCell<Follower>,
+    /// Whether `--check` compares a standby, whose streams are meant to be suspended.
+    pub checks_standby: bool,
+    pub saved: SavedFiles,
+    pub transactions: Transactions,
     pending: Semaphore,
     entry_bytes: Semaphore,
     target_bytes: Semaphore,
@@ -76,6 +86,12 @@ pub(crate) struct QueueState {
     pub notes: RefCell<BTreeSet<String>>,
 }
 
+impl QueueState {
+    pub fn is_suspended(&self, key: &Key) -> bool {
+        self.suspended.borrow().get(key) == Some(&true)
+    }
+}
+
 /// Writes to one stream at the target, based on what was read from the source in one epoch.
 pub(crate) struct Writer<'a> {
     pub job: &'a Job<'a>,
@@ -87,6 +103,7 @@ impl Writer<'_> {
     /// Fails if the source is in a new generation, because the data that was read may reflect a loss.
     pub async fn verify(&self) -> Result<Epoch> {
         let now = self.job.source.verified_epoch().await?;
+        self.job.ensure_standby_may_follow()?;
         if now.generation != self.epoch.generation {
             return Err(Fault::ConcurrentChange(format!(
                 "the source keeps changing: {}",
@@ -97,17 +114,32 @@ impl Writer<'_> {
     }
 
     /// Applies all commands or none. No write reaches the target in another way.
-    pub async fn apply(&self, commands: Vec<Cmd>) -> Result<()> {
+    pub async fn apply(&self, mut commands: Vec<Cmd>) -> Result<()> {
         if commands.is_empty() {
             return Ok(());
         }
         self.verify().await?;
-        Box::pin(self.job.transactions.apply(&self.job.target, self.key, commands)).await
+        let Self { job, key, .. } = *self;
+        let import = self.import_id().await?;
+        if let Some(id) = import {
+            commands.insert(0, key.command("XIMPORT WRITE").arg(id).take());
+        }
+        Box::pin(job.transactions.apply(&job.target, key, commands, import.is_some())).await
+    }
+
+    /// The id for XIMPORT WRITE. Without that command, a standby refuses a write, and a suspended stream guards against it.
+    async fn import_id(&self) -> Result<Option<u64>> {
+        let Self { job, key, .. } = *self;
+        match job.follower.get() {
+            Some(follower) => follower.id_for_write(&job.target).await.map(Some),
+            None => Ok((job.queues.is_suspended(key) && job.target.knows_standbys()).then_some(0)),
+        }
     }
 }
 
 impl<'a> Job<'a> {
     pub async fn open(arguments: &'a ImportArguments) -> anyhow::Result<Self> {
+        let saved = SavedFiles::new(arguments.save.as_deref())?;
         let source =
             (!source::is_file(&arguments.source)).then(|| Endpoint::source(arguments)).transpose()?;
         let target = Endpoint::target(arguments)?;
@@ -123,9 +155,15 @@ impl<'a> Job<'a> {
             Err(error) if arguments.dry_run => (Vec::new(), Some(error)),
             Err(error) => return Err(error),
         };
+        let checks_standby = arguments.check.is_some()
+            && target.knows_standbys()
+            && RoleInfo::read(&target).await.is_ok_and(|it| it.role == Role::Standby);
         Ok(Self {
             arguments,
             source,
+            follower: std::cell::OnceCell::new(),
+            checks_standby,
+            saved,
             target_pager: Pager::new(&target),
             target,
             target_error,
@@ -142,6 +180,14 @@ impl<'a> Job<'a> {
             summary_estimate: Cell::new(FIRST_SUMMARY_BYTES),
             next_read_at: Cell::new(Instant::now()),
         })
+    }
+
+    /// Nobody watches a standby's follower, and the copy may be all that is left. So any loss stops it.
+    pub fn ensure_standby_may_follow(&self) -> Result<()> {
+        if self.arguments.standby && self.source.epoch().generation > 0 {
+            return Err(Fault::Stopped(describe_loss(&self.source.last_event())));
+        }
+        Ok(())
     }
 
     /// Reads a stream of the source. Streams with large entries are read few at a time.
@@ -183,7 +229,7 @@ impl<'a> Job<'a> {
     }
 
     pub fn copies_values(&self) -> bool {
-        self.arguments.values && self.source.live().is_some()
+        (self.arguments.values || self.arguments.standby) && self.source.live().is_some()
     }
 
     /// Accounts for bytes read from the source, and sleeps as long as `--rate` requires.
@@ -248,19 +294,23 @@ impl<'a> Job<'a> {
     async fn recover(&self, fault: Fault, outage: &mut Outage, work_done: u64) -> anyhow::Result<()> {
         let since = outage.since.filter(|_| outage.work_done == work_done);
         let waited = since.map_or(Duration::ZERO, |since| since.elapsed());
-        if !matches!(fault, Fault::Unavailable(_) | Fault::ConcurrentChange(_))
-            || waited >= self.arguments.retry_for
-        {
+        ensure!(!matches!(fault, Fault::Stopped(_)), fault);
+        let is_overdue =
+            waited >= self.arguments.retry_for && (!self.arguments.standby || self.arguments.resync);
+        if !matches!(fault, Fault::Unavailable(_) | Fault::ConcurrentChange(_)) || is_overdue {
             bail!("{fault}. {HOW_TO_RESUME}");
         }
         if since.is_none() {
             note(&format!("Retrying: {fault}"));
             *outage = Outage { since: Some(Instant::now()), work_done };
         }
-        if let Some(live) = &self.source.live() {
-            live.reconnect();
+        if let Some(follower) = self.follower.get() {
+            follower.note_outage(fault.to_string()).await;
         }
-        self.target.reconnect(self.target.address().clone());
+        if let Some(live) = &self.source.live() {
+            Box::pin(live.reconnect()).await;
+        }
+        Box::pin(self.target.fail_over()).await;
         tokio::time::sleep(RETRY_PAUSE).await;
         Ok(())
     }
@@ -287,6 +337,13 @@ pub(crate) fn ensure_nothing_lost(job: &Job<'_>, lost: &BTreeSet<Key>, noun: &st
         job.source.last_event(),
         counted(lost.len() as u64, noun),
         abbreviate(lost)
+    )
+}
+
+pub(crate) fn describe_loss(event: &str) -> String {
+    format!(
+        "the source may have lost data: {event}. The standby keeps its copy. To use the copy, run `rivermark promote` there. \
+         To follow the source as it is now, run the import once with --resync"
     )
 }
 

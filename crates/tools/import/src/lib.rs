@@ -6,6 +6,7 @@
 //! runs. docs/decisions/0028-an-import-trusts-one-history.md says why a pass may delete.
 //!
 //! Start reading at [`run`], then at `Mirror::update`, which brings one stream up to date. `values` does the same for `--values`.
+//! `switch::standby` follows without end, for a second site.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
@@ -61,6 +62,7 @@ fn perform(arguments: &ImportArguments) -> anyhow::Result<Verdict> {
             match arguments.check {
                 Some(depth) => switch::check_only(&job, depth).await,
                 None if arguments.dry_run => dry_run::run(&job).await,
+                None if arguments.standby => switch::standby::run(&job).await,
                 None if arguments.follow => switch::follow(&job).await,
                 None => switch::copy_once(&job).await,
             }
@@ -71,6 +73,9 @@ fn perform(arguments: &ImportArguments) -> anyhow::Result<Verdict> {
             Ok(()) = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted. {}", job::HOW_TO_RESUME)),
         };
         queues::suspension::note_remaining(&job);
+        for line in job.saved.describe() {
+            report::print(&line);
+        }
         verdict
     })
 }

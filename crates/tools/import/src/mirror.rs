@@ -2,6 +2,9 @@
 //!
 //! A stream is changed only if this run created it or verified that it is an earlier copy of the source's, and only
 //! while no other client changes it. When the source starts a new generation, each stream must be verified again.
+//! A standby has no other clients, so [`Mirror::overwrite`] needs none of these checks.
+
+pub(crate) mod saving;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivermark_types::EntryId;
 use tokio::try_join;
 
+use self::saving::Saving;
 use crate::fault::{Fault, Result, if_supported};
 use crate::groups::{Groups, fingerprint};
 use crate::job::{Job, Writer};
@@ -25,7 +29,7 @@ pub(crate) enum Pass {
     Quick,
     /// Reads all pending entries, and so also finds claims.
     Thorough,
-    /// Copies the stream again.
+    /// Copies the stream again. A standby's stream is kept if it has the source's entries.
     Replace,
 }
 
@@ -142,6 +146,11 @@ impl<'a> Mirror<'a> {
                 if pass != Pass::Replace && owned.is_some_and(|owned| owned.epoch.key_losses != key_losses) {
                     return Ok(self.leave_alone(key, Conflict::Vanished));
                 }
+                if let Some(target) = target.as_ref().filter(|_| owned.is_none() || pass == Pass::Replace) {
+                    Box::pin(Saving { job, key, source: Some(&source), target, complete_at: None }.run())
+                        .await?;
+                    job.saved.sync()?;
+                }
                 writer.apply(vec![key.command("DEL")]).await?;
                 target = None;
             }
@@ -169,6 +178,75 @@ impl<'a> Mirror<'a> {
         self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
         let group_details = unchanged.map(|before| before.group_details.zip(fingerprints.group_details));
         Ok(group_details.is_none_or(|group_details| group_details.is_some_and(|(before, now)| before != now)))
+    }
+
+    /// Makes a standby's key equal to the source's stream. Returns false, and writes nothing, if the source has no such stream,
+    /// or if the key would have to be deleted first and may not be.
+    pub async fn overwrite(&self, key: &Key, pass: Pass, may_delete: bool) -> Result<bool> {
+        let job = self.job;
+        let writer = Writer { job, key, epoch: job.source.epoch() };
+        let Some(source) = job.source_stream(key).await? else {
+            self.owned.borrow_mut().remove(key);
+            suspension::forget(job, key);
+            return Ok(false);
+        };
+        let wanted = &source.summary;
+        let owned = self.owned.borrow().get(key).copied();
+        if pass == Pass::Quick && owned.is_some_and(|owned| owned.is_surely_current(&source)) {
+            return Ok(true);
+        }
+        self.update_owned(key, |owned| {
+            *owned = OwnedStream {
+                written: wanted.last_id,
+                deadline: source.deadline,
+                fingerprints: None,
+                ..*owned
+            }
+        });
+        Box::pin(queues::ensure_dead_letters_arrive(job, key, wanted)).await?;
+        let mut target = Box::pin(continuable_copy(job, key, &source, pass)).await?;
+        if target.is_none() {
+            if read::kind(&job.target, key).await? != "none" {
+                if !may_delete {
+                    return Ok(false);
+                }
+                writer.apply(vec![key.command("DEL")]).await?;
+            }
+            suspension::forget(job, key);
+            self.update_owned(key, |owned| owned.lacks_large_entries = false);
+        }
+        let unseen = target
+            .as_ref()
+            .map(|it| &it.summary)
+            .filter(|_| owned.is_none_or(|it| it.fingerprints.is_none()));
+        let is_suspended = Box::pin(suspension::prepare(&writer, wanted, unseen)).await?;
+        match &target {
+            Some(target) => Box::pin(queues::prepare_trim(&writer, wanted, &target.summary)).await?,
+            None if is_suspended => target = read::stream(&job.target, key).await?,
+            None => {}
+        }
+        let fingerprints = Box::pin(self.write(&writer, &source, target, Pass::Thorough)).await?;
+        if wanted.policies.may_delay() {
+            Box::pin(self.append_newly_due(&writer, wanted)).await?;
+        }
+        if self.update_owned(key, |owned| owned.lacks_large_entries) {
+            return Err(Fault::TooLarge);
+        }
+        self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
+        Ok(true)
+    }
+
+    /// A delayed entry that became due during an update was neither among the entries that it read, nor among the delayed ones.
+    async fn append_newly_due(&self, writer: &Writer<'_>, copied: &Summary) -> Result<()> {
+        let Writer { job, key, .. } = *writer;
+        if let Some(source) = job.source_stream(key).await?
+            && source.summary.last_id > copied.last_id
+            && !was_recreated(job, key, &source.summary, copied).await?
+        {
+            let on_too_large = || self.update_owned(key, |owned| owned.lacks_large_entries = true);
+            entries::append(writer, &source, Some(copied.last_id), on_too_large).await?;
+        }
+        Ok(())
     }
 
     /// Mirrors the deletion of a stream at the source.
@@ -338,6 +416,14 @@ impl<'a> Mirror<'a> {
 }
 
 impl OwnedStream {
+    /// The summary of a stream without policies and pending entries shows every change.
+    fn is_surely_current(&self, Stream { summary, deadline, .. }: &Stream) -> bool {
+        summary.policies.is_empty()
+            && summary.groups.values().all(|group| group.pending == 0)
+            && ApproxTime::agree(self.deadline, *deadline)
+            && self.fingerprints.is_some_and(|it| it.source == fingerprint(summary))
+    }
+
     /// Whether this run's writes account for what the target holds.
     fn explains(&self, target: &Summary) -> bool {
         target.last_id <= self.written
@@ -347,6 +433,28 @@ impl OwnedStream {
 
 fn concurrent_change(key: &Key) -> Fault {
     Fault::ConcurrentChange(format!("{key} keeps changing at the target"))
+}
+
+/// A standby's stream, if the source's stream continues it.
+async fn continuable_copy(job: &Job<'_>, key: &Key, source: &Stream, pass: Pass) -> Result<Option<Stream>> {
+    let Some(target) = read::stream(&job.target, key).await? else { return Ok(None) };
+    let copy = &target.summary;
+    if was_recreated(job, key, &source.summary, copy).await? {
+        return Ok(None);
+    }
+    // `restore --merge` puts entries in front of a stream, which XADD cannot do.
+    if source
+        .summary
+        .oldest
+        .is_some_and(|oldest| oldest <= copy.last_id && copy.oldest.is_none_or(|copied| oldest < copied))
+    {
+        if let Some(follower) = job.follower.get() {
+            follower.report_incomplete(&job.target).await?;
+        }
+        return Ok(None);
+    }
+    let is_same = pass != Pass::Replace || entries::are_copied(job, key, source, copy.last_id).await?;
+    Ok(is_same.then_some(target))
 }
 
 /// Whether the source's stream does not continue the one that was copied: it was deleted and recreated, or lost its

@@ -252,7 +252,7 @@ impl Info {
         list(reply).map(Self)
     }
 
-    fn optional<T>(&mut self, name: &str, parse: fn(Value) -> Result<T>) -> Result<Option<T>> {
+    pub fn optional<T>(&mut self, name: &str, parse: fn(Value) -> Result<T>) -> Result<Option<T>> {
         let pair = self.0.chunks_exact_mut(2).find(|pair| is_text(&pair[0], name));
         let value = pair.map(|pair| std::mem::replace(&mut pair[1], Value::Nil));
         value.filter(|value| *value != Value::Nil).map(parse).transpose()

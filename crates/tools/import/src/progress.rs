@@ -67,7 +67,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Shows a status text without statistics.
+    /// Shows a status text without statistics, or nothing if the text is empty.
     pub fn status(&self, text: &str) {
         self.label.replace(text.to_owned());
         self.task.set(None);
@@ -87,9 +87,13 @@ impl Progress {
     }
 
     pub fn begin_values(&self, label: &str, count: usize) {
+        self.begin_keys(label, count, "value");
+    }
+
+    pub fn begin_keys(&self, label: &str, count: usize, noun: &'static str) {
         if count > 0 {
             self.begin(label, Counts { streams: count as u64, ..Counts::default() }, 0);
-            self.task.update(|task| task.map(|task| Task { noun: "value", ..task }));
+            self.task.update(|task| task.map(|task| Task { noun, ..task }));
         }
     }
 
@@ -123,7 +127,7 @@ impl Progress {
         if stderr().is_terminal() {
             // Wrapping is off meanwhile, because only one row can be erased.
             write_stderr(format_args!("{ERASE_LINE}\x1b[?7l{line}\x1b[?7h"));
-        } else {
+        } else if !line.is_empty() {
             note(&line);
         }
     }

@@ -8,7 +8,9 @@ use rivermark_types::EntryId;
 use self::tables::{Row, Table};
 use crate::fault::{Fault, Result};
 use crate::job::{Job, Writer};
-use crate::model::{DefaultPolicy, Group, GroupDetails, Key, Name, Policies, Policy, Summary, local_ms};
+use crate::model::{
+    DefaultPolicy, Entry, Group, GroupDetails, Key, Name, Policies, Policy, Summary, local_ms,
+};
 use crate::paging::Span;
 use crate::progress::{counted, note};
 use crate::report::{Findings, Report};
@@ -28,7 +30,7 @@ pub(crate) async fn copy(
 ) -> Result<()> {
     let Writer { job, key, .. } = writer;
     let wanted = &source.policies;
-    if wanted.are_known && suspension::is_suspended(job, key) {
+    if wanted.are_known && job.queues.is_suspended(key) {
         let present = read::policies(&job.target, key, source).await?;
         copy_policies(writer, source, &present).await?;
         if is_thorough || (wanted.delayed, wanted.next_due) != (present.delayed, present.next_due) {
@@ -36,21 +38,82 @@ pub(crate) async fn copy(
         }
         for name in wanted.by_owner.keys().flatten() {
             if is_thorough || source.groups.get(name) != before.groups.get(name) {
-                Table::Jobs(name).copy(writer, job.arguments.since..=source.last_id).await?;
+                copy_jobs(writer, source, name).await?;
             }
             Table::Origins(name).copy(writer, ALL).await?;
         }
     }
-    if is_thorough || suspension::is_suspended(job, key) {
+    if is_thorough || job.queues.is_suspended(key) {
         Table::Forged.copy(writer, job.arguments.since..=EntryId::MAX).await?;
     }
     Ok(())
 }
 
+async fn copy_jobs(writer: &Writer<'_>, source: &Summary, name: &Name) -> Result<()> {
+    let Writer { job, key, .. } = *writer;
+    let jobs = Table::Jobs(name);
+    let cursor = source.groups[name].cursor;
+    let Some(next) = cursor.successor().filter(|_| job.arguments.standby && cursor < source.last_id) else {
+        return jobs.copy(writer, job.arguments.since..=source.last_id).await;
+    };
+    jobs.copy(writer, EntryId::MIN..=cursor).await?;
+    if jobs.find(job, key, next..=source.last_id, |_| true).await?.is_some()
+        && !job.source.has_cursor_moved(key, name, cursor).await?
+    {
+        jobs.copy(writer, next..=source.last_id).await?;
+    }
+    Ok(())
+}
+
+/// No command reads the dead letters that wait behind a value. A standby must keep their jobs until they have arrived.
+pub(crate) async fn ensure_dead_letters_arrive(job: &Job<'_>, key: &Key, source: &Summary) -> Result<()> {
+    let Some(live) = job.source.live() else { return Ok(()) };
+    for name in source.policies.dead_letter_streams() {
+        let dead_letters = Key { database: key.database, name };
+        if !matches!(read::kind(&live.server, &dead_letters).await?.as_str(), "stream" | "none") {
+            return Err(Fault::StreamRefused(format!(
+                "its DEADLETTER {dead_letters} holds a value at the source: rename or delete that key"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// A standby may be promoted at any moment. So before its entries are trimmed, its groups get their own copies of those jobs.
+pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<()> {
+    let last = source.oldest.and_then(EntryId::predecessor).unwrap_or(EntryId::MAX).min(target.last_id);
+    let Some(first) = target.oldest else { return Ok(()) };
+    for name in target.groups.keys().filter(|name| source.policies.has_group(name)) {
+        Table::Jobs(name).copy(writer, first..=last).await?;
+    }
+    Ok(())
+}
+
+/// A page of the target's delayed entries, from an id on.
+pub(crate) async fn delayed_at_target(job: &Job<'_>, key: &Key, start: EntryId) -> Result<Vec<Entry>> {
+    Ok(Table::Delayed.page(Some(&job.target), key, start).await?.unwrap_or_default())
+}
+
+/// Removes the entries that the source has too, delayed or not. They must be in order.
+pub(crate) async fn retain_unknown(job: &Job<'_>, key: &Key, delayed: Vec<Entry>) -> Result<Vec<Entry>> {
+    let server = job.source.live().map(|live| &live.server).filter(|server| server.is_rivermark());
+    let mut page: Vec<Entry> = Vec::new();
+    let mut unknown = Vec::new();
+    for entry in delayed {
+        if page.last().is_none_or(|last| last.id < entry.id) {
+            page = Table::Delayed.page(server, key, entry.id).await?.unwrap_or_default();
+        }
+        if !page.contains(&entry) && job.source.entry(key, entry.id).await?.as_ref() != Some(&entry) {
+            unknown.push(entry);
+        }
+    }
+    Ok(unknown)
+}
+
 /// Gives a group the policy that it has at the source, if the target can keep that suspended.
 pub(crate) fn policy_command(job: &Job<'_>, key: &Key, source: &Summary, group: &Name) -> Option<redis::Cmd> {
     let policy = source.policies.by_owner.get(&Some(group.clone()))?;
-    suspension::is_suspended(job, key).then(|| policy.command(key, Some(group), local_ms()))
+    job.queues.is_suspended(key).then(|| policy.command(key, Some(group), local_ms()))
 }
 
 async fn copy_policies(writer: &Writer<'_>, source: &Summary, present: &Policies) -> Result<()> {
@@ -93,6 +156,10 @@ async fn end_waits(writer: &Writer<'_>, name: &Name, group: &Group) -> Result<()
 
 /// `None` if the user may not list them.
 async fn target_defaults<'a>(job: &'a Job<'_>) -> Result<Option<&'a [DefaultPolicy]>> {
+    // A standby applies no defaults.
+    if job.arguments.standby {
+        return Ok(Some(&[]));
+    }
     Ok(job.queues.defaults.get_or_try_init(|| read::default_policies(&job.target)).await?.as_deref())
 }
 
@@ -173,7 +240,7 @@ pub(crate) async fn compare(
     } else if wanted.in_transit > 0 {
         found.difference =
             Some(format!("the source has {} in transit", counted(wanted.in_transit, "dead letter")));
-    } else if target.is_suspended && !suspension::is_suspended(job, key) {
+    } else if target.is_suspended && !job.checks_standby && !job.queues.is_suspended(key) {
         found.difference = Some(
             "its policies are suspended at the target. Finish the import, or send XIMPORT END".to_owned(),
         );

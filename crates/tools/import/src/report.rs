@@ -93,6 +93,7 @@ pub(crate) struct Report {
     pub only_at_target: Vec<Key>,
     /// The commands that would give the target the source's default policies.
     pub missing_defaults: Vec<String>,
+    pub unequal_libraries: Vec<String>,
     pub values: ValueFindings,
 }
 
@@ -110,7 +111,9 @@ impl Report {
     }
 
     pub fn has_omissions(&self) -> bool {
-        !self.missing_defaults.is_empty() || self.streams.values().any(|found| found.omission.is_some())
+        !self.missing_defaults.is_empty()
+            || !self.unequal_libraries.is_empty()
+            || self.streams.values().any(|found| found.omission.is_some())
     }
 
     fn differences(&self) -> impl Iterator<Item = String> {
@@ -170,6 +173,7 @@ impl Report {
             "Left behind:",
             self.left_behind
                 .iter()
+                .chain(&self.unequal_libraries)
                 .cloned()
                 .chain(omissions)
                 .chain(orphans)

@@ -6,12 +6,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, ServerError, Value, cmd};
-use rivermark_types::Slot;
+use rivermark_types::{Slot, versions};
 use tokio::sync::OnceCell;
+use tokio::time::timeout;
 
 use crate::databases::Databases;
 use crate::endpoint::{Address, Endpoint};
@@ -19,6 +20,8 @@ use crate::fault::{Fault, Result, first_error, if_supported};
 use crate::model::{ApproxTime, Info, Key, integer, list, local_ms, text, tuple};
 
 const REDIRECTS_MAX: usize = 5;
+/// How long a node may take to show that it serves, before the next one is tried.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Reads have their own connection, so that they do not queue behind writes, which wait for the disk.
 const READ_CONNECTION: u16 = 0;
 /// A connection runs one transaction at a time.
@@ -38,6 +41,8 @@ pub(crate) struct SlotRange {
     pub first: u16,
     pub primary: Address,
     pub primary_id: String,
+    /// The primary and its replicas.
+    pub nodes: BTreeSet<Address>,
 }
 
 pub(crate) struct Server {
@@ -47,6 +52,8 @@ pub(crate) struct Server {
     connections: RefCell<HashMap<(NodeDatabase, u16), LazyConnection>>,
     /// The node that gets each request first.
     seed: RefCell<Address>,
+    /// The id and the nodes of a Rivermark cluster, any of which can be the seed.
+    cluster: RefCell<Option<(String, BTreeSet<Address>)>>,
     /// The slots that it has redirected with MOVED, and their nodes.
     moved: RefCell<HashMap<u16, Address>>,
     /// The number of replies to requests with keys, and its value at the last such reply on each connection.
@@ -73,6 +80,7 @@ impl Server {
             endpoint,
             databases,
             connections: RefCell::default(),
+            cluster: RefCell::default(),
             moved: RefCell::default(),
             reply_count: Cell::new(0),
             last_replies: RefCell::default(),
@@ -118,6 +126,16 @@ impl Server {
         self.server_info.contains_key("rivermark_version")
     }
 
+    /// Whether it has XSTANDBY and XIMPORT WRITE.
+    pub fn knows_standbys(&self) -> bool {
+        self.server_info.get("rivermark_cluster_version").and_then(|it| it.parse::<u32>().ok())
+            >= Some(versions::STANDBY)
+    }
+
+    pub fn user(&self) -> &str {
+        self.endpoint.user()
+    }
+
     pub fn may_be_rivermark(&self) -> bool {
         self.is_rivermark() || !self.has_info()
     }
@@ -136,6 +154,34 @@ impl Server {
         self.moved.take();
         self.last_replies.take();
         self.seed.replace(seed);
+    }
+
+    pub fn disconnect_from(&self, node: &Address) {
+        self.connections.borrow_mut().retain(|((address, _), _), _| address != node);
+    }
+
+    /// Lets [`Self::fail_over`] choose among the current nodes of the Rivermark cluster with this id.
+    pub async fn learn_nodes(&self, cluster_id: &str) -> Result<()> {
+        let nodes = self.slot_ranges().await?.into_iter().flat_map(|range| range.nodes).collect();
+        self.cluster.replace(Some((cluster_id.to_owned(), nodes)));
+        Ok(())
+    }
+
+    /// Reconnects to the address that the user gave, or to another node if only that one serves. The addresses that a cluster
+    /// announces may lead to another cluster from here, so a node must have the right id.
+    pub async fn fail_over(&self) {
+        self.reconnect(self.seed());
+        let Some((cluster_id, nodes)) = self.cluster.borrow().clone() else { return };
+        let id_at = async |node: &Address| {
+            Info::parse(self.send_to(&(node.clone(), 0), cmd("XSTANDBY").arg("INFO")).await?)?
+                .required("cluster-id", text)
+        };
+        for node in [self.address()].into_iter().chain(&nodes) {
+            if matches!(timeout(PROBE_TIMEOUT, id_at(node)).await, Ok(Ok(id)) if id == cluster_id) {
+                return self.reconnect(node.clone());
+            }
+        }
+        self.reconnect(self.address().clone());
     }
 
     /// The number of replies to requests with keys so far.
@@ -323,11 +369,16 @@ impl Server {
             other => if_supported(other)?.map_or(Ok(Vec::new()), list)?,
         };
         let number = |reply| integer(reply)?.try_into().map_err(|_| Fault::Malformed("a slot or a port"));
-        let range = |row| {
+        let node = |reply| {
+            let [host, port, id] = tuple(reply)?;
+            Ok((announced(&text(host).unwrap_or_default(), number(port)?, &self.seed()), text(id)?))
+        };
+        let range = |row: Value| {
+            let nodes =
+                list(row.clone())?.into_iter().skip(2).map(|it| Ok(node(it)?.0)).collect::<Result<_>>()?;
             let [first, _, primary] = tuple(row)?;
-            let [host, port, id] = tuple(primary)?;
-            let primary = announced(&text(host).unwrap_or_default(), number(port)?, &self.seed());
-            Ok(SlotRange { first: number(first)?, primary, primary_id: text(id)? })
+            let (primary, primary_id) = node(primary)?;
+            Ok(SlotRange { first: number(first)?, primary, primary_id, nodes })
         };
         let mut ranges: Vec<SlotRange> = rows.into_iter().map(range).collect::<Result<_>>()?;
         ranges.sort_by_key(|range| range.first);

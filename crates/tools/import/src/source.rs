@@ -1,5 +1,6 @@
 //! The side that streams are read from.
 
+pub(crate) mod changes;
 mod cluster;
 mod dump;
 mod live;
@@ -84,6 +85,12 @@ impl Source {
 
     pub async fn entry(&self, key: &Key, id: EntryId) -> Result<Option<Entry>> {
         self.end_entry(key, id..=id, Order::OldestFirst).await
+    }
+
+    /// A group's pending entries are read later than its cursor. If that has moved meanwhile, a standby must not get those beyond it:
+    /// after a promotion, they would overtake earlier entries of their keys, which the old cursor delivers again.
+    pub async fn has_cursor_moved(&self, key: &Key, name: &Name, cursor: EntryId) -> Result<bool> {
+        Ok(self.stream(key).await?.and_then(|it| Some(it.summary.groups.get(name)?.cursor)) != Some(cursor))
     }
 
     pub async fn group_details(&self, key: &Key, name: &Name, group: &Group) -> Result<GroupDetails> {

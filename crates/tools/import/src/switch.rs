@@ -1,6 +1,7 @@
 //! The phases of an import: the first copy, following, and the last pass and check before applications switch over.
 
-mod functions;
+pub(crate) mod functions;
+pub(crate) mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, stdin};
@@ -11,6 +12,7 @@ use tokio::sync::mpsc::Receiver;
 use tokio::time::sleep;
 
 use self::functions::Functions;
+use self::standby::POLL_INTERVAL;
 use crate::arguments::Depth;
 use crate::job::{Job, ensure_nothing_lost};
 use crate::mirror::{Mirror, Pass};
@@ -43,6 +45,7 @@ pub(crate) async fn check_only(job: &Job<'_>, depth: Depth) -> anyhow::Result<Ve
     check::streams(job, &streams, &mut report).await?;
     let listed = job.with_retries(async || discover::streams(job).await).await?;
     check::streams(job, &unreported(&listed, &report), &mut report).await?;
+    functions::compare(job, &mut report).await?;
     report.values = values::check::all(job, inventory.values).await?;
     ensure!(
         job.with_retries(async || job.source.verified_epoch().await).await?.generation == generation,
@@ -109,6 +112,8 @@ struct Import<'a> {
     generation: u64,
     first_generation: u64,
     has_short_streams: bool,
+    /// That of the last pass, if the source lists its changes.
+    topology_epoch: Option<u64>,
 }
 
 impl<'a> Import<'a> {
@@ -135,6 +140,7 @@ impl<'a> Import<'a> {
             failed,
             generation,
             first_generation: generation,
+            topology_epoch: None,
             has_short_streams: total.entries <= total.streams * SHORT_STREAM_ENTRIES,
         };
         import.pass(|_| Some(Pass::Quick)).await?;
@@ -189,6 +195,15 @@ impl<'a> Import<'a> {
     ///
     /// If the source has started a new generation, all streams are verified in it before the import continues.
     async fn pass(&mut self, choose: impl Fn(&Key) -> Option<Pass>) -> anyhow::Result<BTreeSet<Key>> {
+        self.pass_over(None, choose).await
+    }
+
+    /// Like [`Self::pass`]. If it is given some keys, its cost does not depend on the number of the others.
+    async fn pass_over(
+        &mut self,
+        only: Option<&BTreeSet<Key>>,
+        choose: impl Fn(&Key) -> Option<Pass>,
+    ) -> anyhow::Result<BTreeSet<Key>> {
         let job = self.job;
         let mirror = &self.mirror;
         let mut changed = BTreeSet::new();
@@ -196,12 +211,14 @@ impl<'a> Import<'a> {
             let generation = job.source.epoch().generation;
             let choose =
                 |key: &Key| if generation == self.generation { choose(key) } else { Some(Pass::Quick) };
-            let keys = self.streams.iter().filter(|key| choose(key).is_some()).cloned().collect();
+            let only = only.filter(|_| generation == self.generation);
+            let keys =
+                only.unwrap_or(&self.streams).iter().filter(|key| choose(key).is_some()).cloned().collect();
             let update = async |key: &Key| mirror.update(key, choose(key).unwrap_or(Pass::Quick)).await;
             let mut results = job.each(&keys, update).await?;
             ensure_nothing_lost(job, &mirror.lost(), "stream")?;
             self.values.has_switched = mirror.left_alone().values().any(Conflict::shows_switch);
-            let mut changed_values = self.values.pass(|key| choose(key).is_some()).await?;
+            let mut changed_values = self.values.pass(only, |key| choose(key).is_some()).await?;
             ensure_nothing_lost(job, &self.values.lost(), "value")?;
             // A stream that has taken the key of a value had to wait until that was deleted.
             let freed = mirror.left_alone().into_keys().filter(|key| changed_values.contains(key)).collect();
@@ -227,6 +244,43 @@ impl<'a> Import<'a> {
         }
     }
 
+    /// Updates the keys that the source lists as changed, or else all. Returns those that have changed.
+    async fn follow_once(&mut self) -> anyhow::Result<BTreeSet<Key>> {
+        let job = self.job;
+        let mut listed = None;
+        if let Some(live) = job.source.live() {
+            job.with_retries(async || live.poll().await).await?;
+            listed = live.take_changes().map(|keys| keys.all);
+            let epoch = live.position().map(|position| position.topology_epoch);
+            if std::mem::replace(&mut self.topology_epoch, epoch) != epoch {
+                self.functions.update(job).await?;
+            }
+        }
+        let Some(mut keys) = listed else {
+            if self.topology_epoch.is_some() || Instant::now() >= self.next_scan {
+                self.scan().await?;
+            }
+            return self.pass(|_| Some(Pass::Quick)).await;
+        };
+        keys.retain(|key| job.arguments.selects(&key.name.0));
+        keys.extend(
+            self.failed
+                .keys()
+                .cloned()
+                .chain(self.mirror.left_alone().into_keys())
+                .chain(self.values.unsettled()),
+        );
+        // A listed key may hold anything, or nothing.
+        self.streams.extend(keys.iter().cloned());
+        self.values.add_keys(&keys);
+        let changed = self.pass_over(Some(&keys), |_| Some(Pass::Quick)).await?;
+        for key in keys.iter().filter(|key| !self.mirror.knows(key)) {
+            self.streams.remove(key);
+        }
+        self.values.remove_unknown(&keys);
+        Ok(changed)
+    }
+
     async fn follow_until_switch(&mut self, enter: &mut Receiver<()>) -> anyhow::Result<()> {
         let idle_limit = self.job.arguments.finish_when_idle;
         let advice = match idle_limit {
@@ -238,10 +292,7 @@ impl<'a> Import<'a> {
         let mut last_change = Instant::now();
         loop {
             let start = Instant::now();
-            if start >= self.next_scan {
-                self.scan().await?;
-            }
-            if !self.pass(|_| Some(Pass::Quick)).await?.is_empty() {
+            if !self.follow_once().await?.is_empty() {
                 last_change = Instant::now();
             } else if idle_limit.is_some_and(|limit| start.duration_since(last_change) >= limit) {
                 return Ok(());
@@ -260,7 +311,7 @@ impl<'a> Import<'a> {
             }
             tokio::select! {
                 Some(()) = enter.recv() => return Ok(()),
-                () = sleep(start.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)) => {}
+                () = sleep(if self.topology_epoch.is_some() { POLL_INTERVAL } else { start.elapsed().clamp(PAUSE_MIN, PAUSE_MAX) }) => {}
             }
         }
     }
@@ -317,7 +368,7 @@ impl<'a> Import<'a> {
         if unchecked.iter().any(|key| self.mirror.knows(key)) {
             return Ok(FinishResult::StillChanging(abbreviate(&unchecked)));
         }
-        report.left_behind.extend_from_slice(&self.functions.left_behind);
+        self.functions.add_to(&mut report);
         self.values.conclude(&mut report.values).await?;
         let mut report = complete(job, &listed, report).await?;
         queues::suspension::resume(job, &mut report).await?;

@@ -24,8 +24,9 @@ const SMALL_WRITE_BYTES: usize = TRANSACTION_BYTES / 16;
 
 pub(crate) struct Transactions {
     /// The first slot of each range of the target. A range belongs to one shard.
-    range_starts: Vec<u16>,
-    queues: RefCell<HashMap<(u32, usize), Rc<Queue>>>,
+    range_starts: RefCell<Vec<u16>>,
+    /// By database, range, and whether the writes begin with XIMPORT WRITE, which marks a whole transaction.
+    queues: RefCell<HashMap<(u32, usize, bool), Rc<Queue>>>,
     /// Cleared when the target refuses a combined transaction, as a Redis Cluster does.
     combines: Cell<bool>,
 }
@@ -47,18 +48,29 @@ struct Write {
 
 impl Transactions {
     pub fn new(range_starts: Vec<u16>) -> Self {
-        Self { range_starts, queues: RefCell::default(), combines: Cell::new(true) }
+        Self {
+            range_starts: RefCell::new(range_starts),
+            queues: RefCell::default(),
+            combines: Cell::new(true),
+        }
+    }
+
+    /// For a long run, in which the target may be resharded.
+    pub async fn refresh(&self, target: &Server) -> Result<()> {
+        self.range_starts.replace(target.slot_ranges().await?.iter().map(|range| range.first).collect());
+        self.combines.set(true);
+        Ok(())
     }
 
     /// Applies all commands or none.
-    pub async fn apply(&self, target: &Server, key: &Key, commands: Vec<Cmd>) -> Result<()> {
+    pub async fn apply(&self, target: &Server, key: &Key, commands: Vec<Cmd>, is_marked: bool) -> Result<()> {
         let bytes = commands.iter().map(command_bytes).sum();
         if bytes > SMALL_WRITE_BYTES || !self.combines.get() {
             return target.apply(key, commands).await;
         }
         let slot = Slot::of(&key.name.0).get();
-        let range = self.range_starts.partition_point(|first| *first <= slot);
-        let queue = Rc::clone(self.queues.borrow_mut().entry((key.database, range)).or_default());
+        let range = self.range_starts.borrow().partition_point(|first| *first <= slot);
+        let queue = Rc::clone(self.queues.borrow_mut().entry((key.database, range, is_marked)).or_default());
         let (sender, mut receiver) = oneshot::channel();
         queue.writes.borrow_mut().push_back(Write { key: key.clone(), commands, bytes, outcome: sender });
         let outcome = loop {

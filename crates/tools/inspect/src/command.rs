@@ -40,6 +40,15 @@ impl CommandReply {
     }
 }
 
+/// A line of the file in which `import` saves an entry before it deletes it. `add` loads such lines.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SavedEntry {
+    /// The database and the name of the stream.
+    pub saved_from: (u32, Text),
+    pub id: Id,
+    pub fields: Vec<(Text, Text)>,
+}
+
 /// What the console shows before a change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Preview {

@@ -33,7 +33,7 @@ mod trend;
 
 pub use account::{Account, DeadLetterCount, DeadLetterOrigins, DeadLetterStats};
 pub use checkpoint::{Checkpoint, Checkpoints};
-pub use command::{COMMANDS_MAX, CommandReply, CommandsRequest, Preview, UserRow};
+pub use command::{COMMANDS_MAX, CommandReply, CommandsRequest, Preview, SavedEntry, UserRow};
 pub use dead_letter_index::{CountRequest, DeadLetterIndex};
 pub use entry::{DecodedValue, Delivery, Entries, Entry};
 pub use parameters::{Parameters, link};

@@ -170,6 +170,9 @@ pub struct GroupRow {
     pub ack_wait_ms: Option<u64>,
     #[serde(default)]
     pub is_paused: bool,
+    /// Whether an import has suspended the policies of its stream, as on a standby.
+    #[serde(default)]
+    pub is_suspended: bool,
     pub consumers: u64,
     /// Consumers that were seen in the last five minutes.
     pub consumers_alive: u64,

@@ -341,7 +341,7 @@ impl GroupTracker {
         let conditions = [
             (GroupState::Abandoned, !is_leasing && unattended >= ABANDONED_AFTER_MS),
             (GroupState::Losing, row.last_lost_at.is_some_and(|at| age(at) < RECENT_FOR_MS)),
-            (GroupState::Stopped, is_stalled || row.queue_full_at.is_some()),
+            (GroupState::Stopped, is_stalled || row.queue_full_at.is_some() || row.is_suspended),
             (GroupState::Stuck, row.stuck.is_some()),
             (GroupState::Failing, letters.is_growing || is_failing(group) || group.mismatch().is_some()),
             (GroupState::Behind, growth.is_some() || stays_full),

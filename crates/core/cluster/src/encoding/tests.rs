@@ -305,7 +305,11 @@ fn topologies_keep_their_bytes() {
         topology().encode(),
         full.encode(),
         full.users.encode(),
-        super::encode_snapshot(&full, &crate::scripts::ScriptCache::default()),
+        super::encode_snapshot(
+            &full,
+            &crate::scripts::ScriptCache::default(),
+            &crate::standby::CopyProgress::default(),
+        ),
     ];
     assert_eq!(digest(encodings), 13_777_665_731_295_090_841);
 }
@@ -325,7 +329,7 @@ fn every_command_and_setting_belongs_to_a_version() {
         &[19, 20, 21, 22],
         &[23, 24, 25, 26, 27],
         &[28, 29, 30],
-        &[31, 32, 33, 34, 35, 36, 37],
+        &[31, 32, 33, 34, 35, 36, 37, 38],
     ];
     assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
     assert_eq!(Setting::ALL.map(|setting| setting.version(1)), [1, 1, 1, 1, 1, 3, 9]);

@@ -261,7 +261,7 @@ proptest! {
                     prop_assert_eq!((epoch, new.epoch()), (old.epoch() + 1, epoch));
                     prop_assert_ne!(machine.digest(), before.digest());
                 }
-                Outcome::Unchanged { epoch } | Outcome::Found { epoch, .. } => {
+                Outcome::Unchanged { epoch } | Outcome::Found { epoch, .. } | Outcome::Progress { epoch, .. } => {
                     prop_assert_eq!(epoch, old.epoch());
                     prop_assert_eq!(&machine, &before);
                 }

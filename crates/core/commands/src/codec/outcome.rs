@@ -4,7 +4,7 @@ use super::reader::{DecodeError, Reader};
 use super::wire::{Wire, wire_enum, wire_struct};
 use crate::batch::PartOutcome;
 use crate::outcome::{
-    AutoClaimed, Claimed, ConsumerFull, ConsumerInfo, DatabaseCount, Delivery, GroupFull, GroupInfo,
+    AutoClaimed, Changes, Claimed, ConsumerFull, ConsumerInfo, DatabaseCount, Delivery, GroupFull, GroupInfo,
     IdempotenceInfo, KeyType, Loss, Outcome, PartialTrim, PendingEntry, PendingRecord, PendingSummary,
     Rejection, ScanPage, StreamClaims, StreamEntries, StreamFull, StreamHead, StreamInfo, StreamsRead,
 };
@@ -48,6 +48,7 @@ wire_enum! {
         29 => Loss(loss),
         30 => Value(outcome),
         31 => Script(outcome),
+        32 => Changes(changes),
         ; formerly 12 => super::legacy::stream_info, 13 => super::legacy::stream_full,
     }
     Rejection {
@@ -115,6 +116,8 @@ wire_enum! {
         69 => StringTooLong,
         70 => ScriptExceeded(limit),
         71 => ScriptCrossesShards { first_key },
+        72 => ReadOnly,
+        73 => NotFollower,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream, 2 => Value(kind) }
@@ -161,3 +164,5 @@ impl Wire for PendingEntry {
         })
     }
 }
+
+wire_struct! { Changes { index, keys, losses } }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::versions::{
     ACCOUNTS, BACKUPS, BOUNDS, FIRST, HISTORY, MACHINE_VERSION, ORDERED_OUTBOX, OUTBOX, QUEUES, RESHARDING,
-    SCRIPTS, SLICES, TIME_RESET, VALUES, WHOLE_TYPES,
+    SCRIPTS, SLICES, STANDBY, TIME_RESET, VALUES, WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey};
 
@@ -140,6 +140,7 @@ impl Command {
             Self::Erase(_) => Keyless, Named, Everywhere, ACCOUNTS, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::ResetTime(_) => Keyless, Named, Everywhere, TIME_RESET, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::ClusterInfo(_) => Keyless, Named, Everywhere, QUEUES, ALLOW_OOM, Exempt, Whole, NO_DATA;
+            Self::SetRole(_) => Keyless, Named, Everywhere, STANDBY, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::Migration(_) => Keyless, Named, Everywhere, RESHARDING, ALLOW_OOM, Exempt, Whole, NO_DATA;
             Self::Queue(it) => one(it.key()), Named, Owner, it.version(), it.needs_memory(), Planned, Whole, NO_DATA;
             Self::Slice(it) => it.keys(), it.reach(), it.spread(), it.version(), ALLOW_OOM, Planned, Whole, DATA;
@@ -168,8 +169,47 @@ impl Command {
             | Self::Merge(_)
             | Self::Transaction(_)
             | Self::Outbox(_) => false,
-            Self::Queue(command) => !command.carries_dead_letter(),
+            Self::Queue(command) => {
+                !command.carries_dead_letter() && !matches!(**command, QueueCommand::ImportWrite { .. })
+            }
             _ => true,
+        }
+    }
+
+    /// Whether it changes keys for a client. Housekeeping does not, nor does the completion of work that a shard has accepted.
+    pub fn is_client_write(&self) -> bool {
+        if let Self::Transaction(transaction) = self {
+            return transaction.commands().any(Self::is_client_write);
+        }
+        if let Self::Queue(command) = self {
+            return !command.carries_dead_letter()
+                && !matches!(**command, QueueCommand::Suspend { .. } | QueueCommand::SetDamaged { .. });
+        }
+        if let Self::Outbox(command) = self {
+            if let OutboxCommand::Post { own, others, .. } = &**command {
+                let writes = |part: &Transaction| part.commands().any(Self::is_client_write);
+                return writes(own)
+                    || others
+                        .iter()
+                        .flat_map(|(_, part)| Transaction::unpack(part))
+                        .any(|part| writes(&part));
+            }
+            return matches!(**command, OutboxCommand::BeginMove { .. } | OutboxCommand::PostStream(..));
+        }
+        // Each call of a script is checked by itself.
+        !matches!(self, Self::Script(_) | Self::Refused(..)) && self.fence() != Exempt
+    }
+
+    /// The id of the import whose transaction this is. See [`QueueCommand::ImportWrite`].
+    pub fn import(&self) -> Option<u64> {
+        if let Self::Transaction(transaction) = self {
+            transaction.steps.first()?.import()
+        } else if let Self::Outbox(command) = self
+            && let OutboxCommand::Post { own, .. } = &**command
+        {
+            own.steps.first()?.import()
+        } else {
+            None
         }
     }
 
@@ -273,6 +313,7 @@ impl QueueCommand {
             Self::SetDamaged { key, .. } => key, ACCOUNTS, false, ALLOW_OOM;
             Self::SetImporting { key, is_importing } => key, ACCOUNTS, false, *is_importing;
             Self::ImportRow { key, .. } => key, ACCOUNTS, false, DENY_OOM;
+            Self::ImportWrite { key, .. } => key, STANDBY, false, ALLOW_OOM;
         }
     }
 }

@@ -36,6 +36,8 @@ pub enum QueueCommand {
     /// Begins or ends an import. Meanwhile the stream and its groups behave as if they had no policies. A missing stream is created
     /// at the beginning.
     SetImporting { key: StreamKey, is_importing: bool },
+    /// XIMPORT WRITE. As the first step of a transaction, it marks all steps as those of an import. Its key only chooses the shard.
+    ImportWrite { key: StreamKey, follower: u64 },
     /// XIMPORT SET. Without fields, it removes the row.
     ImportRow { key: StreamKey, table: QueueTable, id: EntryId, fields: Option<Fields> },
     /// Stops or resumes everything that a stream's policies do by themselves.
@@ -78,6 +80,7 @@ wire_enum! {
         10 => SetDamaged { key, ranges },
         11 => SetImporting { key, is_importing },
         20 => ImportRow { key, table, id, fields },
+        21 => ImportWrite { key, follower },
     }
 }
 

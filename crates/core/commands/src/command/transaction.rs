@@ -5,6 +5,7 @@ use rivermark_types::{StreamKey, versions};
 
 use super::Command;
 use crate::codec::{DecodeError, Reader, WireValue as Wire, wire_struct};
+use crate::command::QueueCommand;
 use crate::query::Query;
 use crate::request_keys::RequestKeys;
 
@@ -66,6 +67,19 @@ pub enum Step {
     Command(Command),
     /// Sees the changes made by earlier steps.
     Query(Query),
+}
+
+impl Step {
+    /// The id of the import, if the step is XIMPORT WRITE.
+    pub fn import(&self) -> Option<u64> {
+        if let Self::Command(Command::Queue(command)) = self
+            && let QueueCommand::ImportWrite { follower, .. } = **command
+        {
+            Some(follower)
+        } else {
+            None
+        }
+    }
 }
 
 wire_struct! {

@@ -122,6 +122,10 @@ pub enum Rejection {
     FieldNotAFloat,
     SumNotFinite,
     StringTooLong,
+    /// A client's write to a standby.
+    ReadOnly,
+    /// The write of an import that the shard's role does not admit.
+    NotFollower,
     ScriptExceeded(ScriptLimit),
     /// A script has used a key of another shard. If it has declared and used none before, its router sends it to that key's shard.
     ScriptCrossesShards {
@@ -196,6 +200,8 @@ impl Rejection {
             | Self::SumNotFinite
             | Self::StringTooLong
             | Self::ScriptExceeded(_)
+            | Self::ReadOnly
+            | Self::NotFollower
             | Self::ScriptCrossesShards { .. }
             | Self::SelectionSuspended => false,
         }

@@ -1,8 +1,8 @@
 //! What routers, leaders and machines must know about each query, besides its answer.
 
 use rivermark_types::versions::{
-    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, ORDERED_OUTBOX, OUTBOX, QUEUES, READ_INDEX, RESHARDING,
-    SELECTION, VALUES, WHOLE_REFUSALS, WHOLE_TYPES,
+    ACCOUNTS, BOUNDS, COUNTED_FOLLOWERS, FIRST, ORDERED_OUTBOX, OUTBOX, PREPARED_RESTORE, QUEUES, READ_INDEX,
+    RESHARDING, SELECTION, STANDBY, VALUES, WHOLE_REFUSALS, WHOLE_TYPES,
 };
 use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey};
 
@@ -132,6 +132,10 @@ impl Query {
             Self::Drained { .. } => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Exempt, UNCOUNTED, Unknown;
             Self::Followers { .. } => Keyless, Named, Everywhere(Total::Sum), COUNTED_FOLLOWERS, Exempt, UNCOUNTED, Unknown;
             Self::ReadIndex => Keyless, Named, Everywhere(Total::Sum), READ_INDEX, Exempt, UNCOUNTED, Unknown;
+            // It waits for a key that has left another shard, or a follower would find that key nowhere.
+            Self::Changes { .. } => Keyless, Database(None), Everywhere(Total::Sum), STANDBY, Planned, UNCOUNTED, Unknown;
+            Self::Importing => Keyless, Named, Everywhere(Total::Keys), STANDBY, Planned, UNCOUNTED, Unknown;
+            Self::PrepareRestore(key, _) => one(key), Named, Owner, PREPARED_RESTORE, Planned, UNCOUNTED, Unknown;
             Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED, Unknown;
         }
     }
@@ -153,6 +157,7 @@ impl Query {
                 | Self::KeyType(_)
                 | Self::TimeToLive(_)
                 | Self::Dump(_)
+                | Self::PrepareRestore(..)
                 | Self::KeyProperty(_)
                 | Self::Admission { .. }
                 | Self::PartAdmission { .. }

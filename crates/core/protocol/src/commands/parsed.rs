@@ -17,7 +17,7 @@ use crate::resp::{Frame, Protocol};
 pub use acl::{AclCommand, UserChange};
 pub use node::{
     ClusterCommand, DebugCommand, DiskDelay, LatencyCommand, MemoryCommand, NodeCommand, PubSubCommand,
-    QueueRequest, Save, SentinelCommand, Shutdown, ShutdownSave, WaitReplicas,
+    QueueRequest, Save, SentinelCommand, Shutdown, ShutdownSave, StandbyRequest, WaitReplicas,
 };
 pub use rivermark_commands::script::Publish;
 pub use script::{Code, ScriptCommand, ScriptRequest};

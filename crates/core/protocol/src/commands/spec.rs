@@ -224,6 +224,8 @@ impl CommandSpec {
                 | "xgroup|setpolicy"
                 | "xdefault|set"
                 | "xdefault|del"
+                | "xstandby|follow"
+                | "xstandby|promote"
                 | "flushall"
                 | "flushdb"
                 | "xdeldamaged"

@@ -22,6 +22,7 @@ mod xrangebyscore;
 mod xread;
 mod xreadgroup;
 mod xsetid;
+mod xstandby;
 mod xtrim;
 
 use super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, Parse};
@@ -37,6 +38,7 @@ const HELP: CommandFlags = CommandFlags::LOADING.with(CommandFlags::STALE);
 const ADMIN: CommandFlags = CommandFlags::ADMIN.with(CommandFlags::NO_MULTI);
 const OWN: &str = "Rivermark 0.3";
 const OWN_0_4: &str = "Rivermark 0.4";
+const OWN_0_5: &str = "Rivermark 0.5";
 
 const fn row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) -> CommandSpec {
     CommandSpec::new(name, arity, CommandGroup::Stream, parse).flags(flags).also(AclCategories::STREAM)
@@ -159,6 +161,9 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "Sets the last id of a stream.",
     ),
+    CommandSpec::new("xstandby", -2, CommandGroup::Server, super::container)
+        .doc(OWN_0_5, "Depends on the subcommand", "Keeps a standby in a second site.")
+        .subcommands(XSTANDBY),
     row("xtrim", -4, WRITE, xtrim::parse).keys(1, 1, &["RW", "delete"]).tips(NONDETERMINISTIC).doc(
         "5.0.0",
         "O(N) to remove N entries",
@@ -240,6 +245,51 @@ const XIMPORT: &[CommandSpec] = &[
         OWN_0_4,
         "O(log N) for N rows",
         "Stores a row of XINFO EXPORT in a stream that is being imported.",
+    ),
+    import_row("ximport|write", 4, WRITE.with(CommandFlags::NOSCRIPT), ximport::write).doc(
+        OWN_0_5,
+        "O(1)",
+        "Marks a transaction as that of an import.",
+    ),
+];
+
+/// These are not in `@stream`, which applications have.
+const fn standby_row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) -> CommandSpec {
+    CommandSpec::new(name, arity, CommandGroup::Server, parse)
+        .flags(flags.with(CommandFlags::NO_MULTI).with(CommandFlags::NOSCRIPT))
+        .also(AclCategories::DANGEROUS)
+}
+
+const XSTANDBY: &[CommandSpec] = &[
+    standby_row("xstandby|changes", -2, READONLY, xstandby::changes).doc(
+        OWN_0_5,
+        "O(N) for N shards and changes",
+        "Lists the keys that have changed since an earlier reply.",
+    ),
+    standby_row("xstandby|follow", 8, ADMIN, xstandby::follow).doc(
+        OWN_0_5,
+        "O(N) for N shards",
+        "Makes the cluster a standby.",
+    ),
+    CommandSpec::new("xstandby|help", 2, CommandGroup::Server, xstandby::help).flags(HELP).doc(
+        OWN_0_5,
+        "O(1)",
+        "Lists the subcommands.",
+    ),
+    standby_row("xstandby|info", 2, READONLY, xstandby::info).doc(
+        OWN_0_5,
+        "O(1)",
+        "Describes the cluster's role, and the copy of a standby.",
+    ),
+    standby_row("xstandby|promote", -2, ADMIN, xstandby::promote).doc(
+        OWN_0_5,
+        "O(N) for N suspended streams and their pending entries",
+        "Makes a standby accept writes.",
+    ),
+    standby_row("xstandby|report", 6, ADMIN, xstandby::report).doc(
+        OWN_0_5,
+        "O(1)",
+        "Records the progress of a standby's follower.",
     ),
 ];
 

@@ -76,6 +76,8 @@ impl From<&Rejection> for ReplyError {
             Rejection::ScriptExceeded(ScriptLimit::Memory) => Self::ScriptOutOfMemory,
             Rejection::ScriptExceeded(ScriptLimit::Output) => Self::ScriptOutputTooLarge,
             Rejection::ScriptExceeded(ScriptLimit::Depth) => Self::ScriptReplyTooDeep,
+            Rejection::ReadOnly => Self::ReadOnly,
+            Rejection::NotFollower => Self::NotFollower,
             Rejection::ScriptCrossesShards { .. } => Self::CrossShard,
             Rejection::OrderNeedsAck => Self::OrderNeedsAck,
             Rejection::SelectionSuspended => Self::SelectionSuspended,

@@ -8,6 +8,8 @@ use crate::commands::{CommandGroup, CommandSpec, table};
 
 /// The beginnings of errors that cannot occur in a script, which runs against a healthy cluster with default settings.
 const NOT_IN_SCRIPTS: &[&str] = &[
+    // The scripts share a cluster, which one of them promotes.
+    "ERR this cluster is not a standby",
     // The nodes have different configurations.
     "ERR The user default was not changed",
     // A node is starting, stopping or unreachable, a shard is electing its leader, or there is too much load.

@@ -38,6 +38,8 @@ pub(super) fn delete(
     loss.groups = stream.groups.keys().cloned().zip(lost).collect();
     if loss.entries > 0 {
         stream.touch();
+        drop(stream);
+        change.record_loss(Some(key.database()));
     }
     Ok(Outcome::Loss(Box::new(loss)))
 }
@@ -46,6 +48,7 @@ pub(super) fn delete(
 /// further than they did for their clients. So the groups get that many entries again.
 pub(super) fn rewind(change: &mut Change<'_>, amendment: &Amend) -> BlobResult<Outcome> {
     for range in &amendment.ranges {
+        change.record_loss(Some(range.key.database()));
         let (Some(mut stream), Some(from)) = (change.keyspace.get_mut(&range.key), range.last.successor())
         else {
             continue;

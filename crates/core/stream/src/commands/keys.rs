@@ -13,6 +13,7 @@ pub(super) fn delete(change: &mut Change<'_>, keys: &[StreamKey]) -> Outcome {
 }
 
 pub(super) fn flush_database(change: &mut Change<'_>, database: DatabaseIndex) -> Outcome {
+    change.record_loss(Some(database));
     change.keyspace.flush(database);
     change.effects.push(Effect::Flushed(Some(database)));
     Outcome::Done
@@ -23,6 +24,7 @@ pub(super) fn flush_slice(change: &mut Change<'_>, database: DatabaseIndex, from
     if change.version() >= versions::RESHARDING {
         change.cross_shard.leases.renew_for(database, change.stamp);
     }
+    change.record_loss(Some(database));
     let next = change.keyspace.flush_slice(database, from);
     let is_whole = from == KeyPosition::START && next.is_none();
     change.effects.push(if is_whole {
@@ -34,6 +36,7 @@ pub(super) fn flush_slice(change: &mut Change<'_>, database: DatabaseIndex, from
 }
 
 pub(super) fn flush_all(change: &mut Change<'_>) -> Outcome {
+    change.record_loss(None);
     change.keyspace.flush_all();
     change.effects.push(Effect::Flushed(None));
     Outcome::Done

@@ -62,6 +62,7 @@ table! {
         QueueCommand::SetDamaged { key, ranges } => Ok(suspend(change, key, true, ranges)), 1, accesses.is_unknown = true;
         QueueCommand::ImportRow { key, table, id, fields } =>
             Ok(import::set_row(change, key, table, *id, fields.as_ref())), 1, accesses.is_unknown = true;
+        QueueCommand::ImportWrite { .. } => Ok(Outcome::Done), 1, ();
         QueueCommand::SetImporting { key, is_importing } =>
             import::set_importing(change, key, *is_importing), cost::of_all_pending(view, key), accesses.is_unknown = true;
     }

@@ -10,6 +10,8 @@ use super::Change;
 use super::keys::remove;
 use super::version::open_accounts;
 use crate::keyspace::object::Object;
+use crate::queries::View;
+use crate::sizes::{steps_of_bytes, steps_of_records};
 use crate::snapshot::{dump_version, undump};
 use crate::stream::account::End;
 
@@ -54,7 +56,11 @@ pub(super) fn restore(change: &mut Change<'_>, command: &Restore) -> Outcome {
     if change.version() < dump_version(&command.payload) {
         return Outcome::Rejected(Rejection::PayloadInvalid);
     }
-    let Ok(mut object) = undump(&command.payload, change.context) else {
+    let decoded = match change.keyspace.prepared.get(&command.payload) {
+        Some(value) => Ok(value.into()),
+        None => undump(&command.payload, change.context),
+    };
+    let Ok(mut object) = decoded else {
         return Outcome::Rejected(Rejection::PayloadInvalid);
     };
     object.set_deadline(command.deadline.map(|deadline| deadline.time(change.stamp)));
@@ -72,6 +78,14 @@ pub(super) fn restore(change: &mut Change<'_>, command: &Restore) -> Outcome {
     }
     put(change, &command.key, object);
     Outcome::Done
+}
+
+pub(super) fn restore_steps(view: &View<'_>, Restore { payload, .. }: &Restore) -> u64 {
+    if view.keyspace.prepared.get(payload).is_some() {
+        steps_of_bytes(payload.len())
+    } else {
+        steps_of_records(payload.len())
+    }
 }
 
 /// Stores a stream or a value under a key. The effect makes readers that wait for the key look at it again. If the deadline
@@ -105,5 +119,46 @@ pub(crate) fn put(change: &mut Change<'_>, key: &StreamKey, object: impl Into<Ob
             change.effects.entry_added(key);
         }
         change.keyspace.put(key, object);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use rivermark_commands::command::{ListWrite, Settings, ValueCommand, ValueWrite};
+    use rivermark_commands::{Command, Query};
+    use rivermark_types::{DatabaseIndex, UnixMillis, versions};
+
+    use super::*;
+    use crate::{Machine, commands};
+
+    #[test]
+    fn a_prepared_restore_is_light_and_has_the_same_result() {
+        let now = UnixMillis::default();
+        let key = StreamKey::new(DatabaseIndex::default(), "list".into());
+        let apply = |machine: &mut Machine, command: &Command| {
+            machine.change(now, &NoBlobs, |change, _| commands::apply(change, command)).expect("no blobs").0
+        };
+        let [mut source, mut plain, mut prepared] = [(); 3].map(|()| {
+            let mut machine = Machine::new(Settings::default());
+            apply(&mut machine, &Command::Version(versions::PREPARED_RESTORE));
+            machine
+        });
+        let write =
+            ValueWrite::List(ListWrite::PushBack((0..100_000).map(|n| Bytes::from(n.to_string())).collect()));
+        apply(&mut source, &Command::Value(Box::new(ValueCommand { key: key.clone(), write })));
+        let Ok(Outcome::Bytes(payload)) = source.try_query(now, &Query::Dump(key.clone()), &NoBlobs) else {
+            panic!("no dump")
+        };
+        let prepare = Query::PrepareRestore(key.clone(), payload.clone());
+        prepared.clone_for(&prepare).try_query(now, &prepare, &NoBlobs).expect("no blobs");
+
+        let restore = Command::Restore(Restore { key, deadline: None, payload, if_exists: IfExists::Keep });
+        assert!(plain.is_heavy(&restore) && !prepared.is_heavy(&restore));
+        assert_eq!(
+            [apply(&mut plain, &restore), apply(&mut prepared, &restore)],
+            [Outcome::Done, Outcome::Done]
+        );
+        assert_eq!(plain.digest(), prepared.digest());
     }
 }

@@ -28,6 +28,15 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
 
 /// Runs the steps in order. As in Redis, one that is refused for a mistake does not stop the ones after it.
 pub(super) fn apply_admitted(change: &mut Change<'_>, transaction: &Transaction) -> BlobResult<Outcome> {
+    let import = transaction.steps.first().and_then(Step::import);
+    // The first shard of a transaction may have accepted it just before a promotion.
+    if import.is_some_and(|id| !change.queues.assigned.role.admits(id)) {
+        return Ok(Outcome::Transaction(vec![
+            Outcome::Rejected(Rejection::NotFollower);
+            transaction.steps.len()
+        ]));
+    }
+    change.is_import = import.is_some();
     change.is_admitted = change.version() >= versions::WHOLE_REFUSALS;
     let first_effect = change.effects.position();
     let context = change.context;
@@ -58,6 +67,7 @@ pub(super) fn apply_admitted(change: &mut Change<'_>, transaction: &Transaction)
         "the admission must foresee this: {outcomes:?}"
     );
     change.is_admitted = false;
+    change.is_import = false;
     change.effects.end_transaction(first_effect, change.keyspace);
     Ok(Outcome::Transaction(outcomes))
 }

@@ -16,9 +16,20 @@ use crate::stream::trim::Trimmer;
 pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outcome> {
     let version = change.version();
     let copy_limits = change.copy_limits();
+    let guards_imports = change.guards_imports();
     let is_created = command.missing_key == MissingKey::Create && create_with_default(change, &command.key);
-    let Change { keyspace, settings, effects, context, stamp, trim_budget, is_admitted, time_epoch, .. } =
-        change;
+    let Change {
+        keyspace,
+        settings,
+        effects,
+        context,
+        stamp,
+        trim_budget,
+        is_admitted,
+        is_import,
+        time_epoch,
+        ..
+    } = change;
     let added = keyspace.change(&command.key, command.missing_key, |mut stream: StreamMut<'_>| {
         let pair = idempotent_id(&command.id);
         if let Some(id) = pair.and_then(|pair| added_before(&mut stream, pair, *stamp, settings)) {
@@ -40,10 +51,16 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
             Ok(id) => stream.skip_cancelled(id),
             Err(rejection) => return Ok(Outcome::Rejected(rejection)),
         };
-        let mut trimmer =
-            command.trim.as_ref().map(|trim| Trimmer { trim, settings, version, copy_limits, context });
+        let mut trimmer = command.trim.as_ref().map(|trim| Trimmer {
+            trim,
+            settings,
+            version,
+            copy_limits,
+            guards_imports,
+            context,
+        });
         let appended = delayed.is_none().then_some(id);
-        if stream.has_full_error()
+        if stream.enforces_full_error(guards_imports)
             && stream.is_full(appended, &command.fields, trimmer.as_ref(), context.blobs)?
         {
             if !*is_admitted {
@@ -55,6 +72,9 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
         match delayed {
             Some(id) => delay(&mut stream, id, &command.fields, *stamp, version),
             None => stream.add(id, &command.fields, settings, context)?,
+        }
+        if *is_import {
+            stream.drop_passed_delayed(*stamp);
         }
         if has_origin(&command.fields) && version >= versions::ACCOUNTS && !stream.is_importing() {
             stream.record_imitation(id);

@@ -26,6 +26,9 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> BlobResult<Out
     }
     let before = Progress::of(&stream);
     stream.last_id = command.last_id;
+    if change.is_import {
+        stream.drop_passed_delayed(change.stamp);
+    }
     stream.entries_added = command.entries_added.unwrap_or(stream.entries_added);
     stream.max_deleted_id = max_deleted_id.unwrap_or(stream.max_deleted_id);
     stream.rebase_counts(&before);

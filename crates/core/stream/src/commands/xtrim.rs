@@ -37,8 +37,9 @@ impl TrimBudget {
     ) -> BlobResult<(u64, Outcome)> {
         // FULL-ERROR has found no job that the XADD would remove. So there is no reference to drop, and whole blocks can go.
         // They must go now, because a later slice could meet jobs that are unfinished again.
-        let is_checked =
-            added.is_some() && stream.has_full_error() && trimmer.trim.references != References::Acknowledged;
+        let is_checked = added.is_some()
+            && stream.enforces_full_error(trimmer.guards_imports)
+            && trimmer.trim.references != References::Acknowledged;
         let references = if is_checked { References::Keep } else { trimmer.trim.references };
         let trimmer = Trimmer { trim: &Trim { references, ..*trimmer.trim }, ..*trimmer };
         let may_stop = self.applies && !is_checked;
@@ -122,8 +123,14 @@ fn trim_with(
     let version = change.version();
     let settings = &*change.settings;
     let context = change.context;
-    let trimmer =
-        Trimmer { trim: &command.trim, version, copy_limits: change.copy_limits(), settings, context };
+    let trimmer = Trimmer {
+        trim: &command.trim,
+        version,
+        copy_limits: change.copy_limits(),
+        guards_imports: change.guards_imports(),
+        settings,
+        context,
+    };
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else { return Ok(Outcome::Integer(0)) };
     let (removed, outcome) = trim(&trimmer, &mut stream, &mut change.trim_budget)?;
     if removed > 0 {

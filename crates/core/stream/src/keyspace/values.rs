@@ -60,10 +60,14 @@ impl Values {
         Some(value)
     }
 
-    pub(super) fn change<T>(&mut self, key: &StreamKey, change: impl FnOnce(&mut Value) -> T) -> Option<T> {
-        let value = self.by_key.get_mut(key)?;
+    pub(super) fn change<T>(
+        &mut self,
+        key: &StreamKey,
+        change: impl FnOnce(&StreamKey, &mut Value) -> T,
+    ) -> Option<T> {
+        let (stored_key, value) = self.by_key.get_key_value_mut(key)?;
         let before = Share::of(key, value);
-        let result = change(value);
+        let result = change(stored_key, value);
         let after = Share::of(key, value);
         self.discount(key, before);
         self.count(key, after);

@@ -119,6 +119,9 @@ impl ScriptShard<'_, '_> {
         let outcome = match step {
             Step::Query(query) => queries::answer(&self.change.view(), &query),
             Step::Command(command) => {
+                if let Some(rejection) = self.change.queues.refusal(&command) {
+                    return Err(Abort::Refused(rejection));
+                }
                 encode_command(&command, &mut self.encoded);
                 self.check_output()?;
                 let outcome = commands::apply(self.change, &command);

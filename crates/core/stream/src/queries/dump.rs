@@ -7,7 +7,10 @@ use rivermark_types::limits::RESTORE_PAYLOAD_BYTES_MAX;
 use rivermark_types::{StreamKey, versions};
 
 use super::{QuerySource, View};
+use crate::keyspace::object::Object;
 use crate::snapshot::dump;
+use crate::snapshot::undump;
+use crate::stream::blob::BlobContext;
 
 /// The stream or the value as bytes for RESTORE. It is rejected if RESTORE would not accept that many.
 pub(super) fn answer(view: &View<'_>, key: &StreamKey) -> BlobResult<Outcome> {
@@ -19,4 +22,12 @@ pub(super) fn answer(view: &View<'_>, key: &StreamKey) -> BlobResult<Outcome> {
         Some(payload) => Outcome::Bytes(Bytes::from(payload)),
         None => Outcome::Rejected(Rejection::DumpTooLarge),
     })
+}
+
+/// The RESTORE that follows reports an invalid payload.
+pub(super) fn prepare_restore(view: &View<'_>, payload: &Bytes) -> Outcome {
+    if let Ok(Object::Value(value)) = undump(payload, &BlobContext::detached()) {
+        view.keyspace.prepared.set(payload.clone(), value, view.now);
+    }
+    Outcome::Done
 }

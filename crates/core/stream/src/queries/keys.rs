@@ -1,6 +1,6 @@
 //! Queries about keys, regardless of what they hold.
 
-use rivermark_commands::outcome::{DatabaseCount, KeyType, Outcome, Rejection, ScanPage};
+use rivermark_commands::outcome::{Changes, DatabaseCount, KeyType, Outcome, Rejection, ScanPage};
 use rivermark_commands::query::{DeadlineForm, KeyProperty, Keys, KeysInSlot, Property, Scan, TimeToLive};
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::DATABASES;
@@ -142,4 +142,18 @@ fn visit_slot(view: &View<'_>, slot: Slot, mut visit: impl FnMut(&StreamKey) -> 
 
 fn databases() -> impl Iterator<Item = DatabaseIndex> {
     (0..DATABASES).filter_map(DatabaseIndex::new)
+}
+
+pub(super) fn changes(view: &View<'_>, after: u64) -> Outcome {
+    let recent = &view.keyspace.recent;
+    Outcome::Changes(Box::new(Changes {
+        index: recent.applied(),
+        keys: recent.after(after),
+        losses: view.keyspace.losses.clone(),
+    }))
+}
+
+pub(super) fn importing(view: &View<'_>) -> Outcome {
+    const KEYS_MAX: usize = 256;
+    Outcome::Keys(view.keyspace.importing().take(KEYS_MAX).cloned().collect())
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rivermark_commands::command::Settings;
+use rivermark_commands::outcome::Losses;
 use rivermark_types::{BlobId, StreamKey, UnixMillis, versions};
 
 use super::chunks::Chunks;
@@ -41,6 +42,7 @@ pub struct Snapshot {
     last_blob: BlobId,
     time_epoch: u32,
     position: u64,
+    losses: Losses,
     removed_keys: Option<RemovedKeys>,
 }
 
@@ -65,6 +67,7 @@ impl Machine {
             last_blob: self.last_shared_blob(),
             time_epoch: self.time_epoch,
             position: self.position,
+            losses: self.keyspace.losses.clone(),
             removed_keys: self.keyspace.removed_keys.clone(),
         }
     }
@@ -133,6 +136,8 @@ impl Snapshot {
             .chain((self.time_epoch > 0).then(|| Record::of(tag::TIME_EPOCH, &self.time_epoch)))
             .chain((self.position > 0).then(|| Record::of(tag::POSITION, &self.position)))
             .chain(self.removed_keys.iter().map(|removed| Record::of(tag::REMOVED_KEYS, removed)))
+            .chain((self.queues.assigned.epoch > 0).then(|| Record::of(tag::ROLE, &self.queues.assigned)))
+            .chain((!self.losses.is_empty()).then(|| Record::of(tag::LOSSES, &self.losses)))
             .chain(keys)
             .chain(migration_records(&self.migration, self.bounds.slot_epoch, self.version))
             .chain(sessions)

@@ -135,6 +135,8 @@ impl SnapshotRestore {
             tag::POSITION => self.position = u64::decode(&mut reader)?,
             tag::REMOVED_KEYS => self.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?),
             tag::QUEUES => self.queues = QueueState::decode(&mut reader)?,
+            tag::ROLE => self.queues.assigned = WireValue::decode(&mut reader)?,
+            tag::LOSSES => self.keyspace.losses = WireValue::decode(&mut reader)?,
             tag::SHARING => self.sharing = Some(Sharing::decode(&mut reader)?),
             tag::SUSPENDED => {
                 let since = UnixMillis::decode(&mut reader)?;

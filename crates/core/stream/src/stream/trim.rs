@@ -28,6 +28,8 @@ pub(crate) struct Trimmer<'a> {
     pub settings: &'a Settings,
     pub version: u32,
     pub copy_limits: CopyLimits,
+    /// Whether a stream's guards hold although an import suspends it. They do not for the import's own writes.
+    pub guards_imports: bool,
     pub context: &'a BlobContext<'a>,
 }
 
@@ -53,6 +55,9 @@ impl Trimmer<'_> {
         from: EntryId,
         steps_max: Option<u64>,
     ) -> BlobResult<Trimmed> {
+        if self.would_lose_suspended_job(stream)? {
+            return Ok(Trimmed { removed: 0, steps: 0, rest: None });
+        }
         let mut steps = 0;
         let (removed, next) = match self.trim.references {
             References::Keep => self.trim_blocks(stream, &mut steps, steps_max)?,
@@ -64,6 +69,21 @@ impl Trimmer<'_> {
         };
         let rest = next.and_then(|next| Some((self.after(removed)?, next)));
         Ok(Trimmed { removed, steps, rest })
+    }
+
+    /// While an import suspends a stream, its groups can neither keep a trimmed job nor account for it.
+    fn would_lose_suspended_job(&self, stream: &Stream) -> BlobResult<bool> {
+        Ok(self.guards_imports
+            && stream.is_importing()
+            && !stream.groups.is_empty()
+            && self.trim.references != References::Acknowledged
+            && self.would_reach(stream, stream.first_unfinished(), None)?)
+    }
+
+    fn note_trimmed(&self, stream: &mut Stream, id: EntryId) {
+        if self.version >= versions::STANDBY || !stream.is_importing() {
+            stream.note_trimmed(id);
+        }
     }
 
     /// The trim with what is left of its LIMIT, if anything is.
@@ -176,7 +196,7 @@ impl Trimmer<'_> {
             {
                 let last = summary.last_live;
                 *steps += keep_jobs(stream, last)?;
-                stream.note_trimmed(last);
+                self.note_trimmed(stream, last);
                 stream.entries.blocks.remove_first_section();
                 removed += live;
                 continue;
@@ -189,7 +209,7 @@ impl Trimmer<'_> {
             if self.removes_all(stream.length(), live, row.last) {
                 *steps += keep_jobs(stream, row.last_live)?;
                 stream.entries.remove_block(&row, self.context)?;
-                stream.note_trimmed(row.last_live);
+                self.note_trimmed(stream, row.last_live);
                 removed += live;
                 continue;
             }
@@ -209,7 +229,7 @@ impl Trimmer<'_> {
                         Action::Stop
                     }
                 })?);
-                stream.note_trimmed(last);
+                self.note_trimmed(stream, last);
             }
             break;
         }
@@ -284,7 +304,7 @@ impl Trimmer<'_> {
             if trim.references == References::Acknowledged && stream.removes_acked() {
                 count_unacknowledged(stream, &gone);
             }
-            stream.note_trimmed(gone.last().copied().unwrap_or(EntryId::MIN));
+            self.note_trimmed(stream, gone.last().copied().unwrap_or(EntryId::MIN));
             removed += gone.len() as u64;
             from = last.successor().filter(|_| removes_block);
         }

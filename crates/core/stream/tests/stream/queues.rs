@@ -17,5 +17,6 @@ mod reset_time;
 mod retention;
 mod scale;
 mod shards;
+mod standby;
 mod transactions;
 mod values;

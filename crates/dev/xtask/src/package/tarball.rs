@@ -23,6 +23,7 @@ pub fn build(packaging: &Packaging) -> Result<PathBuf> {
         "deploy/systemd/rivermark.service",
         "deploy/systemd/rivermark-backup.service",
         "deploy/systemd/rivermark-backup.timer",
+        "deploy/systemd/rivermark-standby.service",
     ] {
         let source = root().join(file);
         let name = source.file_name().unwrap_or_default();

@@ -103,6 +103,7 @@ impl Policies {
             | QueueCommand::SetDamaged { .. }
             | QueueCommand::SetImporting { .. }
             | QueueCommand::ImportRow { .. }
+            | QueueCommand::ImportWrite { .. }
             | QueueCommand::Suspend { .. } => {}
         }
     }

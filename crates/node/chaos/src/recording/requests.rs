@@ -209,7 +209,8 @@ impl Translation<'_> {
             | Command::Migration(_)
             | Command::Amend(_)
             | Command::Erase(_)
-            | Command::ResetTime(_) => {}
+            | Command::ResetTime(_)
+            | Command::SetRole(_) => {}
             Command::XSetId(_)
             | Command::XIdmpRecord(_)
             | Command::XDelDamaged(_)

@@ -103,6 +103,11 @@ Examples:
   rivermark health
   rivermark health --wait-seconds 60 --config /etc/rivermark/rivermark.toml";
 
+pub const PROMOTE_EXAMPLES: &str = "\
+Examples:
+  # With the HTTP address of any node of the standby:
+  rivermark promote --address west:8379";
+
 pub const FORK_EXAMPLES: &str = "\
 Examples:
   # On each machine of the copy, before its node starts:

@@ -12,6 +12,7 @@ use rivermark_inspect::{
 };
 use rivermark_output::human::count;
 use rivermark_output::{say, say_err};
+use rivermark_types::glob::glob_matches;
 
 use super::arguments::AddArguments;
 use super::input::{Source, open};
@@ -40,6 +41,8 @@ pub async fn run(client: &Client, arguments: &AddArguments) -> anyhow::Result<Ve
         copies: HashMap::new(),
         last_before: last_id(client, arguments).await,
         repeated: 0,
+        skipped: 0,
+        destination: (arguments.stream.db, arguments.stream.name.clone()),
     };
     let result = if arguments.fields.is_empty() {
         producer.add_all(open(arguments)?).await
@@ -53,8 +56,14 @@ pub async fn run(client: &Client, arguments: &AddArguments) -> anyhow::Result<Ve
             count(producer.added)
         );
     }
+    if producer.skipped > 0 {
+        say_err!(
+            "rivermark: skipped, because they were saved from other streams: {}. To add all, write '*' --saved",
+            count(producer.skipped)
+        );
+    }
     match producer.added {
-        0 if result.is_ok() => say_err!("rivermark: the input has no entries"),
+        0 if result.is_ok() && producer.skipped == 0 => say_err!("rivermark: the input has no entries"),
         0 => result?,
         added => result.with_context(|| format!("stopped after adding {}", count(added)))?,
     }
@@ -98,6 +107,10 @@ struct Producer<'a> {
     copies: HashMap<u128, u64>,
     last_before: Option<Id>,
     repeated: u64,
+    /// The saved entries of other streams.
+    skipped: u64,
+    /// The database and the stream of the current batch.
+    destination: (u8, Text),
 }
 
 impl Producer<'_> {
@@ -109,7 +122,16 @@ impl Producer<'_> {
             let mut next = Some(first);
             while let Some(Ok(fields)) = next.take_if(|next| next.is_ok()) {
                 bytes += fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
-                batch.push(unwrap_printed(fields)?);
+                match route(self.arguments, fields)? {
+                    Some((destination, fields)) => {
+                        if destination != self.destination && !batch.is_empty() {
+                            self.add(std::mem::take(&mut batch)).await?;
+                        }
+                        self.destination = destination;
+                        batch.push(fields);
+                    }
+                    None => self.skipped += 1,
+                }
                 next = (batch.len() < COMMANDS_MAX && bytes < BATCH_BYTES)
                     .then(|| source.try_recv().ok())
                     .flatten();
@@ -132,7 +154,7 @@ impl Producer<'_> {
         }
         let began = Instant::now();
         let replies = loop {
-            match send_all(self.client, stream.db, commands.clone()).await {
+            match send_all(self.client, self.destination.0, commands.clone()).await {
                 Err(error)
                     if id.is_none()
                         && began.elapsed() < RETRY_FOR
@@ -141,7 +163,10 @@ impl Producer<'_> {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 Err(error) if error.to_string().starts_with("WRONGTYPE") => {
-                    bail!("{error}: `{}` is not a stream, and `rivermark get` shows its value", stream.name)
+                    bail!(
+                        "{error}: `{}` is not a stream, and `rivermark get` shows its value",
+                        self.destination.1
+                    )
                 }
                 replies => break replies?,
             }
@@ -169,8 +194,8 @@ impl Producer<'_> {
     }
 
     fn xadd(&mut self, number: u64, fields: Fields) -> Vec<Text> {
-        let AddArguments { stream, id, idempotent_id, .. } = self.arguments;
-        let mut command = vec![Text::of("XADD"), stream.name.clone()];
+        let AddArguments { id, idempotent_id, .. } = self.arguments;
+        let mut command = vec![Text::of("XADD"), self.destination.1.clone()];
         match (id, idempotent_id) {
             (Some(id), _) => command.push(Text::of(id.to_string())),
             (None, Some(given)) => {
@@ -201,16 +226,29 @@ impl Producer<'_> {
     }
 }
 
-/// An entry that `peek` or `consume` printed as JSON stands for its fields.
-fn unwrap_printed(object: Fields) -> anyhow::Result<Fields> {
+/// The database, the stream and the fields for an object of the input. `None` if `import` has saved it from a stream that is not
+/// selected. An entry that was saved, or that `peek` or `consume` printed as JSON, stands for its fields.
+fn route(
+    AddArguments { stream, saved, .. }: &AddArguments,
+    object: Fields,
+) -> anyhow::Result<Option<((u8, Text), Fields)>> {
+    let named = (stream.db, stream.name.clone());
     let member =
         |wanted: &str| object.iter().find(|(name, _)| name == wanted.as_bytes()).map(|(_, value)| value);
-    let Some(printed) =
-        ["value_bytes", "fields_left_out", "fields"].map(member).into_iter().reduce(Option::and).flatten()
-    else {
-        return Ok(object);
-    };
-    let fields: Vec<(Text, Text)> = serde_json::from_slice(printed).context("invalid `fields`")?;
+    let origin = member("saved_from").and_then(|json| serde_json::from_slice::<(u8, Text)>(json).ok());
+    if let Some((origin, fields)) = origin.zip(member("fields")) {
+        let is_selected = if *saved { glob_matches(&stream.name.0, &origin.1.0) } else { origin == named };
+        return Ok(is_selected.then_some((origin, parse_fields(fields)?)));
+    }
+    ensure!(!saved, "the input is not a file that `import` has saved: leave --saved out");
+    match ["value_bytes", "fields_left_out", "fields"].map(member) {
+        [Some(_), Some(_), Some(fields)] => Ok(Some((named, parse_fields(fields)?))),
+        _ => Ok(Some((named, object))),
+    }
+}
+
+fn parse_fields(json: &[u8]) -> anyhow::Result<Fields> {
+    let fields: Vec<(Text, Text)> = serde_json::from_slice(json).context("invalid `fields`")?;
     ensure!(!fields.is_empty(), "the next entry has no fields");
     Ok(fields.into_iter().map(|(name, value)| (name.0.into(), value.0.into())).collect())
 }

@@ -127,6 +127,9 @@ pub struct AddArguments {
     /// Add each line that is not empty as the value of one field [default: line]
     #[arg(long, value_name = "FIELD", num_args = 0..=1, require_equals = true, default_missing_value = "line", conflicts_with_all = ["fields", "csv", "delimiter"])]
     pub lines: Option<String>,
+    /// Load a file that `import` has saved. STREAM is a pattern such as '*', and each entry returns to its own stream and database
+    #[arg(long, conflicts_with_all = ["fields", "csv", "delimiter", "lines", "db"])]
+    pub saved: bool,
     /// Id of the entry, instead of one from the time
     #[arg(long, requires = "fields", value_parser = id)]
     pub id: Option<Id>,

@@ -306,7 +306,7 @@ pub(crate) fn fields(entry: &Entry) -> Vec<String> {
 }
 
 fn delivery(delivery: &Delivery, now: u64) -> String {
-    let Some(number) = delivery.deliveries else { return "[given up]".to_owned() };
+    let Some(number) = delivery.deliveries else { return "[failed]".to_owned() };
     match delivery.state() {
         JobState::Leased => format!(
             "[delivery {number} to {}, {}]",
@@ -315,8 +315,8 @@ fn delivery(delivery: &Delivery, now: u64) -> String {
         ),
         JobState::Waiting => format!("[waiting after delivery {number}]"),
         JobState::Ready if number == 0 => "[ready]".to_owned(),
-        JobState::Ready => format!("[given back after delivery {number}]"),
+        JobState::Ready => format!("[ready after delivery {number}]"),
         JobState::Queued => "[queued behind an entry of its key]".to_owned(),
-        JobState::Parked => "[given up]".to_owned(),
+        JobState::Parked => "[parked]".to_owned(),
     }
 }

@@ -65,7 +65,11 @@ pub(crate) fn groups(listing: &Listing<GroupRow>) -> Table {
         [
             stream_name(&row.stream, row.db),
             row.group.to_string(),
-            row.state.name().to_owned(),
+            if row.is_suspended {
+                format!("{} (suspended)", row.state.name())
+            } else {
+                row.state.name().to_owned()
+            },
             count(row.undelivered),
             count(row.pending),
             count(row.failed),

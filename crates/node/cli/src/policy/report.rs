@@ -61,7 +61,7 @@ fn queues(longest: &[KeyQueue]) -> String {
             key,
             first_id.to_string(),
             consumer,
-            first.deliveries.map_or_else(|| "given up".to_owned(), count),
+            first.deliveries.map_or_else(|| "parked".to_owned(), count),
             count(*queued),
         ]
     };

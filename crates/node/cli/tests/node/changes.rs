@@ -127,10 +127,10 @@ fn destructive_commands_show_their_preview_first() {
     shell.run("rivermark delete entry s 101 999").ends(1, "no entry 999-0");
     shell
         .run("rivermark delete entry s 101 102")
-        .ends(0, "1 unread entry is never delivered.\n  group: g, effect: Lost. 1 entry stays pending");
+        .ends(0, "1 undelivered entry is never delivered.\n  group: g, effect: Lost. 1 entry stays pending");
     shell.run("rivermark delete stream s --dry-run | grep '288 entries and 1 group'").printed();
     shell.run("rivermark delete group s h").ends(1, "no group");
-    shell.run("rivermark delete group s g").ends(0, "198 unread entries");
+    shell.run("rivermark delete group s g").ends(0, "198 undelivered entries");
     shell.run("rivermark delete stream s").ends(0, "288 entries and 0 groups");
     shell.run("rivermark delete stream s").ends(1, "");
 }

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_cluster::{Node, NodeState, Topology};
 use rivermark_types::{NodeId, UnixMillis};
+use rivermark_wire::peer::ReplicaStatus;
 use rivermark_wire::peer::{NodeStatus, Router};
 
 use crate::health::Health;
 use crate::health::checks::{copies, unfinished_upgrade, zones};
 use crate::health::shard_status::shard_statuses;
+use crate::health::standby::{StandbyStatus, suspension_hint};
 use crate::health::status::{ClusterStatus, RouterStatus, ShardStatus};
 
 pub(super) fn assemble(
@@ -20,6 +22,9 @@ pub(super) fn assemble(
     let nodes: Vec<NodeStatus> =
         topology.nodes().values().map(|node| node_status(topology, node, answer(node), &shards)).collect();
     let replication = topology.replication() as u32;
+    let latest = latest_replicas(responses);
+    let standby = StandbyStatus::of(topology, &latest);
+    let suspension = standby.as_ref().map(StandbyStatus::hint).or_else(|| suspension_hint(&latest));
     ClusterStatus {
         cluster_id: topology.cluster_id().map_or_else(String::new, |id| format!("{id:032x}")),
         epoch: topology.epoch(),
@@ -28,10 +33,15 @@ pub(super) fn assemble(
         health: Health::Down,
         for_ms: 0,
         findings: Vec::new(),
-        hints: [unfinished_upgrade(topology), zones::hint(&nodes), copies::hint(&nodes, replication)]
-            .into_iter()
-            .flatten()
-            .collect(),
+        hints: [
+            suspension,
+            unfinished_upgrade(topology),
+            zones::hint(&nodes),
+            copies::hint(&nodes, replication),
+        ]
+        .into_iter()
+        .flatten()
+        .collect(),
         nodes,
         shards,
         routers: Vec::new(),
@@ -42,7 +52,16 @@ pub(super) fn assemble(
         replication,
         rebuild_after_seconds: topology.rebuild_after_ms().map(|ms| ms / 1000),
         recoveries: topology.recoveries().map(Into::into).collect(),
+        standby,
     }
+}
+
+/// For each shard, the replica that has applied the most.
+fn latest_replicas(responses: &BTreeMap<NodeId, Option<NodeStatus>>) -> Vec<&ReplicaStatus> {
+    let mut replicas: Vec<_> = responses.values().flatten().flat_map(|node| &node.replicas).collect();
+    replicas.sort_by_key(|replica| (replica.shard, std::cmp::Reverse(replica.applied)));
+    replicas.dedup_by_key(|replica| replica.shard);
+    replicas
 }
 
 fn node_status(

@@ -38,6 +38,7 @@ use crate::health::goal::{Leaderless, progress, statistics};
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
 use crate::health::replica_report::replica_to_wire;
 use crate::health::routers::Routers;
+use crate::health::standby;
 use crate::health::status::{ClusterStatus, LocalNodeInfo};
 use crate::health::workload::shard_loads;
 
@@ -201,7 +202,13 @@ impl HealthMonitor {
         let raft = &self.cluster.raft;
         let pressure = *self.pressure.lock();
         let stored = stored_by(&raft.replicas());
-        let to_wire = |status: &ReplicaStatus| replica_to_wire(status, raft.replica(status.shard).as_deref());
+        let to_wire = |status: &ReplicaStatus| {
+            let mut report = replica_to_wire(status, raft.replica(status.shard).as_deref());
+            if status.shard == ShardId::METADATA {
+                report.copy_progress = standby::local_progress(raft);
+            }
+            report
+        };
         let lost_files = raft.lost_files().into_iter().map(|file| wire::LostFile {
             shard: file.shard.get(),
             path: std::path::absolute(&file.path).unwrap_or(file.path).display().to_string(),

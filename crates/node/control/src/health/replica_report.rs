@@ -35,13 +35,14 @@ fn value_totals(machine: &Machine) -> Vec<wire::ValueTotals> {
         .collect()
 }
 
+fn key_to_wire(key: &StreamKey) -> wire::Key {
+    wire::Key { database: key.database().get().into(), name: key.name().clone() }
+}
+
 fn waiting_dead_letters(machine: &Machine) -> Vec<wire::WaitingDeadLetters> {
     /// The others are reported once these are dealt with.
     const KEYS_MAX: usize = 8;
-    let report = |(key, count): (&StreamKey, u64)| {
-        let key = Some(wire::Key { database: key.database().get().into(), name: key.name().clone() });
-        wire::WaitingDeadLetters { key, count }
-    };
+    let report = |(key, count)| wire::WaitingDeadLetters { key: Some(key_to_wire(key)), count };
     machine.waiting_dead_letters().take(KEYS_MAX).map(report).collect()
 }
 
@@ -84,6 +85,11 @@ pub(super) fn replica_to_wire(status: &ReplicaStatus, running: Option<&Replica>)
         waiting_dead_letters: running
             .map(|replica| replica.with_machine(waiting_dead_letters))
             .unwrap_or_default(),
+        importing_streams: running
+            .map_or(0, |replica| replica.with_machine(|it: &Machine| it.importing().len() as u64)),
+        importing_example: running
+            .and_then(|replica| replica.with_machine(|it: &Machine| it.importing().next().map(key_to_wire))),
+        copy_progress: None,
         membership: Some(wire::Membership {
             replica: status.id.get(),
             voters: status.voters.iter().map(|id| id.get()).collect(),

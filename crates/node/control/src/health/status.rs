@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::health::recovery::RecoveryStatus;
 use crate::health::resharding::{MigrationStatus, ShardState};
+use crate::health::standby::StandbyStatus;
 use crate::health::values::{ValueTotals, WaitingDeadLetters};
 use crate::health::{Finding, Health};
 
@@ -63,6 +64,9 @@ pub struct ClusterStatus {
     pub rebuild_after_seconds: Option<u64>,
     #[serde(default)]
     pub recoveries: Vec<RecoveryStatus>,
+    /// Absent unless the cluster is a standby.
+    #[serde(default)]
+    pub standby: Option<StandbyStatus>,
 }
 
 /// What operators have asked for, or the cluster repairs by itself, and how much of it is left.

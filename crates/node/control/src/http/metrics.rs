@@ -22,6 +22,7 @@ use self::exposition::{Exposition, timestamp};
 use crate::health::Health;
 use crate::health::history::HealthHistory;
 use crate::health::resharding::active_shards;
+use crate::health::standby::local_progress;
 use crate::health::status::role_name;
 use crate::node::Node;
 
@@ -148,6 +149,7 @@ fn cluster(view: &ClusterHandle, history: &HealthHistory, out: &mut Exposition) 
     out.add("rivermark_peers_unreachable", &[], observation.unreachable.len());
     let last_backup = timestamp(topology.last_backup().map(UnixMillis::get));
     out.add("rivermark_backup_last_success_timestamp_seconds", &[], last_backup);
+    standby(view, out);
     health(history, out);
     out.add("rivermark_shards", &[], topology.slot_owners().count());
     out.add("rivermark_migrations", &[], topology.migrations().len());
@@ -185,6 +187,18 @@ fn cluster(view: &ClusterHandle, history: &HealthHistory, out: &mut Exposition) 
         if let Some(running) = view.raft.replica(replica.shard) {
             out.add("rivermark_shard_time_ahead_seconds", &[shard], running.time_ahead_ms() as f64 / 1000.0);
         }
+    }
+}
+
+fn standby(view: &ClusterHandle, out: &mut Exposition) {
+    let topology = view.topology();
+    if topology.standby().is_read_only() {
+        out.add("rivermark_standby", &[("source", &topology.standby().source.address)], 1u8);
+    }
+    let Some(progress) = local_progress(&view.raft) else { return };
+    out.add("rivermark_standby_follower_silent_seconds", &[], progress.silent_ms as f64 / 1000.0);
+    if let Some(age_ms) = progress.age_ms {
+        out.add("rivermark_standby_copy_age_seconds", &[], age_ms as f64 / 1000.0);
     }
 }
 

@@ -9,3 +9,4 @@ pub(crate) mod reply;
 pub mod scripts;
 pub mod settings;
 pub mod shards;
+pub mod standby;

@@ -1,4 +1,4 @@
-//! Propagates the cluster's settings, version, default policies and owners of slots to the shards that this node leads.
+//! Propagates the cluster's settings, version, role, default policies and owners of slots to the shards that this node leads.
 //!
 //! CONFIG SET changes the cluster's metadata first, and then updates every shard. If it is interrupted in between, or a
 //! shard is unreachable, the shard's leader detects the difference here and reconciles it.
@@ -71,6 +71,10 @@ fn missing_commands(topology: &Topology, shard: ShardId, machine: &Machine) -> V
     if lacks_slots {
         missing.push(Command::Bound(Bound::Slots(slots)));
     }
+    // The role precedes the slot map, so a new shard has it before it gets any slot.
+    if machine.role().epoch < topology.standby().assigned.epoch {
+        missing.push(Command::SetRole(topology.standby().assigned));
+    }
     missing.extend(map);
     missing
 }
@@ -115,8 +119,8 @@ async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
             if is_full_round && cluster.raft.has_caught_up() && !in_flight.contains_key(&shard) {
                 commands.extend(policies::suspensions(&replica, &topology));
             } else {
-                // Settings have no epoch, so a stale topology would restore old ones. A slot map has one, and is urgent.
-                commands.retain(|command| matches!(command, Command::Migration(_)));
+                // Settings have no epoch, so a stale topology would restore old ones. A slot map and a role have one, and are urgent.
+                commands.retain(|command| matches!(command, Command::Migration(_) | Command::SetRole(_)));
             }
             if !commands.is_empty() {
                 in_flight.insert(shard, shards.clients.submit(shard, commands));

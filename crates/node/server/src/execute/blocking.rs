@@ -148,9 +148,10 @@ pub async fn pop(
     if !first.as_ref().is_ok_and(is_empty) {
         return Some(first.map_or_else(Answer::from, Answer::Outcome));
     }
+    let since = Instant::now();
     let conditions = |topology: &Topology| {
         let shard = owner_of(write.keys(), topology).ok_or(ReplyError::CrossShard)?;
-        Ok(vec![(shard, WaitCondition::Pop(wait.clone()))])
+        Ok(vec![(shard, WaitCondition::Pop(wait.clone(), since))])
     };
     let waiter = shards.local_waiters.join(&wait);
     BlockedRead { shards, reader: &mut reader, deadline, waiter: Some(&waiter) }
@@ -160,7 +161,7 @@ pub async fn pop(
 
 pub fn pop_wait(write: &MultiKeyWrite) -> PopWait {
     let pop = write.as_pop().expect("only pops block");
-    PopWait { keys: pop.keys, kind: pop.kind, count: pop.count.unwrap_or(1) }
+    PopWait { keys: pop.keys, kind: pop.kind }
 }
 
 /// The reply that the read would have got right after its group was removed.

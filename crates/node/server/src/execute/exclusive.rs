@@ -4,9 +4,12 @@
 use std::sync::Arc;
 
 use rivermark_commands::command::CommandSpread;
+use rivermark_commands::command::Restore;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::{Frame, Output, ReplyError};
 use rivermark_router::plan_move;
+use rivermark_stream::is_dump_of_value;
+
 use rivermark_types::{StreamKey, versions};
 use tokio::time::Instant;
 
@@ -183,9 +186,19 @@ async fn copy(
     }
 }
 
+/// A smaller value is decoded within a few milliseconds.
+const PREPARED_BYTES_MIN: usize = 64 * 1024;
+
 /// Proposes a command once the cluster has the version that it needs.
 pub async fn write(node: &Node, command: Command) -> Result<Outcome, ReplyError> {
     version::require(node, version::needed_by(&command, node.shards.version()), command.keys()).await?;
+    if let Command::Restore(Restore { key, payload, .. }) = &command
+        && payload.len() >= PREPARED_BYTES_MIN
+        && is_dump_of_value(payload)
+        && node.shards.version() >= versions::PREPARED_RESTORE
+    {
+        node.shards.query(Query::PrepareRestore(key.clone(), payload.clone())).await?;
+    }
     node.shards.propose(command).await
 }
 

@@ -13,6 +13,7 @@ use super::scripts;
 use crate::clients::Client;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::Answer;
+use crate::cluster::standby;
 use crate::execute::save::{save, save_in_background};
 use crate::execute::{acl, cluster, config_command, debug, info, memory, pubsub, queue, sentinel};
 use crate::node::Node;
@@ -52,6 +53,9 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         }
         NodeCommand::ConfigRewrite => config_command::rewrite(config).await,
         NodeCommand::Info(sections) => Ok(info::execute(node, &sections).await),
+        NodeCommand::Standby(request) => {
+            Box::pin(standby::execute(&node.cluster, &node.shards, *request)).await
+        }
         NodeCommand::Queue(request) => queue::execute(node, request).await,
         NodeCommand::Time => Ok(time()),
         NodeCommand::Wait(wanted) => Ok(Frame::Integer(wait::followers(shards, client, wanted).await)),

@@ -218,7 +218,7 @@ impl AdminClient {
     pub async fn propose(&self, command: &Command) -> Result<bool, AdminError> {
         match self.decide(command).await? {
             Outcome::Changed { .. } => Ok(true),
-            Outcome::Unchanged { .. } | Outcome::Found { .. } => Ok(false),
+            Outcome::Unchanged { .. } | Outcome::Found { .. } | Outcome::Progress { .. } => Ok(false),
             Outcome::Rejected(rejection) => Err(AdminError::Rejected(rejection)),
         }
     }

@@ -143,7 +143,9 @@ impl Applier {
     ) -> io::Result<()> {
         let (answer, effects, tally) = match entry.payload {
             EntryPayload::Blank => {
-                self.cell.machine.write().begin_term();
+                let mut machine = self.cell.machine.write();
+                machine.begin_term();
+                machine.note_applied(entry.log_id.index);
                 (None, Vec::new(), Tally::default())
             }
             EntryPayload::Membership(membership) => {
@@ -198,6 +200,7 @@ impl Applier {
         };
         let (discarded, stamp, deadline, attach) = {
             let mut machine = self.cell.machine.write();
+            machine.note_applied(index);
             self.history.observe(&**machine);
             (
                 machine.take_discarded(),

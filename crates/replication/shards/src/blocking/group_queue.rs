@@ -1,5 +1,5 @@
 //! The readers of one group that are blocked on one stream, and the order in which they wake. The blocked pops of a list or
-//! a sorted set are queued like readers without CLAIM.
+//! a sorted set have such a queue too.
 //!
 //! The entries that a reader can take depend on its options. All readers can take new entries. A reader with CLAIM also
 //! takes pending entries that have been idle for its minimum time, and takes those first. So readers with the same
@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use rivermark_commands::command::Acknowledgement;
 use rivermark_types::UnixMillis;
+use tokio::time::Instant;
 
 use crate::endpoint::{GroupWait, WaiterId};
 
@@ -29,6 +30,8 @@ pub(super) struct GroupQueue {
     waiting: BTreeMap<Claim, BTreeMap<WaiterId, u64>>,
     /// The waiters that have NOACK.
     noack: BTreeSet<WaiterId>,
+    /// The pops, each with the instant at which it began to wait. A queue has either these or readers.
+    pops: BTreeSet<(Instant, WaiterId)>,
     granted: BTreeMap<WaiterId, Grant>,
     /// When the passing of time may let one of the readers claim an entry.
     pub recheck_at: Option<UnixMillis>,
@@ -71,7 +74,7 @@ struct Line<'a> {
 
 impl GroupQueue {
     pub fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.granted.is_empty()
+        self.waiting.is_empty() && self.pops.is_empty() && self.granted.is_empty()
     }
 
     pub fn has_noack_reader(&self) -> bool {
@@ -90,8 +93,24 @@ impl GroupQueue {
         }
     }
 
-    pub fn insert_pop(&mut self, id: WaiterId, count: u64) {
-        self.waiting.entry(None).or_default().insert(id, count);
+    pub fn insert_pop(&mut self, id: WaiterId, since: Instant) {
+        self.pops.insert((since, id));
+    }
+
+    pub fn remove_pop(&mut self, id: WaiterId, since: Instant) {
+        self.pops.remove(&(since, id));
+    }
+
+    /// Pops that woke together would race for the first element, so they wake one at a time. `available` is `None` if the key has
+    /// moved to another shard.
+    pub fn choose_pop(&self, available: Option<u64>) -> WakeSet {
+        match (available, self.pops.first()) {
+            (None, _) => WakeSet::Everyone(self.pops.iter().map(|(_, id)| *id).collect()),
+            (Some(1..), Some((_, id))) if self.granted.is_empty() => {
+                WakeSet::Granted(vec![(*id, Grant { claim: None, count: 1 })])
+            }
+            (Some(_), _) => WakeSet::Granted(Vec::new()),
+        }
     }
 
     pub fn remove(&mut self, id: WaiterId, claim: Claim) {

@@ -23,6 +23,8 @@ use crate::endpoint::{TaggedWaitEvent, WaitCondition, WaitControl, WaitEvent, Wa
 
 const GRANT_TIMEOUT: Duration = Duration::from_millis(GRANT_MS_MAX);
 
+/// A pop that has waited for longer comes from another leader. The other nodes get this long to bring theirs, which may be older.
+const POP_HANDOVER: Duration = Duration::from_millis(200);
 /// While readers wait for an instant, the clock is read at least this often, because it may have been set forward.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -86,6 +88,9 @@ impl LeaderWaiters {
         }
         self.counters.waiters.increase();
         let waiter = self.with_view(replica, |state, view| {
+            if matches!(condition, WaitCondition::Pop(_, since) if since.elapsed() > POP_HANDOVER) {
+                state.waiters.hold_pops(Instant::now() + POP_HANDOVER);
+            }
             let (waiter, woken) = state.waiters.register(condition, view, grant_until());
             state.listeners.insert(waiter, (tag, events));
             (waiter, woken)

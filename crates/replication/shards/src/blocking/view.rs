@@ -106,8 +106,7 @@ impl MachineView for View<'_> {
     }
 
     fn poppable(&self, key: &StreamKey, kind: ValueType) -> Option<u64> {
-        // Pops that woke together would race, and the first to arrive must get the first element.
-        self.machine.poppable(self.now, key, kind).map(|count| count.min(1))
+        self.machine.poppable(self.now, key, kind)
     }
 
     fn quota(&self, key: &StreamKey, reader: &GroupWait) -> u64 {

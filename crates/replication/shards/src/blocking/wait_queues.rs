@@ -25,7 +25,7 @@ struct KeyQueues {
 }
 
 impl Queues {
-    /// Queues a reader for everything that its condition names. The id determines its position.
+    /// Queues a reader for everything that its condition names.
     pub fn insert(&mut self, id: WaiterId, condition: &WaitCondition) {
         match condition {
             WaitCondition::Entries(streams) => {
@@ -41,9 +41,9 @@ impl Queues {
                     self.group_mut(key, &QueueName::Group(wait.group.clone())).insert(id, wait);
                 }
             }
-            WaitCondition::Pop(wait) => {
+            WaitCondition::Pop(wait, since) => {
                 for key in &wait.keys {
-                    self.group_mut(key, &QueueName::Elements(wait.kind)).insert_pop(id, wait.count);
+                    self.group_mut(key, &QueueName::Elements(wait.kind)).insert_pop(id, *since);
                 }
             }
         }
@@ -61,9 +61,13 @@ impl Queues {
                 }
             }
             WaitCondition::Group(wait) => {
-                self.leave(id, &wait.keys, &QueueName::Group(wait.group.clone()), wait.claim_min_idle_ms)
+                self.leave(&wait.keys, &QueueName::Group(wait.group.clone()), |queue| {
+                    queue.remove(id, wait.claim_min_idle_ms)
+                })
             }
-            WaitCondition::Pop(wait) => self.leave(id, &wait.keys, &QueueName::Elements(wait.kind), None),
+            WaitCondition::Pop(wait, since) => {
+                self.leave(&wait.keys, &QueueName::Elements(wait.kind), |queue| queue.remove_pop(id, *since))
+            }
         }
     }
 
@@ -174,10 +178,10 @@ impl Queues {
         })
     }
 
-    fn leave(&mut self, id: WaiterId, keys: &[StreamKey], name: &QueueName, claim: Option<u64>) {
+    fn leave(&mut self, keys: &[StreamKey], name: &QueueName, remove: impl Fn(&mut GroupQueue)) {
         for key in keys {
             if self.group(key, name).is_some() {
-                self.group_mut(key, name).remove(id, claim);
+                remove(self.group_mut(key, name));
             }
             self.remove_if_empty(key);
         }

@@ -10,7 +10,7 @@
 //!   quorum is lost, such a read has an unknown outcome. So a group waits for the commit while one of its readers has NOACK.
 //! - Readers with CLAIM also wake when pending entries have been idle for long enough
 //!   ([`Waiters::recheck`]). Only the clock can tell.
-//! - Blocked pops wake like the readers of a group, but only for elements that are committed.
+//! - Blocked pops wake like the readers of a group, but one at a time, and only for elements that are committed.
 //! - When a group is deleted, all its readers wake.
 //!
 //! Invariant after each call: if the condition of a waiting reader holds and the grants leave something for it,
@@ -66,6 +66,7 @@ pub struct Waiters {
     dirty: BTreeSet<StreamKey>,
     /// When the grants expire.
     overdue: BTreeSet<(Instant, WaiterId)>,
+    pops_held_until: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -203,7 +204,12 @@ impl Waiters {
         woken
     }
 
-    /// Ends the grants of readers that took too long. Returns the readers to wake.
+    /// Wakes no pop before an instant, unless pops are held already.
+    pub fn hold_pops(&mut self, until: Instant) {
+        self.pops_held_until.get_or_insert(until);
+    }
+
+    /// Ends the hold of pops, and the grants of readers that took too long. Returns the readers to wake.
     pub fn expire(
         &mut self,
         now: Instant,
@@ -211,6 +217,11 @@ impl Waiters {
         grant_until: Instant,
     ) -> Vec<WaiterId> {
         let mut woken = Vec::new();
+        if self.pops_held_until.is_some_and(|until| until <= now) {
+            self.pops_held_until = None;
+            self.dirty.extend(self.queues.keys().cloned());
+            woken = self.evaluate(machine, grant_until);
+        }
         while let Some((until, id)) = self.overdue.first().copied().filter(|(until, _)| *until <= now) {
             self.overdue.remove(&(until, id));
             let Some(condition) = self.condition(id).cloned() else { continue };
@@ -220,9 +231,9 @@ impl Waiters {
         woken
     }
 
-    /// When the next grant ends.
+    /// When to call [`Self::expire`].
     pub fn next_overdue(&self) -> Option<Instant> {
-        self.overdue.first().map(|(until, _)| *until)
+        self.overdue.first().map(|(until, _)| *until).into_iter().chain(self.pops_held_until).min()
     }
 
     /// Returns the readers to wake because time has passed.
@@ -306,14 +317,15 @@ impl Waiters {
         let Some(queue) = self.queues.group(key, name) else { return };
         let quota = |id| match self.waiters.get(&id) {
             Some(Waiter { condition: WaitCondition::Group(reader), .. }) => machine.quota(key, reader),
-            Some(_) => u64::MAX,
-            None => 0,
+            Some(_) | None => 0,
         };
-        let available = |claim| match name {
-            QueueName::Group(group) => machine.deliverable(key, group, claim, !queue.has_noack_reader()),
-            QueueName::Elements(kind) => machine.poppable(key, *kind),
+        let chosen = match name {
+            QueueName::Group(group) => queue
+                .choose(|claim| machine.deliverable(key, group, claim, !queue.has_noack_reader()), &quota),
+            QueueName::Elements(_) if self.pops_held_until.is_some() => return,
+            QueueName::Elements(kind) => queue.choose_pop(machine.poppable(key, *kind)),
         };
-        match queue.choose(available, &quota) {
+        match chosen {
             WakeSet::Everyone(ids) => {
                 for id in ids {
                     self.wake(id, State::Woken);

@@ -1,5 +1,7 @@
 //! Converts between this module's types and the wire messages of a link.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use rivermark_commands::batch::PartOutcome;
 use rivermark_commands::codec::{self, DecodeError, Reader};
@@ -9,6 +11,7 @@ use rivermark_commands::{Outcome, Query};
 use rivermark_raft::FollowerVote;
 use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, NodeId, StreamKey, Term};
 use rivermark_wire::peer as wire;
+use tokio::time::Instant;
 
 use crate::endpoint::{GroupWait, PopWait, Refusal, WaitCondition};
 
@@ -79,10 +82,10 @@ pub(crate) fn condition_to_wire(condition: &WaitCondition) -> wire::Wait {
                 })
                 .collect(),
         }),
-        WaitCondition::Pop(wait) => Condition::Pop(wire::PopWait {
+        WaitCondition::Pop(wait, since) => Condition::Pop(wire::PopWait {
             keys: wait.keys.iter().map(key_to_wire).collect(),
             is_for_sorted_set: wait.kind == ValueType::SortedSet,
-            count: wait.count,
+            waited_us: since.elapsed().as_micros() as u64,
         }),
         WaitCondition::Group(wait) => Condition::Group(wire::GroupWait {
             group: wait.group.as_bytes().clone(),
@@ -107,11 +110,13 @@ pub(crate) fn condition_from_wire(wait: wire::Wait) -> Result<WaitCondition, Mal
             });
             Ok(WaitCondition::Entries(streams.collect::<Result<_, Malformed>>()?))
         }
-        Condition::Pop(wait) => Ok(WaitCondition::Pop(PopWait {
-            keys: wait.keys.into_iter().map(|key| key_from_wire(Some(key))).collect::<Result<_, _>>()?,
-            kind: if wait.is_for_sorted_set { ValueType::SortedSet } else { ValueType::List },
-            count: wait.count,
-        })),
+        Condition::Pop(wait) => Ok(WaitCondition::Pop(
+            PopWait {
+                keys: wait.keys.into_iter().map(|key| key_from_wire(Some(key))).collect::<Result<_, _>>()?,
+                kind: if wait.is_for_sorted_set { ValueType::SortedSet } else { ValueType::List },
+            },
+            Instant::now().checked_sub(Duration::from_micros(wait.waited_us)).ok_or(Malformed)?,
+        )),
         Condition::Group(wait) => Ok(WaitCondition::Group(GroupWait {
             group: GroupName::new(wait.group),
             keys: wait.keys.into_iter().map(|key| key_from_wire(Some(key))).collect::<Result<_, _>>()?,

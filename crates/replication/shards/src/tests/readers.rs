@@ -149,7 +149,7 @@ impl Readers {
         let id = ids[pick % ids.len()];
         let (condition, _) = self.woken.remove(&id).expect("picked from it");
         let is_served = match &condition {
-            WaitCondition::Pop(_) => unreachable!("the readers read streams"),
+            WaitCondition::Pop(..) => unreachable!("the readers read streams"),
             WaitCondition::Entries(streams) => {
                 streams.iter().any(|(key, after)| self.streams.has_entries_after(key, *after))
             }
@@ -192,7 +192,7 @@ impl Readers {
             }
             // Nothing is held for a reader that wakes because the group is gone.
             let is_granted = match &condition {
-                WaitCondition::Entries(_) | WaitCondition::Pop(_) => false,
+                WaitCondition::Entries(_) | WaitCondition::Pop(..) => false,
                 WaitCondition::Group(wait) => wait
                     .keys
                     .iter()
@@ -207,7 +207,7 @@ impl Readers {
     fn check_waiting(&self) {
         for (id, condition) in &self.waiting {
             match condition {
-                WaitCondition::Pop(_) => unreachable!("the readers read streams"),
+                WaitCondition::Pop(..) => unreachable!("the readers read streams"),
                 WaitCondition::Entries(streams) => {
                     let ready =
                         streams.iter().any(|(key, after)| self.streams.has_entries_after(key, *after));
@@ -238,7 +238,7 @@ impl Readers {
             WaitCondition::Group(wait) => {
                 (wait.keys.contains(key) && wait.claim_min_idle_ms == claim).then_some(wait.count)
             }
-            WaitCondition::Entries(_) | WaitCondition::Pop(_) => None,
+            WaitCondition::Entries(_) | WaitCondition::Pop(..) => None,
         });
         in_line.flatten().unwrap_or(u64::MAX)
     }

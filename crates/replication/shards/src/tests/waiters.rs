@@ -338,7 +338,7 @@ fn pops_wake_in_the_order_of_arrival_and_only_for_their_elements() {
     let mut streams = Streams::default();
     for kind in [ValueType::SortedSet, ValueType::List, ValueType::List, ValueType::List] {
         let (_, woken) = waiters.register(
-            WaitCondition::Pop(PopWait { keys: vec![key(0)], kind, count: 1 }),
+            WaitCondition::Pop(PopWait { keys: vec![key(0)], kind }, Instant::now()),
             &streams,
             soon(),
         );
@@ -348,4 +348,23 @@ fn pops_wake_in_the_order_of_arrival_and_only_for_their_elements() {
     assert_eq!(effect(&mut waiters, &streams, &Effect::EntriesAdded(key(0))), [2]);
     // The woken client goes away without its element.
     assert_eq!(ids_of(waiters.cancel(WaiterId(2), &streams, soon())), [3]);
+}
+
+#[test]
+fn pops_that_come_from_another_leader_wake_in_their_old_order() {
+    let mut waiters = Waiters::default();
+    let mut streams = Streams::default();
+    streams.list_lengths.insert(key(0), 3);
+    let now = Instant::now();
+    waiters.hold_pops(now);
+    for waited_s in [1, 3, 2] {
+        let wait = PopWait { keys: vec![key(0)], kind: ValueType::List };
+        let (_, woken) =
+            waiters.register(WaitCondition::Pop(wait, now - Duration::from_secs(waited_s)), &streams, soon());
+        assert_eq!(ids_of(woken), NOBODY);
+    }
+    assert_eq!(waiters.next_overdue(), Some(now));
+    assert_eq!(ids_of(waiters.expire(now, &streams, soon())), [2]);
+    assert_eq!(ids_of(waiters.cancel(WaiterId(2), &streams, soon())), [3]);
+    assert_eq!(ids_of(waiters.cancel(WaiterId(3), &streams, soon())), [1]);
 }

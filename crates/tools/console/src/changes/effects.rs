@@ -71,7 +71,7 @@ fn describe(run: &DryRun, target: &Target) -> Vec<Block> {
         lines.push("The policies go on after that, so more entries may be affected.".to_owned());
     }
     if run.groups.is_empty() {
-        lines.push("No pending or unread entry is affected.".to_owned());
+        lines.push("No pending or undelivered entry is affected.".to_owned());
     }
     let mut blocks: Vec<_> = lines.into_iter().map(|line| Block::Text(spans![line])).collect();
     if !run.groups.is_empty() {
@@ -122,17 +122,19 @@ fn wording(
 ) -> (Option<&'static str>, &'static str, &'static str, &'static str) {
     let is = |harm, rest| (harm, "entry is", "entries are", rest);
     match effect {
-        Effect::Missed => (Some("Lost"), "unread entry is", "unread entries are", "never delivered"),
+        Effect::Missed => {
+            (Some("Lost"), "undelivered entry is", "undelivered entries are", "never delivered")
+        }
         Effect::Skipped => is(Some("Lost"), "skipped"),
         Effect::Dropped => (Some("Lost"), "pending entry is", "pending entries are", "never delivered again"),
         Effect::Emptied => {
             (Some("Lost"), "entry stays", "entries stay", "pending, but cannot be delivered again")
         }
         Effect::DeadLettered => {
-            (Some("Given up"), "entry becomes a dead letter", "entries become dead letters", "now")
+            (Some("Dead-lettered"), "entry becomes a dead letter", "entries become dead letters", "now")
         }
         Effect::DeadLetteredLater => (
-            Some("Given up"),
+            Some("Dead-lettered"),
             "entry becomes a dead letter",
             "entries become dead letters",
             "unless acknowledged within the lease",
@@ -147,7 +149,7 @@ fn wording(
             is(None, "ready, but only for consumers that claim entries, as with XAUTOCLAIM")
         }
         Effect::Becomes(JobState::Queued) => is(None, "queued behind others of the same key"),
-        Effect::Becomes(JobState::Parked) => is(Some("Given up"), "parked, and not retried"),
+        Effect::Becomes(JobState::Parked) => is(Some("Parked"), "parked, and not retried"),
         Effect::Repeated => is(None, "redelivered"),
         Effect::Added => is(None, "delivered under a new id"),
         Effect::AddedInOrder => {

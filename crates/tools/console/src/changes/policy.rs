@@ -218,7 +218,7 @@ async fn deletions(context: &RequestContext<'_>, change: &PolicyChange) -> Vec<B
 async fn remove(context: &RequestContext<'_>, target: &Target) -> Result<Plan, Failure> {
     let report = context.user.policy(target.policy(), 0).await?;
     let (options, meaning) = if target.group.is_some() {
-        let meaning = "leases no longer end, and no entry is retried or given up. Entries without a consumer stay pending until one claims them";
+        let meaning = "leases no longer end, and no entry is retried or dead-lettered. Entries without a consumer stay pending until one claims them";
         (report.group_options().cloned().unwrap_or_default(), meaning)
     } else {
         let meaning =

@@ -9,10 +9,11 @@ use crate::html::{Block, Chart, Line, Metric, Section, Span, Tone, spans};
 const ADDED: Metric =
     Metric { label: "Added", value: |point| Some(point.added_per_second), format: human::rate };
 const READ: Metric = Metric { label: "Read", value: |point| point.delivered_per_second, format: human::rate };
-const ACKED: Metric = Metric { label: "Acked", value: |point| point.acked_per_second, format: human::rate };
+const ACKED: Metric =
+    Metric { label: "Acknowledged", value: |point| point.acked_per_second, format: human::rate };
 const LOST: Metric = Metric { label: "Lost", value: |point| point.lost_per_second, format: human::rate };
 const BACKLOG: Metric = Metric {
-    label: "Waiting",
+    label: "Backlog",
     value: |point| Some(point.backlog as f64),
     format: |count| human::count(count as u64),
 };

@@ -106,7 +106,7 @@ pub fn table(context: &RequestContext<'_>, group: &Target, found: &DeadLetters) 
     };
     let headings = [
         Heading::text("Entry"),
-        Heading::text("Given up"),
+        Heading::text("Dead-lettered"),
         Heading::text("Reason"),
         Heading::numeric("Deliveries"),
         Heading::text("Consumer"),

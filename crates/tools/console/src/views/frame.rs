@@ -32,6 +32,9 @@ pub fn wrap(mut page: Page, gate: &Gate, principal: Option<&Principal>, here: &s
     if may("xdefault|list") {
         tabs.push(("Policies", "policies"));
     }
+    if principal.is_some_and(|principal| principal.user.libraries().is_ok_and(|all| !all.is_empty())) {
+        tabs.push(("Functions", "functions"));
+    }
     if may("client|list") {
         tabs.push(("Clients", "clients"));
     }

@@ -190,8 +190,9 @@ pub async fn failed(context: &RequestContext<'_>) -> Result<Page, Failure> {
     let mut listing = context.user.groups(request).await?;
     listing.rows.retain(|row| row.failed > 0);
     let mut page = Page::live("Failed entries", "failed");
-    page.subtitle =
-        spans!["Pending entries that were delivered 5 times or more, or that a consumer has given up on."];
+    page.subtitle = spans![
+        "Pending entries that were delivered 5 times or more, or that a consumer has rejected with FATAL."
+    ];
     page.banners.extend(verdict::of_gaps(&listing.gaps, context.now));
     if let count @ 1.. = listing.totals.groups_dead_lettering {
         let groups = Span::link(&counted(count, "group has", "groups have"), "groups?state=failing");

@@ -8,6 +8,7 @@ pub(crate) mod defaults;
 pub(crate) mod delayed;
 pub(crate) mod entry;
 pub(crate) mod frame;
+pub(crate) mod functions;
 pub(crate) mod group;
 pub(crate) mod keys;
 pub(crate) mod lists;

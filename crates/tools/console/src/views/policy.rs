@@ -105,7 +105,7 @@ fn longest_queues(context: &RequestContext<'_>, target: &Target, row: &GroupPoli
                 first.delivered_at.map(|at| Span::ago(at, context.now))
             ],
             JobState::Parked => {
-                spans![Span::Badge("given up".to_owned(), Tone::Bad), " until it is acknowledged"]
+                spans![Span::Badge("parked".to_owned(), Tone::Bad), " until it is acknowledged"]
             }
             JobState::Ready | JobState::Queued => spans!["waits for a reader"],
             JobState::Waiting => spans!["waits for a retry"],
@@ -150,10 +150,10 @@ fn totals(row: &GroupPolicyRow) -> Section {
     let loss = |count: u64| if count > 0 { Span::Badge(human::count(count), Tone::Bad) } else { 0.into() };
     let rows: [(&str, Span, &str); 5] = [
         ("Redelivered", row.redelivered.into(), "Deliveries after a failure"),
-        ("Dead-lettered", row.dead_lettered.into(), "Entries that the group gave up"),
+        ("Dead-lettered", row.dead_lettered.into(), "Entries that became dead letters"),
         ("In transit", row.owed.into(), "Dead letters on their way to another shard"),
-        ("Lost", loss(row.lost), "Entries removed while they were pending"),
-        ("Missed", row.missed.map(loss).into(), "Entries removed before their delivery"),
+        ("Lost while pending", loss(row.lost), "Entries removed while they were pending"),
+        ("Lost while undelivered", row.missed.map(loss).into(), "Entries removed before their delivery"),
     ];
     let without_field = [
         ("Unordered", row.without_order_field, "Entries without the field of the order"),

@@ -111,6 +111,11 @@ impl Problem {
                 ],
                 "Fix the cause, then redrive or discard them.",
             ),
+            GroupState::Stopped if row.is_suspended => (
+                spans!["Suspended by an import."],
+                spans!["No job is retried, and a group with an order or a filter delivers nothing."],
+                "Let the import finish. On a standby, this is normal until its promotion.",
+            ),
             GroupState::Stopped if row.queue_full_at.is_some() => (
                 spans!["Stopped at maxqueued since ", time(row.queue_full_at), "."],
                 spans![
@@ -129,7 +134,7 @@ impl Problem {
                 spans!["Some entries keep failing."],
                 spans![
                     counted(row.failed, "entry was", "entries were"),
-                    " delivered 5 times or more, or given up."
+                    " delivered 5 times or more, or rejected with FATAL."
                 ],
                 if row.ack_wait_ms.is_some() {
                     "Fix the consumer, or set maxdeliver and deadletter. Parked entries are not retried."

@@ -105,6 +105,9 @@ fn dead_letters(row: &GroupRow) -> Option<String> {
 }
 
 fn state(row: &GroupRow) -> Span {
+    if row.is_suspended && row.state == GroupState::Stopped {
+        return Span::Badge("suspended".to_owned(), Tone::Warn);
+    }
     let is_paused = row.state == GroupState::Ok && row.is_paused;
     if is_paused { Span::Badge("paused".to_owned(), Tone::Plain) } else { row.state.into() }
 }
@@ -159,7 +162,7 @@ pub fn pending(context: &RequestContext<'_>, target: &Target, entries: &[Entry])
             }],
             spans![delivery.delivered_at.map(|at| human::duration(context.now.saturating_sub(at)))],
             spans![
-                delivery.deliveries.map_or_else(|| Span::Badge("given up".to_owned(), Tone::Bad), Span::from)
+                delivery.deliveries.map_or_else(|| Span::Badge("failed".to_owned(), Tone::Bad), Span::from)
             ],
             content,
         ];

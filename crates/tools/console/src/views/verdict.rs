@@ -159,7 +159,7 @@ pub fn figures(row: &GroupRow) -> Line {
     };
     let done = row.done_in_ms.map(|ms| format!(", done in {}", human::duration(ms))).unwrap_or_default();
     let consumers = counted(row.consumers, "consumer", "consumers");
-    let waiting = counted(row.backlog(), "entry waiting", "entries waiting");
+    let waiting = counted(row.backlog(), "entry in the backlog", "entries in the backlog");
     spans![format!("{consumers}, {waiting}{lost}{done}. {note}")]
 }
 

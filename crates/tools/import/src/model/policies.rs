@@ -96,6 +96,14 @@ impl Policies {
         self.by_owner.is_empty() && self.delayed == 0
     }
 
+    pub fn may_delay(&self) -> bool {
+        self.delayed > 0 || self.delay_field().is_some()
+    }
+
+    pub fn delay_field(&self) -> Option<&Vec<u8>> {
+        self.by_owner.get(&None)?.options.get("delay-field")
+    }
+
     pub fn has_group(&self, name: &Name) -> bool {
         self.by_owner.contains_key(&Some(name.clone()))
     }
@@ -210,6 +218,16 @@ impl DefaultPolicy {
             template.splice(star..=star, key.name.0.iter().copied());
         }
         options
+    }
+
+    pub fn command(&self) -> redis::Cmd {
+        let mut command = redis::cmd("XDEFAULT");
+        // The command needs at least one option.
+        command.arg("SET").arg(&self.pattern.0).arg(self.options.is_empty().then_some(("RETAIN-AGE", 0)));
+        for (name, value) in &self.options {
+            command.arg(name).arg(value);
+        }
+        command
     }
 
     pub fn limits_deliveries(&self) -> bool {

@@ -24,10 +24,6 @@ pub(crate) enum Upgrade {
     Avoid,
 }
 
-pub(super) fn is_suspended(job: &Job<'_>, key: &Key) -> bool {
-    job.queues.suspended.borrow().get(key) == Some(&true)
-}
-
 /// Must be called when the copy no longer exists.
 pub(crate) fn forget(job: &Job<'_>, key: &Key) {
     job.queues.suspended.borrow_mut().remove(key);
@@ -66,11 +62,16 @@ pub(crate) async fn prepare(writer: &Writer<'_>, source: &Summary, unseen: Optio
 /// Returns whether the stream is suspended. If so, it exists.
 pub(crate) async fn suspend(writer: &Writer<'_>, upgrade: Upgrade) -> Result<bool> {
     let Writer { job, key, .. } = *writer;
-    if is_suspended(job, key)
+    if job.queues.is_suspended(key)
         || !job.target.may_be_rivermark()
         || job.queues.refusals.borrow().contains_key(key)
     {
-        return Ok(is_suspended(job, key));
+        return Ok(job.queues.is_suspended(key));
+    }
+    if job.arguments.standby {
+        writer.apply(vec![key.command("XIMPORT BEGIN")]).await?;
+        job.queues.suspended.borrow_mut().insert(key.clone(), true);
+        return Ok(true);
     }
     // A read completes no upgrade, and this one fails without it.
     let probe = key.command("XINFO EXPORT").arg("FORGED").arg("+").take();
@@ -96,7 +97,7 @@ pub(crate) async fn suspend(writer: &Writer<'_>, upgrade: Upgrade) -> Result<boo
 /// Why the target cannot take the stream's policies, if so. It writes nothing.
 pub(super) async fn refusal(job: &Job<'_>, key: &Key) -> Result<Option<String>> {
     let known = job.queues.refusals.borrow().get(key).cloned();
-    if known.is_some() || is_suspended(job, key) {
+    if known.is_some() || job.queues.is_suspended(key) {
         return Ok(known);
     } else if !job.target.may_be_rivermark() {
         return Ok(Some(NO_XIMPORT.to_owned()));
@@ -145,7 +146,7 @@ pub(crate) async fn resume(job: &Job<'_>, report: &mut Report) -> anyhow::Result
 /// Must be called however the import ends.
 pub(crate) fn note_remaining(job: &Job<'_>) {
     let keys = suspended(job);
-    if !keys.is_empty() {
+    if !keys.is_empty() && !job.arguments.standby {
         note(&format!(
             "The policies of {} stay suspended at {}, so nothing is retried, delayed or removed there: {}. An import that completes a \
              stream resumes them, and so does `XIMPORT END key`.",
@@ -160,7 +161,7 @@ fn suspended(job: &Job<'_>) -> BTreeSet<Key> {
     job.queues.suspended.borrow().keys().cloned().collect()
 }
 
-fn note_once(job: &Job<'_>, text: &str) {
+pub(crate) fn note_once(job: &Job<'_>, text: &str) {
     if job.queues.notes.borrow_mut().insert(text.to_owned()) {
         note(text);
     }

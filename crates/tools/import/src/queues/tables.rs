@@ -11,6 +11,7 @@ use crate::fault::{Fault, Result, if_supported};
 use crate::job::{Job, Writer};
 use crate::model::{ApproxTime, Entry, Key, Name, list};
 use crate::paging::Span;
+use crate::read;
 use crate::server::Server;
 use crate::transactions::command_bytes;
 
@@ -166,7 +167,16 @@ impl Table<'_> {
         let Writer { job, key, .. } = *writer;
         let mut rest = Some(span);
         let _permit = job.reserve_for_group(self.weight()).await;
-        while let Some(rows) = self.compare(job, key, &mut rest).await? {
+        while let Some(mut rows) = self.compare(job, key, &mut rest).await? {
+            if self == Self::Delayed
+                && job.arguments.standby
+                && rows.values().any(|row| row.source.is_empty())
+            {
+                let (source, target) = try_join!(job.source.stream(key), read::stream(&job.target, key))?;
+                let [added, copied] = [source, target].map(|it| it.unwrap_or_default().summary.last_id);
+                // An entry that has just become due stays delayed at a standby, until its XADD replaces it there.
+                rows.retain(|id, row| !row.source.is_empty() || *id <= copied || *id > added);
+            }
             if !rows.is_empty() && !suspend(writer, Upgrade::Avoid).await? {
                 break;
             }

@@ -3,24 +3,28 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use redis::cmd;
 use rivermark_types::limits::DATABASES;
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
+use super::changes::{ChangeTracker, ChangedKeys, Position};
 use super::loss_detector::{Epoch, INFO_SECTIONS, Identity, LossDetector};
 use super::{cluster, replica};
 use crate::databases::Databases;
 use crate::endpoint::{Address, Endpoint};
-use crate::fault::{Fault, Result};
+use crate::fault::{Fault, Result, if_supported};
+
 use crate::paging::Pager;
 use crate::progress::note;
 use crate::server::{NodeDatabase, Server};
 
 /// How many databases are probed if the server does not allow INFO, which would list those that have keys.
 const PROBED_DATABASES_MAX: u32 = 256;
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Live {
     pub server: Server,
@@ -28,6 +32,9 @@ pub(crate) struct Live {
     /// The databases that are scanned even if INFO lists no keys in them.
     pub known_databases: BTreeSet<u32>,
     detector: RefCell<LossDetector>,
+    /// Only for Rivermark 0.5 and later. No node is watched then.
+    tracker: Option<RefCell<ChangeTracker>>,
+    databases: Databases,
     is_cluster: Cell<bool>,
     /// The server's reply count when the epoch was last verified.
     verified: Mutex<u64>,
@@ -50,7 +57,9 @@ impl Live {
             Some(chosen) => chosen,
             None => probe_databases(&server).await?,
         };
-        Ok(Self {
+        let mut live = Self {
+            tracker: None,
+            databases: databases.clone(),
             pager: Pager::new(&server),
             server,
             known_databases,
@@ -59,11 +68,77 @@ impl Live {
             verified: Mutex::new(0),
             had_outage: Cell::new(false),
             replicas: RefCell::default(),
-        })
+        };
+        if live.server.is_rivermark() {
+            live.open_cluster().await?;
+        }
+        Ok(live)
+    }
+
+    async fn open_cluster(&mut self) -> Result<()> {
+        let asked_at = Instant::now();
+        if self.server.knows_standbys()
+            && let Some(reply) = if_supported(self.server.send(cmd("XSTANDBY").arg("CHANGES")).await)?
+        {
+            let (position, _) = Position::parse(reply, asked_at, &self.databases)?;
+            self.server.learn_nodes(&position.cluster_id).await?;
+            self.tracker = Some(RefCell::new(ChangeTracker::new(position)));
+        } else {
+            self.check_peers(
+                self.server.slot_ranges().await?.into_iter().flat_map(|range| range.nodes).collect(),
+            )
+            .await;
+        }
+        Ok(())
+    }
+
+    /// Any node of Rivermark can flush the cluster. Those that do not answer at the start are not asked again.
+    async fn check_peers(&self, nodes: BTreeSet<Address>) {
+        let check = async |node: Address| match timeout(
+            PEER_TIMEOUT,
+            self.server.info(&(node.clone(), 0), &["commandstats"]),
+        )
+        .await
+        {
+            Ok(Ok(info)) => self.detector.borrow_mut().observe_flushes(node, Identity::of(&info)),
+            Ok(Err(_)) | Err(_) => self.server.disconnect_from(&node),
+        };
+        join_all(nodes.into_iter().map(check)).await;
+    }
+
+    /// `None` if the source does not list its changes.
+    pub fn position(&self) -> Option<Position> {
+        Some(self.tracker.as_ref()?.borrow().position.clone())
+    }
+
+    /// The keys that have changed between the last call and the current [`Self::position`]. `None` if any key may have.
+    pub fn take_changes(&self) -> Option<ChangedKeys> {
+        self.tracker.as_ref()?.borrow_mut().take()
+    }
+
+    /// Advances [`Self::position`] to the present.
+    pub async fn poll(&self) -> Result<()> {
+        self.poll_locked(&mut *self.verified.lock().await).await
+    }
+
+    async fn poll_locked(&self, verified: &mut u64) -> Result<()> {
+        let Some(tracker) = &self.tracker else { return Ok(()) };
+        let reply_count = self.server.reply_count();
+        let asked_at = Instant::now();
+        let request = tracker.borrow().request();
+        let (position, keys) = Position::parse(self.server.send(&request).await?, asked_at, &self.databases)?;
+        if let Some(loss) = tracker.borrow_mut().advance(position, keys) {
+            self.detector.borrow_mut().start_generation(loss);
+        }
+        *verified = reply_count;
+        Ok(())
     }
 
     pub fn epoch(&self) -> Epoch {
         let epoch = self.detector.borrow().epoch;
+        if self.tracker.is_some() {
+            return epoch;
+        }
         Epoch { key_losses: epoch.key_losses + self.server.relocations(), ..epoch }
     }
 
@@ -72,7 +147,10 @@ impl Live {
     }
 
     /// Reconnects after an outage, in which the node that the user gave may have died.
-    pub fn reconnect(&self) {
+    pub async fn reconnect(&self) {
+        if self.tracker.is_some() {
+            return self.server.fail_over().await;
+        }
         let detector = self.detector.borrow();
         let seed = self.server.seed();
         let next = match self.is_cluster.get() {
@@ -91,6 +169,9 @@ impl Live {
     pub async fn verify(&self) -> Result<()> {
         let due = self.server.reply_count();
         let mut verified = self.verified.lock().await;
+        if self.tracker.is_some() {
+            return if *verified < due { Box::pin(self.poll_locked(&mut verified)).await } else { Ok(()) };
+        }
         if self.had_outage.get() {
             Box::pin(self.refresh_nodes()).await?;
         }
@@ -105,6 +186,8 @@ impl Live {
             {
                 self.detector.borrow_mut().observe(node, identity);
             }
+            let peers = self.detector.borrow().peers.keys().cloned().collect();
+            Box::pin(self.check_peers(peers)).await;
             *verified = reply_count;
         }
         Ok(())
@@ -152,7 +235,9 @@ impl Live {
             let all = used.union(&self.known_databases);
             Ok::<_, Fault>(all.map(|database| (node.clone(), *database)).collect::<Vec<_>>())
         };
-        let primaries = {
+        let primaries = if self.tracker.is_some() {
+            BTreeSet::from([self.server.seed()])
+        } else {
             // Overlapping refreshes could record their replies out of order.
             let _verified = self.verified.lock().await;
             self.refresh_nodes().await?
@@ -162,6 +247,9 @@ impl Live {
 
     /// Returns once the source has all writes that were acknowledged before the call.
     pub async fn catch_up(&self, max_wait: Duration) -> Result<()> {
+        if self.tracker.is_some() {
+            return self.poll().await;
+        }
         if self.server.has_info() {
             // After a failover, a proxy or a DNS name routes only new connections to the new primary.
             self.verify().await?;

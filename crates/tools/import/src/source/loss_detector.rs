@@ -57,6 +57,8 @@ pub(super) struct LossDetector {
     pub cause: String,
     nodes: BTreeMap<Address, Identity>,
     pub primaries: BTreeSet<Address>,
+    /// The nodes of a Rivermark cluster that does not report its losses.
+    pub peers: BTreeMap<Address, Identity>,
 }
 
 impl LossDetector {
@@ -95,6 +97,19 @@ impl LossDetector {
             ));
         }
         self.epoch.key_losses += u64::from(before.key_losses != now.key_losses);
+    }
+
+    /// For a node that shares its data with the primary. Its restart loses nothing, and only resets its statistics.
+    pub fn observe_flushes(&mut self, node: Address, now: Identity) {
+        let Some(before) = self.peers.insert(node.clone(), now.clone()) else { return };
+        let has_run = |index: &usize| {
+            LOSSY_COMMANDS[*index].starts_with("flush")
+                && now.calls[*index].is_some()
+                && now.calls[*index] != before.calls[*index]
+        };
+        if let Some(index) = (0..LOSSY_COMMANDS.len()).find(has_run) {
+            self.start_generation(format!("{node} has run {}", LOSSY_COMMANDS[index].to_uppercase()));
+        }
     }
 
     pub fn start_generation(&mut self, cause: String) {

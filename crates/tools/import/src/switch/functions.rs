@@ -1,4 +1,4 @@
-//! Copies the libraries of functions.
+//! Copies and compares the libraries of functions.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,7 @@ use redis::cmd;
 use crate::fault::{Fault, Result, if_supported};
 use crate::job::Job;
 use crate::model::{Info, bytes, list, text};
+use crate::report::Report;
 use crate::server::Server;
 
 /// The code of each library, by its name.
@@ -16,61 +17,112 @@ type Libraries = BTreeMap<String, Vec<u8>>;
 pub(crate) struct Functions {
     /// What both sides had at the last update. Only that is replaced without `--replace`.
     copied: Libraries,
-    /// What the last update could not copy, and why.
-    pub left_behind: Vec<String>,
+    /// The source's generation at the last update.
+    generation: u64,
+    /// What the users may not copy.
+    left_behind: Vec<String>,
+    differences: Vec<String>,
 }
 
 impl Functions {
+    /// Writes nothing in a check or a dry run.
     pub async fn update(&mut self, job: &Job<'_>) -> anyhow::Result<()> {
         *self = job.with_retries(async || self.updated(job).await).await?;
         Ok(())
     }
 
+    pub fn add_to(&self, report: &mut Report) {
+        report.left_behind.extend_from_slice(&self.left_behind);
+        report.unequal_libraries.clone_from(&self.differences);
+    }
+
     async fn updated(&self, job: &Job<'_>) -> Result<Self> {
-        let mut next = Self::default();
-        let Some(live) = job.source.live() else { return Ok(next) };
+        let mut next = Self { generation: job.source.epoch().generation, ..Self::default() };
+        let Some(live) = job.source.live().filter(|_| job.target_error.is_none()) else { return Ok(next) };
         let memory = if_supported(live.server.info(&(live.server.seed(), 0), &["memory"]).await)?;
         let has_libraries =
             memory.map(|info| info.get("number_of_libraries").is_some_and(|count| count != "0"));
-        if has_libraries == Some(false) {
-            return Ok(next);
-        }
-        let wanted = libraries(&live.server).await?;
-        if wanted.is_empty() {
+        let wanted = if has_libraries == Some(false) {
+            Some(Libraries::new())
+        } else {
+            if_supported(libraries(&live.server).await)?
+        };
+        let Some(wanted) = wanted else {
             if has_libraries == Some(true) {
                 next.left_behind
                     .push("the functions: to see them, the source's user needs +function|list".to_owned());
             }
             return Ok(next);
+        };
+        if wanted.is_empty() && self.copied.is_empty() {
+            return Ok(next);
         }
-        let present = libraries(&job.target).await?;
-        for (name, code) in wanted {
-            let old = present.get(&name);
-            if old != Some(&code) {
-                if old.is_some() && old != self.copied.get(&name) && !job.arguments.replace {
-                    next.left_behind
-                        .push(format!("the library {name}, which differs at the target: add --replace"));
-                    continue;
-                }
-                let load = cmd("FUNCTION").arg("LOAD").arg(old.map(|_| "REPLACE")).arg(&code).take();
-                if let Err(fault) = job.target.send(&load).await {
-                    let (Fault::Forbidden(reason) | Fault::Refused(reason)) = fault else {
-                        return Err(fault);
-                    };
-                    next.left_behind.push(format!("the library {name}: {reason}"));
-                    continue;
-                }
+        let Some(present) = if_supported(libraries(&job.target).await)? else {
+            next.left_behind.push(
+                "the functions: the target must be Rivermark 0.5 or later, and its user needs +function"
+                    .to_owned(),
+            );
+            return Ok(next);
+        };
+        for (name, _) in self
+            .copied
+            .iter()
+            .filter(|(name, code)| !wanted.contains_key(*name) && present.get(*name) == Some(code))
+        {
+            // A source that has restarted may have lost the library.
+            live.catch_up(job.arguments.retry_for).await?;
+            live.node_dbs().await?;
+            if job.source.epoch().generation == self.generation {
+                if_supported(job.target.send(cmd("FUNCTION").arg("DELETE").arg(name)).await)?;
             }
-            next.copied.insert(name, code);
+        }
+        for (name, code) in wanted {
+            match self.copy(job, &name, &code, present.get(&name)).await? {
+                Some(difference) => next.differences.push(format!("the library {name}{difference}")),
+                None => _ = next.copied.insert(name, code),
+            }
         }
         Ok(next)
     }
+
+    /// Returns the difference that remains.
+    async fn copy(
+        &self,
+        job: &Job<'_>,
+        name: &str,
+        code: &Vec<u8>,
+        present: Option<&Vec<u8>>,
+    ) -> Result<Option<String>> {
+        if present == Some(code) {
+            return Ok(None);
+        }
+        if present.is_some() && present != self.copied.get(name) && !job.arguments.replace {
+            return Ok(Some(", which differs at the target: add --replace".to_owned()));
+        }
+        if job.arguments.check.is_some() {
+            return Ok(Some(", which the target lacks".to_owned()));
+        }
+        if job.arguments.dry_run {
+            return Ok(None);
+        }
+        match job.target.send(cmd("FUNCTION").arg("LOAD").arg(present.map(|_| "REPLACE")).arg(code)).await {
+            Err(Fault::Forbidden(reason) | Fault::Refused(reason)) => Ok(Some(format!(": {reason}"))),
+            other => other.map(|_| None),
+        }
+    }
 }
 
-async fn libraries(server: &Server) -> Result<Libraries> {
+/// For a check or a dry run.
+pub(crate) async fn compare(job: &Job<'_>, report: &mut Report) -> anyhow::Result<()> {
+    let mut functions = Functions::default();
+    functions.update(job).await?;
+    functions.add_to(report);
+    Ok(())
+}
+
+pub(super) async fn libraries(server: &Server) -> Result<Libraries> {
     let mut found = Libraries::new();
-    let reply = if_supported(server.send(cmd("FUNCTION").arg("LIST").arg("WITHCODE")).await)?;
-    for library in reply.map_or(Ok(Vec::new()), list)? {
+    for library in list(server.send(cmd("FUNCTION").arg("LIST").arg("WITHCODE")).await?)? {
         let mut info = Info::parse(library)?;
         found.insert(info.required("library_name", text)?, info.required("library_code", bytes)?);
     }

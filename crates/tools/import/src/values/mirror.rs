@@ -54,11 +54,32 @@ impl<'a> Values<'a> {
 
     /// The keys that held no value when they were visited.
     pub fn unknown(&self) -> BTreeSet<Key> {
-        let owned = self.owned.borrow();
-        let left_alone = self.left_alone.borrow();
-        let is_known =
-            |key| owned.contains_key(key) || left_alone.contains_key(key) || self.failed.contains_key(key);
-        self.keys.iter().filter(|key| !is_known(key)).cloned().collect()
+        self.keys.iter().filter(|key| !self.knows(key)).cloned().collect()
+    }
+
+    fn knows(&self, key: &Key) -> bool {
+        self.owned.borrow().contains_key(key)
+            || self.left_alone.borrow().contains_key(key)
+            || self.failed.contains_key(key)
+    }
+
+    /// The keys that need another visit even if they do not change at the source.
+    pub fn unsettled(&self) -> Vec<Key> {
+        self.left_alone.borrow().keys().chain(self.failed.keys()).cloned().collect()
+    }
+
+    pub fn add_keys(&mut self, keys: &BTreeSet<Key>) {
+        if self.job.copies_values() {
+            self.keys.extend(keys.iter().cloned());
+        }
+    }
+
+    pub fn remove_unknown(&mut self, keys: &BTreeSet<Key>) {
+        for key in keys {
+            if !self.knows(key) {
+                self.keys.remove(key);
+            }
+        }
     }
 
     pub async fn scan(&mut self) -> anyhow::Result<()> {
@@ -75,8 +96,17 @@ impl<'a> Values<'a> {
     }
 
     /// Updates the chosen values. Returns those that have changed at the source.
-    pub async fn pass(&mut self, is_chosen: impl Fn(&Key) -> bool) -> anyhow::Result<BTreeSet<Key>> {
-        let keys = self.keys.iter().filter(|key| is_chosen(key)).cloned().collect();
+    pub async fn pass(
+        &mut self,
+        only: Option<&BTreeSet<Key>>,
+        is_chosen: impl Fn(&Key) -> bool,
+    ) -> anyhow::Result<BTreeSet<Key>> {
+        let keys = only
+            .unwrap_or(&self.keys)
+            .iter()
+            .filter(|key| self.keys.contains(key) && is_chosen(key))
+            .cloned()
+            .collect();
         self.update_all(&keys, false).await
     }
 

@@ -9,4 +9,5 @@ pub(crate) mod findings;
 pub(crate) mod mirror;
 mod plan;
 mod read;
+pub(crate) mod standby;
 mod write;

@@ -26,12 +26,16 @@ pub(super) async fn value(
     Ok(Some(source.fingerprint()))
 }
 
+/// Whether a large copy can be updated without deleting it first.
+pub(super) fn keeps_members(source: &Contents, target: &Contents) -> bool {
+    target.kind == source.kind && (source.kind != Kind::List || target.is_part_of(source))
+}
+
 async fn large(writer: &Writer<'_>, source: &Contents, target: Option<&Contents>) -> Result<Option<u64>> {
     let job = writer.job;
     let key = writer.key;
     let kind = source.kind;
-    let kept =
-        target.filter(|target| target.kind == kind && (kind != Kind::List || target.is_part_of(source)));
+    let kept = target.filter(|target| keeps_members(source, target));
     let mut delete = kept.is_none().then(|| key.command("DEL"));
     // The source may have changed since it was compared.
     let mut seen = Contents::new(kind, source.deadline);
@@ -76,17 +80,22 @@ async fn remove(writer: &Writer<'_>, removal: &str, kept: &Contents, source: &Co
 
 /// The deadline comes with every page, so that a copy that is never completed expires too.
 fn add(writer: &Writer<'_>, source: &Contents, members: &[Member]) -> Vec<Cmd> {
-    let words = match source.kind {
-        Kind::String => {
-            let mut set = with_members(writer.key, "SET", members);
-            return vec![set.arg(deadline_ms(writer, source).map(|ms| ("PXAT", ms))).take()];
-        }
+    let mut command = addition(writer.key, source.kind, members);
+    if source.kind == Kind::String {
+        return vec![command.arg(deadline_ms(writer, source).map(|ms| ("PXAT", ms))).take()];
+    }
+    [command].into_iter().chain(expiry(writer, source)).collect()
+}
+
+pub(super) fn addition(key: &Key, kind: Kind, members: &[Member]) -> Cmd {
+    let words = match kind {
+        Kind::String => "SET",
         Kind::Hash => "HSET",
         Kind::Set => "SADD",
         Kind::SortedSet => "ZADD",
         Kind::List => "RPUSH",
     };
-    [with_members(writer.key, words, members)].into_iter().chain(expiry(writer, source)).collect()
+    with_members(key, words, members)
 }
 
 fn with_members(key: &Key, words: &str, members: &[Member]) -> Cmd {

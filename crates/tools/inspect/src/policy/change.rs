@@ -326,7 +326,7 @@ fn check_group(policy: &Options) -> Result<(), String> {
         );
     }
     if policy.is_on(PolicyOption::MaxDeliver) && policy.dead_letter().is_none() {
-        return Err("`maxdeliver` needs `deadletter`: the stream for entries that were given up".to_owned());
+        return Err("`maxdeliver` needs `deadletter`: the stream for dead letters".to_owned());
     }
     Ok(())
 }

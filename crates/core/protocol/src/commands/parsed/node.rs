@@ -1,5 +1,6 @@
 //! Commands for the node and the cluster, with their grammar applied.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use rivermark_commands::policy::DefaultPolicy;
 use rivermark_commands::script::Publish;
 use rivermark_types::EntryId;
 use rivermark_types::StreamKey;
+use rivermark_types::{ShardId, UnixMillis};
 
 use super::script::ScriptCommand;
 use super::{AclCommand, Block, Topic};
@@ -51,6 +53,7 @@ pub enum NodeCommand {
     PubSub(PubSubCommand),
     Sentinel(SentinelCommand),
     Queue(QueueRequest),
+    Standby(Box<StandbyRequest>),
     Script(ScriptCommand),
 }
 
@@ -195,4 +198,29 @@ pub enum DebugCommand {
     DiskDelay(DiskDelay),
     /// DEBUG LOG: contains a line for the node's log.
     Log(Bytes),
+}
+
+/// The subcommands of XSTANDBY.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StandbyRequest {
+    /// Contains the log index of each shard in the previous reply.
+    Changes(BTreeMap<ShardId, u64>),
+    Follow {
+        follower: u64,
+        seen_epoch: u64,
+        address: String,
+        cluster_id: String,
+        selection: String,
+        losses: String,
+    },
+    Report {
+        follower: u64,
+        complete_at: Option<UnixMillis>,
+        lag_ms: u64,
+        problem: String,
+    },
+    Info,
+    Promote {
+        is_forced: bool,
+    },
 }

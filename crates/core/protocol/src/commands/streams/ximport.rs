@@ -1,4 +1,4 @@
-//! `XIMPORT BEGIN|END|SET|HELP ...`, and `XINFO EXPORT`, which returns what XIMPORT SET takes.
+//! `XIMPORT BEGIN|END|SET|WRITE|HELP ...`, and `XINFO EXPORT`, which returns what XIMPORT SET takes.
 
 use rivermark_commands::Query;
 use rivermark_commands::command::{QueueCommand, QueueTable};
@@ -28,6 +28,13 @@ pub(super) fn set(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     Ok(Parsed::Command(QueueCommand::ImportRow { key, table, id, fields }.into()))
 }
 
+/// `XIMPORT WRITE key follower`
+pub(super) fn write(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    let key = arguments.key()?;
+    let follower = arguments.at_least(0, ReplyError::Syntax)?;
+    Ok(Parsed::Command(QueueCommand::ImportWrite { key, follower }.into()))
+}
+
 /// `XINFO EXPORT key table start`
 pub(super) fn export(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let key = arguments.key()?;
@@ -46,6 +53,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Resume them.",
             "SET <key> <DELAYED|FORGED|JOBS <groupname>|ORIGINS <groupname>> <id> [<field> <value> ...]",
             "    Store a row that XINFO EXPORT returned; without fields, remove it.",
+            "WRITE <key> <follower>",
+            "    Right after MULTI: mark the transaction as that of an import (0), or of a standby's follower.",
         ],
     )
 }

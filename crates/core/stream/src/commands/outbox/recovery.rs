@@ -16,6 +16,7 @@ pub(super) fn resume(change: &mut Change<'_>, resume: &Resume) -> BlobResult<Out
     if resume.slot_epoch > change.bounds.slot_epoch {
         migration::skip_to(change, resume.slot_epoch, &resume.slots)?;
     }
+    change.record_loss(None);
     // A command that a router sends again may have been applied, and have posted its parts, in a lost log entry.
     change.forgets_sessions = true;
     // A WATCH may have recorded a lost version.

@@ -1,6 +1,7 @@
 //! Suspends all policies of a stream while an import copies it with ordinary commands.
 
 use rivermark_commands::command::QueueTable;
+use rivermark_commands::command::{AssignedRole, Role};
 use rivermark_commands::{BlobResult, Fields, Outcome, Rejection};
 use rivermark_types::{EntryId, StreamKey};
 
@@ -8,6 +9,17 @@ use super::create_with_default;
 use crate::commands::Change;
 use crate::stream::group::Group;
 use crate::stream::progress::Progress;
+
+pub(crate) fn set_role(change: &mut Change<'_>, assigned: AssignedRole) -> Outcome {
+    if assigned.epoch > change.queues.assigned.epoch {
+        if change.queues.is_primary() && assigned.role != Role::Primary {
+            // The shard's data is about to be replaced, which its own followers must not take for the work of clients.
+            change.record_loss(None);
+        }
+        change.queues.assigned = assigned;
+    }
+    Outcome::Done
+}
 
 pub(super) fn set_importing(
     change: &mut Change<'_>,

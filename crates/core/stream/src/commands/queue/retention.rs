@@ -62,7 +62,7 @@ pub(super) fn enforce(change: &mut Change<'_>, key: &StreamKey, budget: u64) -> 
     let length = stream.length();
     let blocks = stream.entries.block_count();
     let mut steps = 1 + stream.groups.len() as u64;
-    let trimmer = Trimmer { trim: &ALL_ACKED, settings, version, copy_limits, context };
+    let trimmer = Trimmer { trim: &ALL_ACKED, settings, version, copy_limits, guards_imports: true, context };
     if let Some(last) =
         too_old(&mut stream, now, version, context.blobs)?.max(too_large(&stream, context.blobs)?)
     {

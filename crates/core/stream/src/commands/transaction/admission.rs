@@ -26,6 +26,10 @@ pub(crate) fn has_limit(keyspace: &Keyspace, queues: &QueueState, key: &StreamKe
 
 /// The outcome of the first step that would be refused for load.
 pub(crate) fn refusal(change: &Change<'_>, steps: &[Step]) -> BlobResult<Option<Outcome>> {
+    // An import copies what its source has admitted.
+    if steps.first().and_then(Step::import).is_some() {
+        return Ok(None);
+    }
     let deciding = deciding_commands(change, steps);
     if deciding.is_empty() {
         return Ok(None);

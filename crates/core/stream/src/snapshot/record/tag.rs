@@ -63,3 +63,5 @@ pub const REMOVED_KEYS: u8 = 56;
 pub const IMAGE_REMOVED_KEYS: u8 = 57;
 pub const GROUP_WITH_FIELDS: u8 = 58;
 pub const POSITION: u8 = 59;
+pub const ROLE: u8 = 60;
+pub const LOSSES: u8 = 61;

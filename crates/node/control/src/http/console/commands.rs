@@ -6,6 +6,7 @@ use rivermark_inspect::{CommandReply, Entry, Failure, Id};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::commands::parsed::{AclCommand, NodeCommand};
 use rivermark_protocol::{Frame, Parsed, ReplyError};
+use rivermark_server::cluster::standby;
 use rivermark_server::execute::{acl, blocking, exclusive, queue};
 use rivermark_server::node::Node;
 
@@ -18,9 +19,10 @@ pub(super) async fn run(node: &Node, spec: &CommandSpec, parsed: Parsed) -> Resu
         Parsed::ReadGroup(_) => {
             return Err("over HTTP, XREADGROUP reads one stream and does not block".to_owned().into());
         }
-        Parsed::Node(NodeCommand::Queue(request)) => queue::execute(node, request)
-            .await
-            .map(|frame| if let Frame::Integer(count) = frame { count } else { 0 }),
+        Parsed::Node(NodeCommand::Queue(request)) => queue::execute(node, request).await.map(number),
+        Parsed::Node(NodeCommand::Standby(request)) => {
+            standby::execute(&node.cluster, &node.shards, *request).await.map(number)
+        }
         Parsed::Node(NodeCommand::Acl(AclCommand::SetUser(change))) => {
             acl::change_user(node, &change).await.map(|()| 1)
         }
@@ -30,6 +32,10 @@ pub(super) async fn run(node: &Node, spec: &CommandSpec, parsed: Parsed) -> Resu
         _ => return Err(format!("the console cannot run {}", spec.name).into()),
     };
     Ok(CommandReply::Count(count.map_err(failure)?.unsigned_abs()))
+}
+
+fn number(frame: Frame) -> i64 {
+    if let Frame::Integer(count) = frame { count } else { 0 }
 }
 
 pub(super) async fn run_all(node: &Node, all: Vec<Parsed>) -> Result<Vec<CommandReply>, Failure> {
@@ -86,6 +92,9 @@ fn failure(error: ReplyError) -> Failure {
     match error {
         ReplyError::TooManyDefaultPolicies(_)
         | ReplyError::NoDeadLetter
+        | ReplyError::NotStandby
+        | ReplyError::CopyIncomplete
+        | ReplyError::ReadOnly
         | ReplyError::RedriveRefused(_)
         | ReplyError::AclModifier(..)
         | ReplyError::AclUnmatched(_)

@@ -8,7 +8,7 @@ use rivermark_acl::{Denial, describe};
 use rivermark_audit::AuditEvent;
 use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
 use rivermark_commands::Outcome;
-use rivermark_console::backend::{NodeLogs, Operation, User};
+use rivermark_console::backend::{Library, NodeLogs, Operation, User};
 use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest, NodeGap};
 use rivermark_inspect::keys::{Channels, KeyListing, KeysRequest, ValuePage, ValueRequest};
 use rivermark_inspect::peek::{Detail, DetailRequest, DryRun, DryRunRequest};
@@ -232,6 +232,19 @@ impl User for ConsoleUser {
             return Err(Failure::may_not_run("xdefault|list"));
         }
         Ok(DefaultPolicies::of(self.node.cluster.topology().default_policies()))
+    }
+
+    fn libraries(&self) -> Result<Vec<Library>, Failure> {
+        if !self.may("function|list", 0, b"") {
+            return Err(Failure::may_not_run("function|list"));
+        }
+        let topology = self.node.cluster.topology();
+        let libraries = topology.libraries().iter().map(|library| Library {
+            name: library.name.clone(),
+            functions: library.functions.iter().map(|it| rivermark_output::printable(&it.name)).collect(),
+            code: Text(library.code.source.clone()),
+        });
+        Ok(libraries.collect())
     }
 
     fn check(&self, db: u8, words: &[Text]) -> Result<(), Failure> {

@@ -168,6 +168,15 @@ pub const SERIES: &[Series] = &[
         "rivermark_backup_last_success_timestamp_seconds",
         "When the latest complete backup began; 0 if there is none.",
     ),
+    gauge("rivermark_standby", "1 on a standby, with the address of its source."),
+    gauge(
+        "rivermark_standby_copy_age_seconds",
+        "The age of a standby's copy; absent while it is incomplete.",
+    ),
+    gauge(
+        "rivermark_standby_follower_silent_seconds",
+        "How long ago the follower of a standby has reported.",
+    ),
     gauge("rivermark_tls_certificate_expiry_timestamp_seconds", "When this node's certificate expires."),
     gauge("rivermark_groups", "Consumer groups in each state."),
     gauge("rivermark_undelivered_entries", "Entries that groups have not read yet."),

@@ -52,6 +52,7 @@ pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<Au
         | Command::UpdateNode(_)
         | Command::CacheScript(_)
         | Command::FindScript(_)
+        | Command::Standby(_)
         | Command::MarkBootstrapped(_)
         | Command::TakeSteps { .. }
         | Command::Join { .. }
@@ -68,7 +69,12 @@ pub(super) fn begin(address: Option<SocketAddr>, command: &Command) -> Option<Au
 
 pub(super) fn finish(event: AuditEvent, result: &Result<Outcome, ProposeError>) {
     match result {
-        Ok(Outcome::Changed { .. } | Outcome::Unchanged { .. } | Outcome::Found { .. }) => event.finish(None),
+        Ok(
+            Outcome::Changed { .. }
+            | Outcome::Unchanged { .. }
+            | Outcome::Found { .. }
+            | Outcome::Progress { .. },
+        ) => event.finish(None),
         Ok(Outcome::Rejected(rejection)) => event.finish(Some(&rejection.to_string())),
         Err(error) => event.finish(Some(&error.to_string())),
     }

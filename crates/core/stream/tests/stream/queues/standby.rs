@@ -1,0 +1,55 @@
+//! The guards of a suspended stream, and the role of a shard.
+
+use rivermark_commands::command::{AssignedRole, Role};
+use rivermark_commands::{Command, Outcome, Rejection};
+use rivermark_types::versions;
+
+use super::shards::Shards;
+
+/// Jobs 1 and 2 are finished, 3 is pending, and 4 and 5 are undelivered.
+fn queue(version: u32) -> Shards {
+    let mut shards = Shards::at_version(version);
+    shards.ok("XGROUP CREATE j g 0 MKSTREAM");
+    shards.ok("XGROUP SETPOLICY j g ACKWAIT 1000 MAXDELIVER 1 DEADLETTER {j}dead");
+    for id in 1..=5 {
+        shards.run(&format!("XADD j {id} f v"));
+    }
+    shards.run("XREADGROUP GROUP g ann COUNT 3 STREAMS j >");
+    assert_eq!(shards.integer("XACK j g 1 2"), 2);
+    shards
+}
+
+#[test]
+fn a_client_trims_only_finished_jobs_from_a_suspended_stream() {
+    let mut shards = queue(versions::STANDBY);
+    shards.ok("XIMPORT BEGIN j");
+    assert_eq!(shards.integer("XTRIM j MAXLEN 2"), 0);
+    assert_eq!(shards.integer("XTRIM j MAXLEN 3"), 2);
+    shards.run("XADD j MAXLEN 1 6 f v");
+    shards.ok("XCFGSET j FULL-ERROR 1");
+    assert_eq!(shards.run("XADD j MAXLEN 1 7 f v"), Outcome::Rejected(Rejection::QueueFull));
+    assert_eq!(shards.ms("XRANGE j - +"), [3, 4, 5, 6]);
+}
+
+#[test]
+fn the_log_of_the_previous_release_is_replayed_without_these_guards() {
+    let mut shards = queue(versions::ACCOUNTS);
+    shards.ok("XCFGSET j FULL-ERROR 1");
+    shards.ok("XIMPORT BEGIN j");
+    shards.run("XADD j MAXLEN 1 6 f v");
+    assert_eq!(shards.ms("XRANGE j - +"), [6]);
+}
+
+#[test]
+fn no_lease_ends_on_a_standby_and_an_earlier_role_is_ignored() {
+    let mut shards = queue(versions::STANDBY);
+    let set_role = |role, epoch| Command::SetRole(AssignedRole { role, epoch });
+    shards.everywhere(&set_role(Role::Standby { follower: 7 }, 5));
+    shards.everywhere(&set_role(Role::Primary, 4));
+    shards.wait(10_000);
+    assert_eq!(shards.run("XACK j g 3"), Outcome::Rejected(Rejection::ReadOnly));
+    assert_eq!(shards.integer("XLEN {j}dead"), 0);
+    shards.everywhere(&set_role(Role::Primary, 6));
+    shards.wait(10_000);
+    assert_eq!(shards.integer("XLEN {j}dead"), 1);
+}

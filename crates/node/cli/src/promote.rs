@@ -1,0 +1,46 @@
+//! `rivermark promote`.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use rivermark_input::ConnectionArguments;
+use rivermark_inspect::Text;
+use rivermark_output::{human, say};
+
+use crate::change::send;
+use crate::client::{Failure, ReadEndpoint};
+use crate::inspect::{Verdict, with_client};
+
+#[derive(Debug, Args)]
+pub struct PromoteArguments {
+    /// Promote even a copy that is incomplete
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    connection: ConnectionArguments,
+}
+
+pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCode {
+    with_client(&arguments.connection, read_endpoint, async |client| {
+        let words = ["XSTANDBY", "PROMOTE"].into_iter().chain(arguments.force.then_some("FORCE"));
+        let complete_at = match send(client, 0, words.map(Text::of).collect()).await {
+            Err(error) if matches!(error.downcast_ref(), Some(Failure::Unavailable(_))) => {
+                return Err(error.context("the promotion may be unfinished, so run this command again"));
+            }
+            reply => reply?.count(),
+        };
+        say!("The cluster is promoted: it accepts writes, and its queues are resumed.");
+        if complete_at == 0 {
+            say!("The copy was incomplete, so data of any age may be missing.");
+        } else {
+            say!(
+                "It has every write that the source acknowledged before {} UTC ({complete_at} ms).",
+                human::utc(complete_at)
+            );
+        }
+        say!(
+            "Keep all programs away from the old site. When it is back, run `rivermark import --standby --resync` towards it."
+        );
+        Ok(Verdict::Done)
+    })
+}

@@ -1,0 +1,230 @@
+//! XSTANDBY: a source lists its changes, and a standby takes a follower, records its progress, and is promoted.
+//!
+//! The metadata shard decides the cluster's role, and each shard enforces it. So a change of the role is complete only once it is in
+//! the log of every shard. Their leaders finish one that was interrupted (`settings.rs`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use rivermark_cluster::standby::{CopyProgress, CopySource, StandbyChange, StandbyRefusal};
+use rivermark_cluster::{self as metadata, Topology};
+use rivermark_commands::command::{QueueCommand, Role};
+use rivermark_commands::outcome::Changes;
+use rivermark_commands::{Command, Outcome, Query};
+use rivermark_protocol::commands::parsed::StandbyRequest;
+use rivermark_protocol::{Frame, ReplyError};
+use rivermark_types::{ShardId, StreamKey, UnixMillis, versions};
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::handle::ClusterHandle;
+use crate::cluster::reply::{internal, reply_error};
+use crate::cluster::shards::Shards;
+
+/// A promotion waits for the follower as long as the copy is younger than this, and no longer than this.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// # Errors
+/// The upgrade is unfinished, a shard has no leader, or the cluster's role does not allow the request.
+pub async fn execute(
+    cluster: &ClusterHandle,
+    shards: &Shards,
+    request: StandbyRequest,
+) -> Result<Frame, ReplyError> {
+    cluster.require_version(versions::STANDBY).await?;
+    let now = cluster.raft.now();
+    match request {
+        StandbyRequest::Changes(after) => changes(shards, &after, now).await,
+        StandbyRequest::Follow { follower, seen_epoch, address, cluster_id, selection, losses } => {
+            let source = CopySource { address, cluster_id, selection, losses };
+            let topology =
+                change_role(cluster, shards, StandbyChange::Follow { follower, seen_epoch, source, now })
+                    .await?;
+            let assigned = topology.standby().assigned;
+            if assigned.role.admits(follower) {
+                Ok(number(assigned.epoch))
+            } else {
+                Err(ReplyError::NotFollower)
+            }
+        }
+        StandbyRequest::Report { follower, complete_at, lag_ms, problem } => {
+            let progress = CopyProgress { complete_at, lag_ms, reported_at: now, problem };
+            change(cluster, StandbyChange::Report { follower, progress }).await.map(|()| Frame::OK)
+        }
+        StandbyRequest::Info => info(cluster).await,
+        StandbyRequest::Promote { is_forced } => promote(cluster, shards, is_forced).await.map(time),
+    }
+}
+
+/// `now` is from before the shards are asked, so the reply covers every write that was acknowledged by then.
+async fn changes(
+    shards: &Shards,
+    after: &BTreeMap<ShardId, u64>,
+    now: UnixMillis,
+) -> Result<Frame, ReplyError> {
+    let attempt = move |topology: Arc<Topology>| async move {
+        let topology = &*topology;
+        let ask = |shard: ShardId| async move {
+            // A shard records its losses only from this version on.
+            shards.announce_version(shard).await;
+            let query = Query::Changes { after: after.get(&shard).copied().unwrap_or(0) };
+            shards.query_shard(topology, shard, query).await.map(|outcome| (shard, outcome))
+        };
+        let owners: Vec<ShardId> = topology.slot_owners().map(|shard| shard.id).collect();
+        try_join_all(owners.into_iter().map(ask)).await
+    };
+    let answers = shards.with_replanning(attempt, |result| {
+        result.as_ref().ok()?.iter().map(|(_, outcome)| outcome).find(|it| matches!(it, Outcome::Rejected(_)))
+    });
+    let mut rows = Vec::new();
+    for (shard, outcome) in answers.await.map_err(reply_error)? {
+        let Outcome::Changes(changes) = outcome else { return Err(refusal(&outcome)) };
+        rows.push(shard_row(shard, *changes));
+    }
+    let topology = shards.topology();
+    Ok(Frame::fields([
+        ("cluster-id", cluster_id(&topology)),
+        ("epoch", number(topology.epoch())),
+        ("time", number(now.get())),
+        ("shards", Frame::Array(rows)),
+    ]))
+}
+
+fn shard_row(shard: ShardId, Changes { index, keys, losses }: Changes) -> Frame {
+    let losses = losses
+        .into_iter()
+        .map(|(database, at)| Frame::Array(vec![number(database.get().into()), number(at.get())]));
+    let key_row = |(key, is_created): (StreamKey, bool)| {
+        Frame::Array(vec![
+            number(key.database().get().into()),
+            Frame::Bulk(key.name().clone()),
+            number(is_created.into()),
+        ])
+    };
+    let keys = keys.map(|keys| keys.into_iter().map(key_row).collect());
+    Frame::Array(vec![
+        number(shard.get().into()),
+        number(index),
+        Frame::Array(losses.collect()),
+        keys.map_or(Frame::NullArray, Frame::Array),
+    ])
+}
+
+async fn info(cluster: &ClusterHandle) -> Result<Frame, ReplyError> {
+    let topology = cluster.current_topology().await?;
+    let progress = progress(cluster).await?;
+    let standby = topology.standby();
+    let role = match standby.assigned.role {
+        Role::Primary => "primary",
+        Role::Standby { .. } => "standby",
+        Role::Promoting => "promoting",
+    };
+    Ok(Frame::fields([
+        ("role", Frame::literal(role)),
+        ("epoch", number(standby.assigned.epoch)),
+        ("cluster-id", cluster_id(&topology)),
+        ("source", Frame::text(&standby.source.address)),
+        ("source-id", Frame::text(&standby.source.cluster_id)),
+        ("selection", Frame::text(&standby.source.selection)),
+        ("losses", Frame::text(&standby.source.losses)),
+        ("complete-at", time(progress.complete_at)),
+        ("age", progress.age_ms(cluster.raft.now()).map_or(Frame::Null, number)),
+        ("promoted-at", time(standby.promoted_at)),
+    ]))
+}
+
+/// Returns the time up to which the copy is complete. Repeating the call finishes a promotion that was interrupted.
+async fn promote(
+    cluster: &ClusterHandle,
+    shards: &Shards,
+    is_forced: bool,
+) -> Result<Option<UnixMillis>, ReplyError> {
+    if let Role::Standby { .. } = cluster.current_topology().await?.standby().assigned.role {
+        let_follower_catch_up(cluster).await?;
+    }
+    let assigned =
+        change_role(cluster, shards, StandbyChange::BeginPromotion { is_forced }).await?.standby().assigned;
+    if assigned.role == Role::Promoting {
+        resume_streams(shards).await?;
+    }
+    let end = StandbyChange::EndPromotion { seen_epoch: assigned.epoch, now: cluster.raft.now() };
+    change_role(cluster, shards, end).await?;
+    Ok(progress(cluster).await?.complete_at)
+}
+
+/// In a planned switch, the copy is to have all that was written before the promotion was asked for.
+async fn let_follower_catch_up(cluster: &ClusterHandle) -> Result<(), ReplyError> {
+    // The age lacks the time that the report was on its way.
+    const MARGIN: Duration = Duration::from_millis(500);
+    let began = Instant::now();
+    while began.elapsed() < CATCH_UP_TIMEOUT {
+        let age = progress(cluster).await?.age_ms(cluster.raft.now()).map(Duration::from_millis);
+        if age.is_none_or(|age| age + MARGIN < began.elapsed() || age > CATCH_UP_TIMEOUT) {
+            break;
+        }
+        sleep(CATCH_UP_POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+async fn resume_streams(shards: &Shards) -> Result<(), ReplyError> {
+    loop {
+        let outcome = shards.query(Query::Importing).await?;
+        let Outcome::Keys(keys) = outcome else { return Err(refusal(&outcome)) };
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let resume = |key| shards.propose(QueueCommand::SetImporting { key, is_importing: false }.into());
+        if let Some(refused) =
+            try_join_all(keys.into_iter().map(resume)).await?.iter().find(|it| **it != Outcome::Done)
+        {
+            return Err(refusal(refused));
+        }
+    }
+}
+
+/// Returns once every shard enforces the role of the returned topology.
+async fn change_role(
+    cluster: &ClusterHandle,
+    shards: &Shards,
+    role: StandbyChange,
+) -> Result<Arc<Topology>, ReplyError> {
+    change(cluster, role).await?;
+    let topology = cluster.topology();
+    shards.propose(Command::SetRole(topology.standby().assigned)).await?;
+    Ok(topology)
+}
+
+async fn change(cluster: &ClusterHandle, change: StandbyChange) -> Result<(), ReplyError> {
+    match cluster.change(metadata::Command::Standby(change)).await? {
+        Ok(_) => Ok(()),
+        Err(metadata::Rejection::Standby(StandbyRefusal::RoleChanged)) => Err(ReplyError::NotFollower),
+        Err(metadata::Rejection::Standby(StandbyRefusal::NotStandby)) => Err(ReplyError::NotStandby),
+        Err(metadata::Rejection::Standby(StandbyRefusal::Incomplete)) => Err(ReplyError::CopyIncomplete),
+        Err(rejection) => Err(internal(rejection)),
+    }
+}
+
+async fn progress(cluster: &ClusterHandle) -> Result<CopyProgress, ReplyError> {
+    let read = cluster.raft.propose_metadata(metadata::Command::Standby(StandbyChange::Read)).await;
+    let Ok(metadata::Outcome::Progress { progress, .. }) = read else { return Err(ReplyError::ClusterDown) };
+    Ok(progress)
+}
+
+fn refusal(outcome: &Outcome) -> ReplyError {
+    if let Outcome::Rejected(rejection) = outcome { rejection.into() } else { ReplyError::OutcomeUnknown }
+}
+
+fn cluster_id(topology: &Topology) -> Frame {
+    Frame::text(format!("{:032x}", topology.cluster_id().unwrap_or(0)))
+}
+
+fn time(at: Option<UnixMillis>) -> Frame {
+    at.map_or(Frame::Null, |at| number(at.get()))
+}
+
+fn number(value: u64) -> Frame {
+    Frame::Integer(i64::try_from(value).unwrap_or(i64::MAX))
+}

@@ -1,0 +1,178 @@
+//! The right to write to a standby, and the reports that tell it how old its copy is.
+//!
+//! A standby accepts only the writes that carry the id of its latest follower. After an outage, a write of unknown outcome could
+//! still arrive behind newer ones, so the follower then takes a new id.
+
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+use redis::cmd;
+use tokio::sync::Mutex;
+
+use crate::fault::Result;
+use crate::model::{Info, count, text};
+use crate::server::Server;
+
+/// A problem may quote a long key.
+const PROBLEM_CHARS_MAX: usize = 500;
+
+/// The reply to XSTANDBY INFO.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RoleInfo {
+    pub role: Role,
+    pub epoch: u64,
+    pub cluster_id: String,
+    pub source: CopySource,
+    pub complete_at: Option<u64>,
+    pub age_ms: Option<u64>,
+    pub promoted_at: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Role {
+    #[default]
+    Primary,
+    Standby,
+    Promoting,
+}
+
+/// What a standby remembers for its next follower.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CopySource {
+    pub address: String,
+    pub cluster_id: String,
+    pub selection: String,
+    /// The source's losses that the copy reflects. Empty if the standby may have data that is nowhere else.
+    pub losses: String,
+}
+
+impl RoleInfo {
+    pub async fn read(server: &Server) -> Result<Self> {
+        let mut info = Info::parse(server.send(cmd("XSTANDBY").arg("INFO")).await?)?;
+        Ok(Self {
+            role: match info.required("role", text)?.as_str() {
+                "primary" => Role::Primary,
+                "standby" => Role::Standby,
+                _ => Role::Promoting,
+            },
+            epoch: info.required("epoch", count)?,
+            cluster_id: info.required("cluster-id", text)?,
+            source: CopySource {
+                address: info.required("source", text)?,
+                cluster_id: info.required("source-id", text)?,
+                selection: info.required("selection", text)?,
+                losses: info.required("losses", text)?,
+            },
+            complete_at: info.optional("complete-at", count)?,
+            age_ms: info.optional("age", count)?,
+            promoted_at: info.optional("promoted-at", count)?,
+        })
+    }
+}
+
+pub(crate) struct Follower {
+    registration: Mutex<Registration>,
+    has_written: Cell<bool>,
+    /// The time of the source up to which the copy is complete, and when that was.
+    pub complete_at: Cell<Option<(u64, Instant)>>,
+    /// What keeps the follower from copying. Empty if nothing does.
+    pub problem: RefCell<String>,
+}
+
+struct Registration {
+    id: u64,
+    is_confirmed: bool,
+    /// The epoch of the standby's role, as far as this follower knows.
+    epoch: u64,
+    source: CopySource,
+}
+
+impl Registration {
+    /// Does nothing while the standby may be about to confirm the current id.
+    fn renew(&mut self) {
+        if std::mem::take(&mut self.is_confirmed) {
+            self.id = random_id();
+        }
+    }
+
+    async fn confirm(&mut self, target: &Server) -> Result<u64> {
+        if !self.is_confirmed {
+            let CopySource { address, cluster_id, selection, losses } = &self.source;
+            let mut follow = cmd("XSTANDBY");
+            follow
+                .arg("FOLLOW")
+                .arg(self.id)
+                .arg(self.epoch)
+                .arg(address)
+                .arg(cluster_id)
+                .arg(selection)
+                .arg(losses);
+            self.epoch = count(Box::pin(target.send(&follow)).await?)?;
+            self.is_confirmed = true;
+        }
+        Ok(self.id)
+    }
+}
+
+impl Follower {
+    /// The first write or report makes the target a standby.
+    pub fn new(target: &RoleInfo, source: CopySource) -> Self {
+        let continues = target.role == Role::Standby && target.source.selection == source.selection;
+        let since = target.age_ms.and_then(|ms| Instant::now().checked_sub(Duration::from_millis(ms)));
+        Self {
+            registration: Mutex::new(Registration {
+                id: random_id(),
+                is_confirmed: false,
+                epoch: target.epoch,
+                source,
+            }),
+            has_written: Cell::new(false),
+            complete_at: Cell::new(target.complete_at.zip(since).filter(|_| continues)),
+            problem: RefCell::default(),
+        }
+    }
+
+    pub async fn id_for_write(&self, target: &Server) -> Result<u64> {
+        self.has_written.set(true);
+        self.registration.lock().await.confirm(target).await
+    }
+
+    pub async fn note_outage(&self, cause: String) {
+        self.problem.replace(cause);
+        if self.has_written.take() {
+            self.registration.lock().await.renew();
+        }
+    }
+
+    /// See [`CopySource::losses`].
+    pub async fn store_losses(&self, target: &Server, losses: &str) -> Result<()> {
+        let mut registration = self.registration.lock().await;
+        registration.confirm(target).await?;
+        registration.source.losses = losses.to_owned();
+        registration.renew();
+        registration.confirm(target).await.map(drop)
+    }
+
+    pub async fn report(&self, target: &Server) -> Result<()> {
+        // The lock keeps reports in order, and the id valid.
+        let mut registration = self.registration.lock().await;
+        let id = registration.confirm(target).await?;
+        let (complete_at, lag_ms) =
+            self.complete_at.get().map_or((0, 0), |(ms, at)| (ms, at.elapsed().as_millis() as u64));
+        let problem: String = self.problem.borrow().chars().take(PROBLEM_CHARS_MAX).collect();
+        target
+            .send(cmd("XSTANDBY").arg("REPORT").arg(id).arg(complete_at).arg(lag_ms).arg(problem))
+            .await
+            .map(drop)
+    }
+
+    /// Must precede the deletion of data that is then copied again.
+    pub async fn report_incomplete(&self, target: &Server) -> Result<()> {
+        self.complete_at.set(None);
+        self.report(target).await
+    }
+}
+
+fn random_id() -> u64 {
+    rand::random_range(1..=i64::MAX as u64)
+}

@@ -1,0 +1,175 @@
+//! The files that get what only the target has, before an import deletes it there.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry as MapEntry;
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::ensure;
+use rivermark_inspect::{Id, SavedEntry, Text};
+use rivermark_output::human;
+use rivermark_types::EntryId;
+
+use crate::fault::{Fault, Result};
+use crate::model::{Entry, Key, local_ms};
+use crate::progress::counted;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Section {
+    Entries,
+    /// Entries that the source seems to have had, and to have trimmed or deleted since.
+    OlderEntries,
+    Values,
+}
+
+/// A file is created when it gets its first item.
+pub(crate) struct SavedFiles {
+    /// The places to try, in order.
+    paths: Vec<PathBuf>,
+    open: RefCell<BTreeMap<Section, SavedFile>>,
+    /// The last entry and the last delayed entry that each stream has saved, so that a retry saves none twice.
+    last_ids: RefCell<BTreeMap<(Key, bool), EntryId>>,
+}
+
+struct SavedFile {
+    path: PathBuf,
+    writer: BufWriter<File>,
+    items: u64,
+    is_synced: bool,
+}
+
+impl Section {
+    fn path(self, first: &Path) -> PathBuf {
+        match self {
+            Self::Entries => first.to_owned(),
+            Self::OlderEntries => first.with_added_extension("older"),
+            Self::Values => first.with_added_extension("values"),
+        }
+    }
+}
+
+impl SavedFiles {
+    pub fn new(given: Option<&Path>) -> anyhow::Result<Self> {
+        let name = format!("rivermark-saved-{}.jsonl", local_ms());
+        let paths = match given {
+            Some(path) => vec![path.to_owned()],
+            None => vec![PathBuf::from(&name), std::env::temp_dir().join(name)],
+        };
+        ensure!(
+            directory_of(&paths[0]).is_dir(),
+            "the directory of {} does not exist: create it, or change --save",
+            paths[0].display()
+        );
+        for section in [Section::Entries, Section::OlderEntries, Section::Values] {
+            let path = section.path(&paths[0]);
+            ensure!(
+                !path.exists(),
+                "{} exists, and may be the only copy of its data: give --save a new name",
+                path.display()
+            );
+        }
+        Ok(Self { paths, open: RefCell::default(), last_ids: RefCell::default() })
+    }
+
+    /// The entries of a stream must come in order, and so must its delayed ones. `key` has the target's database.
+    pub fn add_entry(&self, section: Section, key: Key, entry: &Entry, is_delayed: bool) -> Result<()> {
+        let saved_from = (key.database, Text::of(&key.name.0));
+        let mut last_ids = self.last_ids.borrow_mut();
+        let last_id = last_ids.entry((key, is_delayed)).or_default();
+        if entry.id <= *last_id {
+            return Ok(());
+        }
+        *last_id = entry.id;
+        let fields = entry
+            .fields
+            .as_chunks()
+            .0
+            .iter()
+            .map(|[name, value]| (Text::of(name), Text::of(value)))
+            .collect();
+        let mut line = serde_json::to_vec(&SavedEntry { saved_from, id: Id(entry.id), fields })
+            .expect("any entry is valid JSON");
+        line.push(b'\n');
+        self.write(section, &line, 1)
+    }
+
+    /// Appends bytes that complete so many items.
+    pub fn write(&self, section: Section, bytes: &[u8], items: u64) -> Result<()> {
+        let mut open = self.open.borrow_mut();
+        let file = match open.entry(section) {
+            MapEntry::Occupied(file) => file.into_mut(),
+            MapEntry::Vacant(missing) => missing.insert(self.create(section)?),
+        };
+        file.items += items;
+        file.is_synced = false;
+        file.writer.write_all(bytes).map_err(|error| cannot_write(&file.path, &error))
+    }
+
+    /// Must precede the deletion of what was saved.
+    pub fn sync(&self) -> Result<()> {
+        for file in self.open.borrow_mut().values_mut().filter(|file| !file.is_synced) {
+            file.sync().map_err(|error| cannot_write(&file.path, &error))?;
+        }
+        Ok(())
+    }
+
+    /// One line for each file.
+    pub fn describe(&self) -> Vec<String> {
+        let line = |(section, file): (&Section, &SavedFile)| {
+            let path = file.path.display();
+            match section {
+                Section::Entries => format!(
+                    "Saved {} that only the target had. To add them to a cluster: rivermark add '*' --saved --file {path}",
+                    counted(file.items, "entry")
+                ),
+                Section::OlderEntries => format!(
+                    "Saved {} from before the promotion, which the source seems to have trimmed or deleted since, in {path}",
+                    counted(file.items, "entry")
+                ),
+                Section::Values => format!(
+                    "Saved the values and libraries that differed at the target: {}. To look at them, load them into an empty server: redis-cli --pipe < {path}",
+                    human::count(file.items)
+                ),
+            }
+        };
+        self.open.borrow().iter().map(line).collect()
+    }
+
+    fn create(&self, section: Section) -> Result<SavedFile> {
+        let create = |first: &PathBuf| {
+            let path = section.path(first);
+            let file = OpenOptions::new()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(&path)
+                .map_err(|error| cannot_write(&path, &error))?;
+            Ok(SavedFile { path, writer: BufWriter::new(file), items: 0, is_synced: false })
+        };
+        create(&self.paths[0]).or_else(|fault| self.paths.get(1).map_or(Err(fault), create))
+    }
+}
+
+impl SavedFile {
+    fn sync(&mut self) -> io::Result<()> {
+        self.writer.flush()?;
+        self.writer.get_ref().sync_all()?;
+        File::open(directory_of(&self.path))?.sync_all()?;
+        self.is_synced = true;
+        Ok(())
+    }
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn cannot_write(path: &Path, error: &io::Error) -> Fault {
+    Fault::Stopped(format!(
+        "cannot write {}: {error}. Nothing was deleted without being saved. Name another file with --save",
+        path.display()
+    ))
+}

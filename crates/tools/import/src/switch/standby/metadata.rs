@@ -1,0 +1,114 @@
+//! Makes a standby's functions, users and default policies equal to those of its source.
+
+use std::collections::BTreeMap;
+
+use redis::{Cmd, cmd};
+
+use crate::fault::{Fault, Result};
+use crate::job::saved::Section;
+use crate::job::{Job, Writer};
+use crate::model::{Key, Name, bytes, list};
+use crate::progress::note;
+use crate::queues::suspension::note_once;
+use crate::read;
+use crate::server::Server;
+use crate::source::Live;
+use crate::switch::functions::libraries;
+
+pub(super) async fn copy(job: &Job<'_>, live: &Live) -> Result<()> {
+    let mut commands = functions(&live.server, &job.target).await?;
+    if job.arguments.users {
+        commands.extend(users(job, &live.server).await?);
+    }
+    let defaults = if job.arguments.default_policies {
+        default_policies(&live.server, &job.target).await?
+    } else {
+        Vec::new()
+    };
+    // What was read may come from an empty cluster at the source's address.
+    live.poll().await?;
+    // The key only chooses the shard that checks the follower's id.
+    let key = &Key { database: 0, name: Name(Vec::new()) };
+    let writer = Writer { job, key, epoch: job.source.epoch() };
+    for command in commands {
+        writer.apply(vec![command]).await?;
+    }
+    for command in defaults {
+        // XDEFAULT cannot be part of a transaction, so one without a write checks the id right before it.
+        writer.apply(vec![key.command("EXISTS")]).await?;
+        job.target.send(&command).await?;
+    }
+    Ok(())
+}
+
+/// A function may have moved to another library, and no two may have its name. So all libraries are replaced at once.
+async fn functions(source: &Server, target: &Server) -> Result<Vec<Cmd>> {
+    if libraries(source).await? == libraries(target).await? {
+        return Ok(Vec::new());
+    }
+    let payload = bytes(source.send(cmd("FUNCTION").arg("DUMP")).await?)?;
+    Ok(vec![cmd("FUNCTION").arg("RESTORE").arg(payload).arg("FLUSH").take()])
+}
+
+/// Saves the libraries that only the target has, as the commands that load them.
+pub(super) async fn save_functions(job: &Job<'_>, source: &Server) -> Result<()> {
+    let kept = libraries(source).await?;
+    for (_, code) in libraries(&job.target).await?.iter().filter(|(name, code)| kept.get(*name) != Some(code))
+    {
+        job.saved.write(
+            Section::Values,
+            &cmd("FUNCTION").arg("LOAD").arg("REPLACE").arg(code).get_packed_command(),
+            1,
+        )?;
+    }
+    Ok(())
+}
+
+async fn users(job: &Job<'_>, source: &Server) -> Result<Vec<Cmd>> {
+    let mut wanted = rules_by_user(source).await?;
+    let mut present = rules_by_user(&job.target).await?;
+    // Changing this user could lock the follower out.
+    let own = Name(job.target.user().into());
+    let own_rules = present.remove(&own);
+    if wanted.remove(&own).is_some_and(|rules| Some(rules) != own_rules) {
+        note_once(
+            job,
+            &format!(
+                "The user {own} differs at the source. It is not copied, because the follower logs in with it."
+            ),
+        );
+    }
+    let mut commands = Vec::new();
+    for (name, rules) in wanted.iter().filter(|(name, rules)| present.get(name) != Some(rules)) {
+        commands.push(cmd("ACL").arg("SETUSER").arg(&name.0).arg("reset").arg(rules).take());
+    }
+    for name in present.keys().filter(|name| !wanted.contains_key(name)) {
+        note(&format!("Deleting the user {name}, which the source does not have."));
+        commands.push(cmd("ACL").arg("DELUSER").arg(&name.0).take());
+    }
+    Ok(commands)
+}
+
+/// Neither names nor patterns have spaces, and ACL SETUSER joins the words of a selector again.
+async fn rules_by_user(server: &Server) -> Result<BTreeMap<Name, Vec<Vec<u8>>>> {
+    let mut users = BTreeMap::new();
+    for line in list(server.send(cmd("ACL").arg("LIST")).await?)? {
+        let line = bytes(line)?;
+        let mut words = line.split(|byte| *byte == b' ').skip(1).map(<[u8]>::to_vec);
+        users.insert(Name(words.next().ok_or(Fault::Malformed("the name of a user"))?), words.collect());
+    }
+    Ok(users)
+}
+
+async fn default_policies(source: &Server, target: &Server) -> Result<Vec<Cmd>> {
+    let Some((wanted, present)) =
+        read::default_policies(source).await?.zip(read::default_policies(target).await?)
+    else {
+        return Err(Fault::Refused(
+            "for --default-policies, the users of both sides need +xdefault|list".to_owned(),
+        ));
+    };
+    let surplus = present.iter().filter(|it| wanted.iter().all(|wanted| wanted.pattern != it.pattern));
+    let deletions = surplus.map(|it| cmd("XDEFAULT").arg("DEL").arg(&it.pattern.0).take());
+    Ok(deletions.chain(wanted.iter().filter(|it| !present.contains(it)).map(|it| it.command())).collect())
+}
