@@ -450,3 +450,26 @@ tests:
             exp_annotations:
               summary: "Node a is unreachable (cluster staging)"
               description: "The other nodes keep serving their clients. Start the node. If its machine is lost, use `rivermark cluster replace-node`."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_standby{cluster="west", source="east:6379"}', values: 1x60 }
+      - { series: 'rivermark_groups{cluster="west", shard="1", state="stopped"}', values: 1x60 }
+      - { series: 'rivermark_cluster_findings{cluster="west", kind="standby-behind"}', values: 1x60 }
+      - { series: 'rivermark_cluster_findings{cluster="west", kind="follower-gone"}', values: 1x60 }
+    alert_rule_test:
+      - { alertname: RivermarkConsumersStopped, eval_time: 30m, exp_alerts: [] }
+      - alertname: RivermarkStandbyBehind
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: west }
+            exp_annotations:
+              summary: "The standby's copy is old or incomplete (cluster west)"
+              description: "`rivermark cluster status` at the standby shows the age and the cause."
+      - alertname: RivermarkFollowerGone
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: west }
+            exp_annotations:
+              summary: "The standby's follower has stopped (cluster west)"
+              description: "Read the output of `rivermark import --standby`, and start it again."

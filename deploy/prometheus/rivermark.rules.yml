@@ -68,12 +68,30 @@ groups:
           summary: "No backup has finished for 36 hours{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "Run `rivermark backup` by hand and read its error."
 
+      - alert: RivermarkStandbyBehind
+        expr: max by (cluster) (rivermark_cluster_findings{kind="standby-behind"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby's copy is old or incomplete{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: "`rivermark cluster status` at the standby shows the age and the cause."
+
+      - alert: RivermarkFollowerGone
+        expr: max by (cluster) (rivermark_cluster_findings{kind="follower-gone"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby's follower has stopped{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
+          description: "Read the output of `rivermark import --standby`, and start it again."
+
+  # A standby has no consumers.
   - name: rivermark-consumers
     rules:
       - alert: RivermarkConsumersStopped
         expr: >-
           sum by (cluster, shard) (rivermark_groups{state="stopped"}) > 0
           unless sum by (cluster, shard) (rivermark_groups{state="stopped"}) <= sum by (cluster, shard) (rivermark_groups_at_maxqueued)
+          unless on (cluster) rivermark_standby
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -81,7 +99,9 @@ groups:
           description: "`rivermark groups` names the group. Restart its consumers."
 
       - alert: RivermarkGroupAtMaxQueued
-        expr: sum by (cluster, shard) (rivermark_groups_at_maxqueued) > 0
+        expr: >-
+          sum by (cluster, shard) (rivermark_groups_at_maxqueued) > 0
+          unless on (cluster) rivermark_standby
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -89,7 +109,9 @@ groups:
           description: "`rivermark groups` names the group, and `rivermark policy show` the entry that holds it up. Acknowledge that, or set MAXDELIVER."
 
       - alert: RivermarkFilterMatchesNothing
-        expr: sum by (cluster, shard, cause) (rivermark_policy_mismatches{cause=~"filter-.*"}) > 0
+        expr: >-
+          sum by (cluster, shard, cause) (rivermark_policy_mismatches{cause=~"filter-.*"}) > 0
+          unless on (cluster) rivermark_standby
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -99,7 +121,9 @@ groups:
             `rivermark groups` names the group.
 
       - alert: RivermarkOrderDoesNotFit
-        expr: sum by (cluster, shard, cause) (rivermark_policy_mismatches{cause!~"filter-.*"}) > 0
+        expr: >-
+          sum by (cluster, shard, cause) (rivermark_policy_mismatches{cause!~"filter-.*"}) > 0
+          unless on (cluster) rivermark_standby
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -109,21 +133,27 @@ groups:
             `rivermark groups` names the group.
 
       - alert: RivermarkEntriesLost
-        expr: sum by (cluster, shard) (rivermark_groups{state="losing"}) > 0
+        expr: >-
+          sum by (cluster, shard) (rivermark_groups{state="losing"}) > 0
+          unless on (cluster) rivermark_standby
         labels: { severity: critical }
         annotations:
           summary: "Entries in shard {{ $labels.shard }} were removed before a group finished them{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups` names the group. Keep more entries, add consumers, or set FULL-ERROR."
 
       - alert: RivermarkDeadLettersGrow
-        expr: sum by (cluster, shard) (rivermark_dead_lettering_groups) > 0
+        expr: >-
+          sum by (cluster, shard) (rivermark_dead_lettering_groups) > 0
+          unless on (cluster) rivermark_standby
         labels: { severity: warning }
         annotations:
           summary: "Jobs in shard {{ $labels.shard }} become dead letters{{ with $labels.cluster }} (cluster {{ . }}){{ end }}"
           description: "`rivermark groups` names the group, and `rivermark dead-letters list` the reasons. Fix the cause, then redrive."
 
       - alert: RivermarkConsumersStuck
-        expr: sum by (cluster, shard) (rivermark_groups{state="stuck"}) > 0
+        expr: >-
+          sum by (cluster, shard) (rivermark_groups{state="stuck"}) > 0
+          unless on (cluster) rivermark_standby
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -134,6 +164,7 @@ groups:
         expr: >-
           sum by (cluster, shard) (rivermark_groups{state="behind"}) > 0
           unless sum by (cluster, shard) (rivermark_groups{state="behind"}) <= sum by (cluster, shard) (rivermark_policy_mismatches{cause="maxqueued"})
+          unless on (cluster) rivermark_standby
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -141,7 +172,9 @@ groups:
           description: "`rivermark groups` names the group, and its page in the console says what the entries wait for."
 
       - alert: RivermarkGroupsAbandoned
-        expr: sum by (cluster, shard) (rivermark_groups{state="abandoned"}) > 0
+        expr: >-
+          sum by (cluster, shard) (rivermark_groups{state="abandoned"}) > 0
+          unless on (cluster) rivermark_standby
         for: 1h
         labels: { severity: warning }
         annotations:
@@ -149,7 +182,9 @@ groups:
           description: "`rivermark groups` names the group. Restart its consumers, or remove it with XGROUP DESTROY."
 
       - alert: RivermarkConsumersBehind
-        expr: time() - max by (cluster, shard) (rivermark_oldest_undelivered_timestamp_seconds > 0) > 15 * 60
+        expr: >-
+          time() - max by (cluster, shard) (rivermark_oldest_undelivered_timestamp_seconds > 0) > 15 * 60
+          unless on (cluster) rivermark_standby
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -157,7 +192,9 @@ groups:
           description: "`rivermark groups --sort wait` names the group, and its page in the console says what the entries wait for."
 
       - alert: RivermarkEntriesStuck
-        expr: time() - max by (cluster, shard) (rivermark_oldest_pending_timestamp_seconds > 0) > 3600
+        expr: >-
+          time() - max by (cluster, shard) (rivermark_oldest_pending_timestamp_seconds > 0) > 3600
+          unless on (cluster) rivermark_standby
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -168,6 +205,7 @@ groups:
         expr: >-
           sum by (cluster, shard) (rivermark_groups{state="failing"}) > 0
           unless sum by (cluster, shard) (rivermark_groups{state="failing"}) <= sum by (cluster, shard) (rivermark_policy_mismatches{cause!="maxqueued"})
+          unless on (cluster) rivermark_standby
         for: 15m
         labels: { severity: warning }
         annotations:
