@@ -4,7 +4,6 @@
 #   docker compose -f standby.yml up -d       east on 6379 and west on 6479; their consoles on 8379 and 8479
 #   docker compose -f standby.yml kill east
 #   docker compose -f standby.yml exec west /rivermark promote
-name: rivermark-standby
 
 x-container: &container
   image: ${RIVERMARK_IMAGE:-rivermark}
