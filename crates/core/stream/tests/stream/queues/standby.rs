@@ -4,17 +4,20 @@ use rivermark_commands::command::{AssignedRole, Role};
 use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_types::versions;
 
-use super::shards::Shards;
+use super::shards::{Shards, cluster_info};
 
 /// Jobs 1 and 2 are finished, 3 is pending, and 4 and 5 are undelivered.
 fn queue(version: u32) -> Shards {
     let mut shards = Shards::at_version(version);
+    shards.everywhere(&Command::ClusterInfo(Box::new(cluster_info())));
     shards.ok("XGROUP CREATE j g 0 MKSTREAM");
     shards.ok("XGROUP SETPOLICY j g ACKWAIT 1000 MAXDELIVER 1 DEADLETTER {j}dead");
     for id in 1..=5 {
         shards.run(&format!("XADD j {id} f v"));
     }
-    shards.run("XREADGROUP GROUP g ann COUNT 3 STREAMS j >");
+    for _ in 0..3 {
+        shards.run("XREADGROUP GROUP g ann COUNT 1 STREAMS j >");
+    }
     assert_eq!(shards.integer("XACK j g 1 2"), 2);
     shards
 }
