@@ -115,6 +115,8 @@ class Browser:
         for width, scheme in [(360, "dark"), (1280, "light")]:
             self.photograph(name, width, scheme)
             self.screen(width, scheme)
+            uncoloured = "e => !getComputedStyle(e).getPropertyValue('--curve')"
+            assert self.run(f"return [...document.querySelectorAll('.key')].filter({uncoloured}).length") == 0, name
             too_wide = "[...document.querySelectorAll('html, section')].filter(e => e.scrollWidth > e.clientWidth)"
             assert self.run(f"return {too_wide}.length") == 0, (name, width)
             findings = self.run("""
