@@ -127,9 +127,7 @@ fn read_all(value_type: ValueType) -> ValueRead {
         ValueType::String => ValueRead::String,
         ValueType::Hash => ValueRead::Hash(HashRead::GetAll),
         ValueType::Set => ValueRead::Set(SetRead::Members),
-        ValueType::SortedSet => {
-            ValueRead::SortedSet(SortedSetRead::Range { selection, direction, with_scores: true })
-        }
+        ValueType::SortedSet => ValueRead::SortedSet(SortedSetRead::Range(selection, direction, true)),
         ValueType::List => ValueRead::List(ListRead::Range(IndexRange::ALL)),
     }
 }

@@ -59,7 +59,7 @@ pub use slice::{ReadProgress, Slice};
 pub use transaction::{Step, Transaction};
 pub use value::{
     Comparison, HashWrite, ListWrite, SetCondition, SetExpiry, SetReply, SetString, SetWrite, SortedSetWrite,
-    StringWrite, ValueCommand, ValueWrite, ZAddOptions,
+    StringWrite, ValueCommand, ValueWrite, WriteProperties, ZAddOptions,
 };
 
 /// One replicated change. Each variant is one Redis command or subcommand, unless its comment says otherwise.

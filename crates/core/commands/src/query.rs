@@ -21,7 +21,7 @@ pub use keyspace::{DeadlineForm, KeyProperty, Keys, KeysInSlot, Property, Scan, 
 pub use properties::{QuerySpread, ReplySize, Total};
 pub use reading::{Direction, GroupsExist, ReadFrom, XRange, XRangeByScore, XRead};
 pub use value::{
-    CombinationReply, FindItem, HashRead, ListRead, MemberScan, RandomMembers, SetRead, SortedSetRead,
+    CombinationReply, FindItem, HashRead, ListRead, RandomMembers, ReadProperties, SetRead, SortedSetRead,
     StringRead, ValueQuery, ValueRead,
 };
 

@@ -1,6 +1,9 @@
 //! Values: strings, hashes, sets, sorted sets and lists. This file has what commands, queries and outcomes share.
 
+pub(crate) mod operations;
+
 use bytes::Bytes;
+use rivermark_types::versions::{VALUES, WHOLE_TYPES};
 use rivermark_types::{Score, StreamKey};
 
 use crate::codec::{wire_enum, wire_struct};
@@ -102,6 +105,44 @@ pub enum Selection {
     ByName { range: NameRange, offset: u64, count: u64 },
 }
 
+impl Selection {
+    /// The first cluster version that can read such a selection.
+    pub(crate) fn version(&self) -> u32 {
+        if matches!(self, Self::ByName { .. }) { WHOLE_TYPES } else { VALUES }
+    }
+}
+
+/// The arguments of HSCAN, SSCAN and ZSCAN.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberScan {
+    pub cursor: u64,
+    /// How many members to look at; at least 1.
+    pub count: u64,
+    pub pattern: Option<Bytes>,
+}
+
+impl MemberScan {
+    /// Marks a cursor that goes from newer members to older ones, so that it does not follow those that are added.
+    pub const DESCENDING: u64 = 1 << 52;
+}
+
+/// The members of a collection, or the bytes of a string, that an operation may visit. The machine estimates the cost from this.
+#[derive(Clone, Copy, Debug)]
+pub enum Extent<'a> {
+    /// So many, whatever the value has.
+    Named(usize),
+    /// So many, or all if the value has fewer.
+    UpTo(u64),
+    All,
+    Within(IndexRange),
+    Outside(IndexRange),
+    Scored(ScoreRange),
+    Selected(&'a Selection),
+    Page(&'a MemberScan),
+    /// A string is changed in place, after it was padded to this length.
+    Edited(u64),
+}
+
 /// The union, intersection or difference of sets. For a sorted set, the sources may be of both types.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Combination {
@@ -136,6 +177,18 @@ pub struct BitField {
     pub width: u8,
     pub is_signed: bool,
     pub action: BitAction,
+}
+
+impl BitField {
+    pub fn offsets(&self) -> std::ops::Range<usize> {
+        self.offset as usize..self.offset as usize + usize::from(self.width)
+    }
+
+    /// How long a string must be for the operations that write.
+    pub fn length_for(fields: &[Self]) -> u64 {
+        let written = fields.iter().filter(|field| field.action != BitAction::Get);
+        written.map(|field| field.offsets().end.div_ceil(8) as u64).max().unwrap_or(0)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -223,6 +276,7 @@ wire_struct! {
     ScoreRange { min, max }
     IndexRange { start, stop }
     NameRange { min, max }
+    MemberScan { cursor, count, pattern }
     Combination { kind, operator, keys, weights, aggregate }
     BitField { offset, width, is_signed, action }
 }

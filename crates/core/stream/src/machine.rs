@@ -703,7 +703,7 @@ impl Machine {
             self.group_of(&claim.target.key, &claim.target.group)
                 .map_or(0, |group| claim.count.min(group.pending.len() as u64))
         } else if let Command::Value(command) = command {
-            command.write.returned()
+            command.write.properties().returned
         } else if let Command::MultiKey(write) = command {
             write.as_pop().and_then(|pop| pop.count).unwrap_or(1)
         } else {

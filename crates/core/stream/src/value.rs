@@ -20,13 +20,16 @@ mod table;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use rivermark_commands::Fields;
-use rivermark_commands::value::ValueType;
+use rivermark_commands::query::Direction;
+use rivermark_commands::value::{Extent, ValueType};
 use rivermark_commands::varint::{put_varint, take_varint};
 use rivermark_types::UnixMillis;
+use rivermark_types::limits::STRING_BYTES_MAX;
 
 use self::collection::Collection;
-use self::member::{Member, Text};
+use self::member::{Member, Text, shared};
 use crate::chunk_map::ChunkMap;
 use crate::sizes;
 
@@ -49,9 +52,20 @@ pub(crate) struct Value {
 #[derive(Clone, Debug)]
 enum Contents {
     String(Text),
+    /// A long string that was edited, so that the next edit need not copy it. No reply or record shows the difference.
+    Buffer(Buffer),
     /// With the number of members. The maps of a collection would take several times their size.
     Packed(ValueType, u8, Text),
     Unpacked(Arc<Collection>),
+}
+
+#[derive(Clone, Debug)]
+struct Buffer(Arc<Vec<u8>>);
+
+impl AsRef<[u8]> for Buffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -86,7 +100,7 @@ impl Value {
 
     pub fn value_type(&self) -> ValueType {
         match &self.contents {
-            Contents::String(_) => ValueType::String,
+            Contents::String(_) | Contents::Buffer(_) => ValueType::String,
             Contents::Packed(kind, ..) => *kind,
             Contents::Unpacked(collection) => collection.value_type(),
         }
@@ -103,7 +117,7 @@ impl Value {
     /// The number of members. A string is one.
     pub fn length(&self) -> usize {
         match &self.contents {
-            Contents::String(_) => 1,
+            Contents::String(_) | Contents::Buffer(_) => 1,
             Contents::Packed(_, length, _) => usize::from(*length),
             Contents::Unpacked(collection) => collection.length(),
         }
@@ -112,25 +126,70 @@ impl Value {
     pub fn memory_bytes(&self) -> usize {
         let contents = match &self.contents {
             Contents::String(text) | Contents::Packed(_, _, text) => text.len(),
+            Contents::Buffer(buffer) => buffer.as_ref().len(),
             Contents::Unpacked(it) => sizes::COLLECTION + it.length() * sizes::MEMBER + it.text_bytes(),
         };
         sizes::VALUE + contents + self.letters.as_ref().map_or(0, |letters| letters.bytes)
     }
 
-    pub fn as_string(&self) -> Option<&Text> {
-        if let Contents::String(text) = &self.contents { Some(text) } else { None }
+    /// How many members of a collection, or bytes of a string, an operation visits.
+    pub fn visited(&self, extent: Extent<'_>) -> usize {
+        let length = self.as_string().map_or(self.length(), <[u8]>::len);
+        match (extent, self.as_large()) {
+            (Extent::Named(count), _) => count,
+            (Extent::UpTo(count), _) => length.min(count as usize),
+            (Extent::Within(range), _) => range.within(length).len(),
+            (Extent::Outside(range), _) => length - range.within(length).len(),
+            (Extent::Page(page), _) => scan::page_size(length, page),
+            (Extent::Scored(range), Some(Collection::SortedSet(set))) => set.ranks_by_score(range).len(),
+            (Extent::Selected(selection), Some(Collection::SortedSet(set))) => {
+                set.select(selection, Direction::Forward).len()
+            }
+            (Extent::All | Extent::Scored(_) | Extent::Selected(_), _) => length,
+            (Extent::Edited(padded), _) => {
+                let in_place = if matches!(self.contents, Contents::Buffer(_)) { length } else { 0 };
+                (padded as usize).min(STRING_BYTES_MAX).max(length) - in_place
+            }
+        }
     }
 
-    /// The bytes of a string, padded with zeros to at least this length.
-    pub fn padded_string(&mut self, length: usize) -> &mut [u8] {
-        let Contents::String(text) = &mut self.contents else {
+    pub fn as_string(&self) -> Option<&[u8]> {
+        match &self.contents {
+            Contents::String(text) => Some(text),
+            Contents::Buffer(buffer) => Some(buffer.as_ref()),
+            Contents::Packed(..) | Contents::Unpacked(_) => None,
+        }
+    }
+
+    /// The string for a reply, which shares its memory.
+    pub fn shared_string(&self) -> Option<Bytes> {
+        match &self.contents {
+            Contents::String(text) => Some(shared(text)),
+            Contents::Buffer(buffer) => Some(Bytes::from_owner(buffer.clone())),
+            Contents::Packed(..) | Contents::Unpacked(_) => None,
+        }
+    }
+
+    /// Lets `edit` change the bytes of a string, after padding them with zeros to at least this length.
+    pub fn edit_string<T>(&mut self, length: usize, edit: impl FnOnce(&mut [u8]) -> T) -> T {
+        if let Contents::String(text) = &self.contents {
+            // `Text::make_mut` fails to copy a shared text, so it would also change the copies of the key and of the machine.
+            self.contents = Contents::Buffer(Buffer(Arc::new(text.to_vec())));
+        }
+        let Contents::Buffer(Buffer(shared)) = &mut self.contents else {
             unreachable!("the caller has checked the type")
         };
-        // `make_mut` fails to copy a shared text, so it would also change the copies of the key, and those of the machine.
-        let mut padded = text.to_vec();
-        padded.resize(length.max(text.len()), 0);
-        *text = padded[..].into();
-        text.make_mut()
+        let bytes = Arc::make_mut(shared);
+        if length > bytes.capacity() {
+            // `maxmemory` does not count spare capacity, so there is little of it.
+            bytes.reserve_exact(length + length / 8 - bytes.len());
+        }
+        bytes.resize(length.max(bytes.len()), 0);
+        let result = edit(bytes);
+        if bytes.len() <= PACKED_BYTES_MAX {
+            self.contents = Contents::String(bytes[..].into());
+        }
+        result
     }
 
     /// The collection, unless it is small enough to be packed.
@@ -168,6 +227,9 @@ impl Value {
     pub fn members_from(&self, position: usize) -> Box<dyn Iterator<Item = Member> + Send + '_> {
         match &self.contents {
             Contents::String(text) => Box::new(std::iter::once(Member::of(text)).skip(position)),
+            Contents::Buffer(buffer) => {
+                Box::new(std::iter::once(buffer).skip(position).map(|it| Member::of(&it.as_ref().into())))
+            }
             Contents::Packed(_, _, packed) => Box::new(unpack(packed).skip(position)),
             Contents::Unpacked(collection) => collection.members_from(position),
         }
@@ -265,5 +327,18 @@ mod tests {
     #[test]
     fn a_value_stays_small_because_millions_are_in_memory() {
         assert!(size_of::<super::Value>() <= 40, "{}", size_of::<super::Value>());
+    }
+
+    #[test]
+    fn a_long_string_is_edited_in_place_unless_a_copy_shares_it() {
+        let mut value = super::Value::string(&[b'a'; 100_000]);
+        let address = value.edit_string(100_001, |bytes| bytes.as_ptr());
+        for length in 100_002..101_000 {
+            assert_eq!(value.edit_string(length, |bytes| bytes.as_ptr()), address);
+        }
+        let copy = value.clone();
+        value.edit_string(0, |bytes| bytes[0] = b'b');
+        assert_eq!([&copy, &value].map(|it| it.as_string().map(|bytes| bytes[0])), [Some(b'a'), Some(b'b')]);
+        assert!(value.is_valid());
     }
 }

@@ -110,8 +110,8 @@ impl Command {
             Self::XCfgSet(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::XIdmpRecord(it) => one(&it.key), Named, Owner, FIRST, ALLOW_OOM, Planned, Whole, NO_DATA;
             Self::XDelDamaged(it) => one(&it.key), Named, Owner, ACCOUNTS, ALLOW_OOM, Planned, Whole, NO_DATA;
-            Self::Value(it) => one(&it.key), Named, Owner, it.write.version(), it.write.needs_memory(), Planned, Whole,
-                it.write.returned() > 0;
+            Self::Value(it) => one(&it.key), Named, Owner, it.write.properties().version, it.write.properties().needs_memory,
+                Planned, Whole, it.write.properties().returned > 0;
             Self::MultiKey(it) => it.keys(), Named, spread_of(it), WHOLE_TYPES, it.needs_memory(), Planned, Whole,
                 matches!(**it, MultiKeyWrite::Pop(_) | MultiKeyWrite::MoveItem { .. });
             // Each of its calls is checked for memory.

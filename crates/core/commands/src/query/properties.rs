@@ -8,17 +8,12 @@ use rivermark_types::{EntryId, KeyPosition, ShardId, Slot, StreamKey};
 
 use self::QuerySpread::{Everywhere, OfSlot, Owner, Shard};
 use self::ReplySize::{Bounded, Fixed, Unknown, Variable};
-use super::{
-    Direction, GroupsExist, HashRead, ListRead, Property, Query, ReadFrom, SetRead, SortedSetRead,
-    StringRead, ValueRead, XRange, XRead,
-};
+use super::{Direction, GroupsExist, Property, Query, ReadFrom, XRange, XRead};
 use crate::command::Fence::{self, Exempt, Planned};
 use crate::command::MemoryCheck;
 use crate::request_keys::Reach::{Database, InSlot, Matching, Named};
 use crate::request_keys::RequestKeys::{Keyless, List};
 use crate::request_keys::{Reach, RequestKeys, one};
-use crate::value::Selection;
-
 use crate::table;
 
 const COUNTED: bool = true;
@@ -101,7 +96,8 @@ impl Query {
             Self::GroupsAllowNoAck(it) =>
                 List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsAllowNoAck), SELECTION, Planned, UNCOUNTED, Unknown;
             Self::TryTrim(it) => one(&it.key), Named, Owner, ACCOUNTS, Planned, UNCOUNTED, Unknown;
-            Self::Value(it) => one(&it.key), Named, Owner, it.read.version(), Planned, COUNTED, it.read.reply_size();
+            Self::Value(it) => one(&it.key), Named, Owner, it.read.properties().version, Planned, COUNTED,
+                it.read.properties().reply_size;
             Self::Combine(it, _) => List(it.keys.iter()), Named, Owner, WHOLE_TYPES, Planned, COUNTED, Unknown;
             Self::Strings(keys) => List(keys.iter()), Named, QuerySpread::Strings(keys), VALUES, Planned, COUNTED, size_of_many(keys.len());
             Self::Exists(keys) => List(keys.iter()), Named, QuerySpread::Exists(keys), FIRST, Planned, COUNTED, Fixed;
@@ -165,7 +161,7 @@ impl Query {
     }
 }
 
-fn size_of_many(items: usize) -> ReplySize {
+pub(super) fn size_of_many(items: usize) -> ReplySize {
     if items as u64 <= BOUNDED_ITEMS_MAX { Bounded } else { Variable }
 }
 
@@ -183,39 +179,5 @@ fn size_of_read(read: &XRead) -> ReplySize {
         Variable
     } else {
         size_of_many(read.streams.len())
-    }
-}
-
-impl ValueRead {
-    table! {
-        columns {
-            fn version(&self) -> u32;
-            fn reply_size(&self) -> ReplySize;
-        }
-        match self {
-            Self::Length(_) => VALUES, Fixed;
-            Self::Random(_) => WHOLE_TYPES, Variable;
-            Self::String => VALUES, Bounded;
-            Self::Substring(StringRead::Length | StringRead::Bit(_)) => WHOLE_TYPES, Fixed;
-            Self::Substring(_) => WHOLE_TYPES, Variable;
-            Self::Hash(HashRead::Exists(_)) => VALUES, Fixed;
-            Self::Hash(HashRead::Get(_)) => VALUES, Bounded;
-            Self::Hash(HashRead::GetMany(fields)) => VALUES, size_of_many(fields.len());
-            Self::Hash(HashRead::GetAll | HashRead::Scan { .. }) => VALUES, Variable;
-            Self::Hash(HashRead::ValueLength(_)) => WHOLE_TYPES, Fixed;
-            Self::Hash(HashRead::Fields | HashRead::Values) => WHOLE_TYPES, Variable;
-            Self::Set(SetRead::IsMember(_)) => VALUES, Fixed;
-            Self::Set(SetRead::Members | SetRead::Scan(_)) => VALUES, Variable;
-            Self::Set(SetRead::AreMembers(members)) => WHOLE_TYPES, size_of_many(members.len());
-            Self::SortedSet(SortedSetRead::Score(_) | SortedSetRead::Count(_)) => VALUES, Fixed;
-            Self::SortedSet(SortedSetRead::Range { selection: Selection::ByName { .. }, .. }) => WHOLE_TYPES, Variable;
-            Self::SortedSet(SortedSetRead::Range { .. }) => VALUES, Variable;
-            Self::SortedSet(SortedSetRead::CountNames(_) | SortedSetRead::Rank { .. }) => WHOLE_TYPES, Fixed;
-            Self::SortedSet(SortedSetRead::Scores(members)) => WHOLE_TYPES, size_of_many(members.len());
-            Self::SortedSet(SortedSetRead::Scan(_)) => WHOLE_TYPES, Variable;
-            Self::List(ListRead::Index(_)) => VALUES, Bounded;
-            Self::List(ListRead::Range(_)) => VALUES, Variable;
-            Self::List(ListRead::Find(_)) => WHOLE_TYPES, Variable;
-        }
     }
 }

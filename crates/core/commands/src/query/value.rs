@@ -2,10 +2,16 @@
 
 use bytes::Bytes;
 use rivermark_types::StreamKey;
+use rivermark_types::versions::{VALUES, WHOLE_TYPES};
 
 use super::Direction;
+use super::properties::ReplySize::{self, Bounded, Fixed, Variable};
+use super::properties::size_of_many;
 use crate::codec::{wire_enum, wire_struct};
-use crate::value::{BitField, IndexRange, NameRange, ScoreRange, Selection, ValueType};
+use crate::operations;
+use crate::value::Extent::{self, All, Named, Page, Selected, UpTo, Within};
+use crate::value::operations::define;
+use crate::value::{BitField, IndexRange, MemberScan, NameRange, ScoreRange, Selection, ValueType};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueQuery {
@@ -27,14 +33,11 @@ pub enum ValueRead {
     Random(RandomMembers),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StringRead {
-    Length,
-    Range(IndexRange),
-    Bit(u32),
-    BitCount { range: IndexRange, is_in_bits: bool },
-    BitFields(Vec<BitField>),
-}
+operations!(StringRead => define!(ReadProperties));
+operations!(HashRead => define!(ReadProperties));
+operations!(SetRead => define!(ReadProperties));
+operations!(SortedSetRead => define!(ReadProperties));
+operations!(ListRead => define!(ReadProperties));
 
 /// HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,62 +58,6 @@ pub enum CombinationReply {
     Count { limit: u64 },
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HashRead {
-    Get(Bytes),
-    GetMany(Vec<Bytes>),
-    GetAll,
-    Exists(Bytes),
-    Scan { scan: MemberScan, with_values: bool },
-    Fields,
-    Values,
-    ValueLength(Bytes),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SetRead {
-    Members,
-    IsMember(Bytes),
-    Scan(MemberScan),
-    AreMembers(Vec<Bytes>),
-}
-
-/// The arguments of HSCAN, SSCAN and ZSCAN.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberScan {
-    pub cursor: u64,
-    /// How many members to look at; at least 1.
-    pub count: u64,
-    pub pattern: Option<Bytes>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SortedSetRead {
-    Score(Bytes),
-    Count(ScoreRange),
-    /// ZRANGE and its older forms.
-    Range {
-        selection: Selection,
-        direction: Direction,
-        with_scores: bool,
-    },
-    Scores(Vec<Bytes>),
-    CountNames(NameRange),
-    Rank {
-        member: Bytes,
-        direction: Direction,
-        with_score: bool,
-    },
-    Scan(MemberScan),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ListRead {
-    Index(i64),
-    Range(IndexRange),
-    Find(FindItem),
-}
-
 /// LPOS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FindItem {
@@ -121,15 +68,40 @@ pub struct FindItem {
     pub compared_max: u64,
 }
 
-impl MemberScan {
-    /// Marks a cursor that goes from newer members to older ones, so that it does not follow those that are added.
-    pub const DESCENDING: u64 = 1 << 52;
+pub struct ReadProperties<'a> {
+    /// The first cluster version that has the read.
+    pub version: u32,
+    pub reply_size: ReplySize,
+    pub extent: Extent<'a>,
+}
+
+fn reads(version: u32, reply_size: ReplySize, extent: Extent<'_>) -> ReadProperties<'_> {
+    ReadProperties { version, reply_size, extent }
+}
+
+fn reads_each(version: u32, names: &[Bytes]) -> ReadProperties<'_> {
+    reads(version, size_of_many(names.len()), Named(names.len()))
 }
 
 impl ValueRead {
+    pub fn properties(&self) -> ReadProperties<'_> {
+        match self {
+            Self::String => reads(VALUES, Bounded, All),
+            Self::Length(_) => reads(VALUES, Fixed, Named(0)),
+            Self::Random(random) => {
+                reads(WHOLE_TYPES, Variable, UpTo(random.count.map_or(1, i64::unsigned_abs)))
+            }
+            Self::Substring(read) => read.properties(),
+            Self::Hash(read) => read.properties(),
+            Self::Set(read) => read.properties(),
+            Self::SortedSet(read) => read.properties(),
+            Self::List(read) => read.properties(),
+        }
+    }
+
     /// Makes a scan that has not begun a descending one.
     pub fn scan_from_newest(&mut self) {
-        if let Self::Hash(HashRead::Scan { scan, .. }) | Self::Set(SetRead::Scan(scan)) = self
+        if let Self::Hash(HashRead::Scan(scan, _)) | Self::Set(SetRead::Scan(scan)) = self
             && scan.cursor == 0
         {
             scan.cursor = 2 * MemberScan::DESCENDING - 1;
@@ -160,43 +132,11 @@ wire_enum! {
         6 => Substring(read),
         7 => Random(members),
     }
-    HashRead {
-        0 => Get(field),
-        1 => GetMany(fields),
-        2 => GetAll,
-        3 => Exists(field),
-        4 => Scan { scan, with_values },
-        5 => Fields,
-        6 => Values,
-        7 => ValueLength(field),
-    }
-    SetRead {
-        0 => Members,
-        1 => IsMember(member),
-        2 => Scan(scan),
-        3 => AreMembers(members),
-    }
-    SortedSetRead {
-        0 => Score(member),
-        1 => Count(range),
-        2 => Range { selection, direction, with_scores },
-        3 => Scores(members),
-        4 => CountNames(range),
-        5 => Rank { member, direction, with_score },
-        6 => Scan(scan),
-    }
-    ListRead {
-        0 => Index(index),
-        1 => Range(range),
-        2 => Find(find),
-    }
-    StringRead { 0 => Length, 1 => Range(range), 2 => Bit(offset), 3 => BitCount { range, is_in_bits }, 4 => BitFields(fields) }
     CombinationReply { 0 => Members, 1 => WithScores, 2 => Count { limit } }
 }
 
 wire_struct! {
     ValueQuery { key, read }
-    MemberScan { cursor, count, pattern }
     RandomMembers { kind, count, with_values, seed }
     FindItem { item, rank, count, compared_max }
 }

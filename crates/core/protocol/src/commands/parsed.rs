@@ -55,7 +55,7 @@ impl Parsed {
     pub fn seed_mut(&mut self) -> Option<&mut u64> {
         match self {
             Self::Command(Command::Value(command)) => {
-                if let ValueWrite::Set(SetWrite::Pop { seed, .. }) = &mut command.write {
+                if let ValueWrite::Set(SetWrite::Pop(_, seed)) = &mut command.write {
                     Some(seed)
                 } else {
                     None

@@ -19,9 +19,8 @@ use super::spec::CommandSpec;
 use super::streams;
 use crate::resp::Request;
 
-const FAMILIES: [&[CommandSpec]; 9] = [
+const OTHER_FAMILIES: [&[CommandSpec]; 8] = [
     streams::COMMANDS,
-    values::COMMANDS,
     scripts::COMMANDS,
     keys::COMMANDS,
     connection::COMMANDS,
@@ -30,6 +29,14 @@ const FAMILIES: [&[CommandSpec]; 9] = [
     pubsub::COMMANDS,
     sentinel::COMMANDS,
 ];
+
+static FAMILIES: [&[CommandSpec]; OTHER_FAMILIES.len() + values::FAMILIES.len()] = {
+    let mut all: [&[CommandSpec]; _] = [&[]; _];
+    let (others, of_values) = all.split_at_mut(OTHER_FAMILIES.len());
+    others.copy_from_slice(&OTHER_FAMILIES);
+    of_values.copy_from_slice(&values::FAMILIES);
+    all
+};
 
 /// The size of the index: a power of two, several times the number of commands.
 const BUCKETS: usize = 1024;

@@ -5,13 +5,14 @@ pub(super) mod combinations;
 pub(super) mod hashes;
 pub(super) mod lists;
 pub(super) mod pops;
+pub(super) mod positional;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
 pub(super) mod strings;
 
 use rivermark_commands::command::{MultiKeyWrite, ValueCommand, ValueWrite};
-use rivermark_commands::query::{MemberScan, RandomMembers, ValueQuery, ValueRead};
-use rivermark_commands::value::{IndexRange, ValueType};
+use rivermark_commands::query::{RandomMembers, ValueQuery, ValueRead};
+use rivermark_commands::value::{IndexRange, MemberScan, ValueType};
 use rivermark_commands::{Command, Query};
 use rivermark_types::limits::RANDOM_MEMBERS_MAX;
 
@@ -24,7 +25,7 @@ use crate::reply_error::ReplyError;
 type Parsing<T = Parsed> = Result<T, ReplyError>;
 
 /// Takes the key, and lets `rest` take the other arguments.
-fn write(
+pub(super) fn write(
     mut arguments: Arguments<'_>,
     rest: impl FnOnce(&mut Arguments<'_>) -> Parsing<ValueWrite>,
 ) -> Parsing {
@@ -33,7 +34,7 @@ fn write(
 }
 
 /// Likewise.
-fn read(
+pub(super) fn read(
     mut arguments: Arguments<'_>,
     rest: impl FnOnce(&mut Arguments<'_>) -> Parsing<ValueRead>,
 ) -> Parsing {
@@ -97,14 +98,6 @@ fn random(arguments: Arguments<'_>, kind: ValueType, option: Option<&str>) -> Pa
         let with_values = option.is_some_and(|word| it.option(word, 0));
         Ok(ValueRead::Random(RandomMembers { kind, count, with_values, seed: 0 }))
     })
-}
-
-/// The arguments of SSCAN and ZSCAN.
-fn plain_scan(arguments: &mut Arguments<'_>) -> Parsing<MemberScan> {
-    match member_scan(arguments)? {
-        (scan, true) => Ok(scan),
-        (_, false) => Err(ReplyError::NoValuesOutsideHash),
-    }
 }
 
 /// The operand of an option for which 0 means no limit.

@@ -14,7 +14,6 @@ use crate::queries::View;
 use crate::sizes::steps_of_bytes;
 use crate::stream::entries::Span;
 use crate::value::Value;
-use crate::value::collection::Collection;
 
 pub(super) fn apply(change: &mut Change<'_>, command: &ValueCommand) -> BlobResult<Outcome> {
     let result = match &command.write {
@@ -77,7 +76,10 @@ fn change_collection(
             written
         }
     };
-    if write.value_type().has_blocking_pops() && write.needs_memory() && matches!(written, Ok((_, true))) {
+    if write.value_type().has_blocking_pops()
+        && write.properties().needs_memory
+        && matches!(written, Ok((_, true)))
+    {
         effects.entry_added(key);
     }
     written.map(|(outcome, _)| outcome)
@@ -86,10 +88,11 @@ fn change_collection(
 pub(super) fn steps(view: &View<'_>, ValueCommand { key, write }: &ValueCommand) -> u64 {
     /// Unpacking a small collection and packing it again.
     const FIXED_STEPS: usize = 4;
-    if let ValueWrite::String(edit) = write {
-        let length = view.value(key).and_then(Value::as_string).map_or(0, |text| text.len());
-        return write.named() as u64 + steps_of_bytes(string::copied_by(length, edit));
+    let missing = Value::empty(write.value_type());
+    let visited = view.value(key).unwrap_or(&missing).visited(write.properties().extent);
+    match write {
+        ValueWrite::String(StringWrite::BitFields(fields)) => fields.len() as u64 + steps_of_bytes(visited),
+        ValueWrite::String(_) => 1 + steps_of_bytes(visited),
+        _ => (FIXED_STEPS + visited) as u64,
     }
-    let visited = |it: &Collection| it.visited_by(write).max(it.length().min(write.returned() as usize));
-    (FIXED_STEPS + write.named() + view.value(key).and_then(Value::as_large).map_or(0, visited)) as u64
 }

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use rivermark_commands::outcome::KeyType;
 use rivermark_commands::query::{
-    CombinationReply, Direction, HashRead, RandomMembers, SetRead, SortedSetRead, ValueQuery, ValueRead,
+    CombinationReply, Direction, RandomMembers, SetRead, SortedSetRead, ValueQuery, ValueRead,
 };
-use rivermark_commands::value::{Combination, IndexRange, Selection, ValueType};
+use rivermark_commands::value::{Combination, Extent, IndexRange, Selection, ValueOutcome, ValueType};
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::StreamKey;
 
@@ -15,8 +15,7 @@ use crate::commands::integer;
 use crate::sizes;
 use crate::value::collection::Collection;
 use crate::value::combination::combine;
-use crate::value::member::Text;
-use crate::value::reply::{array, bulk_or_nil};
+use crate::value::reply::ReplyBudget;
 use crate::value::{Value, substring};
 
 /// Matching a member against so many bytes of a pattern costs about as much as returning it.
@@ -30,8 +29,8 @@ pub(crate) fn answer(view: &View<'_>, ValueQuery { key, read }: &ValueQuery) -> 
     }
     let value = object.and_then(|object| object.value()).unwrap_or(&missing);
     match read {
-        ValueRead::String => Ok(bulk_or_nil(value.as_string())),
-        ValueRead::Substring(read) => Ok(substring::read(value.as_string(), read)),
+        ValueRead::String => Ok(value.shared_string().map_or(Outcome::Nil, Outcome::Bytes)),
+        ValueRead::Substring(read) => Ok(substring::read(&value.shared_string().unwrap_or_default(), read)),
         ValueRead::Length(_) => Ok(integer(value.length() as u64)),
         _ => value.collection().and_then(|it| it.read(read)).expect("the type was checked"),
     }
@@ -39,7 +38,11 @@ pub(crate) fn answer(view: &View<'_>, ValueQuery { key, read }: &ValueQuery) -> 
 
 /// MGET, to which keys of other types are missing.
 pub(super) fn strings(view: &View<'_>, keys: &[StreamKey]) -> Outcome {
-    array(keys.iter().map(|key| string(view, key))).unwrap_or_else(Outcome::Rejected)
+    let mut budget = ReplyBudget::default();
+    let texts = keys.iter().map(|key| view.value(key)?.shared_string());
+    let items: Result<_, _> =
+        texts.map(|text| text.map(|text| budget.take_bytes(text)).transpose()).collect();
+    items.map_or_else(Outcome::Rejected, |items| ValueOutcome::Array(items).into())
 }
 
 pub(crate) fn combined(
@@ -63,11 +66,11 @@ pub(super) fn answer_combination(
             return Ok(integer(combined(view, combination, limit as usize)?.length() as u64));
         }
         _ if combination.kind == ValueType::Set => ValueRead::Set(SetRead::Members),
-        _ => ValueRead::SortedSet(SortedSetRead::Range {
-            selection: Selection::ByRank(IndexRange::ALL),
-            direction: Direction::Forward,
-            with_scores: reply == CombinationReply::WithScores,
-        }),
+        _ => ValueRead::SortedSet(SortedSetRead::Range(
+            Selection::ByRank(IndexRange::ALL),
+            Direction::Forward,
+            reply == CombinationReply::WithScores,
+        )),
     };
     combined(view, combination, usize::MAX)?.read(&read).expect("the read is for this type")
 }
@@ -78,10 +81,9 @@ pub(super) fn estimate_combination(view: &View<'_>, combination: &Combination) -
 
 pub(super) fn estimate(view: &View<'_>, ValueQuery { key, read }: &ValueQuery) -> usize {
     let Some(value) = view.value(key) else { return 0 };
+    let extent = read.properties().extent;
     match read {
-        ValueRead::Substring(read) => {
-            return substring::visited_by(value.as_string().map_or(0, |text| text.len()), read);
-        }
+        ValueRead::Substring(_) => return value.visited(extent),
         // With repeats, even a small value gives a large reply.
         ValueRead::Random(RandomMembers { count: Some(count @ ..0), .. }) => {
             return (count.unsigned_abs() as usize)
@@ -90,21 +92,14 @@ pub(super) fn estimate(view: &View<'_>, ValueQuery { key, read }: &ValueQuery) -
         _ => {}
     }
     let of_large =
-        value.as_large().map(|it| it.returned_by(read) * (sizes::MEMBER + it.text_bytes() / it.length()));
-    let pattern = match read {
-        ValueRead::Hash(HashRead::Scan { scan, .. })
-        | ValueRead::Set(SetRead::Scan(scan))
-        | ValueRead::SortedSet(SortedSetRead::Scan(scan)) => scan.pattern.as_deref(),
-        _ => None,
-    };
+        value.as_large().map(|it| value.visited(extent) * (sizes::MEMBER + it.text_bytes() / it.length()));
+    let pattern = if let Extent::Page(page) = extent { page.pattern.as_deref() } else { None };
     let copies = 1 + pattern.map_or(0, <[u8]>::len) / PATTERN_BYTES_PER_COPY;
     of_large.unwrap_or_else(|| value.memory_bytes()) * copies
 }
 
 pub(super) fn estimate_strings(view: &View<'_>, keys: &[StreamKey]) -> usize {
-    keys.iter().map(|key| sizes::MEMBER + string(view, key).map_or(0, |text| text.len())).sum()
-}
-
-fn string<'a>(view: &View<'a>, key: &StreamKey) -> Option<&'a Text> {
-    view.value(key)?.as_string()
+    keys.iter()
+        .map(|key| sizes::MEMBER + view.value(key).and_then(Value::as_string).map_or(0, <[u8]>::len))
+        .sum()
 }

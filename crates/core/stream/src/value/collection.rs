@@ -103,29 +103,6 @@ impl Collection {
         }
     }
 
-    /// How many members a write may visit besides those that it names or returns.
-    pub fn visited_by(&self, write: &ValueWrite) -> usize {
-        match (self, write) {
-            (Self::SortedSet(set), ValueWrite::SortedSet(write)) => set.removed_by(write).len(),
-            (Self::List(list), ValueWrite::List(write)) => list.visited_by(write),
-            _ => 0,
-        }
-    }
-
-    /// How many members a read may return.
-    pub fn returned_by(&self, read: &ValueRead) -> usize {
-        match (self, read) {
-            (Self::Hash(table), ValueRead::Hash(read)) => hash::returned_by(table, read),
-            (Self::Set(table), ValueRead::Set(read)) => set::returned_by(table, read),
-            (Self::SortedSet(set), ValueRead::SortedSet(read)) => set.returned_by(read),
-            (Self::List(list), ValueRead::List(read)) => list.positions(read).len(),
-            (_, ValueRead::Random(random)) => {
-                random.count.unwrap_or(1).min(self.length() as i64).unsigned_abs() as usize
-            }
-            _ => 0,
-        }
-    }
-
     fn random(
         &self,
         &RandomMembers { count, with_values, seed, .. }: &RandomMembers,

@@ -15,9 +15,9 @@ const ONE: u128 = 10_u128.pow(DECIMALS as u32);
 const EXPONENT_OF_INTEGERS: i32 = 16_383 + 63;
 
 /// A missing text counts as 0.
-pub(crate) fn sum(current: Option<&Text>, by: &[u8], not_a_number: Rejection) -> Result<Text, Rejection> {
+pub(crate) fn sum(current: Option<&[u8]>, by: &[u8], not_a_number: Rejection) -> Result<Text, Rejection> {
     let by = parse(by).ok_or(Rejection::NotAFloat)?;
-    let current = current.map_or(Some(LongDouble::ZERO), |text| parse(text)).ok_or(not_a_number)?;
+    let current = current.map_or(Some(LongDouble::ZERO), parse).ok_or(not_a_number)?;
     let sum = (current + by).value;
     if sum.is_finite() { Ok(format(sum).as_bytes().into()) } else { Err(Rejection::SumNotFinite) }
 }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     fn add(current: &str, by: &str) -> Result<String, Rejection> {
-        let sum = sum(Some(&current.as_bytes().into()), by.as_bytes(), Rejection::FieldNotAFloat)?;
+        let sum = sum(Some(current.as_bytes()), by.as_bytes(), Rejection::FieldNotAFloat)?;
         Ok(String::from_utf8_lossy(&sum).into_owned())
     }
 

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use rivermark_commands::command::ListWrite;
 use rivermark_commands::query::{FindItem, ListRead};
 use rivermark_commands::value::{End, IndexRange};
-use rivermark_commands::{Outcome, Rejection};
+use rivermark_commands::{Outcome, Rejection, dispatch, operations};
 
 use super::member::{Member, Text, text};
-use super::reply::{Written, array, bulk_or_nil, counted};
+use super::reply::{Answer, Written, array, bulk_or_nil, counted};
 use crate::chunk_map::ChunkMap;
 
 #[derive(Clone, Debug, Default)]
@@ -24,51 +24,11 @@ impl List {
     }
 
     pub(super) fn write(&mut self, write: &ListWrite) -> Written {
-        match write {
-            ListWrite::PushIfExists(..) | ListWrite::Insert { .. } if self.items.is_empty() => counted(0),
-            ListWrite::PushFront(items) => self.push_all(End::Front, items),
-            ListWrite::PushBack(items) => self.push_all(End::Back, items),
-            ListWrite::PushIfExists(end, items) => self.push_all(*end, items),
-            ListWrite::Pop(end, count) => self.pop(*end, *count),
-            ListWrite::Insert { side, pivot, item } => self.insert_beside(*side, pivot, item),
-            ListWrite::Set(index, item) => self.set(*index, item),
-            ListWrite::Remove(count, item) => counted(self.remove_equal(*count, item)),
-            ListWrite::Trim(range) => Ok((Outcome::Done, self.trim(*range))),
-        }
+        operations!(ListWrite => dispatch!(write, self))
     }
 
-    pub(super) fn read(&self, read: &ListRead) -> Result<Outcome, Rejection> {
-        let positions = self.positions(read);
-        match read {
-            ListRead::Index(_) => Ok(bulk_or_nil(self.at(positions).next())),
-            ListRead::Range(_) => array(self.at(positions).map(Some)),
-            ListRead::Find(FindItem { item, rank, count, .. }) => {
-                let skipped = rank.unsigned_abs().saturating_sub(1) as usize;
-                let mut found =
-                    self.matches(item, positions, end_of(*rank)).skip(skipped).map(|it| it as i64);
-                Ok(match count {
-                    Some(count) => Outcome::Integers(found.take(*count as usize).collect()),
-                    None => found.next().map_or(Outcome::Nil, Outcome::Integer),
-                })
-            }
-        }
-    }
-
-    pub(super) fn visited_by(&self, write: &ListWrite) -> usize {
-        match write {
-            ListWrite::Remove(..) | ListWrite::Insert { .. } => self.length(),
-            ListWrite::Trim(range) => self.length() - range.within(self.length()).len(),
-            _ => 0,
-        }
-    }
-
-    /// The items that a read looks at.
-    pub(super) fn positions(&self, read: &ListRead) -> Range<usize> {
-        match read {
-            ListRead::Index(index) => IndexRange { start: *index, stop: *index }.within(self.length()),
-            ListRead::Range(range) => range.within(self.length()),
-            ListRead::Find(find) => end_of(find.rank).positions(find.compared_max, self.length()),
-        }
+    pub(super) fn read(&self, read: &ListRead) -> Answer {
+        operations!(ListRead => dispatch!(read, self))
     }
 
     pub(super) fn members_from(&self, position: usize) -> impl Iterator<Item = Member> {
@@ -79,6 +39,36 @@ impl List {
         self.insert(self.length(), item);
     }
 
+    fn get(&self, &index: &i64) -> Answer {
+        Ok(bulk_or_nil(self.at(self.position_of(index)).next()))
+    }
+
+    fn get_range(&self, range: &IndexRange) -> Answer {
+        array(self.at(range.within(self.length())).map(Some))
+    }
+
+    fn find(&self, FindItem { item, rank, count, compared_max }: &FindItem) -> Answer {
+        let compared = end_of(*rank).positions(*compared_max, self.length());
+        let skipped = rank.unsigned_abs().saturating_sub(1) as usize;
+        let mut found = self.matches(item, compared, end_of(*rank)).skip(skipped).map(|it| it as i64);
+        Ok(match count {
+            Some(count) => Outcome::Integers(found.take(*count as usize).collect()),
+            None => found.next().map_or(Outcome::Nil, Outcome::Integer),
+        })
+    }
+
+    fn prepend(&mut self, items: &[Bytes]) -> Written {
+        self.push_all(End::Front, items)
+    }
+
+    fn append(&mut self, items: &[Bytes]) -> Written {
+        self.push_all(End::Back, items)
+    }
+
+    fn push_if_exists(&mut self, &end: &End, items: &[Bytes]) -> Written {
+        if self.items.is_empty() { counted(0) } else { self.push_all(end, items) }
+    }
+
     fn push_all(&mut self, end: End, items: &[Bytes]) -> Written {
         for item in items {
             self.insert(if end == End::Front { 0 } else { self.length() }, text(item));
@@ -86,7 +76,7 @@ impl List {
         counted(self.length())
     }
 
-    fn pop(&mut self, end: End, count: Option<u64>) -> Written {
+    fn pop(&mut self, &end: &End, count: &Option<u64>) -> Written {
         let positions = end.positions(count.unwrap_or(1), self.length());
         let outcome = match count {
             None => bulk_or_nil(self.at(positions.clone()).next()),
@@ -98,7 +88,10 @@ impl List {
         Ok((outcome, !positions.is_empty()))
     }
 
-    fn insert_beside(&mut self, side: End, pivot: &Bytes, item: &Bytes) -> Written {
+    fn insert_beside(&mut self, &side: &End, pivot: &Bytes, item: &Bytes) -> Written {
+        if self.items.is_empty() {
+            return counted(0);
+        }
         let Some(position) = self.matches(pivot, 0..self.length(), End::Front).next() else {
             return Ok((Outcome::Integer(-1), false));
         };
@@ -106,15 +99,16 @@ impl List {
         counted(self.length())
     }
 
-    fn set(&mut self, index: i64, item: &Bytes) -> Written {
+    fn set(&mut self, &index: &i64, item: &Bytes) -> Written {
         let missing = if self.items.is_empty() { Rejection::NoSuchKey } else { Rejection::IndexOutOfRange };
-        let position = self.positions(&ListRead::Index(index)).next().ok_or(missing)?;
+        let position = self.position_of(index).next().ok_or(missing)?;
         self.remove(position..position + 1);
         self.insert(position, text(item));
         Ok((Outcome::Done, true))
     }
 
-    fn remove_equal(&mut self, count: i64, wanted: &Bytes) -> usize {
+    /// Removes so many equal items: from the back if the count is negative, and all if it is 0.
+    fn remove_equal(&mut self, &count: &i64, wanted: &Bytes) -> Written {
         let limit = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
         let mut positions: Vec<_> =
             self.matches(wanted, 0..self.length(), end_of(count)).take(limit).collect();
@@ -122,16 +116,21 @@ impl List {
         for adjacent in positions.chunk_by(|one, next| one + 1 == *next).rev() {
             self.remove(adjacent[0]..adjacent[0] + adjacent.len());
         }
-        positions.len()
+        counted(positions.len())
     }
 
-    /// Returns whether the list exists, which is when Redis counts a change.
-    fn trim(&mut self, range: IndexRange) -> bool {
+    /// Redis counts a change whenever the list exists.
+    fn trim(&mut self, range: &IndexRange) -> Written {
         let length = self.length();
         let kept = range.within(length);
         self.remove(kept.end..length);
         self.remove(0..kept.start);
-        length > 0
+        Ok((Outcome::Done, length > 0))
+    }
+
+    /// The range is empty if the list has no such index.
+    fn position_of(&self, index: i64) -> Range<usize> {
+        IndexRange { start: index, stop: index }.within(self.length())
     }
 
     /// The positions of the equal items, from one end.

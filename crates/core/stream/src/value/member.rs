@@ -49,7 +49,7 @@ pub(crate) fn shared(text: &Text) -> Bytes {
 }
 
 /// The result of INCRBY or HINCRBY. A missing text counts as 0.
-pub(crate) fn incremented(current: Option<&Text>, by: i64, not_integer: Rejection) -> Result<i64, Rejection> {
-    let current = current.map_or(Some(0), |text| parse_integer(text)).ok_or(not_integer)?;
+pub(crate) fn incremented(current: Option<&[u8]>, by: i64, not_integer: Rejection) -> Result<i64, Rejection> {
+    let current = current.map_or(Some(0), parse_integer).ok_or(not_integer)?;
     current.checked_add(by).ok_or(Rejection::IncrementOverflow)
 }

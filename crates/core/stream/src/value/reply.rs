@@ -13,6 +13,8 @@ const ITEM_BYTES: usize = 16;
 /// The outcome of a write, and whether WATCH notices it. A write that is rejected has changed nothing.
 pub(crate) type Written = Result<(Outcome, bool), Rejection>;
 
+pub(crate) type Answer = Result<Outcome, Rejection>;
+
 /// For a write whose outcome is how many members it has added or removed.
 pub(super) fn counted(count: usize) -> Written {
     Ok((Outcome::Integer(count as i64), count > 0))
@@ -29,8 +31,12 @@ impl Default for ReplyBudget {
 
 impl ReplyBudget {
     pub fn take(&mut self, text: &Text) -> Result<Bytes, Rejection> {
+        self.take_bytes(shared(text))
+    }
+
+    pub fn take_bytes(&mut self, text: Bytes) -> Result<Bytes, Rejection> {
         self.0 = self.0.checked_sub(ITEM_BYTES + text.len()).ok_or(Rejection::ReplyTooLarge)?;
-        Ok(shared(text))
+        Ok(text)
     }
 }
 

@@ -1,6 +1,6 @@
 //! One page of HSCAN, SSCAN or ZSCAN.
 
-use rivermark_commands::query::MemberScan;
+use rivermark_commands::value::MemberScan;
 use rivermark_types::glob::{glob_matches, glob_steps};
 
 use super::member::Text;

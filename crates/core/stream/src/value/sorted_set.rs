@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use rivermark_commands::command::{SortedSetWrite, ZAddOptions};
-use rivermark_commands::query::{Direction, MemberScan, SortedSetRead};
-use rivermark_commands::value::{End, NameBound, NameRange, ScoreRange, Selection, ValueOutcome};
-use rivermark_commands::{Outcome, Rejection};
+use rivermark_commands::query::{Direction, SortedSetRead};
+use rivermark_commands::value::{End, MemberScan, NameBound, NameRange, ScoreRange, Selection, ValueOutcome};
+use rivermark_commands::{Outcome, Rejection, dispatch, operations};
 use rivermark_types::{Score, number_text};
 
 use super::member::{Member, Text, text};
-use super::reply::{ReplyBudget, Written, array, counted};
+use super::reply::{Answer, ReplyBudget, Written, array, counted};
 use super::scan;
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;
@@ -50,53 +50,14 @@ impl SortedSet {
     }
 
     pub(super) fn write(&mut self, write: &SortedSetWrite) -> Written {
-        match write {
-            SortedSetWrite::Add(options, members) => self.add(*options, members),
-            SortedSetWrite::Remove(members) => counted(self.remove_all(members.iter().map(text))),
-            SortedSetWrite::RemoveRange(_) | SortedSetWrite::RemoveSelection(_) => {
-                counted(self.remove_range(self.removed_by(write)))
-            }
-            SortedSetWrite::PopMin(count) | SortedSetWrite::PopMax(count) => {
-                let ranks = self.removed_by(write);
-                let mut popped = scored(self.ranked.at(ranks.clone()))?;
-                if matches!(write, SortedSetWrite::PopMax(_)) {
-                    popped.reverse();
-                }
-                let outcome = if count.is_some() {
-                    ValueOutcome::Scored(popped)
-                } else {
-                    ValueOutcome::Popped(popped.pop())
-                };
-                Ok((outcome.into(), self.remove_range(ranks) > 0))
-            }
-        }
+        operations!(SortedSetWrite => dispatch!(write, self))
     }
 
-    pub(super) fn read(&self, read: &SortedSetRead) -> Result<Outcome, Rejection> {
-        match read {
-            SortedSetRead::Score(member) => Ok(score_or_nil(self.score(&text(member)))),
-            SortedSetRead::Scores(members) => {
-                let score = |member| self.score(&text(member)).map_or(ValueOutcome::Nil, ValueOutcome::Score);
-                Ok(ValueOutcome::Mixed(members.iter().map(score).collect()).into())
-            }
-            SortedSetRead::Count(range) => Ok(Outcome::Integer(self.ranks_by_score(*range).len() as i64)),
-            SortedSetRead::CountNames(range) => Ok(Outcome::Integer(self.ranks_by_name(range).len() as i64)),
-            SortedSetRead::Rank { member, direction, with_score } => {
-                Ok(self.rank(text(member), *direction, *with_score))
-            }
-            SortedSetRead::Range { selection, direction, with_scores } => {
-                let selected = self.ranked.at(self.select(selection, *direction));
-                if *direction == Direction::Forward {
-                    listed(selected, *with_scores)
-                } else {
-                    listed(selected.rev(), *with_scores)
-                }
-            }
-            SortedSetRead::Scan(scan) => self.scan(scan),
-        }
+    pub(super) fn read(&self, read: &SortedSetRead) -> Answer {
+        operations!(SortedSetRead => dispatch!(read, self))
     }
 
-    pub(super) fn at_ranks(&self, ranks: &[usize], with_scores: bool) -> Result<Outcome, Rejection> {
+    pub(super) fn at_ranks(&self, ranks: &[usize], with_scores: bool) -> Answer {
         listed(ranks.iter().filter_map(|rank| self.ranked.nth(*rank)), with_scores)
     }
 
@@ -104,26 +65,6 @@ impl SortedSet {
         Self::of(
             self.ranked.at(self.select(selection, direction)).map(|(member, ())| member.clone()).collect(),
         )
-    }
-
-    /// The ranks that a write removes without naming their members.
-    pub(super) fn removed_by(&self, write: &SortedSetWrite) -> Range<usize> {
-        match write {
-            SortedSetWrite::Add(..) | SortedSetWrite::Remove(_) => 0..0,
-            SortedSetWrite::RemoveRange(range) => self.ranks_by_score(*range),
-            SortedSetWrite::RemoveSelection(selection) => self.select(selection, Direction::Forward),
-            SortedSetWrite::PopMin(count) => End::Front.positions(count.unwrap_or(1), self.length()),
-            SortedSetWrite::PopMax(count) => End::Back.positions(count.unwrap_or(1), self.length()),
-        }
-    }
-
-    pub(super) fn returned_by(&self, read: &SortedSetRead) -> usize {
-        match read {
-            SortedSetRead::Range { selection, direction, .. } => self.select(selection, *direction).len(),
-            SortedSetRead::Scores(members) => members.len(),
-            SortedSetRead::Scan(scan) => scan::page_size(self.length(), scan),
-            _ => 0,
-        }
     }
 
     pub(super) fn members_from(&self, position: usize) -> impl Iterator<Item = Member> {
@@ -137,7 +78,7 @@ impl SortedSet {
     }
 
     /// With INCR there is one member, so a rejection comes before any change.
-    fn add(&mut self, options: ZAddOptions, members: &[(Score, Bytes)]) -> Written {
+    fn add(&mut self, options: &ZAddOptions, members: &[(Score, Bytes)]) -> Written {
         let mut added = 0;
         let mut updated = 0;
         let mut last = None;
@@ -164,20 +105,82 @@ impl SortedSet {
         Ok((if options.incr { score_or_nil(last) } else { Outcome::Integer(count) }, added + updated > 0))
     }
 
-    fn rank(&self, name: Text, direction: Direction, with_score: bool) -> Outcome {
+    fn remove_members(&mut self, members: &[Bytes]) -> Written {
+        let before = self.length();
+        for name in members {
+            self.remove(text(name));
+        }
+        counted(before - self.length())
+    }
+
+    fn remove_scores(&mut self, &range: &ScoreRange) -> Written {
+        counted(self.remove_range(self.ranks_by_score(range)))
+    }
+
+    fn remove_selection(&mut self, selection: &Selection) -> Written {
+        counted(self.remove_range(self.select(selection, Direction::Forward)))
+    }
+
+    fn pop_min(&mut self, &count: &Option<u64>) -> Written {
+        self.pop(End::Front, count)
+    }
+
+    fn pop_max(&mut self, &count: &Option<u64>) -> Written {
+        self.pop(End::Back, count)
+    }
+
+    fn pop(&mut self, end: End, count: Option<u64>) -> Written {
+        let ranks = end.positions(count.unwrap_or(1), self.length());
+        let mut popped = scored(self.ranked.at(ranks.clone()))?;
+        if end == End::Back {
+            popped.reverse();
+        }
+        let outcome =
+            if count.is_some() { ValueOutcome::Scored(popped) } else { ValueOutcome::Popped(popped.pop()) };
+        Ok((outcome.into(), self.remove_range(ranks) > 0))
+    }
+
+    fn get_score(&self, member: &Bytes) -> Answer {
+        Ok(score_or_nil(self.score(&text(member))))
+    }
+
+    fn get_scores(&self, members: &[Bytes]) -> Answer {
+        let score = |member| self.score(&text(member)).map_or(ValueOutcome::Nil, ValueOutcome::Score);
+        Ok(ValueOutcome::Mixed(members.iter().map(score).collect()).into())
+    }
+
+    fn count_scores(&self, &range: &ScoreRange) -> Answer {
+        Ok(Outcome::Integer(self.ranks_by_score(range).len() as i64))
+    }
+
+    fn count_names(&self, range: &NameRange) -> Answer {
+        Ok(Outcome::Integer(self.ranks_by_name(range).len() as i64))
+    }
+
+    fn get_range(&self, selection: &Selection, &direction: &Direction, &with_scores: &bool) -> Answer {
+        let selected = self.ranked.at(self.select(selection, direction));
+        if direction == Direction::Forward {
+            listed(selected, with_scores)
+        } else {
+            listed(selected.rev(), with_scores)
+        }
+    }
+
+    fn rank(&self, member: &Bytes, &direction: &Direction, &with_score: &bool) -> Answer {
+        let name = text(member);
         let Some(score) = self.score(&name) else {
-            return if with_score { Outcome::NilArray } else { Outcome::Nil };
+            return Ok(if with_score { Outcome::NilArray } else { Outcome::Nil });
         };
         let below = self.ranked.rank(&(score, name));
         let rank = if direction == Direction::Forward { below } else { self.length() - 1 - below } as i64;
         if with_score {
-            ValueOutcome::Mixed(vec![ValueOutcome::Integer(rank), ValueOutcome::Score(score)]).into()
+            Ok(ValueOutcome::Mixed(vec![ValueOutcome::Integer(rank), ValueOutcome::Score(score)]).into())
         } else {
-            Outcome::Integer(rank)
+            Ok(Outcome::Integer(rank))
         }
     }
 
-    fn scan(&self, scan: &MemberScan) -> Result<Outcome, Rejection> {
+    fn scan(&self, scan: &MemberScan) -> Answer {
         let rest = self.scores.range_from(&(scan.cursor, Text::default()));
         let (next, mut page) = scan::page(
             rest.map(|((cursor, name), score)| (*cursor, name, (*score, name))),
@@ -194,7 +197,7 @@ impl SortedSet {
     }
 
     /// The selected ranks, counted from the lowest score.
-    fn select(&self, selection: &Selection, direction: Direction) -> Range<usize> {
+    pub(super) fn select(&self, selection: &Selection, direction: Direction) -> Range<usize> {
         let (all, offset, count) = match selection {
             Selection::ByRank(range) => {
                 let ranks = range.within(self.length());
@@ -212,7 +215,7 @@ impl SortedSet {
         }
     }
 
-    fn ranks_by_score(&self, ScoreRange { min, max }: ScoreRange) -> Range<usize> {
+    pub(super) fn ranks_by_score(&self, ScoreRange { min, max }: ScoreRange) -> Range<usize> {
         let below = |score| self.ranked.rank(&(score, Text::default()));
         below(min)..max.successor().map_or(self.length(), below)
     }
@@ -273,17 +276,6 @@ impl SortedSet {
         self.ranked.insert((score, name), ());
     }
 
-    /// Returns how many of the names were members.
-    fn remove_all(&mut self, names: impl IntoIterator<Item = Text>) -> usize {
-        let mut removed: usize = 0;
-        for name in names {
-            if self.remove(name) {
-                removed += 1;
-            }
-        }
-        removed
-    }
-
     fn remove(&mut self, name: Text) -> bool {
         let Some(score) = self.scores.remove(&with_cursor(&name)) else { return false };
         self.text_bytes -= name.len();
@@ -308,7 +300,7 @@ fn with_cursor(name: &Text) -> (u64, Text) {
     (digest.value() >> 12, name.clone())
 }
 
-fn listed<'a>(members: impl Iterator<Item = &'a Ranked>, with_scores: bool) -> Result<Outcome, Rejection> {
+fn listed<'a>(members: impl Iterator<Item = &'a Ranked>, with_scores: bool) -> Answer {
     if with_scores {
         Ok(ValueOutcome::Scored(scored(members)?).into())
     } else {

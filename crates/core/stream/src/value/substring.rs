@@ -3,54 +3,42 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use rivermark_commands::Outcome;
 use rivermark_commands::query::StringRead;
 use rivermark_commands::value::{BitAction, BitField, IndexRange, Overflow, ValueOutcome};
+use rivermark_commands::{Outcome, dispatch, operations};
 
-use super::member::{Text, shared};
-
-pub(crate) fn read(text: Option<&Text>, read: &StringRead) -> Outcome {
-    let text = &text.map(shared).unwrap_or_default();
-    match read {
-        StringRead::Length => Outcome::Integer(text.len() as i64),
-        StringRead::Range(range) => {
-            let part = text.slice(within(*range, text.len()));
-            // A short reply must not keep a long string in memory.
-            Outcome::Bytes(if part.len() < text.len() / 2 { Bytes::copy_from_slice(&part) } else { part })
-        }
-        StringRead::Bit(offset) => Outcome::Integer(bit(text, *offset as usize).into()),
-        StringRead::BitCount { range, is_in_bits: false } => {
-            Outcome::Integer(ones(&text[within(*range, text.len())]))
-        }
-        StringRead::BitCount { range, is_in_bits: true } => {
-            let Range { start, end } = within(*range, 8 * text.len());
-            let in_own_byte_before =
-                |offset: usize| (offset / 8 * 8..offset).filter(|it| bit(text, *it)).count() as i64;
-            Outcome::Integer(
-                ones(&text[start / 8..end / 8]) - in_own_byte_before(start) + in_own_byte_before(end),
-            )
-        }
-        StringRead::BitFields(fields) => ValueOutcome::Mixed(
-            fields.iter().map(|field| ValueOutcome::Integer(value_of(text, field))).collect(),
-        )
-        .into(),
-    }
+/// A missing key reads as an empty string.
+pub(crate) fn read(text: &Bytes, read: &StringRead) -> Outcome {
+    operations!(StringRead => dispatch!(read, text))
 }
 
-/// How many bytes of a string of this length a read looks at.
-pub(crate) fn visited_by(length: usize, read: &StringRead) -> usize {
-    match read {
-        StringRead::Length | StringRead::Bit(_) => 0,
-        StringRead::Range(range) => within(*range, length).len(),
-        StringRead::BitCount { .. } => length,
-        StringRead::BitFields(fields) => size_of_val(&fields[..]),
-    }
+fn length(text: &[u8]) -> Outcome {
+    Outcome::Integer(text.len() as i64)
 }
 
-/// How long a string must be for the operations that write.
-pub(crate) fn length_for(fields: &[BitField]) -> u64 {
-    let written = fields.iter().filter(|field| field.action != BitAction::Get);
-    written.map(|field| offsets(field).end.div_ceil(8) as u64).max().unwrap_or(0)
+fn get_range(text: &Bytes, &range: &IndexRange) -> Outcome {
+    let part = text.slice(within(range, text.len()));
+    // A short reply must not keep a long string in memory.
+    Outcome::Bytes(if part.len() < text.len() / 2 { Bytes::copy_from_slice(&part) } else { part })
+}
+
+fn get_bit(text: &[u8], &offset: &u32) -> Outcome {
+    Outcome::Integer(bit(text, offset as usize).into())
+}
+
+fn count_bits(text: &[u8], &range: &IndexRange, &is_in_bits: &bool) -> Outcome {
+    if !is_in_bits {
+        return Outcome::Integer(ones(&text[within(range, text.len())]));
+    }
+    let Range { start, end } = within(range, 8 * text.len());
+    let in_own_byte_before =
+        |offset: usize| (offset / 8 * 8..offset).filter(|it| bit(text, *it)).count() as i64;
+    Outcome::Integer(ones(&text[start / 8..end / 8]) - in_own_byte_before(start) + in_own_byte_before(end))
+}
+
+fn get_bit_fields(text: &[u8], fields: &[BitField]) -> Outcome {
+    ValueOutcome::Mixed(fields.iter().map(|field| ValueOutcome::Integer(value_of(text, field))).collect())
+        .into()
 }
 
 pub(crate) fn apply_field(text: &mut [u8], field: &BitField) -> ValueOutcome {
@@ -65,7 +53,7 @@ pub(crate) fn apply_field(text: &mut [u8], field: &BitField) -> ValueOutcome {
         BitAction::Increment(by, overflow) => fitted(i128::from(old) + i128::from(by), field, overflow),
     };
     let Some(new) = new else { return ValueOutcome::Nil };
-    for (place, offset) in offsets(field).rev().enumerate() {
+    for (place, offset) in field.offsets().rev().enumerate() {
         set_bit(text, offset, new >> place & 1 == 1);
     }
     ValueOutcome::Integer(if matches!(field.action, BitAction::Set(..)) { old } else { new })
@@ -88,13 +76,9 @@ fn ones(bytes: &[u8]) -> i64 {
     bytes.iter().map(|byte| i64::from(byte.count_ones())).sum()
 }
 
-fn offsets(field: &BitField) -> Range<usize> {
-    field.offset as usize..field.offset as usize + usize::from(field.width)
-}
-
 fn value_of(text: &[u8], field: &BitField) -> i64 {
     let sign = if field.is_signed && bit(text, field.offset as usize) { -1 } else { 0 };
-    offsets(field).fold(sign, |value, offset| value << 1 | i64::from(bit(text, offset)))
+    field.offsets().fold(sign, |value, offset| value << 1 | i64::from(bit(text, offset)))
 }
 
 fn fitted(value: i128, field: &BitField, overflow: Overflow) -> Option<i64> {

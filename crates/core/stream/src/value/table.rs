@@ -4,7 +4,7 @@
 //! replica and in every shard.
 
 use bytes::Bytes;
-use rivermark_commands::query::MemberScan;
+use rivermark_commands::value::MemberScan;
 
 use super::member::{Member, Text, text};
 use super::scan;
@@ -64,9 +64,15 @@ impl Table {
         false
     }
 
-    pub(super) fn remove(&mut self, name: &Bytes) -> bool {
-        let removed = self.numbers.remove(&text(name)).and_then(|number| self.in_order.remove(&number));
-        removed.map(|(name, value)| self.text_bytes -= name.len() + value.len()).is_some()
+    /// Returns how many of the names were members.
+    pub(super) fn remove_all(&mut self, names: &[Bytes]) -> usize {
+        let before = self.length();
+        for name in names {
+            let Some(number) = self.numbers.remove(&text(name)) else { continue };
+            let (name, value) = self.in_order.remove(&number).expect("every name has a member");
+            self.text_bytes -= name.len() + value.len();
+        }
+        before - self.length()
     }
 
     /// The next cursor, and the matching members of a page.

@@ -128,7 +128,7 @@ fn of_write(write: &ValueWrite, reply: Option<&Wire>) -> Vec<Access> {
         ValueWrite::String(StringWrite::DeleteIf(_)) if is_negative(reply) => Vec::new(),
         ValueWrite::String(StringWrite::Take | StringWrite::DeleteIf(_)) => vec![Access::Delete],
         ValueWrite::String(StringWrite::Increment(by)) => vec![Access::Add(Cell::STRING, *by)],
-        ValueWrite::Hash(HashWrite::Set { pairs, .. }) => {
+        ValueWrite::Hash(HashWrite::Set(pairs, _)) => {
             pairs.iter().map(|(field, text)| Access::Write(cell(field), Content::of(text))).collect()
         }
         ValueWrite::Hash(HashWrite::Increment(field, by)) => vec![Access::Add(cell(field), *by)],

@@ -1,13 +1,13 @@
 //! Writes to values and keys as lines for redis-cli. Deadlines become dates, so that a repeated write does not last longer.
 
 use bytes::Bytes;
-use rivermark_commands::Command;
 use rivermark_commands::command::{
     Comparison, ExistingOnly, ExpireCondition, HashWrite, ListWrite, MultiKeyWrite, SetCondition, SetExpiry,
-    SetString, SetWrite, SortedSetWrite, StringWrite, ValueWrite,
+    SetString, SetWrite, SortedSetWrite, StringWrite, ValueWrite, ZAddOptions,
 };
-use rivermark_commands::value::End;
-use rivermark_types::{StreamKey, UnixMillis};
+use rivermark_commands::value::{End, IndexRange, ScoreRange};
+use rivermark_commands::{Command, operations};
+use rivermark_types::{Score, StreamKey, UnixMillis};
 
 use super::quote;
 
@@ -33,7 +33,11 @@ pub(super) fn line(command: &Command, stamp: UnixMillis) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("{name} {} {rest}", quoted(command.keys().map(|key| key.name()))).trim_end().to_owned())
+    Some(
+        format!("{} {} {rest}", name.to_uppercase(), quoted(command.keys().map(|key| key.name())))
+            .trim_end()
+            .to_owned(),
+    )
 }
 
 fn quoted<'a>(all: impl IntoIterator<Item = &'a Bytes>) -> String {
@@ -58,45 +62,52 @@ fn of_several_keys(write: &MultiKeyWrite) -> Option<String> {
     })
 }
 
+/// The words of an operation, or `None` if its command has options.
+macro_rules! of_positional {
+    (($write:expr) $enum:ident: $(
+        $tag:literal => $variant:ident $(($($field:ident: $type:ty),+))?, $function:path, $cell:expr, $grammar:tt, $name:literal, $spec:tt;
+    )+) => {
+        match $write {$(
+            #[allow(unused_variables, reason = "only positional arguments are printed")]
+            $enum::$variant $(($($field),+))? => words!($grammar, $name, $($($field)+)?),
+        )+}
+    };
+}
+
+macro_rules! words {
+    (positional, $name:literal, $($field:ident)*) => { Some(($name, <[String]>::join(&[$($field.words()),*], " "))) };
+    ([$parser:path], $($unused:tt)*) => { None };
+}
+
 fn of_value(write: &ValueWrite, stamp: UnixMillis) -> Option<Words> {
     Some(match write {
         ValueWrite::String(StringWrite::Set(set)) => of_set(set, stamp),
-        ValueWrite::String(StringWrite::Take) => ("GETDEL", String::new()),
         ValueWrite::String(StringWrite::DeleteIf(comparison)) => ("DELEX", compared(comparison)),
-        ValueWrite::String(StringWrite::Increment(by)) => ("INCRBY", by.to_string()),
-        ValueWrite::String(StringWrite::IncrementFloat(by)) => ("INCRBYFLOAT", quote(by)),
-        ValueWrite::String(StringWrite::Append(text)) => ("APPEND", quote(text)),
         ValueWrite::String(StringWrite::SetRange(offset, text)) => {
             ("SETRANGE", format!("{offset} {}", quote(text)))
         }
         ValueWrite::String(StringWrite::SetBit(offset, bit)) => {
             ("SETBIT", format!("{offset} {}", u8::from(*bit)))
         }
-        ValueWrite::String(StringWrite::GetAndExpire(_) | StringWrite::BitFields(_)) => return None,
-        ValueWrite::Hash(HashWrite::Set { pairs, .. }) => {
+        ValueWrite::Hash(HashWrite::Set(pairs, _)) => {
             ("HSET", quoted(pairs.iter().flat_map(|(field, value)| [field, value])))
         }
-        ValueWrite::Hash(HashWrite::Delete(fields)) => ("HDEL", quoted(fields)),
-        ValueWrite::Hash(HashWrite::Increment(field, by)) => ("HINCRBY", format!("{} {by}", quote(field))),
         ValueWrite::Hash(HashWrite::IncrementFloat(field, by)) => ("HINCRBYFLOAT", quoted([field, by])),
-        ValueWrite::Hash(HashWrite::SetIfMissing(field, value)) => ("HSETNX", quoted([field, value])),
-        ValueWrite::Set(SetWrite::Add(members)) => ("SADD", quoted(members)),
-        ValueWrite::Set(SetWrite::Remove(members)) => ("SREM", quoted(members)),
-        ValueWrite::Set(SetWrite::Pop { count, .. }) => ("SPOP", count.unwrap_or(1).to_string()),
-        ValueWrite::SortedSet(write) => of_sorted_set(write)?,
-        ValueWrite::List(ListWrite::PushFront(items)) => ("LPUSH", quoted(items)),
-        ValueWrite::List(ListWrite::PushBack(items)) => ("RPUSH", quoted(items)),
-        ValueWrite::List(ListWrite::Set(index, item)) => ("LSET", format!("{index} {}", quote(item))),
-        ValueWrite::List(ListWrite::Remove(count, item)) => ("LREM", format!("{count} {}", quote(item))),
-        ValueWrite::List(ListWrite::Trim(range)) => ("LTRIM", format!("{} {}", range.start, range.stop)),
+        ValueWrite::Set(SetWrite::Pop(count, _)) => ("SPOP", count.unwrap_or(1).to_string()),
+        ValueWrite::SortedSet(SortedSetWrite::Add(options, members)) => of_zadd(*options, members),
         ValueWrite::List(ListWrite::PushIfExists(End::Front, items)) => ("LPUSHX", quoted(items)),
         ValueWrite::List(ListWrite::PushIfExists(End::Back, items)) => ("RPUSHX", quoted(items)),
         ValueWrite::List(ListWrite::Pop(End::Front, count)) => ("LPOP", count.unwrap_or(1).to_string()),
         ValueWrite::List(ListWrite::Pop(End::Back, count)) => ("RPOP", count.unwrap_or(1).to_string()),
-        ValueWrite::List(ListWrite::Insert { side, pivot, item }) => {
+        ValueWrite::List(ListWrite::Insert(side, pivot, item)) => {
             let side = if *side == End::Front { "BEFORE" } else { "AFTER" };
             ("LINSERT", format!("{side} {}", quoted([pivot, item])))
         }
+        ValueWrite::String(write) => operations!(StringWrite => of_positional!(write))?,
+        ValueWrite::Hash(write) => operations!(HashWrite => of_positional!(write))?,
+        ValueWrite::Set(write) => operations!(SetWrite => of_positional!(write))?,
+        ValueWrite::SortedSet(write) => operations!(SortedSetWrite => of_positional!(write))?,
+        ValueWrite::List(write) => operations!(ListWrite => of_positional!(write))?,
     })
 }
 
@@ -122,28 +133,58 @@ fn compared(comparison: &Comparison) -> String {
     }
 }
 
-fn of_sorted_set(write: &SortedSetWrite) -> Option<Words> {
-    Some(match write {
-        SortedSetWrite::Add(options, members) => {
-            let flags = [
-                ("NX", options.nx),
-                ("XX", options.xx),
-                ("GT", options.gt),
-                ("LT", options.lt),
-                ("INCR", options.incr),
-            ];
-            let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned());
-            let members = members.iter().map(|(score, name)| format!("{:?} {}", score.get(), quote(name)));
-            ("ZADD", flags.chain(members).collect::<Vec<_>>().join(" "))
-        }
-        SortedSetWrite::Remove(members) => ("ZREM", quoted(members)),
-        SortedSetWrite::RemoveRange(range) => {
-            ("ZREMRANGEBYSCORE", format!("{:?} {:?}", range.min.get(), range.max.get()))
-        }
-        SortedSetWrite::PopMin(count) => ("ZPOPMIN", count.unwrap_or(1).to_string()),
-        SortedSetWrite::PopMax(count) => ("ZPOPMAX", count.unwrap_or(1).to_string()),
-        SortedSetWrite::RemoveSelection(_) => return None,
-    })
+fn of_zadd(options: ZAddOptions, members: &[(Score, Bytes)]) -> Words {
+    let flags = [
+        ("NX", options.nx),
+        ("XX", options.xx),
+        ("GT", options.gt),
+        ("LT", options.lt),
+        ("INCR", options.incr),
+    ];
+    let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned());
+    let members = members.iter().map(|(score, name)| format!("{:?} {}", score.get(), quote(name)));
+    ("ZADD", flags.chain(members).collect::<Vec<_>>().join(" "))
+}
+
+/// A positional argument.
+trait Argument {
+    fn words(&self) -> String;
+}
+
+impl Argument for Bytes {
+    fn words(&self) -> String {
+        quote(self)
+    }
+}
+
+impl Argument for Vec<Bytes> {
+    fn words(&self) -> String {
+        quoted(self)
+    }
+}
+
+impl Argument for i64 {
+    fn words(&self) -> String {
+        self.to_string()
+    }
+}
+
+impl Argument for Option<u64> {
+    fn words(&self) -> String {
+        self.unwrap_or(1).to_string()
+    }
+}
+
+impl Argument for IndexRange {
+    fn words(&self) -> String {
+        format!("{} {}", self.start, self.stop)
+    }
+}
+
+impl Argument for ScoreRange {
+    fn words(&self) -> String {
+        format!("{:?} {:?}", self.min.get(), self.max.get())
+    }
 }
 
 #[cfg(test)]

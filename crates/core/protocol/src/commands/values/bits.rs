@@ -30,7 +30,7 @@ pub(crate) fn count(arguments: Arguments<'_>) -> Parsing {
             _ => return Err(ReplyError::Syntax),
         };
         let is_in_bits = it.left() > 0 && it.choice(&[("BYTE", false), ("BIT", true)])?;
-        Ok(ValueRead::Substring(StringRead::BitCount { range, is_in_bits }))
+        Ok(ValueRead::Substring(StringRead::BitCount(range, is_in_bits)))
     })
 }
 

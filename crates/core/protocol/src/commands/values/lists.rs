@@ -4,37 +4,9 @@ use rivermark_commands::command::{ListWrite, ValueWrite};
 use rivermark_commands::query::{FindItem, ListRead, ValueRead};
 use rivermark_commands::value::{End, ValueType};
 
-use super::{Parsing, index_range, limit, optional_count, read, signed_count, write};
+use super::{Parsing, limit, optional_count, read, signed_count, write};
 use crate::ReplyError;
 use crate::commands::args::Arguments;
-
-pub(crate) fn push_front(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| Ok(ValueWrite::List(ListWrite::PushFront(it.rest()?))))
-}
-
-pub(crate) fn push_back(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| Ok(ValueWrite::List(ListWrite::PushBack(it.rest()?))))
-}
-
-pub(crate) fn set(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| Ok(ValueWrite::List(ListWrite::Set(it.integer()?, it.bytes()?))))
-}
-
-pub(crate) fn remove(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| Ok(ValueWrite::List(ListWrite::Remove(it.integer()?, it.bytes()?))))
-}
-
-pub(crate) fn trim(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| Ok(ValueWrite::List(ListWrite::Trim(index_range(it)?))))
-}
-
-pub(crate) fn range(arguments: Arguments<'_>) -> Parsing {
-    read(arguments, |it| Ok(ValueRead::List(ListRead::Range(index_range(it)?))))
-}
-
-pub(crate) fn index(arguments: Arguments<'_>) -> Parsing {
-    read(arguments, |it| Ok(ValueRead::List(ListRead::Index(it.integer()?))))
-}
 
 pub(crate) fn length(arguments: Arguments<'_>) -> Parsing {
     super::length(arguments, ValueType::List)
@@ -57,7 +29,7 @@ pub(crate) fn pop(arguments: Arguments<'_>) -> Parsing {
 pub(crate) fn insert(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |it| {
         let side = it.choice(&[("BEFORE", End::Front), ("AFTER", End::Back)])?;
-        Ok(ValueWrite::List(ListWrite::Insert { side, pivot: it.bytes()?, item: it.bytes()? }))
+        Ok(ValueWrite::List(ListWrite::Insert(side, it.bytes()?, it.bytes()?)))
     })
 }
 

@@ -6,7 +6,7 @@ use rivermark_commands::query::{Direction, SortedSetRead, ValueRead};
 use rivermark_commands::value::{NameBound, NameRange, ScoreRange, Selection, ValueType};
 use rivermark_types::Score;
 
-use super::{Parsing, index_range, multi_key, optional_count, plain_scan, read, write};
+use super::{Parsing, index_range, multi_key, read, write};
 use crate::commands::args::Arguments;
 use crate::reply_error::ReplyError;
 
@@ -29,16 +29,6 @@ pub(crate) fn add(arguments: Arguments<'_>) -> Parsing {
     })
 }
 
-pub(crate) fn remove(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| Ok(ValueWrite::SortedSet(SortedSetWrite::Remove(it.rest()?))))
-}
-
-pub(crate) fn remove_range(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| {
-        Ok(ValueWrite::SortedSet(SortedSetWrite::RemoveRange(scores(it.text()?, it.text()?)?)))
-    })
-}
-
 pub(crate) fn remove_ranks(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |it| {
         Ok(ValueWrite::SortedSet(SortedSetWrite::RemoveSelection(Selection::ByRank(index_range(it)?))))
@@ -58,52 +48,22 @@ pub(crate) fn increment_by(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |it| Ok(ValueWrite::SortedSet(SortedSetWrite::Add(options, vec![scored_member(it)?]))))
 }
 
-pub(crate) fn pop_min(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| Ok(ValueWrite::SortedSet(SortedSetWrite::PopMin(optional_count(it)?))))
-}
-
-pub(crate) fn pop_max(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| Ok(ValueWrite::SortedSet(SortedSetWrite::PopMax(optional_count(it)?))))
-}
-
-pub(crate) fn several_scores(arguments: Arguments<'_>) -> Parsing {
-    read(arguments, |it| Ok(ValueRead::SortedSet(SortedSetRead::Scores(it.rest()?))))
-}
-
-pub(crate) fn count_names(arguments: Arguments<'_>) -> Parsing {
-    read(arguments, |it| {
-        Ok(ValueRead::SortedSet(SortedSetRead::CountNames(names(it.bytes()?, it.bytes()?)?)))
-    })
-}
-
 /// `ZRANK | ZREVRANK key member [WITHSCORE]`
 pub(crate) fn rank(arguments: Arguments<'_>) -> Parsing {
     if arguments.left() > 3 {
         return Err(arguments.wrong_arity());
     }
     read(arguments, |it| {
-        Ok(ValueRead::SortedSet(SortedSetRead::Rank {
-            member: it.bytes()?,
-            direction: direction_in_name(it),
-            with_score: it.option("WITHSCORE", 0),
-        }))
+        Ok(ValueRead::SortedSet(SortedSetRead::Rank(
+            it.bytes()?,
+            direction_in_name(it),
+            it.option("WITHSCORE", 0),
+        )))
     })
 }
 
 pub(crate) fn random(arguments: Arguments<'_>) -> Parsing {
     super::random(arguments, ValueType::SortedSet, Some("WITHSCORES"))
-}
-
-pub(crate) fn scan(arguments: Arguments<'_>) -> Parsing {
-    read(arguments, |it| Ok(ValueRead::SortedSet(SortedSetRead::Scan(plain_scan(it)?))))
-}
-
-pub(crate) fn score(arguments: Arguments<'_>) -> Parsing {
-    read(arguments, |it| Ok(ValueRead::SortedSet(SortedSetRead::Score(it.bytes()?))))
-}
-
-pub(crate) fn count(arguments: Arguments<'_>) -> Parsing {
-    read(arguments, |it| Ok(ValueRead::SortedSet(SortedSetRead::Count(scores(it.text()?, it.text()?)?))))
 }
 
 pub(crate) fn length(arguments: Arguments<'_>) -> Parsing {
@@ -114,7 +74,7 @@ pub(crate) fn length(arguments: Arguments<'_>) -> Parsing {
 pub(crate) fn range(arguments: Arguments<'_>) -> Parsing {
     read(arguments, |it| {
         let (selection, direction, with_scores) = range_arguments(it)?;
-        Ok(ValueRead::SortedSet(SortedSetRead::Range { selection, direction, with_scores }))
+        Ok(ValueRead::SortedSet(SortedSetRead::Range(selection, direction, with_scores)))
     })
 }
 
@@ -177,7 +137,7 @@ fn direction_in_name(arguments: &Arguments<'_>) -> Direction {
 }
 
 /// A name behind `[` is included, and one behind `(` is excluded.
-fn names(min: Bytes, max: Bytes) -> Parsing<NameRange> {
+pub(super) fn names(min: Bytes, max: Bytes) -> Parsing<NameRange> {
     let bound = |text: Bytes, is_min: bool| match (&text[..], is_min) {
         (b"-", _) => Ok(NameBound::Lowest),
         (b"+", _) => Ok(NameBound::Highest),
@@ -203,7 +163,7 @@ fn scored_member(arguments: &mut Arguments<'_>) -> Parsing<(Score, Bytes)> {
 }
 
 /// A bound behind `(` is excluded.
-fn scores(min: &[u8], max: &[u8]) -> Parsing<ScoreRange> {
+pub(super) fn scores(min: &[u8], max: &[u8]) -> Parsing<ScoreRange> {
     let bound = |text: &[u8], inwards: fn(Score) -> Option<Score>| {
         let excluded = text.strip_prefix(b"(");
         let number = excluded.unwrap_or(text);

@@ -86,10 +86,6 @@ pub(crate) fn get_many(mut arguments: Arguments<'_>) -> Parsing {
     Ok(Parsed::Query(Query::Strings(arguments.keys()?)))
 }
 
-pub(crate) fn take(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |_| Ok(StringWrite::Take))
-}
-
 /// `DELEX key [IFEQ value | IFNE value]`
 pub(crate) fn delete_if(arguments: Arguments<'_>) -> Parsing {
     match arguments.left() {
@@ -109,18 +105,10 @@ pub(crate) fn decrement(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |_| Ok(StringWrite::Increment(-1)))
 }
 
-pub(crate) fn increment_by(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| it.integer().map(StringWrite::Increment))
-}
-
 pub(crate) fn decrement_by(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |it| {
         it.integer()?.checked_neg().map(StringWrite::Increment).ok_or(ReplyError::DecrementOverflow)
     })
-}
-
-pub(crate) fn increment_by_float(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| it.bytes().map(StringWrite::IncrementFloat))
 }
 
 pub(crate) fn get_and_set(arguments: Arguments<'_>) -> Parsing {
@@ -153,10 +141,6 @@ pub(crate) fn set_many(mut arguments: Arguments<'_>) -> Parsing {
     Ok(multi_key(write(pairs)))
 }
 
-pub(crate) fn append(arguments: Arguments<'_>) -> Parsing {
-    write(arguments, |it| it.bytes().map(StringWrite::Append))
-}
-
 pub(crate) fn set_range(arguments: Arguments<'_>) -> Parsing {
     write(arguments, |it| {
         let offset = it.integer()?.try_into().map_err(|_| ReplyError::OffsetOutOfRange)?;
@@ -166,10 +150,6 @@ pub(crate) fn set_range(arguments: Arguments<'_>) -> Parsing {
 
 pub(crate) fn get_range(arguments: Arguments<'_>) -> Parsing {
     read(arguments, |it| Ok(ValueRead::Substring(StringRead::Range(index_range(it)?))))
-}
-
-pub(crate) fn length(arguments: Arguments<'_>) -> Parsing {
-    read(arguments, |_| Ok(ValueRead::Substring(StringRead::Length)))
 }
 
 fn plain(text: Bytes) -> SetString {
