@@ -241,6 +241,13 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
         *self = kept.finish();
     }
 
+    /// The items at these positions, as a map that shares their runs.
+    pub fn slice(&self, positions: Range<usize>) -> Self {
+        let mut slice = Builder::default();
+        slice.copy(self, positions);
+        slice.finish()
+    }
+
     /// Also returns the position within the run.
     fn run_at(&self, mut position: usize) -> Option<(&Arc<Node<K, V>>, usize)> {
         let mut node = self.root.as_ref().filter(|_| position < self.len)?;

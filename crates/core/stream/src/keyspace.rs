@@ -383,7 +383,7 @@ impl Keyspace {
             return true;
         }
         let Some(value) = self.detach_value(key) else { return false };
-        if value.memory_bytes() >= DISCARDED_BYTES_MIN {
+        if value.memory_bytes() >= DISCARDED_BYTES_MIN || value.has_stale_names() {
             self.discarded.push(Arc::new(value));
         }
         true
@@ -435,7 +435,9 @@ impl Keyspace {
         key: &StreamKey,
         change: impl FnOnce(&mut Value) -> (T, bool),
     ) -> Option<T> {
-        self.values.change(key, |key, value| {
+        // A cheap change may make a set so small that it is rebuilt, which drops any number of stale names.
+        let unswept = self.values.unswept(key).cloned();
+        let result = self.values.change(key, |key, value| {
             self.recent.record(key);
             let (result, is_noticed) = change(value);
             if is_noticed {
@@ -443,7 +445,18 @@ impl Keyspace {
                 value.version = self.totals.version;
             }
             result
-        })
+        });
+        if let Some(before) = unswept
+            && self.values.unswept(key).is_none()
+        {
+            self.discarded.push(Arc::new(before));
+        }
+        result
+    }
+
+    /// Frees some of what was removed from values, which changes no key.
+    pub fn sweep_values(&mut self) {
+        self.values.sweep();
     }
 
     fn detach_stream(&mut self, key: &StreamKey) -> Option<Arc<Stream>> {

@@ -259,6 +259,7 @@ impl Machine {
         if let Some(unused) = self.keyspace.prepared.take_expired(stamp) {
             self.keyspace.discarded.push(unused);
         }
+        self.keyspace.sweep_values();
         self.queues.begin_batch(stamp);
         let due = self.queues.due(&self.keyspace, stamp);
         let budget = TIMER_STEPS_PER_BATCH + commands.len() as u64;

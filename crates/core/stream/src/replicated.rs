@@ -80,7 +80,8 @@ impl StateMachine for Machine {
     }
 
     fn next_change_at(&self) -> Option<UnixMillis> {
-        self.next_deadline()
+        // Replicas free stale names with each batch, so an idle shard needs empty ones.
+        if self.keyspace.values().need_sweeping() { Some(self.last_stamp) } else { self.next_deadline() }
     }
 
     fn position(&self) -> u64 {

@@ -140,6 +140,7 @@ impl Value {
             (Extent::UpTo(count), _) => length.min(count as usize),
             (Extent::Within(range), _) => range.within(length).len(),
             (Extent::Outside(range), _) => length - range.within(length).len(),
+            (Extent::Page(page), Some(Collection::SortedSet(set))) => set.scanned_by(page),
             (Extent::Page(page), _) => scan::page_size(length, page),
             (Extent::Scored(range), Some(Collection::SortedSet(set))) => set.ranks_by_score(range).len(),
             (Extent::Selected(selection), Some(Collection::SortedSet(set))) => {
@@ -221,6 +222,19 @@ impl Value {
             self.contents = pack(collection);
         }
         Some(result)
+    }
+
+    /// See [`sorted_set`].
+    pub fn has_stale_names(&self) -> bool {
+        matches!(self.as_large(), Some(Collection::SortedSet(set)) if set.has_stale_names())
+    }
+
+    pub fn sweep_stale_names(&mut self, count: usize) {
+        if let Contents::Unpacked(shared) = &mut self.contents
+            && let Collection::SortedSet(set) = Arc::make_mut(shared)
+        {
+            set.sweep(count);
+        }
     }
 
     /// The members from a position on, in the order in which [`Self::extend`] takes them.

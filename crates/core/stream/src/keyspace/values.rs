@@ -7,6 +7,9 @@ use crate::chunk_map::ChunkMap;
 use crate::sizes;
 use crate::value::Value;
 
+/// That takes less than a millisecond.
+const SWEPT_PER_BATCH: usize = 256;
+
 /// The values of one type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ValueTotals {
@@ -23,6 +26,8 @@ pub(crate) struct Values {
     bytes: usize,
     /// The keys whose values keep dead letters waiting.
     with_dead_letters: ChunkMap<StreamKey, ()>,
+    /// See [`Value::has_stale_names`].
+    with_stale_names: ChunkMap<StreamKey, ()>,
 }
 
 impl Values {
@@ -45,6 +50,21 @@ impl Values {
 
     pub(super) fn has_dead_letters(&self, key: &StreamKey) -> bool {
         self.with_dead_letters.contains_key(key)
+    }
+
+    pub fn need_sweeping(&self) -> bool {
+        !self.with_stale_names.is_empty()
+    }
+
+    /// The value of a key, if it has stale names.
+    pub(super) fn unswept(&self, key: &StreamKey) -> Option<&Value> {
+        self.with_stale_names.get(key).and_then(|()| self.by_key.get(key))
+    }
+
+    pub(super) fn sweep(&mut self) {
+        if let Some((key, ())) = self.with_stale_names.first().cloned() {
+            self.change(&key, |_, value| value.sweep_stale_names(SWEPT_PER_BATCH));
+        }
     }
 
     /// The key must be new.
@@ -99,6 +119,7 @@ impl Values {
         self.by_key.is_valid()
             && (counted.totals, counted.bytes) == (self.totals, self.bytes)
             && counted.with_dead_letters.iter().eq(self.with_dead_letters.iter())
+            && counted.with_stale_names.iter().eq(self.with_stale_names.iter())
     }
 
     fn count(&mut self, key: &StreamKey, share: Share) {
@@ -107,6 +128,9 @@ impl Values {
         self.bytes += share.bytes;
         if share.has_dead_letters {
             self.with_dead_letters.insert(key.detached(), ());
+        }
+        if share.has_stale_names {
+            self.with_stale_names.insert(key.detached(), ());
         }
     }
 
@@ -117,6 +141,9 @@ impl Values {
         if share.has_dead_letters {
             self.with_dead_letters.remove(key);
         }
+        if share.has_stale_names {
+            self.with_stale_names.remove(key);
+        }
     }
 }
 
@@ -126,6 +153,7 @@ struct Share {
     kind: ValueType,
     bytes: usize,
     has_dead_letters: bool,
+    has_stale_names: bool,
 }
 
 impl Share {
@@ -134,6 +162,7 @@ impl Share {
             kind: value.value_type(),
             bytes: sizes::KEY + key.name().len() + value.memory_bytes(),
             has_dead_letters: value.dead_letter_count() > 0,
+            has_stale_names: value.has_stale_names(),
         }
     }
 }

@@ -1,4 +1,8 @@
 //! A sorted set, and the commands on it.
+//!
+//! The members of a range are adjacent in the index by rank, but scattered over the index by name. So a long range is removed only
+//! from the former. Its names are *stale* until later batches have swept them from the latter. No reply, record or accounted size
+//! shows stale names, so replicas need not agree on them.
 
 use std::ops::Range;
 
@@ -17,14 +21,18 @@ use crate::digest::Digest;
 
 type Ranked = ((Score, Text), ());
 
-/// Searching for one name and removing it takes about as long as copying so many.
-const SEARCH_COST: usize = 8;
+/// A removal updates the index by name at once if it removes or keeps at most so many members, which takes a few milliseconds.
+const INDEXED_AT_ONCE_MAX: usize = 8192;
+/// Stale names shrink faster than a set grows, so they cannot pile up.
+const SWEPT_PER_INSERTION: usize = 2;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SortedSet {
     /// Each name is [`with_cursor`].
     scores: ChunkMap<(u64, Text), Score>,
     ranked: ChunkMap<(Score, Text), ()>,
+    /// The removed ranges whose names may still be in `scores`. None is empty.
+    stale: Vec<ChunkMap<(Score, Text), ()>>,
     pub(super) text_bytes: usize,
 }
 
@@ -38,15 +46,38 @@ impl SortedSet {
             text_bytes: members.iter().map(|(_, name)| name.len()).sum(),
             scores: ChunkMap::from_sorted(scores.into_iter()),
             ranked: ChunkMap::from_sorted(members.into_iter().map(|member| (member, ()))),
+            stale: Vec::new(),
         }
     }
 
     pub(super) fn score(&self, name: &Text) -> Option<Score> {
-        self.scores.get(&with_cursor(name)).copied()
+        self.scores.get(&with_cursor(name)).copied().filter(|score| self.is_current(*score, name))
     }
 
     pub(super) fn length(&self) -> usize {
-        self.scores.len()
+        self.ranked.len()
+    }
+
+    pub(super) fn has_stale_names(&self) -> bool {
+        !self.stale.is_empty()
+    }
+
+    /// Frees up to so many stale names.
+    pub(super) fn sweep(&mut self, count: usize) {
+        for _ in 0..count {
+            let Some(range) = self.stale.last_mut() else { return };
+            let ((_, name), ()) = range.remove_at(range.len() - 1);
+            // The name may have been added again.
+            if self.score(&name).is_none() {
+                self.scores.remove(&with_cursor(&name));
+            }
+            self.stale.pop_if(|range| range.is_empty());
+        }
+    }
+
+    /// How many names a page of ZSCAN visits, including stale ones.
+    pub(super) fn scanned_by(&self, page: &MemberScan) -> usize {
+        scan::page_size(self.length(), page) * self.scores.len().div_ceil(self.length().max(1))
     }
 
     pub(super) fn write(&mut self, write: &SortedSetWrite) -> Written {
@@ -182,6 +213,7 @@ impl SortedSet {
 
     fn scan(&self, scan: &MemberScan) -> Answer {
         let rest = self.scores.range_from(&(scan.cursor, Text::default()));
+        let rest = rest.filter(|((_, name), score)| self.is_current(*score, name));
         let (next, mut page) = scan::page(
             rest.map(|((cursor, name), score)| (*cursor, name, (*score, name))),
             self.length(),
@@ -246,26 +278,30 @@ impl SortedSet {
 
     /// Returns how many members it has removed.
     fn remove_range(&mut self, ranks: Range<usize>) -> usize {
-        let removed = self.ranked.at(ranks.clone()).map(|(member, ())| member);
-        let (Some(first), Some(last)) = (removed.clone().next(), removed.clone().next_back()) else {
+        if ranks.is_empty() {
             return 0;
-        };
-        if ranks.len() == self.length() {
-            *self = Self::default();
+        }
+        if self.length() - ranks.len() <= INDEXED_AT_ONCE_MAX.min(ranks.len()) {
+            let kept = self.ranked.at(0..ranks.start).chain(self.ranked.at(ranks.end..self.length()));
+            *self = Self::of(kept.map(|(member, ())| member.clone()).collect());
             return ranks.len();
         }
-        self.text_bytes -= removed.clone().map(|(_, name)| name.len()).sum::<usize>();
-        if ranks.len() > self.length() / SEARCH_COST {
-            let range = (first.0, &first.1)..=(last.0, &last.1);
-            let kept = self.scores.iter().filter(|((_, name), score)| !range.contains(&(*score, name)));
-            self.scores = ChunkMap::from_sorted(kept.cloned());
-        } else {
-            for (_, name) in removed {
+        let names = self.ranked.at(ranks.clone()).map(|((_, name), ())| name);
+        self.text_bytes -= names.clone().map(|name| name.len()).sum::<usize>();
+        if ranks.len() <= INDEXED_AT_ONCE_MAX {
+            for name in names {
                 self.scores.remove(&with_cursor(name));
             }
+        } else {
+            self.stale.push(self.ranked.slice(ranks.clone()));
         }
         self.ranked.remove_range(ranks.clone());
         ranks.len()
+    }
+
+    /// Whether an item of `scores` is a member.
+    fn is_current(&self, score: Score, name: &Text) -> bool {
+        self.stale.is_empty() || self.ranked.contains_key(&(score, name.clone()))
     }
 
     /// The name must be new.
@@ -274,13 +310,17 @@ impl SortedSet {
         self.text_bytes += name.len();
         self.scores.insert(with_cursor(&name), score);
         self.ranked.insert((score, name), ());
+        self.sweep(SWEPT_PER_INSERTION);
     }
 
     fn remove(&mut self, name: Text) -> bool {
         let Some(score) = self.scores.remove(&with_cursor(&name)) else { return false };
-        self.text_bytes -= name.len();
-        self.ranked.remove(&(score, name));
-        true
+        let bytes = name.len();
+        let was_member = self.ranked.remove(&(score, name)).is_some();
+        if was_member {
+            self.text_bytes -= bytes;
+        }
+        was_member
     }
 }
 
@@ -305,5 +345,61 @@ fn listed<'a>(members: impl Iterator<Item = &'a Ranked>, with_scores: bool) -> A
         Ok(ValueOutcome::Scored(scored(members)?).into())
     } else {
         array(members.map(|((_, name), ())| Some(name)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::Rng;
+    use proptest::test_runner::{RngAlgorithm, TestRng};
+
+    use super::*;
+
+    const MEMBERS: u32 = 5 * INDEXED_AT_ONCE_MAX as u32;
+
+    fn member(number: u32) -> (Score, Bytes) {
+        (Score::new(number.into()).expect("a number"), format!("member {number}").into())
+    }
+
+    /// As a replica has the set after it has loaded a snapshot.
+    fn reloaded(set: &SortedSet) -> SortedSet {
+        SortedSet::of(set.ranked.iter().map(|(member, ())| member.clone()).collect())
+    }
+
+    #[test]
+    fn stale_names_change_no_reply_and_are_all_freed() {
+        let mut random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+        let mut set =
+            SortedSet::of((0..MEMBERS).map(member).map(|(score, name)| (score, text(&name))).collect());
+        for _ in 0..2 {
+            let indexed = set.scores.len();
+            set.remove_range(100..INDEXED_AT_ONCE_MAX * 3 / 2);
+            assert_eq!(set.scores.len(), indexed, "the removal itself searches for no name");
+            let mut plain = reloaded(&set);
+            for _ in 0..3000 {
+                let (score, name) = member(random.next_u32() % MEMBERS);
+                let page = MemberScan { cursor: random.next_u64() >> 12, count: 3, pattern: None };
+                for read in [
+                    SortedSetRead::Score(name.clone()),
+                    SortedSetRead::Rank(name.clone(), Direction::Backward, true),
+                    SortedSetRead::Scan(page),
+                ] {
+                    assert_eq!(set.read(&read), plain.read(&read), "{read:?}");
+                }
+                let write = match random.next_u32() % 4 {
+                    0 => SortedSetWrite::Remove(vec![name]),
+                    1 => SortedSetWrite::PopMin(Some(2)),
+                    choice => SortedSetWrite::Add(
+                        ZAddOptions { incr: choice == 2, ..ZAddOptions::default() },
+                        vec![(score, name)],
+                    ),
+                };
+                assert_eq!(set.write(&write), plain.write(&write), "{write:?}");
+            }
+            assert!(set.has_stale_names());
+            assert_eq!(set.text_bytes, plain.text_bytes);
+        }
+        set.sweep(usize::MAX);
+        assert!(set.scores.iter().eq(reloaded(&set).scores.iter()));
     }
 }

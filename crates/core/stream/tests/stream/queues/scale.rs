@@ -1,7 +1,9 @@
 //! Timers and reads do a bounded amount of work in a batch, and timers none while nothing is due.
 
 use rivermark_commands::command::Settings;
-use rivermark_commands::{Batch, Command, NoBlobs, Outcome, PartBuilder, PartOutcome, Rejection};
+use rivermark_commands::{
+    Batch, Command, NoBlobs, Outcome, PartBuilder, PartOutcome, Rejection, StateMachine,
+};
 use rivermark_protocol::Parsed;
 use rivermark_stream::Machine;
 use rivermark_types::limits::{
@@ -251,4 +253,20 @@ fn an_order_field_is_refused_for_too_many_pending_bytes() {
     assert_eq!(machine.digest(), before);
     run(&mut machine, &format!("XACK j g {}", pending[0]));
     assert_eq!(run(&mut machine, set), Outcome::Done);
+}
+
+#[test]
+fn a_long_range_of_a_sorted_set_is_removed_at_once_and_freed_by_later_batches() {
+    let members = (0..30_000).map(|number| format!("ZADD z {number} {number}"));
+    let mut machine = machine(members.chain(["ZREMRANGEBYSCORE z 0 19999".to_owned()]));
+    let Parsed::Query(count) = parse("ZCARD z") else { unreachable!() };
+    let accounted = machine.memory_bytes();
+    let mut batches = 0;
+    while machine.next_change_at().is_some() && batches < 1000 {
+        assert_eq!(machine.try_query(UnixMillis::default(), &count, &NoBlobs), Ok(Outcome::Integer(10_000)));
+        machine.try_apply(&batch(START, &[]), &NoBlobs).expect("nothing is cold");
+        batches += 1;
+    }
+    assert!((10..1000).contains(&batches), "{batches}");
+    assert_eq!(machine.memory_bytes(), accounted);
 }
