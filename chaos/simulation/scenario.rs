@@ -11,12 +11,14 @@ mod damage;
 mod deaths;
 mod disks;
 mod false_alarm;
+mod functions;
 mod goal;
 mod hidden_damage;
 mod history;
 mod lagging;
 mod migration;
 mod outage;
+mod power_cuts;
 mod recovery;
 mod rollback;
 mod stalls;
@@ -73,6 +75,7 @@ pub enum Scenario {
     Upgrade,
     OldCluster,
     Standby,
+    Functions,
 }
 
 impl Scenario {
@@ -101,8 +104,8 @@ impl Scenario {
             Self::HiddenDamage | Self::RecoveryWithHiddenDamage | Self::OldCluster => {
                 &[Goals, Queues, Audits, SlowDisks, Reshard]
             }
-            // A standby refuses the writes of all other features.
-            Self::Standby => return feature == Reshard,
+            // A standby refuses the writes of all other features, and their clients do not expect their scripts to be flushed.
+            Self::Standby | Self::Functions => return feature == Reshard,
             // The others must know which disks a shard depends on.
             _ => &[Goals],
         };
@@ -149,6 +152,7 @@ impl Scenario {
                 | Self::NewAddresses
                 | Self::HistoryPowerCuts
                 | Self::Standby
+                | Self::Functions
         )
     }
 
@@ -183,6 +187,7 @@ impl Scenario {
             Self::RecoveryWithHiddenDamage => hidden_damage::recover_from_damaged_replicas(world),
             Self::FalseAlarm => false_alarm::depose_live_leaders(world),
             Self::Standby => standby::follow_and_promote(world),
+            Self::Functions => functions::flush_and_restore(world),
             Self::Upgrade => upgrade::replace_each_node(world),
             Self::OldCluster => upgrade::replace_all_nodes(world),
         }?;

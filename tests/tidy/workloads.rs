@@ -8,7 +8,6 @@ use crate::tidy::sources::rust_files;
 
 /// Commands with the WRITE flag that no workload sends, with the reason.
 const EXCUSED: &[(&str, &str)] = &[
-    ("function|flush", "it is the same command of shard 0 as FUNCTION LOAD"),
     ("restore-asking", "it has the parser and the effect of RESTORE"),
     (
         "xidmprecord",
@@ -24,6 +23,7 @@ const WORKLOADS: &[&str] = &[
     "crates/tools/workload/src/queues/wire.rs",
     "chaos/simulation/history/loss.rs",
     "chaos/simulation/queues/policies.rs",
+    "chaos/simulation/scenario/functions.rs",
     "chaos/simulation/scenario/standby.rs",
     "chaos/simulation/trials/wire.rs",
     "chaos/simulation/workload/values/scripts.rs",
@@ -76,18 +76,19 @@ fn every_writing_command_is_in_a_workload() {
     );
 }
 
-/// These commands' tables have rows of another form. Reads and subcommands do not count.
+/// These commands' tables have rows of another form. Subcommands do not count.
 #[test]
 fn every_command_of_values_and_pubsub_is_in_a_workload() {
     let workloads: String = VALUE_WORKLOADS.iter().map(|path| code(path)).collect();
     let tables = ["values", "scripts", "pubsub"]
         .map(|name| code(&format!("crates/core/protocol/src/commands/table/{name}.rs")))
         .concat();
-    let row = Regex::new(r#"\b(?:row|bitmap|evaluation)\(\s*(?:\w+,\s*)?"([a-z]+)"(, -?\d+, \w*READ)?"#)
-        .expect("a pattern");
-    let writes = row.captures_iter(&tables).filter(|row| row.get(2).is_none());
-    let commands: BTreeSet<String> = writes.map(|row| row[1].to_uppercase()).collect();
-    for known in ["SET", "LTRIM", "EVALSHA", "PUBLISH"] {
+    let operations = code("crates/core/commands/src/value/operations.rs");
+    let row = Regex::new(r#"\b(?:row|evaluation)\(\s*(?:\w+,\s*)?"([a-z_]+)""#).expect("a pattern");
+    let operation = Regex::new(r#""([a-z_]+)", \{ row"#).expect("a pattern");
+    let rows = row.captures_iter(&tables).chain(operation.captures_iter(&operations));
+    let commands: BTreeSet<String> = rows.map(|row| row[1].to_uppercase()).collect();
+    for known in ["SET", "LTRIM", "ZUNION", "EVALSHA", "PUBLISH"] {
         assert!(commands.contains(known), "the pattern for rows of the command table misses {known}");
     }
     let unsent: Vec<_> =

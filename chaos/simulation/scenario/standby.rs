@@ -1,51 +1,25 @@
 //! The scenario in which the cluster is first a source and then a standby, while its nodes lose power. Its client plays the follower.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::cell::Cell;
 
 use rivermark_control::health::status::ClusterStatus;
-use rivermark_fs::Unsynced;
 use rivermark_tests::Reply;
 use tokio::time::sleep;
 
 use super::client::{RETRY_PAUSE, cut_off_the_usual_clients, retry};
-use super::{SETTLE_TIME, ScenarioResult, expect, wait_for};
+use super::power_cuts::run_with_power_cuts;
+use super::{SETTLE_TIME, ScenarioResult};
 use crate::clients::connect;
 use crate::final_checks::get_json;
 use crate::world::World;
 
 const FOLLOWER: &str = "7";
-const POWER_CUTS: usize = 5;
 const COUNTERS: [&str; 3] = ["{a}copied", "{b}copied", "{c}copied"];
 
 pub(super) fn follow_and_promote(world: &mut World) -> ScenarioResult {
     cut_off_the_usual_clients(world)?;
     run_with_power_cuts(world, "change-reader", read_changes())?;
     run_with_power_cuts(world, "follower", follow())
-}
-
-fn run_with_power_cuts(
-    world: &mut World,
-    name: &str,
-    client: impl Future<Output = ScenarioResult> + 'static,
-) -> ScenarioResult {
-    let verdict = Rc::new(RefCell::new(None));
-    let reported = Rc::clone(&verdict);
-    world.sim.client(name, async move {
-        reported.replace(Some(client.await));
-        Ok(())
-    });
-    for _ in 0..POWER_CUTS {
-        let pause = SETTLE_TIME / 2 + world.random_duration(1000);
-        if let Some(verdict) = wait_for(world, pause, |_| verdict.take())? {
-            return verdict;
-        }
-        let index = world.random_machine();
-        world.go_down(index, Unsynced::Random);
-        let down_for = world.random_duration(400);
-        world.start_after(index, down_for);
-    }
-    expect(world, &format!("the {name} is done"), |_| verdict.take())?
 }
 
 /// Every acknowledged write is in the next list of changes, whichever node is asked, unless a shard says that it has no list.

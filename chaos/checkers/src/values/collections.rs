@@ -5,6 +5,9 @@ use std::ops::Range;
 
 use super::reply::{Answer, ERR, Reply, integer};
 
+/// A count of random members that covers any collection of the workload.
+const ALL: &str = "100";
+
 #[derive(Clone, Debug)]
 pub(super) enum Value {
     String(String),
@@ -107,6 +110,13 @@ fn apply_to_hash(fields: &mut BTreeMap<String, String>, name: &str, arguments: &
             Reply::count(before - fields.len())
         }
         ("HEXISTS", [field]) => Reply::count(fields.contains_key(*field)),
+        ("HKEYS", []) | ("HRANDFIELD", [ALL]) => Reply::texts(fields.keys()),
+        ("HVALS", []) => {
+            let mut texts: Vec<_> = fields.values().collect();
+            texts.sort();
+            Reply::texts(texts)
+        }
+        ("HSTRLEN", [field]) => Reply::count(fields.get(*field).map_or(0, String::len)),
         ("HLEN", []) => Reply::count(fields.len()),
         ("HINCRBY", [field, amount]) => {
             let sum = fields.get(*field).map_or(Ok(0), |text| integer(text))? + integer(amount)?;
@@ -131,7 +141,10 @@ fn apply_to_set(members: &mut BTreeSet<String>, name: &str, arguments: &[&str]) 
             }
             Reply::count(before - members.len())
         }
-        ("SMEMBERS", []) => Reply::texts(&*members),
+        ("SMISMEMBER", names) => {
+            Reply::Array(names.iter().map(|name| Reply::count(members.contains(*name))).collect())
+        }
+        ("SMEMBERS", []) | ("SRANDMEMBER", [ALL]) => Reply::texts(&*members),
         ("SSCAN", ["0", "COUNT", _]) => only_page(Reply::texts(&*members)),
         ("SISMEMBER", [member]) => Reply::count(members.contains(*member)),
         ("SCARD", []) => Reply::count(members.len()),
@@ -150,6 +163,10 @@ fn with_scores(ranked: &[(i64, String)]) -> Reply {
 
 fn apply_to_sorted_set(scores: &mut BTreeMap<String, i64>, name: &str, arguments: &[&str]) -> Answer {
     let ranked = ranked(scores);
+    let mut in_order: Vec<&str> = ranked.iter().map(|(_, member)| member.as_str()).collect();
+    if name.starts_with("ZREV") {
+        in_order.reverse();
+    }
     let between = |min, max| -> Result<Vec<&String>, &'static str> {
         let range = integer(min)?..=integer(max)?;
         Ok(ranked.iter().filter(|(score, _)| range.contains(score)).map(|(_, member)| member).collect())
@@ -169,7 +186,16 @@ fn apply_to_sorted_set(scores: &mut BTreeMap<String, i64>, name: &str, arguments
             Reply::count(before - scores.len())
         }
         ("ZSCORE", [member]) => Reply::text(scores.get(*member)),
-        ("ZCARD", []) => Reply::count(scores.len()),
+        ("ZMSCORE", names) => Reply::Array(names.iter().map(|name| Reply::text(scores.get(*name))).collect()),
+        ("ZRANK" | "ZREVRANK", [member]) => {
+            in_order.iter().position(|it| it == member).map_or(Reply::Nil, Reply::count)
+        }
+        ("ZRANGEBYLEX", ["-", "+"]) | ("ZREVRANGEBYLEX", ["+", "-"]) => Reply::texts(in_order),
+        ("ZREVRANGE", [start, stop]) => Reply::texts(&in_order[positions(start, stop, ranked.len())?]),
+        ("ZREVRANGEBYSCORE", [max, min]) => Reply::texts(between(min, max)?.iter().rev()),
+        ("ZRANDMEMBER", [ALL]) => Reply::texts(scores.keys()),
+        ("ZSCAN", ["0", "COUNT", _]) => only_page(with_scores(&ranked)),
+        ("ZCARD", []) | ("ZLEXCOUNT", ["-", "+"]) => Reply::count(scores.len()),
         ("ZCOUNT", [min, max]) => Reply::count(between(min, max)?.len()),
         ("ZRANGE", [start, stop, "WITHSCORES"]) => {
             with_scores(&ranked[positions(start, stop, ranked.len())?])
@@ -205,7 +231,7 @@ fn apply_to_sorted_set(scores: &mut BTreeMap<String, i64>, name: &str, arguments
 }
 
 /// A negative index counts from the end, and both ends are included.
-fn positions(start: &str, stop: &str, length: usize) -> Result<Range<usize>, &'static str> {
+pub(super) fn positions(start: &str, stop: &str, length: usize) -> Result<Range<usize>, &'static str> {
     let absolute = |index: i64| if index < 0 { index + length as i64 } else { index };
     let wanted = absolute(integer(start)?)..=absolute(integer(stop)?);
     let found: Vec<usize> = (0..length).filter(|position| wanted.contains(&(*position as i64))).collect();
@@ -228,6 +254,7 @@ fn apply_to_list(items: &mut Vec<String>, name: &str, arguments: &[&str]) -> Ans
             items.insert(position, (*item).to_owned());
             Reply::count(items.len())
         }
+        ("LPOS", [item]) => items.iter().position(|other| other == item).map_or(Reply::Nil, Reply::count),
         ("LLEN", []) => Reply::count(length),
         ("LRANGE", [start, stop]) => Reply::texts(&items[positions(start, stop, length)?]),
         ("LINDEX", [index]) => Reply::text(items[positions(index, index, length)?].first()),

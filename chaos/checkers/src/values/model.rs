@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::collections::Value;
+use super::collections::{Value, positions};
 use super::reply::{Answer, ERR, Reply, WRONG_TYPE, integer};
 
 /// Stands for the payload of the last DUMP, in its reply and in RESTORE.
@@ -135,6 +135,25 @@ impl Model {
             ["BITFIELD", key, "SET", "u1", offset, bit] => {
                 Reply::Array(vec![self.try_apply(&["SETBIT", key, offset, bit])?])
             }
+            ["STRLEN", key] => Reply::count(self.string(key)?.map_or(0, str::len)),
+            ["GETRANGE" | "SUBSTR", key, start, stop] => {
+                let text = self.string(key)?.unwrap_or_default();
+                Reply::text(Some(&text[positions(start, stop, text.len())?]))
+            }
+            ["GETBIT", key, "7"] => Reply::count(self.string(key)?.map_or(0, |text| text.as_bytes()[0] & 1)),
+            ["BITCOUNT", key] => {
+                Reply::count(self.string(key)?.unwrap_or_default().bytes().map(u8::count_ones).sum::<u32>())
+            }
+            ["BITFIELD_RO", key, "GET", "u1", offset] => {
+                Reply::Array(vec![self.try_apply(&["GETBIT", key, offset])?])
+            }
+            [name @ ("SUNION" | "SINTER" | "SDIFF"), first, second]
+            | [name @ ("ZUNION" | "ZINTER" | "ZDIFF"), "2", first, second, "WITHSCORES"] => {
+                self.combine(name, [first, second]).0.all()
+            }
+            [name @ ("SINTERCARD" | "ZINTERCARD"), "2", first, second] => {
+                Reply::count(self.combine(name, [first, second]).1)
+            }
             ["LPUSHX" | "RPUSHX" | "LINSERT", key, ..] if !self.exists(key) => Reply::count(0),
             [name @ ("LPUSHX" | "RPUSHX"), key, item] => {
                 self.try_apply(&[name.trim_end_matches('X'), key, item])?
@@ -170,8 +189,8 @@ impl Model {
         Ok(Reply::count(text.len()))
     }
 
-    /// SUNIONSTORE, ZINTERSTORE and the like.
-    fn store(&mut self, name: &str, to: &str, sources: [&str; 2]) -> Reply {
+    /// The result of SUNION, ZINTER and the like, and the number of its members.
+    fn combine(&self, name: &str, sources: [&str; 2]) -> (Value, usize) {
         let [mut scores, others] = sources.map(|key| match self.keys.get(key).map(|stored| &stored.value) {
             Some(Value::SortedSet(scores)) => scores.clone(),
             Some(Value::Set(members)) => members.iter().map(|member| (member.clone(), 1)).collect(),
@@ -190,6 +209,11 @@ impl Model {
         } else {
             Value::Set(scores.into_keys().collect())
         };
+        (value, count)
+    }
+
+    fn store(&mut self, name: &str, to: &str, sources: [&str; 2]) -> Reply {
+        let (value, count) = self.combine(name, sources);
         self.keys.remove(to);
         if count > 0 {
             self.keys.insert(to.to_owned(), Stored { value, expires: false });

@@ -10,7 +10,7 @@ use rivermark_workload::Connection;
 
 use crate::workload::values::caller::{Caller, Failure, reply};
 use crate::workload::values::templates::{
-    GENERIC, KEY, MOVE, MSET, NEWER_WRITES, NUMBER, OTHER, REFILL, TYPES, Template, WORD, XADD,
+    GENERIC, KEY, MOVE, MSET, NEWER_COMMANDS, NUMBER, OTHER, REFILL, TYPES, Template, WORD, XADD,
 };
 use crate::workload::values::{ValueClients, scripts};
 
@@ -19,6 +19,8 @@ const STEPS_MAX: usize = 40;
 const KEYS: usize = 4;
 /// Few, so that commands often meet what earlier ones wrote.
 const WORDS: [&str; 4] = ["a", "b", "1", "a text that is too long to be stored inline, as short ones may be"];
+const UNORDERED: &[&str] =
+    &["SMEMBERS", "SUNION", "SINTER", "SDIFF", "HKEYS", "HVALS", "HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER"];
 const TRANSACTION_SHARE: f64 = 0.15;
 const GENERIC_SHARE: f64 = 0.3;
 const MSET_SHARE: f64 = 0.04;
@@ -114,7 +116,7 @@ fn normalized(name: &str, wire: &Wire) -> Reply {
     match (name, reply(wire), wire.items()) {
         ("TTL", Reply::Integer(seconds), _) => Reply::Integer(seconds.min(1)),
         ("HGETALL", Reply::Array(items), _) => sorted(&items, 2),
-        ("SMEMBERS", Reply::Array(items), _) => sorted(&items, 1),
+        (_, Reply::Array(items), _) if UNORDERED.contains(&name) => sorted(&items, 1),
         ("HSCAN", _, [cursor, page]) => Reply::Array(vec![reply(cursor), normalized("HGETALL", page)]),
         ("SSCAN", _, [cursor, page]) => Reply::Array(vec![reply(cursor), normalized("SMEMBERS", page)]),
         (_, reply, _) => reply,
@@ -140,11 +142,11 @@ fn choose_step(random: &mut StdRng, model: &Model, keys: &[String]) -> Vec<Vec<S
     vec![choose_typed(random, model, key(0))]
 }
 
-/// One or two of the newer writes, on two keys that have their type or do not exist.
+/// One or two of the newer commands, on two keys that have their type or do not exist.
 fn choose_newer(random: &mut StdRng, model: &Model, keys: &[String]) -> Vec<Vec<String>> {
     let key = &keys[random.random_range(0..KEYS)];
     let type_name = model.type_name(key);
-    let Some((_, templates)) = NEWER_WRITES.into_iter().find(|(name, _)| *name == type_name) else {
+    let Some((_, templates)) = NEWER_COMMANDS.into_iter().find(|(name, _)| *name == type_name) else {
         return vec![choose_typed(random, model, key)];
     };
     let other =

@@ -58,25 +58,34 @@ pub const GENERIC: &[Template] = &[
     &["EXPIRE", KEY, LONG], &["PERSIST", KEY], &["TTL", KEY],
 ];
 
-/// The writes that each type has from version 10 on, apart from those in `pops.rs`. Their keys must be on one shard.
+/// The commands that each type has from version 10 on, apart from those in `pops.rs`. Their keys must be on one shard.
 #[rustfmt::skip]
-pub const NEWER_WRITES: [(&str, &[Template]); 5] = [
+pub const NEWER_COMMANDS: [(&str, &[Template]); 5] = [
     ("string", &[
         &["APPEND", KEY, "z"], &["SETRANGE", KEY, "0", "y"], &["GETSET", KEY, WORD], &["GETEX", KEY, "PERSIST"],
         &["INCRBYFLOAT", KEY, NUMBER], &["MSETNX", OTHER, WORD], &["SETBIT", KEY, "7", "1"], &["BITFIELD", KEY, "SET", "u1", "7", "1"],
+        &["STRLEN", KEY], &["GETRANGE", KEY, "1", "2"], &["SUBSTR", KEY, "0", "-1"], &["GETBIT", KEY, "7"], &["BITCOUNT", KEY],
+        &["BITFIELD_RO", KEY, "GET", "u1", "7"],
     ]),
-    ("hash", &[&["HSETNX", KEY, WORD, WORD], &["HINCRBYFLOAT", KEY, WORD, NUMBER]]),
+    ("hash", &[
+        &["HSETNX", KEY, WORD, WORD], &["HINCRBYFLOAT", KEY, WORD, NUMBER], &["HKEYS", KEY], &["HVALS", KEY], &["HSTRLEN", KEY, WORD],
+        &["HRANDFIELD", KEY, "100"],
+    ]),
     ("set", &[
         &["SMOVE", KEY, OTHER, WORD], &["SUNIONSTORE", OTHER, KEY, OTHER], &["SINTERSTORE", OTHER, KEY, OTHER],
-        &["SDIFFSTORE", OTHER, KEY, OTHER],
+        &["SDIFFSTORE", OTHER, KEY, OTHER], &["SMISMEMBER", KEY, WORD, WORD], &["SRANDMEMBER", KEY, "100"], &["SUNION", KEY, OTHER],
+        &["SINTER", KEY, OTHER], &["SDIFF", KEY, OTHER], &["SINTERCARD", "2", KEY, OTHER],
     ]),
     ("zset", &[
         &["ZINCRBY", KEY, NUMBER, WORD], &["ZREMRANGEBYRANK", KEY, NUMBER, NUMBER], &["ZREMRANGEBYLEX", KEY, "-", "+"],
         &["ZRANGESTORE", OTHER, KEY, "0", "-1"], &["ZUNIONSTORE", OTHER, "2", KEY, OTHER], &["ZINTERSTORE", OTHER, "2", KEY, OTHER],
-        &["ZDIFFSTORE", OTHER, "2", KEY, OTHER],
+        &["ZDIFFSTORE", OTHER, "2", KEY, OTHER], &["ZMSCORE", KEY, WORD, WORD], &["ZRANK", KEY, WORD], &["ZREVRANK", KEY, WORD],
+        &["ZLEXCOUNT", KEY, "-", "+"], &["ZRANGEBYLEX", KEY, "-", "+"], &["ZREVRANGEBYLEX", KEY, "+", "-"],
+        &["ZREVRANGE", KEY, NUMBER, NUMBER], &["ZREVRANGEBYSCORE", KEY, "2", NUMBER], &["ZRANDMEMBER", KEY, "100"],
+        &["ZSCAN", KEY, "0", "COUNT", "100"], &["ZUNION", "2", KEY, OTHER, "WITHSCORES"], &["ZINTER", "2", KEY, OTHER, "WITHSCORES"],
+        &["ZDIFF", "2", KEY, OTHER, "WITHSCORES"], &["ZINTERCARD", "2", KEY, OTHER],
     ]),
     ("list", &[
-        &["LPUSHX", OTHER, WORD], &["RPUSHX", KEY, WORD], &["LINSERT", KEY, "BEFORE", WORD, WORD], MOVE,
-
+        &["LPUSHX", OTHER, WORD], &["RPUSHX", KEY, WORD], &["LINSERT", KEY, "BEFORE", WORD, WORD], MOVE, &["LPOS", KEY, WORD],
     ]),
 ];

@@ -50,6 +50,7 @@ const RUNS: [(&str, &[&str]); 7] = [
             "800:wrong-clocks",
             "830:false-alarm+large-move",
             "870:standby+reshard",
+            "871:functions+reshard",
         ],
     ),
     (
