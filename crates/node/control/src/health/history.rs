@@ -184,8 +184,8 @@ mod tests {
     /// The other two need a real cluster, and are tested in tests/cluster: the loss of a majority, and a node that is
     /// unreachable for any reason.
     const FAULTS: [(&str, Fault); 11] = [
-        ("a node is away", |cluster, _| cluster.nodes[1].reachable = false),
-        ("a disk was lost, a directory restored, a replica damaged", |cluster, replica| {
+        ("a node is down or cut off", |cluster, _| cluster.nodes[1].reachable = false),
+        ("a replica is rebuilt because its data was lost, outdated or damaged", |cluster, replica| {
             cluster.shards[0].replicas[1].role = "learner".to_owned();
             replica.role = RaftRole::Learner;
         }),
