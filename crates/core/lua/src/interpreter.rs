@@ -267,6 +267,7 @@ fn ask_host(
 /// Only text is compiled. Luau trusts its bytecode, so that must never come from a client.
 fn compile(lua: &Lua, code: &[u8], name: &str, globals: Table) -> Result<Function> {
     let bytecode = mlua::chunk::Compiler::new()
+        .set_disabled_builtins(["unpack"])
         .compile(code)
         .map_err(|error| Error::runtime(format!("{}:{}", &name[1..], message_of(&error))))?;
     lua.load(bytecode).set_name(name).set_mode(ChunkMode::Binary).set_environment(globals).into_function()

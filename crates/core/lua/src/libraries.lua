@@ -281,7 +281,7 @@ function struct.size(format)
 end
 
 local globals = pick(_G, [[assert error gcinfo getmetatable ipairs next pairs rawequal rawget rawset select setmetatable tonumber
-    type unpack]])
+    type]])
 globals._VERSION = "Lua 5.1"
 globals.string = table.freeze(strings)
 globals.table = table.freeze(tables)
@@ -296,6 +296,15 @@ globals.struct = table.freeze(struct)
 -- Lua 5.1 prints 14 digits, and Luau as many as the number has.
 function globals.tostring(value)
     return type(value) == "number" and string.format("%.14g", value) or tostring(value)
+end
+
+-- Dramatiq unpacks ever longer tables to find this limit of Lua 5.1. With Luau's own limit, that search would hold up the shard.
+local UNPACKED_MAX = 7999
+function globals.unpack(items, first, last)
+    if (last or rawlen(items)) - (first or 1) >= UNPACKED_MAX then
+        error("too many results to unpack", 2)
+    end
+    return unpack(items, first, last)
 end
 
 -- No script may stop the collector for the next one.

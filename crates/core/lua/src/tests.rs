@@ -103,6 +103,20 @@ fn a_reply_has_limits_of_size_and_depth() {
 }
 
 #[test]
+fn unpack_has_the_limit_of_redis() {
+    let unpacks = |count| {
+        run(
+            &format!(
+                "local t = {{}} for i = 1, {count} do t[i] = i end return (pcall(function() return unpack(t) end))"
+            ),
+            AMPLE,
+        )
+    };
+    assert_eq!([7999, 8000].map(unpacks), [":1\r\n", "$-1\r\n"].map(|reply| Ok(reply.to_owned())));
+    assert_eq!(run("return {unpack({1, 2, 3}, 3)}", AMPLE).as_deref(), Ok("*1\r\n:3\r\n"));
+}
+
+#[test]
 fn deep_recursion_is_an_error() {
     for source in [
         "local function f() return 1 + f() end f()",
