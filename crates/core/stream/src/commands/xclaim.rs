@@ -24,7 +24,10 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> BlobResult<Out
     let watchers = change.metadata_watchers();
     let now = change.stamp;
     let blobs = change.context.blobs;
-    let mut stream = match stream_to_claim(change, &command.target, command.force) {
+    let is_guarded = change.guards_imports();
+    // The import of 0.4.0 does not mark its writes, but it has no entry delivered.
+    let force = if is_guarded && command.reply == ClaimReply::Entries { Force::No } else { command.force };
+    let mut stream = match stream_to_claim(change, &command.target, force) {
         Ok(stream) => stream,
         Err(rejection) => return Ok(Outcome::Rejected(rejection)),
     };
@@ -40,6 +43,8 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> BlobResult<Out
         let record = claim.group.pending.get(*id).copied();
         if claim.group.policy.is_some() {
             claim.apply_policy(*id, record, command)?;
+        } else if is_guarded && record.is_some_and(|record| record.is_queued()) {
+            continue;
         } else if !claim.drop_if_deleted(*id)?
             && record
                 .map_or(command.force == Force::Yes, |record| record.is_idle_for(command.min_idle_ms, now))

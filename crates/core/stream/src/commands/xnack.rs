@@ -17,6 +17,7 @@ use crate::stream::pending::DELIVERY_COUNT_MAX;
 pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outcome> {
     let watchers = change.metadata_watchers();
     let now = change.stamp;
+    let is_import = command.force == Force::Yes && !change.guards_imports();
     let blobs = change.context.blobs;
     let target = &command.target;
     let Some(mut stream) = change.look_up(&target.key).filter(|stream| stream.group(&target.group).is_some())
@@ -45,7 +46,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
         let order_key = order_key.filter(|_| group.pending.get(*id).is_none());
         let before = match group.pending.get(*id) {
             // Only an import, which uses FORCE, releases a queued entry.
-            Some(record) if record.is_queued() && (group.policy.is_some() || command.force == Force::No) => {
+            Some(record) if record.is_queued() && (group.policy.is_some() || !is_import) => {
                 continue;
             }
             Some(_) if connection.is_some_and(|connection| group.is_superseded(*id, connection)) => continue,

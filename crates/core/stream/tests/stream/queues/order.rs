@@ -477,6 +477,20 @@ fn no_command_during_an_import_lets_a_queued_entry_overtake() {
 }
 
 #[test]
+fn force_gives_a_client_no_job_of_a_suspended_ordered_group() {
+    let mut shards = ordered("", "aaa");
+    shards.everywhere(&Command::Version(versions::STANDBY));
+    assert_eq!(shards.read("a", 9), [1]);
+    shards.ok("XIMPORT BEGIN j");
+    assert_eq!(shards.run("XCLAIM j g b 0 2 FORCE"), Outcome::Rejected(Rejection::SelectionSuspended));
+    assert_eq!(shards.ms("XCLAIM j g b 0 2 JUSTID FORCE"), NONE);
+    assert_eq!(shards.integer("XNACK j g FAIL IDS 1 3 RETRYCOUNT 1 FORCE"), 0);
+    shards.ok("XIMPORT END j");
+    shards.run("XACK j g 1");
+    assert_eq!(drain(&mut shards), [[2], [3]]);
+}
+
+#[test]
 fn the_end_of_an_interrupted_import_queues_what_was_never_delivered() {
     let mut shards = ordered("", "aababb");
     shards.ok("XIMPORT BEGIN j");
