@@ -46,3 +46,4 @@ pub use crate::snapshot::{
     Chunks, RdbError, RestoreError, Snapshot, SnapshotRestore, convert_dump, dead_letters_in_dump,
     dump_version, is_dump_of_value, records_version,
 };
+pub use crate::stream::entry_in_job_row;

@@ -1003,6 +1003,11 @@ fn job_row(group: &Group, id: EntryId, record: &PendingRecord) -> Fields {
     Fields::from_pairs(row.iter().flatten().map(|(name, value)| (*name, &value[..])).collect::<Vec<_>>())
 }
 
+/// A group's own copy of an entry, from the first value of the job's row. The outer `None` means that the row is invalid.
+pub fn entry_in_job_row(value: &[u8]) -> Option<Option<Fields>> {
+    decoded(value).map(|JobRow { fields, .. }| fields)
+}
+
 fn import_job(group: &mut Group, id: EntryId, row: &Fields, now: UnixMillis) -> Option<()> {
     let mut values = row.iter().map(|(_, value)| value);
     let JobRow { consumer, deliveries, presence, fields, error } = decoded(values.next()?)?;

@@ -3,6 +3,9 @@
 pub(crate) mod suspension;
 mod tables;
 
+use std::collections::BTreeMap;
+
+use rivermark_stream::entry_in_job_row;
 use rivermark_types::EntryId;
 
 use self::tables::{Row, Table};
@@ -14,6 +17,7 @@ use crate::model::{
 use crate::paging::Span;
 use crate::progress::{counted, note};
 use crate::report::{Findings, Report};
+use crate::server::Server;
 use crate::{plan, read};
 
 const ALL: Span = EntryId::MIN..=EntryId::MAX;
@@ -92,6 +96,36 @@ pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: 
 /// A page of the target's delayed entries, from an id on.
 pub(crate) async fn delayed_at_target(job: &Job<'_>, key: &Key, start: EntryId) -> Result<Vec<Entry>> {
     Ok(Table::Delayed.page(Some(&job.target), key, start).await?.unwrap_or_default())
+}
+
+/// The entries of which a stream's groups have their own copies, because they were trimmed or redriven. Returns the first page of
+/// a span, and takes that page off the span.
+pub(crate) async fn kept_by_groups(
+    server: &Server,
+    key: &Key,
+    stream: &Summary,
+    rest: &mut Option<Span>,
+) -> Result<BTreeMap<EntryId, Entry>> {
+    let mut kept = BTreeMap::new();
+    let Some((start, end)) = rest.take().map(Span::into_inner) else { return Ok(kept) };
+    let mut reached = end;
+    for (name, _) in stream.groups.iter().filter(|(_, group)| group.pending > 0) {
+        let rows = Table::Jobs(name).page(Some(server), key, start).await?.unwrap_or_default();
+        reached = rows.last().map_or(reached, |last| reached.min(last.id));
+        for Entry { id, fields: row } in rows {
+            let copy = row
+                .get(1)
+                .and_then(|job| entry_in_job_row(job))
+                .ok_or(Fault::Malformed("the row of a job"))?;
+            if let Some(copy) = copy {
+                let fields = copy.iter().flat_map(|(name, value)| [name.to_vec(), value.to_vec()]).collect();
+                kept.insert(id, Entry { id, fields });
+            }
+        }
+        kept.retain(|id, _| *id <= reached);
+    }
+    *rest = reached.successor().map(|next| next..=end).filter(|span| !span.is_empty());
+    Ok(kept)
 }
 
 /// Removes the entries that the source has too, delayed or not. They must be in order.

@@ -25,13 +25,21 @@ pub(crate) enum Section {
     Values,
 }
 
+/// Where a stream has an entry.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Place {
+    Groups,
+    Stream,
+    Delayed,
+}
+
 /// A file is created when it gets its first item.
 pub(crate) struct SavedFiles {
     /// The places to try, in order.
     paths: Vec<PathBuf>,
     open: RefCell<BTreeMap<Section, SavedFile>>,
-    /// The last entry and the last delayed entry that each stream has saved, so that a retry saves none twice.
-    last_ids: RefCell<BTreeMap<(Key, bool), EntryId>>,
+    /// The last entry that was saved from each place of a stream, so that a retry saves none twice.
+    last_ids: RefCell<BTreeMap<(Key, Place), EntryId>>,
 }
 
 struct SavedFile {
@@ -74,11 +82,11 @@ impl SavedFiles {
         Ok(Self { paths, open: RefCell::default(), last_ids: RefCell::default() })
     }
 
-    /// The entries of a stream must come in order, and so must its delayed ones. `key` has the target's database.
-    pub fn add_entry(&self, section: Section, key: Key, entry: &Entry, is_delayed: bool) -> Result<()> {
+    /// The entries from one place of a stream must come in order. `key` has the target's database.
+    pub fn add_entry(&self, section: Section, key: Key, entry: &Entry, place: Place) -> Result<()> {
         let saved_from = (key.database, Text::of(&key.name.0));
         let mut last_ids = self.last_ids.borrow_mut();
-        let last_id = last_ids.entry((key, is_delayed)).or_default();
+        let last_id = last_ids.entry((key, place)).or_default();
         if entry.id <= *last_id {
             return Ok(());
         }

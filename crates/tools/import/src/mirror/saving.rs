@@ -8,7 +8,7 @@ use rivermark_types::EntryId;
 use crate::entries::Pages;
 use crate::fault::Result;
 use crate::job::Job;
-use crate::job::saved::Section;
+use crate::job::saved::{Place, Section};
 use crate::model::{Entry, Key, Stream, Summary};
 use crate::paging::{Order, PageRequest, Span};
 use crate::{queues, read};
@@ -29,6 +29,8 @@ pub(crate) struct Saving<'a> {
 impl Saving<'_> {
     /// Returns whether the target has all entries of the source up to its own last id. Only then can the stream be continued.
     pub async fn run(&self) -> Result<bool> {
+        // Trimmed jobs are older than the stream's entries, and must be loaded before those.
+        self.save_jobs().await?;
         let all = EntryId::MIN..=self.target.summary.last_id;
         let mut has_all = self.source.is_some();
         if let Some(source) = self.source {
@@ -57,8 +59,7 @@ impl Saving<'_> {
             let request = PageRequest { span: span.clone(), order: Order::OldestFirst, count, bytes };
             let page = job.target_pager.page(&job.target, key, &request).await?;
             for entry in page.entries.iter().filter(|entry| is_wanted(entry.id)) {
-                let section = section_of(entry.id, self.source.map(|it| &it.summary), self.complete_at);
-                job.saved.add_entry(section, self.key_at_target(), entry, false)?;
+                self.add(entry, Place::Stream)?;
             }
             let Some(next) =
                 page.entries.last().and_then(|last| last.id.successor()).filter(|_| !page.is_last)
@@ -68,6 +69,39 @@ impl Saving<'_> {
             span = next..=*span.end();
         }
         Ok(())
+    }
+
+    /// Saves the unfinished jobs that are no longer in the target's stream, unless the source has them in its stream or in a group.
+    async fn save_jobs(&self) -> Result<()> {
+        let Self { job, key, target, .. } = *self;
+        let _permit =
+            job.reserve_for_group(target.summary.groups.values().map(|group| group.pending).sum()).await;
+        let mut rest = Some(EntryId::MIN..=target.summary.last_id);
+        while rest.is_some() {
+            let mut kept = queues::kept_by_groups(&job.target, key, &target.summary, &mut rest).await?;
+            if let Some((live, source)) = job.source.live().zip(self.source) {
+                let mut span =
+                    kept.keys().next().zip(kept.keys().next_back()).map(|(first, last)| *first..=*last);
+                while span.is_some() {
+                    let at_source =
+                        queues::kept_by_groups(&live.server, key, &source.summary, &mut span).await?;
+                    kept.retain(|id, entry| at_source.get(id) != Some(entry));
+                }
+            }
+            for entry in kept.values() {
+                let is_at_source =
+                    self.source.is_some() && job.source.entry(key, entry.id).await?.as_ref() == Some(entry);
+                if !is_at_source && read::entry(&job.target, key, entry.id).await?.as_ref() != Some(entry) {
+                    self.add(entry, Place::Groups)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&self, entry: &Entry, place: Place) -> Result<()> {
+        let section = section_of(entry.id, self.source.map(|it| &it.summary), self.complete_at);
+        self.job.saved.add_entry(section, self.key_at_target(), entry, place)
     }
 
     async fn save_delayed(&self) -> Result<()> {
@@ -84,7 +118,7 @@ impl Saving<'_> {
                 if let Some(field) = policies.delay_field() {
                     set_due_time(entry, field);
                 }
-                job.saved.add_entry(Section::Entries, self.key_at_target(), entry, true)?;
+                job.saved.add_entry(Section::Entries, self.key_at_target(), entry, Place::Delayed)?;
             }
         }
         Ok(())
