@@ -12,7 +12,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, ServerError, Value, cmd};
 use rivermark_types::{Slot, versions};
 use tokio::sync::OnceCell;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::databases::Databases;
 use crate::endpoint::{Address, Endpoint};
@@ -22,6 +22,8 @@ use crate::model::{ApproxTime, Info, Key, integer, list, local_ms, text, tuple};
 const REDIRECTS_MAX: usize = 5;
 /// How long a node may take to show that it serves, before the next one is tried.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// No request queues on this connection, so a slow reply on it means that the node hangs.
+const PING_CONNECTION: u16 = u16::MAX;
 /// Reads have their own connection, so that they do not queue behind writes, which wait for the disk.
 const READ_CONNECTION: u16 = 0;
 /// A connection runs one transaction at a time.
@@ -340,7 +342,37 @@ impl Server {
         Fault::of_stream_reply(&format!("{key} at {}", self.describe(node)), error)
     }
 
+    /// Does not wait for the reply's timeout if the node hangs, and another one can take its place.
     async fn exchange(
+        &self,
+        node_db: &NodeDatabase,
+        pool_index: u16,
+        commands: &Pipeline,
+    ) -> Result<Vec<Value>> {
+        let has_other_nodes = self.cluster.borrow().as_ref().is_some_and(|(_, nodes)| nodes.len() > 1);
+        tokio::select! {
+            biased;
+            replies = self.round_trip(node_db, pool_index, commands) => replies,
+            fault = self.until_unresponsive(&node_db.0), if has_other_nodes => Err(fault),
+        }
+    }
+
+    /// Any reply to the probe will do, so the user needs no permission for it.
+    async fn until_unresponsive(&self, node: &Address) -> Fault {
+        loop {
+            sleep(PROBE_TIMEOUT).await;
+            let node_db = (node.clone(), 0);
+            let ping = pipeline([cmd("PING")]);
+            if timeout(PROBE_TIMEOUT, Box::pin(self.round_trip(&node_db, PING_CONNECTION, &ping)))
+                .await
+                .is_err()
+            {
+                return Fault::Unavailable(format!("{} does not respond", self.describe(node)));
+            }
+        }
+    }
+
+    async fn round_trip(
         &self,
         node_db: &NodeDatabase,
         pool_index: u16,
