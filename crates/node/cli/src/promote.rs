@@ -34,7 +34,8 @@ pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCod
             say!("The copy was incomplete, so data of any age may be missing.");
         } else {
             say!(
-                "It has every write that the source acknowledged before {} UTC ({complete_at} ms).",
+                "It has every write that the source acknowledged before {} UTC ({complete_at} ms), \
+                 except to keys that the follower's --match, --exclude or --db left out.",
                 human::utc(complete_at)
             );
         }

@@ -185,7 +185,7 @@ mod tests {
     /// unreachable for any reason.
     const FAULTS: [(&str, Fault); 11] = [
         ("a node is down or cut off", |cluster, _| cluster.nodes[1].reachable = false),
-        ("a replica is rebuilt because its data was lost, outdated or damaged", |cluster, replica| {
+        ("a replica is being rebuilt because its data was lost, outdated or damaged", |cluster, replica| {
             cluster.shards[0].replicas[1].role = "learner".to_owned();
             replica.role = RaftRole::Learner;
         }),

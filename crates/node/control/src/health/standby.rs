@@ -67,6 +67,7 @@ impl StandbyStatus {
             Some((at, age_ms)) => {
                 format!("complete up to {} UTC ({} old)", human::utc(at), human::duration(age_ms))
             }
+            None if self.follower_silent_ms.is_none() => "of unknown age".to_owned(),
             None => "incomplete".to_owned(),
         };
         let selection =
@@ -95,7 +96,14 @@ impl StandbyStatus {
                 format!("the follower has reported: {}", self.problem)
             }
         };
-        if let Some(silent_ms) = self.follower_silent_ms.filter(|ms| *ms > SILENT_MS_MAX) {
+        let Some(silent_ms) = self.follower_silent_ms else {
+            return Some(Finding::new(
+                "standby-behind",
+                "the age of the standby's copy is unknown",
+                "no replica of shard 0 answers: start the nodes that are down",
+            ));
+        };
+        if silent_ms > SILENT_MS_MAX {
             let what = format!("the standby's follower has been silent for {}", human::duration(silent_ms));
             let usual = "start `rivermark import --standby`, and read its output. If the source is lost, run `rivermark promote`";
             return Some(Finding::new("follower-gone", what, advice(usual)));
@@ -144,5 +152,13 @@ mod tests {
         assert_eq!(kind(Some(AGE_MS_MAX + 1), 0).as_deref(), Some("standby-behind"));
         assert_eq!(kind(None, 0).as_deref(), Some("standby-behind"));
         assert_eq!(kind(Some(0), SILENT_MS_MAX + 1).as_deref(), Some("follower-gone"));
+    }
+
+    #[test]
+    fn without_shard_0_the_status_claims_nothing_about_the_copy() {
+        let status = StandbyStatus::default();
+        for finding in [Some(status.hint()), status.finding()] {
+            assert!(format!("{finding:?}").contains("unknown"), "{finding:?}");
+        }
     }
 }
