@@ -230,3 +230,77 @@ fn a_standby_keeps_a_stream_that_is_rotated_and_a_job_whose_dead_letter_waits() 
     source.run("DEL dead");
     wait_until("the dead letter is copied", || target.text("TYPE dead") == "stream");
 }
+
+#[test]
+fn a_new_follower_notices_a_replaced_stream_and_a_source_that_was_restored_from_old_disks() {
+    let (mut source, mut target, [mut east, _west]) = two_clusters();
+    source.run("XADD s 1 v old; XADD s 2 v same");
+    drop(follow(&source, &target, ""));
+    source.run("DEL s; XADD s 1 v new; XADD s 2 v same");
+    drop(follow(&source, &target, ""));
+    source.assert_copied(&mut target, "s");
+
+    let snapshot = east.data().with_extension("old");
+    east.kill_all();
+    expect_success(&Command::new("cp").arg("-a").args([&east.data(), &snapshot]).output().expect("cp runs"));
+    east.restart_all();
+    let mut source = Client::open(east.port(0));
+    source.fill("orders", 1..=5);
+    // The follower is killed in the middle of a pass, which this backlog keeps from ending.
+    source.run_all((0..3000).map(|n| format!("XADD backlog * n {n:01000}")));
+    let follower = import(&source, &target, "--standby --rate 100kB");
+    wait_until("the short stream is copied", || target.number("XLEN orders") == 5);
+    drop(follower);
+
+    east.kill_all();
+    std::fs::remove_dir_all(east.data()).expect("the directory exists");
+    std::fs::rename(&snapshot, east.data()).expect("the copy exists");
+    east.restart_all();
+    let mut source = Client::open(east.port(0));
+    source.run("INCR n");
+    import(&source, &target, "--standby").exits_with(1, &["has gone back", "Nothing was changed"]);
+    assert_eq!(target.number("XLEN orders"), 5);
+    import(&source, &target, &format!("--standby --resync --save {}", snapshot.display()))
+        .exits_with(0, &["that only the target had"]);
+    follow(&source, &target, "");
+}
+
+#[test]
+fn failing_back_saves_each_trimmed_job_that_only_the_old_site_has_once_and_in_order() {
+    let (mut east, mut west, clusters) = two_clusters();
+    let deliver_and_trim =
+        "XREADGROUP GROUP g ann STREAMS jobs >; XREADGROUP GROUP h bob STREAMS jobs >; XTRIM jobs MAXLEN 1";
+    east.fill("jobs", 1..=3);
+    for group in ["g", "h"] {
+        east.run(&format!(
+            "XGROUP CREATE jobs {group} 0; XGROUP SETPOLICY jobs {group} ACKWAIT 1h DEADLETTER dead"
+        ));
+    }
+    east.run(deliver_and_trim);
+    drop(follow(&east, &west, ""));
+    // Their rows take several pages.
+    east.run_all((4..304).map(|n| format!("XADD jobs {n} n {n:0500}")));
+    let fields = |client: &mut Client| -> Vec<_> {
+        client.send("XRANGE jobs 4 +").items().iter().map(|it| it.items()[1].clone()).collect()
+    };
+    let unseen = fields(&mut east);
+    east.run(&format!("{deliver_and_trim}; XACK jobs g 4 5 6; XACK jobs h 7"));
+    tool(&clusters[1], "promote");
+
+    let file = clusters[0].data().with_extension("saved").display().to_string();
+    import(&west, &east, &format!("--standby --resync --save {file}")).exits_with(0, &["Saved 300 entries"]);
+    tool(&clusters[1], &format!("add jobs --file {file}"));
+    assert_eq!(fields(&mut west), unseen);
+}
+
+#[test]
+fn a_follower_leaves_a_node_that_hangs() {
+    let clusters = [Cluster::start(3, 1), Cluster::start(1, 1)];
+    let [mut other, watched] = [0, 1].map(|node| Client::open(clusters[0].port(node)));
+    let mut target = Client::open(clusters[1].port(0));
+    let mut follower = follow(&watched, &target, "");
+    clusters[0].signal(1, Signal::STOP);
+    follower.prints("does not respond");
+    catch_up(&mut other, &mut target);
+    clusters[0].signal(1, Signal::CONT);
+}

@@ -34,8 +34,12 @@ async fn read_changes() -> ScenarioResult {
             ["XSTANDBY", "CHANGES"].into_iter().chain(cursor.iter().map(String::as_str)).collect();
         let reply = retry(1 + listed % 2, &request).await;
         let shards = field(&reply, "shards")?.items();
-        cursor =
-            shards.iter().flat_map(|row| row.items()[..2].iter().map(|it| integer(it).to_string())).collect();
+        if shards.iter().any(|row| row.items()[5] != Reply::Integer(0)) {
+            return Err(format!(
+                "a shard that has lost nothing reports a rollback after {cursor:?}: {reply:?}"
+            ));
+        }
+        cursor = shards.iter().flat_map(|row| cursor_of(row.items())).collect();
         let lists = || shards.iter().map(|row| &row.items()[3]);
         if lists().all(|list| matches!(list, Reply::Array(_))) {
             if has_changed
@@ -48,6 +52,11 @@ async fn read_changes() -> ScenarioResult {
         sleep(RETRY_PAUSE).await;
     }
     Ok(())
+}
+
+fn cursor_of(row: &[Reply]) -> [String; 2] {
+    let stamp = row[4].text().map(|stamp| format!("@{stamp}")).unwrap_or_default();
+    [integer(&row[0]).to_string(), format!("{}{stamp}", integer(&row[1]))]
 }
 
 /// Only the follower writes until the promotion, and only clients after it.

@@ -460,7 +460,9 @@ message! { "standby", Standby { 1 => assigned: one, 2 => source: one, 3 => promo
 message! { "assigned role", AssignedRole { 1 => role: one, 2 => epoch: one } }
 variants! { "role", Role: 1 => Primary {}, 2 => Standby { 1 => follower: one }, 3 => Promoting {}, }
 message! { "source", CopySource { 1 => address: one, 2 => cluster_id: one, 3 => selection: one, 4 => losses: one } }
-message! { "progress", CopyProgress { 1 => complete_at: optional, 2 => lag_ms: one, 3 => reported_at: one, 4 => problem: one } }
+message! { "progress", CopyProgress {
+    1 => complete_at: optional, 2 => lag_ms: one, 3 => reported_at: one, 4 => problem: one, 5 => cursor: unless_default
+} }
 numbered! { "standby refusal", StandbyRefusal { 1 => RoleChanged, 2 => NotStandby, 3 => Incomplete, 4 => ReadOnly } }
 variants! { "standby change", StandbyChange:
     1 => Read {},

@@ -32,6 +32,8 @@ pub struct CopyProgress {
     pub reported_at: UnixMillis,
     /// What keeps the follower from copying. Empty if nothing does.
     pub problem: String,
+    /// How far the follower has read each shard of the source. Only the next follower reads it.
+    pub cursor: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,7 +102,9 @@ impl Standby {
                     return Err(StandbyRefusal::RoleChanged);
                 }
                 if role == Role::Primary || source.selection != self.source.selection {
-                    *progress = CopyProgress { reported_at: *now, ..CopyProgress::default() };
+                    // With other keys selected, the standby still has what it has copied up to the cursor.
+                    let cursor = std::mem::take(&mut progress.cursor);
+                    *progress = CopyProgress { reported_at: *now, cursor, ..CopyProgress::default() };
                 }
                 self.assigned = AssignedRole { role: Role::Standby { follower: *follower }, epoch };
                 self.source = source.clone();

@@ -5,7 +5,9 @@ mod policy;
 mod rejection;
 
 use bytes::Bytes;
-use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, KeyPosition, StreamKey, UnixMillis};
+use rivermark_types::{
+    ConsumerName, DatabaseIndex, EntryId, GroupName, KeyPosition, Stamp, StreamKey, UnixMillis,
+};
 
 pub use self::policy::{Account, AccountInfo, GroupPolicyInfo, PassedEntries, StreamPolicyInfo};
 pub use self::rejection::Rejection;
@@ -440,6 +442,10 @@ pub struct Changes {
     /// Each with whether it was created or replaced. `None` if the replica does not remember all keys that have changed.
     pub keys: Option<Vec<(StreamKey, bool)>>,
     pub losses: Losses,
+    /// The stamp of the last batch.
+    pub stamp: Option<Stamp>,
+    /// Whether the shard lacks the batch that the follower has seen.
+    pub is_rolled_back: bool,
 }
 
 /// When each database has last lost data that no client has deleted by name, as in a flush or a recovery. Each loss has a later time.

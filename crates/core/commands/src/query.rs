@@ -10,7 +10,7 @@ mod reading;
 mod value;
 
 use bytes::Bytes;
-use rivermark_types::{DatabaseIndex, EntryId, GroupName, ShardId, Slot, StreamKey};
+use rivermark_types::{DatabaseIndex, EntryId, GroupName, ShardId, Slot, Stamp, StreamKey};
 
 use crate::codec::wire_enum;
 use crate::command::{FirstEntry, MemoryCheck, MessageId, QueueTable, XTrim};
@@ -127,6 +127,8 @@ pub enum Query {
     /// The keys that log entries after this index have changed.
     Changes {
         after: u64,
+        /// The stamp of an earlier answer.
+        seen: Option<Stamp>,
     },
     /// Some of the streams that an import has suspended.
     Importing,
@@ -178,7 +180,7 @@ wire_enum! {
         71 => PartAdmission { shard, keys, part },
         72 => Followers { wanted, timeout_ms },
         73 => ReadIndex,
-        74 => Changes { after },
+        74 => Changes { after, seen },
         75 => Importing,
         76 => PrepareRestore(key, payload),
     }

@@ -306,6 +306,7 @@ reply_errors! {
     MasterUnknown => "CLUSTERDOWN This node cannot reach the majority of its cluster, ask another one for the master",
     NotAllowedWhileSubscribed(command) => "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
     TooManySubscriptions => "ERR A connection may have at most 65536 subscriptions",
+    StandbyTextTooLong => "ERR an argument of XSTANDBY may have at most 65536 bytes: give the follower fewer or shorter patterns",
     ChannelTooLong => "ERR A channel or pattern may have at most 4096 bytes",
     ChannelReserved(channel) => "ERR '{}' is reserved for the events of Sentinel, as is every word after a + or a -: publish to another channel",
     PublishRefused => "CLUSTERDOWN This node cannot reach the majority of its cluster, the message was not published",

@@ -9,6 +9,7 @@ pub(crate) mod object;
 mod prepared;
 mod removed;
 mod stream_mut;
+mod terms;
 mod values;
 
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use self::object::{Object, ObjectRef, in_key_order};
 use self::prepared::PreparedValue;
 pub(crate) use self::removed::RemovedKeys;
 pub(crate) use self::stream_mut::{StreamMut, Watchers};
+pub(crate) use self::terms::TermTimes;
 pub use self::values::ValueTotals;
 use self::values::Values;
 use crate::chunk_map::ChunkMap;
@@ -73,6 +75,7 @@ pub(crate) struct Keyspace {
     pub is_scratch: bool,
     pub recent: RecentChanges,
     pub losses: Losses,
+    pub terms: TermTimes,
     pub prepared: PreparedValue,
 }
 
@@ -566,6 +569,7 @@ impl Keyspace {
             removed_keys,
             recent: self.recent.clone(),
             losses: self.losses.clone(),
+            terms: self.terms.clone(),
             totals: Totals { version, garbage: garbage + usage.cold_bytes, ..Totals::default() },
             removed: self.removed + self.len() as u64,
             discarded: std::mem::take(&mut self.discarded),

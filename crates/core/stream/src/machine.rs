@@ -294,6 +294,9 @@ impl Machine {
             self.last_stamp = ended_at;
             self.sessions.reset_time(ended_at);
         }
+        if self.version.0 >= versions::STANDBY {
+            self.keyspace.terms.record_batch(Stamp { epoch: self.time_epoch, at: self.last_stamp });
+        }
         let effects = effects.finish(|key| self.keyspace.contains(key));
         Ok(Applied { parts, effects, tally })
     }

@@ -57,6 +57,7 @@ impl StateMachine for Machine {
     fn begin_term(&mut self) {
         self.advance_position();
         self.queues.begin_term(&self.keyspace);
+        self.keyspace.terms.begin_term();
     }
 
     fn note_applied(&mut self, index: u64) {

@@ -127,6 +127,8 @@ pub enum Mutant {
     AcceptMisplacedScript,
     /// A pop that is sent again is not recognised, and takes another element.
     RepeatResentPop,
+    /// The promotion of a standby leaves its streams suspended.
+    PromoteWithoutResuming,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

@@ -130,8 +130,8 @@ impl Writer<'_> {
     /// The id for XIMPORT WRITE. Without that command, a standby refuses a write, and a suspended stream guards against it.
     async fn import_id(&self) -> Result<Option<u64>> {
         let Self { job, key, .. } = *self;
-        match job.follower.get() {
-            Some(follower) => follower.id_for_write(&job.target).await.map(Some),
+        match job.follower.get().zip(job.source.live()) {
+            Some((follower, live)) => follower.id_for_write(&job.target, live.stamps()).await.map(Some),
             None => Ok((job.queues.is_suspended(key) && job.target.knows_standbys()).then_some(0)),
         }
     }

@@ -8,6 +8,7 @@ use crate::outcome::{
     IdempotenceInfo, KeyType, Loss, Outcome, PartialTrim, PendingEntry, PendingRecord, PendingSummary,
     Rejection, ScanPage, StreamClaims, StreamEntries, StreamFull, StreamHead, StreamInfo, StreamsRead,
 };
+use rivermark_types::Stamp;
 
 wire_enum! {
     Outcome {
@@ -165,4 +166,7 @@ impl Wire for PendingEntry {
     }
 }
 
-wire_struct! { Changes { index, keys, losses } }
+wire_struct! {
+    Changes { index, keys, losses, stamp, is_rolled_back }
+    Stamp { epoch, at }
+}

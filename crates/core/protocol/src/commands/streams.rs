@@ -286,7 +286,7 @@ const XSTANDBY: &[CommandSpec] = &[
         "O(N) for N suspended streams and their pending entries",
         "Makes a standby accept writes.",
     ),
-    standby_row("xstandby|report", 6, ADMIN, xstandby::report).doc(
+    standby_row("xstandby|report", -6, ADMIN, xstandby::report).doc(
         OWN_0_5,
         "O(1)",
         "Records the progress of a standby's follower.",

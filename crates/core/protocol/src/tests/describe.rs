@@ -111,11 +111,11 @@ fn only_newer_commands_are_missing_from_the_fixture() {
             "xstandby|info",
             "xstandby|promote",
             "xstandby|report",
-            "delex",
             "client|no-touch",
             "client|setinfo",
             "cluster|myshardid",
-            "waitaof"
+            "waitaof",
+            "delex"
         ]
     );
 }

@@ -151,7 +151,7 @@ table! {
         Query::SlotEpoch(_) => Ok(Outcome::Done), 0, ();
         // Only the host knows.
         Query::Followers { .. } | Query::ReadIndex => Ok(Outcome::Nil), 0, ();
-        Query::Changes { after } => Ok(keys::changes(view, *after)), 0, ();
+        Query::Changes { after, seen } => Ok(keys::changes(view, *after, *seen)), 0, ();
         Query::Importing => Ok(keys::importing(view)), 0, ();
         // Decoding a member takes far longer than copying its bytes into a reply.
         Query::PrepareRestore(_, payload) => Ok(dump::prepare_restore(view, payload)), 32 * payload.len(), ();

@@ -4,7 +4,7 @@ use rivermark_commands::outcome::{Changes, DatabaseCount, KeyType, Outcome, Reje
 use rivermark_commands::query::{DeadlineForm, KeyProperty, Keys, KeysInSlot, Property, Scan, TimeToLive};
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::DATABASES;
-use rivermark_types::{DatabaseIndex, KeyPosition, Slot, StreamKey};
+use rivermark_types::{DatabaseIndex, KeyPosition, Slot, Stamp, StreamKey};
 
 use super::{QuerySource, View};
 use crate::commands::integer;
@@ -144,12 +144,14 @@ fn databases() -> impl Iterator<Item = DatabaseIndex> {
     (0..DATABASES).filter_map(DatabaseIndex::new)
 }
 
-pub(super) fn changes(view: &View<'_>, after: u64) -> Outcome {
+pub(super) fn changes(view: &View<'_>, after: u64, seen: Option<Stamp>) -> Outcome {
     let recent = &view.keyspace.recent;
     Outcome::Changes(Box::new(Changes {
         index: recent.applied(),
         keys: recent.after(after),
         losses: view.keyspace.losses.clone(),
+        stamp: view.keyspace.terms.latest(),
+        is_rolled_back: seen.is_some_and(|stamp| !view.keyspace.terms.contains(stamp)),
     }))
 }
 

@@ -12,8 +12,8 @@ use super::stream_records::snapshot_records;
 use crate::bounds::Bounds;
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;
-use crate::keyspace::RemovedKeys;
 use crate::keyspace::object::{ObjectRef, in_key_order};
+use crate::keyspace::{RemovedKeys, TermTimes};
 use crate::machine::Machine;
 use crate::migration::MigrationState;
 use crate::migration::records::migration_records;
@@ -43,6 +43,7 @@ pub struct Snapshot {
     time_epoch: u32,
     position: u64,
     losses: Losses,
+    terms: TermTimes,
     removed_keys: Option<RemovedKeys>,
 }
 
@@ -68,6 +69,7 @@ impl Machine {
             time_epoch: self.time_epoch,
             position: self.position,
             losses: self.keyspace.losses.clone(),
+            terms: self.keyspace.terms.clone(),
             removed_keys: self.keyspace.removed_keys.clone(),
         }
     }
@@ -138,6 +140,7 @@ impl Snapshot {
             .chain(self.removed_keys.iter().map(|removed| Record::of(tag::REMOVED_KEYS, removed)))
             .chain((self.queues.assigned.epoch > 0).then(|| Record::of(tag::ROLE, &self.queues.assigned)))
             .chain((!self.losses.is_empty()).then(|| Record::of(tag::LOSSES, &self.losses)))
+            .chain(self.terms.latest().map(|_| Record::of(tag::TERMS, &self.terms)))
             .chain(keys)
             .chain(migration_records(&self.migration, self.bounds.slot_epoch, self.version))
             .chain(sessions)

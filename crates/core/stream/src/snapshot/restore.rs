@@ -136,6 +136,7 @@ impl SnapshotRestore {
             tag::REMOVED_KEYS => self.keyspace.removed_keys = Some(WireValue::decode(&mut reader)?),
             tag::QUEUES => self.queues = QueueState::decode(&mut reader)?,
             tag::ROLE => self.queues.assigned = WireValue::decode(&mut reader)?,
+            tag::TERMS => self.keyspace.terms = WireValue::decode(&mut reader)?,
             tag::LOSSES => self.keyspace.losses = WireValue::decode(&mut reader)?,
             tag::SHARING => self.sharing = Some(Sharing::decode(&mut reader)?),
             tag::SUSPENDED => {

@@ -15,7 +15,8 @@ use rivermark_commands::outcome::Changes;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::parsed::StandbyRequest;
 use rivermark_protocol::{Frame, ReplyError};
-use rivermark_types::{ShardId, StreamKey, UnixMillis, versions};
+use rivermark_raft::mutants::{self, Mutant};
+use rivermark_types::{ShardId, Stamp, StreamKey, UnixMillis, versions};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::handle::ClusterHandle;
@@ -49,8 +50,8 @@ pub async fn execute(
                 Err(ReplyError::NotFollower)
             }
         }
-        StandbyRequest::Report { follower, complete_at, lag_ms, problem } => {
-            let progress = CopyProgress { complete_at, lag_ms, reported_at: now, problem };
+        StandbyRequest::Report { follower, complete_at, lag_ms, problem, cursor } => {
+            let progress = CopyProgress { complete_at, lag_ms, reported_at: now, problem, cursor };
             change(cluster, StandbyChange::Report { follower, progress }).await.map(|()| Frame::OK)
         }
         StandbyRequest::Info => info(cluster).await,
@@ -61,7 +62,7 @@ pub async fn execute(
 /// `now` is from before the shards are asked, so the reply covers every write that was acknowledged by then.
 async fn changes(
     shards: &Shards,
-    after: &BTreeMap<ShardId, u64>,
+    after: &BTreeMap<ShardId, (u64, Option<Stamp>)>,
     now: UnixMillis,
 ) -> Result<Frame, ReplyError> {
     let attempt = move |topology: Arc<Topology>| async move {
@@ -69,7 +70,8 @@ async fn changes(
         let ask = |shard: ShardId| async move {
             // A shard records its losses only from this version on.
             shards.announce_version(shard).await;
-            let query = Query::Changes { after: after.get(&shard).copied().unwrap_or(0) };
+            let (after, seen) = after.get(&shard).copied().unwrap_or_default();
+            let query = Query::Changes { after, seen };
             shards.query_shard(topology, shard, query).await.map(|outcome| (shard, outcome))
         };
         let owners: Vec<ShardId> = topology.slot_owners().map(|shard| shard.id).collect();
@@ -92,7 +94,7 @@ async fn changes(
     ]))
 }
 
-fn shard_row(shard: ShardId, Changes { index, keys, losses }: Changes) -> Frame {
+fn shard_row(shard: ShardId, Changes { index, keys, losses, stamp, is_rolled_back }: Changes) -> Frame {
     let losses = losses
         .into_iter()
         .map(|(database, at)| Frame::Array(vec![number(database.get().into()), number(at.get())]));
@@ -109,6 +111,8 @@ fn shard_row(shard: ShardId, Changes { index, keys, losses }: Changes) -> Frame 
         number(index),
         Frame::Array(losses.collect()),
         keys.map_or(Frame::NullArray, Frame::Array),
+        stamp.map_or(Frame::Null, |stamp| Frame::text(format!("{}-{}", stamp.epoch, stamp.at.get()))),
+        number(is_rolled_back.into()),
     ])
 }
 
@@ -132,6 +136,7 @@ async fn info(cluster: &ClusterHandle) -> Result<Frame, ReplyError> {
         ("complete-at", time(progress.complete_at)),
         ("age", progress.age_ms(cluster.raft.now()).map_or(Frame::Null, number)),
         ("promoted-at", time(standby.promoted_at)),
+        ("cursor", Frame::text(&progress.cursor)),
     ]))
 }
 
@@ -146,7 +151,7 @@ async fn promote(
     }
     let assigned =
         change_role(cluster, shards, StandbyChange::BeginPromotion { is_forced }).await?.standby().assigned;
-    if assigned.role == Role::Promoting {
+    if assigned.role == Role::Promoting && !mutants::is_on(Mutant::PromoteWithoutResuming) {
         resume_streams(shards).await?;
     }
     let end = StandbyChange::EndPromotion { seen_epoch: assigned.epoch, now: cluster.raft.now() };

@@ -41,7 +41,12 @@ pub fn queue(
     request: Request,
 ) -> Result<(Shape, Next), ReplyError> {
     let queue = state.transaction.as_mut().expect("commands are queued between MULTI and EXEC");
-    if spec.flags.contains(CommandFlags::NO_MULTI) {
+    // Only a transaction can make the default policies that a standby's follower sets depend on the follower's id.
+    let is_imported_default = || {
+        spec.name.starts_with("xdefault|")
+            && queue.commands.first().is_some_and(|(first, _)| first.name == "ximport|write")
+    };
+    if spec.flags.contains(CommandFlags::NO_MULTI) && !is_imported_default() {
         queue.poisoned = true;
         return Err(ReplyError::NotAllowedInMulti);
     }

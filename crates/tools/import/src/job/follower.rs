@@ -4,14 +4,16 @@
 //! still arrive behind newer ones, so the follower then takes a new id.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use redis::cmd;
 use tokio::sync::Mutex;
 
-use crate::fault::Result;
+use crate::fault::{Fault, Result};
 use crate::model::{Info, count, text};
 use crate::server::Server;
+use crate::source::changes::{Cursor, Stamps};
 
 /// A problem may quote a long key.
 const PROBLEM_CHARS_MAX: usize = 500;
@@ -26,6 +28,7 @@ pub(crate) struct RoleInfo {
     pub complete_at: Option<u64>,
     pub age_ms: Option<u64>,
     pub promoted_at: Option<u64>,
+    pub cursor: Cursor,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,6 +69,7 @@ impl RoleInfo {
             complete_at: info.optional("complete-at", count)?,
             age_ms: info.optional("age", count)?,
             promoted_at: info.optional("promoted-at", count)?,
+            cursor: Cursor::parse(&info.required("cursor", text)?).ok_or(Fault::Malformed("a cursor"))?,
         })
     }
 }
@@ -77,6 +81,10 @@ pub(crate) struct Follower {
     pub complete_at: Cell<Option<(u64, Instant)>>,
     /// What keeps the follower from copying. Empty if nothing does.
     pub problem: RefCell<String>,
+    /// Lets the next follower ask the source what has happened since this one stopped.
+    cursor: RefCell<Cursor>,
+    /// How often the cursor's stamps have changed.
+    stamps_version: Cell<u64>,
 }
 
 struct Registration {
@@ -85,6 +93,8 @@ struct Registration {
     /// The epoch of the standby's role, as far as this follower knows.
     epoch: u64,
     source: CopySource,
+    /// The [`Follower::stamps_version`] that the standby has stored.
+    reported_version: u64,
 }
 
 impl Registration {
@@ -116,7 +126,7 @@ impl Registration {
 
 impl Follower {
     /// The first write or report makes the target a standby.
-    pub fn new(target: &RoleInfo, source: CopySource) -> Self {
+    pub fn new(target: &RoleInfo, source: CopySource, cursor: Cursor) -> Self {
         let continues = target.role == Role::Standby && target.source.selection == source.selection;
         let since = target.age_ms.and_then(|ms| Instant::now().checked_sub(Duration::from_millis(ms)));
         Self {
@@ -124,17 +134,40 @@ impl Follower {
                 id: random_id(),
                 is_confirmed: false,
                 epoch: target.epoch,
+                reported_version: 0,
                 source,
             }),
             has_written: Cell::new(false),
             complete_at: Cell::new(target.complete_at.zip(since).filter(|_| continues)),
             problem: RefCell::default(),
+            cursor: RefCell::new(cursor),
+            stamps_version: Cell::new(1),
         }
     }
 
-    pub async fn id_for_write(&self, target: &Server) -> Result<u64> {
+    /// The source must not have had a loss up to these stamps.
+    pub fn note_seen(&self, stamps: Stamps) {
+        if std::mem::replace(&mut self.cursor.borrow_mut().stamps, Stamps::clone(&stamps)) != stamps {
+            self.stamps_version.update(|version| version + 1);
+        }
+    }
+
+    /// All keys that the source had created or replaced by these indexes must have been copied.
+    pub fn note_copied(&self, indexes: BTreeMap<u64, u64>) {
+        self.cursor.borrow_mut().indexes = indexes;
+    }
+
+    /// The standby stores the source's stamps before the data that was read up to them. Otherwise, the next follower could miss
+    /// that the source has lost this data, and delete it. Concurrent writes share a report.
+    pub async fn id_for_write(&self, target: &Server, stamps: Stamps) -> Result<u64> {
         self.has_written.set(true);
-        self.registration.lock().await.confirm(target).await
+        self.note_seen(stamps);
+        let needed = self.stamps_version.get();
+        let mut registration = self.registration.lock().await;
+        if registration.reported_version < needed {
+            Box::pin(self.send_report(target, &mut registration)).await?;
+        }
+        registration.confirm(target).await
     }
 
     pub async fn note_outage(&self, cause: String) {
@@ -155,15 +188,21 @@ impl Follower {
 
     pub async fn report(&self, target: &Server) -> Result<()> {
         // The lock keeps reports in order, and the id valid.
-        let mut registration = self.registration.lock().await;
+        self.send_report(target, &mut *self.registration.lock().await).await
+    }
+
+    async fn send_report(&self, target: &Server, registration: &mut Registration) -> Result<()> {
         let id = registration.confirm(target).await?;
         let (complete_at, lag_ms) =
             self.complete_at.get().map_or((0, 0), |(ms, at)| (ms, at.elapsed().as_millis() as u64));
         let problem: String = self.problem.borrow().chars().take(PROBLEM_CHARS_MAX).collect();
+        let cursor = self.cursor.borrow().words().join(" ");
+        let version = self.stamps_version.get();
         target
-            .send(cmd("XSTANDBY").arg("REPORT").arg(id).arg(complete_at).arg(lag_ms).arg(problem))
-            .await
-            .map(drop)
+            .send(cmd("XSTANDBY").arg("REPORT").arg(id).arg(complete_at).arg(lag_ms).arg(problem).arg(cursor))
+            .await?;
+        registration.reported_version = version;
+        Ok(())
     }
 
     /// Must precede the deletion of data that is then copied again.

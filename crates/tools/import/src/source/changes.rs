@@ -3,6 +3,7 @@
 //! Both are facts of the whole cluster, so it does not matter which node answers, or whether nodes restart.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Instant;
 
 use redis::{Cmd, Value, cmd};
@@ -43,6 +44,45 @@ impl Losses {
     }
 }
 
+/// The stamp of each shard's last batch.
+pub(crate) type Stamps = Rc<BTreeMap<u64, String>>;
+
+/// The arguments of XSTANDBY CHANGES. They ask for the changes after the indexes, and whether the source still has the stamps.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Cursor {
+    pub indexes: BTreeMap<u64, u64>,
+    pub stamps: Stamps,
+}
+
+impl Cursor {
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut cursor = Self::default();
+        let mut words = text.split_whitespace();
+        while let Some(shard) = words.next() {
+            let shard = shard.parse().ok()?;
+            let mut parts = words.next()?.split('@');
+            cursor.indexes.insert(shard, parts.next()?.parse().ok()?);
+            if let Some(stamp) = parts.next() {
+                Rc::make_mut(&mut cursor.stamps).insert(shard, stamp.to_owned());
+            }
+        }
+        Some(cursor)
+    }
+
+    pub fn words(&self) -> Vec<String> {
+        let mut words = Vec::new();
+        for shard in BTreeSet::from_iter(self.indexes.keys().chain(self.stamps.keys())) {
+            let stamp = self.stamps.get(shard).map(|stamp| format!("@{stamp}")).unwrap_or_default();
+            words.extend([shard.to_string(), format!("{}{stamp}", self.indexes.get(shard).unwrap_or(&0))]);
+        }
+        words
+    }
+
+    pub fn request(&self) -> Cmd {
+        cmd("XSTANDBY").arg("CHANGES").arg(self.words()).take()
+    }
+}
+
 /// The state of the source at one request.
 #[derive(Clone, Debug)]
 pub(crate) struct Position {
@@ -52,7 +92,9 @@ pub(crate) struct Position {
     pub time_ms: u64,
     pub asked_at: Instant,
     pub losses: Losses,
-    indexes: BTreeMap<u64, u64>,
+    pub cursor: Cursor,
+    /// A shard that lacks the batch whose stamp was in the request.
+    rolled_back: Option<u64>,
 }
 
 impl Position {
@@ -69,14 +111,21 @@ impl Position {
             time_ms: info.required("time", count)?,
             asked_at,
             losses: Losses::default(),
-            indexes: BTreeMap::new(),
+            cursor: Cursor::default(),
+            rolled_back: None,
         };
         let mut changed = ChangedKeys::default();
         let mut is_complete = true;
         for row in info.required("shards", list)? {
-            let [shard, index, losses, keys] = tuple(row)?;
+            let [shard, index, losses, keys, stamp, is_rolled_back] = tuple(row)?;
             let shard = count(shard)?;
-            position.indexes.insert(shard, count(index)?);
+            position.cursor.indexes.insert(shard, count(index)?);
+            if stamp != Value::Nil {
+                Rc::make_mut(&mut position.cursor.stamps).insert(shard, text(stamp)?);
+            }
+            if count(is_rolled_back)? > 0 {
+                position.rolled_back = Some(shard);
+            }
             for (_, [_, time]) in selected(losses, databases)? {
                 let sum = position.losses.0.entry(shard).or_default();
                 *sum = sum.wrapping_add(count(time)?);
@@ -96,19 +145,24 @@ impl Position {
         Ok((position, is_complete.then_some(changed)))
     }
 
+    pub fn rollback(&self) -> Option<String> {
+        self.rolled_back.map(describe_rollback)
+    }
+
     fn loss_since(&self, earlier: &Self) -> Option<String> {
         if self.cluster_id != earlier.cluster_id {
             return Some("another cluster has taken its address".to_owned());
         }
         let has_gone_back =
-            |(shard, index): &(&u64, &u64)| **index > 0 && earlier.indexes.get(shard) > Some(index);
-        let rollback = self
-            .indexes
-            .iter()
-            .find(has_gone_back)
-            .map(|(shard, _)| format!("shard {shard} has gone back to an earlier state"));
-        self.losses.since(&earlier.losses).or(rollback)
+            |(shard, index): &(&u64, &u64)| **index > 0 && earlier.cursor.indexes.get(shard) > Some(index);
+        let rollback =
+            self.cursor.indexes.iter().find(has_gone_back).map(|(shard, _)| describe_rollback(*shard));
+        self.losses.since(&earlier.losses).or(rollback).or(self.rollback())
     }
+}
+
+fn describe_rollback(shard: u64) -> String {
+    format!("shard {shard} has gone back to an earlier state")
 }
 
 /// Reads rows that begin with a database.
@@ -150,7 +204,7 @@ impl ChangeTracker {
     }
 
     pub fn request(&self) -> Cmd {
-        cmd("XSTANDBY").arg("CHANGES").arg(Vec::from_iter(&self.position.indexes)).take()
+        self.position.cursor.request()
     }
 
     /// Returns the loss, if there has been one since the previous position.
@@ -183,7 +237,8 @@ mod tests {
             time_ms: 1,
             asked_at: Instant::now(),
             losses: Losses::parse(losses).expect("valid losses"),
-            indexes: [(1, index)].into(),
+            cursor: Cursor { indexes: [(1, index)].into(), ..Cursor::default() },
+            rolled_back: None,
         };
         let earlier = position("a", 5, "v1 1=7 2=8");
         assert_eq!(earlier.losses.to_text(), "v1 1=7 2=8");
@@ -196,5 +251,13 @@ mod tests {
         ] {
             assert!(later.loss_since(&earlier).is_some(), "{later:?}");
         }
+    }
+
+    #[test]
+    fn a_cursor_is_read_as_it_was_written() {
+        for text in ["", "1 5@0-17 2 9"] {
+            assert_eq!(Cursor::parse(text).map(|cursor| cursor.words().join(" ")).as_deref(), Some(text));
+        }
+        assert_eq!(["1", "1 x"].map(Cursor::parse), [None, None]);
     }
 }

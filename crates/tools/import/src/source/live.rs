@@ -11,7 +11,7 @@ use rivermark_types::limits::DATABASES;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::changes::{ChangeTracker, ChangedKeys, Position};
+use super::changes::{ChangeTracker, ChangedKeys, Position, Stamps};
 use super::loss_detector::{Epoch, INFO_SECTIONS, Identity, LossDetector};
 use super::{cluster, replica};
 use crate::databases::Databases;
@@ -109,6 +109,14 @@ impl Live {
     /// `None` if the source does not list its changes.
     pub fn position(&self) -> Option<Position> {
         Some(self.tracker.as_ref()?.borrow().position.clone())
+    }
+
+    /// The stamps of the current [`Self::position`].
+    pub fn stamps(&self) -> Stamps {
+        self.tracker
+            .as_ref()
+            .map(|tracker| Stamps::clone(&tracker.borrow().position.cursor.stamps))
+            .unwrap_or_default()
     }
 
     /// The keys that have changed between the last call and the current [`Self::position`]. `None` if any key may have.

@@ -66,7 +66,8 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
         let keys = job.with_retries(async || discover::keys(job, live).await).await?;
         job.arguments.ensure_patterns_match(&keys, &BTreeSet::new())?;
     }
-    let follower = job.follower.get_or_init(|| Follower::new(&facts.target, source));
+    let cursor = if start == Start::Continue { facts.target.cursor.clone() } else { position(live).cursor };
+    let follower = job.follower.get_or_init(|| Follower::new(&facts.target, source, cursor));
     let standby = Standby { job, live, follower, mirror: Mirror::new(job), facts };
     let result = tokio::select! {
         result = Box::pin(standby.follow(start)) => result,
@@ -81,9 +82,16 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
 
 async fn read_facts(job: &Job<'_>, live: &Live) -> Result<Facts> {
     let keyspace = job.target.info(&(job.target.seed(), 0), &["keyspace"]).await?;
+    let target = RoleInfo::read(&job.target).await?;
+    let reply = live.server.send(&target.cursor.request()).await?;
+    let (now, missed) = Position::parse(reply, Instant::now(), &job.databases)?;
+    let mut created = missed.unwrap_or_default().created;
+    created.retain(|key| job.arguments.selects(&key.name.0));
     Ok(Facts {
         source: RoleInfo::read(&live.server).await?,
-        target: RoleInfo::read(&job.target).await?,
+        target,
+        rollback: now.rollback(),
+        created,
         losses: position(live).losses,
         has_keys: keyspace.keys().any(|name| name.starts_with("db")),
         resyncs: job.arguments.resync,
@@ -130,6 +138,9 @@ impl Standby<'_> {
             Box::pin(self.save()).await?;
         }
         let mut backlog = Backlog::default();
+        if start == Start::Continue {
+            backlog.keys.created.clone_from(&self.facts.created);
+        }
         let mut previous = None;
         let mut owes_announcement = false;
         let mut topology_epoch = None;
@@ -144,6 +155,10 @@ impl Standby<'_> {
             }
             let failures = self.pass(keys, pass, &mut backlog).await?;
             job.progress.status("");
+            if backlog.keys.created.is_empty() {
+                follower.note_copied(position.cursor.indexes);
+            }
+            follower.note_seen(live.stamps());
             if let Some((key, reason)) = failures.first() {
                 let problem =
                     format!("cannot copy {}, such as {key}: {reason}", counted(failures.len() as u64, "key"));

@@ -9,7 +9,7 @@ use rivermark_commands::policy::DefaultPolicy;
 use rivermark_commands::script::Publish;
 use rivermark_types::EntryId;
 use rivermark_types::StreamKey;
-use rivermark_types::{ShardId, UnixMillis};
+use rivermark_types::{ShardId, Stamp, UnixMillis};
 
 use super::script::ScriptCommand;
 use super::{AclCommand, Block, Topic};
@@ -203,8 +203,8 @@ pub enum DebugCommand {
 /// The subcommands of XSTANDBY.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StandbyRequest {
-    /// Contains the log index of each shard in the previous reply.
-    Changes(BTreeMap<ShardId, u64>),
+    /// Contains the log index and the stamp of each shard in the previous reply.
+    Changes(BTreeMap<ShardId, (u64, Option<Stamp>)>),
     Follow {
         follower: u64,
         seen_epoch: u64,
@@ -218,6 +218,7 @@ pub enum StandbyRequest {
         complete_at: Option<UnixMillis>,
         lag_ms: u64,
         problem: String,
+        cursor: String,
     },
     Info,
     Promote {

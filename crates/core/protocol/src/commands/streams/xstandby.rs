@@ -2,23 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use rivermark_types::{ShardId, UnixMillis};
+use rivermark_types::{ShardId, Stamp, UnixMillis};
 
 use crate::ReplyError;
 use crate::commands::args::Arguments;
 use crate::commands::parsed::{NodeCommand, Parsed, StandbyRequest};
 
-/// Every node keeps the texts of a standby. The longest one lists the losses of all shards of the source.
+/// Every node keeps the texts of a standby. The longest ones have a few words for each shard of the source.
 const TEXT_BYTES_MAX: usize = 64 * 1024;
 
-/// `XSTANDBY CHANGES [shard index ...]`
+/// `XSTANDBY CHANGES [shard index[@stamp] ...]`
 pub(super) fn changes(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let mut after = BTreeMap::new();
     while arguments.left() >= 2 {
         let shard = number(&mut arguments)?.try_into().map_err(|_| ReplyError::Syntax)?;
-        after.insert(ShardId::new(shard), number(&mut arguments)?);
+        after.insert(ShardId::new(shard), position(arguments.text()?).ok_or(ReplyError::Syntax)?);
     }
     arguments.end().map(|()| request(StandbyRequest::Changes(after)))
+}
+
+/// A stamp is written as `epoch-ms`.
+fn position(word: &[u8]) -> Option<(u64, Option<Stamp>)> {
+    let word = str::from_utf8(word).ok()?;
+    let Some((index, stamp)) = word.split_once('@') else { return Some((word.parse().ok()?, None)) };
+    let (epoch, ms) = stamp.split_once('-')?;
+    Some((
+        index.parse().ok()?,
+        Some(Stamp { epoch: epoch.parse().ok()?, at: UnixMillis::new(ms.parse().ok()?) }),
+    ))
 }
 
 /// `XSTANDBY FOLLOW follower epoch address cluster-id selection losses`
@@ -33,14 +44,16 @@ pub(super) fn follow(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError>
     }))
 }
 
-/// `XSTANDBY REPORT follower complete-at lag problem`
+/// `XSTANDBY REPORT follower complete-at lag problem [cursor]`
 pub(super) fn report(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    Ok(request(StandbyRequest::Report {
+    let report = StandbyRequest::Report {
         follower: arguments.at_least(1, ReplyError::Syntax)?,
         complete_at: Some(number(&mut arguments)?).filter(|ms| *ms > 0).map(UnixMillis::new),
         lag_ms: number(&mut arguments)?,
         problem: text(&mut arguments)?,
-    }))
+        cursor: if arguments.left() > 0 { text(&mut arguments)? } else { String::new() },
+    };
+    arguments.end().map(|()| request(report))
 }
 
 /// `XSTANDBY INFO`
@@ -58,7 +71,7 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     crate::commands::help::reply(
         &arguments,
         &[
-            "CHANGES [<shard> <index> ...]",
+            "CHANGES [<shard> <index>[@<stamp>] ...]",
             "    List the keys that have changed since an earlier reply.",
             "FOLLOW <follower> <epoch> <address> <cluster-id> <selection> <losses>",
             "    Make this cluster a standby, to which only this follower may write.",
@@ -66,7 +79,7 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Show the role of this cluster, its source, and the age of its copy.",
             "PROMOTE [FORCE]",
             "    Stop the follower, resume all queues, and accept writes. FORCE accepts an incomplete copy.",
-            "REPORT <follower> <complete-at> <lag> <problem>",
+            "REPORT <follower> <complete-at> <lag> <problem> [<cursor>]",
             "    Record the progress of the follower.",
         ],
     )
@@ -80,11 +93,25 @@ fn number(arguments: &mut Arguments<'_>) -> Result<u64, ReplyError> {
 fn text(arguments: &mut Arguments<'_>) -> Result<String, ReplyError> {
     let text = arguments.text()?;
     if text.len() > TEXT_BYTES_MAX {
-        return Err(ReplyError::Syntax);
+        return Err(ReplyError::StandbyTextTooLong);
     }
     Ok(String::from_utf8_lossy(text).replace(char::is_control, " "))
 }
 
 fn request(request: StandbyRequest) -> Parsed {
     Parsed::Node(NodeCommand::Standby(Box::new(request)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_is_an_index_with_or_without_a_stamp() {
+        assert_eq!(position(b"7"), Some((7, None)));
+        assert_eq!(position(b"7@1-20"), Some((7, Some(Stamp { epoch: 1, at: UnixMillis::new(20) }))));
+        for invalid in ["", "-1", "7@", "7@20", "7@1-", "7@4294967296-1"] {
+            assert_eq!(position(invalid.as_bytes()), None, "{invalid}");
+        }
+    }
 }

@@ -65,3 +65,4 @@ pub const GROUP_WITH_FIELDS: u8 = 58;
 pub const POSITION: u8 = 59;
 pub const ROLE: u8 = 60;
 pub const LOSSES: u8 = 61;
+pub const TERMS: u8 = 62;

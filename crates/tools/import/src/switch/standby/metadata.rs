@@ -20,11 +20,9 @@ pub(super) async fn copy(job: &Job<'_>, live: &Live) -> Result<()> {
     if job.arguments.users {
         commands.extend(users(job, &live.server).await?);
     }
-    let defaults = if job.arguments.default_policies {
-        default_policies(&live.server, &job.target).await?
-    } else {
-        Vec::new()
-    };
+    if job.arguments.default_policies {
+        commands.extend(default_policies(&live.server, &job.target).await?);
+    }
     // What was read may come from an empty cluster at the source's address.
     live.poll().await?;
     // The key only chooses the shard that checks the follower's id.
@@ -32,11 +30,6 @@ pub(super) async fn copy(job: &Job<'_>, live: &Live) -> Result<()> {
     let writer = Writer { job, key, epoch: job.source.epoch() };
     for command in commands {
         writer.apply(vec![command]).await?;
-    }
-    for command in defaults {
-        // XDEFAULT cannot be part of a transaction, so one without a write checks the id right before it.
-        writer.apply(vec![key.command("EXISTS")]).await?;
-        job.target.send(&command).await?;
     }
     Ok(())
 }

@@ -1,18 +1,25 @@
 //! Decides whether a follower may write to its target. A service manager restarts it unattended, and people swap addresses.
 
+use std::collections::BTreeSet;
+
 use rivermark_output::human;
 
 use crate::job::describe_loss;
 use crate::job::follower::{Role, RoleInfo};
+use crate::model::Key;
 use crate::source::changes::Losses;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     pub source: RoleInfo,
     pub target: RoleInfo,
-    /// The source's.
+    /// The source's losses.
     pub losses: Losses,
-    /// Whether the target has any.
+    /// Set if the source lacks something that the target's last follower has seen.
+    pub rollback: Option<String>,
+    /// The keys that the source has created or replaced since that follower's last pass, as far as the source remembers.
+    pub created: BTreeSet<Key>,
+    /// Whether the target has any keys.
     pub has_keys: bool,
     pub resyncs: bool,
     pub replaces: bool,
@@ -59,7 +66,7 @@ pub(super) fn decide(facts: &Facts) -> Result<Start, String> {
     }
     match Losses::parse(&target.source.losses)
         .filter(|_| follows_source)
-        .map(|known| facts.losses.since(&known))
+        .map(|known| facts.losses.since(&known).or(facts.rollback.clone()))
     {
         Some(None) => Ok(Start::Continue),
         _ if is_unused => Ok(Start::SaveFirst),
