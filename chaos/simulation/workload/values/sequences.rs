@@ -59,7 +59,7 @@ async fn run_one(clients: &ValueClients, is_over: &dyn Fn() -> bool) {
         } else {
             choose_step(&mut caller.random, &model, &keys)
         };
-        let answer = match send(&mut caller, &commands, has_scripts, &mut dump).await {
+        let answer = match send(&mut caller, &commands, has_scripts.then_some(&*keys[0]), &mut dump).await {
             Ok(replies) => Some((caller.ended_ns, replies)),
             Err(Failure::Refused) => continue,
             Err(Failure::Unknown) => None,
@@ -79,16 +79,18 @@ async fn run_one(clients: &ValueClients, is_over: &dyn Fn() -> bool) {
     }
 }
 
-/// `dump` is the payload of the last DUMP that found its key.
+/// With a `script_key`, several commands run in a script that declares this key. `dump` is the payload of the last DUMP that found its key.
 async fn send(
     caller: &mut Caller,
     commands: &[Vec<String>],
-    has_scripts: bool,
+    script_key: Option<&str>,
     dump: &mut Vec<u8>,
 ) -> Result<Vec<Reply>, Failure> {
     let [words] = commands else {
-        let wire = if has_scripts && commands.iter().all(|words| words[0] != "EVALSHA") {
-            scripts::run_each(caller, &commands[0][1], commands).await?
+        let wire = if let Some(key) = script_key
+            && commands.iter().all(|words| words[0] != "EVALSHA")
+        {
+            scripts::run_each(caller, key, commands).await?
         } else {
             caller.transact(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>()).await?
         };
