@@ -5,7 +5,7 @@ mod tables;
 
 use std::collections::BTreeMap;
 
-use rivermark_stream::entry_in_job_row;
+use rivermark_inspect::entry_in_job_row;
 use rivermark_types::EntryId;
 
 use self::tables::{Row, Table};

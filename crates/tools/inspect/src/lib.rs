@@ -41,6 +41,7 @@ pub use permissions::{Failure, Permissions, Visibility};
 pub use recording::Recording;
 pub use request::{Column, EntriesRequest, GroupColumn, ListRequest, StreamColumn};
 pub use rivermark_commands::policy::{JobState, Mismatch};
+pub use rivermark_stream::entry_in_job_row;
 pub use row::{
     Bottleneck, ConsumerRow, ErrorBody, Gap, GroupRow, GroupState, Listing, StreamRow, StuckConsumers,
     Totals, WorstGroup,
