@@ -8,7 +8,7 @@ ARG RUST_IMAGE=rust:1.95-bookworm
 FROM ${RUST_IMAGE} AS manifests
 WORKDIR /source
 COPY . .
-RUN find . ! -type d ! -name Cargo.toml ! -name Cargo.lock ! -name lib.rs ! -name main.rs -delete \
+RUN find . ! -type d ! -name Cargo.toml ! -name Cargo.lock ! -name lib.rs ! -name main.rs ! -path '*/examples/*.rs' -delete \
     && find . -type d -empty -delete \
     && for file in $(find . -name '*.rs'); do echo 'pub fn main() {}' > "$file"; done
 
@@ -19,12 +19,15 @@ WORKDIR /source
 # The C library is linked into the binary, because the image contains nothing else.
 ENV RUSTFLAGS="-C target-feature=+crt-static"
 COPY --from=manifests /source .
+# This script compiles Luau, which is a dependency too.
+COPY crates/core/lua/build.rs crates/core/lua/
 # With an explicit target, that flag does not apply to procedural macros. The Rust image has only its own architecture's target.
 RUN cargo build --profile "$PROFILE" --locked --target "$(rustc --print host-tuple)" --bin rivermark
 COPY . .
 # Cargo goes by modification times, and those of the copied files are from before the empty crates were built.
 RUN target="$(rustc --print host-tuple)" \
     && find crates -name '*.rs' -exec touch {} + \
+    && touch -t 200001010000 crates/core/lua/build.rs \
     && cargo build --profile "$PROFILE" --locked --target "$target" --bin rivermark \
     && mkdir -p /image/data /image/secret /image/tmp /image/etc/rivermark /image/etc/ssl/certs \
     && cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ \

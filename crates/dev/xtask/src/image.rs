@@ -152,6 +152,25 @@ mod tests {
     }
 
     #[test]
+    fn cargo_accepts_the_workspace_from_which_the_dockerfile_builds_the_dependencies() {
+        let dockerfile = deployed("Dockerfile");
+        let removal =
+            dockerfile.split("\nRUN ").nth(1).and_then(|rest| rest.split("\n\n").next()).expect("a RUN");
+        let script = format!(
+            r#"copy=$(mktemp -d); trap 'rm -r "$copy"' EXIT
+            cp -r Cargo.toml Cargo.lock crates proto chaos tests "$copy"; cd "$copy"
+            {removal}
+            "$0" metadata --offline --no-deps --format-version 1"#
+        );
+        let output = Command::new("sh")
+            .args(["-ec", &script, env!("CARGO")])
+            .current_dir(root())
+            .output()
+            .expect("sh runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+
+    #[test]
     fn containers_get_as_long_to_stop_as_services() {
         let unit = deployed("systemd/rivermark.service");
         let seconds = unit.lines().find_map(|line| line.strip_prefix("TimeoutStopSec=")).expect("a timeout");
