@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 from browser import Browser
 from clients.conftest import wait_until
-from nodes import Nodes, add_user
+from nodes import Answer, Nodes, Visitor, add_user
 from redis import Redis
 from test_policies import policy
 from test_views import unlock
@@ -95,6 +95,18 @@ def prepare(db: Redis, state: str) -> None:
         db.execute_command(*command.split())
 
 
+def ask_with_leader(visitor: Visitor, path: str, form: dict[str, str] | None = None) -> Answer:
+    """A busy machine can cost a shard its leader for a moment. The console then neither previews nor changes."""
+    answers = []
+
+    def has_leader() -> bool:
+        answers.append(visitor.ask(path, form))
+        return "so a preview could be wrong" not in answers[-1].text
+
+    wait_until(has_leader)
+    return answers[-1]
+
+
 @pytest.mark.parametrize("state", STATES)
 @pytest.mark.parametrize("action", ACTIONS)
 def test_the_preview_says_what_then_happens(nodes: Nodes, db: Redis, action: str, state: str) -> None:
@@ -105,12 +117,12 @@ def test_the_preview_says_what_then_happens(nodes: Nodes, db: Redis, action: str
     prepare(db, state)
     before = observe(nodes, db)
     path = f"change?name=jobs&group=g&do={action}"
-    preview = ann.ask(path).text.split("<main")[1]
+    preview = ask_with_leader(ann, path).text.split("<main")[1]
     assert observe(nodes, db) == before
     is_offered = 'method="post"' in preview
     assert is_offered == (state not in NOT_OFFERED.get(action, ())), preview
     promised = +Counter({effect: sum(map(int, re.findall(phrase, preview))) for effect, phrase in PHRASES.items()})
-    answer = ann.ask(path, {"token": token, "confirm": ACTIONS[action], "consumer": "bob"})
+    answer = ask_with_leader(ann, path, {"token": token, "confirm": ACTIONS[action], "consumer": "bob"})
     assert answer.status == 200 or not is_offered, answer.text
     try:
         wait_until(lambda: difference(before, observe(nodes, db)) == (promised if is_offered else Counter()))
@@ -125,7 +137,7 @@ def test_a_parked_job_that_is_handed_over_can_be_read(nodes: Nodes, db: Redis) -
     ann.unlock(token)
     prepare(db, "parked")
     db.execute_command("XGROUP", "SETPOLICY", "jobs", "g", "BACKOFF", 0)
-    ann.ask("change?name=jobs&group=g&do=hand&id=2", {"token": token, "consumer": "bob"})
+    ask_with_leader(ann, "change?name=jobs&group=g&do=hand&id=2", {"token": token, "consumer": "bob"})
     assert db.xreadgroup("g", "bob", {"jobs": 0})[0][1] == [("2-0", {"k": "a"})]
 
 
