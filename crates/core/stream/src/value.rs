@@ -132,7 +132,8 @@ impl Value {
         sizes::VALUE + contents + self.letters.as_ref().map_or(0, |letters| letters.bytes)
     }
 
-    /// How many members of a collection, or bytes of a string, an operation visits.
+    /// How many members of a collection, or bytes of a string, an operation visits. For a read, all replicas must get the same
+    /// number, because it counts towards the limit on what a transaction returns.
     pub fn visited(&self, extent: Extent<'_>) -> usize {
         let length = self.as_string().map_or(self.length(), <[u8]>::len);
         match (extent, self.as_large()) {
@@ -140,7 +141,6 @@ impl Value {
             (Extent::UpTo(count), _) => length.min(count as usize),
             (Extent::Within(range), _) => range.within(length).len(),
             (Extent::Outside(range), _) => length - range.within(length).len(),
-            (Extent::Page(page), Some(Collection::SortedSet(set))) => set.scanned_by(page),
             (Extent::Page(page), _) => scan::page_size(length, page),
             (Extent::Scored(range), Some(Collection::SortedSet(set))) => set.ranks_by_score(range).len(),
             (Extent::Selected(selection), Some(Collection::SortedSet(set))) => {

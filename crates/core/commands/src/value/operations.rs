@@ -204,7 +204,7 @@ macro_rules! operations {
                 .doc("2.2.0", LINEAR, "Adds an item beside another.") };
     } };
     (ListRead => $reader:ident!$given:tt) => { $reader! { $given ListRead:
-        0 => Index(index: i64), Self::get, reads(VALUES, Bounded, Named(1)),
+        0 => Index(index: i64), Self::get, reads(VALUES, Bounded, Within(IndexRange { start: *index, stop: *index })),
             positional, "lindex", { row(LIST, 3, READ, READS)
                 .doc("1.0.0", LOOKUP, "Returns the item at an index.") };
         1 => Range(range: IndexRange), Self::get_range, reads(VALUES, Variable, Within(*range)),

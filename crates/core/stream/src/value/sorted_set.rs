@@ -1,8 +1,8 @@
 //! A sorted set, and the commands on it.
 //!
 //! The members of a range are adjacent in the index by rank, but scattered over the index by name. So a long range is removed only
-//! from the former. Its names are *stale* until later batches have swept them from the latter. No reply, record or accounted size
-//! shows stale names, so replicas need not agree on them.
+//! from the former. Its names are *stale* until later batches have swept them from the latter. No reply, record, estimate or
+//! accounted size shows stale names, so replicas need not agree on them.
 
 use std::ops::Range;
 
@@ -73,11 +73,6 @@ impl SortedSet {
             }
             self.stale.pop_if(|range| range.is_empty());
         }
-    }
-
-    /// How many names a page of ZSCAN visits, including stale ones.
-    pub(super) fn scanned_by(&self, page: &MemberScan) -> usize {
-        scan::page_size(self.length(), page) * self.scores.len().div_ceil(self.length().max(1))
     }
 
     pub(super) fn write(&mut self, write: &SortedSetWrite) -> Written {

@@ -270,3 +270,23 @@ fn a_long_range_of_a_sorted_set_is_removed_at_once_and_freed_by_later_batches() 
     assert!((10..1000).contains(&batches), "{batches}");
     assert_eq!(machine.memory_bytes(), accounted);
 }
+
+/// The estimate decides whether a transaction refuses its later reads, so all replicas must have the same.
+#[test]
+fn the_estimate_of_a_read_depends_only_on_the_members_that_it_finds() {
+    let filled = |first: u32| {
+        let members = (first..30_000).map(|number| format!("ZADD z {number} {number}"));
+        machine(
+            members.chain(["ZREMRANGEBYSCORE z 0 19999".to_owned(), format!("RPUSH l{}", " a".repeat(100))]),
+        )
+    };
+    let estimate = |machine: &Machine, line: &str| {
+        let Parsed::Query(query) = parse(line) else { unreachable!() };
+        machine.estimate_bytes(UnixMillis::default(), &query, &NoBlobs)
+    };
+    let unswept = filled(0);
+    assert_eq!(
+        [estimate(&unswept, "ZSCAN z 0"), estimate(&unswept, "LINDEX l 100")],
+        [estimate(&filled(20_000), "ZSCAN z 0"), estimate(&unswept, "LRANGE l 100 100")]
+    );
+}
