@@ -15,10 +15,14 @@ use crate::world::World;
 
 const FOLLOWER: &str = "7";
 const COUNTERS: [&str; 3] = ["{a}copied", "{b}copied", "{c}copied"];
+/// The names that one stream has in turn. Some share a shard, and others do not.
+const NAMES: [&str; 4] = ["{a}moved", "{a}renamed", "{b}moved", "{c}moved"];
+const IDENTITY: &str = "5-1";
 
 pub(super) fn follow_and_promote(world: &mut World) -> ScenarioResult {
     cut_off_the_usual_clients(world)?;
     run_with_power_cuts(world, "change-reader", read_changes())?;
+    run_with_power_cuts(world, "rename-reader", read_renames())?;
     run_with_power_cuts(world, "follower", follow())
 }
 
@@ -30,28 +34,60 @@ async fn read_changes() -> ScenarioResult {
         let key = format!("changed:{}", listed % 7);
         let write: &[&str] = if listed / 7 == 1 { &["DEL", &key] } else { &["XADD", &key, "*", "n", "1"] };
         let has_changed = retry(1 + listed % 3, write).await != Reply::Integer(0);
-        let request: Vec<&str> =
-            ["XSTANDBY", "CHANGES"].into_iter().chain(cursor.iter().map(String::as_str)).collect();
-        let reply = retry(1 + listed % 2, &request).await;
-        let shards = field(&reply, "shards")?.items();
-        if shards.iter().any(|row| row.items()[5] != Reply::Integer(0)) {
-            return Err(format!(
-                "a shard that has lost nothing reports a rollback after {cursor:?}: {reply:?}"
-            ));
-        }
-        cursor = shards.iter().flat_map(|row| cursor_of(row.items())).collect();
+        let shards = next_changes(1 + listed % 2, &mut cursor).await?;
         let lists = || shards.iter().map(|row| &row.items()[3]);
         if lists().all(|list| matches!(list, Reply::Array(_))) {
             if has_changed
                 && !lists().flat_map(Reply::items).any(|pair| pair.items()[1].text().as_ref() == Some(&key))
             {
-                return Err(format!("{write:?} is missing from the changes: {reply:?}"));
+                return Err(format!("{write:?} is missing from the changes: {shards:?}"));
             }
             listed += 1;
         }
         sleep(RETRY_PAUSE).await;
     }
     Ok(())
+}
+
+/// A renamed stream keeps its identity, and is in the next list of renames unless a shard says that it has no list.
+async fn read_renames() -> ScenarioResult {
+    let mut cursor = Vec::new();
+    next_changes(1, &mut cursor).await?;
+    retry(1, &["XADD", NAMES[0], "*", "n", "1"]).await;
+    let identity = retry(1, &["XINFO", "IDENTITY", NAMES[0]]).await;
+    let uid =
+        identity.text().and_then(|text| Some(text.split_once('-')?.0.to_owned())).ok_or("no identity")?;
+    for (node, names) in (1..).zip(NAMES.windows(2)) {
+        while retry(node, &["EXISTS", names[1]]).await == Reply::Integer(0) {
+            send_once(node, &["RENAME", names[0], names[1]]).await;
+            sleep(RETRY_PAUSE).await;
+        }
+        let shards = next_changes(node, &mut cursor).await?;
+        let lists = || shards.iter().map(|row| &row.items()[6]);
+        let is_listed =
+            lists().flat_map(Reply::items).any(|row| row.items()[2].text().as_ref() == Some(&uid));
+        if !is_listed && lists().all(|list| matches!(list, Reply::Array(_))) {
+            return Err(format!("{names:?} is missing from the renames: {shards:?}"));
+        }
+        if retry(node, &["XINFO", "IDENTITY", names[1]]).await != identity {
+            return Err(format!("renaming {names:?} has changed the stream's identity"));
+        }
+    }
+    retry(1, &[&["DEL"][..], &NAMES].concat()).await;
+    Ok(())
+}
+
+/// Returns the row of each shard, and advances the cursor.
+async fn next_changes(node: u64, cursor: &mut Vec<String>) -> ScenarioResult<Vec<Reply>> {
+    let request: Vec<&str> =
+        ["XSTANDBY", "CHANGES"].into_iter().chain(cursor.iter().map(String::as_str)).collect();
+    let reply = retry(node, &request).await;
+    let shards = field(&reply, "shards")?.items();
+    if shards.iter().any(|row| row.items()[5] != Reply::Integer(0)) {
+        return Err(format!("a shard that has lost nothing reports a rollback after {cursor:?}: {reply:?}"));
+    }
+    *cursor = shards.iter().flat_map(|row| cursor_of(row.items())).collect();
+    Ok(shards.to_vec())
 }
 
 fn cursor_of(row: &[Reply]) -> [String; 2] {
@@ -62,7 +98,9 @@ fn cursor_of(row: &[Reply]) -> [String; 2] {
 /// Only the follower writes until the promotion, and only clients after it.
 async fn follow() -> ScenarioResult {
     retry(1, &["XSTANDBY", "FOLLOW", FOLLOWER, "0", "east:6379", "id", "", "v1"]).await;
-    while !matches!(copy(&[&["XIMPORT", "BEGIN", "queue"]]).await, Some(Reply::Array(_))) {
+    let create: [&[&str]; 2] =
+        [&["XIMPORT", "BEGIN", NAMES[0]], &["XIMPORT", "IDENTITY", NAMES[0], IDENTITY]];
+    while !matches!(copy(&NAMES[..1], &create).await, Some(Reply::Array(_))) {
         sleep(RETRY_PAUSE).await;
     }
     retry(2, &["XSTANDBY", "REPORT", FOLLOWER, "1234", "60000", ""]).await;
@@ -82,11 +120,19 @@ async fn follow() -> ScenarioResult {
     let copying = async {
         let [a, b, c] = COUNTERS.map(|key| ["INCR", key]);
         while !is_over.get() {
-            copy(&[&a, &b, &c]).await;
+            copy(&COUNTERS, &[&a, &b, &c]).await;
             sleep(RETRY_PAUSE / 10).await;
         }
     };
-    tokio::join!(promoting, copying).0
+    let renaming = async {
+        for (from, to) in
+            NAMES.iter().cycle().zip(NAMES.iter().cycle().skip(1)).take_while(|_| !is_over.get())
+        {
+            send_once(1, &["XSTANDBY", "RENAME", from, to, FOLLOWER]).await;
+            sleep(RETRY_PAUSE / 10).await;
+        }
+    };
+    tokio::join!(promoting, copying, renaming).0
 }
 
 async fn promote() -> ScenarioResult {
@@ -94,9 +140,7 @@ async fn promote() -> ScenarioResult {
         while retry(node, &["EXISTS", key]).await == Reply::Integer(0) {
             sleep(RETRY_PAUSE).await;
         }
-        if let Ok(mut connection) = connect(node).await
-            && connection.command(&["DEL", key]).await.is_ok_and(|reply| !reply.is_error())
-        {
+        if send_once(node, &["DEL", key]).await.is_some_and(|reply| !reply.is_error()) {
             return Err(format!("a standby has let a client delete {key}"));
         }
         sleep(RETRY_PAUSE * 3).await;
@@ -107,23 +151,41 @@ async fn promote() -> ScenarioResult {
     }
     let read = [&["MGET"][..], &COUNTERS].concat();
     let before = retry(3, &read).await;
+    let name = name_of_stream().await?;
     sleep(SETTLE_TIME).await;
-    if retry(3, &read).await != before {
+    if retry(3, &read).await != before || name_of_stream().await? != name {
         return Err("the follower has written after the promotion".to_owned());
     }
-    if *field(&retry(1, &["XINFO", "POLICY", "queue"]).await, "suspended")? != Reply::Integer(0) {
+    if *field(&retry(1, &["XINFO", "POLICY", name]).await, "suspended")? != Reply::Integer(0) {
         return Err("a stream is suspended after the promotion".to_owned());
     }
-    retry(1, &[&["DEL", "queue"][..], &COUNTERS].concat()).await;
+    retry(1, &[&["DEL", name][..], &COUNTERS].concat()).await;
     Ok(())
 }
 
-/// Sends commands, each of which ends with its key, as one transaction of the follower. Returns the reply to EXEC.
-async fn copy(commands: &[&[&str]]) -> Option<Reply> {
+/// The stream that the follower has been renaming must have exactly one name.
+async fn name_of_stream() -> ScenarioResult<&'static str> {
+    let mut found = Vec::new();
+    for name in NAMES {
+        if retry(3, &["XINFO", "IDENTITY", name]).await.text().as_deref() == Some(IDENTITY) {
+            found.push(name);
+        }
+    }
+    if let [name] = found[..] { Ok(name) } else { Err(format!("the renamed stream has the names {found:?}")) }
+}
+
+async fn send_once(node: u64, command: &[&str]) -> Option<Reply> {
+    connect(node).await.ok()?.command(command).await.ok()
+}
+
+/// Sends commands for these keys as one transaction of the follower. Returns the reply to EXEC.
+async fn copy(keys: &[&str], commands: &[&[&str]]) -> Option<Reply> {
     let mut connection = connect(1).await.ok()?;
     connection.command(&["MULTI"]).await.ok().filter(|reply| !reply.is_error())?;
+    for key in keys {
+        connection.command(&["XIMPORT", "WRITE", key, FOLLOWER]).await.ok()?;
+    }
     for command in commands {
-        connection.command(&["XIMPORT", "WRITE", command.last()?, FOLLOWER]).await.ok()?;
         connection.command(command).await.ok()?;
     }
     connection.command(&["EXEC"]).await.ok()

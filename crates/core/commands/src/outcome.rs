@@ -6,7 +6,7 @@ mod rejection;
 
 use bytes::Bytes;
 use rivermark_types::{
-    ConsumerName, DatabaseIndex, EntryId, GroupName, KeyPosition, Stamp, StreamKey, UnixMillis,
+    ConsumerName, DatabaseIndex, EntryId, GroupName, KeyPosition, Stamp, StreamKey, StreamUid, UnixMillis,
 };
 
 pub use self::policy::{Account, AccountInfo, GroupPolicyInfo, PassedEntries, StreamPolicyInfo};
@@ -441,6 +441,8 @@ pub struct Changes {
     pub index: u64,
     /// Each with whether it was created or replaced. `None` if the replica does not remember all keys that have changed.
     pub keys: Option<Vec<(StreamKey, bool)>>,
+    /// The streams that a RENAME has taken from a key or brought to one, and those in transit. `None` if some may be missing.
+    pub renames: Option<Vec<(StreamKey, StreamUid)>>,
     pub losses: Losses,
     /// The stamp of the last batch.
     pub stamp: Option<Stamp>,

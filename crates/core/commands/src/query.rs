@@ -52,6 +52,7 @@ pub enum Query {
     XInfoAccount(StreamKey, GroupName),
     /// One page of rows, from an id on.
     XInfoExport(StreamKey, QueueTable, EntryId),
+    XInfoIdentity(StreamKey),
     /// Whether every stream has the group. An XREADGROUP over several shards checks this before it reads
     /// anywhere. The outcome is `Done`, or the rejection that XREADGROUP would give.
     GroupsExist(GroupsExist),
@@ -158,6 +159,7 @@ wire_enum! {
         21 => Value(query),
         22 => Strings(keys),
         23 => Combine(combination, reply),
+        24 => XInfoIdentity(key),
         32 => Exists(keys),
         33 => KeyType(key),
         34 => TimeToLive(arguments),

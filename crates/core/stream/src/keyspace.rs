@@ -5,6 +5,7 @@
 //! keep them, deadlines and counts change only in this module.
 
 mod changes;
+mod identities;
 pub(crate) mod object;
 mod prepared;
 mod removed;
@@ -22,6 +23,7 @@ use rivermark_types::limits::{DATABASES, SLICE_ENTRIES};
 use rivermark_types::{BlobId, DatabaseIndex, KeyPosition, Slot, StreamKey, UnixMillis};
 
 use self::changes::RecentChanges;
+pub(crate) use self::identities::identity_of;
 use self::object::{Object, ObjectRef, in_key_order};
 use self::prepared::PreparedValue;
 pub(crate) use self::removed::RemovedKeys;
@@ -143,7 +145,8 @@ impl Keyspace {
     /// The stream of a key, which must not hold a value. If the key was missing, it gets an empty stream and a new version.
     pub fn get_or_create(&mut self, key: &StreamKey) -> StreamMut<'_> {
         if !self.streams.contains_key(key) {
-            let stream = Stream { version: self.totals.version + 1, ..Stream::default() };
+            let mut stream = Stream { version: self.totals.version + 1, ..Stream::default() };
+            self.note_arrival(key, &mut stream);
             self.restore(key.detached(), stream.into());
         }
         self.get_mut(key).expect("the key was just made")
@@ -371,6 +374,9 @@ impl Keyspace {
         }
         self.remove_unrecorded(key);
         object.set_version(self.totals.version + 1);
+        if let Object::Stream(stream) = &mut object {
+            self.note_arrival(key, stream);
+        }
         self.restore(key.detached(), object);
     }
 
@@ -399,10 +405,13 @@ impl Keyspace {
         self.freed_dead_letters.truncate(freed);
     }
 
+    /// For RENAME.
     pub fn take(&mut self, key: &StreamKey) -> Option<Object> {
         self.record_removal(key);
-        let stream = self.detach_stream(key).map(|stream| Arc::unwrap_or_clone(stream).into());
-        stream.or_else(|| self.detach_value(key).map(Object::Value))
+        let Some(stream) = self.detach_stream(key) else { return self.detach_value(key).map(Object::Value) };
+        let mut stream = Arc::unwrap_or_clone(stream);
+        self.note_departure(key, &mut stream);
+        Some(stream.into())
     }
 
     /// Drops something removed of this size, or leaves that to the host if it is large.

@@ -36,7 +36,7 @@ use rivermark_commands::outcome::{Account, StreamHead};
 use rivermark_commands::policy::{Locator, StreamPolicy};
 use rivermark_commands::{BlobResult, Blobs, Fields, Rejection};
 use rivermark_types::limits::{NACK_REASON_BYTES_MAX, PLAUSIBLE_TIMES_MS, POLICY_NAME_BYTES_MAX};
-use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis, versions};
+use rivermark_types::{EntryId, GroupName, StreamIdentity, StreamKey, UnixMillis, versions};
 
 use self::account::End;
 use self::blob::BlobContext;
@@ -78,6 +78,8 @@ pub(crate) struct Stream {
     pub groups: Groups,
     /// Changes with everything that WATCH notices; never 0.
     pub version: u64,
+    /// `None` in a stream from before `versions::STANDBY`, and in a copy that has yet to get a key.
+    pub identity: Option<StreamIdentity>,
     pub deadline: Option<UnixMillis>,
     /// Present only if idempotent ids have ever been used or configured for the stream.
     pub idempotence: Option<Arc<Idempotence>>,
@@ -127,13 +129,13 @@ impl Stream {
     /// The copy that COPY creates in a cluster of this version.
     pub fn copied(&self, version: u32) -> Self {
         if version >= versions::COPY_IDEMPOTENT_IDS {
-            let mut copy = self.clone();
+            let mut copy = Self { identity: None, ..self.clone() };
             // The dead letters stay the original's.
             copy.retain_origins(|_| false);
             return copy;
         }
         let idempotence = self.idempotence.as_ref().map(|idempotence| Arc::new(idempotence.bounds()));
-        Self { idempotence, ..self.clone() }
+        Self { idempotence, identity: None, ..self.clone() }
     }
 
     pub fn group(&self, name: &GroupName) -> Option<&Group> {

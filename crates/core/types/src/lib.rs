@@ -7,6 +7,7 @@ mod blob;
 pub mod duration;
 mod entry_id;
 pub mod glob;
+mod identity;
 mod ids;
 mod integer;
 mod iso_time;
@@ -24,6 +25,7 @@ pub mod versions;
 
 pub use blob::{BlobRef, Roots, SectionRef};
 pub use entry_id::{EntryId, ParseEntryIdError};
+pub use identity::{StreamIdentity, StreamUid};
 pub use ids::{BlobId, ConnectionId, LogIndex, NodeId, SessionId, ShardId, Term};
 pub use integer::parse_integer;
 pub use iso_time::IsoTime;

@@ -90,5 +90,5 @@ pub const SCRIPTS: u32 = 10;
 /// A leader decodes a large value before its RESTORE is proposed.
 pub const PREPARED_RESTORE: u32 = 10;
 
-/// Shards have a role, record their losses and list their changes. A stream's guards hold while an import suspends it.
+/// Shards have a role, record their losses and list their changes. A stream has an identity, and its guards hold while an import suspends it.
 pub const STANDBY: u32 = 10;

@@ -8,7 +8,7 @@ use crate::outcome::{
     IdempotenceInfo, KeyType, Loss, Outcome, PartialTrim, PendingEntry, PendingRecord, PendingSummary,
     Rejection, ScanPage, StreamClaims, StreamEntries, StreamFull, StreamHead, StreamInfo, StreamsRead,
 };
-use rivermark_types::Stamp;
+use rivermark_types::{Stamp, StreamIdentity};
 
 wire_enum! {
     Outcome {
@@ -167,6 +167,7 @@ impl Wire for PendingEntry {
 }
 
 wire_struct! {
-    Changes { index, keys, losses, stamp, is_rolled_back }
+    Changes { index, keys, renames, losses, stamp, is_rolled_back }
     Stamp { epoch, at }
+    StreamIdentity { uid, generation }
 }

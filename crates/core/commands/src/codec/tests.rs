@@ -347,6 +347,7 @@ fn outbox_command() -> impl Strategy<Value = OutboxCommand> {
             let moved = Move { from: old.clone(), to: new.clone(), kind: MoveKind::Rename, if_exists };
             let reserve = InboxMessage::Reserve(Reservation { key: new.clone(), bytes: index, memory });
             proptest::sample::select(vec![
+                OutboxCommand::BeginFollowerMove { shard_pair, moved: moved.clone(), memory, follower: 7 },
                 OutboxCommand::BeginMove { shard_pair, moved, memory },
                 OutboxCommand::StageStream { message_id, records: bytes.clone() },
                 OutboxCommand::CommitStream { message_id, attempt: index },

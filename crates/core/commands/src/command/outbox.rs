@@ -34,6 +34,8 @@ pub enum OutboxCommand {
     /// For the sender: adds the reservation of a move's target key to the outbox. The stream stays in service until
     /// [`Self::Decide`].
     BeginMove { shard_pair: ShardPair, moved: Move, memory: MemoryCheck },
+    /// [`Self::BeginMove`] for the follower of a standby.
+    BeginFollowerMove { shard_pair: ShardPair, moved: Move, memory: MemoryCheck, follower: u64 },
     /// For the receiver: accepts a message, unless it is a duplicate. The outcome is `Waiting` while the message is
     /// queued. After that it is the outcome of a part (`Nil` if that is no longer stored), or for a reservation whether
     /// the key exists.
@@ -145,6 +147,7 @@ wire_enum! {
         13 => StageStream { message_id, records },
         14 => CommitStream { message_id, attempt },
         15 => Resume(resume),
+        16 => BeginFollowerMove { shard_pair, moved, memory, follower },
     }
     InboxMessage { 0 => Part(part), 1 => Reserve(reservation), 2 => Cancel, 3 => Barrier { is_answer } }
     DeliveryPath { 0 => Router, 1 => OutboxRelay }

@@ -200,7 +200,7 @@ impl Command {
         !matches!(self, Self::Script(_) | Self::Refused(..)) && self.fence() != Exempt
     }
 
-    /// The id of the import whose transaction this is. See [`QueueCommand::ImportWrite`].
+    /// The id of the import whose transaction or move this is. See [`QueueCommand::ImportWrite`].
     pub fn import(&self) -> Option<u64> {
         if let Self::Transaction(transaction) = self {
             transaction.steps.first()?.import()
@@ -208,6 +208,10 @@ impl Command {
             && let OutboxCommand::Post { own, .. } = &**command
         {
             own.steps.first()?.import()
+        } else if let Self::Outbox(command) = self
+            && let OutboxCommand::BeginFollowerMove { follower, .. } = **command
+        {
+            Some(follower)
         } else {
             None
         }
@@ -272,6 +276,8 @@ impl OutboxCommand {
             Self::BeginMove { shard_pair, moved, .. } =>
                 one(&moved.from), Named, shard_pair.from, ORDERED_OUTBOX, moved.kind == MoveKind::Copy,
                 Fence::CrossShard(vec![shard_pair.to]);
+            Self::BeginFollowerMove { shard_pair, moved, .. } =>
+                one(&moved.from), Named, shard_pair.from, STANDBY, ALLOW_OOM, Fence::CrossShard(vec![shard_pair.to]);
             Self::PostStream(shard_pair, moved) =>
                 one(&moved.from), Named, shard_pair.from, OUTBOX, moved.kind == MoveKind::Copy,
                 Fence::CrossShard(vec![shard_pair.to]);
@@ -314,6 +320,7 @@ impl QueueCommand {
             Self::SetImporting { key, is_importing } => key, ACCOUNTS, false, *is_importing;
             Self::ImportRow { key, .. } => key, ACCOUNTS, false, DENY_OOM;
             Self::ImportWrite { key, .. } => key, STANDBY, false, ALLOW_OOM;
+            Self::SetIdentity { key, .. } => key, STANDBY, false, ALLOW_OOM;
         }
     }
 }

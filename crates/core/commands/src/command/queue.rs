@@ -1,7 +1,7 @@
 //! The commands of policies, dead letters and redrive.
 
 use bytes::Bytes;
-use rivermark_types::{EntryId, GroupName, ShardId, Slot, StreamKey};
+use rivermark_types::{EntryId, GroupName, ShardId, Slot, StreamIdentity, StreamKey};
 
 use super::{Command, ConsumerRef, GroupRef, Step, Transaction, XCfgSet};
 use crate::codec::{wire_enum, wire_struct};
@@ -38,6 +38,8 @@ pub enum QueueCommand {
     SetImporting { key: StreamKey, is_importing: bool },
     /// XIMPORT WRITE. As the first step of a transaction, it marks all steps as those of an import. Its key only chooses the shard.
     ImportWrite { key: StreamKey, follower: u64 },
+    /// XIMPORT IDENTITY: gives a standby's stream the identity of its original.
+    SetIdentity { key: StreamKey, identity: StreamIdentity },
     /// XIMPORT SET. Without fields, it removes the row.
     ImportRow { key: StreamKey, table: QueueTable, id: EntryId, fields: Option<Fields> },
     /// Stops or resumes everything that a stream's policies do by themselves.
@@ -81,6 +83,7 @@ wire_enum! {
         11 => SetImporting { key, is_importing },
         20 => ImportRow { key, table, id, fields },
         21 => ImportWrite { key, follower },
+        22 => SetIdentity { key, identity },
     }
 }
 

@@ -91,6 +91,7 @@ impl Query {
             Self::XInfoPolicy(key, _) => one(key), Named, Owner, QUEUES, Planned, COUNTED, Unknown;
             Self::XInfoAccount(key, _) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED, Unknown;
             Self::XInfoExport(key, ..) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED, Unknown;
+            Self::XInfoIdentity(key) => one(key), Named, Owner, STANDBY, Planned, COUNTED, Fixed;
             Self::GroupsExist(it) =>
                 List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsExist), FIRST, Planned, UNCOUNTED, Unknown;
             Self::GroupsAllowNoAck(it) =>
@@ -130,7 +131,8 @@ impl Query {
             Self::ReadIndex => Keyless, Named, Everywhere(Total::Sum), READ_INDEX, Exempt, UNCOUNTED, Unknown;
             // It waits for a key that has left another shard, or a follower would find that key nowhere.
             Self::Changes { .. } => Keyless, Database(None), Everywhere(Total::Sum), STANDBY, Planned, UNCOUNTED, Unknown;
-            Self::Importing => Keyless, Named, Everywhere(Total::Keys), STANDBY, Planned, UNCOUNTED, Unknown;
+            // It waits too, or a promotion would not resume a stream that the follower is renaming.
+            Self::Importing => Keyless, Database(None), Everywhere(Total::Keys), STANDBY, Planned, UNCOUNTED, Unknown;
             Self::PrepareRestore(key, _) => one(key), Named, Owner, PREPARED_RESTORE, Planned, UNCOUNTED, Unknown;
             Self::SlotEpoch(_) => Keyless, Named, Everywhere(Total::Sum), RESHARDING, Planned, UNCOUNTED, Unknown;
         }
@@ -150,6 +152,7 @@ impl Query {
                 | Self::Strings(_)
                 | Self::Exists(_)
                 | Self::KeyVersions(_)
+                | Self::XInfoIdentity(_)
                 | Self::KeyType(_)
                 | Self::TimeToLive(_)
                 | Self::Dump(_)

@@ -241,6 +241,11 @@ const XIMPORT: &[CommandSpec] = &[
         "Resumes the policies of a stream after an import.",
     ),
     row("ximport|help", 2, HELP, ximport::help).doc(OWN_0_4, "O(1)", "Lists the subcommands."),
+    import_row("ximport|identity", 4, WRITE.with(CommandFlags::NOSCRIPT), ximport::identity).doc(
+        OWN_0_5,
+        "O(1)",
+        "Gives a stream of a standby the identity of its original.",
+    ),
     import_row("ximport|set", -5, WRITE.with(DENYOOM), ximport::set).doc(
         OWN_0_4,
         "O(log N) for N rows",
@@ -286,6 +291,11 @@ const XSTANDBY: &[CommandSpec] = &[
         "O(N) for N suspended streams and their pending entries",
         "Makes a standby accept writes.",
     ),
+    standby_row("xstandby|rename", 5, ADMIN, xstandby::rename).keys(2, 3, &["RW", "access", "update"]).doc(
+        OWN_0_5,
+        "O(1); between shards, O(N) for N entries",
+        "Renames a key for a standby's follower.",
+    ),
     standby_row("xstandby|report", -6, ADMIN, xstandby::report).doc(
         OWN_0_5,
         "O(1)",
@@ -309,6 +319,11 @@ const XINFO: &[CommandSpec] = &[
         "Describes the groups of a stream.",
     ),
     row("xinfo|help", 2, HELP, xinfo::help).doc("5.0.0", "O(1)", "Lists the subcommands."),
+    row("xinfo|identity", 3, READONLY, xinfo::identity).keys(2, 2, &["RO", "access"]).doc(
+        OWN_0_5,
+        "O(1)",
+        "Returns the identity of a stream, which RENAME does not change.",
+    ),
     row("xinfo|policy", -3, READONLY, xinfo::policy)
         .keys(2, 2, &["RO", "access"])
         .tips(NONDETERMINISTIC)

@@ -14,7 +14,7 @@ use crate::keyspace::object::ObjectRef;
 use crate::outbox::outgoing::LeavingStream;
 use crate::snapshot::image::Snapshot;
 use crate::snapshot::record::Record;
-use crate::snapshot::stream_records::{group_records, head_records};
+use crate::snapshot::stream_records::{group_records, option_records};
 use crate::snapshot::value_records::contents_from;
 use crate::stream::Stream;
 use crate::stream::blob::Blob;
@@ -100,7 +100,7 @@ impl StreamImage<'_> {
             };
             whole.into_iter().chain(parts.into_iter().map(Ok))
         });
-        let head = head_records(&self.key, stream).skip(1).map(hashed());
+        let head = option_records(stream).map(hashed());
         head.chain(blocks).chain(group_records(stream).map(hashed()))
     }
 }

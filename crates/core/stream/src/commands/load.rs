@@ -63,6 +63,8 @@ pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> BlobResult<Outcome>
         return Ok(Outcome::Rejected(Rejection::KeyExists));
     }
     stream.deadline = stream.deadline.or(load.deadline);
+    // A follower cannot continue its copy of the earlier pieces, because that already has the final last id.
+    stream.identity = None;
     // Policies would change the stream between its pieces, or create a dead-letter stream that is yet to be restored.
     if stream.has_policies() {
         stream.change_policy(|state| state.suspended_since = Some(change.stamp));

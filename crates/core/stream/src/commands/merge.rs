@@ -85,7 +85,9 @@ fn merge_stream(change: &mut Change<'_>, merge: &Merge) -> BlobResult<MergeResul
         let is_unchanged = merge.mode == MergeMode::DryRun
             || matches!(&result, MergeResult::Merged(merged) if !merged.is_change());
         if !is_unchanged && stream.deadline.is_none_or(|deadline| deadline > change.stamp) {
-            put(change, &merge.to, stream);
+            change.keyspace.begin_generation(&merge.to);
+            let identity = change.keyspace.get(&merge.to).and_then(|live| live.identity);
+            put(change, &merge.to, Stream { identity, ..stream });
         }
         result
     }))

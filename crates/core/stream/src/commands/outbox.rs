@@ -9,6 +9,7 @@ use rivermark_commands::command::{InboxMessage, MessageId, OutboxCommand, Scope,
 use rivermark_commands::table;
 use rivermark_commands::{BlobResult, Effect, Outcome, Rejection};
 
+pub(super) use self::sender::cancel_undecided_moves;
 use super::Change;
 use super::transaction;
 use crate::cost;
@@ -32,6 +33,8 @@ table! {
             sender::post(change, *from, own, others), transaction::steps(view, own),
             transaction::access(view, accesses, &own.steps);
         OutboxCommand::BeginMove { shard_pair, moved, memory } =>
+            Ok(sender::begin_move(change, *shard_pair, moved, *memory)), 1, ();
+        OutboxCommand::BeginFollowerMove { shard_pair, moved, memory, .. } =>
             Ok(sender::begin_move(change, *shard_pair, moved, *memory)), 1, ();
         OutboxCommand::PostStream(shard_pair, moved) => Ok(sender::post_stream(change, *shard_pair, moved)), 1, ();
         OutboxCommand::Decide { message_id, target } => Ok(sender::decide(change, *message_id, target)), 1, ();

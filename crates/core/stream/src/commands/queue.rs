@@ -63,6 +63,7 @@ table! {
         QueueCommand::ImportRow { key, table, id, fields } =>
             Ok(import::set_row(change, key, table, *id, fields.as_ref())), 1, accesses.is_unknown = true;
         QueueCommand::ImportWrite { .. } => Ok(Outcome::Done), 1, ();
+        QueueCommand::SetIdentity { key, identity } => Ok(import::set_identity(change, key, *identity)), 1, ();
         QueueCommand::SetImporting { key, is_importing } =>
             import::set_importing(change, key, *is_importing), cost::of_all_pending(view, key), accesses.is_unknown = true;
     }

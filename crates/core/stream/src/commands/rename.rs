@@ -65,6 +65,8 @@ pub(super) fn restore(change: &mut Change<'_>, command: &Restore) -> Outcome {
     };
     object.set_deadline(command.deadline.map(|deadline| deadline.time(change.stamp)));
     if let Object::Stream(stream) = &mut object {
+        // No DUMP has an identity, but a client can write any payload.
+        stream.identity = None;
         // Under another name it is a copy, and the dead letters stay the original's.
         stream.retain_origins(|origin| origin.stream == command.key.name());
         if change.version() >= versions::ACCOUNTS {

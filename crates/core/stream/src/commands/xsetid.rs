@@ -25,6 +25,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> BlobResult<Out
         stream.entries.drop_tombstones_after(command.last_id, change.context)?;
     }
     let before = Progress::of(&stream);
+    let goes_back = command.last_id < stream.last_id;
     stream.last_id = command.last_id;
     if change.is_import {
         stream.drop_passed_delayed(change.stamp);
@@ -33,6 +34,10 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> BlobResult<Out
     stream.max_deleted_id = max_deleted_id.unwrap_or(stream.max_deleted_id);
     stream.rebase_counts(&before);
     stream.count_change(watchers);
+    drop(stream);
+    if goes_back {
+        change.keyspace.begin_generation(&command.key);
+    }
     Ok(Outcome::Done)
 }
 

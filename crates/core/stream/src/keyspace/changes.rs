@@ -1,35 +1,26 @@
-//! The keys that the latest log entries have changed, so that a follower need not read the others.
+//! The keys that the latest log entries have changed, so that a follower need not read the others, and the streams that they have renamed.
 //!
-//! The list is not part of the replicated state. But positions in it are indexes of the log, so any replica can continue where
+//! The lists are not part of the replicated state. But positions in them are indexes of the log, so any replica can continue where
 //! another has stopped, as long as it remembers that far back.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rivermark_types::StreamKey;
+use rivermark_types::{StreamKey, StreamUid};
 
-/// About 20,000 changes of keys with names of 30 bytes.
+/// For each list. That is about 20,000 changes of keys with names of 30 bytes.
 const BYTES_MAX: usize = 2 << 20;
 /// A clone of the machine copies no more records than this.
 const CHUNK_RECORDS: usize = 64;
-
-#[derive(Clone, Debug)]
-struct Record {
-    /// The index of the log entry before the one that has changed the key.
-    after: u64,
-    key: StreamKey,
-    is_creation: bool,
-}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentChanges {
     /// The index of the last log entry. It is 0 in a machine that follows no log, and then nothing is recorded.
     applied: u64,
-    /// All changes after this index are recorded.
-    complete_after: u64,
-    older: Arc<VecDeque<Arc<[Record]>>>,
-    newest: Vec<Record>,
-    bytes: usize,
+    /// Each with whether it was created.
+    keys: List<bool>,
+    /// A separate list, so that neither a burst of writes nor a migration erases it.
+    renames: List<StreamUid>,
 }
 
 impl RecentChanges {
@@ -39,7 +30,8 @@ impl RecentChanges {
 
     pub fn note_applied(&mut self, index: u64) {
         if self.applied == 0 {
-            self.complete_after = index;
+            self.keys.complete_after = index;
+            self.renames.complete_after = index;
         }
         self.applied = index;
     }
@@ -50,40 +42,87 @@ impl RecentChanges {
         if self.applied == 0 {
             return;
         }
-        match self.newest.last_mut() {
-            Some(last) if last.key == *key && !last.is_creation => last.after = self.applied,
-            Some(_) | None => self.push(key.clone(), false),
+        match self.keys.newest.last_mut() {
+            Some(Record { after, key: last, detail: false }) if last == key => *after = self.applied,
+            Some(_) | None => self.keys.push(self.applied, key.clone(), false),
         }
     }
 
-    /// A new stream may have the ids and the counts of the one that it replaces.
+    /// Also for a key whose stream has a new identity. The key must be detached.
     pub fn record_creation(&mut self, key: &StreamKey) {
         if self.applied > 0 {
-            self.push(key.clone(), true);
+            self.keys.push(self.applied, key.clone(), true);
+        }
+    }
+
+    /// `key` is the stream's old name or its new one.
+    pub fn record_rename(&mut self, key: &StreamKey, uid: StreamUid) {
+        if self.applied > 0 {
+            self.renames.push(self.applied, key.detached(), uid);
         }
     }
 
     /// For a change of more keys than can be listed.
     pub fn record_all(&mut self) {
-        *self = Self { applied: self.applied, complete_after: self.applied + 1, ..Self::default() };
+        self.keys = List { complete_after: self.applied + 1, ..List::default() };
     }
 
     /// The keys that have changed after an index, each once, and whether they were created. `None` if some may be missing.
     pub fn after(&self, index: u64) -> Option<Vec<(StreamKey, bool)>> {
-        if index == 0 || !(self.complete_after..=self.applied).contains(&index) {
-            return None;
-        }
-        let all = self.older.iter().flat_map(|chunk| chunk.iter()).chain(&self.newest);
         let mut keys = BTreeMap::new();
-        for record in all.rev().take_while(|record| record.after >= index) {
-            *keys.entry(record.key.clone()).or_default() |= record.is_creation;
+        for record in self.keys.after(index, self.applied)? {
+            *keys.entry(record.key.clone()).or_default() |= record.detail;
         }
         Some(keys.into_iter().collect())
     }
 
-    fn push(&mut self, key: StreamKey, is_creation: bool) {
-        self.bytes += bytes_of(&key);
-        self.newest.push(Record { after: self.applied, key, is_creation });
+    /// `None` if some may be missing.
+    pub fn renames_after(&self, index: u64) -> Option<BTreeSet<(StreamKey, StreamUid)>> {
+        Some(
+            self.renames
+                .after(index, self.applied)?
+                .map(|record| (record.key.clone(), record.detail))
+                .collect(),
+        )
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Record<T> {
+    /// The index of the log entry before the one that has changed the key.
+    after: u64,
+    key: StreamKey,
+    detail: T,
+}
+
+impl<T> Record<T> {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.key.name().len()
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct List<T> {
+    /// All changes after this index are recorded.
+    complete_after: u64,
+    older: Arc<VecDeque<Arc<[Record<T>]>>>,
+    newest: Vec<Record<T>>,
+    bytes: usize,
+}
+
+impl<T> List<T> {
+    fn after(&self, index: u64, applied: u64) -> Option<impl Iterator<Item = &Record<T>>> {
+        if index == 0 || !(self.complete_after..=applied).contains(&index) {
+            return None;
+        }
+        let all = self.older.iter().flat_map(|chunk| chunk.iter()).chain(&self.newest);
+        Some(all.rev().take_while(move |record| record.after >= index))
+    }
+
+    fn push(&mut self, after: u64, key: StreamKey, detail: T) {
+        let record = Record { after, key, detail };
+        self.bytes += record.bytes();
+        self.newest.push(record);
         if self.newest.len() < CHUNK_RECORDS && self.bytes <= BYTES_MAX {
             return;
         }
@@ -94,15 +133,11 @@ impl RecentChanges {
             && let Some(oldest) = older.pop_front()
         {
             for record in oldest.iter() {
-                self.bytes -= bytes_of(&record.key);
+                self.bytes -= record.bytes();
                 self.complete_after = record.after + 1;
             }
         }
     }
-}
-
-fn bytes_of(key: &StreamKey) -> usize {
-    size_of::<Record>() + key.name().len()
 }
 
 #[cfg(test)]
@@ -123,16 +158,20 @@ mod tests {
             let last = (2 * BYTES_MAX / name_bytes) as u64;
             let mut changes = RecentChanges::default();
             changes.note_applied(1);
+            changes.record_rename(&key(1), 7);
             for index in 2..=last {
                 changes.record(&key(index));
                 changes.note_applied(index);
-                assert!(changes.bytes <= BYTES_MAX);
+                assert!(changes.keys.bytes <= BYTES_MAX);
             }
-            let oldest = changes.complete_after;
+            let oldest = changes.keys.complete_after;
             assert_eq!(changes.after(oldest).map(|keys| keys.len() as u64), Some(last - oldest));
             assert_eq!(changes.after(oldest - 1), None);
             assert_eq!(changes.after(last + 1), None);
             assert!(name_bytes > 30 || last - oldest > 20_000);
+            changes.record_all();
+            assert_eq!(changes.renames_after(1), Some([(key(1), 7)].into()));
+            assert_eq!(changes.renames_after(2), Some([].into()));
         }
     }
 }

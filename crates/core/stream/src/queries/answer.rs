@@ -118,6 +118,7 @@ table! {
         Query::XInfoExport(key, table, start) =>
             Ok(Outcome::Entries(view.get(key).map(|it| it.export_rows(table, *start)).unwrap_or_default())),
             size::of(view, key, |it| it.export_bytes(table)), ();
+        Query::XInfoIdentity(key) => Ok(xinfo::identity(view, key)), 0, ();
         // A stream's accounted size lacks the names and the accounts of its groups.
         Query::Dump(key) =>
             dump::answer(view, key),

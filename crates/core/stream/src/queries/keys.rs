@@ -146,9 +146,13 @@ fn databases() -> impl Iterator<Item = DatabaseIndex> {
 
 pub(super) fn changes(view: &View<'_>, after: u64, seen: Option<Stamp>) -> Outcome {
     let recent = &view.keyspace.recent;
+    // A stream that its receiver has refused is under no key until it returns.
+    let leaving = view.cross_shard.outbox.streams();
+    let leaving = leaving.filter_map(|it| Some((it.moved.from.clone(), it.object.stream()?.identity?.uid)));
     Outcome::Changes(Box::new(Changes {
         index: recent.applied(),
         keys: recent.after(after),
+        renames: recent.renames_after(after).map(|renames| renames.into_iter().chain(leaving).collect()),
         losses: view.keyspace.losses.clone(),
         stamp: view.keyspace.terms.latest(),
         is_rolled_back: seen.is_some_and(|stamp| !view.keyspace.terms.contains(stamp)),

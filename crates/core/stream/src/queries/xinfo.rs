@@ -11,6 +11,8 @@ use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey};
 
 use super::View;
 use super::xpending::owner_name;
+use crate::keyspace::identity_of;
+use crate::keyspace::object::ObjectRef;
 use crate::stream::consumer::Consumer;
 use crate::stream::entries::Span;
 use crate::stream::group::Group;
@@ -105,5 +107,14 @@ fn describe(id: EntryId, record: &pending::PendingRecord, consumer: ConsumerName
         consumer,
         delivery_time_ms: record.delivery_time.get(),
         delivery_count: record.delivery_count,
+    }
+}
+
+/// A value gets its type and no error, because a follower asks about every key that changes.
+pub(super) fn identity(view: &View<'_>, key: &StreamKey) -> Outcome {
+    match view.object(key) {
+        Some(ObjectRef::Stream(stream)) => Outcome::Bytes(identity_of(key, stream).to_string().into()),
+        Some(value @ ObjectRef::Value(_)) => Outcome::KeyType(value.key_type()),
+        None => Outcome::Nil,
     }
 }

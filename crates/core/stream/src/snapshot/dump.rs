@@ -1,7 +1,7 @@
 //! Converts one stream or value to bytes and back, for DUMP and RESTORE.
 //!
 //! The bytes are a header, its records as in a snapshot, and a hash of everything before it. They do
-//! not include its name, version or deadline, which belong to the key that it is restored to.
+//! not include its name, version, identity or deadline, which belong to the key that it is restored to.
 
 use std::collections::BTreeSet;
 
@@ -43,6 +43,9 @@ pub(crate) fn dump(
         object.value().map_or_else(|| object.to_object(), |value| value.without_dead_letters().into());
     bare.set_version(1);
     bare.set_deadline(None);
+    if let Object::Stream(stream) = &mut bare {
+        stream.identity = None;
+    }
     let records: Box<dyn Iterator<Item = _>> = match &bare {
         Object::Stream(stream) => Box::new(whole_records(&key, stream, blobs)),
         Object::Value(value) => Box::new(value_records(&key, value).map(Ok)),

@@ -60,6 +60,12 @@ pub(crate) fn reference_records(stream: &Stream) -> impl Iterator<Item = Record<
 
 /// The records before the entries.
 pub(crate) fn head_records<'a>(key: &'a StreamKey, stream: &'a Stream) -> impl Iterator<Item = Record<'a>> {
+    let identity = stream.identity.map(|identity| Record::of(tag::IDENTITY, &identity));
+    std::iter::once(Record::Stream(key, stream)).chain(identity).chain(option_records(stream))
+}
+
+/// The [`head_records`] that a backup has too: idempotent ids, the policy, and what it holds.
+pub(crate) fn option_records(stream: &Stream) -> impl Iterator<Item = Record<'_>> {
     let idempotence = stream.idempotence.iter().flat_map(|idempotence| {
         let pairs = idempotence.pairs().map(|(producer, id, entry)| {
             let pair = PairItem { producer: producer.clone(), id: id.clone(), entry };
@@ -82,7 +88,7 @@ pub(crate) fn head_records<'a>(key: &'a StreamKey, stream: &'a Stream) -> impl I
             .chain(state.delayed().iter().map(|entry| Record::of(tag::DELAYED, entry)))
             .chain(forged)
     });
-    std::iter::once(Record::Stream(key, stream)).chain(idempotence).chain(policy)
+    idempotence.chain(policy)
 }
 
 /// The records after the entries.

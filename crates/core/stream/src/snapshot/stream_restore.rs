@@ -62,6 +62,10 @@ impl StreamRestore {
     ) -> Result<(), RestoreError> {
         match kind {
             tag::STREAM => self.take_stream(StreamHead::decode(reader)?),
+            tag::IDENTITY => {
+                self.stream()?.identity = Some(WireValue::decode(reader)?);
+                Ok(())
+            }
             tag::BLOCK => self.take_block(Block::decode(reader)?, context),
             _ if GroupRecord::TAGS.contains(&kind) => {
                 self.take_group_record(GroupRecord::read(kind, reader)?)

@@ -102,6 +102,7 @@ impl Policies {
             | QueueCommand::RequeueJob { .. }
             | QueueCommand::SetDamaged { .. }
             | QueueCommand::SetImporting { .. }
+            | QueueCommand::SetIdentity { .. }
             | QueueCommand::ImportRow { .. }
             | QueueCommand::ImportWrite { .. }
             | QueueCommand::Suspend { .. } => {}

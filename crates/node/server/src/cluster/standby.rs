@@ -16,7 +16,7 @@ use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::parsed::StandbyRequest;
 use rivermark_protocol::{Frame, ReplyError};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_types::{ShardId, Stamp, StreamKey, UnixMillis, versions};
+use rivermark_types::{ShardId, Stamp, StreamKey, StreamUid, UnixMillis, versions};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::handle::ClusterHandle;
@@ -94,18 +94,20 @@ async fn changes(
     ]))
 }
 
-fn shard_row(shard: ShardId, Changes { index, keys, losses, stamp, is_rolled_back }: Changes) -> Frame {
+fn shard_row(
+    shard: ShardId,
+    Changes { index, keys, renames, losses, stamp, is_rolled_back }: Changes,
+) -> Frame {
     let losses = losses
         .into_iter()
         .map(|(database, at)| Frame::Array(vec![number(database.get().into()), number(at.get())]));
-    let key_row = |(key, is_created): (StreamKey, bool)| {
-        Frame::Array(vec![
-            number(key.database().get().into()),
-            Frame::Bulk(key.name().clone()),
-            number(is_created.into()),
-        ])
+    let row = |key: StreamKey, detail| {
+        Frame::Array(vec![number(key.database().get().into()), Frame::Bulk(key.name().clone()), detail])
     };
+    let key_row = |(key, is_created): (StreamKey, bool)| row(key, number(is_created.into()));
+    let rename_row = |(key, uid): (StreamKey, StreamUid)| row(key, Frame::text(uid.to_string()));
     let keys = keys.map(|keys| keys.into_iter().map(key_row).collect());
+    let renames = renames.map(|renames| renames.into_iter().map(rename_row).collect());
     Frame::Array(vec![
         number(shard.get().into()),
         number(index),
@@ -113,6 +115,7 @@ fn shard_row(shard: ShardId, Changes { index, keys, losses, stamp, is_rolled_bac
         keys.map_or(Frame::NullArray, Frame::Array),
         stamp.map_or(Frame::Null, |stamp| Frame::text(format!("{}-{}", stamp.epoch, stamp.at.get()))),
         number(is_rolled_back.into()),
+        renames.map_or(Frame::NullArray, Frame::Array),
     ])
 }
 

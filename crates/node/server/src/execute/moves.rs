@@ -11,14 +11,15 @@ use std::time::Duration;
 use rand::RngExt;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{
-    IfExists, MemoryCheck, MessageId, Move, MoveKind, MoveTarget, OutboxCommand, ShardPair,
+    IfExists, MemoryCheck, MessageId, Move, MoveKind, MoveTarget, OutboxCommand, QueueCommand, Rename,
+    ShardPair, Step, Transaction,
 };
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
 use rivermark_raft::TIME_AHEAD_MAX_MS;
 use rivermark_router::{ApplyReport, plan_move};
 use rivermark_shards::{pause_after, poll};
-use rivermark_types::StreamKey;
+use rivermark_types::{StreamKey, versions};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::reply::{Answer, partly_applied};
@@ -30,7 +31,7 @@ pub async fn execute(node: &Node, command: Command) -> Answer {
     let command = &command;
     let attempt = move |topology: Arc<Topology>| async move {
         match plan_move(command, &topology) {
-            Some((shard_pair, moved)) => across(node, &topology, shard_pair, moved).await,
+            Some((shard_pair, moved)) => across(node, &topology, shard_pair, moved, None).await,
             // A migration has brought the keys together.
             None => node
                 .shards
@@ -42,7 +43,34 @@ pub async fn execute(node: &Node, command: Command) -> Answer {
     node.shards.with_replanning(attempt, Answer::outcome).await
 }
 
-async fn across(node: &Node, topology: &Topology, shard_pair: ShardPair, moved: Move) -> Answer {
+/// XSTANDBY RENAME. A follower marks its other writes by sending them in transactions, but those cannot rename between shards.
+pub async fn rename_for_follower(node: &Node, rename: Rename, follower: u64) -> Answer {
+    if let Err(error) = node.cluster.require_version(versions::STANDBY).await {
+        return error.into();
+    }
+    let mark = &Command::from(QueueCommand::ImportWrite { key: rename.from.clone(), follower });
+    let rename = &Command::Rename(rename);
+    let attempt = move |topology: Arc<Topology>| async move {
+        if let Some((shard_pair, moved)) = plan_move(rename, &topology) {
+            return across(node, &topology, shard_pair, moved, Some(follower)).await;
+        }
+        let steps = vec![Step::Command(mark.clone()), Step::Command(rename.clone())];
+        let transaction = Command::Transaction(Transaction { watches: Vec::new(), steps });
+        match node.shards.propose_once(&topology, transaction).await {
+            Ok(Outcome::Transaction(mut outcomes)) => Answer::Outcome(outcomes.remove(1)),
+            refusal => refusal.map_or_else(Answer::from, Answer::Outcome),
+        }
+    };
+    node.shards.with_replanning(attempt, Answer::outcome).await
+}
+
+async fn across(
+    node: &Node,
+    topology: &Topology,
+    shard_pair: ShardPair,
+    moved: Move,
+    follower: Option<u64>,
+) -> Answer {
     let shards = &node.shards;
     let ahead = node.health.times_ahead().await;
     let ahead_ms = |shard| ahead.get(&shard).copied().unwrap_or(0);
@@ -50,7 +78,7 @@ async fn across(node: &Node, topology: &Topology, shard_pair: ShardPair, moved: 
     if ahead_ms(shard_pair.from).abs_diff(ahead_ms(shard_pair.to)) > TIME_AHEAD_MAX_MS {
         return ReplyError::TimesDiffer.into();
     }
-    let ended = move_with_reservation(shards, topology, shard_pair, &moved).await;
+    let ended = move_with_reservation(shards, topology, shard_pair, &moved, follower).await;
     ended.map_or_else(|answer| answer, |outcome| Answer::Outcome(reply(moved.kind, moved.if_exists, outcome)))
 }
 
@@ -59,14 +87,20 @@ async fn move_with_reservation(
     topology: &Topology,
     shard_pair: ShardPair,
     moved: &Move,
+    follower: Option<u64>,
 ) -> Result<Outcome, Answer> {
     let memory = memory_check(topology, shard_pair, moved.kind);
+    let begin = Command::from(match follower {
+        Some(follower) => {
+            OutboxCommand::BeginFollowerMove { shard_pair, moved: moved.clone(), memory, follower }
+        }
+        None => OutboxCommand::BeginMove { shard_pair, moved: moved.clone(), memory },
+    });
     let began = Instant::now();
     // Only one move at a time can reserve a key, and many concurrent moves would mostly cancel each other.
     let _lock = timeout(shards.clients.timeout(), shards.move_targets.lock(&moved.to)).await;
     loop {
         admit(shards, topology, shard_pair.to, vec![moved.to.clone()], memory).await?;
-        let begin = OutboxCommand::BeginMove { shard_pair, moved: moved.clone(), memory }.into();
         let outcome = match shards.propose_to(topology, shard_pair.from, &begin).await? {
             Outcome::Posted { numbers, .. } => outcome_of(shards, shard_pair, &numbers, &moved.to)
                 .await

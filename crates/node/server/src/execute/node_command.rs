@@ -15,7 +15,7 @@ use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::Answer;
 use crate::cluster::standby;
 use crate::execute::save::{save, save_in_background};
-use crate::execute::{acl, cluster, config_command, debug, info, memory, pubsub, queue, sentinel};
+use crate::execute::{acl, cluster, config_command, debug, info, memory, moves, pubsub, queue, sentinel};
 use crate::node::Node;
 use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
@@ -55,6 +55,9 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::Info(sections) => Ok(info::execute(node, &sections).await),
         NodeCommand::Standby(request) => {
             Box::pin(standby::execute(&node.cluster, &node.shards, *request)).await
+        }
+        NodeCommand::FollowerRename { rename, follower } => {
+            return Box::pin(moves::rename_for_follower(node, *rename, follower)).await;
         }
         NodeCommand::Queue(request) => queue::execute(node, request).await,
         NodeCommand::Time => Ok(time()),

@@ -67,6 +67,10 @@ pub(super) fn queue_command() -> impl Strategy<Value = Command> {
                 ids: vec![EntryId::MAX],
             },
             QueueCommand::SetImporting { key: key.clone(), is_importing: flag },
+            QueueCommand::SetIdentity {
+                key: key.clone(),
+                identity: rivermark_types::StreamIdentity { uid: u64::MAX, generation: 1 },
+            },
             QueueCommand::ImportRow {
                 key: key.clone(),
                 table: crate::command::QueueTable::Jobs(source.group.clone()),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rivermark_commands::command::GroupRef;
+use rivermark_commands::command::{GroupRef, Rename};
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_commands::script::Publish;
 use rivermark_types::EntryId;
@@ -54,6 +54,11 @@ pub enum NodeCommand {
     Sentinel(SentinelCommand),
     Queue(QueueRequest),
     Standby(Box<StandbyRequest>),
+    /// XSTANDBY RENAME.
+    FollowerRename {
+        rename: Box<Rename>,
+        follower: u64,
+    },
     Script(ScriptCommand),
 }
 

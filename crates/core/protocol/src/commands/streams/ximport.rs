@@ -1,7 +1,8 @@
-//! `XIMPORT BEGIN|END|SET|WRITE|HELP ...`, and `XINFO EXPORT`, which returns what XIMPORT SET takes.
+//! `XIMPORT BEGIN|END|IDENTITY|SET|WRITE|HELP ...`, and `XINFO EXPORT`, which returns what XIMPORT SET takes.
 
 use rivermark_commands::Query;
 use rivermark_commands::command::{QueueCommand, QueueTable};
+use rivermark_types::StreamIdentity;
 
 use super::options::ids;
 use super::xadd;
@@ -17,6 +18,13 @@ pub(super) fn begin(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
 /// `XIMPORT END key`
 pub(super) fn end(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     Ok(Parsed::Command(QueueCommand::SetImporting { key: arguments.key()?, is_importing: false }.into()))
+}
+
+/// `XIMPORT IDENTITY key identity`
+pub(super) fn identity(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    let key = arguments.key()?;
+    let identity = StreamIdentity::parse(arguments.text()?).ok_or(ReplyError::Syntax)?;
+    Ok(Parsed::Command(QueueCommand::SetIdentity { key, identity }.into()))
 }
 
 /// `XIMPORT SET key table id [field value ...]`
@@ -51,6 +59,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Suspend the policies of a stream and its groups. A missing stream is created.",
             "END <key>",
             "    Resume them.",
+            "IDENTITY <key> <identity>",
+            "    Give a stream of a standby the identity that XINFO IDENTITY returned for its original.",
             "SET <key> <DELAYED|FORGED|JOBS <groupname>|ORIGINS <groupname>> <id> [<field> <value> ...]",
             "    Store a row that XINFO EXPORT returned; without fields, remove it.",
             "WRITE <key> <follower>",

@@ -40,6 +40,11 @@ pub(super) fn consumers(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyErr
     Ok(Parsed::Query(Query::XInfoConsumers(XInfoConsumers { key, group })))
 }
 
+/// `XINFO IDENTITY key`
+pub(super) fn identity(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    Ok(Parsed::Query(Query::XInfoIdentity(arguments.key()?)))
+}
+
 /// `XINFO POLICY key [group]`
 pub(super) fn policy(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let key = arguments.key()?;
@@ -64,6 +69,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Show a page of the rows that XIMPORT SET takes.",
             "GROUPS <key>",
             "    Show the groups of a stream.",
+            "IDENTITY <key>",
+            "    Show the identity of a stream, which RENAME does not change.",
             "POLICY <key> [<groupname> [ACCOUNT]]",
             "    Show what a stream or a group does by itself, or what became of the group's entries.",
             "STREAM <key> [FULL [COUNT <count>]]",

@@ -1,7 +1,8 @@
-//! `XSTANDBY CHANGES|FOLLOW|REPORT|INFO|PROMOTE|HELP ...`
+//! `XSTANDBY CHANGES|FOLLOW|RENAME|REPORT|INFO|PROMOTE|HELP ...`
 
 use std::collections::BTreeMap;
 
+use rivermark_commands::command::{IfExists, Rename};
 use rivermark_types::{ShardId, Stamp, UnixMillis};
 
 use crate::ReplyError;
@@ -44,6 +45,13 @@ pub(super) fn follow(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError>
     }))
 }
 
+/// `XSTANDBY RENAME key new-key follower`
+pub(super) fn rename(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    let rename = Rename { from: arguments.key()?, to: arguments.key()?, if_exists: IfExists::Replace };
+    let follower = arguments.at_least(1, ReplyError::Syntax)?;
+    Ok(Parsed::Node(NodeCommand::FollowerRename { rename: Box::new(rename), follower }))
+}
+
 /// `XSTANDBY REPORT follower complete-at lag problem [cursor]`
 pub(super) fn report(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let report = StandbyRequest::Report {
@@ -79,6 +87,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Show the role of this cluster, its source, and the age of its copy.",
             "PROMOTE [FORCE]",
             "    Stop the follower, resume all queues, and accept writes. FORCE accepts an incomplete copy.",
+            "RENAME <key> <newkey> <follower>",
+            "    Rename a key for the follower, also between shards.",
             "REPORT <follower> <complete-at> <lag> <problem> [<cursor>]",
             "    Record the progress of the follower.",
         ],

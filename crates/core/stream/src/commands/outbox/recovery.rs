@@ -21,6 +21,7 @@ pub(super) fn resume(change: &mut Change<'_>, resume: &Resume) -> BlobResult<Out
     change.forgets_sessions = true;
     // A WATCH may have recorded a lost version.
     change.keyspace.restore_version(change.keyspace.version().saturating_add(SKIPPED));
+    change.keyspace.renew_identities();
     // The ids of all other streams go by the clock, which has passed the lost ones.
     change.keyspace.change_where(
         |stream| stream.last_id.ms >= resume.now.get(),

@@ -180,11 +180,21 @@ fn displaced(key: &StreamKey) -> StreamKey {
 
 /// A barrier is delivered after all earlier messages, and the reservation of an undecided move would wait for the barrier.
 pub(super) fn post_barrier(change: &mut Change<'_>, shard_pair: ShardPair, is_answer: bool) {
-    while let Some(number) = change.cross_shard.outbox.first_undecided(shard_pair) {
-        decide(change, MessageId { shard_pair, number }, &MoveTarget::Refused(Rejection::MoveContended));
-    }
+    cancel_undecided(change, shard_pair);
     let number = change.cross_shard.outbox.post(shard_pair, OutboxMessage::Barrier { is_answer });
     // Reads over several shards compare how far the moves have come at both ends.
     change.cross_shard.record_move(MessageId { shard_pair, number });
     change.effects.push(Effect::StreamPosted);
+}
+
+pub(in crate::commands) fn cancel_undecided_moves(change: &mut Change<'_>) {
+    for next in change.cross_shard.outbox.next_ids() {
+        cancel_undecided(change, next.shard_pair);
+    }
+}
+
+fn cancel_undecided(change: &mut Change<'_>, shard_pair: ShardPair) {
+    while let Some(number) = change.cross_shard.outbox.first_undecided(shard_pair) {
+        decide(change, MessageId { shard_pair, number }, &MoveTarget::Refused(Rejection::MoveContended));
+    }
 }

@@ -3,10 +3,11 @@
 use rivermark_commands::command::QueueTable;
 use rivermark_commands::command::{AssignedRole, Role};
 use rivermark_commands::{BlobResult, Fields, Outcome, Rejection};
-use rivermark_types::{EntryId, StreamKey};
+use rivermark_types::{EntryId, StreamIdentity, StreamKey};
 
 use super::create_with_default;
 use crate::commands::Change;
+use crate::commands::outbox::cancel_undecided_moves;
 use crate::stream::group::Group;
 use crate::stream::progress::Progress;
 
@@ -17,6 +18,19 @@ pub(crate) fn set_role(change: &mut Change<'_>, assigned: AssignedRole) -> Outco
             change.record_loss(None);
         }
         change.queues.assigned = assigned;
+        // They would take effect after their writer has lost its right to write.
+        cancel_undecided_moves(change);
+    }
+    Outcome::Done
+}
+
+/// Only a standby takes an identity. Its follower would confuse two streams of a source that had the same one.
+pub(super) fn set_identity(change: &mut Change<'_>, key: &StreamKey, identity: StreamIdentity) -> Outcome {
+    if change.queues.is_primary() {
+        return Outcome::Rejected(Rejection::NotFollower);
+    }
+    if let Some(mut stream) = change.keyspace.get_mut(key) {
+        stream.identity = Some(identity);
     }
     Outcome::Done
 }

@@ -66,3 +66,4 @@ pub const POSITION: u8 = 59;
 pub const ROLE: u8 = 60;
 pub const LOSSES: u8 = 61;
 pub const TERMS: u8 = 62;
+pub const IDENTITY: u8 = 63;

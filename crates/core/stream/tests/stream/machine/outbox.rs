@@ -1,5 +1,6 @@
 //! The outbox from version 3 on: order, reservations, leases and memory. Shards are restored from a snapshot after every step.
 
+use rivermark_commands::command::{AssignedRole, Role};
 use rivermark_commands::query::Keys;
 use rivermark_commands::{Query, Rejection};
 use rivermark_stream::OutboxMessage;
@@ -103,7 +104,7 @@ fn requests_for_the_new_key_wait_for_the_stream() {
         assert_eq!(receiver.run(command.clone()), reserved(0), "{command:?}");
     }
     let keys = |pattern: &'static str| Query::Keys(Keys { database, pattern: pattern.into() });
-    for query in [Query::XLen(key("b")), Query::KeyCount(Some(database)), keys("b*")] {
+    for query in [Query::XLen(key("b")), Query::KeyCount(Some(database)), keys("b*"), Query::Importing] {
         assert_eq!(receiver.ask(query.clone()), reserved(0), "{query:?}");
     }
     assert_eq!(receiver.ask(keys("c*")), Outcome::Keys(Vec::new()));
@@ -317,4 +318,19 @@ fn watch_ignores_a_group_only_once_the_machine_knows_the_version() {
         shard.run(xreadgroup("a", 1));
         assert_eq!(shard.ask(Query::KeyVersions(vec![key("a")])) != watched, is_noticed);
     }
+}
+
+#[test]
+fn a_promotion_cancels_the_undecided_move_of_a_follower_and_refuses_the_next() {
+    let mut sender = shard();
+    sender.run(Command::Version(versions::STANDBY));
+    sender.run(xadd("a"));
+    sender.run(Command::SetRole(AssignedRole { role: Role::Standby { follower: 7 }, epoch: 1 }));
+    let moved = Move { from: key("a"), to: key("b"), kind: MoveKind::Rename, if_exists: IfExists::Replace };
+    let begin =
+        OutboxCommand::BeginFollowerMove { shard_pair: PAIR, moved, memory: MemoryCheck::Skip, follower: 7 };
+    assert!(matches!(sender.run(begin.clone()), Outcome::Posted { .. }));
+    sender.run(Command::SetRole(AssignedRole { role: Role::Promoting, epoch: 2 }));
+    assert_eq!((sender.run(decide(0, MoveTarget::Missing)), sender.length(key("a"))), (CONTENDED, 1));
+    assert_eq!(sender.run(begin), Outcome::Rejected(Rejection::NotFollower));
 }

@@ -1,8 +1,10 @@
-//! The guards of a suspended stream, and the role of a shard.
+//! The guards of a suspended stream, the role of a shard, and the identities of streams.
 
-use rivermark_commands::command::{AssignedRole, Role};
+use std::collections::BTreeSet;
+
+use rivermark_commands::command::{AssignedRole, IfExists, OutboxCommand, Restore, Resume, Role};
 use rivermark_commands::{Command, Outcome, Rejection};
-use rivermark_types::versions;
+use rivermark_types::{DatabaseIndex, ShardId, StreamIdentity, StreamKey, UnixMillis, versions};
 
 use super::shards::{Shards, cluster_info};
 
@@ -55,4 +57,60 @@ fn no_lease_ends_on_a_standby_and_an_earlier_role_is_ignored() {
     shards.everywhere(&set_role(Role::Primary, 6));
     shards.wait(10_000);
     assert_eq!(shards.integer("XLEN {j}dead"), 1);
+}
+
+fn identity(shards: &mut Shards, key: &str) -> StreamIdentity {
+    let Outcome::Bytes(text) = shards.run(&format!("XINFO IDENTITY {key}")) else {
+        panic!("{key} is no stream")
+    };
+    StreamIdentity::parse(&text).expect("a valid identity")
+}
+
+#[test]
+fn only_a_renamed_stream_keeps_its_uid_whichever_release_has_created_it() {
+    for created_in in [versions::ACCOUNTS, versions::STANDBY] {
+        let mut shards = queue(created_in);
+        shards.everywhere(&Command::Version(versions::STANDBY));
+        let first = identity(&mut shards, "j");
+        shards.ok("RENAME j {j}old");
+        assert_eq!(identity(&mut shards, "{j}old"), first);
+
+        let mut uids = BTreeSet::from([first.uid]);
+        for creation in ["XADD j 5 f v", "XADD j 5 f v", "COPY {j}old j"] {
+            shards.run("DEL j");
+            shards.run(creation);
+            assert!(uids.insert(identity(&mut shards, "j").uid), "{creation}");
+        }
+        let Outcome::Bytes(payload) = shards.run("DUMP {j}old") else { panic!("no dump") };
+        let key = StreamKey::new(DatabaseIndex::default(), "j".into());
+        shards.apply(&Command::Restore(Restore {
+            key,
+            deadline: None,
+            payload,
+            if_exists: IfExists::Replace,
+        }));
+        assert!(uids.insert(identity(&mut shards, "j").uid));
+
+        let now = UnixMillis::new(shards.now);
+        let resume = Resume {
+            shard: ShardId::new(1),
+            recovery: 1,
+            now,
+            peers: Vec::new(),
+            slot_epoch: 0,
+            slots: Vec::new(),
+        };
+        shards.everywhere(&OutboxCommand::Resume(resume).into());
+        assert!(uids.insert(identity(&mut shards, "{j}old").uid));
+    }
+}
+
+#[test]
+fn a_stream_begins_a_generation_when_its_last_id_goes_back() {
+    let mut shards = queue(versions::STANDBY);
+    let first = identity(&mut shards, "j");
+    shards.ok("XSETID j 9");
+    assert_eq!(identity(&mut shards, "j"), first);
+    shards.ok("XSETID j 8");
+    assert_eq!(identity(&mut shards, "j"), StreamIdentity { generation: 1, ..first });
 }
