@@ -1,5 +1,7 @@
 //! A Rivermark cluster as the source, and `--standby`. The drill of the manual is in tests/clients/test_standby.py.
 
+mod renames;
+
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 

@@ -147,17 +147,21 @@ async fn scan(
     kind: Option<&str>,
     mut take: impl AsyncFnMut(Vec<Key>) -> Result<()>,
 ) -> Result<()> {
+    // The temporary names that an interrupted follower has left may match no pattern.
+    let is_standby = job.arguments.standby && server.address() == job.target.address();
     let mut cursor = b"0".to_vec();
     loop {
         let mut command = cmd("SCAN");
         command.arg(&cursor).arg("COUNT").arg(KEYS_PER_PAGE).arg(kind.map(|kind| ("TYPE", kind)));
-        if let [pattern] = &job.arguments.patterns[..] {
+        if let [pattern] = &job.arguments.patterns[..]
+            && !is_standby
+        {
             command.arg("MATCH").arg(pattern);
         }
         let [next, names] = tuple(server.send_to(node_db, &command).await?)?;
         let key = |name| Ok(Key { database: node_db.1, name: Name(bytes(name)?) });
         let mut keys: Vec<Key> = list(names)?.into_iter().map(key).collect::<Result<_>>()?;
-        keys.retain(|key| job.arguments.selects(&key.name.0));
+        keys.retain(|key| job.arguments.selects(&key.name.0) || (is_standby && key.is_temporary()));
         take(keys).await?;
         cursor = bytes(next)?;
         if cursor == b"0" {

@@ -14,6 +14,9 @@ pub(crate) enum Fault {
     /// A stream or group changed between two requests. That stream is retried.
     #[error("{0}")]
     ConcurrentChange(String),
+    /// A follower may have read another stream than the one that it is copying. The next pass handles the key.
+    #[error("the stream was renamed or replaced at the source")]
+    Replaced,
     /// The entry is left behind.
     #[error("an entry is too large for the target")]
     TooLarge,

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use redis::Cmd;
+use rivermark_types::StreamIdentity;
 use tokio::sync::{Mutex, OnceCell, Semaphore, SemaphorePermit};
 
 use self::follower::{Follower, Role, RoleInfo};
@@ -97,9 +98,19 @@ pub(crate) struct Writer<'a> {
     pub job: &'a Job<'a>,
     pub key: &'a Key,
     pub epoch: Epoch,
+    /// Set if a follower copies a stream. It then writes only what it has read from that stream, and gives the copy this identity.
+    pub identity: Option<StreamIdentity>,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    pub fn new(job: &'a Job<'a>, key: &'a Key) -> Self {
+        Self { job, key, epoch: job.source.epoch(), identity: None }
+    }
+
+    pub fn of_stream(job: &'a Job<'a>, key: &'a Key, identity: StreamIdentity) -> Self {
+        Self { identity: Some(identity), ..Self::new(job, key) }
+    }
+
     /// Fails if the source is in a new generation, because the data that was read may reflect a loss.
     pub async fn verify(&self) -> Result<Epoch> {
         let now = self.job.source.verified_epoch().await?;
@@ -110,16 +121,40 @@ impl Writer<'_> {
                 self.job.source.last_event()
             )));
         }
+        if let Some((live, identity)) = self.job.source.live().zip(self.identity) {
+            live.ensure_not_replaced(self.key, identity).await?;
+        }
         Ok(now)
     }
 
-    /// Applies all commands or none. No write reaches the target in another way.
-    pub async fn apply(&self, mut commands: Vec<Cmd>) -> Result<()> {
+    /// Applies all commands or none. Every write reaches the target through a writer.
+    pub async fn apply(&self, commands: Vec<Cmd>) -> Result<()> {
         if commands.is_empty() {
             return Ok(());
         }
+        self.commit(commands).await
+    }
+
+    /// For a stream that has turned out to be a copy of the source's, and may need no other write.
+    pub async fn store_identity(&self) -> Result<()> {
+        self.commit(Vec::new()).await
+    }
+
+    /// Only for a follower. Does nothing if the key is missing, as it is after an attempt whose reply was lost.
+    pub async fn rename(&self, to: &Key) -> Result<()> {
+        self.verify().await?;
+        let rename = self.key.command("XSTANDBY RENAME").arg(&to.name.0).arg(self.import_id().await?).take();
+        match self.job.target.apply(self.key, vec![rename]).await {
+            Err(Fault::ConcurrentChange(_)) => Ok(()),
+            other => other,
+        }
+    }
+
+    async fn commit(&self, mut commands: Vec<Cmd>) -> Result<()> {
         self.verify().await?;
         let Self { job, key, .. } = *self;
+        // Any write may be the one that creates the stream.
+        commands.extend(self.identity.map(|it| key.command("XIMPORT IDENTITY").arg(it.to_string()).take()));
         let import = self.import_id().await?;
         if let Some(id) = import {
             commands.insert(0, key.command("XIMPORT WRITE").arg(id).take());

@@ -110,7 +110,7 @@ impl<'a> Mirror<'a> {
     pub async fn update(&self, key: &Key, pass: Pass) -> Result<bool> {
         let job = self.job;
         let owned = self.owned.borrow().get(key).copied();
-        let writer = Writer { job, key, epoch: job.source.epoch() };
+        let writer = Writer::new(job, key);
         let Some(source) = job.source_stream(key).await? else {
             return Box::pin(self.remove(&writer, owned)).await;
         };
@@ -180,20 +180,20 @@ impl<'a> Mirror<'a> {
         Ok(group_details.is_none_or(|group_details| group_details.is_some_and(|(before, now)| before != now)))
     }
 
-    /// Makes a standby's key equal to the source's stream. Returns false, and writes nothing, if the source has no such stream,
-    /// or if the key would have to be deleted first and may not be.
-    pub async fn overwrite(&self, key: &Key, pass: Pass, may_delete: bool) -> Result<bool> {
-        let job = self.job;
-        let writer = Writer { job, key, epoch: job.source.epoch() };
-        let Some(source) = job.source_stream(key).await? else {
-            self.owned.borrow_mut().remove(key);
-            suspension::forget(job, key);
-            return Ok(false);
-        };
+    /// Must be called when a standby's key loses its stream, or gets another one.
+    pub fn forget(&self, key: &Key) {
+        self.owned.borrow_mut().remove(key);
+        suspension::forget(self.job, key);
+    }
+
+    /// Makes a standby's key equal to the source's stream. The key must be missing, or hold an earlier copy of that stream.
+    pub async fn overwrite(&self, writer: &Writer<'_>, pass: Pass) -> Result<()> {
+        let Writer { job, key, .. } = *writer;
+        let source = job.source_stream(key).await?.ok_or(Fault::Replaced)?;
         let wanted = &source.summary;
         let owned = self.owned.borrow().get(key).copied();
         if pass == Pass::Quick && owned.is_some_and(|owned| owned.is_surely_current(&source)) {
-            return Ok(true);
+            return writer.verify().await.map(drop);
         }
         self.update_owned(key, |owned| {
             *owned = OwnedStream {
@@ -204,14 +204,8 @@ impl<'a> Mirror<'a> {
             }
         });
         Box::pin(queues::ensure_dead_letters_arrive(job, key, wanted)).await?;
-        let mut target = Box::pin(continuable_copy(job, key, &source, pass)).await?;
+        let mut target = Box::pin(continuable_copy(writer, &source, pass)).await?;
         if target.is_none() {
-            if read::kind(&job.target, key).await? != "none" {
-                if !may_delete {
-                    return Ok(false);
-                }
-                writer.apply(vec![key.command("DEL")]).await?;
-            }
             suspension::forget(job, key);
             self.update_owned(key, |owned| owned.lacks_large_entries = false);
         }
@@ -219,21 +213,23 @@ impl<'a> Mirror<'a> {
             .as_ref()
             .map(|it| &it.summary)
             .filter(|_| owned.is_none_or(|it| it.fingerprints.is_none()));
-        let is_suspended = Box::pin(suspension::prepare(&writer, wanted, unseen)).await?;
+        let is_suspended = Box::pin(suspension::prepare(writer, wanted, unseen)).await?;
         match &target {
-            Some(target) => Box::pin(queues::prepare_trim(&writer, wanted, &target.summary)).await?,
+            Some(target) => Box::pin(queues::prepare_trim(writer, wanted, &target.summary)).await?,
             None if is_suspended => target = read::stream(&job.target, key).await?,
             None => {}
         }
-        let fingerprints = Box::pin(self.write(&writer, &source, target, Pass::Thorough)).await?;
+        let fingerprints = Box::pin(self.write(writer, &source, target, Pass::Thorough)).await?;
         if wanted.policies.may_delay() {
-            Box::pin(self.append_newly_due(&writer, wanted)).await?;
+            Box::pin(self.append_newly_due(writer, wanted)).await?;
         }
         if self.update_owned(key, |owned| owned.lacks_large_entries) {
             return Err(Fault::TooLarge);
         }
+        // Replies about another stream may have made a write look needless.
+        writer.verify().await?;
         self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
-        Ok(true)
+        Ok(())
     }
 
     /// A delayed entry that became due during an update was neither among the entries that it read, nor among the delayed ones.
@@ -241,7 +237,6 @@ impl<'a> Mirror<'a> {
         let Writer { job, key, .. } = *writer;
         if let Some(source) = job.source_stream(key).await?
             && source.summary.last_id > copied.last_id
-            && !was_recreated(job, key, &source.summary, copied).await?
         {
             let on_too_large = || self.update_owned(key, |owned| owned.lacks_large_entries = true);
             entries::append(writer, &source, Some(copied.last_id), on_too_large).await?;
@@ -435,26 +430,24 @@ fn concurrent_change(key: &Key) -> Fault {
     Fault::ConcurrentChange(format!("{key} keeps changing at the target"))
 }
 
-/// A standby's stream, if the source's stream continues it.
-async fn continuable_copy(job: &Job<'_>, key: &Key, source: &Stream, pass: Pass) -> Result<Option<Stream>> {
+/// A standby's stream, if the source's stream continues it. Otherwise the stream is deleted, because XADD only adds at the end.
+async fn continuable_copy(writer: &Writer<'_>, source: &Stream, pass: Pass) -> Result<Option<Stream>> {
+    let Writer { job, key, .. } = *writer;
     let Some(target) = read::stream(&job.target, key).await? else { return Ok(None) };
-    let copy = &target.summary;
-    if was_recreated(job, key, &source.summary, copy).await? {
-        return Ok(None);
-    }
-    // `restore --merge` puts entries in front of a stream, which XADD cannot do.
-    if source
-        .summary
-        .oldest
-        .is_some_and(|oldest| oldest <= copy.last_id && copy.oldest.is_none_or(|copied| oldest < copied))
-    {
-        if let Some(follower) = job.follower.get() {
-            follower.report_incomplete(&job.target).await?;
+    let last_id = target.summary.last_id;
+    if last_id <= source.summary.last_id {
+        if pass != Pass::Replace {
+            return Ok(Some(target));
         }
-        return Ok(None);
+        if entries::are_copied(job, key, source, last_id).await? {
+            return writer.store_identity().await.map(|()| Some(target));
+        }
     }
-    let is_same = pass != Pass::Replace || entries::are_copied(job, key, source, copy.last_id).await?;
-    Ok(is_same.then_some(target))
+    writer.verify().await?;
+    if let Some(follower) = job.follower.get() {
+        follower.report_incomplete(&job.target).await?;
+    }
+    writer.apply(vec![key.command("DEL")]).await.map(|()| None)
 }
 
 /// Whether the source's stream does not continue the one that was copied: it was deleted and recreated, or lost its

@@ -7,8 +7,8 @@ use std::fmt;
 use std::time::SystemTime;
 
 use redis::Value;
-use rivermark_types::EntryId;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
+use rivermark_types::{EntryId, StreamIdentity, StreamUid};
 
 pub(crate) use self::policies::{DefaultPolicy, Policies, Policy};
 use crate::fault::{Fault, Result};
@@ -31,6 +31,18 @@ pub(crate) struct Key {
 }
 
 impl Key {
+    const TEMPORARY_SUFFIX: &[u8] = b":rivermark-swap";
+
+    /// The name that this key's stream has on a standby while it swaps names with other streams.
+    pub fn temporary(&self, uid: StreamUid) -> Self {
+        let name = [&self.name.0, format!(":{uid}").as_bytes(), Self::TEMPORARY_SUFFIX].concat();
+        Self { database: self.database, name: Name(name) }
+    }
+
+    pub fn is_temporary(&self) -> bool {
+        self.name.0.ends_with(Self::TEMPORARY_SUFFIX)
+    }
+
     /// A command of one or two words, with this key as its first argument.
     pub fn command(&self, words: &str) -> redis::Cmd {
         let mut command = redis::Cmd::new();
@@ -165,6 +177,20 @@ pub(crate) struct Group {
     pub entries_read: Option<u64>,
     pub consumers: u64,
     pub pending: u64,
+}
+
+/// What a key of a Rivermark cluster holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Content {
+    Nothing,
+    Value,
+    Stream(StreamIdentity),
+}
+
+impl Content {
+    pub fn uid(self) -> Option<StreamUid> {
+        if let Self::Stream(identity) = self { Some(identity.uid) } else { None }
+    }
 }
 
 #[derive(Clone, Debug, Default)]

@@ -1,12 +1,13 @@
 //! Queries about a stream, used for both sides. None of them blocks a server for long.
 
 use futures_util::future::try_join_all;
-use rivermark_types::EntryId;
+use redis::Value;
+use rivermark_types::{EntryId, StreamIdentity};
 
 use crate::fault::{Fault, Result, if_supported};
 use crate::model::{
-    ApproxTime, DefaultPolicy, Entry, Group, GroupDetails, Info, Key, Name, Pending, Policies, Stream,
-    Summary, bytes, count, integer, list, text,
+    ApproxTime, Content, DefaultPolicy, Entry, Group, GroupDetails, Info, Key, Name, Pending, Policies,
+    Stream, Summary, bytes, count, integer, list, text,
 };
 use crate::server::Server;
 
@@ -17,6 +18,17 @@ const LOOKUPS_AT_ONCE: usize = 100;
 
 pub(crate) async fn kind(server: &Server, key: &Key) -> Result<String> {
     text(server.query(key, key.command("TYPE")).await?)
+}
+
+/// Only for a server that [knows standbys](Server::knows_standbys).
+pub(crate) async fn content(server: &Server, key: &Key) -> Result<Content> {
+    match server.query(key, key.command("XINFO IDENTITY")).await? {
+        Value::Nil => Ok(Content::Nothing),
+        Value::SimpleString(_) => Ok(Content::Value),
+        reply => {
+            StreamIdentity::parse(&bytes(reply)?).map(Content::Stream).ok_or(Fault::Malformed("an identity"))
+        }
+    }
 }
 
 /// 0 if the key is missing or holds another type.

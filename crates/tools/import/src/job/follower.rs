@@ -4,7 +4,6 @@
 //! still arrive behind newer ones, so the follower then takes a new id.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use redis::cmd;
@@ -79,11 +78,13 @@ pub(crate) struct Follower {
     has_written: Cell<bool>,
     /// The time of the source up to which the copy is complete, and when that was.
     pub complete_at: Cell<Option<(u64, Instant)>>,
+    /// Set by [`Self::report_incomplete`]: earlier passes no longer prove anything.
+    pub has_discarded: Cell<bool>,
     /// What keeps the follower from copying. Empty if nothing does.
     pub problem: RefCell<String>,
-    /// Lets the next follower ask the source what has happened since this one stopped.
-    cursor: RefCell<Cursor>,
-    /// How often the cursor's stamps have changed.
+    /// They let the next follower ask whether the source still has all that this one has seen.
+    stamps: RefCell<Stamps>,
+    /// How often the stamps have changed.
     stamps_version: Cell<u64>,
 }
 
@@ -126,7 +127,7 @@ impl Registration {
 
 impl Follower {
     /// The first write or report makes the target a standby.
-    pub fn new(target: &RoleInfo, source: CopySource, cursor: Cursor) -> Self {
+    pub fn new(target: &RoleInfo, source: CopySource, stamps: Stamps) -> Self {
         let continues = target.role == Role::Standby && target.source.selection == source.selection;
         let since = target.age_ms.and_then(|ms| Instant::now().checked_sub(Duration::from_millis(ms)));
         Self {
@@ -139,22 +140,18 @@ impl Follower {
             }),
             has_written: Cell::new(false),
             complete_at: Cell::new(target.complete_at.zip(since).filter(|_| continues)),
+            has_discarded: Cell::new(false),
             problem: RefCell::default(),
-            cursor: RefCell::new(cursor),
+            stamps: RefCell::new(stamps),
             stamps_version: Cell::new(1),
         }
     }
 
     /// The source must not have had a loss up to these stamps.
     pub fn note_seen(&self, stamps: Stamps) {
-        if std::mem::replace(&mut self.cursor.borrow_mut().stamps, Stamps::clone(&stamps)) != stamps {
+        if self.stamps.replace(Stamps::clone(&stamps)) != stamps {
             self.stamps_version.update(|version| version + 1);
         }
-    }
-
-    /// All keys that the source had created or replaced by these indexes must have been copied.
-    pub fn note_copied(&self, indexes: BTreeMap<u64, u64>) {
-        self.cursor.borrow_mut().indexes = indexes;
     }
 
     /// The standby stores the source's stamps before the data that was read up to them. Otherwise, the next follower could miss
@@ -196,7 +193,7 @@ impl Follower {
         let (complete_at, lag_ms) =
             self.complete_at.get().map_or((0, 0), |(ms, at)| (ms, at.elapsed().as_millis() as u64));
         let problem: String = self.problem.borrow().chars().take(PROBLEM_CHARS_MAX).collect();
-        let cursor = self.cursor.borrow().words().join(" ");
+        let cursor = Cursor { stamps: self.stamps.borrow().clone(), ..Cursor::default() }.words().join(" ");
         let version = self.stamps_version.get();
         target
             .send(cmd("XSTANDBY").arg("REPORT").arg(id).arg(complete_at).arg(lag_ms).arg(problem).arg(cursor))
@@ -208,6 +205,7 @@ impl Follower {
     /// Must precede the deletion of data that is then copied again.
     pub async fn report_incomplete(&self, target: &Server) -> Result<()> {
         self.complete_at.set(None);
+        self.has_discarded.set(true);
         self.report(target).await
     }
 }

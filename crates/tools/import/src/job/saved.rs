@@ -104,6 +104,11 @@ impl SavedFiles {
         self.write(section, &line, 1)
     }
 
+    /// Must precede the entries of other streams under the same keys, which could look like repeats.
+    pub fn forget_ids(&self) {
+        self.last_ids.take();
+    }
+
     /// Appends bytes that complete so many items.
     pub fn write(&self, section: Section, bytes: &[u8], items: u64) -> Result<()> {
         let mut open = self.open.borrow_mut();

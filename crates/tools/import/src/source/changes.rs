@@ -1,15 +1,17 @@
-//! What XSTANDBY CHANGES tells about a Rivermark source: which keys have changed, and whether the cluster has lost data.
+//! What XSTANDBY CHANGES tells about a Rivermark source: which keys have changed, which streams were renamed, and whether the cluster
+//! has lost data.
 //!
-//! Both are facts of the whole cluster, so it does not matter which node answers, or whether nodes restart.
+//! These are facts of the whole cluster, so it does not matter which node answers, or whether nodes restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Instant;
 
 use redis::{Cmd, Value, cmd};
+use rivermark_types::StreamUid;
 
 use crate::databases::Databases;
-use crate::fault::Result;
+use crate::fault::{Fault, Result};
 use crate::model::{Info, Key, Name, bytes, count, list, text, tuple};
 
 /// Bounds the memory while the target is down. Beyond it, all keys are compared.
@@ -98,12 +100,7 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    /// Also returns the keys that have changed, unless a shard does not know them.
-    pub fn parse(
-        reply: Value,
-        asked_at: Instant,
-        databases: &Databases,
-    ) -> Result<(Self, Option<ChangedKeys>)> {
+    pub fn parse(reply: Value, asked_at: Instant, databases: &Databases) -> Result<(Self, Changes)> {
         let mut info = Info::parse(reply)?;
         let mut position = Self {
             cluster_id: info.required("cluster-id", text)?,
@@ -114,10 +111,9 @@ impl Position {
             cursor: Cursor::default(),
             rolled_back: None,
         };
-        let mut changed = ChangedKeys::default();
-        let mut is_complete = true;
+        let mut changes = Changes::nothing();
         for row in info.required("shards", list)? {
-            let [shard, index, losses, keys, stamp, is_rolled_back] = tuple(row)?;
+            let [shard, index, losses, keys, stamp, is_rolled_back, renames] = tuple(row)?;
             let shard = count(shard)?;
             position.cursor.indexes.insert(shard, count(index)?);
             if stamp != Value::Nil {
@@ -130,19 +126,12 @@ impl Position {
                 let sum = position.losses.0.entry(shard).or_default();
                 *sum = sum.wrapping_add(count(time)?);
             }
-            if keys == Value::Nil {
-                is_complete = false;
-                continue;
-            }
-            for (database, [_, name, is_created]) in selected(keys, databases)? {
-                let key = Key { database, name: Name(bytes(name)?) };
-                if count(is_created)? > 0 {
-                    changed.created.insert(key.clone());
-                }
-                changed.all.insert(key);
-            }
+            changes.extend(Changes {
+                keys: parse_keys(keys, databases)?,
+                renames: parse_renames(renames, databases)?,
+            });
         }
-        Ok((position, is_complete.then_some(changed)))
+        Ok((position, changes))
     }
 
     pub fn rollback(&self) -> Option<String> {
@@ -163,6 +152,32 @@ impl Position {
 
 fn describe_rollback(shard: u64) -> String {
     format!("shard {shard} has gone back to an earlier state")
+}
+
+fn parse_keys(rows: Value, databases: &Databases) -> Result<Option<ChangedKeys>> {
+    if rows == Value::Nil {
+        return Ok(None);
+    }
+    let mut changed = ChangedKeys::default();
+    for (database, [_, name, is_created]) in selected(rows, databases)? {
+        let key = Key { database, name: Name(bytes(name)?) };
+        if count(is_created)? > 0 {
+            changed.created.insert(key.clone());
+        }
+        changed.all.insert(key);
+    }
+    Ok(Some(changed))
+}
+
+fn parse_renames(rows: Value, databases: &Databases) -> Result<Option<Renames>> {
+    if rows == Value::Nil {
+        return Ok(None);
+    }
+    let mut renames = Renames::new();
+    for (_, [_, name, uid]) in selected(rows, databases)? {
+        renames.insert((text(uid)?.parse().map_err(|_| Fault::Malformed("a uid"))?, Name(bytes(name)?)));
+    }
+    Ok(Some(renames))
 }
 
 /// Reads rows that begin with a database.
@@ -192,15 +207,57 @@ impl ChangedKeys {
     }
 }
 
+/// Renamed streams, with each of their old and new names.
+type Renames = BTreeSet<(StreamUid, Name)>;
+
+/// What has happened between two positions. A field is `None` if some of it is unknown.
+pub(crate) struct Changes {
+    keys: Option<ChangedKeys>,
+    renames: Option<Renames>,
+}
+
+impl Changes {
+    fn nothing() -> Self {
+        Self { keys: Some(ChangedKeys::default()), renames: Some(Renames::new()) }
+    }
+
+    fn extend(&mut self, other: Self) {
+        match (&mut self.keys, other.keys) {
+            (Some(keys), Some(more)) if keys.all.len() < KEYS_MAX => keys.extend(more),
+            _ => self.keys = None,
+        }
+        match (&mut self.renames, other.renames) {
+            (Some(renames), Some(more)) if renames.len() < KEYS_MAX => renames.extend(more),
+            _ => self.renames = None,
+        }
+    }
+
+    pub fn may_have_created(&self, key: &Key) -> bool {
+        self.keys.as_ref().is_none_or(|keys| keys.created.contains(key))
+    }
+
+    pub fn may_have_renamed(&self, uid: StreamUid) -> bool {
+        let Some(renames) = &self.renames else { return true };
+        renames.range((uid, Name(Vec::new()))..).next().is_some_and(|(found, _)| *found == uid)
+    }
+
+    /// The streams that were renamed from or to a selected name. `None` if some are unknown.
+    pub fn renamed(&self, selects: impl Fn(&[u8]) -> bool) -> Option<BTreeSet<StreamUid>> {
+        Some(
+            self.renames.as_ref()?.iter().filter(|(_, name)| selects(&name.0)).map(|(uid, _)| *uid).collect(),
+        )
+    }
+}
+
 pub(super) struct ChangeTracker {
     pub position: Position,
-    /// The keys that have changed since the last [`Self::take`]. `None` if any key may have.
-    changed: Option<ChangedKeys>,
+    /// Since the last [`Self::take`]. Before the first one, all keys count as changed.
+    pub changes: Changes,
 }
 
 impl ChangeTracker {
     pub fn new(position: Position) -> Self {
-        Self { position, changed: None }
+        Self { position, changes: Changes { keys: None, ..Changes::nothing() } }
     }
 
     pub fn request(&self) -> Cmd {
@@ -208,20 +265,21 @@ impl ChangeTracker {
     }
 
     /// Returns the loss, if there has been one since the previous position.
-    pub fn advance(&mut self, position: Position, keys: Option<ChangedKeys>) -> Option<String> {
+    pub fn advance(&mut self, position: Position, changes: Changes) -> Option<String> {
         let loss = position.loss_since(&self.position);
-        match (&mut self.changed, keys) {
-            (Some(changed), Some(keys)) if changed.all.len() < KEYS_MAX && loss.is_none() => {
-                changed.extend(keys)
-            }
-            _ => self.changed = None,
+        self.changes.extend(changes);
+        // Nobody lists the last changes of a shard that resharding has removed.
+        let lacks_shard =
+            self.position.cursor.indexes.keys().any(|it| !position.cursor.indexes.contains_key(it));
+        if loss.is_some() || lacks_shard {
+            self.changes = Changes { keys: None, renames: None };
         }
         self.position = position;
         loss
     }
 
     pub fn take(&mut self) -> Option<ChangedKeys> {
-        self.changed.replace(ChangedKeys::default())
+        std::mem::replace(&mut self.changes, Changes::nothing()).keys
     }
 }
 

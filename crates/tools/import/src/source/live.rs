@@ -1,25 +1,27 @@
 //! A running server or cluster as the source. Tracks its nodes, and checks them for data loss with a [`LossDetector`].
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::{Duration, Instant};
 
 use futures_util::future::{join_all, try_join_all};
 use redis::cmd;
+use rivermark_types::StreamIdentity;
 use rivermark_types::limits::DATABASES;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::changes::{ChangeTracker, ChangedKeys, Position, Stamps};
+use super::changes::{ChangeTracker, ChangedKeys, Changes, Position, Stamps};
 use super::loss_detector::{Epoch, INFO_SECTIONS, Identity, LossDetector};
 use super::{cluster, replica};
 use crate::databases::Databases;
 use crate::endpoint::{Address, Endpoint};
 use crate::fault::{Fault, Result, if_supported};
-
+use crate::model::{Content, Key};
 use crate::paging::Pager;
 use crate::progress::note;
+use crate::read;
 use crate::server::{NodeDatabase, Server};
 
 /// How many databases are probed if the server does not allow INFO, which would list those that have keys.
@@ -124,6 +126,25 @@ impl Live {
         self.tracker.as_ref()?.borrow_mut().take()
     }
 
+    /// What has happened between the last [`Self::take_changes`] and the current [`Self::position`]. Only for a standby's source.
+    pub fn later_changes(&self) -> Ref<'_, Changes> {
+        let tracker = self.tracker.as_ref().expect("the source of a standby lists its changes");
+        Ref::map(tracker.borrow(), |tracker| &tracker.changes)
+    }
+
+    /// Fails if replies about a key may have come from another stream, or from a moment at which this one had another name. The
+    /// identity must have been read after the last [`Self::take_changes`], and the replies must be [verified](Self::verify).
+    pub async fn ensure_not_replaced(&self, key: &Key, identity: StreamIdentity) -> Result<()> {
+        if self.later_changes().may_have_renamed(identity.uid) {
+            return Err(Fault::Replaced);
+        }
+        let may_be_new = self.later_changes().may_have_created(key);
+        if may_be_new && Box::pin(read::content(&self.server, key)).await? != Content::Stream(identity) {
+            return Err(Fault::Replaced);
+        }
+        Ok(())
+    }
+
     /// Advances [`Self::position`] to the present.
     pub async fn poll(&self) -> Result<()> {
         self.poll_locked(&mut *self.verified.lock().await).await
@@ -134,8 +155,9 @@ impl Live {
         let reply_count = self.server.reply_count();
         let asked_at = Instant::now();
         let request = tracker.borrow().request();
-        let (position, keys) = Position::parse(self.server.send(&request).await?, asked_at, &self.databases)?;
-        if let Some(loss) = tracker.borrow_mut().advance(position, keys) {
+        let (position, changes) =
+            Position::parse(self.server.send(&request).await?, asked_at, &self.databases)?;
+        if let Some(loss) = tracker.borrow_mut().advance(position, changes) {
             self.detector.borrow_mut().start_generation(loss);
         }
         *verified = reply_count;

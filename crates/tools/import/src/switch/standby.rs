@@ -1,11 +1,14 @@
 //! `--standby`: follows a Rivermark cluster until the target is promoted. docs/decisions/0045-a-standby-has-one-writer.md has the reasons.
 //!
 //! Each pass takes the keys that had changed at the source by some time, and makes them equal. When it has ended, the copy is
-//! complete up to that time. But a key that is gone may have been renamed a moment ago. So it is deleted only at the end of
-//! the next pass, which has copied its new name.
+//! complete up to that time. What a pass leaves unfinished holds that time back.
 
+mod completeness;
 mod metadata;
+mod pass;
+mod resync;
 mod start;
+mod steps;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -15,18 +18,18 @@ use anyhow::{bail, ensure};
 use rivermark_output::human;
 use tokio::time::{sleep, sleep_until, timeout};
 
+use self::completeness::Completeness;
+use self::pass::Backlog;
 use self::start::{Facts, Start};
+use crate::discover;
 use crate::fault::{Fault, Result};
+use crate::job::Job;
 use crate::job::follower::{CopySource, Follower, RoleInfo};
-use crate::job::{Job, Results, Writer};
-use crate::mirror::saving::Saving;
 use crate::mirror::{Mirror, Pass};
-use crate::model::Key;
 use crate::progress::{counted, note};
 use crate::report::{Verdict, print};
 use crate::source::Live;
 use crate::source::changes::{ChangedKeys, Position};
-use crate::{discover, read, values};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
@@ -67,7 +70,7 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
         job.arguments.ensure_patterns_match(&keys, &BTreeSet::new())?;
     }
     let cursor = if start == Start::Continue { facts.target.cursor.clone() } else { position(live).cursor };
-    let follower = job.follower.get_or_init(|| Follower::new(&facts.target, source, cursor));
+    let follower = job.follower.get_or_init(|| Follower::new(&facts.target, source, cursor.stamps));
     let standby = Standby { job, live, follower, mirror: Mirror::new(job), facts };
     let result = tokio::select! {
         result = Box::pin(standby.follow(start)) => result,
@@ -84,14 +87,11 @@ async fn read_facts(job: &Job<'_>, live: &Live) -> Result<Facts> {
     let keyspace = job.target.info(&(job.target.seed(), 0), &["keyspace"]).await?;
     let target = RoleInfo::read(&job.target).await?;
     let reply = live.server.send(&target.cursor.request()).await?;
-    let (now, missed) = Position::parse(reply, Instant::now(), &job.databases)?;
-    let mut created = missed.unwrap_or_default().created;
-    created.retain(|key| job.arguments.selects(&key.name.0));
+    let (now, _) = Position::parse(reply, Instant::now(), &job.databases)?;
     Ok(Facts {
         source: RoleInfo::read(&live.server).await?,
         target,
         rollback: now.rollback(),
-        created,
         losses: position(live).losses,
         has_keys: keyspace.keys().any(|name| name.starts_with("db")),
         resyncs: job.arguments.resync,
@@ -108,15 +108,6 @@ fn selection(job: &Job<'_>) -> String {
     let excludes = job.arguments.exclude.iter().map(|pattern| format!("--exclude {pattern:?}"));
     let databases = job.databases.chosen().into_iter().flatten().map(|database| format!("--db {database}"));
     matches.chain(excludes).chain(databases).collect::<Vec<_>>().join(" ")
-}
-
-/// What a pass leaves to the next one.
-#[derive(Default)]
-struct Backlog {
-    /// The keys that have failed, and the deferred ones.
-    keys: ChangedKeys,
-    /// The keys whose copies have to be deleted.
-    deferred: BTreeSet<Key>,
 }
 
 struct Standby<'a> {
@@ -138,10 +129,7 @@ impl Standby<'_> {
             Box::pin(self.save()).await?;
         }
         let mut backlog = Backlog::default();
-        if start == Start::Continue {
-            backlog.keys.created.clone_from(&self.facts.created);
-        }
-        let mut previous = None;
+        let mut completeness = Completeness::unknown();
         let mut owes_announcement = false;
         let mut topology_epoch = None;
         let mut refreshed_at = Instant::now();
@@ -153,12 +141,13 @@ impl Standby<'_> {
             if topology_epoch.replace(position.topology_epoch) != Some(position.topology_epoch) {
                 job.with_retries(async || metadata::copy(job, live).await).await?;
             }
-            let failures = self.pass(keys, pass, &mut backlog).await?;
+            backlog = Box::pin(self.pass(keys, pass, backlog)).await?;
             job.progress.status("");
-            if backlog.keys.created.is_empty() {
-                follower.note_copied(position.cursor.indexes);
-            }
             follower.note_seen(live.stamps());
+            if follower.has_discarded.take() || backlog.unfinished.is_none() {
+                completeness = Completeness::unknown();
+            }
+            let failures = &backlog.failures;
             if let Some((key, reason)) = failures.first() {
                 let problem =
                     format!("cannot copy {}, such as {key}: {reason}", counted(failures.len() as u64, "key"));
@@ -166,20 +155,21 @@ impl Standby<'_> {
                 if follower.problem.replace(problem.clone()) != problem {
                     note(&format!("Retrying: {problem}"));
                 }
-                previous = None;
                 sleep(PAUSE_AFTER_FAILURE).await;
                 continue;
             }
-            let current = (position.time_ms, position.asked_at);
-            let before = previous.replace(current);
-            let Some(complete_at) = (if backlog.deferred.is_empty() { Some(current) } else { before }) else {
+            let time = (position.asked_at, position.time_ms);
+            let Some((asked_at, complete_at)) =
+                backlog.unfinished.take().and_then(|it| completeness.end_pass(time, it))
+            else {
+                sleep_until((position.asked_at + POLL_INTERVAL).into()).await;
                 continue;
             };
-            follower.complete_at.set(Some(complete_at));
+            follower.complete_at.set(Some((complete_at, asked_at)));
             owes_announcement |= !follower.problem.take().is_empty();
             if std::mem::take(&mut owes_announcement) {
                 job.with_retries(async || follower.report(&job.target).await).await?;
-                print(&format!("The copy is complete up to {} UTC.", human::utc(complete_at.0)));
+                print(&format!("The copy is complete up to {} UTC.", human::utc(complete_at)));
             }
             if job.arguments.resync {
                 print(
@@ -210,101 +200,8 @@ impl Standby<'_> {
         }
         let mut keys = job.with_retries(async || discover::keys(job, self.live).await).await?;
         keys.append(&mut job.with_retries(async || discover::keys_of_target(job, None).await).await?);
-        job.progress.begin_keys("Comparing", keys.len(), "key");
+        job.progress.begin_keys("Looking up", keys.len(), "key");
         Ok((ChangedKeys { all: keys, created: BTreeSet::new() }, Pass::Quick))
-    }
-
-    /// Returns the keys that have failed, each with the reason.
-    async fn pass(
-        &self,
-        mut keys: ChangedKeys,
-        pass: Pass,
-        backlog: &mut Backlog,
-    ) -> anyhow::Result<Vec<(Key, String)>> {
-        let Backlog { keys: earlier, deferred: due } = std::mem::take(backlog);
-        keys.extend(earlier);
-        keys.all.retain(|key| !due.contains(key));
-        let copy = async |key: &Key| {
-            let pass = if keys.created.contains(key) { Pass::Replace } else { pass };
-            match self.copy(key, pass, due.contains(key)).await {
-                // The follower waits for a standby that is out of space.
-                Err(Fault::Refused(reason)) => Err(Fault::StreamRefused(reason)),
-                other => other,
-            }
-        };
-        let (mut deferred, mut failures) = split(self.job.each(&keys.all, copy).await?);
-        // A new key that has failed may be the new name of a deferred one.
-        if failures.iter().any(|(key, _)| keys.created.contains(key)) {
-            deferred.extend(due);
-        } else {
-            let (gone, more_failures) = split(self.job.each(&due, copy).await?);
-            failures.extend(more_failures);
-            failures.extend(self.delete(&gone).await?);
-        }
-        backlog.keys.all = failures.iter().map(|(key, _)| key).chain(&deferred).cloned().collect();
-        backlog.keys.created = &backlog.keys.all & &keys.created;
-        backlog.deferred = deferred;
-        // A flush makes keys look unchanged or absent, without any write that would have noticed it.
-        self.job.with_retries(async || self.live.verify().await).await?;
-        self.job.ensure_standby_may_follow()?;
-        Ok(failures)
-    }
-
-    /// Returns false if the key has to be deleted.
-    async fn copy(&self, key: &Key, pass: Pass, may_delete: bool) -> Result<bool> {
-        if self.mirror.knows(key) {
-            let is_copied = self.mirror.overwrite(key, pass, may_delete).await?;
-            if is_copied || !may_delete {
-                return Ok(is_copied);
-            }
-        }
-        match read::kind(&self.live.server, key).await?.as_str() {
-            "none" => Ok(false),
-            "stream" => self.mirror.overwrite(key, pass, may_delete).await,
-            _ => values::standby::overwrite(&self.writer(key), &self.live.server).await,
-        }
-    }
-
-    async fn delete(&self, keys: &BTreeSet<Key>) -> anyhow::Result<Vec<(Key, String)>> {
-        let delete = async |key: &Key| self.writer(key).apply(vec![key.command("DEL")]).await.map(|()| true);
-        Ok(split(self.job.each(keys, delete).await?).1)
-    }
-
-    fn writer<'k>(&'k self, key: &'k Key) -> Writer<'k> {
-        Writer { job: self.job, key, epoch: self.job.source.epoch() }
-    }
-
-    /// Saves all that only the target has. Only when that is on disk does the standby let any follower overwrite it.
-    async fn save(&self) -> anyhow::Result<()> {
-        let Self { job, follower, .. } = *self;
-        let keys = job.with_retries(async || discover::keys_of_target(job, None).await).await?;
-        job.progress.begin_keys("Saving what only the target has", keys.len(), "key");
-        let (diverged, failures) = split(job.each(&keys, async |key| self.save_key(key).await).await?);
-        if let Some((key, reason)) = failures.first() {
-            bail!("cannot save {key}: {reason}. Nothing was deleted");
-        }
-        job.with_retries(async || metadata::save_functions(job, &self.live.server).await).await?;
-        job.saved.sync()?;
-        if job.arguments.resync && job.saved.describe().is_empty() {
-            print("The target had nothing that the source lacks.");
-        }
-        job.with_retries(async || follower.report_incomplete(&job.target).await).await?;
-        if let Some((key, reason)) = self.delete(&diverged).await?.first() {
-            bail!("cannot delete {key}: {reason}");
-        }
-        job.with_retries(async || follower.store_losses(&job.target, &self.facts.losses.to_text()).await)
-            .await
-    }
-
-    /// Returns false for a stream that must be copied again from its beginning.
-    async fn save_key(&self, key: &Key) -> Result<bool> {
-        let job = self.job;
-        let Some(target) = read::stream(&job.target, key).await? else {
-            return Box::pin(values::standby::save(job, key)).await.map(|()| true);
-        };
-        let source = job.source_stream(key).await?;
-        let complete_at = self.facts.source.complete_at.filter(|_| self.facts.is_failback());
-        Box::pin(Saving { job, key, source: source.as_ref(), target: &target, complete_at }.run()).await
     }
 
     async fn refresh_nodes(&self) -> Result<()> {
@@ -346,18 +243,4 @@ impl Standby<'_> {
         let _ = timeout(LAST_REPORT_TIMEOUT, follower.report(&job.target)).await;
         Ok(())
     }
-}
-
-/// Returns the keys whose result is false, and those that have failed.
-fn split(results: Results<'_, bool>) -> (BTreeSet<Key>, Vec<(Key, String)>) {
-    let mut negative = BTreeSet::new();
-    let mut failures = Vec::new();
-    for (key, result) in results {
-        match result {
-            Ok(true) => {}
-            Ok(false) => _ = negative.insert(key.clone()),
-            Err(reason) => failures.push((key.clone(), reason)),
-        }
-    }
-    (negative, failures)
 }

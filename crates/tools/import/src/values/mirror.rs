@@ -130,7 +130,7 @@ impl<'a> Values<'a> {
     async fn update(&self, key: &Key, is_thorough: bool) -> Result<bool> {
         let job = self.job;
         let owned = self.owned.borrow().get(key).copied();
-        let writer = Writer { job, key, epoch: job.source.epoch() };
+        let writer = Writer::new(job, key);
         let (source, _permit) = Side::source(job)?.load(key).await?;
         let source = source.value();
         let own = |fingerprint, deadline| {

@@ -8,7 +8,7 @@ use super::write;
 use crate::fault::{Fault, Result};
 use crate::job::saved::Section;
 use crate::job::{Job, Writer};
-use crate::model::{Key, bytes, integer};
+use crate::model::{Key, bytes, integer, text};
 use crate::read;
 use crate::server::Server;
 
@@ -26,11 +26,13 @@ pub(crate) async fn overwrite(writer: &Writer<'_>, source: &Server) -> Result<bo
 async fn dump_and_restore(writer: &Writer<'_>, source: &Server) -> Result<bool> {
     let Writer { job, key, .. } = *writer;
     let _permit = job.reserve_entry_bytes(read::memory_usage(source, key).await?.unwrap_or(0) as usize).await;
-    let (_, [payload, time_to_live]) =
-        source.query_all(key, ["DUMP", "PTTL"].map(|name| key.command(name))).await?;
+    let (_, [payload, time_to_live, kind]) =
+        source.query_all(key, ["DUMP", "PTTL", "TYPE"].map(|name| key.command(name))).await?;
+    if payload == Value::Nil || text(kind)? == "stream" {
+        return Ok(false);
+    }
     // A relative time makes a lock last a little longer at the standby, never shorter.
     let time_to_live = match integer(time_to_live)? {
-        _ if payload == Value::Nil => return Ok(false),
         -1 => 0,
         ms => ms.max(1),
     };

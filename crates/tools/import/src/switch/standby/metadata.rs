@@ -27,7 +27,7 @@ pub(super) async fn copy(job: &Job<'_>, live: &Live) -> Result<()> {
     live.poll().await?;
     // The key only chooses the shard that checks the follower's id.
     let key = &Key { database: 0, name: Name(Vec::new()) };
-    let writer = Writer { job, key, epoch: job.source.epoch() };
+    let writer = Writer::new(job, key);
     for command in commands {
         writer.apply(vec![command]).await?;
     }

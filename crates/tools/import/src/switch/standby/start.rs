@@ -1,12 +1,9 @@
 //! Decides whether a follower may write to its target. A service manager restarts it unattended, and people swap addresses.
 
-use std::collections::BTreeSet;
-
 use rivermark_output::human;
 
 use crate::job::describe_loss;
 use crate::job::follower::{Role, RoleInfo};
-use crate::model::Key;
 use crate::source::changes::Losses;
 
 #[derive(Clone, Debug, Default)]
@@ -17,8 +14,6 @@ pub(super) struct Facts {
     pub losses: Losses,
     /// Set if the source lacks something that the target's last follower has seen.
     pub rollback: Option<String>,
-    /// The keys that the source has created or replaced since that follower's last pass, as far as the source remembers.
-    pub created: BTreeSet<Key>,
     /// Whether the target has any keys.
     pub has_keys: bool,
     pub resyncs: bool,

@@ -1,0 +1,235 @@
+//! One pass of a follower: performs the [steps] that make some keys of the standby equal to the source's.
+//!
+//! The source keeps changing meanwhile. A stream that the pass finds under no key is gone only if it was not renamed during the pass.
+//! And a key that is gone may have been copied to a new one a moment ago, so only the next pass discards what the standby has there.
+
+use std::collections::BTreeSet;
+
+use rivermark_types::StreamUid;
+use tokio::try_join;
+
+use super::Standby;
+use super::completeness::Unfinished;
+use super::steps::{self, Contents, Moves, Sides, Step};
+use crate::fault::{Fault, Result};
+use crate::job::Writer;
+use crate::mirror::Pass;
+use crate::model::{Content, Key};
+use crate::source::changes::ChangedKeys;
+use crate::{read, values};
+
+/// Keys, each with the reason why it has failed.
+pub(super) type Failures = Vec<(Key, String)>;
+
+/// What a pass leaves to the next one.
+#[derive(Default)]
+pub(super) struct Backlog {
+    keys: ChangedKeys,
+    /// The keys that wait for something to be discarded.
+    deferred: BTreeSet<Key>,
+    pub failures: Failures,
+    /// `None` if it is unknown what the standby lacks.
+    pub unfinished: Option<BTreeSet<Unfinished>>,
+}
+
+#[derive(Default)]
+struct State {
+    remaining: Contents,
+    /// Keys whose streams the source has renamed or replaced during their copy, and those that depend on a failed key.
+    interrupted: Contents,
+    copied: BTreeSet<StreamUid>,
+    failures: Failures,
+}
+
+impl State {
+    /// Takes the keys whose RENAME or DEL has failed. Without them, the other renamed streams could look new or deleted, so those
+    /// wait too.
+    fn set_aside(&mut self, failures: Failures) {
+        if failures.is_empty() {
+            return;
+        }
+        let moves = steps::moves(&self.remaining);
+        for key in moves.keys().chain(moves.values()).chain(failures.iter().map(|(key, _)| key)) {
+            self.interrupted.extend(self.remaining.remove_entry(key));
+        }
+        self.failures.extend(failures);
+    }
+
+    /// `renamed` are the streams that the source has renamed during the pass.
+    fn into_backlog(self, created: &BTreeSet<Key>, renamed: Option<BTreeSet<StreamUid>>) -> Backlog {
+        let Self { remaining, interrupted, copied, failures } = self;
+        let open = || remaining.iter().chain(&interrupted);
+        let unfinished = renamed.filter(|_| failures.is_empty()).map(|renamed| {
+            let mut streams = &renamed - &copied;
+            streams
+                .extend(open().flat_map(|(_, sides)| [sides.source, sides.target]).filter_map(Content::uid));
+            let keys = remaining.keys().cloned().map(Unfinished::Key);
+            keys.chain(streams.into_iter().map(Unfinished::Stream)).collect()
+        });
+        let all: BTreeSet<Key> =
+            open().map(|(key, _)| key).chain(failures.iter().map(|(key, _)| key)).cloned().collect();
+        let keys = ChangedKeys { created: &all & created, all };
+        Backlog { keys, deferred: remaining.into_keys().collect(), failures, unfinished }
+    }
+}
+
+impl Standby<'_> {
+    pub(super) async fn pass(
+        &self,
+        mut keys: ChangedKeys,
+        pass: Pass,
+        backlog: Backlog,
+    ) -> anyhow::Result<Backlog> {
+        let Self { job, live, .. } = *self;
+        keys.extend(backlog.keys);
+        let mut state = State { remaining: self.read_contents(keys.all).await?, ..State::default() };
+        if pass == Pass::Quick {
+            job.progress.begin_keys("Comparing", state.remaining.len(), "key");
+        }
+        loop {
+            // A flush or a RENAME makes keys look unchanged or absent, without any write that would have noticed it.
+            job.with_retries(async || live.verify().await).await?;
+            job.ensure_standby_may_follow()?;
+            // A new key that has failed may have the data of a deferred one.
+            let lacks_new_key = state.failures.iter().any(|(key, _)| keys.created.contains(key));
+            let may_discard = |key: &Key| {
+                let uid = state.remaining[key].target.uid();
+                !lacks_new_key
+                    && backlog.deferred.contains(key)
+                    && uid.is_none_or(|uid| !live.later_changes().may_have_renamed(uid))
+            };
+            match steps::next(&state.remaining, may_discard) {
+                Some(Step::Copy(keys)) => self.copy(&keys, pass, &mut state).await?,
+                Some(Step::Rename(renames)) => {
+                    let failures = self.rename(&renames, &mut state.remaining).await?;
+                    state.set_aside(failures);
+                }
+                Some(Step::Delete(keys)) => {
+                    let failures = self.delete(&keys, &mut state.remaining).await?;
+                    state.set_aside(failures);
+                }
+                None => break,
+            }
+        }
+        let is_empty = |sides: &Sides| sides.source == Content::Nothing && sides.target == Content::Nothing;
+        state.remaining.retain(|key, sides| !is_empty(sides) || !backlog.deferred.contains(key));
+        Ok(state
+            .into_backlog(&keys.created, live.later_changes().renamed(|name| job.arguments.selects(name))))
+    }
+
+    pub(super) async fn read_contents(&self, keys: BTreeSet<Key>) -> anyhow::Result<Contents> {
+        let read = async |key: &Key| {
+            let (source, target) = try_join!(self.source_content(key), read::content(&self.job.target, key))?;
+            if target.uid().is_none() {
+                self.mirror.forget(key);
+            }
+            Ok(Sides { source, target })
+        };
+        let sides = self.read_each(&keys, read).await?;
+        Ok(keys.into_iter().zip(sides).collect())
+    }
+
+    /// The source's user may have no permission for a temporary name.
+    async fn source_content(&self, key: &Key) -> Result<Content> {
+        if !self.job.arguments.selects(&key.name.0) {
+            return Ok(Content::Nothing);
+        }
+        read::content(&self.live.server, key).await
+    }
+
+    /// No step is safe while a key is unknown, because that key may hold any renamed stream. So each failure counts as an outage.
+    async fn read_each<T>(
+        &self,
+        keys: &BTreeSet<Key>,
+        read: impl AsyncFn(&Key) -> Result<T>,
+    ) -> anyhow::Result<Vec<T>> {
+        let read = async |key: &Key| match read(key).await {
+            Err(fault) if fault.is_about_stream() => Err(Fault::Unavailable(fault.to_string())),
+            other => other,
+        };
+        self.job
+            .each(keys, read)
+            .await?
+            .into_iter()
+            .map(|(_, result)| result.map_err(anyhow::Error::msg))
+            .collect()
+    }
+
+    async fn copy(&self, keys: &BTreeSet<Key>, pass: Pass, state: &mut State) -> anyhow::Result<()> {
+        let copy =
+            async |key: &Key| self.copy_key(key, state.remaining[key], pass).await.map_err(wait_for_space);
+        for (key, result) in self.job.each(keys, copy).await? {
+            let (key, sides) = state.remaining.remove_entry(key).expect("steps are for remaining keys");
+            match result {
+                Ok(true) => state.copied.extend(sides.source.uid()),
+                Ok(false) if sides.source == Content::Value => {
+                    state.remaining.insert(key, Sides { source: Content::Nothing, ..sides });
+                }
+                Ok(false) => _ = state.interrupted.insert(key, sides),
+                Err(reason) => state.failures.push((key, reason)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false if the source's key no longer holds that stream, or a value.
+    async fn copy_key(&self, key: &Key, sides: Sides, pass: Pass) -> Result<bool> {
+        let Content::Stream(identity) = sides.source else {
+            return values::standby::overwrite(&Writer::new(self.job, key), &self.live.server).await;
+        };
+        let has_new_generation = sides.target != Content::Nothing && sides.target != sides.source;
+        let pass = if has_new_generation { Pass::Replace } else { pass };
+        match self.mirror.overwrite(&Writer::of_stream(self.job, key, identity), pass).await {
+            Err(Fault::Replaced) => Ok(false),
+            other => other.map(|()| true),
+        }
+    }
+
+    pub(super) async fn rename(&self, renames: &Moves, contents: &mut Contents) -> anyhow::Result<Failures> {
+        let mut keys = renames.keys().cloned().collect();
+        let failures =
+            self.write_each(&keys, async |writer| writer.rename(&renames[writer.key]).await).await?;
+        // A stream may have expired before its RENAME.
+        keys.extend(renames.values().cloned());
+        let targets = self.read_each(&keys, async |key| read::content(&self.job.target, key).await).await?;
+        for (key, target) in keys.into_iter().zip(targets) {
+            self.note_replaced(key, target, contents);
+        }
+        Ok(failures)
+    }
+
+    pub(super) async fn delete(
+        &self,
+        keys: &BTreeSet<Key>,
+        contents: &mut Contents,
+    ) -> anyhow::Result<Failures> {
+        let failures =
+            self.write_each(keys, async |writer| writer.apply(vec![writer.key.command("DEL")]).await).await?;
+        for key in keys - &failures.iter().map(|(key, _)| key.clone()).collect() {
+            self.note_replaced(key, Content::Nothing, contents);
+        }
+        Ok(failures)
+    }
+
+    fn note_replaced(&self, key: Key, target: Content, contents: &mut Contents) {
+        self.mirror.forget(&key);
+        contents.entry(key).or_insert(Sides { source: Content::Nothing, target }).target = target;
+    }
+
+    async fn write_each(
+        &self,
+        keys: &BTreeSet<Key>,
+        write: impl AsyncFn(Writer<'_>) -> Result<()>,
+    ) -> anyhow::Result<Failures> {
+        let results = self
+            .job
+            .each(keys, async |key| write(Writer::new(self.job, key)).await.map_err(wait_for_space))
+            .await?;
+        Ok(results.into_iter().filter_map(|(key, result)| Some((key.clone(), result.err()?))).collect())
+    }
+}
+
+/// A standby that is out of space does not stop its follower.
+fn wait_for_space(fault: Fault) -> Fault {
+    if let Fault::Refused(reason) = fault { Fault::StreamRefused(reason) } else { fault }
+}

@@ -1,0 +1,93 @@
+//! Saves all that only the target has. Only when that is on disk does the standby let any follower overwrite it.
+
+use std::collections::BTreeSet;
+
+use anyhow::{anyhow, bail};
+
+use super::pass::Failures;
+use super::steps::{self, Contents};
+use super::{Standby, metadata};
+use crate::fault::{Fault, Result};
+use crate::job::Writer;
+use crate::mirror::saving::Saving;
+use crate::model::{Content, Key};
+use crate::report::print;
+use crate::{discover, read, values};
+
+impl Standby<'_> {
+    pub(super) async fn save(&self) -> anyhow::Result<()> {
+        let Self { job, live, follower, .. } = *self;
+        job.with_retries(async || metadata::save_functions(job, &live.server).await).await?;
+        let mut keys = job.with_retries(async || discover::keys_of_target(job, None).await).await?;
+        let mut contents = Contents::new();
+        if !keys.is_empty() {
+            let streams = job.with_retries(async || discover::streams(job).await).await?;
+            contents = self.read_contents(&keys | &streams).await?;
+        }
+        // A stream that either site has renamed is compared under the source's name, or all its entries would look unseen.
+        let moves = steps::moves(&contents);
+        keys.retain(|key| !moves.contains_key(key));
+        self.save_keys(&keys, &mut contents).await?;
+        while let Some(renames) = steps::next_renames(&contents, |_| true) {
+            ensure_none(&self.rename(&renames, &mut contents).await?, "rename")?;
+        }
+        job.saved.forget_ids();
+        self.save_keys(&moves.into_values().collect(), &mut contents).await?;
+        if job.arguments.resync && job.saved.describe().is_empty() {
+            print("The target had nothing that the source lacks.");
+        }
+        job.with_retries(async || follower.store_losses(&job.target, &self.facts.losses.to_text()).await)
+            .await
+    }
+
+    /// Then deletes the streams that must be copied again from their beginning.
+    async fn save_keys(&self, keys: &BTreeSet<Key>, contents: &mut Contents) -> anyhow::Result<()> {
+        let Self { job, follower, .. } = *self;
+        job.progress.begin_keys("Saving what only the target has", keys.len(), "key");
+        let mut diverged = BTreeSet::new();
+        for (key, result) in
+            job.each(keys, async |key| self.save_key(key, contents[key].source).await).await?
+        {
+            let may_stay = result
+                .map_err(|reason| anyhow!("cannot save {key}: {reason}. Nothing unsaved was deleted"))?;
+            if !may_stay {
+                diverged.insert(key.clone());
+            }
+        }
+        job.saved.sync()?;
+        job.with_retries(async || follower.report_incomplete(&job.target).await).await?;
+        ensure_none(&self.delete(&diverged, contents).await?, "delete")
+    }
+
+    /// Returns false for a stream that the source's does not continue.
+    async fn save_key(&self, key: &Key, at_source: Content) -> Result<bool> {
+        let job = self.job;
+        let Some(target) = read::stream(&job.target, key).await? else {
+            return Box::pin(values::standby::save(job, key)).await.map(|()| true);
+        };
+        let source = job.source_stream(key).await?;
+        let complete_at = self.facts.source.complete_at.filter(|_| self.facts.is_failback());
+        let has_all =
+            Box::pin(Saving { job, key, source: source.as_ref(), target: &target, complete_at }.run())
+                .await?;
+        // The source may yet add entries at the ids that only the target has passed.
+        let is_continued =
+            has_all && source.is_some_and(|source| target.summary.last_id <= source.summary.last_id);
+        let identity = match at_source {
+            Content::Stream(identity) if is_continued => identity,
+            Content::Stream(_) | Content::Value | Content::Nothing => return Ok(false),
+        };
+        // A restore or an ordinary import may have created the stream, which then has an identity of its own.
+        match Writer::of_stream(job, key, identity).store_identity().await {
+            Err(Fault::Replaced) => Ok(false),
+            other => other.map(|()| true),
+        }
+    }
+}
+
+fn ensure_none(failures: &Failures, action: &str) -> anyhow::Result<()> {
+    if let Some((key, reason)) = failures.first() {
+        bail!("cannot {action} {key}: {reason}");
+    }
+    Ok(())
+}
