@@ -1,11 +1,15 @@
 //! A standby's streams that the source renames, replaces or rewrites.
 
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
 use rivermark_tests::cluster::expect_success;
 use rustix::process::Signal;
 
 use super::{catch_up, follow, tool};
 use crate::import::client::{Client, fields, number, wait_until};
-use crate::import::program::import;
+use crate::import::link::Link;
+use crate::import::program::{Import, import};
 use crate::import::queues::{add_queue, policy, two_clusters};
 
 /// How many entries the follower has added.
@@ -118,14 +122,8 @@ fn failing_back_saves_only_the_unseen_entries_of_a_renamed_stream() {
     west.assert_copied(&mut east, "log old");
 }
 
-#[test]
-fn a_follower_finishes_a_swap_whose_temporary_name_matches_no_pattern() {
-    let (mut source, mut target, _clusters) = two_clusters();
-    source.run("XADD a 1 was a; XADD b 1 was b");
-    drop(follow(&source, &target, "--match ?"));
-    let copied = copied_entries(&mut target);
-    source.run("RENAME a spare; RENAME b a; RENAME spare b");
-
+/// Leaves the standby as a follower does that dies after the first step of a swap.
+fn begin_swap(target: &mut Client) {
     let info = fields(&target.send("XSTANDBY INFO"));
     let epoch = number(&info["epoch"]).to_string();
     let [address, id, selection, losses] =
@@ -133,8 +131,66 @@ fn a_follower_finishes_a_swap_whose_temporary_name_matches_no_pattern() {
     let take_over = ["XSTANDBY", "FOLLOW", "7", &epoch, &address, &id, &selection, &losses];
     target.connection.command(&take_over).expect("a reply");
     target.run("XSTANDBY RENAME a a:1:rivermark-swap 7");
+}
+
+#[test]
+fn a_follower_finishes_a_swap_whose_temporary_name_matches_no_pattern() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run("XADD a 1 was a; XADD b 1 was b");
+    drop(follow(&source, &target, "--match ?"));
+    let copied = copied_entries(&mut target);
+    source.run("RENAME a spare; RENAME b a; RENAME spare b");
+    begin_swap(&mut target);
 
     follow(&source, &target, "--match ?");
     source.assert_copied(&mut target, "a b");
     assert_eq!((target.number("DBSIZE"), copied_entries(&mut target)), (2, copied));
+}
+
+#[test]
+fn a_follower_finishes_a_swap_without_its_source() {
+    let (mut source, mut target, clusters) = two_clusters();
+    source.run("XADD a 1 was a; XADD b 1 was b; XADD b 2 was b");
+    drop(follow(&source, &target, ""));
+    source.run("RENAME a spare; RENAME b a; RENAME spare b");
+
+    let link = Link::to(target.port);
+    let _follower =
+        Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --standby", source.port, link.port), &[]);
+    link.hold_at("rivermark-swap");
+    clusters[0].signal(0, Signal::STOP);
+    // By now the follower is waiting for the source's changes.
+    sleep(Duration::from_secs(1));
+    link.hold(false);
+    let released = Instant::now();
+    wait_until("the streams are swapped", || (target.number("XLEN a"), target.number("XLEN b")) == (2, 1));
+    clusters[0].signal(0, Signal::CONT);
+    assert!(released.elapsed() < Duration::from_secs(30), "the swap has waited for the source's timeout");
+    assert!(!tool(&clusters[1], "promote").contains("temporary"));
+}
+
+#[test]
+fn a_promotion_lists_the_temporary_names() {
+    let (mut source, mut target, clusters) = two_clusters();
+    source.run("XADD a 1 was a");
+    drop(follow(&source, &target, ""));
+    begin_swap(&mut target);
+    let printed = tool(&clusters[1], "promote");
+    assert!(printed.contains("a:1:rivermark-swap in database 0"), "{printed}");
+}
+
+#[test]
+fn failing_back_does_not_leave_out_a_stream_because_of_its_temporary_name() {
+    let (mut east, mut west, clusters) = two_clusters();
+    east.run("XADD a 1 was a; XADD b 1 was b");
+    drop(follow(&east, &west, "--match ?"));
+    begin_swap(&mut west);
+    tool(&clusters[1], "promote");
+
+    let file = clusters[0].data().with_extension("saved").display().to_string();
+    let options = format!("--standby --resync --match ? --save {file}");
+    import(&west, &east, &options).exits_with(2, &["a:1:rivermark-swap", "RENAME"]);
+    assert_eq!(east.number("XLEN a"), 1);
+    west.run("RENAME a:1:rivermark-swap a");
+    import(&west, &east, &options).exits_with(0, &["had nothing"]);
 }

@@ -2,13 +2,15 @@
 
 use std::process::ExitCode;
 
+use anyhow::ensure;
 use clap::Args;
+use rivermark_import::TEMPORARY_SUFFIX;
 use rivermark_input::ConnectionArguments;
-use rivermark_inspect::Text;
-use rivermark_output::{human, say};
+use rivermark_inspect::{ListRequest, Listing, StreamColumn, StreamRow, Text};
+use rivermark_output::{human, say, say_err};
 
 use crate::change::send;
-use crate::client::{Failure, ReadEndpoint};
+use crate::client::{Client, Failure, ReadEndpoint};
 use crate::inspect::{Verdict, with_client};
 
 #[derive(Debug, Args)]
@@ -42,6 +44,31 @@ pub fn run(arguments: &PromoteArguments, read_endpoint: ReadEndpoint) -> ExitCod
         say!(
             "Keep all programs away from the old site. When it is back, run `rivermark import --standby --resync` towards it."
         );
+        if let Err(error) = report_temporary_names(client).await {
+            say_err!(
+                "rivermark: warning: cannot look for streams whose names end in {TEMPORARY_SUFFIX}: {error:#}"
+            );
+        }
         Ok(Verdict::Done)
     })
+}
+
+async fn report_temporary_names(client: &Client) -> anyhow::Result<()> {
+    let pattern = Some(Text::of(format!("*{TEMPORARY_SUFFIX}")));
+    let request: ListRequest<StreamColumn> = ListRequest { pattern, ..ListRequest::default() };
+    let listing: Listing<StreamRow> = client.ask(&request.path()).await?;
+    if listing.matched > 0 {
+        say!(
+            "The follower was interrupted while streams swapped names. Replace these temporary names with RENAMENX:"
+        );
+    }
+    for row in &listing.rows {
+        say!("  {} in database {}", row.stream, row.db);
+    }
+    let unlisted = listing.matched.saturating_sub(listing.rows.len() as u64);
+    if unlisted > 0 {
+        say!("  and {} more", human::count(unlisted));
+    }
+    ensure!(listing.gaps.is_empty(), "a shard has not answered");
+    Ok(())
 }

@@ -12,7 +12,7 @@ use rivermark_types::limits::DATABASES;
 use crate::fault::{Result, if_supported};
 use crate::inventory::Inventory;
 use crate::job::Job;
-use crate::model::{Key, Name, bytes, list, tuple};
+use crate::model::{Key, Name, TEMPORARY_SUFFIX, bytes, list, tuple};
 use crate::read;
 use crate::server::{NodeDatabase, Server};
 use crate::source::{Live, Source};
@@ -94,6 +94,20 @@ pub(crate) async fn keys(job: &Job<'_>, live: &Live) -> Result<BTreeSet<Key>> {
     scan_keys(job, &live.server, &node_dbs, None).await
 }
 
+/// The source's streams that a promotion has left with temporary names, whether or not those are selected.
+pub(crate) async fn temporary_names(job: &Job<'_>, live: &Live) -> Result<Vec<Key>> {
+    let pattern = format!("*{TEMPORARY_SUFFIX}");
+    let mut found = Vec::new();
+    for node_db in live.node_dbs().await?.iter().filter(|node_db| job.databases.selects(node_db.1)) {
+        let collect = async |keys: Vec<Key>| {
+            found.extend(keys);
+            Ok(())
+        };
+        scan_matching(&live.server, node_db, STREAMS, Some(&pattern), collect).await?;
+    }
+    Ok(found)
+}
+
 pub(crate) async fn values_of_target(job: &Job<'_>) -> Result<BTreeSet<Key>> {
     let mut keys = keys_of_target(job, None).await?;
     for stream in &streams_of_target(job).await? {
@@ -149,20 +163,32 @@ async fn scan(
 ) -> Result<()> {
     // The temporary names that an interrupted follower has left may match no pattern.
     let is_standby = job.arguments.standby && server.address() == job.target.address();
+    let pattern = match &job.arguments.patterns[..] {
+        [pattern] if !is_standby => Some(pattern.as_str()),
+        _ => None,
+    };
+    let take_selected = async |mut keys: Vec<Key>| {
+        keys.retain(|key| job.arguments.selects(&key.name.0) || (is_standby && key.is_temporary()));
+        take(keys).await
+    };
+    scan_matching(server, node_db, kind, pattern, take_selected).await
+}
+
+async fn scan_matching(
+    server: &Server,
+    node_db: &NodeDatabase,
+    kind: Option<&str>,
+    pattern: Option<&str>,
+    mut take: impl AsyncFnMut(Vec<Key>) -> Result<()>,
+) -> Result<()> {
     let mut cursor = b"0".to_vec();
     loop {
         let mut command = cmd("SCAN");
         command.arg(&cursor).arg("COUNT").arg(KEYS_PER_PAGE).arg(kind.map(|kind| ("TYPE", kind)));
-        if let [pattern] = &job.arguments.patterns[..]
-            && !is_standby
-        {
-            command.arg("MATCH").arg(pattern);
-        }
+        command.arg(pattern.map(|pattern| ("MATCH", pattern)));
         let [next, names] = tuple(server.send_to(node_db, &command).await?)?;
         let key = |name| Ok(Key { database: node_db.1, name: Name(bytes(name)?) });
-        let mut keys: Vec<Key> = list(names)?.into_iter().map(key).collect::<Result<_>>()?;
-        keys.retain(|key| job.arguments.selects(&key.name.0) || (is_standby && key.is_temporary()));
-        take(keys).await?;
+        take(list(names)?.into_iter().map(key).collect::<Result<_>>()?).await?;
         cursor = bytes(next)?;
         if cursor == b"0" {
             return Ok(());

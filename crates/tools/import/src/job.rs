@@ -141,8 +141,8 @@ impl<'a> Writer<'a> {
     }
 
     /// Only for a follower. Does nothing if the key is missing, as it is after an attempt whose reply was lost.
+    /// The caller must have verified the source, which this does not ask.
     pub async fn rename(&self, to: &Key) -> Result<()> {
-        self.verify().await?;
         let rename = self.key.command("XSTANDBY RENAME").arg(&to.name.0).arg(self.import_id().await?).take();
         match self.job.target.apply(self.key, vec![rename]).await {
             Err(Fault::ConcurrentChange(_)) => Ok(()),

@@ -39,6 +39,7 @@ mod values;
 use std::process::ExitCode;
 
 pub use arguments::ImportArguments;
+pub use model::TEMPORARY_SUFFIX;
 
 use crate::job::Job;
 use crate::report::Verdict;

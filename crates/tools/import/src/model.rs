@@ -13,6 +13,9 @@ use rivermark_types::{EntryId, StreamIdentity, StreamUid};
 pub(crate) use self::policies::{DefaultPolicy, Policies, Policy};
 use crate::fault::{Fault, Result};
 
+/// Ends the name that a stream has on a standby while it swaps names with other streams.
+pub const TEMPORARY_SUFFIX: &str = ":rivermark-swap";
+
 /// The name of a stream, group or consumer. It is displayed in quotes, with control characters escaped.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Name(pub Vec<u8>);
@@ -31,16 +34,13 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    const TEMPORARY_SUFFIX: &[u8] = b":rivermark-swap";
-
-    /// The name that this key's stream has on a standby while it swaps names with other streams.
     pub fn temporary(&self, uid: StreamUid) -> Self {
-        let name = [&self.name.0, format!(":{uid}").as_bytes(), Self::TEMPORARY_SUFFIX].concat();
+        let name = [&self.name.0, format!(":{uid}{TEMPORARY_SUFFIX}").as_bytes()].concat();
         Self { database: self.database, name: Name(name) }
     }
 
     pub fn is_temporary(&self) -> bool {
-        self.name.0.ends_with(Self::TEMPORARY_SUFFIX)
+        self.name.0.ends_with(TEMPORARY_SUFFIX.as_bytes())
     }
 
     /// A command of one or two words, with this key as its first argument.

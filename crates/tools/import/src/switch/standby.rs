@@ -59,6 +59,9 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
             return Ok(Verdict::Different);
         }
     };
+    if job.arguments.resync {
+        resync::ensure_temporary_names_are_selected(job, live).await?;
+    }
     let source = CopySource {
         address: live.server.address().to_string(),
         cluster_id: facts.source.cluster_id.clone(),
@@ -142,7 +145,6 @@ impl Standby<'_> {
                 job.with_retries(async || metadata::copy(job, live).await).await?;
             }
             backlog = Box::pin(self.pass(keys, pass, backlog)).await?;
-            job.progress.status("");
             follower.note_seen(live.stamps());
             if follower.has_discarded.take() || backlog.unfinished.is_none() {
                 completeness = Completeness::unknown();

@@ -83,13 +83,9 @@ impl Standby<'_> {
         let Self { job, live, .. } = *self;
         keys.extend(backlog.keys);
         let mut state = State { remaining: self.read_contents(keys.all).await?, ..State::default() };
-        if pass == Pass::Quick {
-            job.progress.begin_keys("Comparing", state.remaining.len(), "key");
-        }
         loop {
-            // A flush or a RENAME makes keys look unchanged or absent, without any write that would have noticed it.
-            job.with_retries(async || live.verify().await).await?;
-            job.ensure_standby_may_follow()?;
+            job.progress.status("");
+            self.verify_source().await?;
             // A new key that has failed may have the data of a deferred one.
             let lacks_new_key = state.failures.iter().any(|(key, _)| keys.created.contains(key));
             let may_discard = |key: &Key| {
@@ -101,7 +97,7 @@ impl Standby<'_> {
             match steps::next(&state.remaining, may_discard) {
                 Some(Step::Copy(keys)) => self.copy(&keys, pass, &mut state).await?,
                 Some(Step::Rename(renames)) => {
-                    let failures = self.rename(&renames, &mut state.remaining).await?;
+                    let failures = self.rename(renames, &mut state.remaining).await?;
                     state.set_aside(failures);
                 }
                 Some(Step::Delete(keys)) => {
@@ -115,6 +111,12 @@ impl Standby<'_> {
         state.remaining.retain(|key, sides| !is_empty(sides) || !backlog.deferred.contains(key));
         Ok(state
             .into_backlog(&keys.created, live.later_changes().renamed(|name| job.arguments.selects(name))))
+    }
+
+    /// A flush or a RENAME makes keys look unchanged or absent, without any write that would have noticed it.
+    pub(super) async fn verify_source(&self) -> anyhow::Result<()> {
+        self.job.with_retries(async || self.live.verify().await).await?;
+        Ok(self.job.ensure_standby_may_follow()?)
     }
 
     pub(super) async fn read_contents(&self, keys: BTreeSet<Key>) -> anyhow::Result<Contents> {
@@ -156,6 +158,9 @@ impl Standby<'_> {
     }
 
     async fn copy(&self, keys: &BTreeSet<Key>, pass: Pass, state: &mut State) -> anyhow::Result<()> {
+        if pass == Pass::Quick {
+            self.job.progress.begin_keys("Comparing", keys.len(), "key");
+        }
         let copy =
             async |key: &Key| self.copy_key(key, state.remaining[key], pass).await.map_err(wait_for_space);
         for (key, result) in self.job.each(keys, copy).await? {
@@ -185,7 +190,23 @@ impl Standby<'_> {
         }
     }
 
-    pub(super) async fn rename(&self, renames: &Moves, contents: &mut Contents) -> anyhow::Result<Failures> {
+    /// Continues with the renames that have waited for these names. It does not ask the source meanwhile, so the loss of the source
+    /// leaves no stream with a temporary name.
+    pub(super) async fn rename(
+        &self,
+        mut renames: Moves,
+        contents: &mut Contents,
+    ) -> anyhow::Result<Failures> {
+        loop {
+            let failures = self.rename_each(&renames, contents).await?;
+            match steps::next_renames(contents, |_| false) {
+                Some(next) if failures.is_empty() => renames = next,
+                _ => return Ok(failures),
+            }
+        }
+    }
+
+    async fn rename_each(&self, renames: &Moves, contents: &mut Contents) -> anyhow::Result<Failures> {
         let mut keys = renames.keys().cloned().collect();
         let failures =
             self.write_each(&keys, async |writer| writer.rename(&renames[writer.key]).await).await?;

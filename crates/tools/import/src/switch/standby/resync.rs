@@ -8,11 +8,24 @@ use super::pass::Failures;
 use super::steps::{self, Contents};
 use super::{Standby, metadata};
 use crate::fault::{Fault, Result};
-use crate::job::Writer;
+use crate::job::{Job, Writer};
 use crate::mirror::saving::Saving;
 use crate::model::{Content, Key};
 use crate::report::print;
+use crate::source::Live;
 use crate::{discover, read, values};
+
+/// Such a stream would otherwise look deleted, and the target would lose its copy.
+pub(super) async fn ensure_temporary_names_are_selected(job: &Job<'_>, live: &Live) -> anyhow::Result<()> {
+    let keys = job.with_retries(async || discover::temporary_names(job, live).await).await?;
+    if let Some(key) = keys.iter().find(|key| !job.arguments.selects(&key.name.0)) {
+        bail!(
+            "the source's stream {key} has a temporary name, which --match or --exclude leaves out. Give it its real name with RENAMENX, \
+             and run this command again. Nothing was changed"
+        );
+    }
+    Ok(())
+}
 
 impl Standby<'_> {
     pub(super) async fn save(&self) -> anyhow::Result<()> {
@@ -29,7 +42,8 @@ impl Standby<'_> {
         keys.retain(|key| !moves.contains_key(key));
         self.save_keys(&keys, &mut contents).await?;
         while let Some(renames) = steps::next_renames(&contents, |_| true) {
-            ensure_none(&self.rename(&renames, &mut contents).await?, "rename")?;
+            self.verify_source().await?;
+            ensure_none(&self.rename(renames, &mut contents).await?, "rename")?;
         }
         job.saved.forget_ids();
         self.save_keys(&moves.into_values().collect(), &mut contents).await?;
