@@ -1,5 +1,6 @@
 //! A Rivermark cluster as the source, and `--standby`. The drill of the manual is in tests/clients/test_standby.py.
 
+mod dead_letters;
 mod renames;
 
 use std::process::{Command, Output};

@@ -23,6 +23,7 @@ pub(super) fn follow_and_promote(world: &mut World) -> ScenarioResult {
     cut_off_the_usual_clients(world)?;
     run_with_power_cuts(world, "change-reader", read_changes())?;
     run_with_power_cuts(world, "rename-reader", read_renames())?;
+    run_with_power_cuts(world, "dead-letter-reader", read_blocking_values())?;
     run_with_power_cuts(world, "follower", follow())
 }
 
@@ -74,6 +75,41 @@ async fn read_renames() -> ScenarioResult {
         }
     }
     retry(1, &[&["DEL"][..], &NAMES].concat()).await;
+    Ok(())
+}
+
+/// Once no shard has a message in transit, a dead letter that waits behind a value is reported.
+async fn read_blocking_values() -> ScenarioResult {
+    const FAILURE: [&str; 5] = [
+        "XGROUP CREATE {a}failing g 0 MKSTREAM",
+        "XGROUP SETPOLICY {a}failing g ACKWAIT 1000 MAXDELIVER 1 DEADLETTER {b}blocking",
+        "XADD {a}failing 1 n 1",
+        "XREADGROUP GROUP g ann STREAMS {a}failing >",
+        "XNACK {a}failing g FATAL IDS 1 1",
+    ];
+    retry(1, &["SET", "{b}blocking", "value"]).await;
+    loop {
+        for line in FAILURE {
+            send_once(1, &line.split(' ').collect::<Vec<_>>()).await;
+        }
+        let policy = send_once(1, &["XINFO", "POLICY", "{a}failing", "g"]).await;
+        if policy.is_some_and(|policy| field(&policy, "dead-lettered") == Ok(&Reply::Integer(1))) {
+            break;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+    let mut cursor = Vec::new();
+    while next_changes(2, &mut cursor).await?.iter().any(|row| row.items()[8] != Reply::Integer(0)) {
+        sleep(RETRY_PAUSE).await;
+    }
+    let shards = next_changes(3, &mut cursor).await?;
+    let mut listed = shards.iter().flat_map(|row| row.items()[7].items());
+    if !listed.any(|key| key.items()[1].text().as_deref() == Some("{b}blocking")) {
+        return Err(format!("a waiting dead letter is not reported: {shards:?}"));
+    }
+    // The dead letter's stream takes the place of the deleted value.
+    retry(1, &["DEL", "{b}blocking"]).await;
+    retry(1, &["DEL", "{a}failing", "{b}blocking"]).await;
     Ok(())
 }
 

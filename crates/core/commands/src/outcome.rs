@@ -448,6 +448,10 @@ pub struct Changes {
     pub stamp: Option<Stamp>,
     /// Whether the shard lacks the batch that the follower has seen.
     pub is_rolled_back: bool,
+    /// The values behind which dead letters wait. No command can read those dead letters.
+    pub blocking_values: Vec<StreamKey>,
+    /// Whether dead letters, streams or parts of transactions are on their way to or from another shard.
+    pub has_messages: bool,
 }
 
 /// When each database has last lost data that no client has deleted by name, as in a flush or a recovery. Each loss has a later time.

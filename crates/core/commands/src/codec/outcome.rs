@@ -167,7 +167,7 @@ impl Wire for PendingEntry {
 }
 
 wire_struct! {
-    Changes { index, keys, renames, losses, stamp, is_rolled_back }
+    Changes { index, keys, renames, losses, stamp, is_rolled_back, blocking_values, has_messages }
     Stamp { epoch, at }
     StreamIdentity { uid, generation }
 }

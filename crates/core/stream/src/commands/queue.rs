@@ -120,7 +120,7 @@ fn set_group_policy(
     let Some(mut stream) = change.keyspace.get_mut(&target.key) else {
         return Ok(Outcome::Rejected(Rejection::KeyRequiredByXGroup));
     };
-    let (options, is_reordered) = match checked_options(&stream, target, given) {
+    let (options, is_reordered) = match checked_options(&stream, target, given, change.is_import) {
         Ok(checked) => checked,
         Err(rejection) => return Ok(Outcome::Rejected(rejection)),
     };
@@ -171,10 +171,14 @@ fn checked_options(
     stream: &Stream,
     target: &GroupRef,
     given: &GroupPolicyChange,
+    is_import: bool,
 ) -> Result<(Option<GroupPolicy>, bool), Rejection> {
     let no_group = || Rejection::NoGroup(target.key.detached(), target.group.detached());
     let group = stream.group(&target.group).ok_or_else(no_group)?;
-    if given.dead_letter.as_ref().is_some_and(|name| !name.is_empty() && name == target.key.name()) {
+    // A default policy or a RENAME can lead to this state, so an import must be able to copy it.
+    if !is_import
+        && given.dead_letter.as_ref().is_some_and(|name| !name.is_empty() && name == target.key.name())
+    {
         return Err(Rejection::DeadLetterIsSource);
     }
     let options = given.applied_to(group.configured_policy().map(|policy| &policy.options))?;

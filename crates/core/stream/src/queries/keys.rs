@@ -156,6 +156,10 @@ pub(super) fn changes(view: &View<'_>, after: u64, seen: Option<Stamp>) -> Outco
         losses: view.keyspace.losses.clone(),
         stamp: view.keyspace.terms.latest(),
         is_rolled_back: seen.is_some_and(|stamp| !view.keyspace.terms.contains(stamp)),
+        blocking_values: view.keyspace.values().with_dead_letters().map(|(key, _)| key.clone()).collect(),
+        has_messages: view.cross_shard.outbox.oldest(1).next().is_some()
+            || view.cross_shard.inbox.queued().next().is_some()
+            || !view.cross_shard.held.is_empty(),
     }))
 }
 

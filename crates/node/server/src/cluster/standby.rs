@@ -96,16 +96,17 @@ async fn changes(
 
 fn shard_row(
     shard: ShardId,
-    Changes { index, keys, renames, losses, stamp, is_rolled_back }: Changes,
+    Changes { index, keys, renames, losses, stamp, is_rolled_back, blocking_values, has_messages }: Changes,
 ) -> Frame {
     let losses = losses
         .into_iter()
         .map(|(database, at)| Frame::Array(vec![number(database.get().into()), number(at.get())]));
-    let row = |key: StreamKey, detail| {
-        Frame::Array(vec![number(key.database().get().into()), Frame::Bulk(key.name().clone()), detail])
+    let row = |key: StreamKey, detail: Option<Frame>| {
+        let key = [number(key.database().get().into()), Frame::Bulk(key.name().clone())];
+        Frame::Array(key.into_iter().chain(detail).collect())
     };
-    let key_row = |(key, is_created): (StreamKey, bool)| row(key, number(is_created.into()));
-    let rename_row = |(key, uid): (StreamKey, StreamUid)| row(key, Frame::text(uid.to_string()));
+    let key_row = |(key, is_created): (StreamKey, bool)| row(key, Some(number(is_created.into())));
+    let rename_row = |(key, uid): (StreamKey, StreamUid)| row(key, Some(Frame::text(uid.to_string())));
     let keys = keys.map(|keys| keys.into_iter().map(key_row).collect());
     let renames = renames.map(|renames| renames.into_iter().map(rename_row).collect());
     Frame::Array(vec![
@@ -116,6 +117,8 @@ fn shard_row(
         stamp.map_or(Frame::Null, |stamp| Frame::text(format!("{}-{}", stamp.epoch, stamp.at.get()))),
         number(is_rolled_back.into()),
         renames.map_or(Frame::NullArray, Frame::Array),
+        Frame::Array(blocking_values.into_iter().map(|key| row(key, None)).collect()),
+        number(has_messages.into()),
     ])
 }
 

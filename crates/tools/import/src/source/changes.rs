@@ -85,7 +85,7 @@ impl Cursor {
     }
 }
 
-/// The state of the source at one request.
+/// The state of a cluster at one request.
 #[derive(Clone, Debug)]
 pub(crate) struct Position {
     pub cluster_id: String,
@@ -95,6 +95,10 @@ pub(crate) struct Position {
     pub asked_at: Instant,
     pub losses: Losses,
     pub cursor: Cursor,
+    /// The values behind which dead letters wait.
+    pub blocking_values: BTreeSet<Key>,
+    /// Whether anything is on its way between shards.
+    pub has_messages: bool,
     /// A shard that lacks the batch whose stamp was in the request.
     rolled_back: Option<u64>,
 }
@@ -109,11 +113,14 @@ impl Position {
             asked_at,
             losses: Losses::default(),
             cursor: Cursor::default(),
+            blocking_values: BTreeSet::new(),
+            has_messages: false,
             rolled_back: None,
         };
         let mut changes = Changes::nothing();
         for row in info.required("shards", list)? {
-            let [shard, index, losses, keys, stamp, is_rolled_back, renames] = tuple(row)?;
+            let [shard, index, losses, keys, stamp, is_rolled_back, renames, blocking_values, has_messages] =
+                tuple(row)?;
             let shard = count(shard)?;
             position.cursor.indexes.insert(shard, count(index)?);
             if stamp != Value::Nil {
@@ -126,6 +133,10 @@ impl Position {
                 let sum = position.losses.0.entry(shard).or_default();
                 *sum = sum.wrapping_add(count(time)?);
             }
+            for (database, [_, name]) in selected(blocking_values, databases)? {
+                position.blocking_values.insert(Key { database, name: Name(bytes(name)?) });
+            }
+            position.has_messages |= count(has_messages)? > 0;
             changes.extend(Changes {
                 keys: parse_keys(keys, databases)?,
                 renames: parse_renames(renames, databases)?,
@@ -296,6 +307,8 @@ mod tests {
             asked_at: Instant::now(),
             losses: Losses::parse(losses).expect("valid losses"),
             cursor: Cursor { indexes: [(1, index)].into(), ..Cursor::default() },
+            blocking_values: BTreeSet::new(),
+            has_messages: false,
             rolled_back: None,
         };
         let earlier = position("a", 5, "v1 1=7 2=8");

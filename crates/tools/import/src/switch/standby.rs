@@ -149,7 +149,11 @@ impl Standby<'_> {
             if follower.has_discarded.take() || backlog.unfinished.is_none() {
                 completeness = Completeness::unknown();
             }
-            let failures = &backlog.failures;
+            let failures = &mut backlog.failures;
+            for key in position.blocking_values.iter().filter(|key| job.arguments.selects(&key.name.0)) {
+                let reason = "dead letters wait behind its value at the source: rename or delete that key";
+                failures.push((key.clone(), reason.to_owned()));
+            }
             if let Some((key, reason)) = failures.first() {
                 let problem =
                     format!("cannot copy {}, such as {key}: {reason}", counted(failures.len() as u64, "key"));

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use rivermark_commands::command::{AssignedRole, IfExists, OutboxCommand, Restore, Resume, Role};
-use rivermark_commands::{Command, Outcome, Rejection};
+use rivermark_commands::{Command, NoBlobs, Outcome, Query, Rejection};
 use rivermark_types::{DatabaseIndex, ShardId, StreamIdentity, StreamKey, UnixMillis, versions};
 
 use super::shards::{Shards, cluster_info};
+use crate::text::{command, key};
 
 /// Jobs 1 and 2 are finished, 3 is pending, and 4 and 5 are undelivered.
 fn queue(version: u32) -> Shards {
@@ -57,6 +58,31 @@ fn no_lease_ends_on_a_standby_and_an_earlier_role_is_ignored() {
     shards.everywhere(&set_role(Role::Primary, 6));
     shards.wait(10_000);
     assert_eq!(shards.integer("XLEN {j}dead"), 1);
+}
+
+#[test]
+fn the_changes_show_a_dead_letter_until_it_is_in_its_stream() {
+    let report = |shards: &Shards| {
+        let mut has_messages = false;
+        let mut blocking_values = Vec::new();
+        for shard in &shards.both {
+            let query = Query::Changes { after: 0, seen: None };
+            let outcome = shard.fresh.try_query(UnixMillis::new(shards.now), &query, &NoBlobs);
+            let Ok(Outcome::Changes(changes)) = outcome else { panic!("{outcome:?}") };
+            has_messages |= changes.has_messages;
+            blocking_values.extend(changes.blocking_values);
+        }
+        (has_messages, blocking_values)
+    };
+    let mut shards = queue(versions::STANDBY);
+    shards.ok("XGROUP SETPOLICY j g DEADLETTER dead");
+    shards.run("SET dead value");
+    shards.apply_at(0, &[command("XNACK j g FATAL IDS 1 3")]);
+    assert_eq!(report(&shards), (true, vec![]));
+    shards.relay();
+    assert_eq!(report(&shards), (false, vec![key("dead")]));
+    shards.run("DEL dead");
+    assert_eq!(report(&shards), (false, vec![]));
 }
 
 fn identity(shards: &mut Shards, key: &str) -> StreamIdentity {

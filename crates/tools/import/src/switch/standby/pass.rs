@@ -16,7 +16,7 @@ use crate::job::Writer;
 use crate::mirror::Pass;
 use crate::model::{Content, Key};
 use crate::source::changes::ChangedKeys;
-use crate::{read, values};
+use crate::{entries, read, values};
 
 /// Keys, each with the reason why it has failed.
 pub(super) type Failures = Vec<(Key, String)>;
@@ -80,7 +80,7 @@ impl Standby<'_> {
         pass: Pass,
         backlog: Backlog,
     ) -> anyhow::Result<Backlog> {
-        let Self { job, live, .. } = *self;
+        let Self { job, live, follower, .. } = *self;
         keys.extend(backlog.keys);
         let mut state = State { remaining: self.read_contents(keys.all).await?, ..State::default() };
         loop {
@@ -97,11 +97,17 @@ impl Standby<'_> {
             match steps::next(&state.remaining, may_discard) {
                 Some(Step::Copy(keys)) => self.copy(&keys, pass, &mut state).await?,
                 Some(Step::Rename(renames)) => {
+                    // The renamed stream may not be fully copied yet.
+                    if !self.replaced_by_copies(renames.values(), &state.remaining).await?.is_empty() {
+                        job.with_retries(async || follower.report_incomplete(&job.target).await).await?;
+                    }
                     let failures = self.rename(renames, &mut state.remaining).await?;
                     state.set_aside(failures);
                 }
                 Some(Step::Delete(keys)) => {
-                    let failures = self.delete(&keys, &mut state.remaining).await?;
+                    let kept = self.replaced_by_copies(keys.iter(), &state.remaining).await?;
+                    self.copy(&kept, pass, &mut state).await?;
+                    let failures = self.delete(&(&keys - &kept), &mut state.remaining).await?;
                     state.set_aside(failures);
                 }
                 None => break,
@@ -117,6 +123,25 @@ impl Standby<'_> {
     pub(super) async fn verify_source(&self) -> anyhow::Result<()> {
         self.job.with_retries(async || self.live.verify().await).await?;
         Ok(self.job.ensure_standby_may_follow()?)
+    }
+
+    /// The keys whose new stream at the source has entries of the old one, as after RESTORE REPLACE. The source has had those entries
+    /// all along, so a copy that lacks them is incomplete.
+    async fn replaced_by_copies(
+        &self,
+        keys: impl Iterator<Item = &Key>,
+        contents: &Contents,
+    ) -> anyhow::Result<BTreeSet<Key>> {
+        let are_streams = |sides: &Sides| sides.source.uid().is_some() && sides.target.uid().is_some();
+        let keys: BTreeSet<Key> =
+            keys.filter(|key| contents.get(key).is_some_and(are_streams)).cloned().collect();
+        let may_overlap = async |key: &Key| match entries::overlap(self.job, key).await {
+            Err(fault) if fault.is_about_stream() => Ok(true),
+            other => other,
+        };
+        let overlaps = self.read_each(&keys, may_overlap).await?;
+        self.verify_source().await?;
+        Ok(keys.into_iter().zip(overlaps).filter_map(|(key, overlaps)| overlaps.then_some(key)).collect())
     }
 
     pub(super) async fn read_contents(&self, keys: BTreeSet<Key>) -> anyhow::Result<Contents> {
@@ -182,8 +207,8 @@ impl Standby<'_> {
         let Content::Stream(identity) = sides.source else {
             return values::standby::overwrite(&Writer::new(self.job, key), &self.live.server).await;
         };
-        let has_new_generation = sides.target != Content::Nothing && sides.target != sides.source;
-        let pass = if has_new_generation { Pass::Replace } else { pass };
+        let has_new_identity = sides.target != Content::Nothing && sides.target != sides.source;
+        let pass = if has_new_identity { Pass::Replace } else { pass };
         match self.mirror.overwrite(&Writer::of_stream(self.job, key, identity), pass).await {
             Err(Fault::Replaced) => Ok(false),
             other => other.map(|()| true),

@@ -1,6 +1,7 @@
 //! Saves all that only the target has. Only when that is on disk does the standby let any follower overwrite it.
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use anyhow::{anyhow, bail};
 
@@ -13,6 +14,7 @@ use crate::mirror::saving::Saving;
 use crate::model::{Content, Key};
 use crate::report::print;
 use crate::source::Live;
+use crate::source::changes::{Cursor, Position};
 use crate::{discover, read, values};
 
 /// Such a stream would otherwise look deleted, and the target would lose its copy.
@@ -31,6 +33,7 @@ impl Standby<'_> {
     pub(super) async fn save(&self) -> anyhow::Result<()> {
         let Self { job, live, follower, .. } = *self;
         job.with_retries(async || metadata::save_functions(job, &live.server).await).await?;
+        Box::pin(self.release_dead_letters()).await?;
         let mut keys = job.with_retries(async || discover::keys_of_target(job, None).await).await?;
         let mut contents = Contents::new();
         if !keys.is_empty() {
@@ -54,9 +57,37 @@ impl Standby<'_> {
             .await
     }
 
+    /// A dead letter can be saved only once it is in its stream. So this waits for those in transit, and then saves and deletes the
+    /// values behind which others wait.
+    async fn release_dead_letters(&self) -> anyhow::Result<()> {
+        let job = self.job;
+        job.with_retries(async || self.blocking_values().await).await?;
+        // A shard may have answered the first request just before it received the last dead letter.
+        let mut keys = job.with_retries(async || self.blocking_values().await).await?;
+        keys.retain(|key| job.arguments.selects(&key.name.0));
+        for key in &keys {
+            job.with_retries(async || values::standby::save(job, key).await).await?;
+        }
+        if !keys.is_empty() {
+            self.delete_saved(&keys, &mut Contents::new()).await?;
+        }
+        Ok(())
+    }
+
+    async fn blocking_values(&self) -> Result<BTreeSet<Key>> {
+        let reply = self.job.target.send(&Cursor::default().request()).await?;
+        let (position, _) = Position::parse(reply, Instant::now(), &self.job.databases)?;
+        if position.has_messages {
+            return Err(Fault::Unavailable(
+                "the target still has writes in transit between its shards".to_owned(),
+            ));
+        }
+        Ok(position.blocking_values)
+    }
+
     /// Then deletes the streams that must be copied again from their beginning.
     async fn save_keys(&self, keys: &BTreeSet<Key>, contents: &mut Contents) -> anyhow::Result<()> {
-        let Self { job, follower, .. } = *self;
+        let job = self.job;
         job.progress.begin_keys("Saving what only the target has", keys.len(), "key");
         let mut diverged = BTreeSet::new();
         for (key, result) in
@@ -68,9 +99,14 @@ impl Standby<'_> {
                 diverged.insert(key.clone());
             }
         }
+        self.delete_saved(&diverged, contents).await
+    }
+
+    async fn delete_saved(&self, keys: &BTreeSet<Key>, contents: &mut Contents) -> anyhow::Result<()> {
+        let Self { job, follower, .. } = *self;
         job.saved.sync()?;
         job.with_retries(async || follower.report_incomplete(&job.target).await).await?;
-        ensure_none(&self.delete(&diverged, contents).await?, "delete")
+        ensure_none(&self.delete(keys, contents).await?, "delete")
     }
 
     /// Returns false for a stream that the source's does not continue.

@@ -1,0 +1,60 @@
+//! A standby whose source has dead letters that cannot reach their stream.
+
+use super::{catch_up, follow, tool};
+use crate::import::client::{Client, fields, number, wait_until};
+use crate::import::program::import;
+use crate::import::queues::two_clusters;
+
+const QUEUE: &str = "XGROUP CREATE jobs g 0 MKSTREAM; XGROUP SETPOLICY jobs g ACKWAIT 900000 DEADLETTER dead;
+                     XCFGSET jobs RETAIN-ACKED 0";
+const FAIL_BEHIND_VALUE: &str = "SET dead value; XADD jobs 1 job unseen; XREADGROUP GROUP g ann STREAMS jobs >; XNACK jobs g FATAL IDS 1 1";
+
+fn complete_at(target: &mut Client) -> i64 {
+    number(&fields(&target.send("XSTANDBY INFO"))["complete-at"])
+}
+
+#[test]
+fn the_time_of_the_copy_stops_while_a_dead_letter_waits_behind_a_value() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run(QUEUE);
+    let mut follower = follow(&source, &target, "");
+    source.run(&format!("MULTI; {FAIL_BEHIND_VALUE}; XGROUP SETPOLICY jobs g DEADLETTER other; EXEC"));
+    let failed_at = number(&fields(&source.send("XSTANDBY CHANGES"))["time"]);
+    catch_up(&mut source, &mut target);
+    catch_up(&mut source, &mut target);
+    assert!(complete_at(&mut target) <= failed_at);
+    follower.prints("dead letters wait behind its value");
+
+    source.run("DEL dead");
+    wait_until("the time advances", || complete_at(&mut target) > failed_at);
+    assert_eq!(target.number("XLEN dead"), 1);
+}
+
+#[test]
+fn failing_back_saves_a_dead_letter_that_waits_behind_a_value() {
+    let (mut east, west, clusters) = two_clusters();
+    east.run(QUEUE);
+    drop(follow(&east, &west, ""));
+    tool(&clusters[1], "promote");
+    east.run(FAIL_BEHIND_VALUE);
+
+    let file = clusters[0].data().with_extension("saved").display().to_string();
+    import(&west, &east, &format!("--standby --resync --save {file}"))
+        .exits_with(0, &["Saved 1 entry", "differed at the target: 1"]);
+    assert!(std::fs::read_to_string(file).expect("the file exists").contains("unseen"));
+    assert_eq!(east.number("EXISTS dead"), 0);
+}
+
+#[test]
+fn a_group_whose_default_policy_names_its_own_stream_is_copied() {
+    for options in ["", "--standby --resync"] {
+        let (mut source, mut target, _clusters) = two_clusters();
+        source.run(
+            "XDEFAULT SET jobs:* ACKWAIT 30000 DEADLETTER jobs:dead; XGROUP CREATE jobs:dead g 0 MKSTREAM",
+        );
+        source.run("XDEFAULT DEL jobs:*");
+        import(&source, &target, options).exits_with(0, &[]);
+        let policy = fields(&target.send("XINFO POLICY jobs:dead g"));
+        assert_eq!(policy["deadletter"].text().as_deref(), Some("jobs:dead"));
+    }
+}
