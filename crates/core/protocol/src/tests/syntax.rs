@@ -68,6 +68,7 @@ fn samples(word: &str) -> Vec<&str> {
         "numids" | "numkeys" | "parameter" => vec!["1", "2"],
         "min-name" | "max-name" => vec!["[a"],
         "encoding" => vec!["u8"],
+        "identity" => vec!["1-0"],
         "ms-*" => vec!["1-*"],
         "lease-ms" => vec!["100"],
         "field=values" | "path=values" => vec!["type=a"],
