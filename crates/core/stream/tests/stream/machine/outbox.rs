@@ -324,13 +324,15 @@ fn watch_ignores_a_group_only_once_the_machine_knows_the_version() {
 fn a_promotion_cancels_the_undecided_move_of_a_follower_and_refuses_the_next() {
     let mut sender = shard();
     sender.run(Command::Version(versions::STANDBY));
-    sender.run(xadd("a"));
+    // In this version an entry would go to a history file, and these shards have none.
+    sender.run(crate::text::command("XGROUP CREATE a g 0 MKSTREAM"));
     sender.run(Command::SetRole(AssignedRole { role: Role::Standby { follower: 7 }, epoch: 1 }));
     let moved = Move { from: key("a"), to: key("b"), kind: MoveKind::Rename, if_exists: IfExists::Replace };
     let begin =
         OutboxCommand::BeginFollowerMove { shard_pair: PAIR, moved, memory: MemoryCheck::Skip, follower: 7 };
     assert!(matches!(sender.run(begin.clone()), Outcome::Posted { .. }));
     sender.run(Command::SetRole(AssignedRole { role: Role::Promoting, epoch: 2 }));
-    assert_eq!((sender.run(decide(0, MoveTarget::Missing)), sender.length(key("a"))), (CONTENDED, 1));
+    assert_eq!(sender.run(decide(0, MoveTarget::Missing)), CONTENDED);
+    assert_eq!(sender.ask(Query::Exists(vec![key("a")])), Outcome::Integer(1));
     assert_eq!(sender.run(begin), Outcome::Rejected(Rejection::NotFollower));
 }
