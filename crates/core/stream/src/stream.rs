@@ -1061,6 +1061,7 @@ fn decoded<T: WireValue>(bytes: &[u8]) -> Option<T> {
 mod tests {
     #[test]
     fn a_stream_stays_small_because_millions_are_in_memory() {
-        assert!(size_of::<super::Stream>() <= 256, "{}", size_of::<super::Stream>());
+        // With the 16 bytes of its `Arc`, it must fit the allocator's size class of 320 bytes.
+        assert!(size_of::<super::Stream>() <= 304, "{}", size_of::<super::Stream>());
     }
 }
