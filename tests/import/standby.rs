@@ -2,6 +2,7 @@
 
 mod dead_letters;
 mod renames;
+mod replacements;
 
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -26,6 +27,13 @@ fn catch_up(source: &mut Client, target: &mut Client) {
         let mark = source.number("INCR mark").to_string();
         wait_until("the mark is copied", || target.text("GET mark") == mark);
     }
+}
+
+/// How many entries the follower has added.
+fn copied_entries(target: &mut Client) -> String {
+    let statistics = target.text("INFO commandstats");
+    let calls = statistics.lines().find_map(|line| line.strip_prefix("cmdstat_xadd:")?.split(',').next());
+    calls.expect("the follower has added entries").to_owned()
 }
 
 fn tool(cluster: &Cluster, words: &str) -> String {

@@ -1,24 +1,16 @@
-//! A standby's streams that the source renames, replaces or rewrites.
+//! A standby's streams that the source renames or rewrites.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use rivermark_tests::Reply;
 use rivermark_tests::cluster::expect_success;
 use rustix::process::Signal;
 
-use super::{catch_up, follow, tool};
+use super::{catch_up, copied_entries, follow, tool};
 use crate::import::client::{Client, fields, number, wait_until};
 use crate::import::link::Link;
 use crate::import::program::{Import, import};
 use crate::import::queues::{add_queue, policy, two_clusters};
-
-/// How many entries the follower has added.
-fn copied_entries(target: &mut Client) -> String {
-    let statistics = target.text("INFO commandstats");
-    let calls = statistics.lines().find_map(|line| line.strip_prefix("cmdstat_xadd:")?.split(',').next());
-    calls.expect("the follower has added entries").to_owned()
-}
 
 #[test]
 fn a_stream_that_is_renamed_again_and_again_is_on_the_standby_exactly_once() {
@@ -93,34 +85,6 @@ fn a_stream_that_is_renamed_during_its_first_copy_is_whole_when_the_copy_is_comp
     source.run("MULTI; RENAME log old; XADD log 400 n other; EXEC");
     follower.prints("The copy is complete");
     source.assert_copied(&mut target, "old");
-}
-
-#[test]
-fn a_stream_that_is_replaced_by_its_own_copy_stays_on_the_standby() {
-    let (mut source, mut target, _clusters) = two_clusters();
-    add_queue(&mut source);
-    let _follower = follow(&source, &target, "");
-    let copied = copied_entries(&mut target);
-    source.run("MULTI; COPY jobs new; XDEL new 6; RENAME new jobs; EXEC");
-    catch_up(&mut source, &mut target);
-    assert_eq!(copied_entries(&mut target), copied);
-    assert_eq!(target.text("XINFO IDENTITY jobs"), source.text("XINFO IDENTITY jobs"));
-    import(&source, &target, "--check --values").exits_with(0, &["Equal"]);
-}
-
-#[test]
-fn the_copy_is_incomplete_while_a_partly_copied_stream_replaces_its_original() {
-    let (mut source, mut target, _clusters) = two_clusters();
-    source.run_all((1..=400).map(|n| format!("XADD log {n} n {n:01000}")));
-    let _follower = follow(&source, &target, "--rate 100kB");
-    source.run("COPY log new");
-    wait_until("the copy has begun", || target.number("XLEN new") > 0);
-    source.run("RENAME new log");
-    wait_until("the stream is renamed", || target.number("EXISTS new") == 0);
-    wait_until("the copy is complete", || {
-        matches!(fields(&target.send("XSTANDBY INFO"))["complete-at"], Reply::Integer(_))
-    });
-    assert_eq!(target.number("XLEN log"), 400);
 }
 
 #[test]

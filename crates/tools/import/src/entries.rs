@@ -181,27 +181,6 @@ pub(crate) async fn are_copied(job: &Job<'_>, key: &Key, source: &Stream, last: 
     Ok(true)
 }
 
-/// Whether the source's stream seems to have entries of the target's. It compares the first and the last one that both could have.
-pub(crate) async fn overlap(job: &Job<'_>, key: &Key) -> Result<bool> {
-    let Some(Stream { summary: target, .. }) = read::stream(&job.target, key).await? else {
-        return Ok(false);
-    };
-    let Some((oldest, newest)) = target.oldest.zip(target.newest) else {
-        // Both may still have the same delayed entries and trimmed jobs.
-        let Some(Stream { summary: source, .. }) = job.source_stream(key).await? else { return Ok(false) };
-        let has_jobs = source.policies.delayed > 0 || source.groups.values().any(|group| group.pending > 0);
-        return Ok(has_jobs && source.last_id == target.last_id);
-    };
-    for order in [Order::OldestFirst, Order::NewestFirst] {
-        if let Some(entry) = job.source.end_entry(key, oldest..=newest, order).await?
-            && read::entry(&job.target, key, entry.id).await?.as_ref() == Some(&entry)
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
 /// Adds the source's entries after `copied` to the target's stream, and calls `on_too_large` for those that are too large. Returns the
 /// summary of a stream that has only the added entries.
 pub(crate) async fn append(

@@ -93,9 +93,9 @@ pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: 
     Ok(())
 }
 
-/// A page of the target's delayed entries, from an id on.
-pub(crate) async fn delayed_at_target(job: &Job<'_>, key: &Key, start: EntryId) -> Result<Vec<Entry>> {
-    Ok(Table::Delayed.page(Some(&job.target), key, start).await?.unwrap_or_default())
+/// A page of a stream's delayed entries, from an id on.
+pub(crate) async fn delayed(server: &Server, key: &Key, start: EntryId) -> Result<Vec<Entry>> {
+    Ok(Table::Delayed.page(Some(server), key, start).await?.unwrap_or_default())
 }
 
 /// The entries of which a stream's groups have their own copies, because they were trimmed or redriven. Returns the first page of

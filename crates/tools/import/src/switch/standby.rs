@@ -5,6 +5,7 @@
 
 mod completeness;
 mod metadata;
+mod overlap;
 mod pass;
 mod resync;
 mod start;

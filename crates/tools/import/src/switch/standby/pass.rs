@@ -10,13 +10,14 @@ use tokio::try_join;
 
 use super::Standby;
 use super::completeness::Unfinished;
+use super::overlap::have_common_entry;
 use super::steps::{self, Contents, Moves, Sides, Step};
 use crate::fault::{Fault, Result};
 use crate::job::Writer;
 use crate::mirror::Pass;
 use crate::model::{Content, Key};
 use crate::source::changes::ChangedKeys;
-use crate::{entries, read, values};
+use crate::{read, values};
 
 /// Keys, each with the reason why it has failed.
 pub(super) type Failures = Vec<(Key, String)>;
@@ -135,7 +136,8 @@ impl Standby<'_> {
         let are_streams = |sides: &Sides| sides.source.uid().is_some() && sides.target.uid().is_some();
         let keys: BTreeSet<Key> =
             keys.filter(|key| contents.get(key).is_some_and(are_streams)).cloned().collect();
-        let may_overlap = async |key: &Key| match entries::overlap(self.job, key).await {
+        let may_overlap = async |key: &Key| match Box::pin(have_common_entry(self.job, self.live, key)).await
+        {
             Err(fault) if fault.is_about_stream() => Ok(true),
             other => other,
         };
