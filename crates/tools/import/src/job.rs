@@ -141,7 +141,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Only for a follower. Does nothing if the key is missing, as it is after an attempt whose reply was lost.
-    /// The caller must have verified the source, which this does not ask.
+    /// Unlike other writes, it does not contact the source, so the caller must have checked that the source has lost no data.
     pub async fn rename(&self, to: &Key) -> Result<()> {
         let rename = self.key.command("XSTANDBY RENAME").arg(&to.name.0).arg(self.import_id().await?).take();
         match self.job.target.apply(self.key, vec![rename]).await {

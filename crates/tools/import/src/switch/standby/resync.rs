@@ -17,8 +17,12 @@ use crate::source::Live;
 use crate::source::changes::{Cursor, Position};
 use crate::{discover, read, values};
 
-/// Such a stream would otherwise look deleted, and the target would lose its copy.
+/// A cluster that was promoted during a swap has a stream with a temporary name. If the patterns leave that name out, the stream
+/// looks deleted, and a resync would delete the target's copy.
 pub(super) async fn ensure_temporary_names_are_selected(job: &Job<'_>, live: &Live) -> anyhow::Result<()> {
+    if job.arguments.patterns.is_empty() && job.arguments.exclude.is_empty() {
+        return Ok(());
+    }
     let keys = job.with_retries(async || discover::temporary_names(job, live).await).await?;
     if let Some(key) = keys.iter().find(|key| !job.arguments.selects(&key.name.0)) {
         bail!(
@@ -61,9 +65,10 @@ impl Standby<'_> {
     /// values behind which others wait.
     async fn release_dead_letters(&self) -> anyhow::Result<()> {
         let job = self.job;
-        job.with_retries(async || self.blocking_values().await).await?;
+        job.with_retries(async || self.target_position_without_messages().await).await?;
         // A shard may have answered the first request just before it received the last dead letter.
-        let mut keys = job.with_retries(async || self.blocking_values().await).await?;
+        let position = job.with_retries(async || self.target_position_without_messages().await).await?;
+        let mut keys = position.blocking_values;
         keys.retain(|key| job.arguments.selects(&key.name.0));
         for key in &keys {
             job.with_retries(async || values::standby::save(job, key).await).await?;
@@ -74,7 +79,8 @@ impl Standby<'_> {
         Ok(())
     }
 
-    async fn blocking_values(&self) -> Result<BTreeSet<Key>> {
+    /// Fails like an outage while messages are in transit, so that the caller retries.
+    async fn target_position_without_messages(&self) -> Result<Position> {
         let reply = self.job.target.send(&Cursor::default().request()).await?;
         let (position, _) = Position::parse(reply, Instant::now(), &self.job.databases)?;
         if position.has_messages {
@@ -82,7 +88,7 @@ impl Standby<'_> {
                 "the target still has writes in transit between its shards".to_owned(),
             ));
         }
-        Ok(position.blocking_values)
+        Ok(position)
     }
 
     /// Then deletes the streams that must be copied again from their beginning.
