@@ -34,6 +34,21 @@ struct Writer {
     thread: JoinHandle<Written>,
 }
 
+impl Writer {
+    fn acks(&self) -> u64 {
+        self.acknowledged.load(Ordering::Relaxed)
+    }
+
+    fn wait_for_next_ack(&self) {
+        let acks = self.acks();
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while self.acks() == acks {
+            assert!(Instant::now() < deadline, "writes to {} have stalled after {acks} entries", self.key);
+            sleep(Duration::from_millis(10));
+        }
+    }
+}
+
 impl Load {
     /// Starts a writer for each stream, `load:0` and so on. The writers are spread over the ports.
     pub fn start(streams: usize, ports: &[u16]) -> Self {
@@ -56,14 +71,12 @@ impl Load {
     /// Waits until each writer has received this many more acknowledgements.
     ///
     /// # Panics
-    /// If that takes longer than half a minute.
+    /// If a writer gets no acknowledgement for half a minute. The total time has no limit, because it depends on how busy the disk is.
     pub fn wait_for_acks(&self, entries: u64) {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        for Writer { key, acknowledged, .. } in &self.writers {
-            let goal = acknowledged.load(Ordering::Relaxed) + entries;
-            while acknowledged.load(Ordering::Relaxed) < goal {
-                assert!(Instant::now() < deadline, "writes to {key} have stalled");
-                sleep(Duration::from_millis(10));
+        let goals: Vec<u64> = self.writers.iter().map(|writer| writer.acks() + entries).collect();
+        for (writer, goal) in self.writers.iter().zip(goals) {
+            while writer.acks() < goal {
+                writer.wait_for_next_ack();
             }
         }
     }
