@@ -59,7 +59,7 @@ impl Arguments {
             {
                 rivermark_output::say_err!("rivermark: give a configuration file with --config");
             }
-            help::suggest_nested(error, &program, &first.to_string_lossy()).exit()
+            help::hide_password(help::suggest_nested(error, &program, &first.to_string_lossy())).exit()
         });
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }

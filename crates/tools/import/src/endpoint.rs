@@ -114,7 +114,7 @@ impl Endpoint {
             user: login.username().map(str::to_owned),
             password: login.password().map(str::to_owned),
             uses_tls,
-            ignored: Vec::new(),
+            ..UrlOptions::default()
         };
         for (name, value) in parameters {
             given
@@ -293,6 +293,7 @@ mod tests {
             "redis://old?db=sesame",
             "redis://old?ssl_cert_reqs=none",
             "redis://old?auth[]=sesame",
+            "redis://old?password=open&sesamedb",
             "old,password=sesame,abortConnect=False",
             "redis://ann:12?sesame@old",
             "redis://ann:12#sesame@old",

@@ -22,6 +22,8 @@ const SIGNIFICANT: [&str; 16] = [
     "host",
 ];
 
+const HIDDEN_NAME: &str = "(hidden, as it may be part of the password: write & in a password as %26)";
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct UrlOptions {
     pub database: Option<i64>,
@@ -30,6 +32,7 @@ pub(crate) struct UrlOptions {
     pub uses_tls: Option<bool>,
     /// The names of the parameters that have no effect.
     pub ignored: Vec<String>,
+    pub has_password_parameter: bool,
 }
 
 impl UrlOptions {
@@ -38,13 +41,18 @@ impl UrlOptions {
         // Otherwise it may be the rest of a password.
         let is_name = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-.[]".contains(letter));
         ensure!(is_name, "what follows its `?` is no list of parameters");
+        // An unknown name may be the rest of a password that has an `&`.
+        let shown = if self.has_password_parameter { HIDDEN_NAME } else { name };
         let is_consistent = match name.to_ascii_lowercase().as_str() {
             "db" | "database" | "dbindex" => {
                 let number: u16 = value.parse().ok().with_context(|| format!("`{name}` must be a number"))?;
                 set(&mut self.database, number.into())
             }
             "user" | "username" => set(&mut self.user, value.to_owned()),
-            "pass" | "password" => set(&mut self.password, value.to_owned()),
+            "pass" | "password" => {
+                self.has_password_parameter = true;
+                set(&mut self.password, value.to_owned())
+            }
             "ssl" | "tls" => match value.to_ascii_lowercase().as_str() {
                 "true" | "yes" | "on" | "1" => set(&mut self.uses_tls, true),
                 "false" | "no" | "off" | "0" => set(&mut self.uses_tls, false),
@@ -52,11 +60,11 @@ impl UrlOptions {
             },
             other if SIGNIFICANT.iter().any(|part| other.contains(part)) => {
                 bail!(
-                    "the parameter `{name}` is not supported. Remove it, and see --help for the flags of TLS and databases"
+                    "the parameter `{shown}` is not supported. Remove it, and see --help for the flags of TLS and databases"
                 )
             }
             _ => {
-                self.ignored.push(name.to_owned());
+                self.ignored.push(shown.to_owned());
                 true
             }
         };
@@ -73,4 +81,18 @@ fn set<T: PartialEq>(option: &mut Option<T>, value: T) -> bool {
     let is_consistent = option.as_ref().is_none_or(|old| *old == value);
     *option = Some(value);
     is_consistent
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ignored_parameter_is_named_unless_it_follows_the_password() {
+        let mut options = UrlOptions::default();
+        for (name, value) in [("timeout", "5"), ("password", "open"), ("sesame", "")] {
+            options.add(name, value).expect(name);
+        }
+        assert_eq!(options.ignored, ["timeout", HIDDEN_NAME]);
+    }
 }
