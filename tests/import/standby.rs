@@ -3,6 +3,7 @@
 mod dead_letters;
 mod renames;
 mod replacements;
+mod trims;
 
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use rivermark_tests::cluster::{binary, expect_success, http_get};
 use rustix::process::Signal;
 
 use crate::import::client::{Client, wait_until};
+use crate::import::link::Link;
 use crate::import::program::{Import, import};
 use crate::import::queues::{add_queue, policy, two_clusters};
 
@@ -19,6 +21,15 @@ fn follow(source: &Client, target: &Client, options: &str) -> Import {
     let mut follower = import(source, target, &format!("--standby {options}"));
     follower.prints("The copy is complete");
     follower
+}
+
+/// Starts a follower, and holds its link to the target at the first request that contains this text.
+fn follow_until(source: &Client, target: &Client, text: &'static str) -> (Import, Link) {
+    let link = Link::to(target.port);
+    let follower =
+        Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --standby", source.port, link.port), &[]);
+    link.hold_at(text);
+    (follower, link)
 }
 
 /// Returns once the target has all that the source has now. A deletion takes two passes, and the third mark shows that they have ended.

@@ -24,6 +24,7 @@ fn the_time_of_the_copy_stops_while_a_dead_letter_waits_behind_a_value() {
     catch_up(&mut source, &mut target);
     assert!(complete_at(&mut target) <= failed_at);
     follower.prints("dead letters wait behind its value");
+    import(&source, &target, "--check --values").exits_with(1, &["dead letters wait behind its value"]);
 
     source.run("DEL dead");
     wait_until("the time advances", || complete_at(&mut target) > failed_at);

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use rivermark_tests::cluster::expect_success;
 use rustix::process::Signal;
 
-use super::{catch_up, copied_entries, follow, tool};
+use super::{catch_up, copied_entries, follow, follow_until, tool};
 use crate::import::client::{Client, fields, number, wait_until};
-use crate::import::link::Link;
-use crate::import::program::{Import, import};
+use crate::import::program::import;
 use crate::import::queues::{add_queue, policy, two_clusters};
 
 #[test]
@@ -147,10 +146,7 @@ fn a_follower_finishes_a_swap_without_its_source() {
     drop(follow(&source, &target, ""));
     source.run("RENAME a spare; RENAME b a; RENAME spare b");
 
-    let link = Link::to(target.port);
-    let _follower =
-        Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --standby", source.port, link.port), &[]);
-    link.hold_at("rivermark-swap");
+    let (_follower, link) = follow_until(&source, &target, "rivermark-swap");
     clusters[0].signal(0, Signal::STOP);
     // By now the follower is waiting for the source's changes.
     sleep(Duration::from_secs(1));

@@ -2,32 +2,30 @@
 
 use rivermark_tests::Reply;
 
-use super::{catch_up, copied_entries, follow};
+use super::{catch_up, copied_entries, follow, follow_until};
 use crate::import::client::{Client, fields, wait_until};
-use crate::import::link::Link;
-use crate::import::program::{Import, import};
+use crate::import::program::import;
 use crate::import::queues::{add_queue, two_clusters};
 
 const GROUP: &str = "XGROUP CREATE s g 0 MKSTREAM; XGROUP SETPOLICY s g ACKWAIT 1h DEADLETTER dead";
 const DELIVER_AND_TRIM: &str = "XREADGROUP GROUP g ann STREAMS s >; XTRIM s MAXLEN 0";
 const REPLACE_BY_COPY: &str = "COPY s new; RENAME new s";
+/// The line breaks keep it from matching a part of another word.
+const DEL: &str = "\r\nDEL\r\n";
 
 fn is_complete(target: &mut Client) -> bool {
     matches!(fields(&target.send("XSTANDBY INFO"))["complete-at"], Reply::Integer(_))
 }
 
 /// Copies the stream that `before` creates, and then its `replacement`. Returns whether the standby called its copy complete when
-/// the follower deleted the first stream.
-fn is_complete_at_deletion(before: &str, replacement: &str) -> bool {
+/// the follower sent this request.
+fn is_complete_at(request: &'static str, before: &str, replacement: &str) -> bool {
     let (mut source, mut target, _clusters) = two_clusters();
     source.run(before);
     drop(follow(&source, &target, ""));
     source.run(replacement);
 
-    let link = Link::to(target.port);
-    let mut follower =
-        Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --standby", source.port, link.port), &[]);
-    link.hold_at("\r\nDEL\r\n");
+    let (mut follower, link) = follow_until(&source, &target, request);
     let was_complete = is_complete(&mut target);
     link.hold(false);
     follower.prints("The copy is complete");
@@ -55,13 +53,13 @@ fn long_stream(value: &str, middle: &str) -> String {
 #[test]
 fn the_copy_is_incomplete_while_it_lacks_one_entry_that_both_streams_have() {
     let replacement = format!("DEL s; {}", long_stream("new", "same"));
-    assert!(!is_complete_at_deletion(&long_stream("old", "same"), &replacement));
+    assert!(!is_complete_at(DEL, &long_stream("old", "same"), &replacement));
 }
 
 #[test]
 fn the_copy_is_incomplete_while_it_lacks_a_trimmed_job_that_is_an_entry_again() {
     let before = format!("{GROUP}; XADD s 1 v same; {DELIVER_AND_TRIM}; XADD s 2 v old");
-    assert!(!is_complete_at_deletion(&before, "DEL s; XADD s 1 v same"));
+    assert!(!is_complete_at(DEL, &before, "DEL s; XADD s 1 v same"));
 }
 
 #[test]
@@ -72,7 +70,18 @@ fn the_copy_stays_complete_if_two_streams_have_only_their_ids_in_common() {
             long_stream(value, value)
         )
     };
-    assert!(is_complete_at_deletion(&queue("old"), &format!("DEL s; {}", queue("new"))));
+    assert!(is_complete_at(DEL, &queue("old"), &format!("DEL s; {}", queue("new"))));
+}
+
+#[test]
+fn the_copy_is_incomplete_while_a_renamed_stream_leaves_its_name_to_its_own_copy() {
+    let replacement = "COPY s new; RENAME old older; RENAME s old; RENAME new s";
+    assert!(!is_complete_at("XADD", "XADD s 1 v same; XADD old 1 v old", replacement));
+}
+
+#[test]
+fn the_copy_stays_complete_during_a_rotation() {
+    assert!(is_complete_at("XADD", "XADD s 1 v old", "RENAME s old; XADD s 1 v new"));
 }
 
 #[test]

@@ -30,7 +30,9 @@ pub(crate) enum Fault {
     #[error("{0}")]
     StreamRefused(String),
     /// The user lacks a permission.
-    #[error("{0}. Grant the user that permission, or skip the key with --match, --exclude or --db")]
+    #[error(
+        "{0}. Grant the user that permission. If it concerns a key, you can instead skip the key with --match, --exclude or --db"
+    )]
     Forbidden(String),
     /// Going on could destroy data, and so could repeating the command as it is.
     #[error("{0}")]

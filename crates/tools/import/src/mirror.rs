@@ -214,10 +214,12 @@ impl<'a> Mirror<'a> {
             .map(|it| &it.summary)
             .filter(|_| owned.is_none_or(|it| it.fingerprints.is_none()));
         let is_suspended = Box::pin(suspension::prepare(writer, wanted, unseen)).await?;
-        match &target {
+        let has_changed = match &target {
             Some(target) => Box::pin(queues::prepare_trim(writer, wanted, &target.summary)).await?,
-            None if is_suspended => target = read::stream(&job.target, key).await?,
-            None => {}
+            None => is_suspended,
+        };
+        if has_changed {
+            target = read::stream(&job.target, key).await?;
         }
         let fingerprints = Box::pin(self.write(writer, &source, target, Pass::Thorough)).await?;
         if wanted.policies.may_delay() {

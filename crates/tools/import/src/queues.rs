@@ -18,6 +18,7 @@ use crate::paging::Span;
 use crate::progress::{counted, note};
 use crate::report::{Findings, Report};
 use crate::server::Server;
+use crate::source::changes::Position;
 use crate::{plan, read};
 
 const ALL: Span = EntryId::MIN..=EntryId::MAX;
@@ -83,14 +84,33 @@ pub(crate) async fn ensure_dead_letters_arrive(job: &Job<'_>, key: &Key, source:
     Ok(())
 }
 
-/// A standby may be promoted at any moment. So before its entries are trimmed, its groups get their own copies of those jobs.
-pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<()> {
+/// A standby may be promoted at any moment. So before its entries are trimmed, its groups get their own copies of those jobs, and the
+/// policies that make dead letters of them. Returns whether that took a new group.
+pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<bool> {
+    let Writer { job, key, .. } = *writer;
     let last = source.oldest.and_then(EntryId::predecessor).unwrap_or(EntryId::MAX).min(target.last_id);
-    let Some(first) = target.oldest else { return Ok(()) };
-    for name in target.groups.keys().filter(|name| source.policies.has_group(name)) {
-        Table::Jobs(name).copy(writer, first..=last).await?;
+    let mut has_created_group = false;
+    for (name, group) in source.groups.iter().filter(|(name, _)| source.policies.has_group(name)) {
+        let is_new = !target.groups.contains_key(name);
+        // A new group may have older jobs, which the standby holds only in a group that is about to be destroyed.
+        let first = if is_new { Some(EntryId::MIN) } else { target.oldest };
+        let Some(first) = first.filter(|first| *first <= last) else { continue };
+        let jobs = Table::Jobs(name);
+        if let Some(oldest) = jobs.first_at_source(job, key, first..=last).await? {
+            let mut commands = Vec::new();
+            if is_new {
+                let cursor = oldest.predecessor().unwrap_or(EntryId::MIN).min(group.cursor);
+                commands.push(key.command("XGROUP CREATE").arg(&name.0).arg(cursor.to_string()).take());
+                has_created_group = true;
+            }
+            commands.extend(policy_command(job, key, source, name));
+            writer.apply(commands).await?;
+        } else if is_new {
+            continue;
+        }
+        jobs.copy(writer, first..=last).await?;
     }
-    Ok(())
+    Ok(has_created_group)
 }
 
 /// A page of a stream's delayed entries, from an id on.
@@ -352,6 +372,23 @@ async fn omission(
 
 fn describe(group: Option<&Name>) -> String {
     group.map_or_else(|| "the stream's policy".to_owned(), |name| format!("the policy of group {name}"))
+}
+
+/// Fails the keys behind which dead letters wait at the source. No command reads those dead letters, so the target lacks them.
+pub(crate) async fn report_waiting_dead_letters(job: &Job<'_>, report: &mut Report) -> anyhow::Result<()> {
+    let Some(live) = job.source.live() else { return Ok(()) };
+    job.with_retries(async || live.poll().await).await?;
+    if let Some(position) = live.position() {
+        report.failed.extend(waiting_dead_letters(job, &position));
+    }
+    Ok(())
+}
+
+/// The selected keys behind which dead letters wait at the source, each with the reason why it cannot be copied.
+pub(crate) fn waiting_dead_letters(job: &Job<'_>, source: &Position) -> Vec<(Key, String)> {
+    let reason = "dead letters wait behind its value at the source: rename or delete that key";
+    let keys = source.blocking_values.iter().filter(|key| job.arguments.selects(&key.name.0));
+    keys.map(|key| (key.clone(), reason.to_owned())).collect()
 }
 
 /// Names the source's default policies that the target lacks. They are not copied, because they would apply to its other streams too.

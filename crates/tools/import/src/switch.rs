@@ -414,6 +414,7 @@ async fn complete(job: &Job<'_>, listed: &BTreeSet<Key>, mut report: Report) -> 
     }
     let at_target = job.with_retries(async || discover::streams_of_target(job).await).await?;
     report.only_at_target = unreported(&at_target, &report).into_iter().collect();
+    queues::report_waiting_dead_letters(job, &mut report).await?;
     queues::report_defaults(job, &mut report).await?;
     Ok(report)
 }

@@ -22,7 +22,6 @@ use tokio::time::{sleep, sleep_until, timeout};
 use self::completeness::Completeness;
 use self::pass::Backlog;
 use self::start::{Facts, Start};
-use crate::discover;
 use crate::fault::{Fault, Result};
 use crate::job::Job;
 use crate::job::follower::{CopySource, Follower, RoleInfo};
@@ -31,6 +30,7 @@ use crate::progress::{counted, note};
 use crate::report::{Verdict, print};
 use crate::source::Live;
 use crate::source::changes::{ChangedKeys, Position};
+use crate::{discover, queues};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
@@ -151,10 +151,7 @@ impl Standby<'_> {
                 completeness = Completeness::unknown();
             }
             let failures = &mut backlog.failures;
-            for key in position.blocking_values.iter().filter(|key| job.arguments.selects(&key.name.0)) {
-                let reason = "dead letters wait behind its value at the source: rename or delete that key";
-                failures.push((key.clone(), reason.to_owned()));
-            }
+            failures.extend(queues::waiting_dead_letters(job, &position));
             if let Some((key, reason)) = failures.first() {
                 let problem =
                     format!("cannot copy {}, such as {key}: {reason}", counted(failures.len() as u64, "key"));

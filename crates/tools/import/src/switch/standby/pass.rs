@@ -98,8 +98,10 @@ impl Standby<'_> {
             match steps::next(&state.remaining, may_discard) {
                 Some(Step::Copy(keys)) => self.copy(&keys, pass, &mut state).await?,
                 Some(Step::Rename(renames)) => {
-                    // The renamed stream may not be fully copied yet.
-                    if !self.replaced_by_copies(renames.values(), &state.remaining).await?.is_empty() {
+                    // The streams that get these names may not be fully copied yet. This step may lead to any of the other moves.
+                    let moves = steps::moves(&state.remaining);
+                    let names = moves.keys().chain(renames.values());
+                    if !self.replaced_by_copies(names, &state.remaining).await?.is_empty() {
                         job.with_retries(async || follower.report_incomplete(&job.target).await).await?;
                     }
                     let failures = self.rename(renames, &mut state.remaining).await?;
