@@ -45,7 +45,7 @@ pub fn hide_password(error: Error) -> Error {
         if let Some(ContextValue::String(argument)) = error.get(kind)
             && may_have_password(argument)
         {
-            let message = error.to_string().replace(argument, "(an address with a password)");
+            let message = error.to_string().replace(argument, "(an address with a login)");
             return Error::raw(error.kind(), message.trim_start_matches("error: "));
         }
     }
@@ -53,9 +53,10 @@ pub fn hide_password(error: Error) -> Error {
 }
 
 fn may_have_password(argument: &str) -> bool {
-    let address = argument.split_once("://").map_or(argument, |(_, rest)| rest).to_ascii_lowercase();
-    address.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'))
-        || ["pass=", "password="].iter().any(|name| address.contains(name))
+    let address = argument.to_ascii_lowercase();
+    // Some clients take the word before the `@` of a URL for a password, even without a colon.
+    address.rsplit_once('@').is_some_and(|(start, _)| start.contains(':'))
+        || ["auth=", "pass=", "password="].iter().any(|name| address.contains(name))
 }
 
 #[cfg(test)]
@@ -92,7 +93,8 @@ mod tests {
             ("import old new,Password=sesame", false),
             ("import --since redis://old?pass=sesame", false),
             (":sesame@old", false),
-            ("import old redis://sesame@new:6379", true),
+            ("import old redis://sesame@new:6379", false),
+            ("import old redis://sesame:6379", true),
         ] {
             let words = ["rivermark"].into_iter().chain(line.split(' '));
             let error = hide_password(Arguments::command().try_get_matches_from(words).expect_err(line));
