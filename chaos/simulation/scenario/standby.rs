@@ -134,8 +134,13 @@ fn cursor_of(row: &[Reply]) -> [String; 2] {
 /// Only the follower writes until the promotion, and only clients after it.
 async fn follow() -> ScenarioResult {
     retry(1, &["XSTANDBY", "FOLLOW", FOLLOWER, "0", "east:6379", "id", "", "v1"]).await;
-    let create: [&[&str]; 2] =
-        [&["XIMPORT", "BEGIN", NAMES[0]], &["XIMPORT", "IDENTITY", NAMES[0], IDENTITY]];
+    let create: [&[&str]; 4] = [
+        &["XIMPORT", "BEGIN", NAMES[0]],
+        &["XIMPORT", "IDENTITY", NAMES[0], IDENTITY],
+        &["XGROUP", "CREATE", NAMES[0], "g", "0"],
+        // Only an import may name the group's own stream.
+        &["XGROUP", "SETPOLICY", NAMES[0], "g", "ACKWAIT", "1000", "DEADLETTER", NAMES[0]],
+    ];
     while !matches!(copy(&NAMES[..1], &create).await, Some(Reply::Array(_))) {
         sleep(RETRY_PAUSE).await;
     }
@@ -194,6 +199,10 @@ async fn promote() -> ScenarioResult {
     }
     if *field(&retry(1, &["XINFO", "POLICY", name]).await, "suspended")? != Reply::Integer(0) {
         return Err("a stream is suspended after the promotion".to_owned());
+    }
+    let policy = retry(1, &["XINFO", "POLICY", name, "g"]).await;
+    if field(&policy, "deadletter")?.text().as_deref() != Some(NAMES[0]) {
+        return Err(format!("the group lacks the policy that the follower has set: {policy:?}"));
     }
     retry(1, &[&["DEL", name][..], &COUNTERS].concat()).await;
     Ok(())
