@@ -59,7 +59,13 @@ impl Link {
 
     /// Holds the link at the next request for this command, and returns when that has happened.
     pub fn hold_at(&self, command: &'static str) {
+        self.hold_at_after(command, || {});
+    }
+
+    /// Like [`Self::hold_at`], for a request that `cause` leads to.
+    pub fn hold_at_after(&self, command: &'static str, cause: impl FnOnce()) {
         *self.state.trigger.lock().expect("no thread panics") = Some(command.as_bytes());
+        cause();
         crate::import::client::wait_until(command, || self.state.held.load(SeqCst) > 0);
     }
 

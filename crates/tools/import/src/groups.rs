@@ -3,9 +3,10 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use rivermark_types::EntryId;
 use tokio::try_join;
 
-use crate::fault::Result;
+use crate::fault::{Fault, Result};
 use crate::job::{Job, Writer};
 use crate::model::{Group, GroupDetails, Key, Name, Summary};
 use crate::{plan, queues, read};
@@ -66,12 +67,9 @@ impl Groups<'_> {
         let copy = async |name: &Name, mut source: GroupDetails, target: GroupDetails| {
             let wanted = &self.source.groups[name];
             let present = self.target.groups.get(name);
-            let is_ahead = source.pending.keys().next_back() > Some(&wanted.cursor);
-            if job.arguments.standby
-                && is_ahead
-                && Box::pin(job.source.has_cursor_moved(key, name, wanted.cursor)).await?
-            {
-                source.pending.retain(|id, _| *id <= wanted.cursor);
+            // Without pending entries, the summary has shown the whole group at one moment.
+            if job.arguments.standby && wanted.pending > 0 {
+                Box::pin(self.align_with_cursor(name, &mut source, &target)).await?;
             }
             let policy = queues::policy_command(job, key, self.source, name);
             let commands =
@@ -83,6 +81,35 @@ impl Groups<'_> {
             Ok(fingerprint(&(&source.consumers, pending.collect::<Vec<_>>())))
         };
         Ok(fingerprint(&self.each(|group, copy| all || copy != Some(group), copy).await?))
+    }
+
+    /// The source's pending entries were read later than its cursor. A standby may be promoted with both, so they must fit together.
+    async fn align_with_cursor(
+        &self,
+        name: &Name,
+        source: &mut GroupDetails,
+        target: &GroupDetails,
+    ) -> Result<()> {
+        let Self { job, key, .. } = self;
+        let cursor = self.source.groups[name].cursor;
+        let is_ahead = source.pending.keys().next_back() > Some(&cursor);
+        if is_ahead && job.source.has_cursor_moved(key, name, cursor).await? {
+            source.pending.retain(|id, _| *id <= cursor || target.pending.contains_key(id));
+        }
+        let first_acknowledged = target.pending.keys().find(|id| !source.pending.contains_key(id)).copied();
+        let first_undelivered =
+            self.target.groups.get(name).map_or(EntryId::MIN, |copy| copy.cursor).successor();
+        let first_finished = first_acknowledged.into_iter().chain(first_undelivered).min();
+        let Some(first) = first_finished.filter(|first| *first <= cursor) else { return Ok(()) };
+        let (later_cursor, later) = job.source.reread_group(key, name, first..=cursor).await?;
+        if later_cursor < cursor {
+            return Err(Fault::ConcurrentChange(format!("group {name} keeps going back at the source")));
+        }
+        source.consumers.extend(later.consumers);
+        for (id, pending) in later.pending {
+            source.pending.entry(id).or_insert(pending);
+        }
+        Ok(())
     }
 
     /// A group whose consumers have acknowledged entries at the target that are still pending at the source.

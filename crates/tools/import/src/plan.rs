@@ -135,7 +135,7 @@ pub(crate) fn properties(key: &Key, source: &Stream, target: &Stream, ahead_ms: 
 
 /// Makes a group at the target equal to that at the source.
 ///
-/// The cursor moves last. So wherever the import is interrupted, an entry up to the target's cursor that is pending
+/// The cursor moves back first, and forward last. So wherever the import is interrupted, an entry up to the target's cursor that is pending
 /// only at the source must have been acknowledged at the target. A new group gets its `policy` at once, because
 /// a worker that is already waiting for it would ignore ORDERFIELD and FILTER. The policy also precedes entries that may be
 /// queued, because XNACK queues them only in an ordered group.
@@ -151,6 +151,9 @@ pub(crate) fn group(
     let outdated = outdated(source, target);
     if present.is_none() {
         list.add("XGROUP CREATE").arg(&name.0).arg(0);
+    }
+    if present.is_some_and(|present| present.cursor > wanted.cursor) {
+        list.add("XGROUP SETID").arg(&name.0).arg(wanted.cursor.to_string());
     }
     if present.is_none() || outdated.iter().any(|(_, it)| it.delivered.is_none() && it.deliveries == 0) {
         list.commands.extend(policy);
@@ -261,6 +264,13 @@ mod tests {
             "XGROUP SETID s g 5-0",
         ];
         assert_eq!(planned((&at(5), &source), (Some(&at(3)), &target)), expected);
+    }
+
+    #[test]
+    fn a_cursor_goes_back_before_the_entries_beyond_it_are_acknowledged() {
+        let target = group_details(&[(5, "", None)]);
+        let commands = planned((&at(3), &GroupDetails::default()), (Some(&at(5)), &target));
+        assert_eq!(commands[..2], ["XGROUP SETID s g 3-0", "XACK s g 5-0"]);
     }
 
     #[test]

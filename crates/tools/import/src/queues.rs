@@ -48,20 +48,48 @@ pub(crate) async fn copy(
             Table::Origins(name).copy(writer, ALL).await?;
         }
     }
+    for name in source.groups.keys().filter(|name| job.arguments.standby && !wanted.has_group(name)) {
+        if keeps_removed_entries(job, key, source, name).await? {
+            copy_jobs(writer, source, name).await?;
+        }
+    }
     if is_thorough || job.queues.is_suspended(key) {
         Table::Forged.copy(writer, job.arguments.since..=EntryId::MAX).await?;
     }
     Ok(())
 }
 
+/// Whether a group of the source has its own copies of entries that are gone from the stream. These outlast the group's policy.
+async fn keeps_removed_entries(job: &Job<'_>, key: &Key, source: &Summary, name: &Name) -> Result<bool> {
+    let group = source.groups[name];
+    let counters = source.counters.filter(|counters| counters.added > source.length && group.pending > 0);
+    let Some((live, counters)) = job.source.live().zip(counters) else { return Ok(false) };
+    let _permit = job.reserve_for_group(group.pending).await;
+    let alone = Summary { groups: BTreeMap::from([(name.clone(), group)]), ..Summary::default() };
+    let mut rest = Some(EntryId::MIN..=last_trimmed(source).max(counters.max_deleted));
+    while rest.is_some() {
+        if !kept_by_groups(&live.server, key, &alone, &mut rest).await?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The stream has no entry up to this id.
+fn last_trimmed(stream: &Summary) -> EntryId {
+    stream.oldest.and_then(EntryId::predecessor).unwrap_or(stream.last_id)
+}
+
 async fn copy_jobs(writer: &Writer<'_>, source: &Summary, name: &Name) -> Result<()> {
     let Writer { job, key, .. } = *writer;
     let jobs = Table::Jobs(name);
     let cursor = source.groups[name].cursor;
-    let Some(next) = cursor.successor().filter(|_| job.arguments.standby && cursor < source.last_id) else {
+    // No read delivers a trimmed entry again, so its job is needed even if SETID has put the cursor before it.
+    let passed = cursor.max(last_trimmed(source));
+    let Some(next) = passed.successor().filter(|_| job.arguments.standby && passed < source.last_id) else {
         return jobs.copy(writer, job.arguments.since..=source.last_id).await;
     };
-    jobs.copy(writer, EntryId::MIN..=cursor).await?;
+    jobs.copy(writer, EntryId::MIN..=passed).await?;
     if jobs.find(job, key, next..=source.last_id, |_| true).await?.is_some()
         && !job.source.has_cursor_moved(key, name, cursor).await?
     {
@@ -88,13 +116,16 @@ pub(crate) async fn ensure_dead_letters_arrive(job: &Job<'_>, key: &Key, source:
 /// policies that make dead letters of them. Returns whether that took a new group.
 pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<bool> {
     let Writer { job, key, .. } = *writer;
-    let last = source.oldest.and_then(EntryId::predecessor).unwrap_or(EntryId::MAX).min(target.last_id);
+    let last = last_trimmed(source).min(target.last_id);
     let mut has_created_group = false;
-    for (name, group) in source.groups.iter().filter(|(name, _)| source.policies.has_group(name)) {
+    for (name, group) in &source.groups {
         let is_new = !target.groups.contains_key(name);
         // A new group may have older jobs, which the standby holds only in a group that is about to be destroyed.
         let first = if is_new { Some(EntryId::MIN) } else { target.oldest };
         let Some(first) = first.filter(|first| *first <= last) else { continue };
+        if !source.policies.has_group(name) && !keeps_removed_entries(job, key, source, name).await? {
+            continue;
+        }
         let jobs = Table::Jobs(name);
         if let Some(oldest) = jobs.first_at_source(job, key, first..=last).await? {
             let mut commands = Vec::new();
@@ -304,7 +335,7 @@ pub(crate) async fn compare(
     Ok(())
 }
 
-/// A group keeps its redriven jobs if its policy is removed, but only those of a group with a policy are copied.
+/// A group keeps its redriven jobs if its policy is removed, but only a standby gets those.
 async fn jobs_without_a_policy(job: &Job<'_>, key: &Key, source: &Summary) -> Result<Option<String>> {
     let is_left_behind =
         |row: &Row| row.target.is_empty() && row.source.iter().any(|word| word == b"redriven");

@@ -1,5 +1,7 @@
 //! Queries about a stream, used for both sides. None of them blocks a server for long.
 
+use std::ops::RangeInclusive;
+
 use futures_util::future::try_join_all;
 use redis::Value;
 use rivermark_types::{EntryId, StreamIdentity};
@@ -143,11 +145,22 @@ pub(crate) async fn group_details(
     name: &Name,
     group: &Group,
 ) -> Result<GroupDetails> {
+    group_details_in(server, key, name, group, EntryId::MIN..=EntryId::MAX).await
+}
+
+/// Leaves out the pending entries outside the span.
+pub(crate) async fn group_details_in(
+    server: &Server,
+    key: &Key,
+    name: &Name,
+    group: &Group,
+    span: RangeInclusive<EntryId>,
+) -> Result<GroupDetails> {
     let mut group_details = GroupDetails::default();
-    let mut next = (group.pending > 0).then_some(EntryId::MIN);
+    let mut next = (group.pending > 0).then_some(*span.start());
     while let Some(from) = next {
         let mut command = key.command("XPENDING");
-        command.arg(&name.0).arg(from.to_string()).arg("+").arg(PENDING_PER_PAGE);
+        command.arg(&name.0).arg(from.to_string()).arg(span.end().to_string()).arg(PENDING_PER_PAGE);
         let (now, rows) = server.query_timed(key, command).await?;
         let rows: Vec<_> =
             list(rows)?.into_iter().map(|row| Pending::parse(row, now)).collect::<Result<_>>()?;

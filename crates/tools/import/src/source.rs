@@ -93,6 +93,15 @@ impl Source {
         Ok(self.stream(key).await?.and_then(|it| Some(it.summary.groups.get(name)?.cursor)) != Some(cursor))
     }
 
+    /// Reads a group's cursor again, and then its pending entries in a span. A job that was missing from the first reading need not be
+    /// finished, because the group may just have been recreated. It is finished if this cursor has passed it, and it is missing again.
+    pub async fn reread_group(&self, key: &Key, name: &Name, span: Span) -> Result<(EntryId, GroupDetails)> {
+        let server = &self.live().expect("only a standby rereads, and its source is a server").server;
+        let summary = read::stream(server, key).await?.unwrap_or_default().summary;
+        let group = summary.groups.get(name).copied().unwrap_or_default();
+        Ok((group.cursor, read::group_details_in(server, key, name, &group, span).await?))
+    }
+
     pub async fn group_details(&self, key: &Key, name: &Name, group: &Group) -> Result<GroupDetails> {
         match self {
             Self::Live(live) => read::group_details(&live.server, key, name, group).await,

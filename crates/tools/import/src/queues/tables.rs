@@ -185,6 +185,15 @@ impl Table<'_> {
                 // An entry that has just become due stays delayed at a standby, until its XADD replaces it there.
                 rows.retain(|id, row| !row.source.is_empty() || *id <= copied || *id > added);
             }
+            if let Self::Jobs(name) = self
+                && job.arguments.standby
+                && let Some(span) = span_of_removals(&rows)
+            {
+                let (cursor, later) = Box::pin(job.source.reread_group(key, name, span)).await?;
+                rows.retain(|id, row| {
+                    !row.source.is_empty() || (*id <= cursor && !later.pending.contains_key(id))
+                });
+            }
             if !rows.is_empty() && !suspend(writer, Upgrade::Avoid).await? {
                 break;
             }
@@ -209,6 +218,11 @@ impl Table<'_> {
     fn weight(self) -> u64 {
         if self == Self::Forged { 0 } else { u64::MAX }
     }
+}
+
+fn span_of_removals(rows: &BTreeMap<EntryId, Row>) -> Option<Span> {
+    let removed = || rows.iter().filter(|(_, row)| row.source.is_empty()).map(|(id, _)| *id);
+    Some(removed().next()?..=removed().next_back()?)
 }
 
 #[cfg(test)]
