@@ -62,6 +62,21 @@ sleep 1
 ready node-2 || fail "a killed node"
 redis-cli -e -p 6380 XADD orders '*' item 2
 
+# The follower copies the cluster to a standby. After a promotion, systemd stops restarting it.
+eventually() {
+    timeout 60 sh -c "until $1; do sleep 0.2; done" || fail "$1"
+}
+systemd-run --unit west rivermark dev --nodes 1 --shards 1 --port 6479 --data-dir /var/lib/west
+rivermark health --wait-seconds 60 --address 127.0.0.1:8479
+echo 'STANDBY_ARGUMENTS=127.0.0.1:6379 --to 127.0.0.1:6479' >/etc/rivermark/standby.env
+systemctl enable --now rivermark-standby
+eventually 'journalctl --unit rivermark-standby | grep -q "The copy is complete"'
+rivermark promote --address 127.0.0.1:8479
+[ "$(redis-cli -e -p 6479 XLEN orders)" = 2 ]
+eventually 'systemctl --quiet is-failed rivermark-standby'
+systemctl stop west
+rm /etc/rivermark/standby.env
+
 # Removing and purging the package leaves the data.
 dpkg --remove rivermark
 if systemctl is-active 'rivermark@*'; then fail "the removed package still runs"; fi
