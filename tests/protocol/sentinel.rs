@@ -114,21 +114,24 @@ fn the_survivors_announce_a_killed_master_to_every_client() {
     cluster.wait_until_healthy();
     let router = router_with(&mut cluster, "timeout", 5.into());
     let mut ports = vec![cluster.port(0), cluster.port(1), cluster.port(2), router];
-    let old = agreed_master(&cluster, &ports);
-    ports.retain(|port| *port != old);
+    agreed_master(&cluster, &ports);
     let mut subscribers = Vec::new();
     for (name, commands) in CONVERSATIONS {
-        subscribers.extend(ports.iter().map(|port| (*name, subscriber(*port, commands))));
+        subscribers.extend(ports.iter().map(|port| (*name, *port, subscriber(*port, commands))));
     }
     // The router's timeout closes this idle connection, and must spare the subscribers, which are older.
     assert!(open(router).reply().is_err_and(|error| error.kind() != std::io::ErrorKind::WouldBlock));
 
+    // The master may have changed while the clients subscribed, and the death of another node is no event.
+    let old = agreed_master(&cluster, &ports);
+    ports.retain(|port| *port != old);
+    subscribers.retain(|(_, port, _)| *port != old);
     let victim = old - cluster.port(0);
     cluster.kill(victim);
     // This returns once the metadata shard has a leader again.
     assert!(!ask(&mut open(ports[0]), "ACL SETUSER anybody").is_error());
     let new = agreed_master(&cluster, &ports);
-    for (name, subscriber) in &mut subscribers {
+    for (name, _, subscriber) in &mut subscribers {
         let mut switches = vec![next_switch(subscriber, name)];
         while switches.last().is_some_and(|[_, to]| *to != new) {
             switches.push(next_switch(subscriber, name));
