@@ -23,6 +23,7 @@ pub(super) fn follow_and_promote(world: &mut World) -> ScenarioResult {
     cut_off_the_usual_clients(world)?;
     run_with_power_cuts(world, "change-reader", read_changes())?;
     run_with_power_cuts(world, "rename-reader", read_renames())?;
+    run_with_power_cuts(world, "count-reader", read_counts())?;
     run_with_power_cuts(world, "dead-letter-reader", read_blocking_values())?;
     run_with_power_cuts(world, "follower", follow())
 }
@@ -75,6 +76,23 @@ async fn read_renames() -> ScenarioResult {
         }
     }
     retry(1, &[&["DEL"][..], &NAMES].concat()).await;
+    Ok(())
+}
+
+/// Every node counts the entries of a range without those whose deletion was acknowledged.
+async fn read_counts() -> ScenarioResult {
+    const KEY: &str = "{a}counted";
+    for id in 1..=6 {
+        retry(1, &["XADD", KEY, &id.to_string(), "n", "1"]).await;
+    }
+    for (node, id, left) in [(1, "2", 3), (2, "6", 3), (3, "4", 2)] {
+        retry(1, &["XDEL", KEY, id]).await;
+        let count = retry(node, &["XINFO", "COUNT", KEY, "2", "5"]).await;
+        if count != Reply::Integer(left) {
+            return Err(format!("node {node} counts {count:?} instead of {left} entries"));
+        }
+    }
+    retry(1, &["DEL", KEY]).await;
     Ok(())
 }
 

@@ -53,6 +53,8 @@ pub enum Query {
     /// One page of rows, from an id on.
     XInfoExport(StreamKey, QueueTable, EntryId),
     XInfoIdentity(StreamKey),
+    /// The number of entries from the first id to the second, inclusive.
+    XInfoCount(StreamKey, EntryId, EntryId),
     /// Whether every stream has the group. An XREADGROUP over several shards checks this before it reads
     /// anywhere. The outcome is `Done`, or the rejection that XREADGROUP would give.
     GroupsExist(GroupsExist),
@@ -160,6 +162,7 @@ wire_enum! {
         22 => Strings(keys),
         23 => Combine(combination, reply),
         24 => XInfoIdentity(key),
+        25 => XInfoCount(key, start, end),
         32 => Exists(keys),
         33 => KeyType(key),
         34 => TimeToLive(arguments),

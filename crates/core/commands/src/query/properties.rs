@@ -92,6 +92,7 @@ impl Query {
             Self::XInfoAccount(key, _) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED, Unknown;
             Self::XInfoExport(key, ..) => one(key), Named, Owner, ACCOUNTS, Planned, COUNTED, Unknown;
             Self::XInfoIdentity(key) => one(key), Named, Owner, STANDBY, Planned, COUNTED, Fixed;
+            Self::XInfoCount(key, ..) => one(key), Named, Owner, STANDBY, Planned, COUNTED, Variable;
             Self::GroupsExist(it) =>
                 List(it.keys.iter()), Named, QuerySpread::GroupsExist(it, Self::GroupsExist), FIRST, Planned, UNCOUNTED, Unknown;
             Self::GroupsAllowNoAck(it) =>

@@ -308,6 +308,11 @@ const XINFO: &[CommandSpec] = &[
         .keys(2, 2, &["RO", "access"])
         .tips(NONDETERMINISTIC)
         .doc("5.0.0", "O(N) for N consumers", "Describes the consumers of a group."),
+    row("xinfo|count", 5, READONLY, xinfo::count).keys(2, 2, &["RO", "access"]).doc(
+        OWN_0_5,
+        "O(N) for N sections of blocks",
+        "Returns the number of entries in a range of ids.",
+    ),
     row("xinfo|export", -5, READONLY, ximport::export).keys(2, 2, &["RO", "access"]).doc(
         OWN_0_4,
         "O(log N + M) to return M of N rows",

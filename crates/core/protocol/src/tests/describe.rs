@@ -101,6 +101,7 @@ fn only_newer_commands_are_missing_from_the_fixture() {
             "ximport|identity",
             "ximport|set",
             "ximport|write",
+            "xinfo|count",
             "xinfo|export",
             "xinfo|identity",
             "xinfo|policy",

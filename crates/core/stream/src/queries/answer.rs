@@ -119,6 +119,9 @@ table! {
             Ok(Outcome::Entries(view.get(key).map(|it| it.export_rows(table, *start)).unwrap_or_default())),
             size::of(view, key, |it| it.export_bytes(table)), ();
         Query::XInfoIdentity(key) => Ok(xinfo::identity(view, key)), 0, ();
+        Query::XInfoCount(key, start, end) =>
+            xinfo::count(view, key, *start, *end).map(integer), 0,
+            accesses.on(key).spans.extend(xinfo::read_by_count(*start, *end));
         // A stream's accounted size lacks the names and the accounts of its groups.
         Query::Dump(key) =>
             dump::answer(view, key),

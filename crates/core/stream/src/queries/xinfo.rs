@@ -118,3 +118,14 @@ pub(super) fn identity(view: &View<'_>, key: &StreamKey) -> Outcome {
         None => Outcome::Nil,
     }
 }
+
+pub(super) fn count(view: &View<'_>, key: &StreamKey, start: EntryId, end: EntryId) -> BlobResult<u64> {
+    let Some(stream) = view.get(key).filter(|_| start <= end) else { return Ok(0) };
+    let after = |id| stream.entries.count_after_exactly(id, view.blobs);
+    Ok(start.predecessor().map_or(Ok(stream.length()), after)? - after(end)?)
+}
+
+/// [`count`] reads only the blocks that the ends of its range divide.
+pub(super) fn read_by_count(start: EntryId, end: EntryId) -> impl Iterator<Item = Span> {
+    [start].into_iter().chain(end.successor()).map(|id| Span::starting_at(id, 1))
+}

@@ -67,6 +67,13 @@ fn same_stream(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
     };
     let live = stream.live();
     assert_eq!(ask(Query::XLen(key.clone())), Outcome::Integer(live.len() as i64));
+    let middle = &live[live.len() / 3..live.len() * 2 / 3];
+    if let Some((first, last)) = middle.first().zip(middle.last()) {
+        assert_eq!(
+            ask(Query::XInfoCount(key.clone(), first.id, last.id)),
+            Outcome::Integer(middle.len() as i64)
+        );
+    }
     let all = |direction| {
         let start = EntryId::MIN;
         let end = EntryId::MAX;

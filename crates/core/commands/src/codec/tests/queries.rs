@@ -21,6 +21,7 @@ fn stream_query() -> impl Strategy<Value = Query> {
     });
     prop_oneof![
         key().prop_map(Query::XLen),
+        (key(), id(), id()).prop_map(|(key, start, end)| Query::XInfoCount(key, start, end)),
         range,
         by_score,
         (option::of(any::<u64>()), budget(), vec((key(), from), 0..3))

@@ -1,10 +1,11 @@
-//! `XINFO STREAM|GROUPS|CONSUMERS|POLICY|HELP ...`
+//! `XINFO STREAM|GROUPS|CONSUMERS|COUNT|IDENTITY|POLICY|HELP ...`
 
 use rivermark_commands::Query;
 use rivermark_commands::query::{XInfoConsumers, XInfoStreamFull};
 
 use crate::commands::args::Arguments;
 use crate::commands::parsed::Parsed;
+use crate::commands::streams::options::ids;
 use crate::reply_error::ReplyError;
 
 /// How many items of each list FULL shows if COUNT is not given.
@@ -40,6 +41,14 @@ pub(super) fn consumers(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyErr
     Ok(Parsed::Query(Query::XInfoConsumers(XInfoConsumers { key, group })))
 }
 
+/// `XINFO COUNT key start end`
+pub(super) fn count(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    let key = arguments.key()?;
+    let start = ids::range_start(arguments.text()?)?;
+    let end = ids::range_end(arguments.text()?)?;
+    Ok(Parsed::Query(Query::XInfoCount(key, start, end)))
+}
+
 /// `XINFO IDENTITY key`
 pub(super) fn identity(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     Ok(Parsed::Query(Query::XInfoIdentity(arguments.key()?)))
@@ -65,6 +74,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
         &[
             "CONSUMERS <key> <groupname>",
             "    Show the consumers of a group.",
+            "COUNT <key> <start> <end>",
+            "    Show the number of entries in a range of ids.",
             "EXPORT <key> <DELAYED|FORGED|JOBS <groupname>|ORIGINS <groupname>> <start>",
             "    Show a page of the rows that XIMPORT SET takes.",
             "GROUPS <key>",

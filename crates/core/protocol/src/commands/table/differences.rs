@@ -50,6 +50,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("xstandby|promote", OWN),
     ("xstandby|rename", OWN),
     ("xstandby|report", OWN),
+    ("xinfo|count", OWN),
     ("xinfo|export", OWN),
     ("xinfo|identity", OWN),
     ("xinfo|policy", OWN),
