@@ -7,6 +7,7 @@ mod deployment;
 mod files;
 mod following;
 mod link;
+mod lockstep;
 mod losses;
 mod migration;
 mod program;

@@ -54,9 +54,13 @@ fn unselected_dead_letters_and_the_jobs_of_a_removed_policy_are_named() {
     let (mut source, mut target, _clusters) = two_clusters();
     add_queue(&mut source);
     import(&source, &target, "--match jobs").exits_with(0, &["any dead letters in", "which is not selected"]);
+    source.run("COPY jobs trimmed; XTRIM trimmed MAXLEN 0; XGROUP SETPOLICY trimmed g ACKWAIT 0");
     source.run("XGROUP REDRIVE jobs g; XTRIM jobs MINID 3; XGROUP SETPOLICY jobs g ACKWAIT 0");
     target.run("DEL jobs");
-    import(&source, &target, "").exits_with(1, &["Not equal", "the redriven jobs of group"]);
+    for options in ["--match trimmed", "--match jobs"] {
+        import(&source, &target, options)
+            .exits_with(1, &["Not equal", "the trimmed or redriven jobs of group"]);
+    }
 }
 
 #[test]

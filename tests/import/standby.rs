@@ -1,7 +1,9 @@
 //! A Rivermark cluster as the source, and `--standby`. The drill of the manual is in tests/clients/test_standby.py.
 
 mod dead_letters;
+mod deletions;
 mod groups;
+mod interleavings;
 mod renames;
 mod replacements;
 mod trims;

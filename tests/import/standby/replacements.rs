@@ -44,7 +44,7 @@ fn assert_kept(before: &str, replacement: &str) {
     import(&source, &target, "--check").exits_with(0, &["Equal"]);
 }
 
-/// The commands for a stream of several pages, whose entries have this value, except for one in the middle.
+/// The commands for a long stream whose entries have this value, except for one in the middle.
 fn long_stream(value: &str, middle: &str) -> String {
     let add = |id| format!("XADD s {id} v {}", if id == 230 { middle } else { value });
     (1..=300).map(add).collect::<Vec<_>>().join("; ")

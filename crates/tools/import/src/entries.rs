@@ -1,25 +1,19 @@
-//! Copies and compares the entries of a stream, page by page.
-//!
-//! An entry can only be added at the end, so a gap could never be filled. Therefore each page is written in
-//! transactions, and a stream has only one of them in flight. Its last id at the target is then always the position to
-//! resume from.
+//! Reads and compares the entries of a stream, page by page.
+
+pub(crate) mod appending;
+pub(crate) mod deleting;
 
 use std::collections::BTreeMap;
 
-use redis::Cmd;
 use rivermark_types::EntryId;
-use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX};
 use tokio::sync::SemaphorePermit;
-use tokio::{join, try_join};
+use tokio::try_join;
 
-use crate::fault::{Fault, Result};
-use crate::job::{Job, Writer};
-use crate::model::{Entry, Key, Stream, Summary};
+use crate::fault::Result;
+use crate::job::Job;
+use crate::model::{Entry, Key, Stream};
 use crate::paging::{FEW_ENTRIES, Order, Page, PageRequest, Span};
-use crate::plan::IDS_PER_COMMAND;
-use crate::queues::suspension::{Upgrade, suspend};
 use crate::read;
-use crate::transactions::count_within;
 
 /// Pages start small, because the sizes of the entries are not known yet.
 const FIRST_PAGE_ENTRIES: u64 = 100;
@@ -181,99 +175,6 @@ pub(crate) async fn are_copied(job: &Job<'_>, key: &Key, source: &Stream, last: 
     Ok(true)
 }
 
-/// Adds the source's entries after `copied` to the target's stream, and calls `on_too_large` for those that are too large. Returns the
-/// summary of a stream that has only the added entries.
-pub(crate) async fn append(
-    writer: &Writer<'_>,
-    source: &Stream,
-    copied: Option<EntryId>,
-    on_too_large: impl Fn(),
-) -> Result<Summary> {
-    let Writer { job, key, .. } = writer;
-    let mut added = Summary::default();
-    let first = copied.unwrap_or(EntryId::MIN).successor();
-    let Some((first, newest)) = first.zip(source.summary.newest) else { return Ok(added) };
-    let mut pages = Pages::new(job, key, source, first..=newest);
-    let mut next = pages.read().await?;
-    while let Some((page, permit)) = next {
-        let write = async {
-            // Release the permit as soon as the page is written, because the next read may be waiting for it.
-            let _permit = permit;
-            for batch in batches(&page, key.name.0.len()) {
-                match add(writer, batch, copied.is_some() || added.length > 0).await {
-                    Ok(()) => added.append(batch),
-                    Err(Fault::TooLarge) if batch.len() == 1 => on_too_large(),
-                    Err(fault) => return Err(fault),
-                }
-            }
-            Ok(())
-        };
-        // A write that was abandoned could take effect during the next attempt.
-        let (written, read) = join!(write, pages.read());
-        next = written.and(read)?;
-    }
-    Ok(added)
-}
-
-/// Splits a page into transactions. A large entry gets a transaction of its own.
-fn batches(mut page: &[Entry], key_bytes: usize) -> impl Iterator<Item = &[Entry]> {
-    std::iter::from_fn(move || {
-        let sizes = page.iter().map(|entry| key_bytes + entry.bytes());
-        page.split_off(..count_within(sizes, BATCH_BYTES_TARGET).max(1))
-    })
-}
-
-async fn add(writer: &Writer<'_>, batch: &[Entry], exists: bool) -> Result<()> {
-    let Writer { job, key, .. } = writer;
-    // For a request far beyond the limit, the server would close the connection.
-    if batch.iter().flat_map(|entry| &entry.fields).map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
-        return Err(Fault::TooLarge);
-    }
-    let command = |entry: &Entry| {
-        let mut command = Cmd::with_capacity(4 + entry.fields.len(), key.name.0.len() + entry.bytes());
-        // If the copy expires halfway, the later entries must not begin a new stream.
-        command.arg("XADD").arg(&key.name.0).arg(exists.then_some("NOMKSTREAM"));
-        command.arg(entry.id.to_string()).arg(&entry.fields);
-        command
-    };
-    // The target accepts dead letters only from an import.
-    if batch.iter().any(Entry::may_be_dead_letter) {
-        Box::pin(suspend(writer, Upgrade::Avoid)).await?;
-    }
-    writer.apply(batch.iter().map(command).collect()).await?;
-    job.copied.update(|copied| copied + batch.len() as u64);
-    job.progress.count_entries(batch.len(), total_bytes(batch));
-    Ok(())
-}
-
-/// Deletes the entries that were deleted at the source, and stops after `surplus` of them if that is known.
-///
-/// Redis does not say which they are. The search ends at the greatest deleted id if it can, and works from both
-/// ends, because queues delete old entries and corrections delete recent ones.
-pub(crate) async fn delete(writer: &Writer<'_>, source: &Stream, surplus: Option<u64>) -> Result<()> {
-    let Writer { job, key, .. } = writer;
-    let likely_end = source.summary.counters.map_or(source.summary.last_id, |counters| counters.max_deleted);
-    let unlikely = surplus.map(|_| likely_end..=source.summary.last_id);
-    let mut left = surplus.unwrap_or(u64::MAX);
-    for span in [EntryId::MIN..=likely_end].into_iter().chain(unlikely) {
-        let mut pages = Pages::new(job, key, source, span);
-        for order in [Order::NewestFirst, Order::OldestFirst].into_iter().cycle() {
-            let Some(Mismatch { only_at_target, .. }) = pages.compare(order).await? else { break };
-            let command = |ids: &[EntryId]| {
-                let mut command = key.command("XDEL");
-                command.arg(ids.iter().map(EntryId::to_string).collect::<Vec<_>>());
-                command
-            };
-            writer.apply(only_at_target.chunks(IDS_PER_COMMAND).map(command).collect()).await?;
-            left = left.saturating_sub(only_at_target.len() as u64);
-            if left == 0 {
-                return Ok(());
-            }
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
@@ -316,11 +217,5 @@ mod tests {
             let differing = (0..).zip(&rows).filter(|(_, row)| row[0] != row[1]);
             assert_eq!(found, differing.map(|(ms, _)| EntryId::new(ms, 0)).collect::<Vec<_>>());
         }
-    }
-
-    #[test]
-    fn a_large_entry_gets_its_own_transaction() {
-        let page = [entry(1, 9), entry(2, 9), entry(3, BATCH_BYTES_TARGET), entry(4, 9)];
-        assert_eq!(batches(&page, 1).map(<[_]>::len).collect::<Vec<_>>(), [2, 1, 1]);
     }
 }

@@ -67,8 +67,10 @@ impl Groups<'_> {
         let copy = async |name: &Name, mut source: GroupDetails, target: GroupDetails| {
             let wanted = &self.source.groups[name];
             let present = self.target.groups.get(name);
-            // Without pending entries, the summary has shown the whole group at one moment.
-            if job.arguments.standby && wanted.pending > 0 {
+            // Without pending entries, the summary has shown at one moment that all jobs up to the cursor are finished.
+            let is_finished =
+                wanted.pending == 0 && target.pending.keys().next_back() <= Some(&wanted.cursor);
+            if job.arguments.standby && !is_finished {
                 Box::pin(self.align_with_cursor(name, &mut source, &target)).await?;
             }
             let policy = queues::policy_command(job, key, self.source, name);
@@ -100,8 +102,11 @@ impl Groups<'_> {
         let first_undelivered =
             self.target.groups.get(name).map_or(EntryId::MIN, |copy| copy.cursor).successor();
         let first_finished = first_acknowledged.into_iter().chain(first_undelivered).min();
-        let Some(first) = first_finished.filter(|first| *first <= cursor) else { return Ok(()) };
-        let (later_cursor, later) = job.source.reread_group(key, name, first..=cursor).await?;
+        // The standby gets trimmed jobs as they are when it trims, so those can be beyond the cursor.
+        let last = target.pending.keys().next_back().map_or(cursor, |id| cursor.max(*id));
+        let Some(first) = first_finished.filter(|first| *first <= last) else { return Ok(()) };
+        let (later_cursor, mut later) = job.source.reread_group(key, name, first..=last).await?;
+        later.pending.retain(|id, _| *id <= cursor || target.pending.contains_key(id));
         if later_cursor < cursor {
             return Err(Fault::ConcurrentChange(format!("group {name} keeps going back at the source")));
         }

@@ -13,6 +13,8 @@ use rivermark_types::EntryId;
 use tokio::try_join;
 
 use self::saving::Saving;
+use crate::entries::appending::Appender;
+use crate::entries::deleting;
 use crate::fault::{Fault, Result, if_supported};
 use crate::groups::{Groups, fingerprint};
 use crate::job::{Job, Writer};
@@ -203,7 +205,7 @@ impl<'a> Mirror<'a> {
                 ..*owned
             }
         });
-        Box::pin(queues::ensure_dead_letters_arrive(job, key, wanted)).await?;
+        Box::pin(queues::standby::ensure_dead_letters_arrive(job, key, wanted)).await?;
         let mut target = Box::pin(continuable_copy(writer, &source, pass)).await?;
         if target.is_none() {
             suspension::forget(job, key);
@@ -214,11 +216,14 @@ impl<'a> Mirror<'a> {
             .map(|it| &it.summary)
             .filter(|_| owned.is_none_or(|it| it.fingerprints.is_none()));
         let is_suspended = Box::pin(suspension::prepare(writer, wanted, unseen)).await?;
-        let has_changed = match &target {
-            Some(target) => Box::pin(queues::prepare_trim(writer, wanted, &target.summary)).await?,
-            None => is_suspended,
-        };
-        if has_changed {
+        let mut appender = self.appender(writer, &source, target.as_ref().map(|it| it.summary.last_id));
+        Box::pin(appender.add_trimmed_jobs()).await?;
+        if appender.added.length > 0 || (is_suspended && target.is_none()) {
+            target = read::stream(&job.target, key).await?;
+        }
+        if let Some(copy) = &target
+            && Box::pin(queues::standby::prepare_trim(writer, wanted, &copy.summary)).await?
+        {
             target = read::stream(&job.target, key).await?;
         }
         let fingerprints = Box::pin(self.write(writer, &source, target, Pass::Thorough)).await?;
@@ -240,10 +245,22 @@ impl<'a> Mirror<'a> {
         if let Some(source) = job.source_stream(key).await?
             && source.summary.last_id > copied.last_id
         {
-            let on_too_large = || self.update_owned(key, |owned| owned.lacks_large_entries = true);
-            entries::append(writer, &source, Some(copied.last_id), on_too_large).await?;
+            let mut appender = self.appender(writer, &source, Some(copied.last_id));
+            appender.add_trimmed_jobs().await?;
+            appender.add_entries().await?;
         }
         Ok(())
+    }
+
+    fn appender<'w>(
+        &self,
+        writer: &'w Writer<'w>,
+        source: &'w Stream,
+        copied: Option<EntryId>,
+    ) -> Appender<'w, impl Fn()> {
+        Appender::new(writer, source, copied, || {
+            self.update_owned(writer.key, |owned| owned.lacks_large_entries = true)
+        })
     }
 
     /// Mirrors the deletion of a stream at the source.
@@ -359,16 +376,24 @@ impl<'a> Mirror<'a> {
             target
         } else {
             writer.apply(trim.into_iter().collect()).await?;
-            let on_too_large = || self.update_owned(key, |owned| owned.lacks_large_entries = true);
-            let added = entries::append(writer, source, copied, on_too_large).await?;
-            if target.is_none() && added.length > 0 {
-                return self.created(key, added).await;
+            let mut appender = self.appender(writer, source, copied);
+            appender.add_entries().await?;
+            if target.is_none() && appender.added.length > 0 {
+                return self.created(key, appender.added).await;
             }
             read::stream(&job.target, key).await?
         };
         let Some(target) = target else { return Box::pin(self.create_empty(writer, source)).await };
         if target.summary.last_id > wanted.last_id {
             return Err(concurrent_change(key));
+        }
+        if job.arguments.standby {
+            // The lengths are also equal if a new entry was deleted before it could be copied, and an old one before that.
+            let is_equal = (target.summary.length, target.summary.added()) == (wanted.length, wanted.added());
+            let old = target.summary.oldest.zip(copied).map(|(oldest, copied)| oldest..=copied);
+            let Some(old) = old.filter(|old| !is_equal && !old.is_empty()) else { return Ok(target) };
+            Box::pin(deleting::by_counts(writer, source, old)).await?;
+            return self.reread(key).await;
         }
         // The difference in length is the number of deleted entries, unless some were never copied.
         let is_partial = wanted.oldest.is_some_and(|oldest| oldest < job.arguments.since)
@@ -377,7 +402,7 @@ impl<'a> Mirror<'a> {
         if copied.is_none() || surplus.map_or(pass == Pass::Quick, |surplus| surplus == 0) {
             return Ok(target);
         }
-        Box::pin(entries::delete(writer, source, surplus)).await?;
+        Box::pin(deleting::from_both_ends(writer, source, surplus)).await?;
         self.reread(key).await
     }
 

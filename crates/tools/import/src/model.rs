@@ -159,6 +159,16 @@ impl Summary {
         self.counters = Some(Counters { added: self.length, max_deleted: EntryId::MIN });
     }
 
+    /// The stream has no entry up to this id.
+    pub fn last_trimmed(&self) -> EntryId {
+        self.oldest.and_then(EntryId::predecessor).unwrap_or(self.last_id)
+    }
+
+    /// How many entries were ever added. 0 before Redis 7.
+    pub fn added(&self) -> u64 {
+        self.counters.map_or(0, |counters| counters.added)
+    }
+
     /// The greatest deleted id, if XSETID has set the last id back below it. Only Redis 7.0 allows that.
     pub fn deleted_beyond_last_id(&self) -> Option<EntryId> {
         self.counters.map(|counters| counters.max_deleted).filter(|id| *id > self.last_id)
@@ -225,7 +235,7 @@ impl Stream {
     }
 }
 
-fn group(reply: Value, added: Option<u64>) -> Result<(Name, Group)> {
+pub(crate) fn group(reply: Value, added: Option<u64>) -> Result<(Name, Group)> {
     let mut info = Info::parse(reply)?;
     let group = Group {
         cursor: info.required("last-delivered-id", id)?,

@@ -1,6 +1,8 @@
 //! The decisions of the import, as functions of what both sides hold: whether a stream at the target may be
 //! changed, and which commands make it equal to the source.
 
+use std::collections::BTreeSet;
+
 use redis::Cmd;
 use rivermark_types::EntryId;
 
@@ -178,7 +180,10 @@ pub(crate) fn group(
         };
         command.arg("RETRYCOUNT").arg(deliveries).arg("FORCE");
     }
-    for consumer in target.consumers.difference(&source.consumers) {
+    // The source may have deleted a consumer after its pending entries were read. A policy keeps those there, but not while suspended.
+    let owners: BTreeSet<_> =
+        source.pending.values().filter(|it| it.delivered.is_some()).map(|it| &it.owner).collect();
+    for consumer in target.consumers.difference(&source.consumers).filter(|it| !owners.contains(it)) {
         list.add("XGROUP DELCONSUMER").arg(&name.0).arg(&consumer.0);
     }
     let present = present.copied().unwrap_or_default();
@@ -248,6 +253,13 @@ mod tests {
         .iter()
         .map(line)
         .collect()
+    }
+
+    #[test]
+    fn a_consumer_is_not_deleted_while_it_owns_a_pending_entry() {
+        let target = group_details(&[(1, "gone", Some(0))]);
+        let source = GroupDetails { consumers: BTreeSet::new(), ..target.clone() };
+        assert_eq!(planned((&at(1), &source), (Some(&at(1)), &target)), [""; 0]);
     }
 
     #[test]

@@ -1,11 +1,10 @@
 //! Copies and compares what Redis does not have: policies, delayed entries, the jobs of groups with a policy, and dead letters.
 
+pub(crate) mod kept;
+pub(crate) mod standby;
 pub(crate) mod suspension;
 mod tables;
 
-use std::collections::BTreeMap;
-
-use rivermark_inspect::entry_in_job_row;
 use rivermark_types::EntryId;
 
 use self::tables::{Row, Table};
@@ -42,16 +41,16 @@ pub(crate) async fn copy(
             Table::Delayed.copy(writer, ALL).await?;
         }
         for name in wanted.by_owner.keys().flatten() {
-            if is_thorough || source.groups.get(name) != before.groups.get(name) {
-                copy_jobs(writer, source, name).await?;
+            if job.arguments.standby {
+                standby::copy_jobs(writer, source, name).await?;
+            } else if is_thorough || source.groups.get(name) != before.groups.get(name) {
+                Table::Jobs(name).copy(writer, job.arguments.since..=source.last_id).await?;
             }
             Table::Origins(name).copy(writer, ALL).await?;
         }
     }
-    for name in source.groups.keys().filter(|name| job.arguments.standby && !wanted.has_group(name)) {
-        if keeps_removed_entries(job, key, source, name).await? {
-            copy_jobs(writer, source, name).await?;
-        }
+    if job.arguments.standby {
+        standby::copy_jobs_without_a_policy(writer, source).await?;
     }
     if is_thorough || job.queues.is_suspended(key) {
         Table::Forged.copy(writer, job.arguments.since..=EntryId::MAX).await?;
@@ -59,124 +58,9 @@ pub(crate) async fn copy(
     Ok(())
 }
 
-/// Whether a group of the source has its own copies of entries that are gone from the stream. These outlast the group's policy.
-async fn keeps_removed_entries(job: &Job<'_>, key: &Key, source: &Summary, name: &Name) -> Result<bool> {
-    let group = source.groups[name];
-    let counters = source.counters.filter(|counters| counters.added > source.length && group.pending > 0);
-    let Some((live, counters)) = job.source.live().zip(counters) else { return Ok(false) };
-    let _permit = job.reserve_for_group(group.pending).await;
-    let alone = Summary { groups: BTreeMap::from([(name.clone(), group)]), ..Summary::default() };
-    let mut rest = Some(EntryId::MIN..=last_trimmed(source).max(counters.max_deleted));
-    while rest.is_some() {
-        if !kept_by_groups(&live.server, key, &alone, &mut rest).await?.is_empty() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// The stream has no entry up to this id.
-fn last_trimmed(stream: &Summary) -> EntryId {
-    stream.oldest.and_then(EntryId::predecessor).unwrap_or(stream.last_id)
-}
-
-async fn copy_jobs(writer: &Writer<'_>, source: &Summary, name: &Name) -> Result<()> {
-    let Writer { job, key, .. } = *writer;
-    let jobs = Table::Jobs(name);
-    let cursor = source.groups[name].cursor;
-    // No read delivers a trimmed entry again, so its job is needed even if SETID has put the cursor before it.
-    let passed = cursor.max(last_trimmed(source));
-    let Some(next) = passed.successor().filter(|_| job.arguments.standby && passed < source.last_id) else {
-        return jobs.copy(writer, job.arguments.since..=source.last_id).await;
-    };
-    jobs.copy(writer, EntryId::MIN..=passed).await?;
-    if jobs.find(job, key, next..=source.last_id, |_| true).await?.is_some()
-        && !job.source.has_cursor_moved(key, name, cursor).await?
-    {
-        jobs.copy(writer, next..=source.last_id).await?;
-    }
-    Ok(())
-}
-
-/// No command reads the dead letters that wait behind a value. A standby must keep their jobs until they have arrived.
-pub(crate) async fn ensure_dead_letters_arrive(job: &Job<'_>, key: &Key, source: &Summary) -> Result<()> {
-    let Some(live) = job.source.live() else { return Ok(()) };
-    for name in source.policies.dead_letter_streams() {
-        let dead_letters = Key { database: key.database, name };
-        if !matches!(read::kind(&live.server, &dead_letters).await?.as_str(), "stream" | "none") {
-            return Err(Fault::StreamRefused(format!(
-                "its DEADLETTER {dead_letters} holds a value at the source: rename or delete that key"
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// A standby may be promoted at any moment. So before its entries are trimmed, its groups get their own copies of those jobs, and the
-/// policies that make dead letters of them. Returns whether that took a new group.
-pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<bool> {
-    let Writer { job, key, .. } = *writer;
-    let last = last_trimmed(source).min(target.last_id);
-    let mut has_created_group = false;
-    for (name, group) in &source.groups {
-        let is_new = !target.groups.contains_key(name);
-        // A new group may have older jobs, which the standby holds only in a group that is about to be destroyed.
-        let first = if is_new { Some(EntryId::MIN) } else { target.oldest };
-        let Some(first) = first.filter(|first| *first <= last) else { continue };
-        if !source.policies.has_group(name) && !keeps_removed_entries(job, key, source, name).await? {
-            continue;
-        }
-        let jobs = Table::Jobs(name);
-        if let Some(oldest) = jobs.first_at_source(job, key, first..=last).await? {
-            let mut commands = Vec::new();
-            if is_new {
-                let cursor = oldest.predecessor().unwrap_or(EntryId::MIN).min(group.cursor);
-                commands.push(key.command("XGROUP CREATE").arg(&name.0).arg(cursor.to_string()).take());
-                has_created_group = true;
-            }
-            commands.extend(policy_command(job, key, source, name));
-            writer.apply(commands).await?;
-        } else if is_new {
-            continue;
-        }
-        jobs.copy(writer, first..=last).await?;
-    }
-    Ok(has_created_group)
-}
-
 /// A page of a stream's delayed entries, from an id on.
 pub(crate) async fn delayed(server: &Server, key: &Key, start: EntryId) -> Result<Vec<Entry>> {
     Ok(Table::Delayed.page(Some(server), key, start).await?.unwrap_or_default())
-}
-
-/// The entries of which a stream's groups have their own copies, because they were trimmed or redriven. Returns the first page of
-/// a span, and takes that page off the span.
-pub(crate) async fn kept_by_groups(
-    server: &Server,
-    key: &Key,
-    stream: &Summary,
-    rest: &mut Option<Span>,
-) -> Result<BTreeMap<EntryId, Entry>> {
-    let mut kept = BTreeMap::new();
-    let Some((start, end)) = rest.take().map(Span::into_inner) else { return Ok(kept) };
-    let mut reached = end;
-    for (name, _) in stream.groups.iter().filter(|(_, group)| group.pending > 0) {
-        let rows = Table::Jobs(name).page(Some(server), key, start).await?.unwrap_or_default();
-        reached = rows.last().map_or(reached, |last| reached.min(last.id));
-        for Entry { id, fields: row } in rows {
-            let copy = row
-                .get(1)
-                .and_then(|job| entry_in_job_row(job))
-                .ok_or(Fault::Malformed("the row of a job"))?;
-            if let Some(copy) = copy {
-                let fields = copy.iter().flat_map(|(name, value)| [name.to_vec(), value.to_vec()]).collect();
-                kept.insert(id, Entry { id, fields });
-            }
-        }
-        kept.retain(|id, _| *id <= reached);
-    }
-    *rest = reached.successor().map(|next| next..=end).filter(|span| !span.is_empty());
-    Ok(kept)
 }
 
 /// Removes the entries that the source has too, delayed or not. They must be in order.
@@ -335,10 +219,9 @@ pub(crate) async fn compare(
     Ok(())
 }
 
-/// A group keeps its redriven jobs if its policy is removed, but only a standby gets those.
+/// A group keeps its trimmed and redriven jobs if its policy is removed, but only a standby gets those.
 async fn jobs_without_a_policy(job: &Job<'_>, key: &Key, source: &Summary) -> Result<Option<String>> {
-    let is_left_behind =
-        |row: &Row| row.target.is_empty() && row.source.iter().any(|word| word == b"redriven");
+    let is_left_behind = |row: &Row| row.target.is_empty() && kept::is_in_row(&row.source);
     for (name, _) in
         source.groups.iter().filter(|(name, it)| it.pending > 0 && !source.policies.has_group(name))
     {
@@ -349,7 +232,7 @@ async fn jobs_without_a_policy(job: &Job<'_>, key: &Key, source: &Summary) -> Re
         {
             let advice = "give it one at the source, and import again";
             return Ok(Some(format!(
-                "the redriven jobs of group {name}, because it has no policy: {advice}"
+                "the trimmed or redriven jobs of group {name}, because it has no policy: {advice}"
             )));
         }
     }

@@ -1,5 +1,6 @@
 //! Queries about a stream, used for both sides. None of them blocks a server for long.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use futures_util::future::try_join_all;
@@ -9,7 +10,7 @@ use rivermark_types::{EntryId, StreamIdentity};
 use crate::fault::{Fault, Result, if_supported};
 use crate::model::{
     ApproxTime, Content, DefaultPolicy, Entry, Group, GroupDetails, Info, Key, Name, Pending, Policies,
-    Stream, Summary, bytes, count, integer, list, text,
+    Stream, Summary, bytes, count, group, integer, list, text,
 };
 use crate::server::Server;
 
@@ -38,6 +39,21 @@ pub(crate) async fn length(server: &Server, key: &Key) -> Result<u64> {
     match server.query(key, key.command("XLEN")).await {
         Err(Fault::ConcurrentChange(_)) => Ok(0),
         other => count(other?),
+    }
+}
+
+/// Only for a server that [knows standbys](Server::knows_standbys).
+pub(crate) async fn count_in(server: &Server, key: &Key, span: RangeInclusive<EntryId>) -> Result<u64> {
+    let mut command = key.command("XINFO COUNT");
+    command.arg(span.start().to_string()).arg(span.end().to_string());
+    count(server.query(key, command).await?)
+}
+
+/// Empty if the key is missing or holds another type. Leaves out how many entries each group has read.
+pub(crate) async fn groups(server: &Server, key: &Key) -> Result<BTreeMap<Name, Group>> {
+    match server.query(key, key.command("XINFO GROUPS")).await {
+        Err(Fault::ConcurrentChange(_)) => Ok(BTreeMap::new()),
+        other => list(other?)?.into_iter().map(|reply| group(reply, None)).collect(),
     }
 }
 

@@ -17,6 +17,7 @@ use crate::fault::Result;
 use crate::model::{Entry, Group, GroupDetails, Key, Name, Stream};
 use crate::paging::{Order, Page, PageRequest, Span};
 use crate::read;
+use crate::server::Server;
 pub(crate) use crate::source::loss_detector::Epoch;
 
 pub(crate) enum Source {
@@ -30,6 +31,11 @@ impl Source {
             Self::Live(live) => Some(live),
             Self::Dump(_) => None,
         }
+    }
+
+    /// Only for a standby, whose source is never a file.
+    pub fn cluster(&self) -> &Server {
+        &self.live().expect("a standby's source is a cluster").server
     }
 
     /// The epoch as of the last verification.
@@ -90,15 +96,14 @@ impl Source {
     /// A group's pending entries are read later than its cursor. If that has moved meanwhile, a standby must not get those beyond it:
     /// after a promotion, they would overtake earlier entries of their keys, which the old cursor delivers again.
     pub async fn has_cursor_moved(&self, key: &Key, name: &Name, cursor: EntryId) -> Result<bool> {
-        Ok(self.stream(key).await?.and_then(|it| Some(it.summary.groups.get(name)?.cursor)) != Some(cursor))
+        Ok(read::groups(self.cluster(), key).await?.get(name).map(|group| group.cursor) != Some(cursor))
     }
 
     /// Reads a group's cursor again, and then its pending entries in a span. A job that was missing from the first reading need not be
     /// finished, because the group may just have been recreated. It is finished if this cursor has passed it, and it is missing again.
     pub async fn reread_group(&self, key: &Key, name: &Name, span: Span) -> Result<(EntryId, GroupDetails)> {
-        let server = &self.live().expect("only a standby rereads, and its source is a server").server;
-        let summary = read::stream(server, key).await?.unwrap_or_default().summary;
-        let group = summary.groups.get(name).copied().unwrap_or_default();
+        let server = self.cluster();
+        let group = read::groups(server, key).await?.remove(name).unwrap_or_default();
         Ok((group.cursor, read::group_details_in(server, key, name, &group, span).await?))
     }
 

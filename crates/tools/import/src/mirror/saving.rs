@@ -11,6 +11,7 @@ use crate::job::Job;
 use crate::job::saved::{Place, Section};
 use crate::model::{Entry, Key, Stream, Summary};
 use crate::paging::{Order, PageRequest, Span};
+use crate::queues::kept::KeptEntries;
 use crate::{queues, read};
 
 /// An entry gets its id before it is acknowledged, and no command waits for longer than this.
@@ -74,21 +75,20 @@ impl Saving<'_> {
     /// Saves the unfinished jobs that are no longer in the target's stream, unless the source has them in its stream or in a group.
     async fn save_jobs(&self) -> Result<()> {
         let Self { job, key, target, .. } = *self;
-        let _permit =
-            job.reserve_for_group(target.summary.groups.values().map(|group| group.pending).sum()).await;
-        let mut rest = Some(EntryId::MIN..=target.summary.last_id);
-        while rest.is_some() {
-            let mut kept = queues::kept_by_groups(&job.target, key, &target.summary, &mut rest).await?;
-            if let Some((live, source)) = job.source.live().zip(self.source) {
-                let mut span =
-                    kept.keys().next().zip(kept.keys().next_back()).map(|(first, last)| *first..=*last);
-                while span.is_some() {
-                    let at_source =
-                        queues::kept_by_groups(&live.server, key, &source.summary, &mut span).await?;
-                    kept.retain(|id, entry| at_source.get(id) != Some(entry));
+        let all = EntryId::MIN..=target.summary.last_id;
+        let mut at_target = KeptEntries::of_groups(&job.target, key, &target.summary.groups, all);
+        let _permit = job.reserve_for_group(at_target.pending).await;
+        while let Some(mut kept) = at_target.next_page().await? {
+            if let Some(live) = job.source.live().filter(|_| self.source.is_some()) {
+                let span = kept[0].id..=kept[kept.len() - 1].id;
+                let mut at_source = KeptEntries::of_stream(&live.server, key, span).await?;
+                while let Some(page) = at_source.next_page().await? {
+                    kept.retain(|entry| {
+                        !page.binary_search_by_key(&entry.id, |it| it.id).is_ok_and(|at| page[at] == *entry)
+                    });
                 }
             }
-            for entry in kept.values() {
+            for entry in &kept {
                 let is_at_source =
                     self.source.is_some() && job.source.entry(key, entry.id).await?.as_ref() == Some(entry);
                 if !is_at_source && read::entry(&job.target, key, entry.id).await?.as_ref() != Some(entry) {

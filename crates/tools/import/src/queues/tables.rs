@@ -145,14 +145,6 @@ impl Table<'_> {
         Ok(Some(rows))
     }
 
-    pub async fn first_at_source(self, job: &Job<'_>, key: &Key, span: Span) -> Result<Option<EntryId>> {
-        let _permit = job.reserve_for_group(self.weight()).await;
-        let source = job.source.live().map(|live| &live.server);
-        let page = self.page(source, key, *span.start()).await?.unwrap_or_default();
-        job.throttle(page.iter().map(Entry::bytes).sum()).await;
-        Ok(page.first().map(|row| row.id).filter(|id| span.contains(id)))
-    }
-
     /// The first row that differs in a way that matters.
     pub async fn find(
         self,

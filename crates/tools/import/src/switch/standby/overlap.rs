@@ -11,6 +11,7 @@ use crate::job::Job;
 use crate::job::saved::Place;
 use crate::model::{Entry, Key, Stream};
 use crate::paging::{Order, PageRequest, Pager};
+use crate::queues::kept::KeptEntries;
 use crate::server::Server;
 use crate::source::Live;
 use crate::{queues, read};
@@ -21,11 +22,11 @@ const PAGE_ENTRIES: usize = 1000;
 
 /// Delayed entries and trimmed jobs count too.
 pub(super) async fn have_common_entry(job: &Job<'_>, live: &Live, key: &Key) -> Result<bool> {
-    let _jobs_permit = job.reserve_for_group(u64::MAX).await;
     let (Some(new), Some(old)) = try_join!(job.source_stream(key), read::stream(&job.target, key))? else {
         return Ok(false);
     };
     let _entries_permit = job.reserve_entry_bytes(page_bytes(&new) + page_bytes(&old)).await;
+    let _jobs_permit = job.reserve_for_group(u64::MAX).await;
     let source = Side { server: &live.server, pager: &live.pager, key, page_bytes: job.page_bytes() };
     let target = Side { server: &job.target, pager: &job.target_pager, ..source };
     for at_target in PLACES {
@@ -69,15 +70,7 @@ impl Side<'_> {
                 Ok(pager.page(server, key, &request).await?.entries)
             }
             Place::Groups => {
-                let summary = read::stream(server, key).await?.unwrap_or_default().summary;
-                let mut rest = Some(span);
-                let mut page = Vec::new();
-                while page.is_empty() && rest.is_some() {
-                    page.extend(
-                        queues::kept_by_groups(server, key, &summary, &mut rest).await?.into_values(),
-                    );
-                }
-                Ok(page)
+                Ok(KeptEntries::of_stream(server, key, span).await?.next_page().await?.unwrap_or_default())
             }
         }
     }
