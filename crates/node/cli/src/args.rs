@@ -3,6 +3,7 @@
 mod examples;
 mod help;
 mod operate;
+mod passwords;
 mod settings;
 
 use std::path::PathBuf;
@@ -46,6 +47,7 @@ impl Arguments {
 
     /// Parses the command line of this process, or exits with a message.
     pub fn from_env() -> Self {
+        passwords::hide_on_stderr();
         let mut program = help::keep_examples_whole(path::expand_arguments(Self::program()));
         let matches = program.try_get_matches_from_mut(std::env::args_os()).unwrap_or_else(|error| {
             let first = std::env::args_os().nth(1).unwrap_or_default();
@@ -59,7 +61,8 @@ impl Arguments {
             {
                 rivermark_output::say_err!("rivermark: give a configuration file with --config");
             }
-            help::hide_password(help::suggest_nested(error, &program, &first.to_string_lossy())).exit()
+            passwords::hide_in_usage_error(help::suggest_nested(error, &program, &first.to_string_lossy()))
+                .exit()
         });
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }

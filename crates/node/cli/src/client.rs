@@ -320,8 +320,17 @@ fn given_password(arguments: &ConnectionArguments) -> anyhow::Result<Option<Vec<
             .map(String::into_bytes)
             .or(variable.map(OsStringExt::into_vec)));
     };
-    let password = text_file::read_first_line(file);
-    Ok(Some(password.with_context(|| format!("cannot read --password-file {}", file.display()))?.into()))
+    Ok(Some(read_password_file("--password-file", file)?.into()))
+}
+
+/// The error does not name a missing file, because that name may be the password itself.
+pub fn read_password_file(flag: &str, file: &Path) -> anyhow::Result<String> {
+    if file.try_exists().is_ok_and(|exists| !exists) {
+        anyhow::bail!(
+            "the file given with {flag} does not exist. Give the name of a file whose first line is the password"
+        );
+    }
+    text_file::read_first_line(file).with_context(|| format!("cannot read {flag} {}", file.display()))
 }
 
 fn read_pem<T>(file: &Path, parse: fn(&[u8]) -> std::io::Result<T>) -> anyhow::Result<T> {

@@ -5,11 +5,11 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
-use rivermark_input::text_file;
 use rivermark_inspect::{Preview, Text, UserRow};
 use rivermark_output::{say, say_err};
 
 use crate::change::{Consent, send};
+use crate::client::read_password_file;
 use crate::client::{Client, Failure, ReadEndpoint};
 use crate::inspect::{Verdict, table, text, with_client};
 use crate::policy::Access;
@@ -103,9 +103,7 @@ async fn set(client: &Client, arguments: &SetArguments) -> anyhow::Result<Verdic
 
 fn new_password(arguments: &SetArguments) -> anyhow::Result<Option<String>> {
     if let Some(file) = &arguments.new_password_file {
-        return text_file::read_first_line(file)
-            .with_context(|| format!("cannot read {}", file.display()))
-            .map(Some);
+        return read_password_file("--new-password-file", file).map(Some);
     }
     if !arguments.ask_password {
         return Ok(None);

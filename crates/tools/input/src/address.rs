@@ -6,6 +6,8 @@ use std::str::FromStr;
 
 use hyper::Uri;
 
+use crate::password;
+
 const PORT_DEFAULT: u16 = 8379;
 /// A URL that was copied from a probe or a script may end with one of these routes.
 const ROUTES: [&str; 7] =
@@ -45,7 +47,7 @@ impl FromStr for HttpAddress {
     type Err = String;
 
     fn from_str(typed: &str) -> Result<Self, String> {
-        if typed.contains('@') {
+        if typed.contains('@') || password::is_in_url(typed) {
             return Err(
                 "the address must not contain credentials: use --user and RIVERMARK_PASSWORD".to_owned()
             );
@@ -54,8 +56,10 @@ impl FromStr for HttpAddress {
         if typed.parse::<Ipv6Addr>().is_ok() {
             return Ok(Self { host: typed.to_owned(), ..Self::default() });
         }
+        let shown =
+            if password::may_be_in_address(typed) { "the value".to_owned() } else { format!("`{typed}`") };
         let invalid =
-            || format!("`{typed}` is not an HTTP address such as 10.0.0.2:8379 or https://node-1:8379");
+            || format!("{shown} is not an HTTP address such as 10.0.0.2:8379 or https://node-1:8379");
         let (scheme, rest) = typed.split_once("://").unwrap_or(("", typed));
         let (is_tls, port_default) = match scheme.to_ascii_lowercase().as_str() {
             // Kubernetes and Docker write the address of a service with tcp://.
@@ -64,7 +68,7 @@ impl FromStr for HttpAddress {
             "https" => (Some(true), 443),
             "redis" | "rediss" | "valkey" | "valkeys" => {
                 return Err(format!(
-                    "`{typed}` is for Redis clients: give the node's HTTP port, by default {PORT_DEFAULT}"
+                    "{shown} is for Redis clients: give the node's HTTP port, by default {PORT_DEFAULT}"
                 ));
             }
             _ => return Err(invalid()),

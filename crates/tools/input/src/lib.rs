@@ -9,6 +9,7 @@ mod connection;
 
 pub mod fields;
 pub mod list;
+pub mod password;
 pub mod path;
 pub mod pem;
 pub mod text_file;

@@ -13,6 +13,10 @@ use std::sync::OnceLock;
 
 /// The first error on stdout. Nothing is written after it, so the output never has a hole.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
+static SECRETS: OnceLock<Vec<String>> = OnceLock::new();
+
+/// What a message shows instead of a secret.
+pub const HIDDEN: &str = "(hidden, as it may contain a password)";
 
 /// Prints a line on stdout, like `println!`.
 #[macro_export]
@@ -37,10 +41,19 @@ pub fn write(bytes: &[u8]) {
     }
 }
 
+/// Replaces these texts by [`HIDDEN`] wherever they occur on stderr. Only the first call has an effect.
+pub fn hide(secrets: Vec<String>) {
+    SECRETS.get_or_init(|| secrets);
+}
+
 /// Writes text to stderr, without a line end.
 pub fn write_stderr(text: Arguments<'_>) {
+    let mut text = text.to_string();
+    for secret in SECRETS.get().into_iter().flatten() {
+        text = text.replace(secret, HIDDEN);
+    }
     // There is no other place to report this failure.
-    let _ = io::stderr().write_all(text.to_string().as_bytes());
+    let _ = io::stderr().write_all(text.as_bytes());
 }
 
 /// Whether stdout accepts no more output.

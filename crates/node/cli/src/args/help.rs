@@ -39,26 +39,6 @@ pub fn suggest_nested(mut error: Error, program: &Command, first_argument: &str)
     error
 }
 
-/// Clap repeats a misplaced argument, such as a second URL without `--to`, and the message may end up in a log.
-pub fn hide_password(error: Error) -> Error {
-    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
-        if let Some(ContextValue::String(argument)) = error.get(kind)
-            && may_have_password(argument)
-        {
-            let message = error.to_string().replace(argument, "(an address with a login)");
-            return Error::raw(error.kind(), message.trim_start_matches("error: "));
-        }
-    }
-    error
-}
-
-fn may_have_password(argument: &str) -> bool {
-    let address = argument.to_ascii_lowercase();
-    // Some clients take the word before the `@` of a URL for a password, even without a colon.
-    address.rsplit_once('@').is_some_and(|(start, _)| start.contains(':'))
-        || ["auth=", "pass=", "password="].iter().any(|name| address.contains(name))
-}
-
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
@@ -84,26 +64,6 @@ mod tests {
             }
         }
         assert!(examples > 50, "{examples}");
-    }
-
-    #[test]
-    fn a_misplaced_address_is_repeated_only_if_it_has_no_password() {
-        for (line, is_repeated) in [
-            ("import old rediss://ann:sesame@new", false),
-            ("import old new,Password=sesame", false),
-            ("import --since redis://old?pass=sesame", false),
-            (":sesame@old", false),
-            ("import old redis://sesame@new:6379", false),
-            ("import old redis://sesame:6379", true),
-        ] {
-            let words = ["rivermark"].into_iter().chain(line.split(' '));
-            let error = hide_password(Arguments::command().try_get_matches_from(words).expect_err(line));
-            assert_eq!(
-                (error.to_string().contains("sesame"), error.exit_code()),
-                (is_repeated, 2),
-                "{error}"
-            );
-        }
     }
 
     #[test]

@@ -200,6 +200,26 @@ fn the_command_line_suggests_nested_subcommands_and_keeps_examples_whole() {
 }
 
 #[test]
+fn no_error_repeats_a_password_that_was_typed_in_the_wrong_place() {
+    for line in [
+        "rivermark import old new:6379:sesame",
+        "rivermark import rediss://127.0.0.1:1 --cacert redis://ann:sesame@old",
+        "rivermark promote --address 127.0.0.1:1:sesame",
+        "rivermark promote --address redis://ann:sesame",
+        "rivermark promote --address 'redis://127.0.0.1:1?password=sesame'",
+        "rivermark promote --address http://127.0.0.1:1/password=sesame",
+        "rivermark promote --address 127.0.0.1:1,password=sesame",
+        "rivermark promote --address 127.0.0.1:1 --password-file sesame",
+        "rivermark promote --config=redis://ann:sesame@old",
+        "rivermark promote --context ann:sesame@old:6379",
+        "RIVERMARK_CONTEXT=old,password=sesame rivermark promote",
+    ] {
+        let printed = run(&format!("! {line} 2>&1")).printed();
+        assert!(!printed.is_empty() && !printed.contains("sesame"), "{line}\n{printed}");
+    }
+}
+
+#[test]
 fn passwords_come_from_a_variable_a_file_or_a_prompt() {
     let (server, at) = shop();
     server.perform("ACL SETUSER guest on >pa:ss ~clicks +@read\nACL SETUSER default >secret");
