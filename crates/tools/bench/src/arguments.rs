@@ -185,6 +185,9 @@ impl FromStr for Target {
         let (name, place) = text
             .split_once('=')
             .context("expected a target of the form name=host:port[,host:port][?wait=REPLICAS]")?;
+        if place.contains('@') {
+            bail!("a target's address must be host:port, without a login");
+        }
         let (place, option) = place.split_once('?').unwrap_or((place, ""));
         let (protocol, addresses) = match place.split_once("://") {
             Some(("nats", addresses)) => (Protocol::JetStream, addresses),
@@ -204,7 +207,7 @@ impl FromStr for Target {
             (Protocol::JetStream, Some(("replicas", count))) => {
                 target.replicas = count.parse().context("?replicas= takes a number")?;
             }
-            _ => bail!("`?{option}` is not an option of this target"),
+            _ => bail!("the only options are ?wait= for Redis and ?replicas= for NATS"),
         }
         Ok(target)
     }

@@ -18,7 +18,11 @@ pub fn hide_on_stderr() {
 /// Clap prints its errors itself. They repeat a misplaced argument, such as a second URL without `--to`.
 pub fn hide_in_usage_error(error: Error) -> Error {
     let may_have_password = |argument: &str| match error.kind() {
-        ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand => password::may_be_in_address(argument),
+        _ if follows_password_flag(argument) => true,
+        // In the rules of a user, `>` and `<` precede a password.
+        ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand => {
+            password::may_be_in_address(argument) || argument.starts_with(['>', '<'])
+        }
         // Times and conditions have colons too.
         _ => password::is_in_url(argument),
     };
@@ -31,6 +35,13 @@ pub fn hide_in_usage_error(error: Error) -> Error {
         }
     }
     error
+}
+
+/// Flags such as `--save-password` take no value, but look as if they did.
+fn follows_password_flag(argument: &str) -> bool {
+    let words: Vec<_> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    let line = words.join("=");
+    !argument.is_empty() && !argument.starts_with("--") && line.contains(&format!("-password={argument}"))
 }
 
 #[cfg(test)]

@@ -202,6 +202,11 @@ fn the_command_line_suggests_nested_subcommands_and_keeps_examples_whole() {
 #[test]
 fn no_error_repeats_a_password_that_was_typed_in_the_wrong_place() {
     for line in [
+        "rivermark bench --target a=redis://:sesame@127.0.0.1:1",
+        "rivermark bench --target 'a=127.0.0.1:1?password=sesame'",
+        "rivermark context set a --save-password sesame",
+        "rivermark context set a --save-password=sesame",
+        "rivermark users list '>sesame'",
         "rivermark import old new:6379:sesame",
         "rivermark import rediss://127.0.0.1:1 --cacert redis://ann:sesame@old",
         "rivermark promote --address 127.0.0.1:1:sesame",
