@@ -2,11 +2,11 @@
 
 use rivermark_tests::Cluster;
 
-use super::{catch_up, follow, tool};
+use super::{catch_up, follow, follow_until, tool};
 use crate::import::client::{Client, number, wait_until};
 use crate::import::link::Link;
 use crate::import::program::{Import, import};
-use crate::import::queues::two_clusters;
+use crate::import::queues::{policy, two_clusters};
 
 const GROUP: &str = "XGROUP CREATE s g 0 MKSTREAM; XGROUP SETPOLICY s g ACKWAIT 1h DEADLETTER dead";
 const READ: &str = "XREADGROUP GROUP g ann STREAMS s >";
@@ -93,4 +93,13 @@ fn a_group_keeps_its_trimmed_and_redriven_jobs_after_its_policy_is_removed() {
     tool(&clusters[1], "promote");
     let [claimed, copied] = [source, target].map(|mut side| side.send("XCLAIM s g bob 0 1 2 3"));
     assert_eq!((copied.items().len(), &copied), (3, &claimed));
+}
+
+#[test]
+fn a_new_queue_gets_its_groups_and_their_policies_before_its_entries() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run(&format!("{GROUP}; XGROUP CREATE s plain 0; XADD s 1 n 1"));
+    let _held = follow_until(&source, &target, "XADD");
+    assert_eq!(target.send("XINFO GROUPS s").items().len(), 2);
+    assert_eq!(policy(&mut target, "s g", "ackwait"), 3_600_000);
 }

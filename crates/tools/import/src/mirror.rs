@@ -216,9 +216,15 @@ impl<'a> Mirror<'a> {
             .map(|it| &it.summary)
             .filter(|_| owned.is_none_or(|it| it.fingerprints.is_none()));
         let is_suspended = Box::pin(suspension::prepare(writer, wanted, unseen)).await?;
+        let is_new_queue =
+            is_suspended && target.as_ref().is_none_or(|it| it.summary.last_id == EntryId::MIN);
+        if is_new_queue {
+            Box::pin(queues::standby::create_groups(writer, wanted, target.as_ref().map(|it| &it.summary)))
+                .await?;
+        }
         let mut appender = self.appender(writer, &source, target.as_ref().map(|it| it.summary.last_id));
         Box::pin(appender.add_trimmed_jobs()).await?;
-        if appender.added.length > 0 || (is_suspended && target.is_none()) {
+        if appender.added.length > 0 || is_new_queue {
             target = read::stream(&job.target, key).await?;
         }
         if let Some(copy) = &target

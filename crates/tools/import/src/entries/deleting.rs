@@ -41,6 +41,7 @@ pub(crate) async fn from_both_ends(writer: &Writer<'_>, source: &Stream, surplus
 pub(crate) async fn by_counts(writer: &Writer<'_>, source: &Stream, span: Span) -> Result<()> {
     let Writer { job, key, .. } = *writer;
     let mut spans = vec![span];
+    let mut found = Vec::new();
     while let Some(span) = spans.pop() {
         let (wanted, present) = try_join!(
             read::count_in(job.source.cluster(), key, span.clone()),
@@ -51,15 +52,19 @@ pub(crate) async fn by_counts(writer: &Writer<'_>, source: &Stream, span: Span) 
             continue;
         }
         if wanted > surplus.max(COMPARED_ENTRIES_MAX as u64) {
-            spans.extend(halves(&span));
+            // The lower half is searched first, so that the ids are found in order.
+            spans.extend(halves(&span).into_iter().rev());
             continue;
         }
         let mut pages = Pages::new(job, key, source, span).starting_with(COMPARED_ENTRIES_MAX);
         while let Some(Mismatch { only_at_target, .. }) = pages.compare(Order::OldestFirst).await? {
-            delete(writer, &without_trimmed_jobs(writer, only_at_target).await?).await?;
+            found.extend(only_at_target);
+            if found.len() >= IDS_PER_COMMAND {
+                delete(writer, &without_trimmed_jobs(writer, std::mem::take(&mut found)).await?).await?;
+            }
         }
     }
-    Ok(())
+    delete(writer, &without_trimmed_jobs(writer, found).await?).await
 }
 
 /// The span must have at least two ids.

@@ -3,12 +3,32 @@
 use rivermark_types::EntryId;
 
 use super::kept::KeptEntries;
-use super::policy_command;
 use super::tables::Table;
+use super::{POLICIES_PER_TRANSACTION, policy_command};
 use crate::fault::{Fault, Result};
 use crate::job::{Job, Writer};
 use crate::model::{Group, Key, Name, Summary};
 use crate::read;
+
+/// A new queue gets its groups before its entries. After a promotion, workers would create missing groups without their policies.
+pub(crate) async fn create_groups(
+    writer: &Writer<'_>,
+    source: &Summary,
+    target: Option<&Summary>,
+) -> Result<()> {
+    let Writer { job, key, .. } = *writer;
+    let missing: Vec<_> =
+        source.groups.keys().filter(|name| target.is_none_or(|it| !it.groups.contains_key(name))).collect();
+    for names in missing.chunks(POLICIES_PER_TRANSACTION) {
+        let mut commands = Vec::new();
+        for name in names {
+            commands.push(key.command("XGROUP CREATE").arg(&name.0).arg(0).take());
+            commands.extend(policy_command(job, key, source, name));
+        }
+        writer.apply(commands).await?;
+    }
+    Ok(())
+}
 
 pub(super) async fn copy_jobs(writer: &Writer<'_>, source: &Summary, name: &Name) -> Result<()> {
     let Writer { job, key, .. } = *writer;
