@@ -69,7 +69,8 @@ pub(crate) async fn by_counts(writer: &Writer<'_>, source: &Stream, span: Span) 
 
 /// The span must have at least two ids.
 fn halves(span: &Span) -> [Span; 2] {
-    let (start, end) = (*span.start(), *span.end());
+    let start = *span.start();
+    let end = *span.end();
     let middle = if start.ms == end.ms {
         EntryId::new(start.ms, start.seq.midpoint(end.seq))
     } else {
