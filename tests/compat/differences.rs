@@ -92,6 +92,9 @@ fn reason_for_reply(redis: &Reply, ours: &Reply) -> Option<&'static str> {
             ours.starts_with("ERR ").then_some(ARGUMENTS_FIRST)
         }
         _ if redis.is_null() && ours.starts_with("ERR value is not an integer") => Some(ARGUMENTS_FIRST),
+        Reply::Error(redis) if redis == "ERR unknown subcommand 'COUNT'. Try XINFO HELP." => {
+            Some("XINFO COUNT is Rivermark's own, and a mistyped XINFO can name it")
+        }
         Reply::Error(redis) if redis.starts_with("NOGROUP") && ours.starts_with("WRONGTYPE") => {
             Some("the types of all keys are checked before any group")
         }
