@@ -24,7 +24,10 @@ pub fn hide_in_usage_error(error: Error) -> Error {
             password::may_be_in_address(argument) || argument.starts_with(['>', '<'])
         }
         // Times and conditions have colons too.
-        _ => password::is_in_url(argument),
+        _ => {
+            password::is_in_url(argument)
+                || argument.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'))
+        }
     };
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
         if let Some(ContextValue::String(argument)) = error.get(kind)
@@ -40,8 +43,12 @@ pub fn hide_in_usage_error(error: Error) -> Error {
 /// Flags such as `--save-password` take no value, but look as if they did.
 fn follows_password_flag(argument: &str) -> bool {
     let words: Vec<_> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    let line = words.join("=");
-    !argument.is_empty() && !argument.starts_with("--") && line.contains(&format!("-password={argument}"))
+    let separate = words.windows(2).map(|pair| (pair[0].as_str(), pair[1].as_str()));
+    let mut pairs = separate.chain(words.iter().filter_map(|word| word.split_once('=')));
+    // Clap names only the first letter of what looks like short flags.
+    !argument.is_empty()
+        && !argument.starts_with("--")
+        && pairs.any(|(flag, value)| flag.ends_with("-password") && value.starts_with(argument))
 }
 
 #[cfg(test)]
@@ -57,6 +64,7 @@ mod tests {
             ("import old rediss://ann:sesame@new", false),
             ("import old new,Password=sesame", false),
             ("import --since redis://old?pass=sesame", false),
+            ("import --since ann:sesame@old", false),
             (":sesame@old", false),
             ("import old redis://sesame@new:6379", false),
             ("import old redis://sesame:6379", true),
