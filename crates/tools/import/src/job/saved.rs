@@ -23,6 +23,8 @@ pub(crate) enum Section {
     /// Entries that the source seems to have had, and to have trimmed or deleted since.
     OlderEntries,
     Values,
+    /// Groups and policies.
+    Groups,
 }
 
 /// Where a stream has an entry.
@@ -55,6 +57,7 @@ impl Section {
             Self::Entries => first.to_owned(),
             Self::OlderEntries => first.with_added_extension("older"),
             Self::Values => first.with_added_extension("values"),
+            Self::Groups => first.with_added_extension("groups"),
         }
     }
 }
@@ -71,7 +74,7 @@ impl SavedFiles {
             "the directory of {} does not exist: create it, or change --save",
             paths[0].display()
         );
-        for section in [Section::Entries, Section::OlderEntries, Section::Values] {
+        for section in [Section::Entries, Section::OlderEntries, Section::Values, Section::Groups] {
             let path = section.path(&paths[0]);
             ensure!(
                 !path.exists(),
@@ -144,6 +147,10 @@ impl SavedFiles {
                 ),
                 Section::Values => format!(
                     "Saved the values and libraries that differed at the target: {}. To look at them, load them into an empty server: redis-cli --pipe < {path}",
+                    human::count(file.items)
+                ),
+                Section::Groups => format!(
+                    "Saved the groups and policies that only the target had: {}. To restore them, delete the lines that you do not want, and run: redis-cli < {path}",
                     human::count(file.items)
                 ),
             }

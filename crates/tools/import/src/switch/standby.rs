@@ -8,6 +8,7 @@ mod metadata;
 mod overlap;
 mod pass;
 mod resync;
+mod saved_groups;
 mod start;
 mod steps;
 

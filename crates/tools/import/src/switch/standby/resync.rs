@@ -7,7 +7,7 @@ use anyhow::{anyhow, bail};
 
 use super::pass::Failures;
 use super::steps::{self, Contents};
-use super::{Standby, metadata};
+use super::{Standby, metadata, saved_groups};
 use crate::fault::{Fault, Result};
 use crate::job::{Job, Writer};
 use crate::mirror::saving::Saving;
@@ -96,9 +96,13 @@ impl Standby<'_> {
         let job = self.job;
         job.progress.begin_keys("Saving what only the target has", keys.len(), "key");
         let mut diverged = BTreeSet::new();
-        for (key, result) in
-            job.each(keys, async |key| self.save_key(key, contents[key].source).await).await?
-        {
+        let save = async |key: &Key| {
+            let may_stay = self.save_key(key, contents[key].source).await?;
+            // It comes last, so that a retry saves no group twice.
+            Box::pin(saved_groups::save(job, key, self.failover_time())).await?;
+            Ok(may_stay)
+        };
+        for (key, result) in job.each(keys, save).await? {
             let may_stay = result
                 .map_err(|reason| anyhow!("cannot save {key}: {reason}. Nothing unsaved was deleted"))?;
             if !may_stay {
@@ -115,6 +119,10 @@ impl Standby<'_> {
         ensure_none(&self.delete(keys, contents).await?, "delete")
     }
 
+    fn failover_time(&self) -> Option<u64> {
+        self.facts.source.complete_at.filter(|_| self.facts.is_failback())
+    }
+
     /// Returns false for a stream that the source's does not continue.
     async fn save_key(&self, key: &Key, at_source: Content) -> Result<bool> {
         let job = self.job;
@@ -122,7 +130,7 @@ impl Standby<'_> {
             return Box::pin(values::standby::save(job, key)).await.map(|()| true);
         };
         let source = job.source_stream(key).await?;
-        let complete_at = self.facts.source.complete_at.filter(|_| self.facts.is_failback());
+        let complete_at = self.failover_time();
         let has_all =
             Box::pin(Saving { job, key, source: source.as_ref(), target: &target, complete_at }.run())
                 .await?;
