@@ -96,7 +96,8 @@ async fn read_counts() -> ScenarioResult {
     Ok(())
 }
 
-/// Once no shard has a message in transit, a dead letter that waits behind a value is reported.
+/// A dead letter is listed as a transfer, unless a shard says that it has no list. Once no shard has it in transit, it is reported to wait
+/// behind a value.
 async fn read_blocking_values() -> ScenarioResult {
     const FAILURE: [&str; 5] = [
         "XGROUP CREATE {a}failing g 0 MKSTREAM",
@@ -106,6 +107,8 @@ async fn read_blocking_values() -> ScenarioResult {
         "XNACK {a}failing g FATAL IDS 1 1",
     ];
     retry(1, &["SET", "{b}blocking", "value"]).await;
+    let mut cursor = Vec::new();
+    next_changes(1, &mut cursor).await?;
     loop {
         for line in FAILURE {
             send_once(1, &line.split(' ').collect::<Vec<_>>()).await;
@@ -116,8 +119,21 @@ async fn read_blocking_values() -> ScenarioResult {
         }
         sleep(RETRY_PAUSE).await;
     }
-    let mut cursor = Vec::new();
-    while next_changes(2, &mut cursor).await?.iter().any(|row| row.items()[8] != Reply::Integer(0)) {
+    let mut shards = next_changes(2, &mut cursor).await?;
+    let lists = || shards.iter().map(|row| &row.items()[9].items()[0]);
+    let is_expected =
+        |row: &Reply| row.items()[1..3].iter().filter_map(Reply::text).eq(["{a}failing", "{b}blocking"]);
+    if lists().all(|list| matches!(list, Reply::Array(_))) && !lists().flat_map(Reply::items).any(is_expected)
+    {
+        return Err(format!("a dead letter is missing from the transfers: {shards:?}"));
+    }
+    while shards.iter().flat_map(|row| &row.items()[9].items()[1..]).any(|list| !list.items().is_empty()) {
+        sleep(RETRY_PAUSE).await;
+        shards = next_changes(2, &mut cursor).await?;
+    }
+    // It may have been queued at its receiver.
+    while next_changes(2, &mut cursor).await?.iter().any(|row| !row.items()[9].items()[2].items().is_empty())
+    {
         sleep(RETRY_PAUSE).await;
     }
     let shards = next_changes(3, &mut cursor).await?;
@@ -137,6 +153,11 @@ async fn next_changes(node: u64, cursor: &mut Vec<String>) -> ScenarioResult<Vec
         ["XSTANDBY", "CHANGES"].into_iter().chain(cursor.iter().map(String::as_str)).collect();
     let reply = retry(node, &request).await;
     let shards = field(&reply, "shards")?.items();
+    let has_dead_letters =
+        |row: &Reply| row.items()[9].items()[1..3].iter().any(|list| !list.items().is_empty());
+    if shards.iter().any(|row| has_dead_letters(row) && row.items()[8] == Reply::Integer(0)) {
+        return Err(format!("a shard with a dead letter in transit reports no messages: {reply:?}"));
+    }
     if shards.iter().any(|row| row.items()[5] != Reply::Integer(0)) {
         return Err(format!("a shard that has lost nothing reports a rollback after {cursor:?}: {reply:?}"));
     }

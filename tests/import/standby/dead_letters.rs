@@ -1,7 +1,12 @@
-//! A standby whose source has dead letters that cannot reach their stream.
+//! A standby whose source has dead letters that are on their way, or cannot reach their stream.
+
+use std::time::Duration;
+
+use rivermark_tests::Cluster;
 
 use super::{catch_up, follow, tool};
 use crate::import::client::{Client, fields, number, wait_until};
+use crate::import::lockstep::Lockstep;
 use crate::import::program::import;
 use crate::import::queues::two_clusters;
 
@@ -11,6 +16,31 @@ const FAIL_BEHIND_VALUE: &str = "SET dead value; XADD jobs 1 job unseen; XREADGR
 
 fn complete_at(target: &mut Client) -> i64 {
     number(&fields(&target.send("XSTANDBY INFO"))["complete-at"])
+}
+
+#[test]
+fn a_promotion_loses_none_of_the_jobs_that_a_trim_has_just_dead_lettered() {
+    let clusters = [Cluster::start(1, 2), Cluster::start(1, 2)];
+    let [mut source, mut target] = clusters.each_ref().map(|it| Client::open(it.port(0)));
+    source.run_all((1..=500).map(|id| format!("XADD {{a}}jobs {id} customer same")));
+    source.run(
+        "XGROUP CREATE {a}jobs g 0; XGROUP SETPOLICY {a}jobs g ACKWAIT 1h ORDERFIELD customer DEADLETTER {b}dead;
+         XREADGROUP GROUP g ann STREAMS {a}jobs >",
+    );
+    let slow_dead_letters = Lockstep::to(target.port, |request, execute| {
+        if request.iter().any(|word| word == "dead-letter-stream") {
+            std::thread::sleep(Duration::from_millis(300));
+        }
+        execute();
+    });
+    let follower = follow(&source, &Client::open(slow_dead_letters.port), "");
+    let pending = |side: &mut Client| number(&side.send("XPENDING {a}jobs g").items()[0]);
+    assert_eq!(pending(&mut target), 500);
+    source.run("XTRIM {a}jobs MAXLEN 0");
+    assert!((0..1_000_000).any(|_| pending(&mut target) < 500));
+    drop(follower);
+    tool(&clusters[1], "promote");
+    assert!(pending(&mut target) + target.number("XLEN {b}dead") >= 500);
 }
 
 #[test]

@@ -3,208 +3,75 @@
 //! Each queue has its own seed. `STANDBY_SEED` sets the first one, and `STANDBY_QUEUES` their number. The order of the follower's
 //! requests depends on timing too, so a failure prints the queue's history.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod jobs;
+mod transfers;
+
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::SystemTime;
 
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use rivermark_tests::{Reply, environment_number};
+use rivermark_tests::{Cluster, Reply, environment_number};
 
 use super::catch_up;
 use crate::import::client::{Client, fields, wait_until};
 use crate::import::lockstep::Lockstep;
 use crate::import::program::{Import, import};
-use crate::import::queues::two_clusters;
 
 const CHANGES_PER_QUEUE: u32 = 80;
-const PAYLOAD: &str = "payload";
-/// Each with its weight. The words in braces are filled in, and the source may refuse a command.
-const CHANGES: [(u32, &str); 20] = [
-    (8, "{add}; {add}"),
-    (6, "{read}"),
-    (4, "{add}; {read}; XTRIM {key} MAXLEN 0; {add}"),
-    (3, "{read}; XTRIM {key} MAXLEN {count}"),
-    (3, "XACK {key} {group} {id}"),
-    (3, "XDEL {key} {id}"),
-    (1, "XACKDEL {key} {group} ACKED IDS 1 {id}"),
-    (1, "XCFGSET {key} RETAIN-ACKED {count}"),
-    (1, "XNACK {key} {group} FAIL IDS 1 {id}"),
-    (2, "{create}; {policy}; {read}; XTRIM {key} MAXLEN {count}"),
-    (2, "{create}; {policy}"),
-    (1, "{create}"),
-    (1, "XGROUP DESTROY {key} {group}"),
-    (1, "XGROUP DESTROY {key} {group}; {create}; {policy}"),
-    (1, "XGROUP SETPOLICY {key} {group} ACKWAIT 0"),
-    (1, "XGROUP SETID {key} {group} {id}"),
-    (1, "XGROUP DELCONSUMER {key} {group} {consumer}"),
-    (1, "XCLAIM {key} {group} {consumer} 0 {id}"),
-    (1, "XNACK {key} {group} FATAL IDS 1 {id}"),
-    (1, "XGROUP REDRIVE {key} {group}"),
-];
 
-/// One side's stream. Entry ids have the form `N-0`.
-#[derive(Debug, Default)]
-struct Stream {
-    last_id: u64,
-    entries: BTreeSet<u64>,
-    groups: BTreeMap<String, Group>,
+/// What happens to one queue. The names of its other streams end with its key.
+trait Workload: Send + 'static {
+    /// The probability of a further change before a read.
+    const RATE: f64;
+
+    fn new(key: &str, source: &mut Client, random: &mut StdRng) -> Self;
+
+    /// Returns the lines for the history.
+    fn change(&mut self, source: &mut Client, random: &mut StdRng) -> Vec<String>;
+
+    /// Returns the promise that the copy breaks, if any.
+    fn check(&mut self, source: &mut Client, target: &mut Client, complete_at: i64) -> Option<String>;
 }
 
-#[derive(Debug)]
-struct Group {
-    pending: BTreeSet<u64>,
-    /// The jobs that can still reach a worker or become dead letters.
-    unfinished: BTreeSet<u64>,
-}
-
-impl Stream {
-    fn read(side: &mut Client, key: &str) -> Self {
-        let id = |reply: &Reply| {
-            reply.text().and_then(|it| it.split('-').next()?.parse::<u64>().ok()).expect("an id")
-        };
-        let ids =
-            |rows: &Reply| -> BTreeSet<u64> { rows.items().iter().map(|row| id(&row.items()[0])).collect() };
-        let info = side.send(&format!("XINFO STREAM {key}"));
-        if info.is_error() {
-            return Self::default();
-        }
-        let entries = ids(&side.send(&format!("XRANGE {key} - +")));
-        let mut groups = BTreeMap::new();
-        for group in side.send(&format!("XINFO GROUPS {key}")).items().iter().map(fields) {
-            let name = group["name"].text().expect("a name");
-            let rows = side.send(&format!("XINFO EXPORT {key} JOBS {name} -"));
-            let pending = ids(&rows);
-            let mut unfinished = &entries & &pending;
-            unfinished.extend(entries.range(id(&group["last-delivered-id"]) + 1..));
-            for row in rows.items().iter().map(Reply::items) {
-                if row[1].items()[1].text().expect("a job").contains(PAYLOAD) {
-                    unfinished.insert(id(&row[0]));
-                }
-            }
-            groups.insert(name, Group { pending, unfinished });
-        }
-        Self { last_id: id(&fields(&info)["last-generated-id"]), entries, groups }
-    }
-}
-
-struct Queue {
+struct Queue<W> {
     key: String,
+    workload: W,
     random: StdRng,
     changes_left: u32,
-    added_at: BTreeMap<u64, i64>,
-    removed_at: BTreeMap<u64, i64>,
-    /// By group. The standby may lack these jobs even if SETID or REDRIVE has brought them back.
-    once_finished: BTreeSet<(String, u64)>,
     history: Vec<String>,
 }
 
-impl Queue {
-    fn new(seed: u64) -> Self {
-        Self {
-            key: format!("queue:{seed}"),
-            random: StdRng::seed_from_u64(seed),
-            changes_left: CHANGES_PER_QUEUE,
-            added_at: BTreeMap::new(),
-            removed_at: BTreeMap::new(),
-            once_finished: BTreeSet::new(),
-            history: Vec::new(),
-        }
+impl<W: Workload> Queue<W> {
+    fn new(seed: u64, source: &mut Client) -> Self {
+        let key = format!("queue:{seed}");
+        let mut random = StdRng::seed_from_u64(seed);
+        let workload = W::new(&key, source, &mut random);
+        Self { key, workload, random, changes_left: CHANGES_PER_QUEUE, history: Vec::new() }
     }
 
     fn change(&mut self, source: &mut Client) {
-        if self.changes_left == 0 {
-            return;
+        if self.changes_left > 0 {
+            self.changes_left -= 1;
+            self.history.extend(self.workload.change(source, &mut self.random));
         }
-        self.changes_left -= 1;
-        let (_, script) = CHANGES.choose_weighted(&mut self.random, |it| it.0).expect("a change");
-        let group = if self.random.random() { "g" } else { "h" };
-        self.observe(source);
-        for template in script.split("; ") {
-            let line = self.fill_in(template).replace("{group}", group);
-            let outcome = if source.send(&line).is_error() { "refused" } else { "client" };
-            self.history.push(format!("{outcome}: {line}"));
-            self.observe(source);
-        }
-    }
-
-    fn fill_in(&mut self, template: &str) -> String {
-        let Self { key, random, .. } = self;
-        let last = self.added_at.len();
-        template
-            .replace(
-                "{add}",
-                &format!("XADD {key} {} customer {} n {PAYLOAD}", last + 1, random.random_range(0..6)),
-            )
-            .replace("{read}", "XREADGROUP GROUP {group} {consumer} COUNT {count} STREAMS {key} >")
-            .replace("{create}", "XGROUP CREATE {key} {group} 0 MKSTREAM")
-            .replace("{policy}", "XGROUP SETPOLICY {key} {group} ACKWAIT 1h DEADLETTER dead:{key}{order}")
-            .replace("{order}", if random.random_bool(0.3) { " ORDERFIELD customer" } else { "" })
-            .replace("{consumer}", if random.random() { "ann" } else { "bob" })
-            .replace("{count}", &random.random_range(0..4).to_string())
-            .replace("{id}", &random.random_range(last.saturating_sub(4)..=last).to_string())
-            .replace("{key}", key)
-    }
-
-    fn observe(&mut self, source: &mut Client) -> Stream {
-        let stream = Stream::read(source, &self.key);
-        let now = SystemTime::UNIX_EPOCH.elapsed().expect("a time").as_millis() as i64;
-        for id in 1..=stream.last_id {
-            self.added_at.entry(id).or_insert(now);
-            if !stream.entries.contains(&id) {
-                self.removed_at.entry(id).or_insert(now);
-            }
-            for (name, _) in stream.groups.iter().filter(|(_, group)| !group.unfinished.contains(&id)) {
-                self.once_finished.insert((name.clone(), id));
-            }
-        }
-        stream
-    }
-
-    /// Returns the promise that the copy breaks, if any.
-    fn violation(&self, source: &Stream, copy: &Stream, complete_at: i64) -> Option<String> {
-        let is_due = |id: &u64| *id <= copy.last_id || self.added_at[id] < complete_at;
-        if let Some(id) = source.entries.difference(&copy.entries).find(|id| is_due(id)) {
-            return Some(format!("entry {id} is missing"));
-        }
-        if let Some(id) =
-            copy.entries.iter().find(|id| self.removed_at.get(id).is_some_and(|at| *at < complete_at))
-        {
-            return Some(format!("entry {id} was removed before the reported time"));
-        }
-        for (name, group) in &source.groups {
-            let copied = copy.groups.get(name);
-            let kept = copied.map_or(&copy.entries, |it| &it.unfinished);
-            let running = copied.map(|it| &it.pending & &source.entries).unwrap_or_default();
-            for id in &group.unfinished {
-                if !is_due(id) || self.once_finished.contains(&(name.clone(), *id)) {
-                    continue;
-                }
-                if !kept.contains(id) {
-                    return Some(format!("group {name} has lost job {id}"));
-                }
-                if source.entries.contains(id) && !running.contains(id) && running.last() > Some(id) {
-                    return Some(format!("a later job of group {name} has overtaken job {id}"));
-                }
-            }
-        }
-        None
     }
 }
 
-struct Sites {
+struct Sites<W> {
     source: Client,
     target: Client,
-    queues: Vec<Queue>,
+    queues: Vec<Queue<W>>,
     checks: u64,
     violations: BTreeMap<String, String>,
 }
 
-impl Sites {
+impl<W: Workload> Sites<W> {
     fn before_read(&mut self, request: &[String]) {
-        for queue in self.queues.iter_mut().filter(|queue| request.contains(&queue.key)) {
-            while queue.random.random_bool(0.15) {
+        for queue in self.queues.iter_mut().filter(|queue| request.iter().any(|it| it.ends_with(&queue.key)))
+        {
+            while queue.random.random_bool(W::RATE) {
                 queue.change(&mut self.source);
             }
             queue.history.push(format!("read: {}", request.join(" ")));
@@ -218,17 +85,13 @@ impl Sites {
         };
         // One transaction has the writes of several streams.
         for write in transaction.split(|word| word == "WRITE") {
-            let Some(queue) = self.queues.iter_mut().find(|queue| queue.key == write[0]) else { continue };
+            let Some(queue) = self.queues.iter_mut().find(|queue| write[0].ends_with(&queue.key)) else {
+                continue;
+            };
             queue.history.push(format!("write: {}", write[2..].join(" ").escape_debug()));
-            let copy = Stream::read(&mut self.target, &queue.key);
-            let source = queue.observe(&mut self.source);
             self.checks += 1;
-            if let Some(violation) = queue.violation(&source, &copy, complete_at) {
-                let report = format!(
-                    "{}\nsource: {source:?}\ncopy: {copy:?}\n{}: {violation}",
-                    queue.history.join("\n"),
-                    queue.key
-                );
+            if let Some(violation) = queue.workload.check(&mut self.source, &mut self.target, complete_at) {
+                let report = format!("{}\n{}: {violation}", queue.history.join("\n"), queue.key);
                 self.violations.entry(queue.key.clone()).or_insert(report);
             }
         }
@@ -243,19 +106,29 @@ impl Sites {
     }
 }
 
-fn lock(sites: &Mutex<Sites>) -> MutexGuard<'_, Sites> {
+fn lock<W>(sites: &Mutex<Sites<W>>) -> MutexGuard<'_, Sites<W>> {
     sites.lock().expect("no thread panics")
 }
 
-#[test]
-fn a_standby_keeps_its_promises_after_each_write_whatever_happens_between_its_reads() {
-    let (mut source, mut target, _clusters) = two_clusters();
+fn now_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().expect("a time").as_millis() as i64
+}
+
+/// Returns the line for the history.
+fn send(source: &mut Client, line: &str) -> String {
+    let outcome = if source.send(line).is_error() { "refused" } else { "client" };
+    format!("{outcome}: {line}")
+}
+
+fn run<W: Workload>(source: &Cluster, usual_queues: u64) {
+    let standby = Cluster::start(1, 2);
+    let [mut source, mut target] = [source, &standby].map(|it| Client::open(it.port(0)));
     let first = environment_number("STANDBY_SEED", 0);
-    let count = environment_number("STANDBY_QUEUES", 10);
-    let sites = Arc::new(Mutex::new(Sites {
+    let count = environment_number("STANDBY_QUEUES", usual_queues);
+    let sites = Arc::new(Mutex::new(Sites::<W> {
         source: Client::open(source.port),
         target: Client::open(target.port),
-        queues: (first..first + count).map(Queue::new).collect(),
+        queues: (first..first + count).map(|seed| Queue::new(seed, &mut source)).collect(),
         checks: 0,
         violations: BTreeMap::new(),
     }));
@@ -266,7 +139,7 @@ fn a_standby_keeps_its_promises_after_each_write_whatever_happens_between_its_re
     });
     let shared = Arc::clone(&sites);
     let to_target = Lockstep::to(target.port, move |request, execute| {
-        if request[0] != "MULTI" {
+        if request[0] != "MULTI" && !request.iter().any(|word| word == "RENAME") {
             return execute();
         }
         let mut sites = lock(&shared);

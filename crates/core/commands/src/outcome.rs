@@ -11,7 +11,7 @@ use rivermark_types::{
 
 pub use self::policy::{Account, AccountInfo, GroupPolicyInfo, PassedEntries, StreamPolicyInfo};
 pub use self::rejection::Rejection;
-use crate::command::{MoveWatermarks, Slice};
+use crate::command::{MoveWatermarks, ShardPair, Slice};
 use crate::fields::Entries;
 use crate::script::ScriptOutcome;
 use crate::value::{ValueOutcome, ValueType};
@@ -452,6 +452,26 @@ pub struct Changes {
     pub blocking_values: Vec<StreamKey>,
     /// Whether dead letters, streams or parts of transactions are on their way to or from another shard.
     pub has_messages: bool,
+    pub transfers: Transfers,
+}
+
+/// Jobs that leave one stream for another, as dead letters or by a redrive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transfers {
+    /// Those that have left this shard's streams, whether they have arrived or not. `None` if some may be missing.
+    pub sent: Option<Vec<Transfer>>,
+    /// For each shard pair, the numbers of the first and the last message with such a job.
+    pub in_outbox: Vec<(ShardPair, (u64, u64))>,
+    pub in_inbox: Vec<(ShardPair, (u64, u64))>,
+    /// The streams whose dead letters this shard cannot send yet.
+    pub held: Vec<StreamKey>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Transfer {
+    pub from: StreamKey,
+    pub to: StreamKey,
+    pub is_redrive: bool,
 }
 
 /// When each database has last lost data that no client has deleted by name, as in a flush or a recovery. Each loss has a later time.

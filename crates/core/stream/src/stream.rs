@@ -633,6 +633,11 @@ impl Stream {
 
     /// Records that these entries were deleted by their ids.
     pub fn count_deleted(&mut self, ids: &mut [EntryId]) {
+        self.count_deleted_sparing(ids, |_, _| false);
+    }
+
+    /// Like [`Self::count_deleted`], but a group keeps the jobs that `is_spared` selects.
+    pub fn count_deleted_sparing(&mut self, ids: &mut [EntryId], is_spared: fn(&Group, EntryId) -> bool) {
         ids.sort_unstable();
         let Some(&last) = ids.last() else { return };
         self.groups.change_where(
@@ -642,7 +647,7 @@ impl Stream {
                     .miss(End::Discarded, (ids.len() - ids.partition_point(|id| *id <= group.last_id)) as u64)
             },
         );
-        self.delete_jobs(ids);
+        self.delete_jobs(ids, is_spared);
     }
 
     /// Records that all entries in a range were lost. They were `removed` many, and left a stream that was as `before`.
@@ -765,14 +770,16 @@ impl Stream {
     }
 
     /// Discards the jobs with these ordered ids, which a client has deleted.
-    pub fn delete_jobs(&mut self, ids: &[EntryId]) {
+    fn delete_jobs(&mut self, ids: &[EntryId], is_spared: fn(&Group, EntryId) -> bool) {
         self.groups.change_where(
             |group| {
                 group.pending.len() > 0 && group.account.is_some() && !group.pending_among(ids).is_empty()
             },
             |group| {
                 for id in group.pending_among(ids) {
-                    group.remove_job(id, Presence::Deleted, None);
+                    if !is_spared(group, id) {
+                        group.remove_job(id, Presence::Deleted, None);
+                    }
                 }
             },
         );
@@ -784,7 +791,7 @@ impl Stream {
         let is_kept = self.groups.may_have_copies()
             && self.groups.values().any(|group| group.jobs.fields(id).is_some());
         if is_kept {
-            self.delete_jobs(&[id]);
+            self.delete_jobs(&[id], |_, _| false);
         }
         is_kept
     }

@@ -17,6 +17,9 @@ pub(crate) enum Fault {
     /// A follower may have read another stream than the one that it is copying. The next pass handles the key.
     #[error("the stream was renamed or replaced at the source")]
     Replaced,
+    /// A follower's write could remove a job that the standby does not have in its new stream yet. The key is copied again later.
+    #[error("{0}")]
+    Postponed(String),
     /// The entry is left behind.
     #[error("an entry is too large for the target")]
     TooLarge,

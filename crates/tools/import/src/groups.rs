@@ -1,8 +1,9 @@
 //! Copies and compares the groups of a stream, with their consumers and pending entries.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::pin::pin;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use rivermark_types::EntryId;
 use tokio::try_join;
 
@@ -58,7 +59,16 @@ impl Groups<'_> {
             }
             work(name, source, target).await
         });
-        all.buffered(GROUPS_AT_ONCE).try_collect().await
+        let mut all = pin!(all.buffered(GROUPS_AT_ONCE));
+        let mut results = Vec::new();
+        // Only an outage cancels the other groups. A write that was abandoned could take effect during the next attempt.
+        while let Some(result) = all.next().await {
+            match result {
+                Err(fault @ Fault::Unavailable(_)) => return Err(fault),
+                other => results.push(other),
+            }
+        }
+        results.into_iter().collect()
     }
 
     /// Updates the groups whose summaries differ, or `all`. Returns a fingerprint of what it read at the source.

@@ -9,10 +9,11 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
+use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use redis::Cmd;
 use rivermark_types::StreamIdentity;
-use tokio::sync::{Mutex, OnceCell, Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, OnceCell, RwLockReadGuard, Semaphore, SemaphorePermit};
 
 use self::follower::{Follower, Role, RoleInfo};
 use self::saved::SavedFiles;
@@ -31,7 +32,7 @@ use crate::transactions::Transactions;
 pub(crate) const HOW_TO_RESUME: &str = "Run the same command again to resume.";
 
 /// Enough to hide the round trips to a distant source, and to fill the target's transactions.
-const STREAMS_AT_ONCE: usize = 1024;
+pub(crate) const STREAMS_AT_ONCE: usize = 1024;
 const ENTRY_BYTES_IN_FLIGHT: usize = 4 << 20;
 /// A summary contains two entries. Until some have arrived, they are assumed to be this large.
 const FIRST_SUMMARY_BYTES: usize = ENTRY_BYTES_IN_FLIGHT / 16;
@@ -64,6 +65,7 @@ pub(crate) struct Job<'a> {
     pub saved: SavedFiles,
     pub transactions: Transactions,
     pending: Semaphore,
+    kept_jobs: Semaphore,
     entry_bytes: Semaphore,
     target_bytes: Semaphore,
     summary_bytes: Semaphore,
@@ -93,6 +95,15 @@ impl QueueState {
     }
 }
 
+/// Orders a follower's writes to one stream after those to others.
+pub(crate) trait WriteBarrier {
+    /// Returns once the standby has the jobs that have left the stream for another one.
+    fn wait(&self) -> LocalBoxFuture<'_, Result<()>>;
+
+    /// Keeps other tasks from writing to the stream. Fails if one has done so since the barrier was created.
+    fn lock(&self) -> Result<RwLockReadGuard<'_, u64>>;
+}
+
 /// Writes to one stream at the target, based on what was read from the source in one epoch.
 pub(crate) struct Writer<'a> {
     pub job: &'a Job<'a>,
@@ -100,11 +111,12 @@ pub(crate) struct Writer<'a> {
     pub epoch: Epoch,
     /// Set if a follower copies a stream. It then writes only what it has read from that stream, and gives the copy this identity.
     pub identity: Option<StreamIdentity>,
+    pub barrier: Option<&'a dyn WriteBarrier>,
 }
 
 impl<'a> Writer<'a> {
     pub fn new(job: &'a Job<'a>, key: &'a Key) -> Self {
-        Self { job, key, epoch: job.source.epoch(), identity: None }
+        Self { job, key, epoch: job.source.epoch(), identity: None, barrier: None }
     }
 
     pub fn of_stream(job: &'a Job<'a>, key: &'a Key, identity: StreamIdentity) -> Self {
@@ -124,7 +136,12 @@ impl<'a> Writer<'a> {
         if let Some((live, identity)) = self.job.source.live().zip(self.identity) {
             live.ensure_not_replaced(self.key, identity).await?;
         }
+        drop(self.lock()?);
         Ok(now)
+    }
+
+    fn lock(&self) -> Result<Option<RwLockReadGuard<'_, u64>>> {
+        self.barrier.map(WriteBarrier::lock).transpose()
     }
 
     /// Applies all commands or none. Every write reaches the target through a writer.
@@ -132,12 +149,22 @@ impl<'a> Writer<'a> {
         if commands.is_empty() {
             return Ok(());
         }
+        self.verify().await?;
+        if let Some(barrier) = self.barrier {
+            barrier.wait().await?;
+        }
+        self.commit(commands).await
+    }
+
+    /// Does not wait at the barrier. For commands that remove no job, or that follow a report of an incomplete copy.
+    pub async fn apply_now(&self, commands: Vec<Cmd>) -> Result<()> {
+        self.verify().await?;
         self.commit(commands).await
     }
 
     /// For a stream that has turned out to be a copy of the source's, and may need no other write.
     pub async fn store_identity(&self) -> Result<()> {
-        self.commit(Vec::new()).await
+        self.apply_now(Vec::new()).await
     }
 
     /// Only for a follower. Does nothing if the key is missing, as it is after an attempt whose reply was lost.
@@ -151,7 +178,7 @@ impl<'a> Writer<'a> {
     }
 
     async fn commit(&self, mut commands: Vec<Cmd>) -> Result<()> {
-        self.verify().await?;
+        let _guard = self.lock()?;
         let Self { job, key, .. } = *self;
         // Any write may be the one that creates the stream.
         commands.extend(self.identity.map(|it| key.command("XIMPORT IDENTITY").arg(it.to_string()).take()));
@@ -208,6 +235,7 @@ impl<'a> Job<'a> {
             queues: QueueState::default(),
             transactions: Transactions::new(range_starts),
             pending: Semaphore::new(PENDING_IN_FLIGHT as usize),
+            kept_jobs: Semaphore::new(PENDING_IN_FLIGHT as usize),
             entry_bytes: Semaphore::new(bytes_in_flight(arguments)),
             target_bytes: Semaphore::new(ENTRY_BYTES_IN_FLIGHT),
             summary_bytes: Semaphore::new(ENTRY_BYTES_IN_FLIGHT),
@@ -242,8 +270,12 @@ impl<'a> Job<'a> {
 
     /// Acquires a permit for the memory of a group with this many pending entries.
     pub async fn reserve_for_group(&self, pending: u64) -> SemaphorePermit<'_> {
-        let weight = pending.clamp(*GROUP_WEIGHTS.start(), *GROUP_WEIGHTS.end()) as u32;
-        self.pending.acquire_many(weight).await.expect("the semaphore is never closed")
+        self.pending.acquire_many(group_weight(pending)).await.expect("the semaphore is never closed")
+    }
+
+    /// Like [`Self::reserve_for_group`], for work that a [`WriteBarrier`] waits for. The waiting tasks may hold all of those permits.
+    pub async fn reserve_for_kept_jobs(&self, pending: u64) -> SemaphorePermit<'_> {
+        self.kept_jobs.acquire_many(group_weight(pending)).await.expect("the semaphore is never closed")
     }
 
     /// The target size of a page of entries.
@@ -380,6 +412,10 @@ pub(crate) fn describe_loss(event: &str) -> String {
         "the source may have lost data: {event}. The standby keeps its copy. To use the copy, run `rivermark promote` there. \
          To follow the source as it is now, run the import once with --resync"
     )
+}
+
+fn group_weight(pending: u64) -> u32 {
+    pending.clamp(*GROUP_WEIGHTS.start(), *GROUP_WEIGHTS.end()) as u32
 }
 
 fn bytes_in_flight(arguments: &ImportArguments) -> usize {

@@ -5,6 +5,7 @@
 //! A standby has no other clients, so [`Mirror::overwrite`] needs none of these checks.
 
 pub(crate) mod saving;
+mod standby;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +23,8 @@ use crate::model::{ApproxTime, Key, Stream, Summary, local_ms};
 use crate::paging::Order;
 use crate::plan::{self, Conflict};
 use crate::queues::{self, suspension};
+use crate::read;
 use crate::source::Epoch;
-use crate::{entries, read};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pass {
@@ -180,82 +181,6 @@ impl<'a> Mirror<'a> {
         self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
         let group_details = unchanged.map(|before| before.group_details.zip(fingerprints.group_details));
         Ok(group_details.is_none_or(|group_details| group_details.is_some_and(|(before, now)| before != now)))
-    }
-
-    /// Must be called when a standby's key loses its stream, or gets another one.
-    pub fn forget(&self, key: &Key) {
-        self.owned.borrow_mut().remove(key);
-        suspension::forget(self.job, key);
-    }
-
-    /// Makes a standby's key equal to the source's stream. The key must be missing, or hold an earlier copy of that stream.
-    pub async fn overwrite(&self, writer: &Writer<'_>, pass: Pass) -> Result<()> {
-        let Writer { job, key, .. } = *writer;
-        let source = job.source_stream(key).await?.ok_or(Fault::Replaced)?;
-        let wanted = &source.summary;
-        let owned = self.owned.borrow().get(key).copied();
-        if pass == Pass::Quick && owned.is_some_and(|owned| owned.is_surely_current(&source)) {
-            return writer.verify().await.map(drop);
-        }
-        self.update_owned(key, |owned| {
-            *owned = OwnedStream {
-                written: wanted.last_id,
-                deadline: source.deadline,
-                fingerprints: None,
-                ..*owned
-            }
-        });
-        Box::pin(queues::standby::ensure_dead_letters_arrive(job, key, wanted)).await?;
-        let mut target = Box::pin(continuable_copy(writer, &source, pass)).await?;
-        if target.is_none() {
-            suspension::forget(job, key);
-            self.update_owned(key, |owned| owned.lacks_large_entries = false);
-        }
-        let unseen = target
-            .as_ref()
-            .map(|it| &it.summary)
-            .filter(|_| owned.is_none_or(|it| it.fingerprints.is_none()));
-        let is_suspended = Box::pin(suspension::prepare(writer, wanted, unseen)).await?;
-        let is_new_queue =
-            is_suspended && target.as_ref().is_none_or(|it| it.summary.last_id == EntryId::MIN);
-        if is_new_queue {
-            Box::pin(queues::standby::create_groups(writer, wanted, target.as_ref().map(|it| &it.summary)))
-                .await?;
-        }
-        let mut appender = self.appender(writer, &source, target.as_ref().map(|it| it.summary.last_id));
-        Box::pin(appender.add_trimmed_jobs()).await?;
-        if appender.added.length > 0 || is_new_queue {
-            target = read::stream(&job.target, key).await?;
-        }
-        if let Some(copy) = &target
-            && Box::pin(queues::standby::prepare_trim(writer, wanted, &copy.summary)).await?
-        {
-            target = read::stream(&job.target, key).await?;
-        }
-        let fingerprints = Box::pin(self.write(writer, &source, target, Pass::Thorough)).await?;
-        if wanted.policies.may_delay() {
-            Box::pin(self.append_newly_due(writer, wanted)).await?;
-        }
-        if self.update_owned(key, |owned| owned.lacks_large_entries) {
-            return Err(Fault::TooLarge);
-        }
-        // Replies about another stream may have made a write look needless.
-        writer.verify().await?;
-        self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
-        Ok(())
-    }
-
-    /// A delayed entry that became due during an update was neither among the entries that it read, nor among the delayed ones.
-    async fn append_newly_due(&self, writer: &Writer<'_>, copied: &Summary) -> Result<()> {
-        let Writer { job, key, .. } = *writer;
-        if let Some(source) = job.source_stream(key).await?
-            && source.summary.last_id > copied.last_id
-        {
-            let mut appender = self.appender(writer, &source, Some(copied.last_id));
-            appender.add_trimmed_jobs().await?;
-            appender.add_entries().await?;
-        }
-        Ok(())
     }
 
     fn appender<'w>(
@@ -444,14 +369,6 @@ impl<'a> Mirror<'a> {
 }
 
 impl OwnedStream {
-    /// The summary of a stream without policies and pending entries shows every change.
-    fn is_surely_current(&self, Stream { summary, deadline, .. }: &Stream) -> bool {
-        summary.policies.is_empty()
-            && summary.groups.values().all(|group| group.pending == 0)
-            && ApproxTime::agree(self.deadline, *deadline)
-            && self.fingerprints.is_some_and(|it| it.source == fingerprint(summary))
-    }
-
     /// Whether this run's writes account for what the target holds.
     fn explains(&self, target: &Summary) -> bool {
         target.last_id <= self.written
@@ -461,26 +378,6 @@ impl OwnedStream {
 
 fn concurrent_change(key: &Key) -> Fault {
     Fault::ConcurrentChange(format!("{key} keeps changing at the target"))
-}
-
-/// A standby's stream, if the source's stream continues it. Otherwise the stream is deleted, because XADD only adds at the end.
-async fn continuable_copy(writer: &Writer<'_>, source: &Stream, pass: Pass) -> Result<Option<Stream>> {
-    let Writer { job, key, .. } = *writer;
-    let Some(target) = read::stream(&job.target, key).await? else { return Ok(None) };
-    let last_id = target.summary.last_id;
-    if last_id <= source.summary.last_id {
-        if pass != Pass::Replace {
-            return Ok(Some(target));
-        }
-        if entries::are_copied(job, key, source, last_id).await? {
-            return writer.store_identity().await.map(|()| Some(target));
-        }
-    }
-    writer.verify().await?;
-    if let Some(follower) = job.follower.get() {
-        follower.report_incomplete(&job.target).await?;
-    }
-    writer.apply(vec![key.command("DEL")]).await.map(|()| None)
 }
 
 /// Whether the source's stream does not continue the one that was copied: it was deleted and recreated, or lost its

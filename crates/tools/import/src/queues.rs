@@ -4,6 +4,7 @@ pub(crate) mod kept;
 pub(crate) mod standby;
 pub(crate) mod suspension;
 mod tables;
+pub(crate) mod transfers;
 
 use rivermark_types::EntryId;
 

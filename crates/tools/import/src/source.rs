@@ -6,6 +6,7 @@ mod dump;
 mod live;
 mod loss_detector;
 mod replica;
+pub(crate) mod transfers;
 
 use std::fmt;
 

@@ -7,6 +7,7 @@ use crate::outcome::{
     AutoClaimed, Changes, Claimed, ConsumerFull, ConsumerInfo, DatabaseCount, Delivery, GroupFull, GroupInfo,
     IdempotenceInfo, KeyType, Loss, Outcome, PartialTrim, PendingEntry, PendingRecord, PendingSummary,
     Rejection, ScanPage, StreamClaims, StreamEntries, StreamFull, StreamHead, StreamInfo, StreamsRead,
+    Transfer, Transfers,
 };
 use rivermark_types::{Stamp, StreamIdentity};
 
@@ -167,7 +168,9 @@ impl Wire for PendingEntry {
 }
 
 wire_struct! {
-    Changes { index, keys, renames, losses, stamp, is_rolled_back, blocking_values, has_messages }
+    Changes { index, keys, renames, losses, stamp, is_rolled_back, blocking_values, has_messages, transfers }
+    Transfers { sent, in_outbox, in_inbox, held }
+    Transfer { from, to, is_redrive }
     Stamp { epoch, at }
     StreamIdentity { uid, generation }
 }

@@ -19,7 +19,12 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XDel) -> BlobResult<Outco
         count += u64::from(existed || stream.cancel_delayed(*id) || stream.delete_kept(*id));
     }
     if count > 0 {
-        stream.count_deleted(&mut deleted);
+        if change.queues.is_primary() {
+            stream.count_deleted(&mut deleted);
+        } else {
+            // The source may have removed the entry first, and redriven its job later.
+            stream.count_deleted_sparing(&mut deleted, |group, id| group.jobs.fields(id).is_some());
+        }
         stream.touch();
     }
     Ok(integer(count))

@@ -1,4 +1,5 @@
-//! The keys that the latest log entries have changed, so that a follower need not read the others, and the streams that they have renamed.
+//! The keys that the latest log entries have changed, so that a follower need not read the others. Further lists have the streams
+//! that they have renamed, and those between which they have transferred jobs.
 //!
 //! The lists are not part of the replicated state. But positions in them are indexes of the log, so any replica can continue where
 //! another has stopped, as long as it remembers that far back.
@@ -6,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use rivermark_commands::outcome::Transfer;
 use rivermark_types::{StreamKey, StreamUid};
 
 /// For each list. That is about 20,000 changes of keys with names of 30 bytes.
@@ -21,6 +23,8 @@ pub(crate) struct RecentChanges {
     keys: List<bool>,
     /// A separate list, so that neither a burst of writes nor a migration erases it.
     renames: List<StreamUid>,
+    /// Each with the stream that gets the jobs, and whether they are redriven.
+    transfers: List<(StreamKey, bool)>,
 }
 
 impl RecentChanges {
@@ -32,6 +36,7 @@ impl RecentChanges {
         if self.applied == 0 {
             self.keys.complete_after = index;
             self.renames.complete_after = index;
+            self.transfers.complete_after = index;
         }
         self.applied = index;
     }
@@ -62,6 +67,18 @@ impl RecentChanges {
         }
     }
 
+    pub fn record_transfer(&mut self, from: &StreamKey, to: &StreamKey, is_redrive: bool) {
+        if self.applied == 0 {
+            return;
+        }
+        match self.transfers.newest.last_mut() {
+            Some(last) if (&last.key, &last.detail.0, last.detail.1) == (from, to, is_redrive) => {
+                last.after = self.applied;
+            }
+            Some(_) | None => self.transfers.push(self.applied, from.detached(), (to.detached(), is_redrive)),
+        }
+    }
+
     /// For a change of more keys than can be listed.
     pub fn record_all(&mut self) {
         self.keys = List { complete_after: self.applied + 1, ..List::default() };
@@ -85,6 +102,32 @@ impl RecentChanges {
                 .collect(),
         )
     }
+
+    /// `None` if some may be missing.
+    pub fn transfers_after(&self, index: u64) -> Option<BTreeSet<Transfer>> {
+        let records = self.transfers.after(index, self.applied)?.cloned();
+        Some(
+            records
+                .map(|Record { key, detail: (to, is_redrive), .. }| Transfer { from: key, to, is_redrive })
+                .collect(),
+        )
+    }
+}
+
+trait Detail {
+    fn heap_bytes(&self) -> usize {
+        0
+    }
+}
+
+impl Detail for bool {}
+
+impl Detail for StreamUid {}
+
+impl Detail for (StreamKey, bool) {
+    fn heap_bytes(&self) -> usize {
+        self.0.name().len()
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -95,13 +138,13 @@ struct Record<T> {
     detail: T,
 }
 
-impl<T> Record<T> {
+impl<T: Detail> Record<T> {
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.key.name().len()
+        size_of::<Self>() + self.key.name().len() + self.detail.heap_bytes()
     }
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct List<T> {
     /// All changes after this index are recorded.
     complete_after: u64,
@@ -110,7 +153,13 @@ struct List<T> {
     bytes: usize,
 }
 
-impl<T> List<T> {
+impl<T> Default for List<T> {
+    fn default() -> Self {
+        Self { complete_after: 0, older: Arc::default(), newest: Vec::new(), bytes: 0 }
+    }
+}
+
+impl<T: Detail> List<T> {
     fn after(&self, index: u64, applied: u64) -> Option<impl Iterator<Item = &Record<T>>> {
         if index == 0 || !(self.complete_after..=applied).contains(&index) {
             return None;

@@ -70,6 +70,11 @@ impl HeldDeadLetters {
         self.bytes >= SHARD_PAIR_BYTES_MAX
     }
 
+    /// The dead-letter streams.
+    pub fn streams(&self) -> impl Iterator<Item = &StreamKey> {
+        self.streams.iter()
+    }
+
     /// If so, a later dead letter for this stream must wait behind them.
     pub fn has_any_for(&self, stream: &StreamKey) -> bool {
         self.streams.contains(stream)

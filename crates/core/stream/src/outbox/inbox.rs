@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rivermark_commands::codec::Reader;
-use rivermark_commands::command::{InboxMessage, MessageId, Reservation, ShardPair};
+use rivermark_commands::command::{InboxMessage, MessageId, QueueCommand, Reservation, ShardPair};
 use rivermark_types::StreamKey;
 
 use crate::keyspace::object::Object;
@@ -126,6 +126,18 @@ impl Inbox {
 
     pub fn get_queued(&self, message_id: MessageId) -> Option<&InboxMessage> {
         self.queued.get(&message_id)
+    }
+
+    /// For each shard pair, the numbers of the first and the last queued message that carries a dead letter.
+    pub fn letter_numbers(&self) -> impl Iterator<Item = (ShardPair, (u64, u64))> {
+        let mut numbers = BTreeMap::new();
+        for (MessageId { shard_pair, number }, message) in self.queued() {
+            if matches!(message, InboxMessage::Part(part) if QueueCommand::unpack_dead_letter(part).is_some())
+            {
+                numbers.entry(shard_pair).or_insert((number, number)).1 = number;
+            }
+        }
+        numbers.into_iter()
     }
 
     pub fn queued(&self) -> impl Iterator<Item = (MessageId, &InboxMessage)> {

@@ -210,6 +210,14 @@ impl Outbox {
         self.in_transit.get(&(group.key.clone(), group.group.clone())).copied().unwrap_or(0)
     }
 
+    /// For each shard pair, the numbers of the first and the last message that carries a dead letter.
+    pub fn letter_numbers(&self) -> impl Iterator<Item = (ShardPair, (u64, u64))> {
+        self.queues.iter().filter_map(|(shard_pair, queue)| {
+            let letters = || queue.messages.iter().filter(|(_, message)| message.letter().is_some());
+            Some((*shard_pair, (*letters().next()?.0, *letters().next_back()?.0)))
+        })
+    }
+
     pub fn first_undecided(&self, shard_pair: ShardPair) -> Option<u64> {
         self.queues.get(&shard_pair)?.undecided.first().copied()
     }

@@ -1,6 +1,6 @@
 //! Queries about keys, regardless of what they hold.
 
-use rivermark_commands::outcome::{Changes, DatabaseCount, KeyType, Outcome, Rejection, ScanPage};
+use rivermark_commands::outcome::{Changes, DatabaseCount, KeyType, Outcome, Rejection, ScanPage, Transfers};
 use rivermark_commands::query::{DeadlineForm, KeyProperty, Keys, KeysInSlot, Property, Scan, TimeToLive};
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::DATABASES;
@@ -160,7 +160,19 @@ pub(super) fn changes(view: &View<'_>, after: u64, seen: Option<Stamp>) -> Outco
         has_messages: view.cross_shard.outbox.oldest(1).next().is_some()
             || view.cross_shard.inbox.queued().next().is_some()
             || !view.cross_shard.held.is_empty(),
+        transfers: transfers(view, after),
     }))
+}
+
+fn transfers(view: &View<'_>, after: u64) -> Transfers {
+    // Between Detach and Attach, only the image has the held dead letters of its groups.
+    let migrating = view.migration.image.iter().flat_map(|image| image.letters.streams());
+    Transfers {
+        sent: view.keyspace.recent.transfers_after(after).map(Vec::from_iter),
+        in_outbox: view.cross_shard.outbox.letter_numbers().collect(),
+        in_inbox: view.cross_shard.inbox.letter_numbers().collect(),
+        held: view.cross_shard.held.streams().chain(migrating).cloned().collect(),
+    }
 }
 
 pub(super) fn importing(view: &View<'_>) -> Outcome {

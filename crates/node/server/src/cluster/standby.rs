@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use rivermark_cluster::standby::{CopyProgress, CopySource, StandbyChange, StandbyRefusal};
 use rivermark_cluster::{self as metadata, Topology};
-use rivermark_commands::command::{QueueCommand, Role};
-use rivermark_commands::outcome::Changes;
+use rivermark_commands::command::{QueueCommand, Role, ShardPair};
+use rivermark_commands::outcome::{Changes, Transfer, Transfers};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::parsed::StandbyRequest;
 use rivermark_protocol::{Frame, ReplyError};
@@ -96,18 +96,14 @@ async fn changes(
 
 fn shard_row(
     shard: ShardId,
-    Changes { index, keys, renames, losses, stamp, is_rolled_back, blocking_values, has_messages }: Changes,
+    Changes { index, keys, renames, losses, stamp, is_rolled_back, blocking_values, has_messages, transfers }: Changes,
 ) -> Frame {
     let losses = losses
         .into_iter()
         .map(|(database, at)| Frame::Array(vec![number(database.get().into()), number(at.get())]));
-    let row = |key: StreamKey, detail: Option<Frame>| {
-        let key = [number(key.database().get().into()), Frame::Bulk(key.name().clone())];
-        Frame::Array(key.into_iter().chain(detail).collect())
-    };
-    let key_row = |(key, is_created): (StreamKey, bool)| row(key, Some(number(is_created.into())));
-    let rename_row = |(key, uid): (StreamKey, StreamUid)| row(key, Some(Frame::text(uid.to_string())));
-    let keys = keys.map(|keys| keys.into_iter().map(key_row).collect());
+    let changed_row = |(key, is_created): (StreamKey, bool)| key_row(&key, [number(is_created.into())]);
+    let rename_row = |(key, uid): (StreamKey, StreamUid)| key_row(&key, [Frame::text(uid.to_string())]);
+    let keys = keys.map(|keys| keys.into_iter().map(changed_row).collect());
     let renames = renames.map(|renames| renames.into_iter().map(rename_row).collect());
     Frame::Array(vec![
         number(shard.get().into()),
@@ -117,9 +113,30 @@ fn shard_row(
         stamp.map_or(Frame::Null, |stamp| Frame::text(format!("{}-{}", stamp.epoch, stamp.at.get()))),
         number(is_rolled_back.into()),
         renames.map_or(Frame::NullArray, Frame::Array),
-        Frame::Array(blocking_values.into_iter().map(|key| row(key, None)).collect()),
+        Frame::Array(blocking_values.iter().map(|key| key_row(key, [])).collect()),
         number(has_messages.into()),
+        transfers_row(transfers),
     ])
+}
+
+fn transfers_row(Transfers { sent, in_outbox, in_inbox, held }: Transfers) -> Frame {
+    let sent_row = |Transfer { from, to, is_redrive }| {
+        key_row(&from, [Frame::Bulk(to.name().clone()), number(is_redrive.into())])
+    };
+    let messages_row = |(ShardPair { from, to }, (first, last))| {
+        Frame::Array([from.get().into(), to.get().into(), first, last].map(number).into())
+    };
+    Frame::Array(vec![
+        sent.map_or(Frame::NullArray, |sent| Frame::Array(sent.into_iter().map(sent_row).collect())),
+        Frame::Array(in_outbox.into_iter().map(messages_row).collect()),
+        Frame::Array(in_inbox.into_iter().map(messages_row).collect()),
+        Frame::Array(held.iter().map(|key| key_row(key, [])).collect()),
+    ])
+}
+
+fn key_row(key: &StreamKey, details: impl IntoIterator<Item = Frame>) -> Frame {
+    let key = [number(key.database().get().into()), Frame::Bulk(key.name().clone())];
+    Frame::Array(key.into_iter().chain(details).collect())
 }
 
 async fn info(cluster: &ClusterHandle) -> Result<Frame, ReplyError> {

@@ -88,7 +88,7 @@ impl<'a, F: Fn()> Appender<'a, F> {
         let Writer { job, key, .. } = *self.writer;
         let Some(first) = self.next_id().filter(|first| *first <= last) else { return Ok(()) };
         let mut kept = KeptEntries::of_stream(job.source.cluster(), key, first..=last).await?;
-        let _permit = job.reserve_for_group(kept.pending).await;
+        let _permit = job.reserve_for_kept_jobs(kept.pending).await;
         while let Some(page) = kept.next_page().await? {
             job.throttle(total_bytes(&page)).await;
             self.add_page(&page).await?;
@@ -136,7 +136,7 @@ async fn add(writer: &Writer<'_>, batch: &[Entry], exists: bool) -> Result<()> {
     if batch.iter().any(Entry::may_be_dead_letter) {
         Box::pin(suspend(writer, Upgrade::Avoid)).await?;
     }
-    writer.apply(batch.iter().map(command).collect()).await?;
+    writer.apply_now(batch.iter().map(command).collect()).await?;
     job.copied.update(|copied| copied + batch.len() as u64);
     job.progress.count_entries(batch.len(), total_bytes(batch));
     Ok(())

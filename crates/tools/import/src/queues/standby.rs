@@ -1,13 +1,13 @@
-//! Copies jobs to a standby. It may be promoted after any write, so no write may leave it without an unfinished job.
+//! Copies jobs to a standby. It may be promoted after any write, so no write may drop an unfinished job.
 
 use rivermark_types::EntryId;
 
-use super::kept::KeptEntries;
-use super::tables::Table;
+use super::kept::{KeptEntries, is_in_row};
+use super::tables::{Row, Table};
 use super::{POLICIES_PER_TRANSACTION, policy_command};
 use crate::fault::{Fault, Result};
-use crate::job::{Job, Writer};
-use crate::model::{Group, Key, Name, Summary};
+use crate::job::Writer;
+use crate::model::{Entry, Group, Name, Summary};
 use crate::read;
 
 /// A new queue gets its groups before its entries. After a promotion, workers would create missing groups without their policies.
@@ -16,18 +16,26 @@ pub(crate) async fn create_groups(
     source: &Summary,
     target: Option<&Summary>,
 ) -> Result<()> {
-    let Writer { job, key, .. } = *writer;
     let missing: Vec<_> =
         source.groups.keys().filter(|name| target.is_none_or(|it| !it.groups.contains_key(name))).collect();
     for names in missing.chunks(POLICIES_PER_TRANSACTION) {
-        let mut commands = Vec::new();
-        for name in names {
-            commands.push(key.command("XGROUP CREATE").arg(&name.0).arg(0).take());
-            commands.extend(policy_command(job, key, source, name));
-        }
-        writer.apply(commands).await?;
+        writer
+            .apply_now(names.iter().flat_map(|name| creation(writer, source, name, EntryId::MIN)).collect())
+            .await?;
     }
     Ok(())
+}
+
+pub(super) fn creation(
+    writer: &Writer<'_>,
+    source: &Summary,
+    name: &Name,
+    cursor: EntryId,
+) -> Vec<redis::Cmd> {
+    let Writer { job, key, .. } = *writer;
+    let mut commands = vec![key.command("XGROUP CREATE").arg(&name.0).arg(cursor.to_string()).take()];
+    commands.extend(policy_command(job, key, source, name));
+    commands
 }
 
 pub(super) async fn copy_jobs(writer: &Writer<'_>, source: &Summary, name: &Name) -> Result<()> {
@@ -52,8 +60,15 @@ pub(super) async fn copy_jobs_without_a_policy(writer: &Writer<'_>, source: &Sum
         return Ok(());
     };
     let last_removed = source.last_trimmed().max(counters.max_deleted);
-    for (name, group) in source.groups.iter().filter(|(name, _)| !source.policies.has_group(name)) {
-        if first_kept(writer, name, group, last_removed).await?.is_some() {
+    let has_copy = |row: &Row| is_in_row(&row.source) || is_in_row(&row.target);
+    for (name, _) in
+        source.groups.iter().filter(|(name, it)| it.pending > 0 && !source.policies.has_group(name))
+    {
+        if Table::Jobs(name)
+            .find(writer.job, writer.key, EntryId::MIN..=last_removed, has_copy)
+            .await?
+            .is_some()
+        {
             copy_jobs(writer, source, name).await?;
         }
     }
@@ -72,6 +87,7 @@ async fn first_kept(
     let page = KeptEntries::of_groups(job.source.cluster(), key, [(name, group)], EntryId::MIN..=last)
         .next_page()
         .await?;
+    job.throttle(page.iter().flatten().map(Entry::bytes).sum()).await;
     Ok(page.map(|page| page[0].id))
 }
 
@@ -92,12 +108,11 @@ pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: 
             if !source.groups.contains_key(name) {
                 return Err(Fault::ConcurrentChange(format!("{key} keeps getting new groups at the source")));
             }
-            let mut commands = Vec::new();
-            if is_new {
-                let cursor = first.predecessor().unwrap_or(EntryId::MIN).min(group.cursor);
-                commands.push(key.command("XGROUP CREATE").arg(&name.0).arg(cursor.to_string()).take());
-            }
-            commands.extend(policy_command(job, key, source, name));
+            let commands = if is_new {
+                creation(writer, source, name, first.predecessor().unwrap_or(EntryId::MIN).min(group.cursor))
+            } else {
+                Vec::from_iter(policy_command(job, key, source, name))
+            };
             writer.apply(commands).await?;
             has_jobs = true;
         } else if is_new || !source.policies.has_group(name) {
@@ -107,17 +122,4 @@ pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: 
         Table::Jobs(name).copy(writer, EntryId::MIN..=last).await?;
     }
     Ok(has_jobs)
-}
-
-/// No command reads the dead letters that wait behind a value. A standby must keep their jobs until they have arrived.
-pub(crate) async fn ensure_dead_letters_arrive(job: &Job<'_>, key: &Key, source: &Summary) -> Result<()> {
-    for name in source.policies.dead_letter_streams() {
-        let dead_letters = Key { database: key.database, name };
-        if !matches!(read::kind(job.source.cluster(), &dead_letters).await?.as_str(), "stream" | "none") {
-            return Err(Fault::StreamRefused(format!(
-                "its DEADLETTER {dead_letters} holds a value at the source: rename or delete that key"
-            )));
-        }
-    }
-    Ok(())
 }

@@ -69,7 +69,7 @@ pub(crate) async fn suspend(writer: &Writer<'_>, upgrade: Upgrade) -> Result<boo
         return Ok(job.queues.is_suspended(key));
     }
     if job.arguments.standby {
-        writer.apply(vec![key.command("XIMPORT BEGIN")]).await?;
+        writer.apply_now(vec![key.command("XIMPORT BEGIN")]).await?;
         job.queues.suspended.borrow_mut().insert(key.clone(), true);
         return Ok(true);
     }

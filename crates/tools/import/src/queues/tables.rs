@@ -189,21 +189,39 @@ impl Table<'_> {
             if !rows.is_empty() && !suspend(writer, Upgrade::Avoid).await? {
                 break;
             }
-            let mut commands = Vec::new();
-            let mut bytes = 0;
-            for (id, row) in rows {
-                let command = self.command("XIMPORT SET", key, id).arg(row.source).take();
-                let size = command_bytes(&command);
-                if bytes + size > BATCH_BYTES_TARGET || commands.len() == ROWS_PER_TRANSACTION {
-                    writer.apply(std::mem::take(&mut commands)).await?;
-                    bytes = 0;
-                }
-                bytes += size;
-                commands.push(command);
-            }
-            writer.apply(commands).await?;
+            self.write(writer, rows).await?;
         }
         Ok(())
+    }
+
+    /// Copies only the rows that a standby lacks. The writer must not wait at a barrier.
+    pub async fn add(self, writer: &Writer<'_>, span: Span, is_missing: impl Fn(&Row) -> bool) -> Result<()> {
+        let Writer { job, key, .. } = *writer;
+        let mut rest = Some(span);
+        let _permit = job.reserve_for_kept_jobs(self.weight()).await;
+        while let Some(mut rows) = self.compare(job, key, &mut rest).await? {
+            rows.retain(|_, row| is_missing(row));
+            if !rows.is_empty() && suspend(writer, Upgrade::Avoid).await? {
+                self.write(writer, rows).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn write(self, writer: &Writer<'_>, rows: BTreeMap<EntryId, Row>) -> Result<()> {
+        let mut commands = Vec::new();
+        let mut bytes = 0;
+        for (id, row) in rows {
+            let command = self.command("XIMPORT SET", writer.key, id).arg(row.source).take();
+            let size = command_bytes(&command);
+            if bytes + size > BATCH_BYTES_TARGET || commands.len() == ROWS_PER_TRANSACTION {
+                writer.apply(std::mem::take(&mut commands)).await?;
+                bytes = 0;
+            }
+            bytes += size;
+            commands.push(command);
+        }
+        writer.apply(commands).await
     }
 
     /// Every stream is asked for forged dead letters, and hardly any has some. Other pages count like those of a large group.

@@ -1,5 +1,5 @@
-//! What XSTANDBY CHANGES tells about a Rivermark source: which keys have changed, which streams were renamed, and whether the cluster
-//! has lost data.
+//! What XSTANDBY CHANGES tells about a Rivermark source: which keys have changed, which streams were renamed, which have
+//! transferred jobs, and whether the cluster has lost data.
 //!
 //! These are facts of the whole cluster, so it does not matter which node answers, or whether nodes restart.
 
@@ -10,6 +10,7 @@ use std::time::Instant;
 use redis::{Cmd, Value, cmd};
 use rivermark_types::StreamUid;
 
+use super::transfers::{Destination, OpenTransfers, Renames};
 use crate::databases::Databases;
 use crate::fault::{Fault, Result};
 use crate::model::{Info, Key, Name, bytes, count, list, text, tuple};
@@ -85,6 +86,24 @@ impl Cursor {
     }
 }
 
+/// By sender and receiver, the numbers of the first and the last message that carries a job from one shard to another.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MessageNumbers(BTreeMap<(u64, u64), (u64, u64)>);
+
+impl MessageNumbers {
+    fn add(&mut self, rows: Value) -> Result<()> {
+        for row in list(rows)? {
+            let [from, to, first, last] = tuple(row)?.map(count);
+            self.0.insert((from?, to?), (first?, last?));
+        }
+        Ok(())
+    }
+
+    pub fn has_any_up_to(&self, earlier: &Self) -> bool {
+        self.0.iter().any(|(shards, (first, _))| earlier.0.get(shards).is_some_and(|(_, last)| first <= last))
+    }
+}
+
 /// The state of a cluster at one request.
 #[derive(Clone, Debug)]
 pub(crate) struct Position {
@@ -99,6 +118,10 @@ pub(crate) struct Position {
     pub blocking_values: BTreeSet<Key>,
     /// Whether anything is on its way between shards.
     pub has_messages: bool,
+    pub in_outboxes: MessageNumbers,
+    pub in_inboxes: MessageNumbers,
+    /// The streams whose dead letters cannot be sent yet, as during resharding.
+    pub held_dead_letters: BTreeSet<Key>,
     /// A shard that lacks the batch whose stamp was in the request.
     rolled_back: Option<u64>,
 }
@@ -115,12 +138,25 @@ impl Position {
             cursor: Cursor::default(),
             blocking_values: BTreeSet::new(),
             has_messages: false,
+            in_outboxes: MessageNumbers::default(),
+            in_inboxes: MessageNumbers::default(),
+            held_dead_letters: BTreeSet::new(),
             rolled_back: None,
         };
         let mut changes = Changes::nothing();
         for row in info.required("shards", list)? {
-            let [shard, index, losses, keys, stamp, is_rolled_back, renames, blocking_values, has_messages] =
-                tuple(row)?;
+            let [
+                shard,
+                index,
+                losses,
+                keys,
+                stamp,
+                is_rolled_back,
+                renames,
+                blocking_values,
+                has_messages,
+                transfers,
+            ] = tuple(row)?;
             let shard = count(shard)?;
             position.cursor.indexes.insert(shard, count(index)?);
             if stamp != Value::Nil {
@@ -133,13 +169,20 @@ impl Position {
                 let sum = position.losses.0.entry(shard).or_default();
                 *sum = sum.wrapping_add(count(time)?);
             }
-            for (database, [_, name]) in selected(blocking_values, databases)? {
-                position.blocking_values.insert(Key { database, name: Name(bytes(name)?) });
-            }
+            position.blocking_values.extend(parse_names(blocking_values, databases)?);
             position.has_messages |= count(has_messages)? > 0;
+            let [sent, in_outbox, in_inbox, held] = tuple(transfers)?;
+            position.in_outboxes.add(in_outbox)?;
+            position.in_inboxes.add(in_inbox)?;
+            position.held_dead_letters.extend(parse_names(held, databases)?);
+            if sent == Value::Nil {
+                changes.forget();
+                continue;
+            }
             changes.extend(Changes {
                 keys: parse_keys(keys, databases)?,
                 renames: parse_renames(renames, databases)?,
+                transfers: parse_transfers(sent, databases)?,
             });
         }
         Ok((position, changes))
@@ -171,7 +214,7 @@ fn parse_keys(rows: Value, databases: &Databases) -> Result<Option<ChangedKeys>>
     }
     let mut changed = ChangedKeys::default();
     for (database, [_, name, is_created]) in selected(rows, databases)? {
-        let key = Key { database, name: Name(bytes(name)?) };
+        let key = key(database, name)?;
         if count(is_created)? > 0 {
             changed.created.insert(key.clone());
         }
@@ -185,10 +228,27 @@ fn parse_renames(rows: Value, databases: &Databases) -> Result<Option<Renames>> 
         return Ok(None);
     }
     let mut renames = Renames::new();
-    for (_, [_, name, uid]) in selected(rows, databases)? {
-        renames.insert((text(uid)?.parse().map_err(|_| Fault::Malformed("a uid"))?, Name(bytes(name)?)));
+    for (database, [_, name, uid]) in selected(rows, databases)? {
+        renames.insert((text(uid)?.parse().map_err(|_| Fault::Malformed("a uid"))?, key(database, name)?));
     }
     Ok(Some(renames))
+}
+
+fn parse_transfers(rows: Value, databases: &Databases) -> Result<Vec<(Key, Destination)>> {
+    let mut transfers = Vec::new();
+    for (database, [_, from, to, is_redrive]) in selected(rows, databases)? {
+        let to = Destination { key: key(database, to)?, is_redrive: count(is_redrive)? > 0 };
+        transfers.push((key(database, from)?, to));
+    }
+    Ok(transfers)
+}
+
+fn parse_names(rows: Value, databases: &Databases) -> Result<Vec<Key>> {
+    selected(rows, databases)?.into_iter().map(|(database, [_, name])| key(database, name)).collect()
+}
+
+fn key(database: u32, name: Value) -> Result<Key> {
+    Ok(Key { database, name: Name(bytes(name)?) })
 }
 
 /// Reads rows that begin with a database.
@@ -218,21 +278,27 @@ impl ChangedKeys {
     }
 }
 
-/// Renamed streams, with each of their old and new names.
-type Renames = BTreeSet<(StreamUid, Name)>;
-
 /// What has happened between two positions. A field is `None` if some of it is unknown.
 pub(crate) struct Changes {
     keys: Option<ChangedKeys>,
     renames: Option<Renames>,
+    /// If some are unknown, the other fields are `None`.
+    transfers: Vec<(Key, Destination)>,
 }
 
 impl Changes {
     fn nothing() -> Self {
-        Self { keys: Some(ChangedKeys::default()), renames: Some(Renames::new()) }
+        Self { keys: Some(ChangedKeys::default()), renames: Some(Renames::new()), transfers: Vec::new() }
+    }
+
+    /// No stream is then written until a new pass has looked at all keys.
+    fn forget(&mut self) {
+        self.keys = None;
+        self.renames = None;
     }
 
     fn extend(&mut self, other: Self) {
+        self.transfers.extend(other.transfers);
         match (&mut self.keys, other.keys) {
             (Some(keys), Some(more)) if keys.all.len() < KEYS_MAX => keys.extend(more),
             _ => self.keys = None,
@@ -247,15 +313,27 @@ impl Changes {
         self.keys.as_ref().is_none_or(|keys| keys.created.contains(key))
     }
 
+    pub fn may_lack_transfers(&self) -> bool {
+        self.renames.is_none()
+    }
+
     pub fn may_have_renamed(&self, uid: StreamUid) -> bool {
         let Some(renames) = &self.renames else { return true };
-        renames.range((uid, Name(Vec::new()))..).next().is_some_and(|(found, _)| *found == uid)
+        renames
+            .range((uid, Key { database: 0, name: Name(Vec::new()) })..)
+            .next()
+            .is_some_and(|(found, _)| *found == uid)
     }
 
     /// The streams that were renamed from or to a selected name. `None` if some are unknown.
     pub fn renamed(&self, selects: impl Fn(&[u8]) -> bool) -> Option<BTreeSet<StreamUid>> {
         Some(
-            self.renames.as_ref()?.iter().filter(|(_, name)| selects(&name.0)).map(|(uid, _)| *uid).collect(),
+            self.renames
+                .as_ref()?
+                .iter()
+                .filter(|(_, key)| selects(&key.name.0))
+                .map(|(uid, _)| *uid)
+                .collect(),
         )
     }
 }
@@ -264,11 +342,16 @@ pub(super) struct ChangeTracker {
     pub position: Position,
     /// Since the last [`Self::take`]. Before the first one, all keys count as changed.
     pub changes: Changes,
+    pub transfers: OpenTransfers,
 }
 
 impl ChangeTracker {
     pub fn new(position: Position) -> Self {
-        Self { position, changes: Changes { keys: None, ..Changes::nothing() } }
+        Self {
+            position,
+            changes: Changes { keys: None, ..Changes::nothing() },
+            transfers: OpenTransfers::default(),
+        }
     }
 
     pub fn request(&self) -> Cmd {
@@ -276,14 +359,22 @@ impl ChangeTracker {
     }
 
     /// Returns the loss, if there has been one since the previous position.
-    pub fn advance(&mut self, position: Position, changes: Changes) -> Option<String> {
+    pub fn advance(&mut self, position: Position, mut changes: Changes) -> Option<String> {
         let loss = position.loss_since(&self.position);
+        self.transfers.add(std::mem::take(&mut changes.transfers));
+        if let Some(renames) = &changes.renames {
+            self.transfers.add_renames(renames);
+        }
         self.changes.extend(changes);
         // Nobody lists the last changes of a shard that resharding has removed.
         let lacks_shard =
             self.position.cursor.indexes.keys().any(|it| !position.cursor.indexes.contains_key(it));
         if loss.is_some() || lacks_shard {
-            self.changes = Changes { keys: None, renames: None };
+            self.changes.forget();
+        }
+        if self.transfers.origins().len() >= KEYS_MAX {
+            self.transfers.clear();
+            self.changes.forget();
         }
         self.position = position;
         loss
@@ -309,6 +400,9 @@ mod tests {
             cursor: Cursor { indexes: [(1, index)].into(), ..Cursor::default() },
             blocking_values: BTreeSet::new(),
             has_messages: false,
+            in_outboxes: MessageNumbers::default(),
+            in_inboxes: MessageNumbers::default(),
+            held_dead_letters: BTreeSet::new(),
             rolled_back: None,
         };
         let earlier = position("a", 5, "v1 1=7 2=8");

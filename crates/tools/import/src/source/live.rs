@@ -1,6 +1,6 @@
 //! A running server or cluster as the source. Tracks its nodes, and checks them for data loss with a [`LossDetector`].
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::changes::{ChangeTracker, ChangedKeys, Changes, Position, Stamps};
 use super::loss_detector::{Epoch, INFO_SECTIONS, Identity, LossDetector};
+use super::transfers::OpenTransfers;
 use super::{cluster, replica};
 use crate::databases::Databases;
 use crate::endpoint::{Address, Endpoint};
@@ -132,6 +133,12 @@ impl Live {
         Ref::map(tracker.borrow(), |tracker| &tracker.changes)
     }
 
+    /// Up to the current [`Self::position`]. Only for a standby's source.
+    pub fn transfers(&self) -> RefMut<'_, OpenTransfers> {
+        let tracker = self.tracker.as_ref().expect("the source of a standby lists its changes");
+        RefMut::map(tracker.borrow_mut(), |tracker| &mut tracker.transfers)
+    }
+
     /// Fails if replies about a key may have come from another stream, or from a moment at which this one had another name. The
     /// identity must have been read after the last [`Self::take_changes`], and the replies must be [verified](Self::verify).
     pub async fn ensure_not_replaced(&self, key: &Key, identity: StreamIdentity) -> Result<()> {
@@ -147,7 +154,16 @@ impl Live {
 
     /// Advances [`Self::position`] to the present.
     pub async fn poll(&self) -> Result<()> {
-        self.poll_locked(&mut *self.verified.lock().await).await
+        self.poll_after(Instant::now()).await
+    }
+
+    /// Advances [`Self::position`] beyond a time. Concurrent calls share their requests.
+    pub async fn poll_after(&self, time: Instant) -> Result<()> {
+        let mut verified = self.verified.lock().await;
+        if self.tracker.as_ref().is_some_and(|tracker| tracker.borrow().position.asked_at > time) {
+            return Ok(());
+        }
+        self.poll_locked(&mut verified).await
     }
 
     async fn poll_locked(&self, verified: &mut u64) -> Result<()> {

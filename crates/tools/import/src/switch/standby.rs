@@ -7,10 +7,12 @@ mod completeness;
 mod metadata;
 mod overlap;
 mod pass;
+mod past_transfers;
 mod resync;
 mod saved_groups;
 mod start;
 mod steps;
+mod transfers;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -38,6 +40,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the follower looks for new nodes and shards, and for changes that an operator has made to the standby's metadata.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
+/// A stream that has waited for another one for this long is named in the standby's status.
+const POSTPONEMENT_REPORTED_AFTER: Duration = Duration::from_secs(10);
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
@@ -138,6 +142,7 @@ impl Standby<'_> {
         let mut owes_announcement = false;
         let mut topology_epoch = None;
         let mut refreshed_at = Instant::now();
+        let started_at = Instant::now();
         loop {
             job.with_retries(async || self.poll().await).await?;
             let position = position(live);
@@ -157,11 +162,14 @@ impl Standby<'_> {
                 let problem =
                     format!("cannot copy {}, such as {key}: {reason}", counted(failures.len() as u64, "key"));
                 ensure!(!job.arguments.resync, problem);
-                if follower.problem.replace(problem.clone()) != problem {
-                    note(&format!("Retrying: {problem}"));
-                }
+                self.report_problem(&problem);
                 sleep(PAUSE_AFTER_FAILURE).await;
                 continue;
+            }
+            let age = follower.complete_at.get().map_or(started_at, |(_, at)| at).elapsed();
+            let overdue = backlog.postponed.pop_first().filter(|_| age > POSTPONEMENT_REPORTED_AFTER);
+            if let Some((key, reason)) = overdue.as_ref() {
+                self.report_problem(&format!("cannot finish copying {key}: {reason}"));
             }
             let time = (position.asked_at, position.time_ms);
             let Some((asked_at, complete_at)) =
@@ -171,7 +179,7 @@ impl Standby<'_> {
                 continue;
             };
             follower.complete_at.set(Some((complete_at, asked_at)));
-            owes_announcement |= !follower.problem.take().is_empty();
+            owes_announcement |= overdue.is_none() && !follower.problem.take().is_empty();
             if std::mem::take(&mut owes_announcement) {
                 job.with_retries(async || follower.report(&job.target).await).await?;
                 print(&format!("The copy is complete up to {} UTC.", human::utc(complete_at)));
@@ -188,6 +196,12 @@ impl Standby<'_> {
                 topology_epoch = None;
             }
             sleep_until((position.asked_at + POLL_INTERVAL).into()).await;
+        }
+    }
+
+    fn report_problem(&self, problem: &str) {
+        if self.follower.problem.replace(problem.to_owned()) != problem {
+            note(&format!("Retrying: {problem}"));
         }
     }
 

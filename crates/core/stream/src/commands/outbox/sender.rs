@@ -137,6 +137,10 @@ fn take(change: &mut Change<'_>, moved: Move) -> Result<OutboxMessage, Rejection
             if taken.is_some() {
                 change.effects.push(Effect::KeyRemoved(moved.from.clone()));
             }
+            // A follower then learns both names at once, however long the stream is in transit.
+            if let Some(identity) = taken.as_ref().and_then(|object| object.stream()?.identity) {
+                change.keyspace.recent.record_rename(&moved.to, identity.uid);
+            }
             taken
         }
         MoveKind::Copy => {

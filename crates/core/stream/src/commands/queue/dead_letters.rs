@@ -92,6 +92,9 @@ fn choose_path(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> Option<
 
 /// Applies, posts or holds a command that carries a dead letter. Returns the number of its message if it was posted.
 pub(super) fn send(change: &mut Change<'_>, path: Path, command: &QueueCommand) -> BlobResult<Option<u64>> {
+    if let QueueCommand::AddDeadLetter { key, source, .. } = command {
+        change.keyspace.recent.record_transfer(&source.key, key, false);
+    }
     match path {
         Path::SameShard => {
             change.expire(command.key());

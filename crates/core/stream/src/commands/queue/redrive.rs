@@ -47,6 +47,7 @@ pub(super) fn take(
         stream.count_deleted(&mut [*id]);
         stream.touch();
         drop(stream);
+        change.keyspace.recent.record_transfer(key, &source.key, true);
         let target = source.clone();
         let from = key.clone();
         let command = match origins {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use rivermark_commands::command::{AssignedRole, IfExists, OutboxCommand, Restore, Resume, Role};
-use rivermark_commands::{Command, NoBlobs, Outcome, Query, Rejection};
+use rivermark_commands::outcome::{Transfer, Transfers};
+use rivermark_commands::{Command, NoBlobs, Outcome, Query, Rejection, StateMachine};
 use rivermark_types::{DatabaseIndex, ShardId, StreamIdentity, StreamKey, UnixMillis, versions};
 
 use super::shards::{Shards, cluster_info};
@@ -83,6 +84,37 @@ fn the_changes_show_a_dead_letter_until_it_is_in_its_stream() {
     assert_eq!(report(&shards), (false, vec![key("dead")]));
     shards.run("DEL dead");
     assert_eq!(report(&shards), (false, vec![]));
+}
+
+fn transfers(shards: &Shards, index: usize) -> Transfers {
+    let query = Query::Changes { after: 1, seen: None };
+    let outcome = shards.both[index].fresh.try_query(UnixMillis::new(shards.now), &query, &NoBlobs);
+    let Ok(Outcome::Changes(changes)) = outcome else { panic!("{outcome:?}") };
+    changes.transfers
+}
+
+#[test]
+fn the_sender_lists_a_transfer_at_once_and_its_message_until_it_has_arrived() {
+    let mut shards = queue(versions::STANDBY);
+    shards.ok("XGROUP SETPOLICY j g DEADLETTER dead");
+    assert_eq!(transfers(&shards, 0).sent, None);
+    for shard in &mut shards.both {
+        shard.fresh.note_applied(1);
+    }
+    shards.is_relay_down = true;
+    shards.run("XNACK j g FATAL IDS 1 3");
+    let Transfers { sent, in_outbox, .. } = transfers(&shards, 0);
+    assert_eq!(sent, Some(vec![Transfer { from: key("j"), to: key("dead"), is_redrive: false }]));
+    assert_eq!(in_outbox.len(), 1);
+
+    shards.is_relay_down = false;
+    shards.relay();
+    assert_eq!(transfers(&shards, 0).in_outbox, []);
+    shards.is_relay_down = true;
+    assert_eq!(shards.redrive("j", "dead"), 1);
+    let Transfers { sent, in_outbox, .. } = transfers(&shards, 1);
+    assert_eq!(sent, Some(vec![Transfer { from: key("dead"), to: key("j"), is_redrive: true }]));
+    assert_eq!(in_outbox.len(), 1);
 }
 
 fn identity(shards: &mut Shards, key: &str) -> StreamIdentity {

@@ -3,17 +3,18 @@
 //! The source keeps changing meanwhile. A stream that the pass finds under no key is gone only if it was not renamed during the pass.
 //! And a key that is gone may have been copied to a new one a moment ago, so only the next pass discards what the standby has there.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use rivermark_types::StreamUid;
+use rivermark_types::{StreamIdentity, StreamUid};
 use tokio::try_join;
 
 use super::Standby;
 use super::completeness::Unfinished;
 use super::overlap::have_common_entry;
 use super::steps::{self, Contents, Moves, Sides, Step};
+use super::transfers::TransferCopier;
 use crate::fault::{Fault, Result};
-use crate::job::Writer;
+use crate::job::{WriteBarrier, Writer};
 use crate::mirror::Pass;
 use crate::model::{Content, Key};
 use crate::source::changes::ChangedKeys;
@@ -29,6 +30,8 @@ pub(super) struct Backlog {
     /// The keys that wait for something to be discarded.
     deferred: BTreeSet<Key>,
     pub failures: Failures,
+    /// The streams that wait for their transferred jobs to be copied, each with the reason.
+    pub postponed: BTreeMap<Key, String>,
     /// `None` if it is unknown what the standby lacks.
     pub unfinished: Option<BTreeSet<Unfinished>>,
 }
@@ -36,13 +39,28 @@ pub(super) struct Backlog {
 #[derive(Default)]
 struct State {
     remaining: Contents,
-    /// Keys whose streams the source has renamed or replaced during their copy, and those that depend on a failed key.
+    /// Keys whose streams the source has renamed or replaced during their copy, and those that depend on another key.
     interrupted: Contents,
     copied: BTreeSet<StreamUid>,
     failures: Failures,
+    postponed: BTreeMap<Key, String>,
+}
+
+enum CopyOutcome {
+    Copied,
+    /// The source's key no longer holds that stream, or a value.
+    Replaced,
+    Postponed(String),
 }
 
 impl State {
+    fn awaiting_rename(&self) -> BTreeSet<Key> {
+        [&self.remaining, &self.interrupted]
+            .into_iter()
+            .flat_map(|it| steps::moves(it).into_values())
+            .collect()
+    }
+
     /// Takes the keys whose RENAME or DEL has failed. Without them, the other renamed streams could look new or deleted, so those
     /// wait too.
     fn set_aside(&mut self, failures: Failures) {
@@ -58,19 +76,19 @@ impl State {
 
     /// `renamed` are the streams that the source has renamed during the pass.
     fn into_backlog(self, created: &BTreeSet<Key>, renamed: Option<BTreeSet<StreamUid>>) -> Backlog {
-        let Self { remaining, interrupted, copied, failures } = self;
+        let Self { remaining, interrupted, copied, failures, postponed } = self;
         let open = || remaining.iter().chain(&interrupted);
         let unfinished = renamed.filter(|_| failures.is_empty()).map(|renamed| {
             let mut streams = &renamed - &copied;
             streams
                 .extend(open().flat_map(|(_, sides)| [sides.source, sides.target]).filter_map(Content::uid));
-            let keys = remaining.keys().cloned().map(Unfinished::Key);
+            let keys = remaining.keys().chain(postponed.keys()).cloned().map(Unfinished::Key);
             keys.chain(streams.into_iter().map(Unfinished::Stream)).collect()
         });
         let all: BTreeSet<Key> =
             open().map(|(key, _)| key).chain(failures.iter().map(|(key, _)| key)).cloned().collect();
         let keys = ChangedKeys { created: &all & created, all };
-        Backlog { keys, deferred: remaining.into_keys().collect(), failures, unfinished }
+        Backlog { keys, deferred: remaining.into_keys().collect(), failures, postponed, unfinished }
     }
 }
 
@@ -84,19 +102,31 @@ impl Standby<'_> {
         let Self { job, live, follower, .. } = *self;
         keys.extend(backlog.keys);
         let mut state = State { remaining: self.read_contents(keys.all).await?, ..State::default() };
+        if pass == Pass::Quick {
+            Box::pin(self.add_past_transfers(&state.remaining)).await?;
+        }
         loop {
             job.progress.status("");
             self.verify_source().await?;
+            let start = async || Box::pin(TransferCopier::start(self, state.awaiting_rename())).await;
+            let transfers = job.with_retries(start).await?;
             // A new key that has failed may have the data of a deferred one.
             let lacks_new_key = state.failures.iter().any(|(key, _)| keys.created.contains(key));
             let may_discard = |key: &Key| {
-                let uid = state.remaining[key].target.uid();
+                let Sides { source, target } = state.remaining[key];
+                let uid = target.uid();
+                // Two streams that were both replaced must not wait for each other.
+                let has_only_copy_of_jobs = transfers
+                    .blocked
+                    .get(key)
+                    .is_some_and(|fault| source == Content::Nothing || !matches!(fault, Fault::Replaced));
                 !lacks_new_key
+                    && !has_only_copy_of_jobs
                     && backlog.deferred.contains(key)
                     && uid.is_none_or(|uid| !live.later_changes().may_have_renamed(uid))
             };
             match steps::next(&state.remaining, may_discard) {
-                Some(Step::Copy(keys)) => self.copy(&keys, pass, &mut state).await?,
+                Some(Step::Copy(keys)) => self.copy(&keys, pass, &transfers, &mut state).await?,
                 Some(Step::Rename(renames)) => {
                     // The streams that get these names may not be fully copied yet. This step may lead to any of the other moves.
                     let moves = steps::moves(&state.remaining);
@@ -109,11 +139,16 @@ impl Standby<'_> {
                 }
                 Some(Step::Delete(keys)) => {
                     let kept = self.replaced_by_copies(keys.iter(), &state.remaining).await?;
-                    self.copy(&kept, pass, &mut state).await?;
+                    self.copy(&kept, pass, &transfers, &mut state).await?;
                     let failures = self.delete(&(&keys - &kept), &mut state.remaining).await?;
                     state.set_aside(failures);
                 }
-                None => break,
+                None => {
+                    state
+                        .postponed
+                        .extend(transfers.blocked.into_iter().map(|(key, it)| (key, it.to_string())));
+                    break;
+                }
             }
         }
         let is_empty = |sides: &Sides| sides.source == Content::Nothing && sides.target == Content::Nothing;
@@ -169,7 +204,7 @@ impl Standby<'_> {
     }
 
     /// No step is safe while a key is unknown, because that key may hold any renamed stream. So each failure counts as an outage.
-    async fn read_each<T>(
+    pub(super) async fn read_each<T>(
         &self,
         keys: &BTreeSet<Key>,
         read: impl AsyncFn(&Key) -> Result<T>,
@@ -186,37 +221,84 @@ impl Standby<'_> {
             .collect()
     }
 
-    async fn copy(&self, keys: &BTreeSet<Key>, pass: Pass, state: &mut State) -> anyhow::Result<()> {
+    async fn copy(
+        &self,
+        keys: &BTreeSet<Key>,
+        pass: Pass,
+        transfers: &TransferCopier<'_>,
+        state: &mut State,
+    ) -> anyhow::Result<()> {
         if pass == Pass::Quick {
             self.job.progress.begin_keys("Comparing", keys.len(), "key");
         }
-        let copy =
-            async |key: &Key| self.copy_key(key, state.remaining[key], pass).await.map_err(wait_for_space);
-        for (key, result) in self.job.each(keys, copy).await? {
+        let copy = async |key: &Key| {
+            self.copy_key(key, state.remaining[key], pass, transfers).await.map_err(wait_for_space)
+        };
+        let results = self.job.each(keys, copy).await?;
+        let has_progressed = results.iter().any(|(_, result)| matches!(result, Ok(CopyOutcome::Copied)));
+        for (key, result) in results {
             let (key, sides) = state.remaining.remove_entry(key).expect("steps are for remaining keys");
             match result {
-                Ok(true) => state.copied.extend(sides.source.uid()),
-                Ok(false) if sides.source == Content::Value => {
+                Ok(CopyOutcome::Copied) => state.copied.extend(sides.source.uid()),
+                Ok(CopyOutcome::Replaced) if sides.source == Content::Value => {
                     state.remaining.insert(key, Sides { source: Content::Nothing, ..sides });
                 }
-                Ok(false) => _ = state.interrupted.insert(key, sides),
+                Ok(CopyOutcome::Replaced) => _ = state.interrupted.insert(key, sides),
+                // A queue that is finished no longer interrupts the update of its dead-letter stream.
+                Ok(CopyOutcome::Postponed(_)) if has_progressed && !transfers.blocked.contains_key(&key) => {
+                    state.remaining.insert(key, sides);
+                }
+                Ok(CopyOutcome::Postponed(reason)) => {
+                    state.postponed.insert(key.clone(), reason);
+                    state.interrupted.insert(key, sides);
+                }
                 Err(reason) => state.failures.push((key, reason)),
             }
         }
         Ok(())
     }
 
-    /// Returns false if the source's key no longer holds that stream, or a value.
-    async fn copy_key(&self, key: &Key, sides: Sides, pass: Pass) -> Result<bool> {
+    async fn copy_key(
+        &self,
+        key: &Key,
+        sides: Sides,
+        pass: Pass,
+        transfers: &TransferCopier<'_>,
+    ) -> Result<CopyOutcome> {
         let Content::Stream(identity) = sides.source else {
-            return values::standby::overwrite(&Writer::new(self.job, key), &self.live.server).await;
+            let is_copied =
+                values::standby::overwrite(&Writer::new(self.job, key), &self.live.server).await?;
+            return Ok(if is_copied { CopyOutcome::Copied } else { CopyOutcome::Replaced });
         };
         let has_new_identity = sides.target != Content::Nothing && sides.target != sides.source;
         let pass = if has_new_identity { Pass::Replace } else { pass };
-        match self.mirror.overwrite(&Writer::of_stream(self.job, key, identity), pass).await {
-            Err(Fault::Replaced) => Ok(false),
-            other => other.map(|()| true),
+        match self.copy_stream(key, identity, pass, transfers).await {
+            Err(Fault::Replaced) => Ok(CopyOutcome::Replaced),
+            Err(Fault::Postponed(reason)) => Ok(CopyOutcome::Postponed(reason)),
+            other => other.map(|()| CopyOutcome::Copied),
         }
+    }
+
+    async fn copy_stream(
+        &self,
+        key: &Key,
+        identity: StreamIdentity,
+        pass: Pass,
+        transfers: &TransferCopier<'_>,
+    ) -> Result<()> {
+        let barrier = transfers.barrier(key).await;
+        let writer = Writer { barrier: Some(&barrier), ..Writer::of_stream(self.job, key, identity) };
+        let result = self.mirror.overwrite(&writer, pass).await;
+        match &result {
+            // The cause may be that another stream's barrier has written to this one.
+            Err(Fault::ConcurrentChange(_)) => drop(barrier.lock()?),
+            // The wait may be long, and new entries need not share it.
+            Err(Fault::Postponed(_)) if transfers.blocked.contains_key(key) => {
+                Box::pin(transfers.add_missing(key)).await?
+            }
+            _ => {}
+        }
+        result
     }
 
     /// Continues with the renames that have waited for these names. It does not ask the source meanwhile, so the loss of the source
