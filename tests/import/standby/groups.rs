@@ -113,17 +113,18 @@ fn failing_back_saves_the_groups_and_policies_that_only_the_old_site_has() {
     tool(&clusters[1], "promote");
     east.run(
         "XGROUP CREATE jobs new 0; XGROUP SETPOLICY jobs new ACKWAIT 1h MAXPENDING 7; XREADGROUP GROUP new ann COUNT 3 STREAMS jobs >;
-         XACK jobs new 1; XADD log 1 f v; XCFGSET log GAP-ERROR 1",
+         XACK jobs new 1; XADD log 1 f v; XCFGSET log GAP-ERROR 1; XDEFAULT SET mail:* ACKWAIT 1h",
     );
 
     let file = clusters[0].data().with_extension("saved").display().to_string();
     import(&west, &east, &format!("--standby --resync --save {file}"))
-        .exits_with(0, &["groups and policies that only the target had: 3"]);
+        .exits_with(0, &["groups and policies that only the target had: 4"]);
     for line in std::fs::read_to_string(format!("{file}.groups")).expect("the file exists").lines() {
         let words: Vec<_> = line.split(' ').map(|word| word.trim_matches('"')).collect();
         assert!(!west.connection.command(&words).expect("a reply").is_error(), "{line}");
     }
     assert_eq!([policy(&mut west, "jobs new", "maxpending"), policy(&mut west, "log", "gap-error")], [7, 1]);
+    assert_eq!(west.send("XDEFAULT LIST").items().len(), 1);
     west.run("XREADGROUP GROUP new ann STREAMS jobs >");
     assert_eq!([west.number("XACK jobs new 1"), west.number("XACK jobs new 2 3 4 5")], [0, 4]);
 }

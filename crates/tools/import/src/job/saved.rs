@@ -150,7 +150,7 @@ impl SavedFiles {
                     human::count(file.items)
                 ),
                 Section::Groups => format!(
-                    "Saved the groups and policies that only the target had: {}. To restore them, delete the lines that you do not want, and run: redis-cli < {path}",
+                    "Saved the groups and policies that only the target had: {}. To add them to a cluster, delete the lines that you do not want, and run: redis-cli -h HOST -p PORT < {path}",
                     human::count(file.items)
                 ),
             }

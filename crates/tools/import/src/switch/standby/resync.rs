@@ -37,6 +37,9 @@ impl Standby<'_> {
     pub(super) async fn save(&self) -> anyhow::Result<()> {
         let Self { job, live, follower, .. } = *self;
         job.with_retries(async || metadata::save_functions(job, &live.server).await).await?;
+        if job.arguments.resync {
+            job.with_retries(async || saved_groups::save_default_policies(job).await).await?;
+        }
         Box::pin(self.release_dead_letters()).await?;
         let mut keys = job.with_retries(async || discover::keys_of_target(job, None).await).await?;
         let mut contents = Contents::new();

@@ -45,6 +45,16 @@ pub(super) async fn save(job: &Job<'_>, key: &Key, complete_at: Option<u64>) -> 
     job.saved.write(Section::Groups, commands.iter().map(line).collect::<String>().as_bytes(), items)
 }
 
+/// A later follower deletes them if it has `--default-policies`, so they are saved even without that flag.
+pub(super) async fn save_default_policies(job: &Job<'_>) -> Result<()> {
+    let kept = read::default_policies(job.source.cluster()).await?.unwrap_or_default();
+    for default in read::default_policies(&job.target).await?.iter().flatten().filter(|it| !kept.contains(it))
+    {
+        job.saved.write(Section::Groups, line(&default.command()).as_bytes(), 1)?;
+    }
+    Ok(())
+}
+
 fn line(command: &Cmd) -> String {
     let mut words = Vec::new();
     for argument in command.args_iter() {
