@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rivermark_tests::Cluster;
 
-use super::{catch_up, follow, tool};
+use super::{catch_up, follow, follow_until, run_tool, tool};
 use crate::import::client::{Client, fields, number, wait_until};
 use crate::import::lockstep::Lockstep;
 use crate::import::program::import;
@@ -41,6 +41,32 @@ fn a_promotion_loses_none_of_the_jobs_that_a_trim_has_just_dead_lettered() {
     drop(follower);
     tool(&clusters[1], "promote");
     assert!(pending(&mut target) + target.number("XLEN {b}dead") >= 500);
+}
+
+#[test]
+fn the_copy_is_incomplete_while_a_job_moves_into_the_stream_that_replaces_its_own() {
+    const FAIL: &str = "XREADGROUP GROUP g ann STREAMS jobs >; XNACK jobs g FATAL IDS 1 1";
+    let (mut source, mut target, clusters) = two_clusters();
+    source.run(&format!("{QUEUE}; XADD jobs 1 job poison; {FAIL}"));
+    wait_until("the job is a dead letter", || source.number("XLEN dead") == 1);
+    drop(follow(&source, &target, ""));
+    source.run(&format!("XGROUP REDRIVE jobs g; DEL dead; {FAIL}"));
+    let (follower, link) = follow_until(&source, &target, "XADD");
+    drop(follower);
+    assert_eq!(target.number("XLEN dead"), 0);
+    assert!(!run_tool(&clusters[1], "promote").status.success());
+
+    drop(link);
+    drop(follow(&source, &target, ""));
+    assert_eq!(target.number("XLEN dead"), 1);
+}
+
+#[test]
+fn a_pattern_may_name_a_dead_letter_stream_that_does_not_exist_yet() {
+    let (mut source, target, _clusters) = two_clusters();
+    source.run(QUEUE);
+    import(&source, &target, "--standby --match jobs --match daed").exits_with(2, &["daed"]);
+    follow(&source, &target, "--match jobs --match dead");
 }
 
 #[test]

@@ -73,14 +73,6 @@ impl Mirror<'_> {
         self.finish(writer, wanted).await
     }
 
-    /// Leaves a queue without such jobs alone, because the standby may lack the space for its new entries until it has trimmed old ones.
-    pub async fn add_redriven_jobs(&self, writer: &Writer<'_>) -> Result<()> {
-        if queues::transfers::has_redriven_jobs(writer).await? {
-            return self.add_missing(writer).await;
-        }
-        writer.verify().await.map(drop)
-    }
-
     /// Writes what must precede the source's new entries. Returns the stream as the standby has it afterwards.
     async fn prepare_append(
         &self,

@@ -10,9 +10,10 @@ use rivermark_types::StreamUid;
 use crate::fault::Fault;
 use crate::model::Key;
 
-/// Only jobs that are redriven and fail again all the time take more rounds.
+/// Other streams wait for a trace, so it gives up on jobs that keep moving. A later pass tries again.
 const ROUNDS_MAX: u32 = 10;
-pub(crate) const CYCLING_JOBS: &str = "jobs keep being redriven and failing again at the source";
+const ROUNDS_WITH_REDRIVES_MAX: u32 = 2;
+pub(crate) const CYCLING_JOBS: &str = "jobs keep moving to a dead-letter stream and back at the source";
 
 /// Renamed streams, with each of their old and new names.
 pub(crate) type Renames = BTreeSet<(StreamUid, Key)>;
@@ -104,6 +105,7 @@ pub(crate) struct Trace {
     followed: BTreeMap<Destination, BTreeMap<Key, Version>>,
     failures: Vec<(Key, Fault)>,
     rounds: u32,
+    rounds_with_redrives: u32,
 }
 
 impl Trace {
@@ -125,7 +127,10 @@ impl Trace {
         }
         self.frontier = round.keys().map(|to| to.key.clone()).collect();
         self.rounds += 1;
-        if self.rounds > ROUNDS_MAX {
+        if round.keys().any(|to| to.is_redrive) {
+            self.rounds_with_redrives += 1;
+        }
+        if self.rounds > ROUNDS_MAX || self.rounds_with_redrives > ROUNDS_WITH_REDRIVES_MAX {
             self.fail_round(&Fault::Postponed(CYCLING_JOBS.to_owned()));
             return None;
         }

@@ -75,8 +75,7 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
         losses: if start == Start::Continue { facts.losses.to_text() } else { String::new() },
     };
     if !job.arguments.patterns.is_empty() && source.selection != facts.target.source.selection {
-        let keys = job.with_retries(async || discover::keys(job, live).await).await?;
-        job.arguments.ensure_patterns_match(&keys, &BTreeSet::new())?;
+        ensure_patterns_match(job, live).await?;
     }
     let cursor = if start == Start::Continue { facts.target.cursor.clone() } else { position(live).cursor };
     let follower = job.follower.get_or_init(|| Follower::new(&facts.target, source, cursor.stamps));
@@ -90,6 +89,21 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
         standby.report_end(error).await?;
     }
     result.map(|()| Verdict::Equal)
+}
+
+/// A pattern may name a dead-letter stream, which does not exist until a job has failed.
+async fn ensure_patterns_match(job: &Job<'_>, live: &Live) -> anyhow::Result<()> {
+    let keys = job.with_retries(async || discover::keys(job, live).await).await?;
+    let mut future_keys = BTreeSet::new();
+    if job.arguments.ensure_patterns_match(&keys, &future_keys).is_ok() {
+        return Ok(());
+    }
+    for (_, found) in
+        job.each(&keys, async |key| queues::transfers::dead_letter_streams(&live.server, key).await).await?
+    {
+        future_keys.extend(found.unwrap_or_default());
+    }
+    job.arguments.ensure_patterns_match(&keys, &future_keys)
 }
 
 async fn read_facts(job: &Job<'_>, live: &Live) -> Result<Facts> {

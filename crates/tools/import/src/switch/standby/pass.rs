@@ -113,19 +113,12 @@ impl Standby<'_> {
             // A new key that has failed may have the data of a deferred one.
             let lacks_new_key = state.failures.iter().any(|(key, _)| keys.created.contains(key));
             let may_discard = |key: &Key| {
-                let Sides { source, target } = state.remaining[key];
-                let uid = target.uid();
-                // Two streams that were both replaced must not wait for each other.
-                let has_only_copy_of_jobs = transfers
-                    .blocked
-                    .get(key)
-                    .is_some_and(|fault| source == Content::Nothing || !matches!(fault, Fault::Replaced));
+                let uid = state.remaining[key].target.uid();
                 !lacks_new_key
-                    && !has_only_copy_of_jobs
                     && backlog.deferred.contains(key)
                     && uid.is_none_or(|uid| !live.later_changes().may_have_renamed(uid))
             };
-            match steps::next(&state.remaining, may_discard) {
+            match self.next_step(&state.remaining, &transfers.blocked, may_discard).await? {
                 Some(Step::Copy(keys)) => self.copy(&keys, pass, &transfers, &mut state).await?,
                 Some(Step::Rename(renames)) => {
                     // The streams that get these names may not be fully copied yet. This step may lead to any of the other moves.
@@ -155,6 +148,26 @@ impl Standby<'_> {
         state.remaining.retain(|key, sides| !is_empty(sides) || !backlog.deferred.contains(key));
         Ok(state
             .into_backlog(&keys.created, live.later_changes().renamed(|name| job.arguments.selects(name))))
+    }
+
+    /// A `blocked` stream may have the standby's only copy of some jobs. It is discarded only if their destination may need its name.
+    async fn next_step(
+        &self,
+        contents: &Contents,
+        blocked: &BTreeMap<Key, Fault>,
+        may_discard: impl Fn(&Key) -> bool,
+    ) -> anyhow::Result<Option<Step>> {
+        if let Some(step) = steps::next(contents, |key| may_discard(key) && !blocked.contains_key(key)) {
+            return Ok(Some(step));
+        }
+        let may_wait_for_itself = |key: &Key| {
+            contents[key].source != Content::Nothing && matches!(blocked.get(key), Some(Fault::Replaced))
+        };
+        let step = steps::next(contents, |key| may_discard(key) && may_wait_for_itself(key));
+        if step.is_some() {
+            self.job.with_retries(async || self.follower.report_incomplete(&self.job.target).await).await?;
+        }
+        Ok(step)
     }
 
     /// A flush or a RENAME makes keys look unchanged or absent, without any write that would have noticed it.

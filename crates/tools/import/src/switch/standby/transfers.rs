@@ -17,6 +17,7 @@ use super::{Standby, position};
 use crate::fault::{Fault, Result};
 use crate::job::{STREAMS_AT_ONCE, WriteBarrier, Writer};
 use crate::model::{Content, Key};
+use crate::queues::transfers::has_redriven_jobs;
 use crate::read;
 use crate::source::changes::{MessageNumbers, Position};
 use crate::source::transfers::{CYCLING_JOBS, Destination, Trace, Version};
@@ -132,15 +133,15 @@ impl<'a> TransferCopier<'a> {
         let Standby { job, live, mirror, .. } = self.standby;
         let (source, target) = try_join!(read::content(&live.server, key), read::content(&job.target, key))?;
         let Content::Stream(identity) = source else { return Ok(()) };
+        let writer = Writer::of_stream(job, key, identity);
+        // The standby may lack the space for a queue's new entries until it has trimmed old ones.
+        if is_redrive && !Box::pin(has_redriven_jobs(&writer)).await? {
+            return writer.verify().await.map(drop);
+        }
         if target != source && (target != Content::Nothing || self.awaiting_rename.contains(key)) {
             return Err(Fault::Replaced);
         }
-        let writer = Writer::of_stream(job, key, identity);
-        if is_redrive {
-            Box::pin(mirror.add_redriven_jobs(&writer)).await
-        } else {
-            Box::pin(mirror.add_missing(&writer)).await
-        }
+        Box::pin(mirror.add_missing(&writer)).await
     }
 
     /// Waits until the jobs that are in transit between the source's shards can be read under this key.
