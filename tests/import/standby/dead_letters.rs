@@ -8,7 +8,7 @@ use super::{catch_up, follow, follow_until, run_tool, tool};
 use crate::import::client::{Client, fields, number, wait_until};
 use crate::import::lockstep::Lockstep;
 use crate::import::program::import;
-use crate::import::queues::two_clusters;
+use crate::import::queues::{add_queue, two_clusters};
 
 const QUEUE: &str = "XGROUP CREATE jobs g 0 MKSTREAM; XGROUP SETPOLICY jobs g ACKWAIT 900000 DEADLETTER dead;
                      XCFGSET jobs RETAIN-ACKED 0";
@@ -59,6 +59,18 @@ fn the_copy_is_incomplete_while_a_job_moves_into_the_stream_that_replaces_its_ow
     drop(link);
     drop(follow(&source, &target, ""));
     assert_eq!(target.number("XLEN dead"), 1);
+}
+
+#[test]
+fn a_followers_xdel_leaves_a_redriven_job() {
+    let cluster = Cluster::start(1, 1);
+    let mut site = Client::open(cluster.port(0));
+    add_queue(&mut site);
+    site.run("XGROUP REDRIVE jobs g; XSTANDBY FOLLOW 7 0 east:6379 id all v1");
+    let jobs = site.send("XINFO EXPORT jobs JOBS g -");
+    site.run("MULTI; XIMPORT WRITE jobs 7; XIMPORT BEGIN jobs; XDEL jobs 2; EXEC");
+    assert_eq!(site.number("XLEN jobs"), 5);
+    assert_eq!(site.send("XINFO EXPORT jobs JOBS g -"), jobs);
 }
 
 #[test]
