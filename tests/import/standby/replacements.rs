@@ -80,6 +80,16 @@ fn the_copy_is_incomplete_while_a_renamed_stream_leaves_its_name_to_its_own_copy
 }
 
 #[test]
+fn the_copy_is_incomplete_while_a_dead_letter_stream_takes_the_name_of_its_queue() {
+    let before = format!("{GROUP}; XADD s 1 v poison; XREADGROUP GROUP g ann STREAMS s >");
+    assert!(!is_complete_at(
+        DEL,
+        &before,
+        "XNACK s g FATAL IDS 1 1; XREAD BLOCK 0 STREAMS dead 0; RENAME dead s"
+    ));
+}
+
+#[test]
 fn the_copy_stays_complete_during_a_rotation() {
     assert!(is_complete_at("XADD", "XADD s 1 v old", "RENAME s old; XADD s 1 v new"));
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivermark_types::EntryId;
 
 use super::Standby;
-use super::steps::Contents;
+use super::steps::{self, Contents};
 use crate::fault::Result;
 use crate::model::Key;
 use crate::paging::Order;
@@ -19,6 +19,7 @@ const NEWEST_ENTRY_BYTES: usize = 64 * 1024;
 impl Standby<'_> {
     pub(super) async fn add_past_transfers(&self, contents: &Contents) -> anyhow::Result<()> {
         let Self { job, live, .. } = *self;
+        let new_names = steps::moves(contents);
         let has_copies = contents.values().any(|sides| sides.target.uid().is_some());
         let read = async |key: &Key| {
             let sides = contents[key];
@@ -29,6 +30,8 @@ impl Standby<'_> {
                     found.append(&mut dead_letter_streams(server, key).await?);
                 }
             }
+            let renamed: Vec<_> = found.iter().filter_map(|key| new_names.get(key).cloned()).collect();
+            found.extend(renamed);
             let is_new =
                 has_copies && sides.source.uid().is_some() && sides.source.uid() != sides.target.uid();
             Ok((found, if is_new { self.origin_of_newest_entry(key).await? } else { None }))
@@ -45,7 +48,7 @@ impl Standby<'_> {
         }
         let mut transfers = Vec::new();
         for (queue, streams) in by_queue {
-            for stream in streams.into_iter().filter(|stream| *stream != queue) {
+            for stream in streams {
                 transfers.push((queue.clone(), Destination { key: stream.clone(), is_redrive: false }));
                 transfers.push((stream, Destination { key: queue.clone(), is_redrive: true }));
             }
@@ -54,7 +57,7 @@ impl Standby<'_> {
         Ok(())
     }
 
-    /// No group knows the new name of a renamed dead-letter stream.
+    /// Neither a group nor the standby knows a dead-letter stream that was created and then renamed.
     async fn origin_of_newest_entry(&self, key: &Key) -> Result<Option<Key>> {
         let _permit = self.job.reserve_entry_bytes(NEWEST_ENTRY_BYTES).await;
         let newest =
