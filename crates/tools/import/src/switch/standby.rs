@@ -193,7 +193,9 @@ impl Standby<'_> {
                 continue;
             };
             follower.complete_at.set(Some((complete_at, asked_at)));
-            owes_announcement |= overdue.is_none() && !follower.problem.take().is_empty();
+            if overdue.is_none() {
+                owes_announcement |= !follower.problem.take().is_empty();
+            }
             if std::mem::take(&mut owes_announcement) {
                 job.with_retries(async || follower.report(&job.target).await).await?;
                 print(&format!("The copy is complete up to {} UTC.", human::utc(complete_at)));

@@ -251,6 +251,9 @@ impl Standby<'_> {
         let has_progressed = results.iter().any(|(_, result)| matches!(result, Ok(CopyOutcome::Copied)));
         for (key, result) in results {
             let (key, sides) = state.remaining.remove_entry(key).expect("steps are for remaining keys");
+            // A stream that was being replaced may have its new identity by now, so only the next pass knows what to do with it.
+            let may_retry =
+                has_progressed && steps::can_copy(&sides) && !transfers.blocked.contains_key(&key);
             match result {
                 Ok(CopyOutcome::Copied) => state.copied.extend(sides.source.uid()),
                 Ok(CopyOutcome::Replaced) if sides.source == Content::Value => {
@@ -258,7 +261,7 @@ impl Standby<'_> {
                 }
                 Ok(CopyOutcome::Replaced) => _ = state.interrupted.insert(key, sides),
                 // A queue that is finished no longer interrupts the update of its dead-letter stream.
-                Ok(CopyOutcome::Postponed(_)) if has_progressed && !transfers.blocked.contains_key(&key) => {
+                Ok(CopyOutcome::Postponed(_)) if may_retry => {
                     state.remaining.insert(key, sides);
                 }
                 Ok(CopyOutcome::Postponed(reason)) => {

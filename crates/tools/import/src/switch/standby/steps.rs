@@ -53,7 +53,7 @@ pub(super) fn next(contents: &Contents, may_discard: impl Fn(&Key) -> bool) -> O
         .map(Step::Delete)
 }
 
-fn can_copy(sides: &Sides) -> bool {
+pub(super) fn can_copy(sides: &Sides) -> bool {
     sides.source != Content::Nothing
         && (sides.target == Content::Nothing || sides.source.uid() == sides.target.uid())
 }
