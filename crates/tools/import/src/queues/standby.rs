@@ -20,13 +20,18 @@ pub(crate) async fn create_groups(
         source.groups.keys().filter(|name| target.is_none_or(|it| !it.groups.contains_key(name))).collect();
     for names in missing.chunks(POLICIES_PER_TRANSACTION) {
         writer
-            .apply_now(names.iter().flat_map(|name| creation(writer, source, name, EntryId::MIN)).collect())
+            .apply_now(
+                names
+                    .iter()
+                    .flat_map(|name| commands_to_create_group(writer, source, name, EntryId::MIN))
+                    .collect(),
+            )
             .await?;
     }
     Ok(())
 }
 
-pub(super) fn creation(
+pub(super) fn commands_to_create_group(
     writer: &Writer<'_>,
     source: &Summary,
     name: &Name,
@@ -109,7 +114,12 @@ pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: 
                 return Err(Fault::ConcurrentChange(format!("{key} keeps getting new groups at the source")));
             }
             let commands = if is_new {
-                creation(writer, source, name, first.predecessor().unwrap_or(EntryId::MIN).min(group.cursor))
+                commands_to_create_group(
+                    writer,
+                    source,
+                    name,
+                    first.predecessor().unwrap_or(EntryId::MIN).min(group.cursor),
+                )
             } else {
                 Vec::from_iter(policy_command(job, key, source, name))
             };

@@ -6,7 +6,7 @@ use rivermark_types::EntryId;
 
 use super::ALL;
 use super::kept::is_in_row;
-use super::standby::creation;
+use super::standby::commands_to_create_group;
 use super::tables::{Row, Table};
 use crate::fault::{Fault, Result};
 use crate::job::Writer;
@@ -47,7 +47,7 @@ pub(crate) async fn add_jobs(writer: &Writer<'_>, source: &Summary, target: &Sum
     for (name, group) in &source.groups {
         let Some(first) = first_redriven(writer, name, group).await? else { continue };
         if !target.groups.contains_key(name) {
-            writer.apply_now(creation(writer, source, name, EntryId::MIN)).await?;
+            writer.apply_now(commands_to_create_group(writer, source, name, EntryId::MIN)).await?;
         }
         let is_missing = |row: &Row| is_redriven(&row.source) && !is_in_row(&row.target);
         Table::Jobs(name).add(writer, first..=source.last_id, is_missing).await?;

@@ -12,7 +12,7 @@ mod resync;
 mod saved_groups;
 mod start;
 mod steps;
-mod transfers;
+mod write_barrier;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

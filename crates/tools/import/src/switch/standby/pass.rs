@@ -12,7 +12,7 @@ use super::Standby;
 use super::completeness::Unfinished;
 use super::overlap::have_common_entry;
 use super::steps::{self, Contents, Moves, Sides, Step};
-use super::transfers::TransferCopier;
+use super::write_barrier::TransferCopier;
 use crate::fault::{Fault, Result};
 use crate::job::{WriteBarrier, Writer};
 use crate::mirror::Pass;
