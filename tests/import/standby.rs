@@ -254,7 +254,7 @@ fn a_standby_keeps_a_stream_that_is_rotated_and_a_job_whose_dead_letter_waits() 
     let length = target.number("XLEN jobs");
     source.run("XTRIM jobs MAXLEN 2; XADD jobs * n new");
     wait_until("a new entry is copied, and the trim is not", || target.number("XLEN jobs") == length + 1);
-    assert_eq!(target.send("XPENDING jobs g").items()[0], pending.items()[0]);
+    assert_eq!(target.send("XPENDING jobs g"), pending);
     source.run("DEL dead");
     wait_until("the dead letter is copied", || target.text("TYPE dead") == "stream");
 }

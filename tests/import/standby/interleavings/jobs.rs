@@ -182,5 +182,5 @@ impl ChangingQueue {
 
 #[test]
 fn a_standby_keeps_its_promises_after_each_write_whatever_happens_between_its_reads() {
-    run::<ChangingQueue>(&Cluster::start(1, 1), 6);
+    run::<ChangingQueue>(&Cluster::start(1, 1), 10);
 }
