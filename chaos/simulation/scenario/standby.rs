@@ -18,6 +18,8 @@ const COUNTERS: [&str; 3] = ["{a}copied", "{b}copied", "{c}copied"];
 /// The names that one stream has in turn. Some share a shard, and others do not.
 const NAMES: [&str; 4] = ["{a}moved", "{a}renamed", "{b}moved", "{c}moved"];
 const IDENTITY: &str = "5-1";
+const REDRIVEN: &str = "{a}redriven";
+const DEAD_LETTERS: &str = "{b}redriven";
 
 pub(super) fn follow_and_promote(world: &mut World) -> ScenarioResult {
     cut_off_the_usual_clients(world)?;
@@ -25,6 +27,7 @@ pub(super) fn follow_and_promote(world: &mut World) -> ScenarioResult {
     run_with_power_cuts(world, "rename-reader", read_renames())?;
     run_with_power_cuts(world, "count-reader", read_counts())?;
     run_with_power_cuts(world, "dead-letter-reader", read_blocking_values())?;
+    run_with_power_cuts(world, "redrive-reader", read_redrive())?;
     run_with_power_cuts(world, "follower", follow())
 }
 
@@ -120,13 +123,7 @@ async fn read_blocking_values() -> ScenarioResult {
         sleep(RETRY_PAUSE).await;
     }
     let mut shards = next_changes(2, &mut cursor).await?;
-    let lists = || shards.iter().map(|row| &row.items()[9].items()[0]);
-    let is_expected =
-        |row: &Reply| row.items()[1..3].iter().filter_map(Reply::text).eq(["{a}failing", "{b}blocking"]);
-    if lists().all(|list| matches!(list, Reply::Array(_))) && !lists().flat_map(Reply::items).any(is_expected)
-    {
-        return Err(format!("a dead letter is missing from the transfers: {shards:?}"));
-    }
+    ensure_transfer_is_listed(&shards, ["{a}failing", "{b}blocking"], false)?;
     while shards.iter().flat_map(|row| &row.items()[9].items()[1..]).any(|list| !list.items().is_empty()) {
         sleep(RETRY_PAUSE).await;
         shards = next_changes(2, &mut cursor).await?;
@@ -144,6 +141,47 @@ async fn read_blocking_values() -> ScenarioResult {
     // The dead letter's stream takes the place of the deleted value.
     retry(1, &["DEL", "{b}blocking"]).await;
     retry(1, &["DEL", "{a}failing", "{b}blocking"]).await;
+    Ok(())
+}
+
+/// A redrive is listed as a transfer too. Its job stays, for [`delete_redriven_entry`].
+async fn read_redrive() -> ScenarioResult {
+    let failure: [&[&str]; 5] = [
+        &["XGROUP", "CREATE", REDRIVEN, "g", "0", "MKSTREAM"],
+        &["XGROUP", "SETPOLICY", REDRIVEN, "g", "ACKWAIT", "1000", "DEADLETTER", DEAD_LETTERS],
+        &["XADD", REDRIVEN, "1", "n", "1"],
+        &["XREADGROUP", "GROUP", "g", "ann", "STREAMS", REDRIVEN, ">"],
+        &["XNACK", REDRIVEN, "g", "FATAL", "IDS", "1", "1"],
+    ];
+    while retry(1, &["XLEN", DEAD_LETTERS]).await == Reply::Integer(0) {
+        for command in failure {
+            send_once(1, command).await;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+    let mut cursor = Vec::new();
+    next_changes(1, &mut cursor).await?;
+    while redriven_jobs(1).await.items().is_empty() {
+        send_once(1, &["XGROUP", "REDRIVE", REDRIVEN, "g"]).await;
+        sleep(RETRY_PAUSE).await;
+    }
+    ensure_transfer_is_listed(&next_changes(2, &mut cursor).await?, [DEAD_LETTERS, REDRIVEN], true)
+}
+
+async fn redriven_jobs(node: u64) -> Reply {
+    retry(node, &["XINFO", "EXPORT", REDRIVEN, "JOBS", "g", "-"]).await
+}
+
+fn ensure_transfer_is_listed(shards: &[Reply], names: [&str; 2], is_redrive: bool) -> ScenarioResult {
+    let lists = || shards.iter().map(|row| &row.items()[9].items()[0]);
+    let is_expected = |row: &Reply| {
+        row.items()[1..3].iter().filter_map(Reply::text).eq(names)
+            && integer(&row.items()[3]) == i64::from(is_redrive)
+    };
+    if lists().all(|list| matches!(list, Reply::Array(_))) && !lists().flat_map(Reply::items).any(is_expected)
+    {
+        return Err(format!("{names:?} is missing from the transfers: {shards:?}"));
+    }
     Ok(())
 }
 
@@ -183,6 +221,7 @@ async fn follow() -> ScenarioResult {
     while !matches!(copy(&NAMES[..1], &create).await, Some(Reply::Array(_))) {
         sleep(RETRY_PAUSE).await;
     }
+    delete_redriven_entry().await?;
     retry(2, &["XSTANDBY", "REPORT", FOLLOWER, "1234", "60000", ""]).await;
     let shows_copy = |status: ClusterStatus| {
         status.standby.is_some_and(|it| it.complete_at_ms == Some(1234))
@@ -215,6 +254,18 @@ async fn follow() -> ScenarioResult {
     tokio::join!(promoting, copying, renaming).0
 }
 
+/// A follower's XDEL leaves the group's own copy of the entry.
+async fn delete_redriven_entry() -> ScenarioResult {
+    let before = redriven_jobs(1).await;
+    // A second XDEL would delete the job itself, so it is sent only once.
+    copy(&[REDRIVEN], &[&["XIMPORT", "BEGIN", REDRIVEN], &["XDEL", REDRIVEN, "1"]]).await;
+    let after = redriven_jobs(2).await;
+    if after != before {
+        return Err(format!("a follower's XDEL has changed a redriven job from {before:?} to {after:?}"));
+    }
+    Ok(())
+}
+
 async fn promote() -> ScenarioResult {
     for (node, key) in (1..).zip(COUNTERS) {
         while retry(node, &["EXISTS", key]).await == Reply::Integer(0) {
@@ -243,7 +294,7 @@ async fn promote() -> ScenarioResult {
     if field(&policy, "deadletter")?.text().as_deref() != Some(NAMES[0]) {
         return Err(format!("the group lacks the policy that the follower has set: {policy:?}"));
     }
-    retry(1, &[&["DEL", name][..], &COUNTERS].concat()).await;
+    retry(1, &[&["DEL", name, REDRIVEN, DEAD_LETTERS][..], &COUNTERS].concat()).await;
     Ok(())
 }
 
