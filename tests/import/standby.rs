@@ -4,6 +4,7 @@ mod dead_letters;
 mod deletions;
 mod groups;
 mod interleavings;
+mod outages;
 mod renames;
 mod replacements;
 mod trims;
@@ -11,11 +12,11 @@ mod trims;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use rivermark_tests::Cluster;
 use rivermark_tests::cluster::{binary, expect_success, http_get};
+use rivermark_tests::{Cluster, Reply};
 use rustix::process::Signal;
 
-use crate::import::client::{Client, wait_until};
+use crate::import::client::{Client, fields, wait_until};
 use crate::import::link::Link;
 use crate::import::program::{Import, import};
 use crate::import::queues::{add_queue, policy, two_clusters};
@@ -41,6 +42,10 @@ fn catch_up(source: &mut Client, target: &mut Client) {
         let mark = source.number("INCR mark").to_string();
         wait_until("the mark is copied", || target.text("GET mark") == mark);
     }
+}
+
+fn is_complete(target: &mut Client) -> bool {
+    matches!(fields(&target.send("XSTANDBY INFO"))["complete-at"], Reply::Integer(_))
 }
 
 /// How many entries the follower has added.

@@ -1,9 +1,7 @@
 //! A standby's streams that the source replaces with other streams, which may have some of the same entries.
 
-use rivermark_tests::Reply;
-
-use super::{catch_up, copied_entries, follow, follow_until};
-use crate::import::client::{Client, fields, wait_until};
+use super::{catch_up, copied_entries, follow, follow_until, is_complete};
+use crate::import::client::wait_until;
 use crate::import::program::import;
 use crate::import::queues::{add_queue, two_clusters};
 
@@ -12,10 +10,6 @@ const DELIVER_AND_TRIM: &str = "XREADGROUP GROUP g ann STREAMS s >; XTRIM s MAXL
 const REPLACE_BY_COPY: &str = "COPY s new; RENAME new s";
 /// The line breaks keep it from matching a part of another word.
 const DEL: &str = "\r\nDEL\r\n";
-
-fn is_complete(target: &mut Client) -> bool {
-    matches!(fields(&target.send("XSTANDBY INFO"))["complete-at"], Reply::Integer(_))
-}
 
 /// Copies the stream that `before` creates, and then its `replacement`. Returns whether the standby called its copy complete when
 /// the follower sent this request.

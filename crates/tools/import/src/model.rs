@@ -82,14 +82,7 @@ impl Entry {
     }
 
     pub fn may_be_dead_letter(&self) -> bool {
-        self.dead_letter_origin().is_some()
-    }
-
-    /// The stream in which the job has failed last.
-    pub fn dead_letter_origin(&self) -> Option<Name> {
-        let [_, stream] =
-            self.fields.as_chunks().0.iter().rfind(|[name, _]| name == b"dead-letter-stream")?;
-        Some(Name(stream.clone()))
+        self.fields.iter().step_by(2).any(|name| name == b"dead-letter-stream")
     }
 
     /// Whether its size explains why the target lacks the entry. The exact limit depends on the whole request.

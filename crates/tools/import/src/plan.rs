@@ -127,12 +127,16 @@ pub(crate) fn properties(key: &Key, source: &Stream, target: &Stream, ahead_ms: 
         list.add("XGROUP DESTROY").arg(&name.0);
     }
     if !ApproxTime::agree(source.deadline, target.deadline) {
-        match source.deadline {
-            Some(deadline) => list.add("PEXPIREAT").arg(deadline.plus(ahead_ms).ms),
-            None => list.add("PERSIST"),
-        };
+        list.commands.push(set_deadline(key, source, ahead_ms));
     }
     list.commands
+}
+
+pub(crate) fn set_deadline(key: &Key, source: &Stream, ahead_ms: i64) -> Cmd {
+    match source.deadline {
+        Some(deadline) => key.command("PEXPIREAT").arg(deadline.plus(ahead_ms).ms).take(),
+        None => key.command("PERSIST"),
+    }
 }
 
 /// Makes a group at the target equal to that at the source.

@@ -7,12 +7,13 @@ mod tables;
 pub(crate) mod transfers;
 
 use rivermark_types::EntryId;
+use tokio::try_join;
 
 use self::tables::{Row, Table};
-use crate::fault::{Fault, Result};
+use crate::fault::{Fault, Result, if_supported};
 use crate::job::{Job, Writer};
 use crate::model::{
-    DefaultPolicy, Entry, Group, GroupDetails, Key, Name, Policies, Policy, Summary, local_ms,
+    DefaultPolicy, Entry, Group, GroupDetails, Key, Name, Policies, Policy, Summary, list, local_ms,
 };
 use crate::paging::Span;
 use crate::progress::{counted, note};
@@ -38,8 +39,12 @@ pub(crate) async fn copy(
     if wanted.are_known && job.queues.is_suspended(key) {
         let present = read::policies(&job.target, key, source).await?;
         copy_policies(writer, source, &present).await?;
-        if is_thorough || (wanted.delayed, wanted.next_due) != (present.delayed, present.next_due) {
-            Table::Delayed.copy(writer, ALL).await?;
+        let may_differ =
+            is_thorough || (wanted.delayed, wanted.next_due) != (present.delayed, present.next_due);
+        if may_differ && wanted.delayed + present.delayed > 0 {
+            let (at_source, at_target) =
+                try_join!(last_delayed(job.source.cluster(), key), last_delayed(&job.target, key))?;
+            Table::Delayed.copy(writer, EntryId::MIN..=at_source.max(at_target)).await?;
         }
         for name in wanted.by_owner.keys().flatten() {
             if job.arguments.standby {
@@ -62,6 +67,21 @@ pub(crate) async fn copy(
 /// A page of a stream's delayed entries, from an id on.
 pub(crate) async fn delayed(server: &Server, key: &Key, start: EntryId) -> Result<Vec<Entry>> {
     Ok(Table::Delayed.page(Some(server), key, start).await?.unwrap_or_default())
+}
+
+/// Where a reader of delayed entries must stop, or a steady producer would keep it reading forever.
+async fn last_delayed(server: &Server, key: &Key) -> Result<EntryId> {
+    let command = key.command("XREVRANGE").arg(&["+", "-", "COUNT", "1", "DELAYED"]).take();
+    let Some(reply) = if_supported(server.query(key, command).await)? else { return Ok(EntryId::MAX) };
+    let last = list(reply)?.pop().map(Entry::parse).transpose()?;
+    Ok(last.map_or(EntryId::MIN, |entry| entry.id))
+}
+
+pub(crate) async fn has_delayed(server: &Server, key: &Key) -> Result<bool> {
+    match last_delayed(server, key).await {
+        Err(Fault::ConcurrentChange(_)) => Ok(false),
+        last => Ok(last? > EntryId::MIN),
+    }
 }
 
 /// Removes the entries that the source has too, delayed or not. They must be in order.

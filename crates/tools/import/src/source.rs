@@ -34,9 +34,9 @@ impl Source {
         }
     }
 
-    /// Only for a standby, whose source is never a file.
+    /// Only for a source that cannot be a file: that of a standby, or one that has shown policies.
     pub fn cluster(&self) -> &Server {
-        &self.live().expect("a standby's source is a cluster").server
+        &self.live().expect("the source is a cluster").server
     }
 
     /// The epoch as of the last verification.

@@ -13,7 +13,7 @@ use crate::import::client::{Client, fields};
 /// Precedes a job's number in its entry.
 const MARKER: &str = "job#";
 /// Each with its weight. The words in braces are filled in, and the source may refuse a command.
-const CHANGES: [(u32, &str); 10] = [
+const CHANGES: [(u32, &str); 11] = [
     (4, "{add}; {add}"),
     (3, "{read}"),
     (6, "{read}; XNACK {key} g FATAL IDS 1 {pending}"),
@@ -24,6 +24,7 @@ const CHANGES: [(u32, &str); 10] = [
     (1, "XGROUP REDRIVE dead:{key} g"),
     (1, "XGROUP SETPOLICY {key} g DEADLETTER {stream}:{key}"),
     (1, "RENAMENX final:{key} old{count}:{key}"),
+    (2, "RENAMENX final:{key} mixed{jobs}:{key}; XADD mixed{jobs}:{key} NOMKSTREAM * n ordinary"),
 ];
 
 struct FailingJobs {
@@ -55,6 +56,7 @@ impl Workload for FailingJobs {
             let mut line = template
                 .replace("{add}", &format!("XADD {{key}} {next} customer {{count}} n {MARKER}{next}."))
                 .replace("{read}", "XREADGROUP GROUP g ann STREAMS {key} >")
+                .replace("{jobs}", &self.added_at.len().to_string())
                 .replace("{count}", &random.random_range(0..4).to_string())
                 .replace("{stream}", if random.random_bool(0.7) { "dead" } else { "final" })
                 .replace("{key}", &self.key);

@@ -1,6 +1,7 @@
 //! Brings one stream of a standby up to date. The standby may be promoted between any two writes.
 
 use rivermark_types::EntryId;
+use tokio::try_join;
 
 use super::{Mirror, OwnedStream, Pass};
 use crate::fault::{Fault, Result};
@@ -43,19 +44,24 @@ impl Mirror<'_> {
             target = read::stream(&job.target, key).await?;
         }
         let fingerprints = Box::pin(self.write(writer, &source, target, Pass::Thorough)).await?;
-        self.finish(writer, wanted).await?;
+        self.finish(writer, wanted, wanted.policies.may_delay()).await?;
         self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
         Ok(())
     }
 
-    /// Adds the source's new entries and redriven jobs, and removes nothing. The key must be missing, or have the
+    /// Adds the source's new entries and redriven jobs, extends the time to live, and removes nothing. The key must be missing, or have the
     /// writer's identity.
     pub async fn add_missing(&self, writer: &Writer<'_>) -> Result<()> {
         let Writer { job, key, .. } = *writer;
+        // The summary does not show a delayed dead letter that becomes an entry between its requests.
+        let (had_delayed, target) =
+            try_join!(queues::has_delayed(job.source.cluster(), key), read::stream(&job.target, key))?;
         let source = job.source_stream(key).await?.ok_or(Fault::Replaced)?;
         let wanted = &source.summary;
-        let target = read::stream(&job.target, key).await?;
         self.update_owned(key, |owned| owned.fingerprints = None);
+        if target.as_ref().is_some_and(|it| ApproxTime::is_earlier(it.deadline, source.deadline)) {
+            writer.apply_now(vec![plan::set_deadline(key, &source, job.target.ahead_ms())]).await?;
+        }
         let target = Box::pin(self.prepare_append(writer, &source, target, false)).await?;
         self.appender(writer, &source, target.map(|it| it.summary.last_id)).add_entries().await?;
         if wanted.policies.delayed > 0 || wanted.groups.values().any(|group| group.pending > 0) {
@@ -70,7 +76,7 @@ impl Mirror<'_> {
             }
             Box::pin(queues::transfers::add_jobs(writer, wanted, &target)).await?;
         }
-        self.finish(writer, wanted).await
+        self.finish(writer, wanted, had_delayed || wanted.policies.may_delay()).await
     }
 
     /// Writes what must precede the source's new entries. Returns the stream as the standby has it afterwards.
@@ -103,8 +109,8 @@ impl Mirror<'_> {
         Ok(target)
     }
 
-    async fn finish(&self, writer: &Writer<'_>, copied: &Summary) -> Result<()> {
-        if copied.policies.may_delay() {
+    async fn finish(&self, writer: &Writer<'_>, copied: &Summary, may_delay: bool) -> Result<()> {
+        if may_delay {
             Box::pin(self.append_newly_due(writer, copied)).await?;
         }
         if self.update_owned(writer.key, |owned| owned.lacks_large_entries) {

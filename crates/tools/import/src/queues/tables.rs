@@ -163,6 +163,26 @@ impl Table<'_> {
         Ok(None)
     }
 
+    /// The first row of a standby's source that matches. Reads no page that begins after `last`.
+    pub async fn find_at_source(
+        self,
+        job: &Job<'_>,
+        key: &Key,
+        last: EntryId,
+        matches: impl Fn(&Entry) -> bool,
+    ) -> Result<Option<EntryId>> {
+        let mut next = Some(EntryId::MIN);
+        while let Some(start) = next.filter(|start| *start <= last) {
+            let rows = self.page(Some(job.source.cluster()), key, start).await?.unwrap_or_default();
+            job.throttle(rows.iter().map(Entry::bytes).sum()).await;
+            if let Some(row) = rows.iter().find(|row| matches(row)) {
+                return Ok(Some(row.id));
+            }
+            next = rows.last().and_then(|row| row.id.successor());
+        }
+        Ok(None)
+    }
+
     pub async fn copy(self, writer: &Writer<'_>, span: Span) -> Result<()> {
         let Writer { job, key, .. } = *writer;
         let mut rest = Some(span);

@@ -1,41 +1,77 @@
 //! Finds and adds the dead letters and redriven jobs that a standby needs before it removes them from another stream.
 
-use std::collections::BTreeSet;
-
 use rivermark_types::EntryId;
 
-use super::ALL;
-use super::kept::is_in_row;
+use super::kept::{KeptEntries, is_in_row};
+use super::last_delayed;
 use super::standby::commands_to_create_group;
 use super::tables::{Row, Table};
-use crate::fault::{Fault, Result};
-use crate::job::Writer;
-use crate::model::{Entry, Group, Key, Name, Policies, Summary};
-use crate::read;
-use crate::server::Server;
+use crate::entries::{Pages, total_bytes};
+use crate::fault::Result;
+use crate::job::{Job, Writer};
+use crate::model::{Entry, Key, Name, Stream, Summary};
+use crate::paging::Span;
 
-pub(crate) async fn has_redriven_jobs(writer: &Writer<'_>) -> Result<bool> {
-    for (name, group) in &read::groups(writer.job.source.cluster(), writer.key).await? {
-        if first_redriven(writer, name, group).await?.is_some() {
+/// Whether a source's stream has redriven jobs, or dead letters after the id `copied`. A dead letter can be a delayed entry, then an entry,
+/// and then a group's own copy. Reading in that order also finds one that moves on meanwhile.
+pub(crate) async fn has_transferred_jobs(job: &Job<'_>, key: &Key, copied: EntryId) -> Result<bool> {
+    if has_delayed_dead_letters(job, key).await? {
+        return Ok(true);
+    }
+    let Some(source) = job.source_stream(key).await? else { return Ok(false) };
+    let last_id = source.summary.last_id;
+    if let Some(first) = copied.successor().filter(|first| *first <= last_id)
+        && has_dead_letters(job, key, &source, first..=last_id).await?
+    {
+        return Ok(true);
+    }
+    has_redriven_jobs(job, key, &source.summary).await
+}
+
+async fn has_delayed_dead_letters(job: &Job<'_>, key: &Key) -> Result<bool> {
+    let last = last_delayed(job.source.cluster(), key).await?;
+    if last == EntryId::MIN {
+        return Ok(false);
+    }
+    let _permit = job.reserve_for_kept_jobs(u64::MAX).await;
+    Ok(Table::Delayed.find_at_source(job, key, last, Entry::may_be_dead_letter).await?.is_some())
+}
+
+async fn has_dead_letters(job: &Job<'_>, key: &Key, source: &Stream, span: Span) -> Result<bool> {
+    let mut pages = Pages::new(job, key, source, span.clone());
+    while let Some((page, _permit)) = pages.read().await? {
+        job.progress.count_entries(page.len(), total_bytes(&page));
+        if page.iter().any(Entry::may_be_dead_letter) {
+            return Ok(true);
+        }
+    }
+    let mut kept = KeptEntries::of_stream(job.source.cluster(), key, span).await?;
+    let _permit = job.reserve_for_kept_jobs(kept.pending).await;
+    while let Some(page) = kept.next_page().await? {
+        job.throttle(total_bytes(&page)).await;
+        if page.iter().any(Entry::may_be_dead_letter) {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-async fn first_redriven(writer: &Writer<'_>, name: &Name, group: &Group) -> Result<Option<EntryId>> {
-    let Writer { job, key, .. } = *writer;
-    let _permit = job.reserve_for_kept_jobs(group.pending).await;
-    let mut next = (group.pending > 0).then_some(EntryId::MIN);
-    while let Some(start) = next {
-        let rows = Table::Jobs(name).page(Some(job.source.cluster()), key, start).await?.unwrap_or_default();
-        job.throttle(rows.iter().map(Entry::bytes).sum()).await;
-        if let Some(row) = rows.iter().find(|row| is_redriven(&row.fields)) {
-            return Ok(Some(row.id));
+pub(crate) async fn has_redriven_jobs(job: &Job<'_>, key: &Key, source: &Summary) -> Result<bool> {
+    for name in source.groups.keys() {
+        if first_redriven(job, key, source, name).await?.is_some() {
+            return Ok(true);
         }
-        next = rows.last().and_then(|row| row.id.successor());
     }
-    Ok(None)
+    Ok(false)
+}
+
+async fn first_redriven(job: &Job<'_>, key: &Key, source: &Summary, group: &Name) -> Result<Option<EntryId>> {
+    let pending = source.groups[group].pending;
+    if pending == 0 {
+        return Ok(None);
+    }
+    let _permit = job.reserve_for_kept_jobs(pending).await;
+    Table::Jobs(group).find_at_source(job, key, source.last_id, |row| is_redriven(&row.fields)).await
 }
 
 fn is_redriven(row: &[Vec<u8>]) -> bool {
@@ -44,8 +80,9 @@ fn is_redriven(row: &[Vec<u8>]) -> bool {
 
 /// Adds the transferred jobs that are not among the stream's entries, and removes nothing.
 pub(crate) async fn add_jobs(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<()> {
-    for (name, group) in &source.groups {
-        let Some(first) = first_redriven(writer, name, group).await? else { continue };
+    let Writer { job, key, .. } = *writer;
+    for name in source.groups.keys() {
+        let Some(first) = first_redriven(job, key, source, name).await? else { continue };
         if !target.groups.contains_key(name) {
             writer.apply_now(commands_to_create_group(writer, source, name, EntryId::MIN)).await?;
         }
@@ -54,33 +91,8 @@ pub(crate) async fn add_jobs(writer: &Writer<'_>, source: &Summary, target: &Sum
     }
     // A stream that cannot take a dead letter at once keeps it as a delayed entry.
     if source.policies.delayed > 0 {
-        Table::Delayed.add(writer, ALL, |row| row.target.is_empty()).await?;
+        let last = last_delayed(job.source.cluster(), key).await?;
+        Table::Delayed.add(writer, EntryId::MIN..=last, |row| row.target.is_empty()).await?;
     }
     Ok(())
-}
-
-/// The streams to which a stream's groups send dead letters, or have sent some.
-pub(crate) async fn dead_letter_streams(server: &Server, key: &Key) -> Result<BTreeSet<Key>> {
-    let mut names = Vec::new();
-    for group in read::groups(server, key).await?.keys() {
-        match dead_letter_streams_of_group(server, key, group).await {
-            Err(Fault::ConcurrentChange(_)) => {}
-            found => names.extend(found?),
-        }
-    }
-    Ok(names.into_iter().map(|name| Key { database: key.database, name }).collect())
-}
-
-async fn dead_letter_streams_of_group(server: &Server, key: &Key, group: &Name) -> Result<Vec<Name>> {
-    let (now, [reply]) = server.query_all(key, [key.command("XINFO POLICY").arg(&group.0).take()]).await?;
-    let mut policies = Policies::default();
-    policies.add_group(group, reply, now)?;
-    let mut names: Vec<_> = policies.dead_letter_streams().collect();
-    let mut next = Some(EntryId::MIN);
-    while let Some(start) = next {
-        let origins = Table::Origins(group).page(Some(server), key, start).await?.unwrap_or_default();
-        next = origins.last().and_then(|row| row.id.successor());
-        names.extend(origins.into_iter().filter_map(|row| row.fields.into_iter().next()).map(Name));
-    }
-    Ok(names)
 }

@@ -309,6 +309,10 @@ impl Changes {
         }
     }
 
+    pub fn keys(&self) -> Option<&BTreeSet<Key>> {
+        self.keys.as_ref().map(|keys| &keys.all)
+    }
+
     pub fn may_have_created(&self, key: &Key) -> bool {
         self.keys.as_ref().is_none_or(|keys| keys.created.contains(key))
     }
@@ -381,7 +385,8 @@ impl ChangeTracker {
     }
 
     pub fn take(&mut self) -> Option<ChangedKeys> {
-        std::mem::replace(&mut self.changes, Changes::nothing()).keys
+        let changes = std::mem::replace(&mut self.changes, Changes::nothing());
+        if changes.may_lack_transfers() { None } else { changes.keys }
     }
 }
 

@@ -24,11 +24,13 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 use self::completeness::Completeness;
 use self::pass::Backlog;
+use self::past_transfers::Search;
 use self::start::{Facts, Start};
 use crate::fault::{Fault, Result};
 use crate::job::Job;
 use crate::job::follower::{CopySource, Follower, RoleInfo};
 use crate::mirror::{Mirror, Pass};
+use crate::model::Key;
 use crate::progress::{counted, note};
 use crate::report::{Verdict, print};
 use crate::source::Live;
@@ -98,10 +100,12 @@ async fn ensure_patterns_match(job: &Job<'_>, live: &Live) -> anyhow::Result<()>
     if job.arguments.ensure_patterns_match(&keys, &future_keys).is_ok() {
         return Ok(());
     }
-    for (_, found) in
-        job.each(&keys, async |key| queues::transfers::dead_letter_streams(&live.server, key).await).await?
-    {
-        future_keys.extend(found.unwrap_or_default());
+    let read_names = async |key: &Key| {
+        let stream = job.source_stream(key).await?.unwrap_or_default();
+        Ok(Vec::from_iter(stream.summary.policies.dead_letter_streams()))
+    };
+    for (key, names) in job.each(&keys, read_names).await? {
+        future_keys.extend(names.into_iter().flatten().map(|name| Key { database: key.database, name }));
     }
     job.arguments.ensure_patterns_match(&keys, &future_keys)
 }
@@ -160,7 +164,7 @@ impl Standby<'_> {
         loop {
             job.with_retries(async || self.poll().await).await?;
             let position = position(live);
-            let (keys, pass) = self.changed_keys().await?;
+            let (keys, pass) = self.changed_keys(&mut backlog).await?;
             owes_announcement |= pass == Pass::Quick;
             if topology_epoch.replace(position.topology_epoch) != Some(position.topology_epoch) {
                 job.with_retries(async || metadata::copy(job, live).await).await?;
@@ -227,14 +231,18 @@ impl Standby<'_> {
     }
 
     /// If the source does not know which keys have changed, these are all keys of both sides, and a quick pass skips many of them.
-    async fn changed_keys(&self) -> anyhow::Result<(ChangedKeys, Pass)> {
+    /// The backlog then gets a new search, because the transfers are unknown too.
+    async fn changed_keys(&self, backlog: &mut Backlog) -> anyhow::Result<(ChangedKeys, Pass)> {
         let job = self.job;
         if let Some(mut keys) = self.live.take_changes() {
             keys.all.retain(|key| job.arguments.selects(&key.name.0));
             return Ok((keys, Pass::Thorough));
         }
         let mut keys = job.with_retries(async || discover::keys(job, self.live).await).await?;
-        keys.append(&mut job.with_retries(async || discover::keys_of_target(job, None).await).await?);
+        let mut copied = job.with_retries(async || discover::keys_of_target(job, None).await).await?;
+        // A resync has saved all that it may remove.
+        backlog.search = Some(Search::new(!copied.is_empty() && !job.arguments.resync));
+        keys.append(&mut copied);
         job.progress.begin_keys("Looking up", keys.len(), "key");
         Ok((ChangedKeys { all: keys, created: BTreeSet::new() }, Pass::Quick))
     }

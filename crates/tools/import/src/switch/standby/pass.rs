@@ -11,6 +11,7 @@ use tokio::try_join;
 use super::Standby;
 use super::completeness::Unfinished;
 use super::overlap::have_common_entry;
+use super::past_transfers::Search;
 use super::steps::{self, Contents, Moves, Sides, Step};
 use super::write_barrier::TransferCopier;
 use crate::fault::{Fault, Result};
@@ -34,6 +35,7 @@ pub(super) struct Backlog {
     pub postponed: BTreeMap<Key, String>,
     /// `None` if it is unknown what the standby lacks.
     pub unfinished: Option<BTreeSet<Unfinished>>,
+    pub search: Option<Search>,
 }
 
 #[derive(Default)]
@@ -44,6 +46,7 @@ struct State {
     copied: BTreeSet<StreamUid>,
     failures: Failures,
     postponed: BTreeMap<Key, String>,
+    search: Option<Search>,
 }
 
 enum CopyOutcome {
@@ -76,9 +79,10 @@ impl State {
 
     /// `renamed` are the streams that the source has renamed during the pass.
     fn into_backlog(self, created: &BTreeSet<Key>, renamed: Option<BTreeSet<StreamUid>>) -> Backlog {
-        let Self { remaining, interrupted, copied, failures, postponed } = self;
+        let Self { remaining, interrupted, copied, failures, postponed, search } = self;
+        let search = search.filter(|search| !search.is_finished());
         let open = || remaining.iter().chain(&interrupted);
-        let unfinished = renamed.filter(|_| failures.is_empty()).map(|renamed| {
+        let unfinished = renamed.filter(|_| failures.is_empty() && search.is_none()).map(|renamed| {
             let mut streams = &renamed - &copied;
             streams
                 .extend(open().flat_map(|(_, sides)| [sides.source, sides.target]).filter_map(Content::uid));
@@ -88,7 +92,7 @@ impl State {
         let all: BTreeSet<Key> =
             open().map(|(key, _)| key).chain(failures.iter().map(|(key, _)| key)).cloned().collect();
         let keys = ChangedKeys { created: &all & created, all };
-        Backlog { keys, deferred: remaining.into_keys().collect(), failures, postponed, unfinished }
+        Backlog { keys, deferred: remaining.into_keys().collect(), failures, postponed, unfinished, search }
     }
 }
 
@@ -101,15 +105,11 @@ impl Standby<'_> {
     ) -> anyhow::Result<Backlog> {
         let Self { job, live, follower, .. } = *self;
         keys.extend(backlog.keys);
-        let mut state = State { remaining: self.read_contents(keys.all).await?, ..State::default() };
-        if pass == Pass::Quick {
-            Box::pin(self.add_past_transfers(&state.remaining)).await?;
-        }
+        let mut state = Box::pin(self.begin_pass(keys.all, backlog.search)).await?;
         loop {
             job.progress.status("");
             self.verify_source().await?;
-            let start = async || Box::pin(TransferCopier::start(self, state.awaiting_rename())).await;
-            let transfers = job.with_retries(start).await?;
+            let transfers = self.copy_transfers(&mut state).await?;
             // A new key that has failed may have the data of a deferred one.
             let lacks_new_key = state.failures.iter().any(|(key, _)| keys.created.contains(key));
             let may_discard = |key: &Key| {
@@ -150,6 +150,27 @@ impl Standby<'_> {
             .into_backlog(&keys.created, live.later_changes().renamed(|name| job.arguments.selects(name))))
     }
 
+    async fn begin_pass(&self, mut keys: BTreeSet<Key>, mut search: Option<Search>) -> anyhow::Result<State> {
+        if let Some(search) = &mut search {
+            self.add_arrivals(search, &mut keys).await?;
+        }
+        let remaining = self.read_contents(keys).await?;
+        if let Some(search) = &mut search {
+            self.search_streams(search, &remaining).await?;
+        }
+        Ok(State { remaining, search, ..State::default() })
+    }
+
+    async fn copy_transfers(&self, state: &mut State) -> anyhow::Result<TransferCopier<'_>> {
+        let start = async || Box::pin(TransferCopier::start(self, state.awaiting_rename())).await;
+        let mut transfers = self.job.with_retries(start).await?;
+        if let Some(fault) = state.search.as_mut().and_then(|search| search.advance(&transfers.blocked)) {
+            let streams = state.remaining.iter().filter(|(_, sides)| sides.target.uid().is_some());
+            transfers.block(streams.map(|(key, _)| key), &fault);
+        }
+        Ok(transfers)
+    }
+
     /// A `blocked` stream may have the standby's only copy of some jobs. It is discarded only if their destination may need its name.
     async fn next_step(
         &self,
@@ -157,7 +178,8 @@ impl Standby<'_> {
         blocked: &BTreeMap<Key, Fault>,
         may_discard: impl Fn(&Key) -> bool,
     ) -> anyhow::Result<Option<Step>> {
-        if let Some(step) = steps::next(contents, |key| may_discard(key) && !blocked.contains_key(key)) {
+        let has_no_jobs = |key: &Key| contents[key].target.uid().is_none() || !blocked.contains_key(key);
+        if let Some(step) = steps::next(contents, |key| may_discard(key) && has_no_jobs(key)) {
             return Ok(Some(step));
         }
         let may_wait_for_itself = |key: &Key| {

@@ -1,72 +1,138 @@
-//! Finds the transfers that may have happened while the follower did not know the source's changes: those between each queue and its
-//! dead-letter streams, in both directions.
+//! Finds the jobs that have moved to other streams while the follower did not know the source's changes.
+//!
+//! Names prove nothing about that time, because streams may have been renamed, and groups and policies removed. So the search reads all
+//! that the standby lacks, and until the jobs that it finds are copied, any stream may have the standby's only copy of one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivermark_types::EntryId;
+use rivermark_types::{EntryId, StreamUid};
 
 use super::Standby;
 use super::steps::{self, Contents};
-use crate::fault::Result;
+use super::write_barrier::{MISSED_CHANGES, wait_for_arrival};
+use crate::fault::{Fault, Result};
 use crate::model::Key;
-use crate::paging::Order;
-use crate::queues::transfers::dead_letter_streams;
+use crate::queues::transfers::has_transferred_jobs;
+use crate::read;
 use crate::source::transfers::Destination;
 
-/// A guess, which limits how many entries of unknown size are read at a time.
-const NEWEST_ENTRY_BYTES: usize = 64 * 1024;
+const RENAMED: &str = "a stream that may have received its jobs keeps being renamed at the source";
+
+/// Usually lasts for one pass.
+pub(super) struct Search {
+    place: Place,
+    /// False if the standby has no job to lose. The search then only waits for those in transit, which a complete copy must have.
+    guards_jobs: bool,
+}
+
+/// Where the jobs may be.
+enum Place {
+    /// Has the reason for the wait.
+    InTransit(Fault),
+    AnyStream,
+    /// Those that were renamed while the search read them.
+    Streams(BTreeSet<StreamUid>),
+    /// Wherever the open transfers from these origins lead.
+    Transfers(BTreeSet<Key>),
+}
+
+impl Search {
+    pub fn new(guards_jobs: bool) -> Self {
+        Self { place: Place::AnyStream, guards_jobs }
+    }
+
+    pub fn is_finished(&self) -> bool {
+        matches!(&self.place, Place::Transfers(origins) if origins.is_empty())
+    }
+
+    /// Takes the origins that are still blocked after an attempt to copy all open transfers. Returns why no stream may lose a job yet.
+    pub fn advance(&mut self, blocked: &BTreeMap<Key, Fault>) -> Option<Fault> {
+        let fault = match &mut self.place {
+            Place::InTransit(fault) => fault.clone(),
+            Place::AnyStream => Fault::Postponed(MISSED_CHANGES.to_owned()),
+            Place::Streams(_) => Fault::Postponed(RENAMED.to_owned()),
+            Place::Transfers(origins) => {
+                origins.retain(|key| blocked.contains_key(key));
+                blocked[origins.first()?].clone()
+            }
+        };
+        self.guards_jobs.then_some(fault)
+    }
+}
 
 impl Standby<'_> {
-    pub(super) async fn add_past_transfers(&self, contents: &Contents) -> anyhow::Result<()> {
+    /// Waits for the jobs in transit, and adds the keys at which they may have arrived.
+    pub(super) async fn add_arrivals(
+        &self,
+        search: &mut Search,
+        keys: &mut BTreeSet<Key>,
+    ) -> anyhow::Result<()> {
         let Self { job, live, .. } = *self;
-        let new_names = steps::moves(contents);
-        let has_copies = contents.values().any(|sides| sides.target.uid().is_some());
-        let read = async |key: &Key| {
-            let sides = contents[key];
-            let mut found = BTreeSet::new();
-            // The source may have destroyed a group since it made its dead letters.
-            for (server, content) in [(&live.server, sides.source), (&job.target, sides.target)] {
-                if content.uid().is_some() {
-                    found.append(&mut dead_letter_streams(server, key).await?);
-                }
-            }
-            let renamed: Vec<_> = found.iter().filter_map(|key| new_names.get(key).cloned()).collect();
-            found.extend(renamed);
-            let is_new =
-                has_copies && sides.source.uid().is_some() && sides.source.uid() != sides.target.uid();
-            Ok((found, if is_new { self.origin_of_newest_entry(key).await? } else { None }))
+        if !matches!(search.place, Place::InTransit(_) | Place::AnyStream) {
+            return Ok(());
+        }
+        let is_selected = |key: &Key| job.arguments.selects(&key.name.0);
+        let wait = async || match wait_for_arrival(live, is_selected).await {
+            Err(fault @ Fault::Postponed(_)) => Ok(Place::InTransit(fault)),
+            other => other.map(|()| Place::AnyStream),
         };
-        let keys = contents.keys().cloned().collect();
-        let mut by_queue = BTreeMap::<Key, BTreeSet<Key>>::new();
-        for (key, (found, origin)) in contents.keys().zip(self.read_each(&keys, read).await?) {
-            if !found.is_empty() {
-                by_queue.entry(key.clone()).or_default().extend(found);
-            }
-            if let Some(origin) = origin {
-                by_queue.entry(origin).or_default().insert(key.clone());
-            }
+        search.place = job.with_retries(wait).await?;
+        match live.later_changes().keys() {
+            Some(changed) => keys.extend(changed.iter().filter(|key| is_selected(key)).cloned()),
+            None => search.place = Place::InTransit(Fault::Postponed(MISSED_CHANGES.to_owned())),
         }
-        let mut transfers = Vec::new();
-        for (queue, streams) in by_queue {
-            for stream in streams {
-                transfers.push((queue.clone(), Destination { key: stream.clone(), is_redrive: false }));
-                transfers.push((stream, Destination { key: queue.clone(), is_redrive: true }));
-            }
-        }
-        live.transfers().add(transfers);
         Ok(())
     }
 
-    /// Neither a group nor the standby knows a dead-letter stream that was created and then renamed.
-    async fn origin_of_newest_entry(&self, key: &Key) -> Result<Option<Key>> {
-        let _permit = self.job.reserve_entry_bytes(NEWEST_ENTRY_BYTES).await;
-        let newest =
-            match self.job.source.end_entry(key, EntryId::MIN..=EntryId::MAX, Order::NewestFirst).await {
-                Err(fault) if fault.is_about_stream() => None,
-                other => other?,
+    /// Searches the streams of one pass. Any other stream is unchanged since an earlier pass has searched it.
+    pub(super) async fn search_streams(
+        &self,
+        search: &mut Search,
+        contents: &Contents,
+    ) -> anyhow::Result<()> {
+        let Self { job, live, .. } = *self;
+        let is_wanted = |uid| match &search.place {
+            Place::InTransit(_) | Place::AnyStream => search.guards_jobs,
+            Place::Streams(uids) => uids.contains(&uid),
+            Place::Transfers(_) => false,
+        };
+        let wanted = contents.iter().filter(|(_, sides)| sides.source.uid().is_some_and(is_wanted));
+        self.open_transfers(wanted.map(|(key, _)| key.clone()).collect(), contents).await?;
+        let renamed = live.later_changes().renamed(|name| job.arguments.selects(name));
+        if let Place::AnyStream | Place::Streams(_) = search.place
+            && let Some(mut renamed) = renamed
+        {
+            renamed.retain(|uid| is_wanted(*uid));
+            search.place = if renamed.is_empty() {
+                // Listed transfers count too, because a job may have left a stream just before the search read it.
+                Place::Transfers(live.transfers().origins().cloned().collect())
+            } else {
+                Place::Streams(renamed)
             };
-        Ok(newest
-            .and_then(|entry| entry.dead_letter_origin())
-            .map(|name| Key { database: key.database, name }))
+        }
+        Ok(())
+    }
+
+    /// Opens a transfer to each of these streams that has received jobs, or cannot be read. The origins are unknown, so the
+    /// transfer has the stream itself as its origin.
+    async fn open_transfers(&self, keys: BTreeSet<Key>, contents: &Contents) -> anyhow::Result<()> {
+        let Self { job, live, .. } = *self;
+        let old_names: BTreeMap<_, _> =
+            steps::moves(contents).into_iter().map(|(old, new)| (new, old)).collect();
+        let has_jobs = async |key: &Key| -> Result<bool> {
+            let old_name = old_names.get(key).unwrap_or(key);
+            let mut copied = EntryId::MIN;
+            if contents[old_name].target == contents[key].source {
+                copied = read::stream(&job.target, old_name).await?.unwrap_or_default().summary.last_id;
+            }
+            Box::pin(has_transferred_jobs(job, key, copied)).await
+        };
+        job.progress.begin_keys("Looking for dead letters", keys.len(), "stream");
+        let results = job.each(&keys, has_jobs).await?;
+        let found = results.into_iter().filter(|(_, has_jobs)| *has_jobs != Ok(false));
+        let transfers =
+            found.map(|(key, _)| (key.clone(), Destination { key: key.clone(), is_redrive: false }));
+        live.transfers().add(transfers.collect());
+        self.verify_source().await
     }
 }

@@ -19,12 +19,15 @@ use crate::job::{STREAMS_AT_ONCE, WriteBarrier, Writer};
 use crate::model::{Content, Key};
 use crate::queues::transfers::has_redriven_jobs;
 use crate::read;
+use crate::source::Live;
 use crate::source::changes::{MessageNumbers, Position};
 use crate::source::transfers::{CYCLING_JOBS, Destination, Trace, Version};
 
 /// Other streams wait for the end of the pass, so a later pass continues to wait.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(1);
 const ARRIVAL_POLL_INTERVAL: Duration = Duration::from_millis(5);
+pub(super) const MISSED_CHANGES: &str = "the follower has missed changes of the source";
+const IN_TRANSIT: &str = "its jobs may still be in transit between the source's shards";
 /// More than the streams that are in use at a time.
 const LOCKS_MAX: usize = 8 * STREAMS_AT_ONCE;
 
@@ -54,6 +57,12 @@ impl<'a> TransferCopier<'a> {
         let origins = standby.live.transfers().origins().cloned().collect();
         copier.blocked = copier.copy_from(origins).await?;
         Ok(copier)
+    }
+
+    pub fn block<'k>(&mut self, keys: impl Iterator<Item = &'k Key>, fault: &Fault) {
+        for key in keys {
+            self.blocked.entry(key.clone()).or_insert_with(|| fault.clone());
+        }
     }
 
     /// Must precede the first read of an update.
@@ -97,9 +106,7 @@ impl<'a> TransferCopier<'a> {
             live.verify().await?;
             job.ensure_standby_may_follow()?;
             if live.later_changes().may_lack_transfers() {
-                trace.fail_round(&Fault::Postponed(
-                    "the follower has missed changes of the source".to_owned(),
-                ));
+                trace.fail_round(&Fault::Postponed(MISSED_CHANGES.to_owned()));
             }
         }
         Ok(trace.finish(&mut live.transfers()))
@@ -112,7 +119,7 @@ impl<'a> TransferCopier<'a> {
         }
         let lock = self.lock_of(&to.key);
         let latest = live.transfers().version;
-        self.wait_for_arrival(&to.key).await?;
+        wait_for_arrival(live, |key| *key == to.key).await?;
         let mut additions = lock.additions.write().await;
         if lock.copied.borrow().get(&to.is_redrive) < Some(&version) {
             *additions += 1;
@@ -135,52 +142,47 @@ impl<'a> TransferCopier<'a> {
         let Content::Stream(identity) = source else { return Ok(()) };
         let writer = Writer::of_stream(job, key, identity);
         // The standby may lack the space for a queue's new entries until it has trimmed old ones.
-        if is_redrive && !Box::pin(has_redriven_jobs(&writer)).await? {
-            return writer.verify().await.map(drop);
+        if is_redrive {
+            let queue = read::stream(&live.server, key).await?.unwrap_or_default();
+            if !Box::pin(has_redriven_jobs(job, key, &queue.summary)).await? {
+                return writer.verify().await.map(drop);
+            }
         }
         if target != source && (target != Content::Nothing || self.awaiting_rename.contains(key)) {
             return Err(Fault::Replaced);
         }
         Box::pin(mirror.add_missing(&writer)).await
     }
-
-    /// Waits until the jobs that are in transit between the source's shards can be read under this key.
-    async fn wait_for_arrival(&self, key: &Key) -> Result<()> {
-        let live = self.standby.live;
-        if position(live).held_dead_letters.contains(key) {
-            return Err(still_in_transit(key));
-        }
-        self.wait_for_messages(key, |position| position.in_outboxes).await?;
-        // A receiver may have answered just before it got a message, and its sender just after that.
-        live.poll().await?;
-        self.wait_for_messages(key, |position| position.in_inboxes).await?;
-        if position(live).blocking_values.contains(key) {
-            return Err(Fault::Postponed(format!(
-                "dead letters wait behind the value of {key} at the source"
-            )));
-        }
-        Ok(())
-    }
-
-    /// Ignores later messages, because a busy source always has some.
-    async fn wait_for_messages(&self, key: &Key, messages: fn(Position) -> MessageNumbers) -> Result<()> {
-        let live = self.standby.live;
-        let began = Instant::now();
-        let awaited = messages(position(live));
-        while messages(position(live)).has_any_up_to(&awaited) {
-            let now = Instant::now();
-            if now - began > ARRIVAL_TIMEOUT {
-                return Err(still_in_transit(key));
-            }
-            sleep(ARRIVAL_POLL_INTERVAL).await;
-            live.poll_after(now).await?;
-        }
-        Ok(())
-    }
 }
 
-fn still_in_transit(key: &Key) -> Fault {
-    Fault::Postponed(format!("jobs for {key} may still be in transit between the source's shards"))
+/// Waits until the jobs that are in transit between the source's shards can be read under the awaited keys.
+pub(super) async fn wait_for_arrival(live: &Live, is_awaited: impl Fn(&Key) -> bool) -> Result<()> {
+    if position(live).held_dead_letters.iter().any(&is_awaited) {
+        return Err(Fault::Postponed(IN_TRANSIT.to_owned()));
+    }
+    wait_for_messages(live, |position| position.in_outboxes).await?;
+    // A receiver may have answered just before it got a message, and its sender just after that.
+    live.poll().await?;
+    wait_for_messages(live, |position| position.in_inboxes).await?;
+    if let Some(key) = position(live).blocking_values.into_iter().find(is_awaited) {
+        return Err(Fault::Postponed(format!("dead letters wait behind the value of {key} at the source")));
+    }
+    Ok(())
+}
+
+/// Ignores later messages, because a busy source always has some.
+async fn wait_for_messages(live: &Live, messages: fn(Position) -> MessageNumbers) -> Result<()> {
+    let began = Instant::now();
+    let awaited = messages(position(live));
+    while messages(position(live)).has_any_up_to(&awaited) {
+        let now = Instant::now();
+        if now - began > ARRIVAL_TIMEOUT {
+            return Err(Fault::Postponed(IN_TRANSIT.to_owned()));
+        }
+        sleep(ARRIVAL_POLL_INTERVAL).await;
+        live.poll_after(now).await?;
+    }
+    Ok(())
 }
 
 /// For one update of one stream.
