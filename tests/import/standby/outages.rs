@@ -194,6 +194,39 @@ fn a_full_standby_keeps_the_job_and_says_why_it_waits() {
 }
 
 #[test]
+fn a_restarted_follower_trims_the_queues_of_a_full_standby() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run(&format!("{JOB}; {POLICY}"));
+    drop(follow(&source, &target, ""));
+    source.run("XACK q g 1");
+    target.run("CONFIG SET maxmemory 1");
+    let _follower = import(&source, &target, "--standby");
+    wait_until("the queue is trimmed", || target.number("XLEN q") == 0);
+}
+
+#[test]
+fn the_job_stays_in_its_queue_while_its_new_stream_keeps_being_renamed() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run(&format!("{JOB}; {POLICY}"));
+    drop(follow(&source, &target, ""));
+    fail(&mut source);
+    let renamer = Mutex::new(Client::open(source.port));
+    let to_source = Lockstep::to(source.port, move |request, execute| {
+        if request == ["XINFO", "IDENTITY", "d"] {
+            let mut source = renamer.lock().expect("no thread panics");
+            source.run("RENAME d z");
+            execute();
+            source.run("RENAME z d");
+        } else {
+            execute();
+        }
+    });
+    let mut follower = import(&Client::open(to_source.port), &target, "--standby");
+    follower.prints("keeps being renamed");
+    assert!(has_job(&mut target, "q"));
+}
+
+#[test]
 fn a_pass_ends_although_each_read_finds_new_pending_and_delayed_entries() {
     let (mut source, target, _clusters) = two_clusters();
     source.run(&format!("{JOB}; {POLICY}; XCFGSET q DELAY-FIELD at; XADD q * at 2100-01-01"));

@@ -69,7 +69,11 @@ pub(crate) async fn suspend(writer: &Writer<'_>, upgrade: Upgrade) -> Result<boo
         return Ok(job.queues.is_suspended(key));
     }
     if job.arguments.standby {
-        writer.apply_now(vec![key.command("XIMPORT BEGIN")]).await?;
+        match writer.apply_now(vec![key.command("XIMPORT BEGIN")]).await {
+            // A full standby refuses the command even if it is needless, but accepts the trims that follow.
+            Err(Fault::Refused(_)) if was_suspended(job, key).await => {}
+            other => other?,
+        }
         job.queues.suspended.borrow_mut().insert(key.clone(), true);
         return Ok(true);
     }
@@ -92,6 +96,10 @@ pub(crate) async fn suspend(writer: &Writer<'_>, upgrade: Upgrade) -> Result<boo
         "The policies of copied streams are suspended at the target until an import of them has finished.",
     );
     Ok(true)
+}
+
+async fn was_suspended(job: &Job<'_>, key: &Key) -> bool {
+    read::policies(&job.target, key, &Summary::default()).await.is_ok_and(|it| it.is_suspended)
 }
 
 /// Why the target cannot take the stream's policies, if so. It writes nothing.

@@ -232,7 +232,13 @@ impl Table<'_> {
         let mut commands = Vec::new();
         let mut bytes = 0;
         for (id, row) in rows {
-            let command = self.command("XIMPORT SET", writer.key, id).arg(row.source).take();
+            let command = match self {
+                // A full standby refuses XIMPORT SET, and finished jobs must go before a trim can make room.
+                Self::Jobs(group) if writer.job.arguments.standby && row.source.is_empty() => {
+                    writer.key.command("XACK").arg(&group.0).arg(id.to_string()).take()
+                }
+                _ => self.command("XIMPORT SET", writer.key, id).arg(row.source).take(),
+            };
             let size = command_bytes(&command);
             if bytes + size > BATCH_BYTES_TARGET || commands.len() == ROWS_PER_TRANSACTION {
                 writer.apply(std::mem::take(&mut commands)).await?;
