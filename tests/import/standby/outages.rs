@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use rivermark_tests::Reply;
 
-use super::{catch_up, follow, is_complete};
+use super::{catch_up, follow, follow_until, is_complete};
 use crate::import::client::{Client, fields, wait_until};
 use crate::import::lockstep::Lockstep;
 use crate::import::program::import;
@@ -202,6 +202,18 @@ fn a_restarted_follower_trims_the_queues_of_a_full_standby() {
     target.run("CONFIG SET maxmemory 1");
     let _follower = import(&source, &target, "--standby");
     wait_until("the queue is trimmed", || target.number("XLEN q") == 0);
+}
+
+#[test]
+fn a_queue_gets_a_redriven_job_and_is_trimmed_before_it_needs_room_for_new_entries() {
+    let (mut source, mut target, _clusters) = two_clusters();
+    source.run(&format!("{JOB}; {POLICY}; XADD q 2 n old"));
+    fail(&mut source);
+    drop(follow(&source, &target, ""));
+    source.run("XREADGROUP GROUP g ann STREAMS q >; XACK q g 2; XADD q 3 n new; XGROUP REDRIVE q g");
+    let _held = follow_until(&source, &target, "XADD");
+    assert_eq!(target.number("XLEN q"), 0);
+    assert!(has_job(&mut target, "q"));
 }
 
 #[test]

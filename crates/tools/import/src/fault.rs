@@ -17,6 +17,9 @@ pub(crate) enum Fault {
     /// A follower may have read another stream than the one that it is copying. The next pass handles the key.
     #[error("the stream was renamed or replaced at the source")]
     Replaced,
+    /// A follower cannot add transferred jobs to this key until it has renamed or replaced the standby's stream too.
+    #[error("its jobs may have moved to {0}, which was renamed or replaced at the source")]
+    DestinationReplaced(String),
     /// A follower's write could remove a job that the standby does not have in its new stream yet. The key is copied again later.
     #[error("{0}")]
     Postponed(String),
@@ -67,7 +70,7 @@ impl Fault {
             "NOTFOLLOWER" | "READONLY" => Self::Stopped(text),
             "NOPERM" => Self::Forbidden(text),
             "OOM" => {
-                Self::Refused(format!("{text}. Raise its maxmemory, or copy less with --match or --since"))
+                Self::Refused(format!("{text}. Raise its maxmemory, or copy less, for example with --match"))
             }
             _ if details.contains("invalid password") => Self::Login(text),
             _ if details.contains("too large to be stored") => Self::TooLarge,

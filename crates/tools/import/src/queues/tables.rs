@@ -163,16 +163,16 @@ impl Table<'_> {
         Ok(None)
     }
 
-    /// The first row of a standby's source that matches. Reads no page that begins after `last`.
+    /// The first row of a standby's source that matches. Reads no page that begins after the span.
     pub async fn find_at_source(
         self,
         job: &Job<'_>,
         key: &Key,
-        last: EntryId,
+        span: Span,
         matches: impl Fn(&Entry) -> bool,
     ) -> Result<Option<EntryId>> {
-        let mut next = Some(EntryId::MIN);
-        while let Some(start) = next.filter(|start| *start <= last) {
+        let mut next = Some(*span.start());
+        while let Some(start) = next.filter(|start| span.contains(start)) {
             let rows = self.page(Some(job.source.cluster()), key, start).await?.unwrap_or_default();
             job.throttle(rows.iter().map(Entry::bytes).sum()).await;
             if let Some(row) = rows.iter().find(|row| matches(row)) {

@@ -1,31 +1,39 @@
 //! Finds and adds the dead letters and redriven jobs that a standby needs before it removes them from another stream.
 
 use rivermark_types::EntryId;
+use tokio::try_join;
 
 use super::kept::{KeptEntries, is_in_row};
 use super::last_delayed;
 use super::standby::commands_to_create_group;
+use super::suspension::{Upgrade, suspend};
 use super::tables::{Row, Table};
 use crate::entries::{Pages, total_bytes};
-use crate::fault::Result;
+use crate::fault::{Fault, Result};
 use crate::job::{Job, Writer};
-use crate::model::{Entry, Key, Name, Stream, Summary};
+use crate::model::{Entry, Group, Key, Name, Stream, Summary};
 use crate::paging::Span;
+use crate::read;
+use crate::source::transfers::Destination;
 
-/// Whether a source's stream has redriven jobs, or dead letters after the id `copied`. A dead letter can be a delayed entry, then an entry,
-/// and then a group's own copy. Reading in that order also finds one that moves on meanwhile.
-pub(crate) async fn has_transferred_jobs(job: &Job<'_>, key: &Key, copied: EntryId) -> Result<bool> {
+/// Looks in a source's stream for redriven jobs, and for dead letters after the id `copied`. A dead letter can be a delayed entry, then
+/// an entry, and then a group's own copy. Reading in that order also finds one that moves on meanwhile.
+pub(crate) async fn find_transfer(job: &Job<'_>, key: &Key, copied: EntryId) -> Result<Option<Destination>> {
+    let destination = |is_redrive| Destination { key: key.clone(), is_redrive };
     if has_delayed_dead_letters(job, key).await? {
-        return Ok(true);
+        return Ok(Some(destination(false)));
     }
-    let Some(source) = job.source_stream(key).await? else { return Ok(false) };
-    let last_id = source.summary.last_id;
-    if let Some(first) = copied.successor().filter(|first| *first <= last_id)
-        && has_dead_letters(job, key, &source, first..=last_id).await?
+    let Some(source) = job.source_stream(key).await? else { return Ok(None) };
+    if let Some(span) = ids_after(copied, &source.summary)
+        && has_dead_letters(job, key, &source, span).await?
     {
-        return Ok(true);
+        return Ok(Some(destination(false)));
     }
-    has_redriven_jobs(job, key, &source.summary).await
+    Ok(has_redriven_jobs(job, key, &source.summary, EntryId::MIN).await?.then(|| destination(true)))
+}
+
+fn ids_after(id: EntryId, stream: &Summary) -> Option<Span> {
+    Some(id.successor()?..=stream.last_id).filter(|span| !span.is_empty())
 }
 
 async fn has_delayed_dead_letters(job: &Job<'_>, key: &Key) -> Result<bool> {
@@ -34,7 +42,10 @@ async fn has_delayed_dead_letters(job: &Job<'_>, key: &Key) -> Result<bool> {
         return Ok(false);
     }
     let _permit = job.reserve_for_kept_jobs(u64::MAX).await;
-    Ok(Table::Delayed.find_at_source(job, key, last, Entry::may_be_dead_letter).await?.is_some())
+    Ok(Table::Delayed
+        .find_at_source(job, key, EntryId::MIN..=last, Entry::may_be_dead_letter)
+        .await?
+        .is_some())
 }
 
 async fn has_dead_letters(job: &Job<'_>, key: &Key, source: &Stream, span: Span) -> Result<bool> {
@@ -56,43 +67,76 @@ async fn has_dead_letters(job: &Job<'_>, key: &Key, source: &Stream, span: Span)
     Ok(false)
 }
 
-pub(crate) async fn has_redriven_jobs(job: &Job<'_>, key: &Key, source: &Summary) -> Result<bool> {
-    for name in source.groups.keys() {
-        if first_redriven(job, key, source, name).await?.is_some() {
+async fn has_redriven_jobs(job: &Job<'_>, key: &Key, source: &Summary, after: EntryId) -> Result<bool> {
+    let Some(span) = ids_after(after, source) else { return Ok(false) };
+    for (name, group) in &source.groups {
+        if first_redriven(job, key, name, group, span.clone()).await?.is_some() {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-async fn first_redriven(job: &Job<'_>, key: &Key, source: &Summary, group: &Name) -> Result<Option<EntryId>> {
-    let pending = source.groups[group].pending;
-    if pending == 0 {
+async fn first_redriven(
+    job: &Job<'_>,
+    key: &Key,
+    name: &Name,
+    group: &Group,
+    span: Span,
+) -> Result<Option<EntryId>> {
+    if group.pending == 0 {
         return Ok(None);
     }
-    let _permit = job.reserve_for_kept_jobs(pending).await;
-    Table::Jobs(group).find_at_source(job, key, source.last_id, |row| is_redriven(&row.fields)).await
+    let _permit = job.reserve_for_kept_jobs(group.pending).await;
+    Table::Jobs(name).find_at_source(job, key, span, |row| is_redriven(&row.fields)).await
 }
 
 fn is_redriven(row: &[Vec<u8>]) -> bool {
     row.iter().step_by(2).any(|field| field == b"redriven")
 }
 
+/// Returns false if the stream's new entries must be added first, because a group can hold no job beyond the last id. `has_copy` says
+/// whether the standby's key holds that stream.
+pub(crate) async fn add_redriven_jobs_alone(writer: &Writer<'_>, has_copy: bool) -> Result<bool> {
+    let Writer { job, key, .. } = *writer;
+    let (source, target) = try_join!(job.source_stream(key), read::stream(&job.target, key))?;
+    let source = source.ok_or(Fault::Replaced)?.summary;
+    let target = target.filter(|_| has_copy).unwrap_or_default().summary;
+    if has_redriven_jobs(job, key, &source, target.last_id).await? {
+        return Ok(false);
+    }
+    if has_copy {
+        add_redriven_jobs(writer, &source, &target, target.last_id).await?;
+    }
+    Ok(true)
+}
+
 /// Adds the transferred jobs that are not among the stream's entries, and removes nothing.
 pub(crate) async fn add_jobs(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<()> {
+    add_redriven_jobs(writer, source, target, source.last_id).await?;
+    // A stream that cannot take a dead letter at once keeps it as a delayed entry.
+    if source.policies.delayed > 0 {
+        let last = last_delayed(writer.job.source.cluster(), writer.key).await?;
+        Table::Delayed.add(writer, EntryId::MIN..=last, |row| row.target.is_empty()).await?;
+    }
+    Ok(())
+}
+
+async fn add_redriven_jobs(
+    writer: &Writer<'_>,
+    source: &Summary,
+    target: &Summary,
+    last: EntryId,
+) -> Result<()> {
     let Writer { job, key, .. } = *writer;
-    for name in source.groups.keys() {
-        let Some(first) = first_redriven(job, key, source, name).await? else { continue };
+    for (name, group) in &source.groups {
+        let Some(first) = first_redriven(job, key, name, group, EntryId::MIN..=last).await? else { continue };
         if !target.groups.contains_key(name) {
+            suspend(writer, Upgrade::Avoid).await?;
             writer.apply_now(commands_to_create_group(writer, source, name, EntryId::MIN)).await?;
         }
         let is_missing = |row: &Row| is_redriven(&row.source) && !is_in_row(&row.target);
-        Table::Jobs(name).add(writer, first..=source.last_id, is_missing).await?;
-    }
-    // A stream that cannot take a dead letter at once keeps it as a delayed entry.
-    if source.policies.delayed > 0 {
-        let last = last_delayed(job.source.cluster(), key).await?;
-        Table::Delayed.add(writer, EntryId::MIN..=last, |row| row.target.is_empty()).await?;
+        Table::Jobs(name).add(writer, first..=last, is_missing).await?;
     }
     Ok(())
 }

@@ -183,7 +183,8 @@ impl Standby<'_> {
             return Ok(Some(step));
         }
         let may_wait_for_itself = |key: &Key| {
-            contents[key].source != Content::Nothing && matches!(blocked.get(key), Some(Fault::Replaced))
+            contents[key].source != Content::Nothing
+                && matches!(blocked.get(key), Some(Fault::DestinationReplaced(_)))
         };
         let step = steps::next(contents, |key| may_discard(key) && may_wait_for_itself(key));
         if step.is_some() {

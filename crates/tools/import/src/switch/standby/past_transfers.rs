@@ -10,9 +10,9 @@ use rivermark_types::{EntryId, StreamUid};
 use super::Standby;
 use super::steps::{self, Contents};
 use super::write_barrier::{MISSED_CHANGES, wait_for_arrival};
-use crate::fault::{Fault, Result};
+use crate::fault::Fault;
 use crate::model::Key;
-use crate::queues::transfers::has_transferred_jobs;
+use crate::queues::transfers::find_transfer;
 use crate::read;
 use crate::source::transfers::Destination;
 
@@ -119,20 +119,21 @@ impl Standby<'_> {
         let Self { job, live, .. } = *self;
         let old_names: BTreeMap<_, _> =
             steps::moves(contents).into_iter().map(|(old, new)| (new, old)).collect();
-        let has_jobs = async |key: &Key| -> Result<bool> {
+        let find = async |key: &Key| {
             let old_name = old_names.get(key).unwrap_or(key);
             let mut copied = EntryId::MIN;
             if contents[old_name].target == contents[key].source {
                 copied = read::stream(&job.target, old_name).await?.unwrap_or_default().summary.last_id;
             }
-            Box::pin(has_transferred_jobs(job, key, copied)).await
+            Box::pin(find_transfer(job, key, copied)).await
         };
         job.progress.begin_keys("Looking for dead letters", keys.len(), "stream");
-        let results = job.each(&keys, has_jobs).await?;
-        let found = results.into_iter().filter(|(_, has_jobs)| *has_jobs != Ok(false));
-        let transfers =
-            found.map(|(key, _)| (key.clone(), Destination { key: key.clone(), is_redrive: false }));
-        live.transfers().add(transfers.collect());
+        let mut transfers = Vec::new();
+        for (key, result) in job.each(&keys, find).await? {
+            let to = result.unwrap_or_else(|_| Some(Destination { key: key.clone(), is_redrive: false }));
+            transfers.extend(to.map(|to| (key.clone(), to)));
+        }
+        live.transfers().add(transfers);
         self.verify_source().await
     }
 }

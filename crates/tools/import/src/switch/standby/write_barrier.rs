@@ -17,7 +17,7 @@ use super::{Standby, position};
 use crate::fault::{Fault, Result};
 use crate::job::{STREAMS_AT_ONCE, WriteBarrier, Writer};
 use crate::model::{Content, Key};
-use crate::queues::transfers::has_redriven_jobs;
+use crate::queues::transfers::add_redriven_jobs_alone;
 use crate::read;
 use crate::source::Live;
 use crate::source::changes::{MessageNumbers, Position};
@@ -96,7 +96,12 @@ impl<'a> TransferCopier<'a> {
             for (result, key) in copies.buffer_unordered(STREAMS_AT_ONCE).collect::<Vec<_>>().await {
                 match result {
                     Ok(()) => {}
-                    Err(fault @ (Fault::Replaced | Fault::Postponed(_))) => trace.fail(key, fault),
+                    // Any stream then looks replaced. The whole round fails below, with the true reason.
+                    Err(Fault::Replaced) if live.later_changes().may_lack_transfers() => {}
+                    Err(Fault::Replaced) => {
+                        trace.fail(key.clone(), Fault::DestinationReplaced(key.to_string()))
+                    }
+                    Err(fault @ Fault::Postponed(_)) => trace.fail(key, fault),
                     Err(fault) if fault.is_about_stream() || matches!(fault, Fault::Refused(_)) => {
                         trace.fail(key, Fault::Postponed(fault.to_string()));
                     }
@@ -142,11 +147,8 @@ impl<'a> TransferCopier<'a> {
         let Content::Stream(identity) = source else { return Ok(()) };
         let writer = Writer::of_stream(job, key, identity);
         // The standby may lack the space for a queue's new entries until it has trimmed old ones.
-        if is_redrive {
-            let queue = read::stream(&live.server, key).await?.unwrap_or_default();
-            if !Box::pin(has_redriven_jobs(job, key, &queue.summary)).await? {
-                return writer.verify().await.map(drop);
-            }
+        if is_redrive && Box::pin(add_redriven_jobs_alone(&writer, target == source)).await? {
+            return writer.verify().await.map(drop);
         }
         if target != source && (target != Content::Nothing || self.awaiting_rename.contains(key)) {
             return Err(Fault::Replaced);
