@@ -115,6 +115,19 @@ fn the_copy_is_incomplete_while_the_stream_with_the_job_replaces_another() {
 }
 
 #[test]
+fn the_group_of_a_new_queue_passes_a_job_only_after_its_dead_letter_is_copied() {
+    for before in ["PING", "SET d value", "XADD d 1 n old"] {
+        let (mut source, mut target, _clusters) = two_clusters();
+        source.run(before);
+        drop(follow(&source, &target, ""));
+        source.run(&format!("DEL d; {JOB}; XGROUP SETPOLICY q g ACKWAIT 1h DEADLETTER d"));
+        fail(&mut source);
+        let _held = follow_until(&source, &target, "ENTRIESREAD");
+        assert!(has_job(&mut target, "d"), "{before}");
+    }
+}
+
+#[test]
 fn a_job_is_found_in_a_stream_that_is_renamed_during_the_search() {
     for command in ["IDENTITY", "STREAM", "XRANGE"] {
         let (mut source, target, _clusters) = two_clusters();

@@ -240,8 +240,9 @@ impl Standby<'_> {
         }
         let mut keys = job.with_retries(async || discover::keys(job, self.live).await).await?;
         let mut copied = job.with_retries(async || discover::keys_of_target(job, None).await).await?;
+        let is_first_copy = copied.is_empty() && self.follower.complete_at.get().is_none();
         // A resync has saved all that it may remove.
-        backlog.search = Some(Search::new(!copied.is_empty() && !job.arguments.resync));
+        backlog.search = Some(Search::new(!is_first_copy && !job.arguments.resync));
         keys.append(&mut copied);
         job.progress.begin_keys("Looking up", keys.len(), "key");
         Ok((ChangedKeys { all: keys, created: BTreeSet::new() }, Pass::Quick))

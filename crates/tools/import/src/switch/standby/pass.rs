@@ -165,7 +165,9 @@ impl Standby<'_> {
         let start = async || Box::pin(TransferCopier::start(self, state.awaiting_rename())).await;
         let mut transfers = self.job.with_retries(start).await?;
         if let Some(fault) = state.search.as_mut().and_then(|search| search.advance(&transfers.blocked)) {
-            let streams = state.remaining.iter().filter(|(_, sides)| sides.target.uid().is_some());
+            // A new queue counts too, because its entries are jobs until its groups have moved past them.
+            let has_stream = |sides: &Sides| sides.source.uid().is_some() || sides.target.uid().is_some();
+            let streams = state.remaining.iter().filter(|(_, sides)| has_stream(sides));
             transfers.block(streams.map(|(key, _)| key), &fault);
         }
         Ok(transfers)

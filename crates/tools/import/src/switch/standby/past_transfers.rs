@@ -21,7 +21,7 @@ const RENAMED: &str = "a stream that may have received its jobs keeps being rena
 /// Usually lasts for one pass.
 pub(super) struct Search {
     place: Place,
-    /// False if the standby has no job to lose. The search then only waits for those in transit, which a complete copy must have.
+    /// False for a first copy and a resync. The search then only waits for the jobs in transit, which a complete copy must have.
     guards_jobs: bool,
 }
 
