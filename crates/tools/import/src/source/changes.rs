@@ -394,9 +394,8 @@ impl ChangeTracker {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_loss_is_a_new_number_an_earlier_index_or_another_cluster() {
-        let position = |id: &str, index, losses| Position {
+    fn position(id: &str, index: u64, losses: &str) -> Position {
+        Position {
             cluster_id: id.to_owned(),
             topology_epoch: 1,
             time_ms: 1,
@@ -409,7 +408,21 @@ mod tests {
             in_inboxes: MessageNumbers::default(),
             held_dead_letters: BTreeSet::new(),
             rolled_back: None,
-        };
+        }
+    }
+
+    #[test]
+    fn all_keys_count_as_changed_if_a_rename_may_be_unknown() {
+        let mut tracker = ChangeTracker::new(position("a", 1, "v1"));
+        assert!(tracker.take().is_none());
+        tracker.advance(position("a", 2, "v1"), Changes::nothing());
+        assert!(tracker.take().is_some());
+        tracker.advance(position("a", 3, "v1"), Changes { renames: None, ..Changes::nothing() });
+        assert!(tracker.take().is_none());
+    }
+
+    #[test]
+    fn a_loss_is_a_new_number_an_earlier_index_or_another_cluster() {
         let earlier = position("a", 5, "v1 1=7 2=8");
         assert_eq!(earlier.losses.to_text(), "v1 1=7 2=8");
         assert_eq!(position("a", 9, "v1 1=7").loss_since(&earlier), None);

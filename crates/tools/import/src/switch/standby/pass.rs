@@ -180,8 +180,8 @@ impl Standby<'_> {
         blocked: &BTreeMap<Key, Fault>,
         may_discard: impl Fn(&Key) -> bool,
     ) -> anyhow::Result<Option<Step>> {
-        let has_no_jobs = |key: &Key| contents[key].target.uid().is_none() || !blocked.contains_key(key);
-        if let Some(step) = steps::next(contents, |key| may_discard(key) && has_no_jobs(key)) {
+        let is_unprotected = |key: &Key| contents[key].target.uid().is_none() || !blocked.contains_key(key);
+        if let Some(step) = steps::next(contents, |key| may_discard(key) && is_unprotected(key)) {
             return Ok(Some(step));
         }
         let may_wait_for_itself = |key: &Key| {

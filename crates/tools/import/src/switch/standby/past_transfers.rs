@@ -22,7 +22,7 @@ const RENAMED: &str = "a stream that may have received its jobs keeps being rena
 pub(super) struct Search {
     place: Place,
     /// False for a first copy and a resync. The search then only waits for the jobs in transit, which a complete copy must have.
-    guards_jobs: bool,
+    protects_jobs: bool,
 }
 
 /// Where the jobs may be.
@@ -37,8 +37,8 @@ enum Place {
 }
 
 impl Search {
-    pub fn new(guards_jobs: bool) -> Self {
-        Self { place: Place::AnyStream, guards_jobs }
+    pub fn new(protects_jobs: bool) -> Self {
+        Self { place: Place::AnyStream, protects_jobs }
     }
 
     pub fn is_finished(&self) -> bool {
@@ -56,7 +56,7 @@ impl Search {
                 blocked[origins.first()?].clone()
             }
         };
-        self.guards_jobs.then_some(fault)
+        self.protects_jobs.then_some(fault)
     }
 }
 
@@ -92,7 +92,7 @@ impl Standby<'_> {
     ) -> anyhow::Result<()> {
         let Self { job, live, .. } = *self;
         let is_wanted = |uid| match &search.place {
-            Place::InTransit(_) | Place::AnyStream => search.guards_jobs,
+            Place::InTransit(_) | Place::AnyStream => search.protects_jobs,
             Place::Streams(uids) => uids.contains(&uid),
             Place::Transfers(_) => false,
         };

@@ -36,7 +36,7 @@ pub(super) struct TransferCopier<'a> {
     standby: &'a Standby<'a>,
     /// The keys whose streams still have another name on the standby.
     awaiting_rename: BTreeSet<Key>,
-    /// The origins whose transfers could not be copied when the step began.
+    /// The streams that must keep their jobs, because some transfers could not be copied when the step began.
     pub blocked: BTreeMap<Key, Fault>,
     locks: RefCell<BTreeMap<Key, Weak<StreamLock>>>,
 }
@@ -99,7 +99,7 @@ impl<'a> TransferCopier<'a> {
                     // Any stream then looks replaced. The whole round fails below, with the true reason.
                     Err(Fault::Replaced) if live.later_changes().may_lack_transfers() => {}
                     Err(Fault::Replaced) => {
-                        trace.fail(key.clone(), Fault::DestinationReplaced(key.to_string()))
+                        trace.fail(key.clone(), Fault::DestinationReplaced(key.to_string()));
                     }
                     Err(fault @ Fault::Postponed(_)) => trace.fail(key, fault),
                     Err(fault) if fault.is_about_stream() || matches!(fault, Fault::Refused(_)) => {
