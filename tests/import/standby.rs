@@ -5,6 +5,7 @@ mod deletions;
 mod groups;
 mod interleavings;
 mod outages;
+mod policies;
 mod renames;
 mod replacements;
 mod trims;

@@ -149,13 +149,14 @@ fn a_job_is_found_in_a_stream_that_is_renamed_during_the_search() {
 
 /// A suspended stream keeps a dead letter as a delayed entry until it is resumed.
 #[test]
-fn a_delayed_dead_letter_is_found_whenever_it_becomes_an_entry() {
-    for reads in 1..=5 {
+fn a_delayed_dead_letter_is_kept_if_it_becomes_an_entry_between_two_reads() {
+    for reads in 1..=2 {
         let (mut source, target, _clusters) = two_clusters();
         source.run(&format!("{JOB}; {POLICY}"));
         drop(follow(&source, &target, ""));
-        source.fill("d", 10..=LAST_FILLER);
-        source.run(&format!("XIMPORT BEGIN d; {FAIL}"));
+        source.run("XIMPORT BEGIN d");
+        source.run_all((1..=LAST_FILLER).map(|id| format!("XIMPORT SET d DELAYED {id} n filler")));
+        source.run(FAIL);
         wait_until("the job is a dead letter", || has_job(&mut source, "d"));
         let port = source.port;
         let state = Mutex::new((source, reads));

@@ -10,7 +10,7 @@ use redis::Value;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 use rivermark_types::{EntryId, StreamIdentity, StreamUid};
 
-pub(crate) use self::policies::{DefaultPolicy, Policies, Policy};
+pub(crate) use self::policies::{DefaultPolicy, FILTER_OPTIONS, ORDER_OPTIONS, Policies, Policy};
 use crate::fault::{Fault, Result};
 
 /// Ends the name that a stream has on a standby while it swaps names with other streams.

@@ -58,13 +58,14 @@ impl Mirror<'_> {
             try_join!(queues::has_delayed(job.source.cluster(), key), read::stream(&job.target, key))?;
         let source = job.source_stream(key).await?.ok_or(Fault::Replaced)?;
         let wanted = &source.summary;
+        let may_delay = had_delayed || wanted.policies.may_delay();
         self.update_owned(key, |owned| owned.fingerprints = None);
         if target.as_ref().is_some_and(|it| ApproxTime::is_earlier(it.deadline, source.deadline)) {
             writer.apply_now(vec![plan::set_deadline(key, &source, job.target.ahead_ms())]).await?;
         }
-        let target = Box::pin(self.prepare_append(writer, &source, target, false)).await?;
+        let target = Box::pin(self.prepare_append(writer, &source, target, true)).await?;
         self.appender(writer, &source, target.map(|it| it.summary.last_id)).add_entries().await?;
-        if wanted.policies.delayed > 0 || wanted.groups.values().any(|group| group.pending > 0) {
+        if may_delay || wanted.groups.values().any(|group| group.pending > 0) {
             let target = read::stream(&job.target, key).await?;
             if target.is_none() {
                 writer.apply_now(plan::create_empty(key)).await?;
@@ -76,7 +77,7 @@ impl Mirror<'_> {
             }
             Box::pin(queues::transfers::add_jobs(writer, wanted, &target)).await?;
         }
-        self.finish(writer, wanted, had_delayed || wanted.policies.may_delay()).await
+        self.finish(writer, wanted, may_delay).await
     }
 
     /// Writes what must precede the source's new entries. Returns the stream as the standby has it afterwards.
@@ -95,6 +96,9 @@ impl Mirror<'_> {
         }
         let unseen = target.as_ref().map(|it| &it.summary).filter(|_| is_unseen);
         let is_suspended = Box::pin(suspension::prepare(writer, wanted, unseen)).await?;
+        if let Some(target) = target.as_ref().filter(|_| is_suspended) {
+            Box::pin(queues::standby::prepare_policies(writer, wanted, &target.summary)).await?;
+        }
         let is_new_queue =
             is_suspended && target.as_ref().is_none_or(|it| it.summary.last_id == EntryId::MIN);
         if is_new_queue {
@@ -126,6 +130,8 @@ impl Mirror<'_> {
         if let Some(source) = job.source_stream(key).await?
             && source.summary.last_id > copied.last_id
         {
+            let target = read::stream(&job.target, key).await?.unwrap_or_default();
+            queues::standby::prepare_policies(writer, &source.summary, &target.summary).await?;
             let mut appender = self.appender(writer, &source, Some(copied.last_id));
             appender.add_trimmed_jobs().await?;
             appender.add_entries().await?;

@@ -36,6 +36,10 @@ const OF_GROUP: &Known = &[
     ("filterpath", ""),
 ];
 
+pub(crate) const ORDER_OPTIONS: [&str; 2] = ["orderfield", "orderpath"];
+pub(crate) const FILTER_OPTIONS: [&str; 2] = ["filter", "filterpath"];
+const RETENTION_OPTIONS: [&str; 2] = ["retain-age", "retain-bytes"];
+
 /// The options that are switched on, with their values as commands take them.
 type Options = BTreeMap<&'static str, Vec<u8>>;
 
@@ -110,6 +114,31 @@ impl Policies {
 
     pub fn dead_letter_streams(&self) -> impl Iterator<Item = Name> {
         self.by_owner.values().filter_map(|policy| policy.options.get("deadletter").cloned()).map(Name)
+    }
+
+    fn option(&self, group: Option<&Name>, name: &str) -> Option<&Vec<u8>> {
+        self.by_owner.get(&group.cloned())?.options.get(name)
+    }
+
+    pub fn differ_in(&self, copy: &Self, group: &Name, options: &[&str]) -> bool {
+        options.iter().any(|name| self.option(Some(group), name) != copy.option(Some(group), name))
+    }
+
+    /// The policy of the copy's stream, with each retention limit raised to this one's. `None` if no limit is lower.
+    pub fn raise_retention_of(&self, copy: &Self) -> Option<Policy> {
+        let number = |value: &[u8]| String::from_utf8_lossy(value).parse::<u64>().ok();
+        let present = copy.by_owner.get(&None)?;
+        let mut raised = present.clone();
+        for name in RETENTION_OPTIONS {
+            match (self.option(None, name), present.options.get(name)) {
+                (None, _) => _ = raised.options.remove(name),
+                (Some(new), Some(old)) if number(new) > number(old) => {
+                    _ = raised.options.insert(name, new.clone())
+                }
+                _ => {}
+            }
+        }
+        (raised != *present).then_some(raised)
     }
 
     /// The policies that a copy lacks, or has with other options.

@@ -17,7 +17,7 @@ use crate::transactions::command_bytes;
 
 /// The pages of a server without XINFO EXPORT. The second fits into a reply whatever the sizes of its entries.
 const DELAYED_PER_PAGE: [usize; 2] = [200, 8];
-const ROWS_PER_TRANSACTION: usize = 500;
+const COMMANDS_PER_TRANSACTION: usize = 500;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Table<'a> {
@@ -209,7 +209,7 @@ impl Table<'_> {
             if !rows.is_empty() && !suspend(writer, Upgrade::Avoid).await? {
                 break;
             }
-            self.write(writer, rows).await?;
+            write(writer, rows.into_iter().map(|(id, row)| vec![self.set(writer, id, row)])).await?;
         }
         Ok(())
     }
@@ -222,38 +222,53 @@ impl Table<'_> {
         while let Some(mut rows) = self.compare(job, key, &mut rest).await? {
             rows.retain(|_, row| is_missing(row));
             if !rows.is_empty() && suspend(writer, Upgrade::Avoid).await? {
-                self.write(writer, rows).await?;
+                write(writer, rows.into_iter().map(|(id, row)| self.set_early(writer, id, row))).await?;
             }
         }
         Ok(())
     }
 
-    async fn write(self, writer: &Writer<'_>, rows: BTreeMap<EntryId, Row>) -> Result<()> {
-        let mut commands = Vec::new();
-        let mut bytes = 0;
-        for (id, row) in rows {
-            let command = match self {
-                // A full standby refuses XIMPORT SET, and finished jobs must go before a trim can make room.
-                Self::Jobs(group) if writer.job.arguments.standby && row.source.is_empty() => {
-                    writer.key.command("XACK").arg(&group.0).arg(id.to_string()).take()
-                }
-                _ => self.command("XIMPORT SET", writer.key, id).arg(row.source).take(),
-            };
-            let size = command_bytes(&command);
-            if bytes + size > BATCH_BYTES_TARGET || commands.len() == ROWS_PER_TRANSACTION {
-                writer.apply(std::mem::take(&mut commands)).await?;
-                bytes = 0;
+    fn set(self, writer: &Writer<'_>, id: EntryId, row: Row) -> redis::Cmd {
+        match self {
+            // A full standby refuses XIMPORT SET, and finished jobs must go before a trim can make room.
+            Self::Jobs(group) if writer.job.arguments.standby && row.source.is_empty() => {
+                writer.key.command("XACK").arg(&group.0).arg(id.to_string()).take()
             }
-            bytes += size;
-            commands.push(command);
+            _ => self.command("XIMPORT SET", writer.key, id).arg(row.source).take(),
         }
-        writer.apply(commands).await
+    }
+
+    /// For a row that is copied ahead of the others. An ordered group may still have an earlier job with the same key, and XNACK queues
+    /// this one behind it.
+    fn set_early(self, writer: &Writer<'_>, id: EntryId, row: Row) -> Vec<redis::Cmd> {
+        let mut commands = vec![self.set(writer, id, row)];
+        if let Self::Jobs(group) = self {
+            let words = ["FAIL", "IDS", "1", &id.to_string(), "RETRYCOUNT", "0", "FORCE"];
+            commands.push(writer.key.command("XNACK").arg(&group.0).arg(&words).take());
+        }
+        commands
     }
 
     /// Every stream is asked for forged dead letters, and hardly any has some. Other pages count like those of a large group.
     fn weight(self) -> u64 {
         if self == Self::Forged { 0 } else { u64::MAX }
     }
+}
+
+/// The commands of one row stay in one transaction.
+async fn write(writer: &Writer<'_>, rows: impl Iterator<Item = Vec<redis::Cmd>>) -> Result<()> {
+    let mut commands = Vec::new();
+    let mut bytes = 0;
+    for row in rows {
+        let size: usize = row.iter().map(command_bytes).sum();
+        if bytes + size > BATCH_BYTES_TARGET || commands.len() >= COMMANDS_PER_TRANSACTION {
+            writer.apply(std::mem::take(&mut commands)).await?;
+            bytes = 0;
+        }
+        bytes += size;
+        commands.extend(row);
+    }
+    writer.apply(commands).await
 }
 
 fn span_of_removals(rows: &BTreeMap<EntryId, Row>) -> Option<Span> {
