@@ -63,6 +63,18 @@ fn a_redriven_job_waits_for_an_earlier_job_that_the_standby_still_has() {
 }
 
 #[test]
+fn a_redriven_job_waits_for_an_earlier_job_beyond_the_standbys_cursor() {
+    let (mut source, mut target, clusters) = two_clusters();
+    source.run(&format!("{QUEUE}; {ORDER}; {ADD}"));
+    drop(follow(&source, &target, ""));
+    source.run(&format!("{READ}; XTRIM q MAXLEN 0; XREAD BLOCK 0 STREAMS d 0; XGROUP REDRIVE q g"));
+    follow_through(&source, &target, "redriven");
+    tool(&clusters[1], "promote");
+    assert_eq!(target.send("XPENDING q g 2 2 1 worker").items().len(), 1, "the trimmed job keeps its lease");
+    assert_ordered(&mut target);
+}
+
+#[test]
 fn new_entries_arrive_under_the_longer_of_two_retentions() {
     for (new, expected) in [(0, 0), (1000, 1000), (50, 200)] {
         let (mut source, mut target, _clusters) = two_clusters();

@@ -120,6 +120,10 @@ impl Policies {
         self.by_owner.get(&group.cloned())?.options.get(name)
     }
 
+    pub fn is_ordered(&self, group: &Name) -> bool {
+        ORDER_OPTIONS.iter().any(|name| self.option(Some(group), name).is_some())
+    }
+
     pub fn differ_in(&self, copy: &Self, group: &Name, options: &[&str]) -> bool {
         options.iter().any(|name| self.option(Some(group), name) != copy.option(Some(group), name))
     }

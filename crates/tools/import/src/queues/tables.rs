@@ -241,8 +241,12 @@ impl Table<'_> {
     /// For a row that is copied ahead of the others. An ordered group may still have an earlier job with the same key, and XNACK queues
     /// this one behind it.
     fn set_early(self, writer: &Writer<'_>, id: EntryId, row: Row) -> Vec<redis::Cmd> {
+        // Only the row of a trimmed or deleted job has this field. Such a job is never delivered again, and must keep its lease.
+        let is_removed = row.source.iter().step_by(2).any(|field| field == b"order-key");
         let mut commands = vec![self.set(writer, id, row)];
-        if let Self::Jobs(group) = self {
+        if let Self::Jobs(group) = self
+            && !is_removed
+        {
             let words = ["FAIL", "IDS", "1", &id.to_string(), "RETRYCOUNT", "0", "FORCE"];
             commands.push(writer.key.command("XNACK").arg(&group.0).arg(&words).take());
         }

@@ -135,8 +135,14 @@ async fn add_redriven_jobs(
             suspend(writer, Upgrade::Avoid).await?;
             writer.apply_now(commands_to_create_group(writer, source, name, EntryId::MIN)).await?;
         }
-        let is_missing = |row: &Row| is_redriven(&row.source) && !is_in_row(&row.target);
-        Table::Jobs(name).add(writer, first..=last, is_missing).await?;
+        // In an ordered group, a redriven job would overtake the jobs that the standby's cursor has not reached yet.
+        let is_ordered = source.policies.is_ordered(name);
+        let cursor = target.groups.get(name).map_or(EntryId::MIN, |group| group.cursor);
+        let start = if is_ordered { first.min(cursor) } else { first };
+        let is_missing = |row: &Row| {
+            (is_redriven(&row.source) && !is_in_row(&row.target)) || (is_ordered && row.target.is_empty())
+        };
+        Table::Jobs(name).add(writer, start..=last, is_missing).await?;
     }
     Ok(())
 }
