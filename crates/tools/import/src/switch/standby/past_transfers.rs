@@ -20,13 +20,13 @@ const RENAMED: &str = "a stream that may have received its jobs keeps being rena
 
 /// Usually lasts for one pass.
 pub(super) struct Search {
-    place: Place,
+    scope: Scope,
     /// False for a first copy and a resync. The search then only waits for the jobs in transit, which a complete copy must have.
     protects_jobs: bool,
 }
 
 /// Where the jobs may be.
-enum Place {
+enum Scope {
     /// Has the reason for the wait.
     InTransit(Fault),
     AnyStream,
@@ -38,20 +38,20 @@ enum Place {
 
 impl Search {
     pub fn new(protects_jobs: bool) -> Self {
-        Self { place: Place::AnyStream, protects_jobs }
+        Self { scope: Scope::AnyStream, protects_jobs }
     }
 
     pub fn is_finished(&self) -> bool {
-        matches!(&self.place, Place::Transfers(origins) if origins.is_empty())
+        matches!(&self.scope, Scope::Transfers(origins) if origins.is_empty())
     }
 
     /// Takes the origins that are still blocked after an attempt to copy all open transfers. Returns why no stream may lose a job yet.
     pub fn advance(&mut self, blocked: &BTreeMap<Key, Fault>) -> Option<Fault> {
-        let fault = match &mut self.place {
-            Place::InTransit(fault) => fault.clone(),
-            Place::AnyStream => Fault::Postponed(MISSED_CHANGES.to_owned()),
-            Place::Streams(_) => Fault::Postponed(RENAMED.to_owned()),
-            Place::Transfers(origins) => {
+        let fault = match &mut self.scope {
+            Scope::InTransit(fault) => fault.clone(),
+            Scope::AnyStream => Fault::Postponed(MISSED_CHANGES.to_owned()),
+            Scope::Streams(_) => Fault::Postponed(RENAMED.to_owned()),
+            Scope::Transfers(origins) => {
                 origins.retain(|key| blocked.contains_key(key));
                 blocked[origins.first()?].clone()
             }
@@ -68,18 +68,18 @@ impl Standby<'_> {
         keys: &mut BTreeSet<Key>,
     ) -> anyhow::Result<()> {
         let Self { job, live, .. } = *self;
-        if !matches!(search.place, Place::InTransit(_) | Place::AnyStream) {
+        if !matches!(search.scope, Scope::InTransit(_) | Scope::AnyStream) {
             return Ok(());
         }
         let is_selected = |key: &Key| job.arguments.selects(&key.name.0);
         let wait = async || match wait_for_arrival(live, is_selected).await {
-            Err(fault @ Fault::Postponed(_)) => Ok(Place::InTransit(fault)),
-            other => other.map(|()| Place::AnyStream),
+            Err(fault @ Fault::Postponed(_)) => Ok(Scope::InTransit(fault)),
+            other => other.map(|()| Scope::AnyStream),
         };
-        search.place = job.with_retries(wait).await?;
+        search.scope = job.with_retries(wait).await?;
         match live.later_changes().keys() {
             Some(changed) => keys.extend(changed.iter().filter(|key| is_selected(key)).cloned()),
-            None => search.place = Place::InTransit(Fault::Postponed(MISSED_CHANGES.to_owned())),
+            None => search.scope = Scope::InTransit(Fault::Postponed(MISSED_CHANGES.to_owned())),
         }
         Ok(())
     }
@@ -91,23 +91,23 @@ impl Standby<'_> {
         contents: &Contents,
     ) -> anyhow::Result<()> {
         let Self { job, live, .. } = *self;
-        let is_wanted = |uid| match &search.place {
-            Place::InTransit(_) | Place::AnyStream => search.protects_jobs,
-            Place::Streams(uids) => uids.contains(&uid),
-            Place::Transfers(_) => false,
+        let is_wanted = |uid| match &search.scope {
+            Scope::InTransit(_) | Scope::AnyStream => search.protects_jobs,
+            Scope::Streams(uids) => uids.contains(&uid),
+            Scope::Transfers(_) => false,
         };
         let wanted = contents.iter().filter(|(_, sides)| sides.source.uid().is_some_and(is_wanted));
         self.open_transfers(wanted.map(|(key, _)| key.clone()).collect(), contents).await?;
         let renamed = live.later_changes().renamed(|name| job.arguments.selects(name));
-        if let Place::AnyStream | Place::Streams(_) = search.place
+        if let Scope::AnyStream | Scope::Streams(_) = search.scope
             && let Some(mut renamed) = renamed
         {
             renamed.retain(|uid| is_wanted(*uid));
-            search.place = if renamed.is_empty() {
+            search.scope = if renamed.is_empty() {
                 // Listed transfers count too, because a job may have left a stream just before the search read it.
-                Place::Transfers(live.transfers().origins().cloned().collect())
+                Scope::Transfers(live.transfers().origins().cloned().collect())
             } else {
-                Place::Streams(renamed)
+                Scope::Streams(renamed)
             };
         }
         Ok(())
