@@ -2,6 +2,7 @@
 
 mod dead_letters;
 mod deletions;
+mod filters;
 mod groups;
 mod interleavings;
 mod outages;
@@ -11,6 +12,7 @@ mod replacements;
 mod trims;
 
 use std::process::{Command, Output};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rivermark_tests::cluster::{binary, expect_success, http_get};
@@ -19,6 +21,7 @@ use rustix::process::Signal;
 
 use crate::import::client::{Client, fields, wait_until};
 use crate::import::link::Link;
+use crate::import::lockstep::Lockstep;
 use crate::import::program::{Import, import};
 use crate::import::queues::{add_queue, policy, two_clusters};
 
@@ -35,6 +38,21 @@ fn follow_until(source: &Client, target: &Client, text: &'static str) -> (Import
         Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --standby", source.port, link.port), &[]);
     link.hold_at(text);
     (follower, link)
+}
+
+/// Runs a follower whose last write is the first one with this word.
+fn follow_through(source: &Client, target: &Client, word: &'static str) {
+    let is_written = Arc::new(Mutex::new(false));
+    let shared = Arc::clone(&is_written);
+    let link = Lockstep::to(target.port, move |request, execute| {
+        let mut is_written = shared.lock().expect("no thread panics");
+        if !*is_written {
+            execute();
+            *is_written = request.iter().any(|it| it == word);
+        }
+    });
+    let _follower = import(source, &Client::open(link.port), "--standby");
+    wait_until(word, || *is_written.lock().expect("no thread panics"));
 }
 
 /// Returns once the target has all that the source has now. A deletion takes two passes, and the third mark shows that they have ended.

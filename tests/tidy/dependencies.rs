@@ -92,7 +92,7 @@ const MAP: &[(&str, &[&str])] = &[
             "inspect",
         ],
     ),
-    ("import", &["output", "dial", "input", "inspect", "protocol", "rdb", "types"]),
+    ("import", &["output", "commands", "dial", "input", "inspect", "protocol", "rdb", "types"]),
     ("inspect", &["types", "commands", "stream", "input", "output"]),
     ("console", &["types", "wire", "inspect", "output"]),
     ("resp", &[]),

@@ -1,10 +1,8 @@
 //! A standby that is promoted between two writes to a queue must not handle its jobs under an outdated policy, or out of order.
 
-use std::sync::{Arc, Mutex};
-
-use super::{follow, is_complete, tool};
+use super::{catch_up, follow, follow_through, tool};
 use crate::import::client::{Client, wait_until};
-use crate::import::lockstep::Lockstep;
+use crate::import::link::Link;
 use crate::import::program::import;
 use crate::import::queues::{policy, two_clusters};
 
@@ -13,21 +11,6 @@ const QUEUE: &str =
 const ORDER: &str = "XGROUP SETPOLICY q g ORDERFIELD customer";
 const ADD: &str = "XADD q 2 customer ann; XADD q 3 customer ann";
 const READ: &str = "XREADGROUP GROUP g worker STREAMS q >";
-
-/// Runs a follower whose last write is the first one with this word.
-fn follow_through(source: &Client, target: &Client, word: &'static str) {
-    let is_written = Arc::new(Mutex::new(false));
-    let shared = Arc::clone(&is_written);
-    let link = Lockstep::to(target.port, move |request, execute| {
-        let mut is_written = shared.lock().expect("no thread panics");
-        if !*is_written {
-            execute();
-            *is_written = request.iter().any(|it| it == word);
-        }
-    });
-    let _follower = import(source, &Client::open(link.port), "--standby");
-    wait_until(word, || *is_written.lock().expect("no thread panics"));
-}
 
 /// Checks that ann's second job is delivered only after her first one.
 fn assert_ordered(site: &mut Client) {
@@ -47,6 +30,34 @@ fn a_new_order_field_precedes_new_entries() {
     follow_through(&source, &target, "XADD");
     tool(&clusters[1], "promote");
     assert_ordered(&mut target);
+}
+
+#[test]
+fn a_new_order_field_precedes_a_redriven_job() {
+    let (mut source, mut target, clusters) = two_clusters();
+    source.run(&format!("{QUEUE}; {ADD}; {READ}; XNACK q g FATAL IDS 1 3; XREAD BLOCK 0 STREAMS d 0"));
+    drop(follow(&source, &target, ""));
+    source.run(&format!("{ORDER}; XGROUP REDRIVE q g"));
+    follow_through(&source, &target, "redriven");
+    tool(&clusters[1], "promote");
+    assert_ordered(&mut target);
+}
+
+#[test]
+fn a_finished_job_is_not_repeated_after_a_later_one_if_its_group_takes_several_writes() {
+    let (mut source, mut target, clusters) = two_clusters();
+    source.run(&format!("{QUEUE}; {ORDER}; {ADD}"));
+    source.fill("q", 4..=700);
+    drop(follow(&source, &target, ""));
+    source.run("XREADGROUP GROUP g worker COUNT 2 STREAMS q >; XACK q g 1 2");
+    // Each change of the owner takes another command.
+    source.run_all((3..=700).map(|n| format!("XREADGROUP GROUP g worker{} COUNT 1 STREAMS q >", n % 2)));
+    follow_through(&source, &target, "XCLAIM");
+    tool(&clusters[1], "promote");
+    assert_eq!(target.number("XACK q g 3"), 1);
+    target.run(READ);
+    assert_eq!(target.number("XACK q g 2"), 0);
+    assert_eq!(target.send("XPENDING q g 4 + 1000").items().len(), 697);
 }
 
 #[test]
@@ -87,13 +98,42 @@ fn new_entries_arrive_under_the_longer_of_two_retentions() {
 }
 
 #[test]
-fn the_copy_is_incomplete_while_a_group_gets_another_filter() {
+fn new_entries_arrive_after_any_change_that_keeps_more_of_them() {
+    for (old, option, new) in [(0, "retain-acked", 1), (0, "full-error", 1), (200, "retain-age", 0)] {
+        let (mut source, mut target, _clusters) = two_clusters();
+        source.run(&format!("XADD q 1 n old; XCFGSET q {option} {old}"));
+        let link = Link::to(target.port);
+        let _follower = follow(&source, &Client::open(link.port), "");
+        link.hold_at_after("XADD", || source.run(&format!("XCFGSET q {option} {new}; {ADD}")));
+        assert_eq!(policy(&mut target, "q", option), new, "{option}");
+    }
+}
+
+#[test]
+fn a_shorter_retention_does_not_overtake_an_earlier_delivery() {
     let (mut source, mut target, _clusters) = two_clusters();
-    source.run(&format!("{QUEUE}; XGROUP SETPOLICY q g FILTER customer=bob"));
-    drop(follow(&source, &target, ""));
-    source.run(&format!("{READ}; XGROUP SETPOLICY q g FILTER customer=ann; {ADD}"));
-    follow_through(&source, &target, "XADD");
-    assert!(!is_complete(&mut target));
-    follow(&source, &target, "");
-    import(&source, &target, "--check").exits_with(0, &["Equal"]);
+    source.run(QUEUE);
+    let [to_source, to_target] = [source.port, target.port].map(Link::to);
+    let _follower = follow(&Client::open(to_source.port), &Client::open(to_target.port), "");
+    catch_up(&mut source, &mut target);
+    to_source.hold_at_after("POLICY", || source.run(ADD));
+    source.run(&format!("{READ}; XCFGSET q RETAIN-AGE 200"));
+    to_target.hold_at_after("XCFGSET", || to_source.hold(false));
+    assert_eq!(target.send("XPENDING q g - + 10").items().len(), 3);
+}
+
+#[test]
+fn failing_back_saves_a_job_that_retention_has_removed_from_the_promoted_standby() {
+    let (mut east, mut west, clusters) = two_clusters();
+    east.run(&format!("{QUEUE}; {READ}; XCFGSET q RETAIN-AGE 1"));
+    drop(follow(&east, &west, ""));
+    east.run(&format!("MULTI; XADD q * customer ann; {READ}; EXEC"));
+    wait_until("the source has trimmed the job", || east.number("XLEN q") == 0);
+    follow_through(&east, &west, "XADD");
+    tool(&clusters[1], "promote");
+    wait_until("retention has resumed", || west.number("XLEN q") == 0);
+
+    let file = clusters[0].data().with_extension("saved").display().to_string();
+    import(&west, &east, &format!("--standby --resync --save {file}")).exits_with(0, &[]);
+    assert!(std::fs::read_to_string(file).expect("the file exists").contains("ann"));
 }

@@ -63,6 +63,11 @@ impl<'a> Pages<'a> {
         Self { count_max, ..self }
     }
 
+    pub fn skip_to(&mut self, id: EntryId) {
+        self.rest =
+            self.rest.take().map(|rest| id.max(*rest.start())..=*rest.end()).filter(|it| !it.is_empty());
+    }
+
     fn next_request(&mut self, order: Order) -> Option<PageRequest> {
         let bytes = self.job.page_bytes();
         let count = (bytes / self.entry_bytes.max(1)).clamp(1, self.count_max);

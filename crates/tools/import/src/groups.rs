@@ -13,7 +13,6 @@ use crate::model::{Group, GroupDetails, Key, Name, Summary};
 use crate::{plan, queues, read};
 
 const GROUPS_AT_ONCE: usize = 64;
-const COMMANDS_PER_TRANSACTION: usize = 500;
 
 /// The groups of one stream on both sides.
 pub(crate) struct Groups<'a> {
@@ -84,10 +83,10 @@ impl Groups<'_> {
                 Box::pin(self.align_with_cursor(name, &mut source, &target)).await?;
             }
             let policy = queues::policy_command(job, key, self.source, name);
-            let commands =
+            let transactions =
                 plan::group(key, name, (wanted, &source), (present, &target), policy, job.target.ahead_ms());
-            for commands in commands.chunks(COMMANDS_PER_TRANSACTION) {
-                writer.apply(commands.to_vec()).await?;
+            for commands in transactions {
+                writer.apply(commands).await?;
             }
             let pending = source.pending.iter().map(|(id, pending)| (id, &pending.owner, pending.deliveries));
             Ok(fingerprint(&(&source.consumers, pending.collect::<Vec<_>>())))

@@ -85,6 +85,8 @@ pub(crate) struct QueueState {
     pub suspended: RefCell<BTreeMap<Key, bool>>,
     /// Why the target does not suspend a stream.
     pub refusals: RefCell<BTreeMap<Key, String>>,
+    /// The streams in which a follower's current pass has found that the standby's filters may skip jobs.
+    pub skipping_jobs: RefCell<BTreeSet<Key>>,
     /// The notes that it has printed.
     pub notes: RefCell<BTreeSet<String>>,
 }

@@ -47,6 +47,8 @@ struct OwnedStream {
     /// The epoch in which the stream was last seen at the source.
     epoch: Epoch,
     deadline: Option<ApproxTime>,
+    /// A fingerprint of the retention that a follower has last read at the source.
+    retention: u64,
 }
 
 /// Fingerprints from the end of an update.

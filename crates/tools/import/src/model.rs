@@ -4,13 +4,14 @@ mod policies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::time::SystemTime;
 
 use redis::Value;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 use rivermark_types::{EntryId, StreamIdentity, StreamUid};
 
-pub(crate) use self::policies::{DefaultPolicy, FILTER_OPTIONS, ORDER_OPTIONS, Policies, Policy};
+pub(crate) use self::policies::{DefaultPolicy, Policies, Policy};
 use crate::fault::{Fault, Result};
 
 /// Ends the name that a stream has on a standby while it swaps names with other streams.
@@ -82,13 +83,18 @@ impl Entry {
     }
 
     pub fn may_be_dead_letter(&self) -> bool {
-        self.fields.iter().step_by(2).any(|name| name == b"dead-letter-stream")
+        has_field(&self.fields, "dead-letter-stream")
     }
 
     /// Whether its size explains why the target lacks the entry. The exact limit depends on the whole request.
     pub fn may_be_too_large(&self) -> bool {
         self.bytes() + 8 * self.fields.len() + 64 * 1024 > COMMAND_BYTES_MAX
     }
+}
+
+/// Takes alternating names and values.
+pub(crate) fn has_field(fields: &[Vec<u8>], name: &str) -> bool {
+    fields.iter().step_by(2).any(|field| field == name.as_bytes())
 }
 
 /// A time in milliseconds since 1970 on this machine's clock. Servers report idle times and times to live,
@@ -149,6 +155,11 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
+    /// Ends with the last id.
+    pub fn ids_after(&self, id: EntryId) -> Option<RangeInclusive<EntryId>> {
+        Some(id.successor()?..=self.last_id).filter(|span| !span.is_empty())
+    }
+
     /// Accounts for entries that were added to a new stream.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some((first, last)) = entries.first().zip(entries.last()) else { return };

@@ -1,7 +1,7 @@
 //! The decisions of the import, as functions of what both sides hold: whether a stream at the target may be
 //! changed, and which commands make it equal to the source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use redis::Cmd;
 use rivermark_types::EntryId;
@@ -9,6 +9,7 @@ use rivermark_types::EntryId;
 use crate::model::{ApproxTime, Group, GroupDetails, Key, Name, Pending, Stream, Summary};
 
 pub(crate) const IDS_PER_COMMAND: usize = 200;
+const COMMANDS_PER_TRANSACTION: usize = 500;
 
 /// Why a key at the target is left alone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -139,12 +140,14 @@ pub(crate) fn set_deadline(key: &Key, source: &Stream, ahead_ms: i64) -> Cmd {
     }
 }
 
-/// Makes a group at the target equal to that at the source.
+/// The transactions that make a group at the target equal to that at the source.
 ///
-/// The cursor moves back first, and forward last. So wherever the import is interrupted, an entry up to the target's cursor that is pending
-/// only at the source must have been acknowledged at the target. A new group gets its `policy` at once, because
-/// a worker that is already waiting for it would ignore ORDERFIELD and FILTER. The policy also precedes entries that may be
-/// queued, because XNACK queues them only in an ordered group.
+/// The cursor moves back first, and forward only past pending entries that are copied. So wherever the import is interrupted, an entry up
+/// to the target's cursor that is pending only at the source must have been acknowledged at the target. The cursor moves with each
+/// transaction, or a promoted standby would repeat finished jobs after later ones.
+///
+/// A new group gets its `policy` at once, because a worker that is already waiting for it would ignore ORDERFIELD and FILTER. The policy
+/// also precedes entries that may be queued, because XNACK queues them only in an ordered group.
 pub(crate) fn group(
     key: &Key,
     name: &Name,
@@ -152,7 +155,7 @@ pub(crate) fn group(
     (present, target): (Option<&Group>, &GroupDetails),
     policy: Option<Cmd>,
     ahead_ms: i64,
-) -> Vec<Cmd> {
+) -> Vec<Vec<Cmd>> {
     let mut list = CommandList { key, commands: Vec::new() };
     let outdated = outdated(source, target);
     if present.is_none() {
@@ -171,8 +174,12 @@ pub(crate) fn group(
     for ids in acknowledged.map(EntryId::to_string).collect::<Vec<_>>().chunks(IDS_PER_COMMAND) {
         list.add("XACK").arg(&name.0).arg(ids);
     }
+    // By the number of the transaction.
+    let mut cursors = BTreeMap::new();
     // Entries that one read delivered together take one command.
     for alike in outdated.chunk_by(|a, b| a.1 == b.1).flat_map(|alike| alike.chunks(IDS_PER_COMMAND)) {
+        let (last, _) = alike[alike.len() - 1];
+        cursors.insert(list.commands.len() / COMMANDS_PER_TRANSACTION, last.min(wanted.cursor));
         let ids: Vec<String> = alike.iter().map(|(id, _)| id.to_string()).collect();
         let Pending { owner, delivered, deliveries } = alike[0].1;
         let command = match delivered {
@@ -195,7 +202,15 @@ pub(crate) fn group(
         let command = list.add("XGROUP SETID").arg(&name.0).arg(wanted.cursor.to_string());
         command.arg(wanted.entries_read.map(|read| ("ENTRIESREAD", read)));
     }
-    list.commands
+    let mut transactions: Vec<_> =
+        list.commands.chunks(COMMANDS_PER_TRANSACTION).map(<[_]>::to_vec).collect();
+    for (number, cursor) in cursors {
+        if cursor > present.cursor && number + 1 < transactions.len() {
+            transactions[number]
+                .push(key.command("XGROUP SETID").arg(&name.0).arg(cursor.to_string()).take());
+        }
+    }
+    transactions
 }
 
 /// The source's pending entries that the target lacks, or has with another owner, time or count.
@@ -255,6 +270,7 @@ mod tests {
             30,
         )
         .iter()
+        .flatten()
         .map(line)
         .collect()
     }
@@ -280,6 +296,17 @@ mod tests {
             "XGROUP SETID s g 5-0",
         ];
         assert_eq!(planned((&at(5), &source), (Some(&at(3)), &target)), expected);
+    }
+
+    #[test]
+    fn each_transaction_moves_the_cursor_past_its_pending_entries_but_not_past_the_sources_cursor() {
+        let rows: Vec<_> = (1..=1200).map(|id| (id, "a", Some(id as i64))).collect();
+        let commands = planned((&at(900), &group_details(&rows)), (Some(&at(0)), &GroupDetails::default()));
+        let moves: Vec<_> = (0..)
+            .zip(&commands)
+            .filter_map(|(index, it)| Some((index, it.strip_prefix("XGROUP SETID s g ")?)))
+            .collect();
+        assert_eq!(moves, [(500, "499-0"), (1001, "900-0"), (1203, "900-0")]);
     }
 
     #[test]

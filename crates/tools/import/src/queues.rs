@@ -1,5 +1,7 @@
 //! Copies and compares what Redis does not have: policies, delayed entries, the jobs of groups with a policy, and dead letters.
 
+pub(crate) mod early_policies;
+mod filters;
 pub(crate) mod kept;
 pub(crate) mod standby;
 pub(crate) mod suspension;
@@ -116,10 +118,14 @@ async fn copy_policies(writer: &Writer<'_>, source: &Summary, present: &Policies
             end_waits(writer, name, group).await?;
         }
     }
-    let changes =
-        wanted.missing_in(present, now_ms).chain(surplus.iter().map(|(owner, policy)| (*owner, policy)));
+    let mut changes: Vec<_> = wanted
+        .missing_in(present, now_ms)
+        .chain(surplus.iter().map(|(owner, policy)| (*owner, policy)))
+        .collect();
+    // The stream's retention comes last, because only a group with a policy keeps its trimmed jobs.
+    changes.sort_by_key(|(owner, _)| owner.is_none());
     let commands: Vec<_> =
-        changes.map(|(owner, policy)| policy.command(key, owner.as_ref(), now_ms)).collect();
+        changes.iter().map(|(owner, policy)| policy.command(key, owner.as_ref(), now_ms)).collect();
     for commands in commands.chunks(POLICIES_PER_TRANSACTION) {
         writer.apply(commands.to_vec()).await?;
     }
@@ -138,8 +144,8 @@ async fn end_waits(writer: &Writer<'_>, name: &Name, group: &Group) -> Result<()
     pending.retain(|_, it| it.delivered.is_none());
     let unowned = GroupDetails { pending, ..GroupDetails::default() };
     let none = GroupDetails::default();
-    for command in plan::group(writer.key, name, (group, &unowned), (Some(group), &none), None, 0) {
-        writer.apply(vec![command]).await?;
+    for commands in plan::group(writer.key, name, (group, &unowned), (Some(group), &none), None, 0) {
+        writer.apply(commands).await?;
     }
     Ok(())
 }

@@ -173,15 +173,8 @@ pub(crate) async fn group_details_in(
     span: RangeInclusive<EntryId>,
 ) -> Result<GroupDetails> {
     let mut group_details = GroupDetails::default();
-    let mut next = (group.pending > 0).then_some(*span.start());
-    while let Some(from) = next {
-        let mut command = key.command("XPENDING");
-        command.arg(&name.0).arg(from.to_string()).arg(span.end().to_string()).arg(PENDING_PER_PAGE);
-        let (now, rows) = server.query_timed(key, command).await?;
-        let rows: Vec<_> =
-            list(rows)?.into_iter().map(|row| Pending::parse(row, now)).collect::<Result<_>>()?;
-        next = rows.get(PENDING_PER_PAGE - 1).and_then(|(id, _)| id.successor());
-        group_details.pending.extend(rows);
+    if group.pending > 0 {
+        group_details.pending = pending_in(server, key, name, span).await?;
     }
     if group.consumers > 0 {
         let mut command = key.command("XINFO CONSUMERS");
@@ -198,4 +191,24 @@ pub(crate) async fn group_details_in(
         }
     }
     Ok(group_details)
+}
+
+pub(crate) async fn pending_in(
+    server: &Server,
+    key: &Key,
+    name: &Name,
+    span: RangeInclusive<EntryId>,
+) -> Result<BTreeMap<EntryId, Pending>> {
+    let mut pending = BTreeMap::new();
+    let mut next = Some(*span.start());
+    while let Some(from) = next {
+        let mut command = key.command("XPENDING");
+        command.arg(&name.0).arg(from.to_string()).arg(span.end().to_string()).arg(PENDING_PER_PAGE);
+        let (now, rows) = server.query_timed(key, command).await?;
+        let rows: Vec<_> =
+            list(rows)?.into_iter().map(|row| Pending::parse(row, now)).collect::<Result<_>>()?;
+        next = rows.get(PENDING_PER_PAGE - 1).and_then(|(id, _)| id.successor());
+        pending.extend(rows);
+    }
+    Ok(pending)
 }

@@ -34,6 +34,15 @@ const CHANGES: [(u32, &str); 20] = [
     (1, "XNACK {key} {group} FATAL IDS 1 {id}"),
     (1, "XGROUP REDRIVE {key} {group}"),
 ];
+const POLICY_CHANGES: [(u32, &str); 7] = [
+    (4, "{filter}; {add}"),
+    (4, "{add}; {read}; {filter}"),
+    (3, "{set} FILTER customer=*; {add}; {read}; {set} FILTER customer=0,1,2"),
+    (2, "{create}; {policy}; {read}; {filter}"),
+    (1, "{filter}; XGROUP SETID {key} {group} 0"),
+    (1, "{set} ACKWAIT 0; {add}"),
+    (1, "{set} ORDERFIELD n"),
+];
 
 /// One side's stream. Entry ids have the form `N-0`.
 #[derive(Debug, Default)]
@@ -45,6 +54,7 @@ struct Stream {
 
 #[derive(Debug)]
 struct Group {
+    has_filter: bool,
     pending: BTreeSet<u64>,
     /// The jobs that can still reach a worker or become dead letters.
     unfinished: BTreeSet<u64>,
@@ -61,20 +71,31 @@ impl Stream {
         if info.is_error() {
             return Self::default();
         }
-        let entries = ids(&side.send(&format!("XRANGE {key} - +")));
+        let range = side.send(&format!("XRANGE {key} - +"));
+        let entries = ids(&range);
         let mut groups = BTreeMap::new();
         for group in side.send(&format!("XINFO GROUPS {key}")).items().iter().map(fields) {
             let name = group["name"].text().expect("a name");
             let rows = side.send(&format!("XINFO EXPORT {key} JOBS {name} -"));
             let pending = ids(&rows);
             let mut unfinished = &entries & &pending;
-            unfinished.extend(entries.range(id(&group["last-delivered-id"]) + 1..));
+            let policy = fields(&side.send(&format!("XINFO POLICY {key} {name}")));
+            let filter =
+                policy.get("filter").and_then(Reply::text).filter(|it| !it.is_empty() && !it.ends_with('*'));
+            for entry in range.items().iter().map(Reply::items) {
+                let customer = entry[1].items()[1].text().expect("a digit");
+                if id(&entry[0]) > id(&group["last-delivered-id"])
+                    && filter.as_ref().is_none_or(|it| it.contains(&customer))
+                {
+                    unfinished.insert(id(&entry[0]));
+                }
+            }
             for row in rows.items().iter().map(Reply::items) {
                 if row[1].items()[1].text().expect("a job").contains(PAYLOAD) {
                     unfinished.insert(id(&row[0]));
                 }
             }
-            groups.insert(name, Group { pending, unfinished });
+            groups.insert(name, Group { has_filter: filter.is_some(), pending, unfinished });
         }
         Self { last_id: id(&fields(&info)["last-generated-id"]), entries, groups }
     }
@@ -87,6 +108,8 @@ struct ChangingQueue {
     removed_at: BTreeMap<u64, i64>,
     /// By group. The standby may lack these jobs even if SETID or REDRIVE has brought them back.
     once_finished: BTreeSet<(String, u64)>,
+    /// If such a group is destroyed and created again, the standby may still have its old filter.
+    once_filtered: BTreeSet<String>,
 }
 
 impl Workload for ChangingQueue {
@@ -97,15 +120,7 @@ impl Workload for ChangingQueue {
     }
 
     fn change(&mut self, source: &mut Client, random: &mut StdRng) -> Vec<String> {
-        let (_, script) = CHANGES.choose_weighted(random, |it| it.0).expect("a change");
-        let group = if random.random() { "g" } else { "h" };
-        let mut history = Vec::new();
-        self.observe(source);
-        for template in script.split("; ") {
-            history.push(send(source, &self.fill_in(template, random).replace("{group}", group)));
-            self.observe(source);
-        }
-        history
+        self.run_one_of(&CHANGES, source, random)
     }
 
     fn check(&mut self, source: &mut Client, target: &mut Client, complete_at: i64) -> Option<String> {
@@ -117,6 +132,23 @@ impl Workload for ChangingQueue {
 }
 
 impl ChangingQueue {
+    fn run_one_of(
+        &mut self,
+        changes: &[(u32, &str)],
+        source: &mut Client,
+        random: &mut StdRng,
+    ) -> Vec<String> {
+        let (_, script) = changes.choose_weighted(random, |it| it.0).expect("a change");
+        let group = if random.random() { "g" } else { "h" };
+        let mut history = Vec::new();
+        self.observe(source);
+        for template in script.split("; ") {
+            history.push(send(source, &self.fill_in(template, random).replace("{group}", group)));
+            self.observe(source);
+        }
+        history
+    }
+
     fn fill_in(&self, template: &str, random: &mut StdRng) -> String {
         let key = &self.key;
         let last = self.added_at.len();
@@ -128,6 +160,9 @@ impl ChangingQueue {
             .replace("{read}", "XREADGROUP GROUP {group} {consumer} COUNT {count} STREAMS {key} >")
             .replace("{create}", "XGROUP CREATE {key} {group} 0 MKSTREAM")
             .replace("{policy}", "XGROUP SETPOLICY {key} {group} ACKWAIT 1h DEADLETTER dead:{key}{order}")
+            .replace("{filter}", "{set} FILTER customer={customers}")
+            .replace("{customers}", ["0,1,2", "3,4,5", "0,1,2,3,4"].choose(random).expect("a list"))
+            .replace("{set}", "XGROUP SETPOLICY {key} {group}")
             .replace("{order}", if random.random_bool(0.3) { " ORDERFIELD customer" } else { "" })
             .replace("{consumer}", if random.random() { "ann" } else { "bob" })
             .replace("{count}", &random.random_range(0..4).to_string())
@@ -138,12 +173,17 @@ impl ChangingQueue {
     fn observe(&mut self, source: &mut Client) -> Stream {
         let stream = Stream::read(source, &self.key);
         let now = now_ms();
+        self.once_filtered
+            .extend(stream.groups.iter().filter(|(_, it)| it.has_filter).map(|(name, _)| name.clone()));
         for id in 1..=stream.last_id {
             self.added_at.entry(id).or_insert(now);
             if !stream.entries.contains(&id) {
                 self.removed_at.entry(id).or_insert(now);
             }
             for (name, _) in stream.groups.iter().filter(|(_, group)| !group.unfinished.contains(&id)) {
+                self.once_finished.insert((name.clone(), id));
+            }
+            for name in self.once_filtered.iter().filter(|name| !stream.groups.contains_key(*name)) {
                 self.once_finished.insert((name.clone(), id));
             }
         }
@@ -180,7 +220,35 @@ impl ChangingQueue {
     }
 }
 
+/// A change of filter can make the whole copy incomplete, which would hide the faults of other queues. So this workload runs by itself.
+struct ChangingPolicies(ChangingQueue);
+
+impl Workload for ChangingPolicies {
+    const RATE: f64 = 0.04;
+
+    fn new(key: &str, source: &mut Client, random: &mut StdRng) -> Self {
+        Self(ChangingQueue::new(key, source, random))
+    }
+
+    fn change(&mut self, source: &mut Client, random: &mut StdRng) -> Vec<String> {
+        let changes = if random.random_bool(0.4) { &POLICY_CHANGES[..] } else { &CHANGES };
+        self.0.run_one_of(changes, source, random)
+    }
+
+    fn check(&mut self, source: &mut Client, target: &mut Client, complete_at: i64) -> Option<String> {
+        if complete_at == 0 {
+            return None;
+        }
+        self.0.check(source, target, complete_at)
+    }
+}
+
 #[test]
 fn a_standby_keeps_its_promises_after_each_write_whatever_happens_between_its_reads() {
     run::<ChangingQueue>(&Cluster::start(1, 1), 10);
+}
+
+#[test]
+fn a_complete_standby_filters_out_no_job() {
+    run::<ChangingPolicies>(&Cluster::start(1, 1), 3);
 }

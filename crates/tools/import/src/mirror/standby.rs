@@ -8,7 +8,7 @@ use crate::fault::{Fault, Result};
 use crate::groups::fingerprint;
 use crate::job::Writer;
 use crate::model::{ApproxTime, Key, Stream, Summary};
-use crate::queues::{self, suspension};
+use crate::queues::{self, early_policies, suspension};
 use crate::{entries, plan, read};
 
 impl Mirror<'_> {
@@ -21,7 +21,7 @@ impl Mirror<'_> {
     /// Makes a standby's key equal to the source's stream. The key must be missing, or hold an earlier copy of that stream.
     pub async fn overwrite(&self, writer: &Writer<'_>, pass: Pass) -> Result<()> {
         let Writer { job, key, .. } = *writer;
-        let source = job.source_stream(key).await?.ok_or(Fault::Replaced)?;
+        let source = self.read_source(key).await?;
         let wanted = &source.summary;
         let owned = self.owned.borrow().get(key).copied();
         if pass == Pass::Quick && owned.is_some_and(|owned| owned.is_surely_current(&source)) {
@@ -47,6 +47,27 @@ impl Mirror<'_> {
         self.finish(writer, wanted, wanted.policies.may_delay()).await?;
         self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
         Ok(())
+    }
+
+    /// A summary's groups are read before its policies. So after a change of retention the stream is read again, or the standby could
+    /// remove an entry as undelivered that the source had delivered before that change.
+    async fn read_source(&self, key: &Key) -> Result<Stream> {
+        let read = async || self.job.source_stream(key).await?.ok_or(Fault::Replaced);
+        let first = read().await?;
+        let retention = first.summary.policies.retention();
+        let seen = fingerprint(&retention);
+        let is_known = self.update_owned(key, |owned| std::mem::replace(&mut owned.retention, seen)) == seen;
+        if is_known || retention.is_none() || first.summary.groups.is_empty() {
+            return Ok(first);
+        }
+        let mut second = read().await?;
+        let policies = &mut second.summary.policies;
+        self.update_owned(key, |owned| owned.retention = fingerprint(&policies.retention()));
+        // If retention has become still shorter, the next pass copies that.
+        if let Some(raised) = first.summary.policies.raise_retention_of(policies) {
+            policies.by_owner.insert(None, raised);
+        }
+        Ok(second)
     }
 
     /// Adds the source's new entries and redriven jobs, extends the time to live, and removes nothing. The key must be missing, or have the
@@ -96,9 +117,7 @@ impl Mirror<'_> {
         }
         let unseen = target.as_ref().map(|it| &it.summary).filter(|_| is_unseen);
         let is_suspended = Box::pin(suspension::prepare(writer, wanted, unseen)).await?;
-        if let Some(target) = target.as_ref().filter(|_| is_suspended) {
-            Box::pin(queues::standby::prepare_policies(writer, wanted, &target.summary)).await?;
-        }
+        Box::pin(early_policies::copy(writer, source, target.as_ref().map(|it| &it.summary))).await?;
         let is_new_queue =
             is_suspended && target.as_ref().is_none_or(|it| it.summary.last_id == EntryId::MIN);
         if is_new_queue {
@@ -131,7 +150,7 @@ impl Mirror<'_> {
             && source.summary.last_id > copied.last_id
         {
             let target = read::stream(&job.target, key).await?.unwrap_or_default();
-            queues::standby::prepare_policies(writer, &source.summary, &target.summary).await?;
+            early_policies::copy(writer, &source, Some(&target.summary)).await?;
             let mut appender = self.appender(writer, &source, Some(copied.last_id));
             appender.add_trimmed_jobs().await?;
             appender.add_entries().await?;

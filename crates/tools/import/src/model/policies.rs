@@ -5,10 +5,11 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use redis::Value;
+use rivermark_commands::policy::{Filter, Notation};
 use rivermark_types::glob::{glob_matches, is_literal};
 
 use super::{ApproxTime, Info, Key, Name, bytes, count, integer};
-use crate::fault::Result;
+use crate::fault::{Fault, Result};
 
 /// Each option with the value that switches it off.
 type Known = [(&'static str, &'static str)];
@@ -36,9 +37,10 @@ const OF_GROUP: &Known = &[
     ("filterpath", ""),
 ];
 
-pub(crate) const ORDER_OPTIONS: [&str; 2] = ["orderfield", "orderpath"];
-pub(crate) const FILTER_OPTIONS: [&str; 2] = ["filter", "filterpath"];
-const RETENTION_OPTIONS: [&str; 2] = ["retain-age", "retain-bytes"];
+const ORDER_OPTIONS: [&str; 2] = ["orderfield", "orderpath"];
+const FILTER_OPTIONS: [&str; 2] = ["filter", "filterpath"];
+/// These remove fewer entries with a greater value, and none if they are switched off.
+const RETENTION_OPTIONS: [&str; 3] = ["retain-age", "retain-bytes", "retain-acked"];
 
 /// The options that are switched on, with their values as commands take them.
 type Options = BTreeMap<&'static str, Vec<u8>>;
@@ -105,7 +107,7 @@ impl Policies {
     }
 
     pub fn delay_field(&self) -> Option<&Vec<u8>> {
-        self.by_owner.get(&None)?.options.get("delay-field")
+        self.option(None, "delay-field")
     }
 
     pub fn has_group(&self, name: &Name) -> bool {
@@ -124,25 +126,48 @@ impl Policies {
         ORDER_OPTIONS.iter().any(|name| self.option(Some(group), name).is_some())
     }
 
-    pub fn differ_in(&self, copy: &Self, group: &Name, options: &[&str]) -> bool {
-        options.iter().any(|name| self.option(Some(group), name) != copy.option(Some(group), name))
+    pub fn filter(&self, group: &Name) -> Result<Option<Filter<'_>>> {
+        let parse = |name, notation| self.option(Some(group), name).map(|text| Filter::parse(text, notation));
+        let filter = parse("filter", Notation::Field).or_else(|| parse("filterpath", Notation::Path));
+        filter.transpose().map_err(|_| Fault::Malformed("a filter"))
     }
 
-    /// The policy of the copy's stream, with each retention limit raised to this one's. `None` if no limit is lower.
+    /// The policy of the copy's group, with this one's order and filter. `None` if it has them already.
+    pub fn update_selection_of(&self, copy: &Self, group: &Name) -> Option<Policy> {
+        let names = [ORDER_OPTIONS, FILTER_OPTIONS].concat();
+        if names.iter().all(|name| self.option(Some(group), name) == copy.option(Some(group), name)) {
+            return None;
+        }
+        let owner = Some(group.clone());
+        let mut updated = copy.by_owner.get(&owner).or(self.by_owner.get(&owner))?.clone();
+        for name in names {
+            updated.set(name, self.option(Some(group), name));
+        }
+        Some(updated)
+    }
+
+    /// The stream's policy, if it removes entries.
+    pub fn retention(&self) -> Option<&Policy> {
+        self.by_owner
+            .get(&None)
+            .filter(|it| RETENTION_OPTIONS.iter().any(|name| it.options.contains_key(name)))
+    }
+
+    /// The policy of the copy's stream, changed to keep all entries that this one keeps. `None` if it does so already.
     pub fn raise_retention_of(&self, copy: &Self) -> Option<Policy> {
-        let number = |value: &[u8]| String::from_utf8_lossy(value).parse::<u64>().ok();
-        let present = copy.by_owner.get(&None)?;
+        let limit = |policies: &Self, name| {
+            let value = policies.option(None, name);
+            value.and_then(|it| String::from_utf8_lossy(it).parse().ok()).unwrap_or(u64::MAX)
+        };
+        let present = copy.by_owner.get(&None).cloned().unwrap_or_default();
         let mut raised = present.clone();
         for name in RETENTION_OPTIONS {
-            match (self.option(None, name), present.options.get(name)) {
-                (None, _) => _ = raised.options.remove(name),
-                (Some(new), Some(old)) if number(new) > number(old) => {
-                    _ = raised.options.insert(name, new.clone())
-                }
-                _ => {}
+            if limit(self, name) > limit(copy, name) {
+                raised.set(name, self.option(None, name));
             }
         }
-        (raised != *present).then_some(raised)
+        raised.set("full-error", self.option(None, "full-error").or(copy.option(None, "full-error")));
+        (raised != present).then_some(raised)
     }
 
     /// The policies that a copy lacks, or has with other options.
@@ -181,6 +206,13 @@ impl Policies {
 }
 
 impl Policy {
+    fn set(&mut self, option: &'static str, value: Option<&Vec<u8>>) {
+        match value {
+            Some(value) => self.options.insert(option, value.clone()),
+            None => self.options.remove(option),
+        };
+    }
+
     /// A path replaces the option for a field, and the reverse, so a command has only one of the two.
     fn sends(&self, option: &str) -> bool {
         match option {

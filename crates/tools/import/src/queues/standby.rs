@@ -7,7 +7,7 @@ use super::tables::{Row, Table};
 use super::{POLICIES_PER_TRANSACTION, policy_command};
 use crate::fault::{Fault, Result};
 use crate::job::Writer;
-use crate::model::{Entry, FILTER_OPTIONS, Group, Name, ORDER_OPTIONS, Summary, local_ms};
+use crate::model::{Entry, Group, Name, Summary};
 use crate::read;
 
 /// A new queue gets its groups before its entries. After a promotion, workers would create missing groups without their policies.
@@ -31,33 +31,6 @@ pub(crate) async fn create_groups(
     Ok(())
 }
 
-/// Copies the changes of policies that must precede new entries. A shorter retention must not, because it could remove entries of which the
-/// groups have no copies yet.
-pub(crate) async fn prepare_policies(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<()> {
-    let Writer { job, key, .. } = *writer;
-    let wanted = &source.policies;
-    let present = read::policies(&job.target, key, target).await?;
-    let mut commands =
-        Vec::from_iter(wanted.raise_retention_of(&present).map(|it| it.command(key, None, local_ms())));
-    for (name, group) in target.groups.iter().filter(|(name, _)| source.groups.contains_key(name)) {
-        // Until the cursor is copied, the old filter could skip new jobs, and the new one old jobs.
-        if wanted.differ_in(&present, name, &FILTER_OPTIONS)
-            && group.cursor < source.last_id
-            && let Some(follower) = job.follower.get()
-        {
-            writer.verify().await?;
-            follower.report_incomplete(&job.target).await?;
-        }
-        if wanted.differ_in(&present, name, &ORDER_OPTIONS) {
-            commands.extend(policy_command(job, key, source, name));
-        }
-    }
-    for commands in commands.chunks(POLICIES_PER_TRANSACTION) {
-        writer.apply_now(commands.to_vec()).await?;
-    }
-    Ok(())
-}
-
 pub(super) fn commands_to_create_group(
     writer: &Writer<'_>,
     source: &Summary,
@@ -77,9 +50,11 @@ pub(super) async fn copy_jobs(writer: &Writer<'_>, source: &Summary, name: &Name
     // No read delivers a trimmed entry again, so its job is needed even if SETID has put the cursor before it.
     let passed = cursor.max(source.last_trimmed()).min(source.last_id);
     jobs.copy(writer, EntryId::MIN..=passed).await?;
+    // The other jobs usually wait for a later cursor. That may take too long if the copy is incomplete without them.
+    let is_urgent = job.queues.skipping_jobs.borrow().contains(key);
     if let Some(next) = passed.successor()
         && jobs.find(job, key, next..=source.last_id, |_| true).await?.is_some()
-        && !job.source.has_cursor_moved(key, name, cursor).await?
+        && (is_urgent || !job.source.has_cursor_moved(key, name, cursor).await?)
     {
         jobs.copy(writer, next..=source.last_id).await?;
     }

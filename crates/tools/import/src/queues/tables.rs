@@ -9,7 +9,7 @@ use tokio::try_join;
 use super::suspension::{Upgrade, suspend};
 use crate::fault::{Fault, Result, if_supported};
 use crate::job::{Job, Writer};
-use crate::model::{ApproxTime, Entry, Key, Name, list};
+use crate::model::{ApproxTime, Entry, Key, Name, has_field, list};
 use crate::paging::Span;
 use crate::read;
 use crate::server::Server;
@@ -242,7 +242,7 @@ impl Table<'_> {
     /// this one behind it.
     fn set_early(self, writer: &Writer<'_>, id: EntryId, row: Row) -> Vec<redis::Cmd> {
         // Only the row of a trimmed or deleted job has this field. Such a job is never delivered again, and must keep its lease.
-        let is_removed = row.source.iter().step_by(2).any(|field| field == b"order-key");
+        let is_removed = has_field(&row.source, "order-key");
         let mut commands = vec![self.set(writer, id, row)];
         if let Self::Jobs(group) = self
             && !is_removed

@@ -4,14 +4,14 @@ use rivermark_types::EntryId;
 use tokio::try_join;
 
 use super::kept::{KeptEntries, is_in_row};
-use super::last_delayed;
 use super::standby::commands_to_create_group;
-use super::suspension::{Upgrade, suspend};
+use super::suspension::{self, Upgrade, suspend};
 use super::tables::{Row, Table};
+use super::{early_policies, last_delayed};
 use crate::entries::{Pages, total_bytes};
 use crate::fault::{Fault, Result};
 use crate::job::{Job, Writer};
-use crate::model::{Entry, Group, Key, Name, Stream, Summary};
+use crate::model::{Entry, Group, Key, Name, Stream, Summary, has_field};
 use crate::paging::Span;
 use crate::read;
 use crate::source::transfers::Destination;
@@ -24,16 +24,12 @@ pub(crate) async fn find_transfer(job: &Job<'_>, key: &Key, copied: EntryId) -> 
         return Ok(Some(destination(false)));
     }
     let Some(source) = job.source_stream(key).await? else { return Ok(None) };
-    if let Some(span) = ids_after(copied, &source.summary)
+    if let Some(span) = source.summary.ids_after(copied)
         && has_dead_letters(job, key, &source, span).await?
     {
         return Ok(Some(destination(false)));
     }
     Ok(has_redriven_jobs(job, key, &source.summary, EntryId::MIN).await?.then(|| destination(true)))
-}
-
-fn ids_after(id: EntryId, stream: &Summary) -> Option<Span> {
-    Some(id.successor()?..=stream.last_id).filter(|span| !span.is_empty())
 }
 
 async fn has_delayed_dead_letters(job: &Job<'_>, key: &Key) -> Result<bool> {
@@ -68,7 +64,7 @@ async fn has_dead_letters(job: &Job<'_>, key: &Key, source: &Stream, span: Span)
 }
 
 async fn has_redriven_jobs(job: &Job<'_>, key: &Key, source: &Summary, after: EntryId) -> Result<bool> {
-    let Some(span) = ids_after(after, source) else { return Ok(false) };
+    let Some(span) = source.ids_after(after) else { return Ok(false) };
     for (name, group) in &source.groups {
         if first_redriven(job, key, name, group, span.clone()).await?.is_some() {
             return Ok(true);
@@ -92,7 +88,7 @@ async fn first_redriven(
 }
 
 fn is_redriven(row: &[Vec<u8>]) -> bool {
-    row.iter().step_by(2).any(|field| field == b"redriven")
+    has_field(row, "redriven")
 }
 
 /// Returns false if the stream's new entries must be added first, because a group can hold no job beyond the last id. `has_copy` says
@@ -100,13 +96,15 @@ fn is_redriven(row: &[Vec<u8>]) -> bool {
 pub(crate) async fn add_redriven_jobs_alone(writer: &Writer<'_>, has_copy: bool) -> Result<bool> {
     let Writer { job, key, .. } = *writer;
     let (source, target) = try_join!(job.source_stream(key), read::stream(&job.target, key))?;
-    let source = source.ok_or(Fault::Replaced)?.summary;
+    let source = source.ok_or(Fault::Replaced)?;
     let target = target.filter(|_| has_copy).unwrap_or_default().summary;
-    if has_redriven_jobs(job, key, &source, target.last_id).await? {
+    if has_redriven_jobs(job, key, &source.summary, target.last_id).await? {
         return Ok(false);
     }
     if has_copy {
-        add_redriven_jobs(writer, &source, &target, target.last_id).await?;
+        suspension::prepare(writer, &source.summary, None).await?;
+        Box::pin(early_policies::copy(writer, &source, Some(&target))).await?;
+        add_redriven_jobs(writer, &source.summary, &target, target.last_id).await?;
     }
     Ok(true)
 }

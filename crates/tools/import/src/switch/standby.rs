@@ -171,6 +171,10 @@ impl Standby<'_> {
             }
             backlog = Box::pin(self.pass(keys, pass, backlog)).await?;
             follower.note_seen(live.stamps());
+            if !job.queues.skipping_jobs.take().is_empty() {
+                // Those jobs can be newer than the cursors that this pass has copied.
+                backlog.unfinished = None;
+            }
             if follower.has_discarded.take() || backlog.unfinished.is_none() {
                 completeness = Completeness::unknown();
             }
