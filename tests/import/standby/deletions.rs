@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use super::{catch_up, follow};
 use crate::import::client::Client;
 use crate::import::lockstep::Lockstep;
-use crate::import::program::Import;
+use crate::import::program::{Import, import};
 use crate::import::queues::two_clusters;
 
 #[test]
@@ -45,4 +45,14 @@ fn finding_a_deleted_entry_reads_little_of_a_long_stream() {
     assert_eq!(target.number("XLEN s"), 49_998);
     let search = sent_bytes(&mut source) - whole_stream;
     assert!(search < whole_stream / 10, "{search} of {whole_stream} bytes");
+}
+
+#[test]
+fn a_deletion_is_copied_although_the_counters_hide_it() {
+    let (mut source, target, _clusters) = two_clusters();
+    source.fill("s", 1..=3);
+    drop(follow(&source, &target, ""));
+    source.run("XDEL s 2; XADD s 4 n 4; XSETID s 4 ENTRIESADDED 3");
+    drop(follow(&source, &target, ""));
+    import(&source, &target, "--check").exits_with(0, &["Equal"]);
 }

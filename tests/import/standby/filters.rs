@@ -59,6 +59,45 @@ fn a_filter_that_rejects_no_job_precedes_new_entries_and_leaves_the_copy_complet
 }
 
 #[test]
+fn each_filter_changes_between_the_jobs_of_the_old_and_the_new_one() {
+    let second = |script: &str| script.replace(" g ", " h ");
+    for (last_write, length, expected) in
+        [("first", 4, [1, 1]), ("third", 4, [2, 2]), ("third", 1, [2, 2]), ("fourth", 1, [3, 3])]
+    {
+        let (mut source, mut target, clusters) = two_clusters();
+        let group = format!("{GROUP}; {ONLY_ANN}");
+        source.run(&format!("{group}; {}", second(&group)));
+        drop(follow(&source, &target, ""));
+        let switch = format!("{READ}; {ONLY_BOB}");
+        source.run(&format!("XADD q 1 customer ann n first; {switch}"));
+        source.run(&format!(
+            "XADD q 2 customer bob n second; XADD q 3 customer ann n third; {}",
+            second(&switch)
+        ));
+        source.run(&format!("XADD q 4 customer bob n fourth; {READ}; XTRIM q MAXLEN {length}"));
+        follow_through(&source, &target, last_write);
+        tool(&clusters[1], "promote");
+        target.run(&format!("{READ}; {}", second(READ)));
+        let jobs = ["g", "h"].map(|name| target.send(&format!("XPENDING q {name} - + 9")).items().len());
+        assert_eq!(jobs, expected, "{last_write}, {length}");
+    }
+}
+
+#[test]
+fn a_replay_under_a_corrected_filter_precedes_new_entries() {
+    for replay in ["XGROUP SETID q g 0".to_owned(), format!("XGROUP SETID q g 0; {READ}")] {
+        let (mut source, mut target, clusters) = two_clusters();
+        source.run(&format!("{GROUP}; {ONLY_BOB}; {ADD_ANN}; {READ}"));
+        drop(follow(&source, &target, ""));
+        source.run(&format!("{ONLY_ANN}; {replay}; XADD q 1001 customer ann"));
+        follow_through(&source, &target, "XADD");
+        tool(&clusters[1], "promote");
+        target.run(READ);
+        assert!(is_pending(&mut target), "{replay}");
+    }
+}
+
+#[test]
 fn a_pass_that_has_read_the_cursor_before_a_change_of_filter_does_not_skip_the_jobs_in_between() {
     let (mut source, mut target, _clusters) = two_clusters();
     source.run(&format!("{GROUP}; {ONLY_ANN}; {ADD_ANN}"));

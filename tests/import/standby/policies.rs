@@ -110,6 +110,42 @@ fn new_entries_arrive_after_any_change_that_keeps_more_of_them() {
 }
 
 #[test]
+fn jobs_that_were_finished_in_order_are_not_repeated_without_it() {
+    for (copied, new, option) in [(ADD, "XADD q 4 n 4", "ORDERFIELD n"), ("PING", ADD, "ACKWAIT 0")] {
+        let (mut source, mut target, clusters) = two_clusters();
+        source.run(&format!("{QUEUE}; {ORDER}; {copied}"));
+        drop(follow(&source, &target, ""));
+        source.run(&format!("{new}; {READ}; XACK q g 2; {READ}; XACK q g 3; XGROUP SETPOLICY q g {option}"));
+        follow_through(&source, &target, "XADD");
+        tool(&clusters[1], "promote");
+        target.run(READ);
+        assert!(target.send("XPENDING q g 3 3 1 worker").items().is_empty(), "{option}");
+    }
+}
+
+#[test]
+fn a_stream_that_fits_its_byte_limit_at_the_source_fits_it_on_the_standby() {
+    let dead_letter =
+        format!("XADD q 2 n last; {READ}; XNACK q g FATAL IDS 1 2; XREAD BLOCK 0 STREAMS d 1200");
+    // A dead letter cannot wait for the stream's deletions.
+    for (last, is_raised) in [("XADD d * n last", false), (&dead_letter, true)] {
+        let (mut source, mut target, _clusters) = two_clusters();
+        source.run(&format!("{QUEUE}; XADD d 1 n oldest; XCFGSET d RETAIN-BYTES 100000"));
+        source.fill("d", 2..=600);
+        drop(follow(&source, &target, ""));
+        source.run_all((2..=600).map(|id| format!("XDEL d {id}")));
+        source.fill("d", 601..=1200);
+        source.run(last);
+        follow_through(&source, &target, "last");
+        let limit = policy(&mut target, "d", "retain-bytes");
+        assert!(target.number("MEMORY USAGE d") < limit, "{last}");
+        assert_eq!(limit > 100_000, is_raised);
+        drop(follow(&source, &target, ""));
+        import(&source, &target, "--check").exits_with(0, &["Equal"]);
+    }
+}
+
+#[test]
 fn a_shorter_retention_does_not_overtake_an_earlier_delivery() {
     let (mut source, mut target, _clusters) = two_clusters();
     source.run(QUEUE);

@@ -40,7 +40,7 @@ impl Groups<'_> {
     ) -> Result<Vec<T>> {
         let Self { job, key, source, target } = self;
         let wanted = source.groups.iter().filter(|(name, group)| is_wanted(group, target.groups.get(name)));
-        let all = stream::iter(wanted).map(async |(name, group)| {
+        let all = wanted.map(async |(name, group)| {
             let _permit = job.reserve_for_group(group.pending).await;
             let copy = target.groups.get(name).copied().unwrap_or_default();
             let hides_times = source.policies.has_group(name)
@@ -58,16 +58,7 @@ impl Groups<'_> {
             }
             work(name, source, target).await
         });
-        let mut all = pin!(all.buffered(GROUPS_AT_ONCE));
-        let mut results = Vec::new();
-        // Only an outage cancels the other groups. A write that was abandoned could take effect during the next attempt.
-        while let Some(result) = all.next().await {
-            match result {
-                Err(fault @ Fault::Unavailable(_)) => return Err(fault),
-                other => results.push(other),
-            }
-        }
-        results.into_iter().collect()
+        concurrently(all).await
     }
 
     /// Updates the groups whose summaries differ, or `all`. Returns a fingerprint of what it read at the source.
@@ -157,6 +148,22 @@ impl Groups<'_> {
         };
         self.each(|_, copy| copy.is_some(), compare).await
     }
+}
+
+/// Takes one task for each of a stream's groups.
+pub(crate) async fn concurrently<T>(
+    tasks: impl Iterator<Item = impl Future<Output = Result<T>>>,
+) -> Result<Vec<T>> {
+    let mut all = pin!(stream::iter(tasks).buffered(GROUPS_AT_ONCE));
+    let mut results = Vec::new();
+    // Only an outage cancels the other groups. A write that was abandoned could take effect during the next attempt.
+    while let Some(result) = all.next().await {
+        match result {
+            Err(fault @ Fault::Unavailable(_)) => return Err(fault),
+            other => results.push(other),
+        }
+    }
+    results.into_iter().collect()
 }
 
 /// Hashes a value that is only needed to detect a later change.

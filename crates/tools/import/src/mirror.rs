@@ -47,8 +47,8 @@ struct OwnedStream {
     /// The epoch in which the stream was last seen at the source.
     epoch: Epoch,
     deadline: Option<ApproxTime>,
-    /// A fingerprint of the retention that a follower has last read at the source.
-    retention: u64,
+    /// A fingerprint of the retention and the filters that a follower has last read at the source.
+    removing_options: Option<u64>,
 }
 
 /// Fingerprints from the end of an update.
@@ -321,12 +321,11 @@ impl<'a> Mirror<'a> {
             return Err(concurrent_change(key));
         }
         if job.arguments.standby {
-            // The lengths are also equal if a new entry was deleted before it could be copied, and an old one before that.
-            let is_equal = (target.summary.length, target.summary.added()) == (wanted.length, wanted.added());
-            let old = target.summary.oldest.zip(copied).map(|(oldest, copied)| oldest..=copied);
-            let Some(old) = old.filter(|old| !is_equal && !old.is_empty()) else { return Ok(target) };
-            Box::pin(deleting::by_counts(writer, source, old)).await?;
-            return self.reread(key).await;
+            // Its deletions have preceded the new entries, unless XSETID or RESTORE has hidden them from the counters.
+            if target.summary.length > wanted.length {
+                return Box::pin(self.copy_deletions(writer, source, target)).await;
+            }
+            return Ok(target);
         }
         // The difference in length is the number of deleted entries, unless some were never copied.
         let is_partial = wanted.oldest.is_some_and(|oldest| oldest < job.arguments.since)

@@ -13,6 +13,7 @@ use tokio::try_join;
 
 use self::tables::{Row, Table};
 use crate::fault::{Fault, Result, if_supported};
+use crate::groups::concurrently;
 use crate::job::{Job, Writer};
 use crate::model::{
     DefaultPolicy, Entry, Group, GroupDetails, Key, Name, Policies, Policy, Summary, list, local_ms,
@@ -48,14 +49,15 @@ pub(crate) async fn copy(
                 try_join!(last_delayed(job.source.cluster(), key), last_delayed(&job.target, key))?;
             Table::Delayed.copy(writer, EntryId::MIN..=at_source.max(at_target)).await?;
         }
-        for name in wanted.by_owner.keys().flatten() {
+        let copy_tables = async |name| {
             if job.arguments.standby {
                 standby::copy_jobs(writer, source, name).await?;
             } else if is_thorough || source.groups.get(name) != before.groups.get(name) {
                 Table::Jobs(name).copy(writer, job.arguments.since..=source.last_id).await?;
             }
-            Table::Origins(name).copy(writer, ALL).await?;
-        }
+            Table::Origins(name).copy(writer, ALL).await
+        };
+        concurrently(wanted.by_owner.keys().flatten().map(copy_tables)).await?;
     }
     if job.arguments.standby {
         standby::copy_jobs_without_a_policy(writer, source).await?;

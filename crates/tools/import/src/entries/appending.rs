@@ -49,9 +49,20 @@ impl<'a, F: Fn()> Appender<'a, F> {
         self.add_kept_up_to(source.last_trimmed()).await
     }
 
+    /// Adds both trimmed jobs and entries.
+    pub async fn add_all_up_to(&mut self, last: EntryId) -> Result<()> {
+        self.add_kept_up_to(self.source.summary.last_trimmed().min(last)).await?;
+        self.add_entries_up_to(last).await
+    }
+
     pub async fn add_entries(&mut self) -> Result<()> {
+        self.add_entries_up_to(EntryId::MAX).await
+    }
+
+    async fn add_entries_up_to(&mut self, last: EntryId) -> Result<()> {
         let Writer { job, key, .. } = *self.writer;
         let Some((first, newest)) = self.next_id().zip(self.source.summary.newest) else { return Ok(()) };
+        let newest = newest.min(last);
         let mut pages = Pages::new(job, key, self.source, first..=newest);
         let mut next = pages.read().await?;
         while let Some((page, permit)) = next {

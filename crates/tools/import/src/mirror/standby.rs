@@ -4,11 +4,13 @@ use rivermark_types::EntryId;
 use tokio::try_join;
 
 use super::{Mirror, OwnedStream, Pass};
+use crate::entries::deleting;
 use crate::fault::{Fault, Result};
 use crate::groups::fingerprint;
 use crate::job::Writer;
 use crate::model::{ApproxTime, Key, Stream, Summary};
-use crate::queues::{self, early_policies, suspension};
+use crate::queues::early_policies::{EarlyPolicies, raise_byte_limit};
+use crate::queues::{self, suspension};
 use crate::{entries, plan, read};
 
 impl Mirror<'_> {
@@ -43,26 +45,58 @@ impl Mirror<'_> {
         {
             target = read::stream(&job.target, key).await?;
         }
+        if let Some(copy) = target {
+            target = Some(Box::pin(self.remove_entries(writer, &source, copy)).await?);
+        }
         let fingerprints = Box::pin(self.write(writer, &source, target, Pass::Thorough)).await?;
         self.finish(writer, wanted, wanted.policies.may_delay()).await?;
         self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
         Ok(())
     }
 
-    /// A summary's groups are read before its policies. So after a change of retention the stream is read again, or the standby could
-    /// remove an entry as undelivered that the source had delivered before that change.
+    /// Precedes new entries. Otherwise a promoted stream could be longer than the source's ever was, and a limit would remove old jobs.
+    async fn remove_entries(
+        &self,
+        writer: &Writer<'_>,
+        source: &Stream,
+        mut target: Stream,
+    ) -> Result<Stream> {
+        let wanted = &source.summary;
+        if let Some(trim) = plan::trim(writer.key, wanted, &target.summary) {
+            writer.apply(vec![trim]).await?;
+            target = self.reread(writer.key).await?;
+        }
+        let removed = |it: &Summary| it.added().saturating_sub(it.length);
+        if removed(wanted) == removed(&target.summary) {
+            return Ok(target);
+        }
+        self.copy_deletions(writer, source, target).await
+    }
+
+    pub(super) async fn copy_deletions(
+        &self,
+        writer: &Writer<'_>,
+        source: &Stream,
+        target: Stream,
+    ) -> Result<Stream> {
+        let Some(oldest) = target.summary.oldest else { return Ok(target) };
+        deleting::by_counts(writer, source, oldest..=target.summary.last_id).await?;
+        self.reread(writer.key).await
+    }
+
+    /// A summary's groups are read before its policies. So after a change of retention or of a filter the stream is read again, or the
+    /// standby would apply that change to entries that the source had delivered before it.
     async fn read_source(&self, key: &Key) -> Result<Stream> {
         let read = async || self.job.source_stream(key).await?.ok_or(Fault::Replaced);
         let first = read().await?;
-        let retention = first.summary.policies.retention();
-        let seen = fingerprint(&retention);
-        let is_known = self.update_owned(key, |owned| std::mem::replace(&mut owned.retention, seen)) == seen;
-        if is_known || retention.is_none() || first.summary.groups.is_empty() {
+        let seen = removing_options(&first);
+        let known = self.update_owned(key, |owned| std::mem::replace(&mut owned.removing_options, seen));
+        if seen == known || seen.is_none() || first.summary.groups.is_empty() {
             return Ok(first);
         }
         let mut second = read().await?;
+        self.update_owned(key, |owned| owned.removing_options = removing_options(&second));
         let policies = &mut second.summary.policies;
-        self.update_owned(key, |owned| owned.retention = fingerprint(&policies.retention()));
         // If retention has become still shorter, the next pass copies that.
         if let Some(raised) = first.summary.policies.raise_retention_of(policies) {
             policies.by_owner.insert(None, raised);
@@ -84,8 +118,7 @@ impl Mirror<'_> {
         if target.as_ref().is_some_and(|it| ApproxTime::is_earlier(it.deadline, source.deadline)) {
             writer.apply_now(vec![plan::set_deadline(key, &source, job.target.ahead_ms())]).await?;
         }
-        let target = Box::pin(self.prepare_append(writer, &source, target, true)).await?;
-        self.appender(writer, &source, target.map(|it| it.summary.last_id)).add_entries().await?;
+        self.append_without_removing(writer, &source, target).await?;
         if may_delay || wanted.groups.values().any(|group| group.pending > 0) {
             let target = read::stream(&job.target, key).await?;
             if target.is_none() {
@@ -99,6 +132,19 @@ impl Mirror<'_> {
             Box::pin(queues::transfers::add_jobs(writer, wanted, &target)).await?;
         }
         self.finish(writer, wanted, may_delay).await
+    }
+
+    async fn append_without_removing(
+        &self,
+        writer: &Writer<'_>,
+        source: &Stream,
+        target: Option<Stream>,
+    ) -> Result<()> {
+        let target = Box::pin(self.prepare_append(writer, source, target, true)).await?;
+        if let Some(target) = &target {
+            raise_byte_limit(writer, &source.summary, &target.summary).await?;
+        }
+        self.appender(writer, source, target.map(|it| it.summary.last_id)).add_entries().await
     }
 
     /// Writes what must precede the source's new entries. Returns the stream as the standby has it afterwards.
@@ -117,16 +163,23 @@ impl Mirror<'_> {
         }
         let unseen = target.as_ref().map(|it| &it.summary).filter(|_| is_unseen);
         let is_suspended = Box::pin(suspension::prepare(writer, wanted, unseen)).await?;
-        Box::pin(early_policies::copy(writer, source, target.as_ref().map(|it| &it.summary))).await?;
-        let is_new_queue =
-            is_suspended && target.as_ref().is_none_or(|it| it.summary.last_id == EntryId::MIN);
+        let empty = Summary::default();
+        let present = target.as_ref().map_or(&empty, |it| &it.summary);
+        let mut policies = Box::pin(EarlyPolicies::copy(writer, source, present)).await?;
+        let is_new_queue = is_suspended && present.last_id == EntryId::MIN;
         if is_new_queue {
-            Box::pin(queues::standby::create_groups(writer, wanted, target.as_ref().map(|it| &it.summary)))
-                .await?;
+            Box::pin(queues::standby::create_groups(writer, wanted, present)).await?;
+        }
+        if policies.awaited_entry().is_some() {
+            raise_byte_limit(writer, wanted, present).await?;
         }
         let mut appender = self.appender(writer, source, target.as_ref().map(|it| it.summary.last_id));
+        while let Some(id) = policies.awaited_entry() {
+            Box::pin(appender.add_all_up_to(id)).await?;
+            Box::pin(policies.copy_next_filters(writer, wanted)).await?;
+        }
         Box::pin(appender.add_trimmed_jobs()).await?;
-        if appender.added.length > 0 || is_new_queue {
+        if appender.added.length > 0 || is_new_queue || policies.changes_groups {
             target = read::stream(&job.target, key).await?;
         }
         Ok(target)
@@ -146,14 +199,11 @@ impl Mirror<'_> {
     /// A delayed entry that became due during an update was neither among the entries that it read, nor among the delayed ones.
     async fn append_newly_due(&self, writer: &Writer<'_>, copied: &Summary) -> Result<()> {
         let Writer { job, key, .. } = *writer;
-        if let Some(source) = job.source_stream(key).await?
-            && source.summary.last_id > copied.last_id
+        let source = self.read_source(key).await?;
+        if source.summary.last_id > copied.last_id
+            && let Some(target) = read::stream(&job.target, key).await?
         {
-            let target = read::stream(&job.target, key).await?.unwrap_or_default();
-            early_policies::copy(writer, &source, Some(&target.summary)).await?;
-            let mut appender = self.appender(writer, &source, Some(copied.last_id));
-            appender.add_trimmed_jobs().await?;
-            appender.add_entries().await?;
+            self.append_without_removing(writer, &source, Some(target)).await?;
         }
         Ok(())
     }
@@ -167,6 +217,11 @@ impl OwnedStream {
             && ApproxTime::agree(self.deadline, *deadline)
             && self.fingerprints.is_some_and(|it| it.source == fingerprint(summary))
     }
+}
+
+fn removing_options(source: &Stream) -> Option<u64> {
+    let options = source.summary.policies.removing_options();
+    (!options.is_empty()).then(|| fingerprint(&options))
 }
 
 /// A standby's stream, if the source's stream continues it. Otherwise the stream is deleted, because XADD only adds at the end.

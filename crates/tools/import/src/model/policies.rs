@@ -132,37 +132,58 @@ impl Policies {
         filter.transpose().map_err(|_| Fault::Malformed("a filter"))
     }
 
-    /// The policy of the copy's group, with this one's order and filter. `None` if it has them already.
-    pub fn update_selection_of(&self, copy: &Self, group: &Name) -> Option<Policy> {
-        let names = [ORDER_OPTIONS, FILTER_OPTIONS].concat();
-        if names.iter().all(|name| self.option(Some(group), name) == copy.option(Some(group), name)) {
-            return None;
-        }
-        let owner = Some(group.clone());
-        let mut updated = copy.by_owner.get(&owner).or(self.by_owner.get(&owner))?.clone();
-        for name in names {
-            updated.set(name, self.option(Some(group), name));
-        }
-        Some(updated)
+    /// Gives a group the order that it has in `source`, unless it has none there. Returns whether that changes anything.
+    pub fn copy_order(&mut self, source: &Self, group: &Name) -> bool {
+        source.is_ordered(group) && self.copy_options(source, group, ORDER_OPTIONS)
     }
 
-    /// The stream's policy, if it removes entries.
-    pub fn retention(&self) -> Option<&Policy> {
-        self.by_owner
-            .get(&None)
-            .filter(|it| RETENTION_OPTIONS.iter().any(|name| it.options.contains_key(name)))
+    pub fn copy_filter(&mut self, source: &Self, group: &Name) {
+        self.copy_options(source, group, FILTER_OPTIONS);
+    }
+
+    /// A group without a policy also gets the source's other options, except for its filter.
+    fn copy_options(&mut self, source: &Self, group: &Name, names: [&'static str; 2]) -> bool {
+        if names.iter().all(|name| self.option(Some(group), name) == source.option(Some(group), name)) {
+            return false;
+        }
+        let policy = self.by_owner.entry(Some(group.clone())).or_insert_with_key(|owner| {
+            let mut policy = source.by_owner[owner].clone();
+            policy.options.retain(|name, _| !FILTER_OPTIONS.contains(name));
+            policy
+        });
+        for name in names {
+            policy.set(name, source.option(Some(group), name));
+        }
+        true
+    }
+
+    /// The options that can keep an undelivered entry from a group: retention and filters. Each comes with its owner and its value.
+    pub fn removing_options(&self) -> Vec<impl Hash> {
+        let all =
+            self.by_owner.iter().flat_map(|(owner, it)| it.options.iter().map(move |option| (owner, option)));
+        all.filter(|(_, (name, _))| RETENTION_OPTIONS.contains(name) || FILTER_OPTIONS.contains(name))
+            .collect()
+    }
+
+    fn limit(&self, name: &str) -> Option<u64> {
+        String::from_utf8_lossy(self.option(None, name)?).parse().ok()
+    }
+
+    /// RETAIN-BYTES, if it may remove unfinished jobs.
+    pub fn hard_byte_limit(&self) -> Option<u64> {
+        self.limit("retain-bytes").filter(|_| self.option(None, "full-error").is_none())
+    }
+
+    pub fn removes_acked(&self) -> bool {
+        self.option(None, "retain-acked").is_some()
     }
 
     /// The policy of the copy's stream, changed to keep all entries that this one keeps. `None` if it does so already.
     pub fn raise_retention_of(&self, copy: &Self) -> Option<Policy> {
-        let limit = |policies: &Self, name| {
-            let value = policies.option(None, name);
-            value.and_then(|it| String::from_utf8_lossy(it).parse().ok()).unwrap_or(u64::MAX)
-        };
         let present = copy.by_owner.get(&None).cloned().unwrap_or_default();
         let mut raised = present.clone();
         for name in RETENTION_OPTIONS {
-            if limit(self, name) > limit(copy, name) {
+            if self.limit(name).unwrap_or(u64::MAX) > copy.limit(name).unwrap_or(u64::MAX) {
                 raised.set(name, self.option(None, name));
             }
         }

@@ -6,18 +6,14 @@ use super::kept::{KeptEntries, is_in_row};
 use super::tables::{Row, Table};
 use super::{POLICIES_PER_TRANSACTION, policy_command};
 use crate::fault::{Fault, Result};
+use crate::groups::concurrently;
 use crate::job::Writer;
 use crate::model::{Entry, Group, Name, Summary};
 use crate::read;
 
 /// A new queue gets its groups before its entries. After a promotion, workers would create missing groups without their policies.
-pub(crate) async fn create_groups(
-    writer: &Writer<'_>,
-    source: &Summary,
-    target: Option<&Summary>,
-) -> Result<()> {
-    let missing: Vec<_> =
-        source.groups.keys().filter(|name| target.is_none_or(|it| !it.groups.contains_key(name))).collect();
+pub(crate) async fn create_groups(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<()> {
+    let missing: Vec<_> = source.groups.keys().filter(|name| !target.groups.contains_key(name)).collect();
     for names in missing.chunks(POLICIES_PER_TRANSACTION) {
         writer
             .apply_now(
@@ -107,11 +103,10 @@ pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: 
     if target.oldest.is_none_or(|oldest| oldest > last) && source.groups.keys().eq(target.groups.keys()) {
         return Ok(false);
     }
-    let mut has_jobs = false;
-    // The summary's groups were read before its entries, so they may be from before the trim.
-    for (name, group) in &read::groups(job.source.cluster(), key).await? {
+    let prepare = async |(name, group)| {
         let is_new = !target.groups.contains_key(name);
-        if let Some(first) = first_kept(writer, name, group, last).await? {
+        let first = first_kept(writer, name, group, last).await?;
+        if let Some(first) = first {
             if !source.groups.contains_key(name) {
                 return Err(Fault::ConcurrentChange(format!("{key} keeps getting new groups at the source")));
             }
@@ -126,12 +121,14 @@ pub(crate) async fn prepare_trim(writer: &Writer<'_>, source: &Summary, target: 
                 Vec::from_iter(policy_command(job, key, source, name))
             };
             writer.apply(commands).await?;
-            has_jobs = true;
         } else if is_new || !source.policies.has_group(name) {
-            continue;
+            return Ok(false);
         }
         // This also removes finished jobs, which a promotion would otherwise count as lost.
         Table::Jobs(name).copy(writer, EntryId::MIN..=last).await?;
-    }
-    Ok(has_jobs)
+        Ok(first.is_some())
+    };
+    // The summary's groups were read before its entries, so they may be from before the trim.
+    let groups = read::groups(job.source.cluster(), key).await?;
+    Ok(concurrently(groups.iter().map(prepare)).await?.contains(&true))
 }

@@ -3,11 +3,12 @@
 use rivermark_types::EntryId;
 use tokio::try_join;
 
+use super::early_policies::EarlyPolicies;
 use super::kept::{KeptEntries, is_in_row};
+use super::last_delayed;
 use super::standby::commands_to_create_group;
 use super::suspension::{self, Upgrade, suspend};
 use super::tables::{Row, Table};
-use super::{early_policies, last_delayed};
 use crate::entries::{Pages, total_bytes};
 use crate::fault::{Fault, Result};
 use crate::job::{Job, Writer};
@@ -103,7 +104,7 @@ pub(crate) async fn add_redriven_jobs_alone(writer: &Writer<'_>, has_copy: bool)
     }
     if has_copy {
         suspension::prepare(writer, &source.summary, None).await?;
-        Box::pin(early_policies::copy(writer, &source, Some(&target))).await?;
+        Box::pin(EarlyPolicies::copy(writer, &source, &target)).await?;
         add_redriven_jobs(writer, &source.summary, &target, target.last_id).await?;
     }
     Ok(true)
