@@ -98,6 +98,18 @@ fn a_replay_under_a_corrected_filter_precedes_new_entries() {
 }
 
 #[test]
+fn a_recreated_group_keeps_its_jobs_until_its_old_filter_is_gone() {
+    let (mut source, mut target, clusters) = two_clusters();
+    source.run(&format!("{GROUP}; {ADD_ANN}; {READ}; {ONLY_BOB}"));
+    drop(follow(&source, &target, ""));
+    source.run(&format!("XGROUP DESTROY q g; {GROUP}"));
+    follow_through(&source, &target, "XACK");
+    tool(&clusters[1], "promote");
+    target.run(READ);
+    assert!(is_pending(&mut target));
+}
+
+#[test]
 fn a_pass_that_has_read_the_cursor_before_a_change_of_filter_does_not_skip_the_jobs_in_between() {
     let (mut source, mut target, _clusters) = two_clusters();
     source.run(&format!("{GROUP}; {ONLY_ANN}; {ADD_ANN}"));

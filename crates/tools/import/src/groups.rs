@@ -30,6 +30,13 @@ pub(crate) struct GroupComparison {
     pub orphans: u64,
 }
 
+/// What an update does with the target's pending entries beyond the source's cursor.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ahead {
+    Copy,
+    Keep,
+}
+
 impl Groups<'_> {
     /// Runs `work` with the consumers and pending entries of both sides, for each source group that `is_wanted`
     /// selects.
@@ -63,6 +70,15 @@ impl Groups<'_> {
 
     /// Updates the groups whose summaries differ, or `all`. Returns a fingerprint of what it read at the source.
     pub async fn copy(&self, writer: &Writer<'_>, all: bool) -> Result<u64> {
+        self.update(writer, all, Ahead::Copy).await
+    }
+
+    /// For a standby that still has the groups' old filters, which may reject a job that becomes undelivered again.
+    pub async fn copy_keeping_jobs_ahead(&self, writer: &Writer<'_>) -> Result<()> {
+        self.update(writer, true, Ahead::Keep).await.map(drop)
+    }
+
+    async fn update(&self, writer: &Writer<'_>, all: bool, ahead: Ahead) -> Result<u64> {
         let Self { job, key, .. } = self;
         let copy = async |name: &Name, mut source: GroupDetails, target: GroupDetails| {
             let wanted = &self.source.groups[name];
@@ -72,6 +88,10 @@ impl Groups<'_> {
                 wanted.pending == 0 && target.pending.keys().next_back() <= Some(&wanted.cursor);
             if job.arguments.standby && !is_finished {
                 Box::pin(self.align_with_cursor(name, &mut source, &target)).await?;
+            }
+            if ahead == Ahead::Keep {
+                let jobs = target.pending.iter().filter(|(id, _)| **id > wanted.cursor);
+                source.pending.extend(jobs.map(|(id, pending)| (*id, pending.clone())));
             }
             let policy = queues::policy_command(job, key, self.source, name);
             let transactions =

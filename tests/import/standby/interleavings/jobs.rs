@@ -110,6 +110,8 @@ struct ChangingQueue {
     once_finished: BTreeSet<(String, u64)>,
     /// If such a group is destroyed and created again, the standby may still have its old filter.
     once_filtered: BTreeSet<String>,
+    /// By group, at the last observation.
+    pending: BTreeMap<String, BTreeSet<u64>>,
 }
 
 impl Workload for ChangingQueue {
@@ -186,6 +188,13 @@ impl ChangingQueue {
             for name in self.once_filtered.iter().filter(|name| !stream.groups.contains_key(*name)) {
                 self.once_finished.insert((name.clone(), id));
             }
+        }
+        // XACK and DELCONSUMER also finish a job that is beyond the cursor, although the group will read it again.
+        let before = std::mem::take(&mut self.pending);
+        for (name, group) in &stream.groups {
+            let finished = before.get(name).into_iter().flat_map(|it| it - &group.pending);
+            self.once_finished.extend(finished.map(|id| (name.clone(), id)));
+            self.pending.insert(name.clone(), group.pending.clone());
         }
         stream
     }

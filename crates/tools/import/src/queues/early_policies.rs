@@ -109,7 +109,7 @@ impl EarlyPolicies {
             }
             wanted.groups.insert(name.clone(), group);
         }
-        Groups { job, key, source: &wanted, target: &target }.copy(writer, true).await.map(drop)
+        Groups { job, key, source: &wanted, target: &target }.copy_keeping_jobs_ahead(writer).await
     }
 }
 
