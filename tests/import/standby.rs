@@ -1,6 +1,7 @@
 //! A Rivermark cluster as the source, and `--standby`. The drill of the manual is in tests/clients/test_standby.py.
 
 mod dead_letters;
+mod delayed;
 mod deletions;
 mod filters;
 mod groups;

@@ -1,18 +1,15 @@
 //! Copies and compares the groups of a stream, with their consumers and pending entries.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::pin::pin;
 
-use futures_util::{StreamExt, stream};
 use rivermark_types::EntryId;
 use tokio::try_join;
 
 use crate::fault::{Fault, Result};
+use crate::job::group_tasks::concurrently;
 use crate::job::{Job, Writer};
 use crate::model::{Group, GroupDetails, Key, Name, Summary};
 use crate::{plan, queues, read};
-
-const GROUPS_AT_ONCE: usize = 64;
 
 /// The groups of one stream on both sides.
 pub(crate) struct Groups<'a> {
@@ -168,22 +165,6 @@ impl Groups<'_> {
         };
         self.each(|_, copy| copy.is_some(), compare).await
     }
-}
-
-/// Takes one task for each of a stream's groups.
-pub(crate) async fn concurrently<T>(
-    tasks: impl Iterator<Item = impl Future<Output = Result<T>>>,
-) -> Result<Vec<T>> {
-    let mut all = pin!(stream::iter(tasks).buffered(GROUPS_AT_ONCE));
-    let mut results = Vec::new();
-    // Only an outage cancels the other groups. A write that was abandoned could take effect during the next attempt.
-    while let Some(result) = all.next().await {
-        match result {
-            Err(fault @ Fault::Unavailable(_)) => return Err(fault),
-            other => results.push(other),
-        }
-    }
-    results.into_iter().collect()
 }
 
 /// Hashes a value that is only needed to detect a later change.

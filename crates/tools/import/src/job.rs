@@ -1,6 +1,7 @@
 //! The shared state of an import: both sides, the limits on work in flight, and the retry logic.
 
 pub(crate) mod follower;
+pub(crate) mod group_tasks;
 pub(crate) mod saved;
 
 use std::cell::{Cell, RefCell};
@@ -39,6 +40,7 @@ const FIRST_SUMMARY_BYTES: usize = ENTRY_BYTES_IN_FLIGHT / 16;
 /// A large group takes 1/64 of this limit, so that several are read concurrently.
 const PENDING_IN_FLIGHT: u32 = 64 * 1024;
 const GROUP_WEIGHTS: RangeInclusive<u64> = 32..=1024;
+const DELAYED_BATCHES_IN_FLIGHT: usize = 64;
 /// The maximum number of attempts for a stream that changes concurrently.
 const ATTEMPTS: usize = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -66,6 +68,7 @@ pub(crate) struct Job<'a> {
     pub transactions: Transactions,
     pending: Semaphore,
     kept_jobs: Semaphore,
+    delayed_batches: [Semaphore; 2],
     entry_bytes: Semaphore,
     target_bytes: Semaphore,
     summary_bytes: Semaphore,
@@ -238,6 +241,7 @@ impl<'a> Job<'a> {
             transactions: Transactions::new(range_starts),
             pending: Semaphore::new(PENDING_IN_FLIGHT as usize),
             kept_jobs: Semaphore::new(PENDING_IN_FLIGHT as usize),
+            delayed_batches: [DELAYED_BATCHES_IN_FLIGHT; 2].map(Semaphore::new),
             entry_bytes: Semaphore::new(bytes_in_flight(arguments)),
             target_bytes: Semaphore::new(ENTRY_BYTES_IN_FLIGHT),
             summary_bytes: Semaphore::new(ENTRY_BYTES_IN_FLIGHT),
@@ -278,6 +282,12 @@ impl<'a> Job<'a> {
     /// Like [`Self::reserve_for_group`], for work that a [`WriteBarrier`] waits for. The waiting tasks may hold all of those permits.
     pub async fn reserve_for_kept_jobs(&self, pending: u64) -> SemaphorePermit<'_> {
         self.kept_jobs.acquire_many(group_weight(pending)).await.expect("the semaphore is never closed")
+    }
+
+    /// Acquires a permit for a batch of delayed entries. Its holder may acquire any other permit. Writers with a [`WriteBarrier`] wait for
+    /// those without one, so each kind has its own permits.
+    pub async fn reserve_for_delayed(&self, has_barrier: bool) -> SemaphorePermit<'_> {
+        self.delayed_batches[usize::from(has_barrier)].acquire().await.expect("the semaphore is never closed")
     }
 
     /// The target size of a page of entries.

@@ -1,5 +1,6 @@
 //! Copies and compares what Redis does not have: policies, delayed entries, the jobs of groups with a policy, and dead letters.
 
+pub(crate) mod delayed;
 pub(crate) mod early_policies;
 mod filters;
 pub(crate) mod kept;
@@ -13,7 +14,7 @@ use tokio::try_join;
 
 use self::tables::{Row, Table};
 use crate::fault::{Fault, Result, if_supported};
-use crate::groups::concurrently;
+use crate::job::group_tasks::concurrently;
 use crate::job::{Job, Writer};
 use crate::model::{
     DefaultPolicy, Entry, Group, GroupDetails, Key, Name, Policies, Policy, Summary, list, local_ms,
@@ -44,7 +45,8 @@ pub(crate) async fn copy(
         copy_policies(writer, source, &present).await?;
         let may_differ =
             is_thorough || (wanted.delayed, wanted.next_due) != (present.delayed, present.next_due);
-        if may_differ && wanted.delayed + present.delayed > 0 {
+        // A standby gets them from `delayed::copy`.
+        if may_differ && wanted.delayed + present.delayed > 0 && !job.arguments.standby {
             let (at_source, at_target) =
                 try_join!(last_delayed(job.source.cluster(), key), last_delayed(&job.target, key))?;
             Table::Delayed.copy(writer, EntryId::MIN..=at_source.max(at_target)).await?;
@@ -69,7 +71,7 @@ pub(crate) async fn copy(
 }
 
 /// A page of a stream's delayed entries, from an id on.
-pub(crate) async fn delayed(server: &Server, key: &Key, start: EntryId) -> Result<Vec<Entry>> {
+pub(crate) async fn delayed_page(server: &Server, key: &Key, start: EntryId) -> Result<Vec<Entry>> {
     Ok(Table::Delayed.page(Some(server), key, start).await?.unwrap_or_default())
 }
 

@@ -109,7 +109,7 @@ impl Saving<'_> {
         let policies = read::policies(&job.target, key, &Summary::default()).await?;
         let mut next = (policies.delayed > 0).then_some(EntryId::MIN);
         while let Some(start) = next {
-            let mut delayed = queues::delayed(&job.target, key, start).await?;
+            let mut delayed = queues::delayed_page(&job.target, key, start).await?;
             next = delayed.last().and_then(|last| last.id.successor());
             if self.source.is_some() {
                 delayed = queues::retain_unknown(job, key, delayed).await?;

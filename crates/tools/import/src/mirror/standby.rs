@@ -49,7 +49,9 @@ impl Mirror<'_> {
             target = Some(Box::pin(self.remove_entries(writer, &source, copy)).await?);
         }
         let fingerprints = Box::pin(self.write(writer, &source, target, Pass::Thorough)).await?;
-        self.finish(writer, wanted, wanted.policies.may_delay()).await?;
+        let may_delay = wanted.policies.may_delay()
+            || (job.queues.is_suspended(key) && queues::has_delayed(&job.target, key).await?);
+        self.finish(writer, wanted, may_delay).await?;
         self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
         Ok(())
     }
@@ -104,11 +106,12 @@ impl Mirror<'_> {
         Ok(second)
     }
 
-    /// Adds the source's new entries and redriven jobs, extends the time to live, and removes nothing. The key must be missing, or have the
-    /// writer's identity.
+    /// Adds the source's new entries, delayed entries and redriven jobs, extends the time to live, and removes nothing. The key must be
+    /// missing, or have the writer's identity.
     pub async fn add_missing(&self, writer: &Writer<'_>) -> Result<()> {
         let Writer { job, key, .. } = *writer;
-        // The summary does not show a delayed dead letter that becomes an entry between its requests.
+        // A stream that cannot take a dead letter at once keeps it as a delayed entry. The summary does not show one that becomes an
+        // entry between its requests.
         let (had_delayed, target) =
             try_join!(queues::has_delayed(job.source.cluster(), key), read::stream(&job.target, key))?;
         let source = job.source_stream(key).await?.ok_or(Fault::Replaced)?;
@@ -129,7 +132,7 @@ impl Mirror<'_> {
             if target.last_id < wanted.last_id {
                 writer.apply_now(vec![key.command("XSETID").arg(wanted.last_id.to_string()).take()]).await?;
             }
-            Box::pin(queues::transfers::add_jobs(writer, wanted, &target)).await?;
+            Box::pin(queues::transfers::add_redriven_jobs(writer, wanted, &target, wanted.last_id)).await?;
         }
         self.finish(writer, wanted, may_delay).await
     }
@@ -187,7 +190,8 @@ impl Mirror<'_> {
 
     async fn finish(&self, writer: &Writer<'_>, copied: &Summary, may_delay: bool) -> Result<()> {
         if may_delay {
-            Box::pin(self.append_newly_due(writer, copied)).await?;
+            let append = async || self.append_newer(writer, copied).await;
+            Box::pin(queues::delayed::copy(writer, copied.last_id, append)).await?;
         }
         if self.update_owned(writer.key, |owned| owned.lacks_large_entries) {
             return Err(Fault::TooLarge);
@@ -196,16 +200,19 @@ impl Mirror<'_> {
         writer.verify().await.map(drop)
     }
 
-    /// A delayed entry that became due during an update was neither among the entries that it read, nor among the delayed ones.
-    async fn append_newly_due(&self, writer: &Writer<'_>, copied: &Summary) -> Result<()> {
+    /// Adds the entries that the source has received during an update. Returns the source's last id.
+    async fn append_newer(&self, writer: &Writer<'_>, copied: &Summary) -> Result<EntryId> {
         let Writer { job, key, .. } = *writer;
-        let source = self.read_source(key).await?;
-        if source.summary.last_id > copied.last_id
-            && let Some(target) = read::stream(&job.target, key).await?
-        {
-            self.append_without_removing(writer, &source, Some(target)).await?;
+        let (source, target) = try_join!(self.read_source(key), read::stream(&job.target, key))?;
+        if target.is_some() {
+            self.append_without_removing(writer, &source, target).await?;
         }
-        Ok(())
+        // An older delayed entry may have become due, and then a dead letter, without ever being read here.
+        if let Some(barrier) = writer.barrier.filter(|_| source.summary.last_id > copied.last_id) {
+            writer.verify().await?;
+            barrier.wait().await?;
+        }
+        Ok(source.summary.last_id)
     }
 }
 

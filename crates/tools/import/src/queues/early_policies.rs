@@ -20,6 +20,7 @@ pub(crate) struct EarlyPolicies {
     policies: Policies,
     /// The groups that keep their old filter until the standby has the entries up to an id, in the order of those ids.
     waiting: Vec<(EntryId, Name)>,
+    /// Whether the standby's summary must be read again.
     pub changes_groups: bool,
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::try_join_all;
 use rivermark_inspect::entry_in_job_row;
 use rivermark_types::EntryId;
 
@@ -11,6 +12,9 @@ use crate::model::{Entry, Group, Key, Name};
 use crate::paging::Span;
 use crate::read;
 use crate::server::Server;
+
+/// Each takes a page of memory, and one permit covers them all.
+const GROUPS_AT_ONCE: usize = 16;
 
 pub(crate) struct KeptEntries<'a> {
     server: &'a Server,
@@ -48,12 +52,14 @@ impl<'a> KeptEntries<'a> {
         {
             let mut kept = BTreeMap::<EntryId, Entry>::new();
             let mut reached = end;
-            for name in &self.groups {
-                let rows =
-                    Table::Jobs(name).page(Some(self.server), self.key, start).await?.unwrap_or_default();
-                reached = rows.last().map_or(reached, |last| reached.min(last.id));
-                for row in &rows {
-                    kept.extend(entry_in(row)?.map(|entry| (entry.id, entry)));
+            for names in self.groups.chunks(GROUPS_AT_ONCE) {
+                let pages =
+                    names.iter().map(|name| Table::Jobs(name).page(Some(self.server), self.key, start));
+                for rows in try_join_all(pages).await?.into_iter().flatten() {
+                    reached = rows.last().map_or(reached, |last| reached.min(last.id));
+                    for row in &rows {
+                        kept.extend(entry_in(row)?.map(|entry| (entry.id, entry)));
+                    }
                 }
                 kept.retain(|id, _| *id <= reached);
             }

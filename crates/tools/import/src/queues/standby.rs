@@ -6,8 +6,8 @@ use super::kept::{KeptEntries, is_in_row};
 use super::tables::{Row, Table};
 use super::{POLICIES_PER_TRANSACTION, policy_command};
 use crate::fault::{Fault, Result};
-use crate::groups::concurrently;
 use crate::job::Writer;
+use crate::job::group_tasks::concurrently;
 use crate::model::{Entry, Group, Name, Summary};
 use crate::read;
 

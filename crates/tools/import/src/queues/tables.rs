@@ -11,7 +11,6 @@ use crate::fault::{Fault, Result, if_supported};
 use crate::job::{Job, Writer};
 use crate::model::{ApproxTime, Entry, Key, Name, has_field, list};
 use crate::paging::Span;
-use crate::read;
 use crate::server::Server;
 use crate::transactions::command_bytes;
 
@@ -115,7 +114,7 @@ impl Table<'_> {
     }
 
     /// Returns the rows that differ in the next page, and takes that page off `rest`. `None` at the end.
-    async fn compare(
+    pub async fn compare(
         self,
         job: &Job<'_>,
         key: &Key,
@@ -188,15 +187,6 @@ impl Table<'_> {
         let mut rest = Some(span);
         let _permit = job.reserve_for_group(self.weight()).await;
         while let Some(mut rows) = self.compare(job, key, &mut rest).await? {
-            if self == Self::Delayed
-                && job.arguments.standby
-                && rows.values().any(|row| row.source.is_empty())
-            {
-                let (source, target) = try_join!(job.source.stream(key), read::stream(&job.target, key))?;
-                let [added, copied] = [source, target].map(|it| it.unwrap_or_default().summary.last_id);
-                // An entry that has just become due stays delayed at a standby, until its XADD replaces it there.
-                rows.retain(|id, row| !row.source.is_empty() || *id <= copied || *id > added);
-            }
             if let Self::Jobs(name) = self
                 && job.arguments.standby
                 && let Some(span) = span_of_removals(&rows)
@@ -206,12 +196,20 @@ impl Table<'_> {
                     !row.source.is_empty() || (*id <= cursor && !later.pending.contains_key(id))
                 });
             }
-            if !rows.is_empty() && !suspend(writer, Upgrade::Avoid).await? {
+            if !self.set_all(writer, rows).await? {
                 break;
             }
-            write(writer, rows.into_iter().map(|(id, row)| vec![self.set(writer, id, row)])).await?;
         }
         Ok(())
+    }
+
+    /// Returns false if the target takes no rows.
+    pub async fn set_all(self, writer: &Writer<'_>, rows: BTreeMap<EntryId, Row>) -> Result<bool> {
+        if !rows.is_empty() && !suspend(writer, Upgrade::Avoid).await? {
+            return Ok(false);
+        }
+        write(writer, rows.into_iter().map(|(id, row)| vec![self.set(writer, id, row)])).await?;
+        Ok(true)
     }
 
     /// Copies only the rows that a standby lacks. The writer must not wait at a barrier.

@@ -11,6 +11,7 @@ use super::suspension::{self, Upgrade, suspend};
 use super::tables::{Row, Table};
 use crate::entries::{Pages, total_bytes};
 use crate::fault::{Fault, Result};
+use crate::job::group_tasks::concurrently;
 use crate::job::{Job, Writer};
 use crate::model::{Entry, Group, Key, Name, Stream, Summary, has_field};
 use crate::paging::Span;
@@ -66,12 +67,9 @@ async fn has_dead_letters(job: &Job<'_>, key: &Key, source: &Stream, span: Span)
 
 async fn has_redriven_jobs(job: &Job<'_>, key: &Key, source: &Summary, after: EntryId) -> Result<bool> {
     let Some(span) = source.ids_after(after) else { return Ok(false) };
-    for (name, group) in &source.groups {
-        if first_redriven(job, key, name, group, span.clone()).await?.is_some() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    let searches =
+        source.groups.iter().map(|(name, group)| first_redriven(job, key, name, group, span.clone()));
+    Ok(concurrently(searches).await?.iter().any(Option::is_some))
 }
 
 async fn first_redriven(
@@ -110,26 +108,18 @@ pub(crate) async fn add_redriven_jobs_alone(writer: &Writer<'_>, has_copy: bool)
     Ok(true)
 }
 
-/// Adds the transferred jobs that are not among the stream's entries, and removes nothing.
-pub(crate) async fn add_jobs(writer: &Writer<'_>, source: &Summary, target: &Summary) -> Result<()> {
-    add_redriven_jobs(writer, source, target, source.last_id).await?;
-    // A stream that cannot take a dead letter at once keeps it as a delayed entry.
-    if source.policies.delayed > 0 {
-        let last = last_delayed(writer.job.source.cluster(), writer.key).await?;
-        Table::Delayed.add(writer, EntryId::MIN..=last, |row| row.target.is_empty()).await?;
-    }
-    Ok(())
-}
-
-async fn add_redriven_jobs(
+/// Removes nothing.
+pub(crate) async fn add_redriven_jobs(
     writer: &Writer<'_>,
     source: &Summary,
     target: &Summary,
     last: EntryId,
 ) -> Result<()> {
     let Writer { job, key, .. } = *writer;
-    for (name, group) in &source.groups {
-        let Some(first) = first_redriven(job, key, name, group, EntryId::MIN..=last).await? else { continue };
+    let searches =
+        source.groups.iter().map(|(name, group)| first_redriven(job, key, name, group, EntryId::MIN..=last));
+    for (name, first) in source.groups.keys().zip(concurrently(searches).await?) {
+        let Some(first) = first else { continue };
         if !target.groups.contains_key(name) {
             suspend(writer, Upgrade::Avoid).await?;
             writer.apply_now(commands_to_create_group(writer, source, name, EntryId::MIN)).await?;

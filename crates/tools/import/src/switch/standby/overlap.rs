@@ -64,7 +64,7 @@ impl Side<'_> {
         let Self { server, pager, key, page_bytes: bytes } = *self;
         let span = start..=EntryId::MAX;
         match place {
-            Place::Delayed => queues::delayed(server, key, start).await,
+            Place::Delayed => queues::delayed_page(server, key, start).await,
             Place::Stream => {
                 let request = PageRequest { span, order: Order::OldestFirst, count: PAGE_ENTRIES, bytes };
                 Ok(pager.page(server, key, &request).await?.entries)
