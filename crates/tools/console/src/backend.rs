@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest};
 use rivermark_inspect::keys::{Channels, KeyListing, KeysRequest, ValuePage, ValueRequest};
 use rivermark_inspect::peek::{Detail, DetailRequest, DryRun, DryRunRequest};
@@ -22,7 +22,6 @@ use rivermark_inspect::{
 use rivermark_wire::peer::NodeStatus;
 use serde::{Deserialize, Serialize};
 
-#[async_trait]
 pub trait Backend: Send + Sync {
     fn now(&self) -> u64;
 
@@ -41,10 +40,9 @@ pub trait Backend: Send + Sync {
     /// Checks a password as AUTH does.
     fn log_in(&self, name: &[u8], password: &[u8], address: SocketAddr) -> Result<Box<dyn User>, Failure>;
 
-    async fn cluster(&self) -> Cluster;
+    fn cluster(&self) -> BoxFuture<'_, Cluster>;
 }
 
-#[async_trait]
 pub trait User: Send + Sync {
     fn name(&self) -> Text;
 
@@ -58,48 +56,56 @@ pub trait User: Send + Sync {
     /// `command` is named as in ACL SETUSER. Commands without keys ignore `db` and `stream`.
     fn may(&self, command: &str, db: u8, stream: &[u8]) -> bool;
 
-    async fn streams(&self, request: ListRequest<StreamColumn>) -> Result<Listing<StreamRow>, Failure>;
+    fn streams(
+        &self,
+        request: ListRequest<StreamColumn>,
+    ) -> BoxFuture<'_, Result<Listing<StreamRow>, Failure>>;
 
-    async fn groups(&self, request: ListRequest<GroupColumn>) -> Result<Listing<GroupRow>, Failure>;
+    fn groups(&self, request: ListRequest<GroupColumn>) -> BoxFuture<'_, Result<Listing<GroupRow>, Failure>>;
 
-    async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure>;
+    fn detail(&self, request: DetailRequest) -> BoxFuture<'_, Result<Detail, Failure>>;
 
-    async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure>;
+    fn entries(&self, request: EntriesRequest) -> BoxFuture<'_, Result<Entries, Failure>>;
 
-    async fn series(&self, request: SeriesRequest) -> Result<Series, Failure>;
+    fn series(&self, request: SeriesRequest) -> BoxFuture<'_, Result<Series, Failure>>;
 
     /// The ids that XPENDING lists with these arguments.
-    async fn pending_ids(&self, db: u8, words: &[Text]) -> Result<Vec<Id>, Failure>;
+    fn pending_ids<'a>(&'a self, db: u8, words: &'a [Text]) -> BoxFuture<'a, Result<Vec<Id>, Failure>>;
 
-    async fn search(&self, request: SearchRequest) -> Result<SearchResults, Failure>;
+    fn search(&self, request: SearchRequest) -> BoxFuture<'_, Result<SearchResults, Failure>>;
 
-    async fn clients(&self, request: ClientsRequest) -> Result<ClientListing, Failure>;
+    fn clients(&self, request: ClientsRequest) -> BoxFuture<'_, Result<ClientListing, Failure>>;
 
     /// Closes a connection as CLIENT KILL does. Returns whether it was still open.
-    async fn close_client(&self, client: ClientRef) -> Result<bool, Failure>;
+    fn close_client(&self, client: ClientRef) -> BoxFuture<'_, Result<bool, Failure>>;
 
     /// The logs of each node; `None` for a node that does not respond.
-    async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)>;
+    fn logs(&self) -> BoxFuture<'_, Vec<(u64, Option<NodeLogs>)>>;
 
     fn users(&self) -> Result<Vec<UserRow>, Failure>;
 
     /// Without a group in `target`, the report has up to `groups_max` of the stream's groups.
-    async fn policy(&self, target: PolicyTarget, groups_max: usize) -> Result<PolicyReport, Failure>;
+    fn policy(&self, target: PolicyTarget, groups_max: usize)
+    -> BoxFuture<'_, Result<PolicyReport, Failure>>;
 
     /// A group's dead letters in the dead-letter stream `stream`.
-    async fn dead_letters(&self, stream: Text, request: DeadLettersRequest) -> Result<DeadLetters, Failure>;
+    fn dead_letters(
+        &self,
+        stream: Text,
+        request: DeadLettersRequest,
+    ) -> BoxFuture<'_, Result<DeadLetters, Failure>>;
 
-    async fn removal(&self, request: RemovalRequest) -> Result<Removal, Failure>;
+    fn removal(&self, request: RemovalRequest) -> BoxFuture<'_, Result<Removal, Failure>>;
 
-    async fn keys(&self, request: KeysRequest) -> Result<KeyListing, Failure>;
+    fn keys(&self, request: KeysRequest) -> BoxFuture<'_, Result<KeyListing, Failure>>;
 
-    async fn value(&self, request: ValueRequest) -> Result<ValuePage, Failure>;
+    fn value(&self, request: ValueRequest) -> BoxFuture<'_, Result<ValuePage, Failure>>;
 
-    async fn dry_run(&self, request: DryRunRequest) -> Result<DryRun, Failure>;
+    fn dry_run(&self, request: DryRunRequest) -> BoxFuture<'_, Result<DryRun, Failure>>;
 
-    async fn trial(&self, request: TrialRequest) -> Result<Vec<TrialWarning>, Failure>;
+    fn trial(&self, request: TrialRequest) -> BoxFuture<'_, Result<Vec<TrialWarning>, Failure>>;
 
-    async fn channels(&self, pattern: Option<Text>) -> Result<Channels, Failure>;
+    fn channels(&self, pattern: Option<Text>) -> BoxFuture<'_, Result<Channels, Failure>>;
 
     fn default_policies(&self) -> Result<DefaultPolicies, Failure>;
 
@@ -109,16 +115,20 @@ pub trait User: Send + Sync {
     fn check(&self, db: u8, words: &[Text]) -> Result<(), Failure>;
 
     /// Runs a command that changes a stream, a default policy or a user.
-    async fn run(&self, db: u8, words: &[Text]) -> Result<CommandReply, Failure>;
+    fn run<'a>(&'a self, db: u8, words: &'a [Text]) -> BoxFuture<'a, Result<CommandReply, Failure>>;
 
     /// Runs commands on one stream as a transaction.
-    async fn run_all(&self, db: u8, commands: &[Vec<Text>]) -> Result<Vec<CommandReply>, Failure>;
+    fn run_all<'a>(
+        &'a self,
+        db: u8,
+        commands: &'a [Vec<Text>],
+    ) -> BoxFuture<'a, Result<Vec<CommandReply>, Failure>>;
 
     /// The shards that an operation would change, each with its new nodes, the preferred leader first.
-    async fn plan(&self, operation: Operation) -> Result<Vec<(u32, Vec<u64>)>, Failure>;
+    fn plan(&self, operation: Operation) -> BoxFuture<'_, Result<Vec<(u32, Vec<u64>)>, Failure>>;
 
     /// Starts an operation, which goes on in the background.
-    async fn operate(&self, operation: Operation) -> Result<(), Failure>;
+    fn operate(&self, operation: Operation) -> BoxFuture<'_, Result<(), Failure>>;
 }
 
 /// The settings of the node that concern the console.

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rivermark_cluster::planner::{self, Absences, Plan};
@@ -395,32 +396,37 @@ impl HealthMonitor {
 // Nodes learn of routers from their health checks.
 const _: () = assert!(HEALTH_CHECK_INTERVAL.as_millis() < rivermark_raft::ROUTERS_KNOWN_AFTER.as_millis());
 
-#[tonic::async_trait]
 impl ClusterHealth for HealthMonitor {
     /// See [`ConfiguredPasswords::conflict`].
-    async fn password_conflict(&self, is_open: bool) -> Option<String> {
-        if self.has_password() {
-            return None;
-        }
-        self.cluster_status().await;
-        self.passwords.lock().conflict(&self.cluster.topology(), is_open)
+    fn password_conflict(&self, is_open: bool) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move {
+            if self.has_password() {
+                return None;
+            }
+            self.cluster_status().await;
+            self.passwords.lock().conflict(&self.cluster.topology(), is_open)
+        })
     }
 
     /// The shards whose time is ahead, each with the milliseconds. It polls the nodes only if the last check has found any.
-    async fn times_ahead(&self) -> BTreeMap<ShardId, u64> {
-        if !self.was_time_ahead.load(Relaxed) {
-            return BTreeMap::new();
-        }
-        let shards = self.cluster_status().await.shards.into_iter();
-        shards
-            .map(|shard| (ShardId::new(shard.id), shard.time_ahead_ms))
-            .filter(|(_, ms)| *ms > TIME_AHEAD_MAX_MS)
-            .collect()
+    fn times_ahead(&self) -> BoxFuture<'_, BTreeMap<ShardId, u64>> {
+        Box::pin(async move {
+            if !self.was_time_ahead.load(Relaxed) {
+                return BTreeMap::new();
+            }
+            let shards = self.cluster_status().await.shards.into_iter();
+            shards
+                .map(|shard| (ShardId::new(shard.id), shard.time_ahead_ms))
+                .filter(|(_, ms)| *ms > TIME_AHEAD_MAX_MS)
+                .collect()
+        })
     }
 
     /// `None` if the node does not respond in time.
-    async fn storage_of(&self, node: NodeId, timeout: Duration) -> Option<StorageStatus> {
-        Some(self.ask(node, StatusRequest::default(), timeout).await?.storage.unwrap_or_default())
+    fn storage_of(&self, node: NodeId, timeout: Duration) -> BoxFuture<'_, Option<StorageStatus>> {
+        Box::pin(async move {
+            Some(self.ask(node, StatusRequest::default(), timeout).await?.storage.unwrap_or_default())
+        })
     }
 
     fn summary(&self) -> Option<HealthSummary> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rivermark_commands::{Blobs, CachedOnly, Command, MissingBlob, NoBlobs, Tiered};
 use rivermark_inspect::keys::{KeysRequest, ShardKeys, ValuePage, ValueRequest};
@@ -53,6 +54,25 @@ pub struct Responder {
 }
 
 impl Responder {
+    fn serve_ask(
+        &self,
+        request: Request<SurveyRequest>,
+    ) -> BoxFuture<'_, Result<Response<SurveyResponse>, Status>> {
+        Box::pin(async move {
+            let SurveyRequest { hello, user, user_revision, question } = request.into_inner();
+            check_hello(&hello.unwrap_or_default(), self.cluster.id(), self.cluster.topology().cluster_id())
+                .map_err(|_| Status::failed_precondition("is not the node that responds at its address"))?;
+            let accounts = self.access.accounts();
+            let account = accounts.get(&user).filter(|account| account.revision() == user_revision);
+            let account =
+                account.ok_or_else(|| Status::aborted("has a different version of this user's ACL"))?;
+            let question = serde_json::from_slice(&question)
+                .map_err(|error| Status::unimplemented(error.to_string()))?;
+            let answer = self.answer(account, &question).await?;
+            Ok(Response::new(SurveyResponse { answer }))
+        })
+    }
+
     pub(super) async fn answer(
         &self,
         account: &Principal,
@@ -411,19 +431,11 @@ impl ReplicaReader<'_> {
     }
 }
 
+// A large future inside `async_trait` takes the compiler many seconds to prove `Send`, so the bodies are ordinary methods.
 #[tonic::async_trait]
 impl Survey for Responder {
     async fn ask(&self, request: Request<SurveyRequest>) -> Result<Response<SurveyResponse>, Status> {
-        let SurveyRequest { hello, user, user_revision, question } = request.into_inner();
-        check_hello(&hello.unwrap_or_default(), self.cluster.id(), self.cluster.topology().cluster_id())
-            .map_err(|_| Status::failed_precondition("is not the node that responds at its address"))?;
-        let accounts = self.access.accounts();
-        let account = accounts.get(&user).filter(|account| account.revision() == user_revision);
-        let account = account.ok_or_else(|| Status::aborted("has a different version of this user's ACL"))?;
-        let question =
-            serde_json::from_slice(&question).map_err(|error| Status::unimplemented(error.to_string()))?;
-        let answer = self.answer(account, &question).await?;
-        Ok(Response::new(SurveyResponse { answer }))
+        self.serve_ask(request).await
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use rivermark_audit::AuditEvent;
 use rivermark_commands::command::Erase;
 use rivermark_commands::{Blobs, Command, Outcome, Rejection, Tiered};
@@ -34,67 +35,97 @@ pub struct HistoryService {
     pub shards: Arc<Shards>,
 }
 
+// A large future inside `async_trait` takes the compiler many seconds to prove `Send`, so the bodies are ordinary methods.
 #[tonic::async_trait]
 impl History for HistoryService {
     async fn link_stream(
         &self,
         request: Request<wire::LinkStreamRequest>,
     ) -> Reply<wire::LinkStreamResponse> {
-        let wire::LinkStreamRequest { hello, sender, receiver, attempt } = request.into_inner();
-        self.check(hello)?;
-        let is_linked = self.replica(receiver)?.link_staged(ShardId::new(sender), attempt).await;
-        Ok(Response::new(wire::LinkStreamResponse { is_linked }))
+        self.serve_link_stream(request).await
     }
 
     async fn erase_shard(
         &self,
         request: Request<wire::EraseShardRequest>,
     ) -> Reply<wire::EraseShardResponse> {
-        let address = request.remote_addr();
-        let wire::EraseShardRequest { hello, shard, timeout_ms } = request.into_inner();
-        self.check(hello)?;
-        let replica = self.replica(shard)?;
-        let mut erasure = ShardErasure { replica: &replica, shards: &self.shards, awaited: "its log" };
-        check_upgrade_window(&self.shards.topology()).map_err(Status::failed_precondition)?;
-        let event = AuditEvent::of_operator(address, "erase-deleted", &format!("shard {shard}"));
-        let erased = timeout_at(deadline_after(timeout_ms), erasure.run()).await;
-        let late = |_| Status::deadline_exceeded(format!("it still waits for {}", erasure.awaited));
-        let erased = erased.map_err(late).flatten();
-        event.finish(erased.as_ref().err().map(Status::message));
-        erased.map(Response::new)
+        self.serve_erase_shard(request).await
     }
 
     async fn erase_files(
         &self,
         request: Request<wire::EraseFilesRequest>,
     ) -> Reply<wire::EraseFilesResponse> {
-        let wire::EraseFilesRequest { hello, applied, last_attach, timeout_ms } = request.into_inner();
-        self.check(hello)?;
-        let raft = &self.health_monitor.cluster.raft;
-        let applied = applied.into_iter().map(|(shard, index)| (ShardId::new(shard), index)).collect();
-        let kept =
-            raft.erase_files(applied, deadline_after(timeout_ms)).await.map_err(|error| match error {
-                EraseError::Stopped(_) => Status::aborted(error.to_string()),
-                EraseError::TimedOut(_) => Status::deadline_exceeded(error.to_string()),
-                EraseError::DiskFull
-                | EraseError::NoRoom(_)
-                | EraseError::Damaged(..)
-                | EraseError::Failed(_) => Status::failed_precondition(error.to_string()),
-            })?;
-        for replica in raft.replicas() {
-            let shard = replica.shard();
-            let own = replica.with_machine(<Machine as Tiered>::last_attach);
-            if last_attach.get(&shard.get()).is_some_and(|erased| *erased != own) {
-                return Err(Status::aborted(format!("shard {shard} has taken over files of another shard")));
-            }
-        }
-        let kept_files =
-            kept.into_iter().map(|path| std::path::absolute(&path).unwrap_or(path).display().to_string());
-        Ok(Response::new(wire::EraseFilesResponse { kept_files: kept_files.collect() }))
+        self.serve_erase_files(request).await
     }
 }
 
 impl HistoryService {
+    fn serve_link_stream(
+        &self,
+        request: Request<wire::LinkStreamRequest>,
+    ) -> BoxFuture<'_, Reply<wire::LinkStreamResponse>> {
+        Box::pin(async move {
+            let wire::LinkStreamRequest { hello, sender, receiver, attempt } = request.into_inner();
+            self.check(hello)?;
+            let is_linked = self.replica(receiver)?.link_staged(ShardId::new(sender), attempt).await;
+            Ok(Response::new(wire::LinkStreamResponse { is_linked }))
+        })
+    }
+
+    fn serve_erase_shard(
+        &self,
+        request: Request<wire::EraseShardRequest>,
+    ) -> BoxFuture<'_, Reply<wire::EraseShardResponse>> {
+        Box::pin(async move {
+            let address = request.remote_addr();
+            let wire::EraseShardRequest { hello, shard, timeout_ms } = request.into_inner();
+            self.check(hello)?;
+            let replica = self.replica(shard)?;
+            let mut erasure = ShardErasure { replica: &replica, shards: &self.shards, awaited: "its log" };
+            check_upgrade_window(&self.shards.topology()).map_err(Status::failed_precondition)?;
+            let event = AuditEvent::of_operator(address, "erase-deleted", &format!("shard {shard}"));
+            let erased = timeout_at(deadline_after(timeout_ms), erasure.run()).await;
+            let late = |_| Status::deadline_exceeded(format!("it still waits for {}", erasure.awaited));
+            let erased = erased.map_err(late).flatten();
+            event.finish(erased.as_ref().err().map(Status::message));
+            erased.map(Response::new)
+        })
+    }
+
+    fn serve_erase_files(
+        &self,
+        request: Request<wire::EraseFilesRequest>,
+    ) -> BoxFuture<'_, Reply<wire::EraseFilesResponse>> {
+        Box::pin(async move {
+            let wire::EraseFilesRequest { hello, applied, last_attach, timeout_ms } = request.into_inner();
+            self.check(hello)?;
+            let raft = &self.health_monitor.cluster.raft;
+            let applied = applied.into_iter().map(|(shard, index)| (ShardId::new(shard), index)).collect();
+            let kept =
+                raft.erase_files(applied, deadline_after(timeout_ms)).await.map_err(|error| match error {
+                    EraseError::Stopped(_) => Status::aborted(error.to_string()),
+                    EraseError::TimedOut(_) => Status::deadline_exceeded(error.to_string()),
+                    EraseError::DiskFull
+                    | EraseError::NoRoom(_)
+                    | EraseError::Damaged(..)
+                    | EraseError::Failed(_) => Status::failed_precondition(error.to_string()),
+                })?;
+            for replica in raft.replicas() {
+                let shard = replica.shard();
+                let own = replica.with_machine(<Machine as Tiered>::last_attach);
+                if last_attach.get(&shard.get()).is_some_and(|erased| *erased != own) {
+                    return Err(Status::aborted(format!(
+                        "shard {shard} has taken over files of another shard"
+                    )));
+                }
+            }
+            let kept_files =
+                kept.into_iter().map(|path| std::path::absolute(&path).unwrap_or(path).display().to_string());
+            Ok(Response::new(wire::EraseFilesResponse { kept_files: kept_files.collect() }))
+        })
+    }
+
     fn check(&self, hello: Option<wire::Hello>) -> Result<(), Status> {
         let cluster = &self.health_monitor.cluster;
         check_hello(&hello.unwrap_or_default(), cluster.id(), cluster.topology().cluster_id())

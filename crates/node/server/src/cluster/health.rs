@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer::StorageStatus;
 
-#[tonic::async_trait]
 pub trait ClusterHealth: Send + Sync {
     /// The result of the last check, if there has been one.
     fn summary(&self) -> Option<HealthSummary>;
     /// Why the user `default` cannot be stored with or without a password, if the nodes' configurations disagree with that.
-    async fn password_conflict(&self, is_open: bool) -> Option<String>;
+    fn password_conflict(&self, is_open: bool) -> BoxFuture<'_, Option<String>>;
     /// The shards whose time is ahead, each with the milliseconds.
-    async fn times_ahead(&self) -> BTreeMap<ShardId, u64>;
+    fn times_ahead(&self) -> BoxFuture<'_, BTreeMap<ShardId, u64>>;
     /// `None` if the node does not respond in time.
-    async fn storage_of(&self, node: NodeId, timeout: Duration) -> Option<StorageStatus>;
+    fn storage_of(&self, node: NodeId, timeout: Duration) -> BoxFuture<'_, Option<StorageStatus>>;
     /// Looks for clients that expect what the node does not do, without waiting for the next check.
     fn check_client_hints(&self);
 }

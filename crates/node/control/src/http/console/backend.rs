@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use rivermark_config::{AddressView, ConsoleMode};
 use rivermark_console::backend::{Backend, Cluster, Policy, User};
 use rivermark_console::{Console, backend as page};
@@ -63,7 +64,6 @@ impl NodeBackend {
     }
 }
 
-#[tonic::async_trait]
 impl Backend for NodeBackend {
     fn now(&self) -> u64 {
         unix_ms()
@@ -116,41 +116,44 @@ impl Backend for NodeBackend {
         Ok(ConsoleUser::boxed(&self.node, account, address))
     }
 
-    async fn cluster(&self) -> Cluster {
-        let status = self.node.health_monitor.cluster_status().await.translate(self.view());
-        let findings = status.findings.into_iter();
-        let findings = findings.filter(|finding| !matches!(&*finding.kind, "node-unreachable" | "no-leader"));
-        let mut values = BTreeMap::<_, page::ValueTotals>::new();
-        for (kind, totals) in status.shards.iter().flat_map(|shard| &shard.values) {
-            let sum = values.entry(kind.clone()).or_default();
-            sum.keys += totals.keys;
-            sum.bytes += totals.bytes;
-        }
-        Cluster {
-            values,
-            health: status.health.name(),
-            since: unix_ms().saturating_sub(status.for_ms),
-            findings: findings.map(|finding| (finding.what, finding.advice)).collect(),
-            hints: status.hints.into_iter().map(|hint| (hint.what, hint.advice)).collect(),
-            goal: status.goal.map(|goal| {
-                let headline = format!("goal: {}; {}", goal.description, describe_left(&goal));
-                (
-                    headline,
-                    goal.blockers
-                        .into_iter()
-                        .chain(status.migrations.iter().map(ToString::to_string))
-                        .collect(),
-                )
-            }),
-            seen_at: status
-                .nodes
-                .iter()
-                .filter_map(|node| Some((node.id, self.node.health_monitor.events.seen_at(node.id)?)))
-                .collect(),
-            nodes: status.nodes,
-            shards: status.shards.into_iter().map(describe_shard).collect(),
-            events: self.node.health_monitor.events.latest(),
-        }
+    fn cluster(&self) -> BoxFuture<'_, Cluster> {
+        Box::pin(async move {
+            let status = self.node.health_monitor.cluster_status().await.translate(self.view());
+            let findings = status.findings.into_iter();
+            let findings =
+                findings.filter(|finding| !matches!(&*finding.kind, "node-unreachable" | "no-leader"));
+            let mut values = BTreeMap::<_, page::ValueTotals>::new();
+            for (kind, totals) in status.shards.iter().flat_map(|shard| &shard.values) {
+                let sum = values.entry(kind.clone()).or_default();
+                sum.keys += totals.keys;
+                sum.bytes += totals.bytes;
+            }
+            Cluster {
+                values,
+                health: status.health.name(),
+                since: unix_ms().saturating_sub(status.for_ms),
+                findings: findings.map(|finding| (finding.what, finding.advice)).collect(),
+                hints: status.hints.into_iter().map(|hint| (hint.what, hint.advice)).collect(),
+                goal: status.goal.map(|goal| {
+                    let headline = format!("goal: {}; {}", goal.description, describe_left(&goal));
+                    (
+                        headline,
+                        goal.blockers
+                            .into_iter()
+                            .chain(status.migrations.iter().map(ToString::to_string))
+                            .collect(),
+                    )
+                }),
+                seen_at: status
+                    .nodes
+                    .iter()
+                    .filter_map(|node| Some((node.id, self.node.health_monitor.events.seen_at(node.id)?)))
+                    .collect(),
+                nodes: status.nodes,
+                shards: status.shards.into_iter().map(describe_shard).collect(),
+                events: self.node.health_monitor.events.latest(),
+            }
+        })
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use rivermark_acl::{Denial, describe};
 use rivermark_audit::AuditEvent;
 use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
@@ -83,7 +84,6 @@ impl ConsoleUser {
     }
 }
 
-#[tonic::async_trait]
 impl User for ConsoleUser {
     fn name(&self) -> Text {
         Text(self.query.account.name().clone())
@@ -106,71 +106,86 @@ impl User for ConsoleUser {
         DatabaseIndex::new(db).is_some_and(|database| self.query.account.may(command, database, stream))
     }
 
-    async fn streams(&self, request: ListRequest<StreamColumn>) -> Result<Listing<StreamRow>, Failure> {
-        self.query.streams(request).await
+    fn streams(
+        &self,
+        request: ListRequest<StreamColumn>,
+    ) -> BoxFuture<'_, Result<Listing<StreamRow>, Failure>> {
+        Box::pin(self.query.streams(request))
     }
 
-    async fn groups(&self, request: ListRequest<GroupColumn>) -> Result<Listing<GroupRow>, Failure> {
-        self.query.groups(request).await
+    fn groups(&self, request: ListRequest<GroupColumn>) -> BoxFuture<'_, Result<Listing<GroupRow>, Failure>> {
+        Box::pin(self.query.groups(request))
     }
 
-    async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure> {
-        self.query.detail(request).await
+    fn detail(&self, request: DetailRequest) -> BoxFuture<'_, Result<Detail, Failure>> {
+        Box::pin(self.query.detail(request))
     }
 
-    async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {
-        self.query.entries(request).await
+    fn entries(&self, request: EntriesRequest) -> BoxFuture<'_, Result<Entries, Failure>> {
+        Box::pin(self.query.entries(request))
     }
 
-    async fn series(&self, request: SeriesRequest) -> Result<Series, Failure> {
-        self.query.series(request).await
+    fn series(&self, request: SeriesRequest) -> BoxFuture<'_, Result<Series, Failure>> {
+        Box::pin(self.query.series(request))
     }
 
-    async fn pending_ids(&self, db: u8, words: &[Text]) -> Result<Vec<Id>, Failure> {
-        let request = Request::from_arguments([Text::of("XPENDING")].iter().chain(words));
-        let spec = resolve(&request).map_err(invalid)?;
-        let database = DatabaseIndex::new(db).ok_or_else(|| format!("there is no database {db}"))?;
-        self.admit(spec, &request, database)?;
-        let Parsed::Query(query) = spec.parse(&request, database).map_err(invalid)? else {
-            unreachable!("XPENDING only reads");
-        };
-        match self.node.shards.query(query).await.map_err(|error| Failure::Unavailable(error.to_string()))? {
-            Outcome::PendingRange(entries) => Ok(entries.iter().map(|entry| Id(entry.id)).collect()),
-            Outcome::Rejected(rejection) => Err(invalid(ReplyError::from(&rejection))),
-            _ => Err(Failure::Invalid("XPENDING needs a range to list ids".to_owned())),
-        }
+    fn pending_ids<'a>(&'a self, db: u8, words: &'a [Text]) -> BoxFuture<'a, Result<Vec<Id>, Failure>> {
+        Box::pin(async move {
+            let request = Request::from_arguments([Text::of("XPENDING")].iter().chain(words));
+            let spec = resolve(&request).map_err(invalid)?;
+            let database = DatabaseIndex::new(db).ok_or_else(|| format!("there is no database {db}"))?;
+            self.admit(spec, &request, database)?;
+            let Parsed::Query(query) = spec.parse(&request, database).map_err(invalid)? else {
+                unreachable!("XPENDING only reads");
+            };
+            match self
+                .node
+                .shards
+                .query(query)
+                .await
+                .map_err(|error| Failure::Unavailable(error.to_string()))?
+            {
+                Outcome::PendingRange(entries) => Ok(entries.iter().map(|entry| Id(entry.id)).collect()),
+                Outcome::Rejected(rejection) => Err(invalid(ReplyError::from(&rejection))),
+                _ => Err(Failure::Invalid("XPENDING needs a range to list ids".to_owned())),
+            }
+        })
     }
 
-    async fn search(&self, request: SearchRequest) -> Result<SearchResults, Failure> {
-        self.query.search(request).await
+    fn search(&self, request: SearchRequest) -> BoxFuture<'_, Result<SearchResults, Failure>> {
+        Box::pin(self.query.search(request))
     }
 
-    async fn clients(&self, request: ClientsRequest) -> Result<ClientListing, Failure> {
-        let wanted = request.node;
-        let (listing, status) =
-            tokio::join!(self.query.clients(request), self.node.health_monitor.cluster_status());
-        // Nodes cannot call a router, since they do not know its RPC address.
-        let routers = status.routers.into_iter().filter(|router| {
-            router.id != self.node.config.node_id && wanted.is_none_or(|node| node == router.id)
-        });
-        let mut listing = listing?;
-        listing.gaps.extend(routers.map(|router| NodeGap {
-            node: router.id,
-            reason: format!(
-                "router {} lists its clients in its own console, at {}",
-                router.id, router.http_address
-            ),
-        }));
-        Ok(listing)
+    fn clients(&self, request: ClientsRequest) -> BoxFuture<'_, Result<ClientListing, Failure>> {
+        Box::pin(async move {
+            let wanted = request.node;
+            let (listing, status) =
+                tokio::join!(self.query.clients(request), self.node.health_monitor.cluster_status());
+            // Nodes cannot call a router, since they do not know its RPC address.
+            let routers = status.routers.into_iter().filter(|router| {
+                router.id != self.node.config.node_id && wanted.is_none_or(|node| node == router.id)
+            });
+            let mut listing = listing?;
+            listing.gaps.extend(routers.map(|router| NodeGap {
+                node: router.id,
+                reason: format!(
+                    "router {} lists its clients in its own console, at {}",
+                    router.id, router.http_address
+                ),
+            }));
+            Ok(listing)
+        })
     }
 
-    async fn close_client(&self, client: ClientRef) -> Result<bool, Failure> {
-        let event = self.event("client|kill", &format!("client {} of node {}", client.id, client.node));
-        logged(event, self.query.close_client(client).await)
+    fn close_client(&self, client: ClientRef) -> BoxFuture<'_, Result<bool, Failure>> {
+        Box::pin(async move {
+            let event = self.event("client|kill", &format!("client {} of node {}", client.id, client.node));
+            logged(event, self.query.close_client(client).await)
+        })
     }
 
-    async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)> {
-        self.query.logs().await
+    fn logs(&self) -> BoxFuture<'_, Vec<(u64, Option<NodeLogs>)>> {
+        Box::pin(self.query.logs())
     }
 
     fn users(&self) -> Result<Vec<UserRow>, Failure> {
@@ -195,36 +210,44 @@ impl User for ConsoleUser {
         Ok(rows.collect())
     }
 
-    async fn policy(&self, target: PolicyTarget, groups_max: usize) -> Result<PolicyReport, Failure> {
-        self.query.policy(target, groups_max).await
+    fn policy(
+        &self,
+        target: PolicyTarget,
+        groups_max: usize,
+    ) -> BoxFuture<'_, Result<PolicyReport, Failure>> {
+        Box::pin(self.query.policy(target, groups_max))
     }
 
-    async fn dead_letters(&self, stream: Text, request: DeadLettersRequest) -> Result<DeadLetters, Failure> {
-        self.query.dead_letters(stream, request).await
+    fn dead_letters(
+        &self,
+        stream: Text,
+        request: DeadLettersRequest,
+    ) -> BoxFuture<'_, Result<DeadLetters, Failure>> {
+        Box::pin(self.query.dead_letters(stream, request))
     }
 
-    async fn removal(&self, request: RemovalRequest) -> Result<Removal, Failure> {
-        self.query.removal(request).await
+    fn removal(&self, request: RemovalRequest) -> BoxFuture<'_, Result<Removal, Failure>> {
+        Box::pin(self.query.removal(request))
     }
 
-    async fn keys(&self, request: KeysRequest) -> Result<KeyListing, Failure> {
-        self.query.keys(request).await
+    fn keys(&self, request: KeysRequest) -> BoxFuture<'_, Result<KeyListing, Failure>> {
+        Box::pin(self.query.keys(request))
     }
 
-    async fn value(&self, request: ValueRequest) -> Result<ValuePage, Failure> {
-        self.query.value(request).await
+    fn value(&self, request: ValueRequest) -> BoxFuture<'_, Result<ValuePage, Failure>> {
+        Box::pin(self.query.value(request))
     }
 
-    async fn dry_run(&self, request: DryRunRequest) -> Result<DryRun, Failure> {
-        self.query.dry_run(request).await
+    fn dry_run(&self, request: DryRunRequest) -> BoxFuture<'_, Result<DryRun, Failure>> {
+        Box::pin(self.query.dry_run(request))
     }
 
-    async fn trial(&self, request: TrialRequest) -> Result<Vec<TrialWarning>, Failure> {
-        self.query.trial(request).await
+    fn trial(&self, request: TrialRequest) -> BoxFuture<'_, Result<Vec<TrialWarning>, Failure>> {
+        Box::pin(self.query.trial(request))
     }
 
-    async fn channels(&self, pattern: Option<Text>) -> Result<Channels, Failure> {
-        super::channels::list(&self.node.pubsub, &self.query.account, pattern).await
+    fn channels(&self, pattern: Option<Text>) -> BoxFuture<'_, Result<Channels, Failure>> {
+        Box::pin(super::channels::list(&self.node.pubsub, &self.query.account, pattern))
     }
 
     fn default_policies(&self) -> Result<DefaultPolicies, Failure> {
@@ -251,63 +274,77 @@ impl User for ConsoleUser {
         self.parse(db, words).map(drop)
     }
 
-    async fn run(&self, db: u8, words: &[Text]) -> Result<CommandReply, Failure> {
-        let event = self.command_event(db, words);
-        let running = async {
-            let (spec, parsed) = self.parse(db, words)?;
-            commands::run(&self.node.data_path, spec, parsed).await
-        };
-        logged(event, running.await)
+    fn run<'a>(&'a self, db: u8, words: &'a [Text]) -> BoxFuture<'a, Result<CommandReply, Failure>> {
+        Box::pin(async move {
+            let event = self.command_event(db, words);
+            let running = async {
+                let (spec, parsed) = self.parse(db, words)?;
+                commands::run(&self.node.data_path, spec, parsed).await
+            };
+            logged(event, running.await)
+        })
     }
 
-    async fn run_all(&self, db: u8, all: &[Vec<Text>]) -> Result<Vec<CommandReply>, Failure> {
-        // A file is loaded in batches of XADDs for one stream, and each batch is one event.
-        let is_repeat = |index: usize| {
-            index > 0
-                && all[index].get(..2) == all[index - 1].get(..2)
-                && all[index].first() == Some(&Text::of("XADD"))
-        };
-        let distinct = (0..all.len()).filter(|index| !is_repeat(*index));
-        let events: Vec<_> =
-            distinct.filter_map(|index| Some((index, self.command_event(db, &all[index])?))).collect();
-        let running = async {
-            let parsed =
-                all.iter().map(|words| Ok(self.parse(db, words)?.1)).collect::<Result<_, Failure>>()?;
-            commands::run_all(&self.node.data_path, parsed).await
-        };
-        let result = running.await;
-        for (index, event) in events {
-            event.finish(match &result {
-                Ok(replies) => matches!(replies.get(index), Some(CommandReply::Error(_))).then_some("ERR"),
-                Err(failure) => Some(error_code(failure)),
-            });
-        }
-        result
-    }
-
-    async fn plan(&self, operation: Operation) -> Result<Vec<(u32, Vec<u64>)>, Failure> {
-        if !self.is_unrestricted() {
-            let message = "only users who may run all commands on all keys can change the cluster";
-            return Err(Failure::Forbidden(message.to_owned()));
-        }
-        let moves = operations::plan(&self.node, operation).await?.into_iter();
-        Ok(moves
-            .map(|(shard, replicas)| (shard.get(), replicas.iter().map(|node| node.get()).collect()))
-            .collect())
-    }
-
-    async fn operate(&self, operation: Operation) -> Result<(), Failure> {
-        let event = match operation {
-            Operation::Lead { shard, node } => {
-                self.event("cluster transfer-leader", &format!("shard {shard} to node {node}"))
+    fn run_all<'a>(
+        &'a self,
+        db: u8,
+        all: &'a [Vec<Text>],
+    ) -> BoxFuture<'a, Result<Vec<CommandReply>, Failure>> {
+        Box::pin(async move {
+            // A file is loaded in batches of XADDs for one stream, and each batch is one event.
+            let is_repeat = |index: usize| {
+                index > 0
+                    && all[index].get(..2) == all[index - 1].get(..2)
+                    && all[index].first() == Some(&Text::of("XADD"))
+            };
+            let distinct = (0..all.len()).filter(|index| !is_repeat(*index));
+            let events: Vec<_> =
+                distinct.filter_map(|index| Some((index, self.command_event(db, &all[index])?))).collect();
+            let running = async {
+                let parsed =
+                    all.iter().map(|words| Ok(self.parse(db, words)?.1)).collect::<Result<_, Failure>>()?;
+                commands::run_all(&self.node.data_path, parsed).await
+            };
+            let result = running.await;
+            for (index, event) in events {
+                event.finish(match &result {
+                    Ok(replies) => {
+                        matches!(replies.get(index), Some(CommandReply::Error(_))).then_some("ERR")
+                    }
+                    Err(failure) => Some(error_code(failure)),
+                });
             }
-            Operation::Drain { node } => self.event("cluster goal", &format!("drain {node}")),
-        };
-        let running = async {
-            self.plan(operation).await?;
-            operations::start(&self.node, operation).await
-        };
-        logged(event, running.await)
+            result
+        })
+    }
+
+    fn plan(&self, operation: Operation) -> BoxFuture<'_, Result<Vec<(u32, Vec<u64>)>, Failure>> {
+        Box::pin(async move {
+            if !self.is_unrestricted() {
+                let message = "only users who may run all commands on all keys can change the cluster";
+                return Err(Failure::Forbidden(message.to_owned()));
+            }
+            let moves = operations::plan(&self.node, operation).await?.into_iter();
+            Ok(moves
+                .map(|(shard, replicas)| (shard.get(), replicas.iter().map(|node| node.get()).collect()))
+                .collect())
+        })
+    }
+
+    fn operate(&self, operation: Operation) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async move {
+            let event = match operation {
+                Operation::Lead { shard, node } => {
+                    self.event("cluster transfer-leader", &format!("shard {shard} to node {node}"))
+                }
+                Operation::Drain { node } => self.event("cluster goal", &format!("drain {node}")),
+            };
+            let running = async {
+                self.plan(operation).await?;
+                operations::start(&self.node, operation).await
+            };
+            logged(event, running.await)
+        })
     }
 }
 
