@@ -6,6 +6,7 @@ mod cycles;
 mod default_arms;
 mod dependencies;
 mod executables;
+mod features;
 mod generated;
 mod layout;
 mod merges;

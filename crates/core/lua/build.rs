@@ -5,6 +5,10 @@ const STACK_SLOTS: usize = 1_000_000;
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
+    // Clippy links nothing.
+    if cfg!(clippy) {
+        return;
+    }
     let built = luau0_src::Build::new().use_longjmp(true).set_max_cstack_size(STACK_SLOTS).build();
     println!("cargo:rustc-link-search=native={}", built.lib_dir().display());
     // The linker meets these libraries before `mlua`, which is what uses them.

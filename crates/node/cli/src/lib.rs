@@ -73,6 +73,7 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
     match action {
         Action::Dev(arguments) => {
             redis_directory::refuse(&arguments.data_dir)?;
+            note_development_build("dev");
             // There is only one thread, because the kernel ties child processes to the thread that started them.
             on_one_thread(dev::run(arguments))?
         }
@@ -85,6 +86,7 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
         Action::Policy(command) => Ok(policy::run(&command, admin::endpoint)),
         Action::DeadLetters(command) => Ok(policy::run_dead_letters(&command, admin::endpoint)),
         Action::Bench(arguments) => {
+            note_development_build("bench");
             // The load generator should take as little CPU time as possible from the servers that it measures.
             runtime(1)?.block_on(rivermark_bench::run(&arguments))?;
             Ok(ExitCode::SUCCESS)
@@ -134,6 +136,16 @@ fn perform(action: Action, is_static: bool) -> anyhow::Result<ExitCode> {
             manual::write_pages(&directory)?;
             Ok(ExitCode::SUCCESS)
         }
+    }
+}
+
+/// Keeps users from judging the product's speed by the README's first build. The optimisation level cannot tell, because this crate
+/// is unoptimised in the release build too.
+fn note_development_build(subcommand: &str) {
+    if cfg!(debug_assertions) {
+        say_err!(
+            "note: this development build is not optimised, and is several times slower than `cargo run --release -- {subcommand}`"
+        );
     }
 }
 

@@ -37,8 +37,12 @@ fn every_workload_sends_the_commands_that_it_counts() {
     for (workload, command, each) in WORKLOADS {
         let before = calls(command);
         let target = format!("--target a=127.0.0.1:{}", server.port);
-        let printed = run(&format!("rivermark bench --json --workload {workload} {size} {target}")).printed();
-        let line: Value = serde_json::from_str(&printed).expect("one object");
+        let output = run(&format!("rivermark bench --json --workload {workload} {size} {target}"));
+        assert!(
+            output.code == 0 && output.err.lines().all(|line| line.contains("not optimised")),
+            "{output:#?}"
+        );
+        let line: Value = serde_json::from_str(&output.out).expect("one object");
         assert_eq!((line["workload"].as_str(), line["errors"].as_u64()), (Some(workload), Some(0)), "{line}");
         let operations = line["operations"].as_f64().expect("a number");
         let sent = calls(command) - before;

@@ -55,3 +55,20 @@ fn a_failed_first_start_leaves_nothing_behind() {
         assert_eq!(run(&format!("ls {}", directory.path().display())).printed(), "notes\n");
     }
 }
+
+#[test]
+fn dev_and_bench_say_when_they_are_not_optimised() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [port] = rivermark_tests::ports::free_ports();
+    let _occupant = std::net::TcpListener::bind(("127.0.0.1", port)).expect("a free port");
+    let [unused] = rivermark_tests::ports::free_ports();
+    for (subcommand, arguments) in [
+        ("dev", format!("--port {port} --data-dir {}", directory.path().display())),
+        ("bench", format!("--target a=127.0.0.1:{unused}")),
+    ] {
+        // The binary of this test's own profile, even if there is a release build.
+        let output = run(&format!("{} {subcommand} {arguments}", env!("CARGO_BIN_EXE_rivermark")));
+        let advice = format!("`cargo run --release -- {subcommand}`");
+        assert_eq!(output.err.contains(&advice), cfg!(debug_assertions), "{output:#?}");
+    }
+}

@@ -93,7 +93,12 @@ fn every_subcommand_ends_quietly_at_a_closed_pipe() {
         into_closed_pipe(&format!("{command} {at}")).printed();
     }
     let bench = format!("bench --target a=127.0.0.1:{} --shape 1x1 --rounds 1 --seconds 1", server.port);
-    for line in ["--help", "secret", "completions bash", &bench] {
+    let measured = into_closed_pipe(&bench);
+    assert!(
+        measured.code == 0 && measured.err.lines().all(|line| line.starts_with("note: ")),
+        "{measured:?}"
+    );
+    for line in ["--help", "secret", "completions bash"] {
         into_closed_pipe(line).printed();
     }
     into_closed_pipe(&format!("doctor {at}")).ends(run(&format!("rivermark doctor {at}")).code, "");
