@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rivermark_tests::cluster::binary;
 use rivermark_tests::{Cluster, Connection, Reply};
+use rivermark_types::versions::{PREVIOUS, PROTOCOL_VERSION};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -57,7 +58,7 @@ fn executable(release: &Release, scratch: &Path) -> PathBuf {
 }
 
 fn is_previous(release: &Release) -> bool {
-    release.protocol_version == rivermark_types::versions::PREVIOUS
+    release.protocol_version == PREVIOUS
 }
 
 /// Runs a test with the executable of each release that it applies to.
@@ -270,11 +271,11 @@ fn finish_upgrade(old: &Path) {
     replace_all(&mut cluster, &binary());
     cluster.wait_until("the router is known", |cluster| cluster.status(0)["routers"][0].is_object());
     assert!(is_refused(&cluster, "router 100 runs an earlier release"));
-    wait_for_version(&cluster, 9);
+    wait_for_version(&cluster, PREVIOUS);
     let _ = Connection::open(router).and_then(|mut connection| connection.command(&["SHUTDOWN"]));
     cluster.wait_until("the upgrade is complete", |cluster| {
         cluster.operate(&["finish-upgrade"]).status.success()
     });
-    wait_for_version(&cluster, 10);
+    wait_for_version(&cluster, PROTOCOL_VERSION);
     assert!(expect_success(&cluster.operate(&["finish-upgrade"])).contains("already complete"));
 }

@@ -19,6 +19,7 @@ pub const RELEASES: &[Release] = &[
     Release { commit: "2ae99c2", protocol_version: 2, has_backup: true },
     Release { commit: "f92eeea", protocol_version: 8, has_backup: true },
     Release { commit: "61a2cf4", protocol_version: 9, has_backup: true },
+    Release { commit: "496160b", protocol_version: 10, has_backup: true },
 ];
 
 impl Release {

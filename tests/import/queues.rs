@@ -310,7 +310,7 @@ fn an_earlier_release_is_a_source_and_takes_queues_after_its_upgrade() {
             earlier.restart(0);
             let mut old = Client::open(earlier.port(0));
             wait_until("a leader", || old.send("DBSIZE") == Reply::Integer(2));
-            assert!(old.text("INFO server").contains("rivermark_cluster_version:9"));
+            assert!(old.text("INFO server").contains("rivermark_cluster_version:10"));
             import(&new, &old, "").exits_with(0, &["300 delayed entries"]);
             assert_eq!(old.number("XGROUP REDRIVE jobs g"), 1);
         },

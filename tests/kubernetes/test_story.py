@@ -15,7 +15,7 @@ from release import WAIT, Load, Release
 VALUES = ["shards=6", "backup.enabled=true", "backup.suspend=true"]
 BRIEFLY = ["--wait", "--timeout=5s"]
 # The commit of 0.3.0, whose chart has no goal file.
-EARLIER_RELEASE = "61a2cf4"
+EARLIER_RELEASE = "496160b"
 
 
 @pytest.fixture(scope="module")

@@ -6,7 +6,8 @@ use std::process::Command;
 
 use rivermark_tests::cluster::binary;
 use rivermark_tests::releases::{RELEASES, Release, fixtures, for_releases, run};
-use rivermark_tests::{Cluster, Reply};
+use rivermark_tests::{Cluster, Reply, keys};
+use rivermark_types::versions::PROTOCOL_VERSION;
 use serde_json::Value;
 
 use rivermark_tests::cluster::expect_success;
@@ -14,14 +15,38 @@ use rivermark_tests::cluster::expect_success;
 /// MEMORY USAGE of two streams in the releases, which replicas of different releases must agree on. It counts
 /// idempotent ids however old they are.
 const MEMORY_USAGE: [(&str, i64); 2] = [("once", 2860), ("long", 452_479)];
+/// The data of a standby with one node and three shards, which has a complete copy of the recorded cluster.
+const STANDBY: &str = "standby.tar.zst";
 
 fn decompressed(release: &Release, name: &str) -> impl std::io::Read {
     File::open(release.fixture(name)).and_then(zstd::Decoder::new).expect(name)
 }
 
-fn recording(release: &Release) -> Value {
-    let json = std::io::read_to_string(decompressed(release, "expected.json.zst")).expect("text");
+fn json(release: &Release, name: &str) -> Value {
+    let json = std::io::read_to_string(decompressed(release, name)).expect("text");
     serde_json::from_str(&json).expect("JSON")
+}
+
+fn recording(release: &Release) -> Value {
+    json(release, "expected.json.zst")
+}
+
+/// Neither a backup nor a standby has the cache of scripts.
+fn recording_of_copy(release: &Release) -> Value {
+    let mut recording = recording(release);
+    recording["replies"].as_array_mut().expect("a list").retain(|pair| pair[0][0] != "EVALSHA");
+    recording
+}
+
+/// A standby has settings and counters of its own, and gets deadlines as times to live. Its file has the replies that differ.
+fn recording_of_standby(release: &Release) -> Value {
+    let mut recording = recording_of_copy(release);
+    let replies = recording["replies"].as_array_mut().expect("a list");
+    for differing in json(release, "standby.json.zst")["replies"].as_array().expect("a list") {
+        let pair = replies.iter_mut().find(|pair| pair[0] == differing[0]).expect("a recorded command");
+        *pair = differing.clone();
+    }
+    recording
 }
 
 /// Whether a reply is the recorded one, in which each byte is the character with its number.
@@ -98,7 +123,7 @@ fn open_data(release: &Release) {
     let mut cluster = Cluster::resume(nodes, number("shards"), |directory| {
         tar::Archive::new(decompressed(release, "data.tar.zst")).unpack(directory).expect("an archive");
     });
-    assert_eq!(cluster.status(0)["cluster_version"], 10, "`dev` finishes the upgrade");
+    assert_eq!(cluster.status(0)["cluster_version"], PROTOCOL_VERSION, "`dev` finishes the upgrade");
     for node in 0..nodes {
         assert_recorded_replies(&cluster, node, &recording);
         for (key, bytes) in MEMORY_USAGE {
@@ -129,7 +154,7 @@ fn restore_backup(release: &Release) {
     let cluster = Cluster::start(3, 2);
     let address = format!("127.0.0.1:{}", cluster.http_port(0));
     run(Command::new(binary()).args(["restore", "--address", &address]).arg(release.fixture("all.backup")));
-    let recording = recording(release);
+    let recording = recording_of_copy(release);
     // The leaders of the shards take over the restored settings within a second.
     cluster.wait_until("the shards have the settings", |cluster| {
         first_difference(cluster, 0, &recording).is_none()
@@ -137,6 +162,26 @@ fn restore_backup(release: &Release) {
     for node in 0..3 {
         assert_recorded_replies(&cluster, node, &recording);
     }
+}
+
+#[test]
+fn a_stored_standby_is_promoted_and_gives_the_recorded_replies() {
+    for_releases(|release| release.fixture(STANDBY).exists(), promote_standby);
+}
+
+fn promote_standby(release: &Release) {
+    let mut cluster = Cluster::resume(1, 3, |directory| {
+        tar::Archive::new(decompressed(release, STANDBY)).unpack(directory).expect("an archive");
+    });
+    let write = |cluster: &Cluster| keys::run(&mut cluster.connect(0), "XADD after-promotion * f v");
+    assert!(keys::is_error(&write(&cluster), "READONLY"));
+    let address = format!("127.0.0.1:{}", cluster.http_port(0));
+    // Without `--force`, which only an incomplete copy needs.
+    run(Command::new(binary()).args(["promote", "--address", &address]));
+    cluster.kill_all();
+    cluster.restart_all();
+    assert_recorded_replies(&cluster, 0, &recording_of_standby(release));
+    assert!(!write(&cluster).is_error());
 }
 
 /// `cargo xtask releases` builds one release for each directory, so the table must not differ from them.

@@ -1,15 +1,15 @@
-//! Only an operator raises a cluster beyond the version of 0.4.0.
+//! Only an operator raises a cluster beyond the version of the previous release.
 
 use std::path::Path;
 
 use super::*;
 
 #[test]
-fn a_cluster_of_0_4_0_keeps_its_version_and_its_features_until_finish_upgrade() {
-    for_builds(|release| release.protocol_version == 9, stay_at_version_9);
+fn a_cluster_of_the_previous_release_keeps_its_version_and_its_features_until_finish_upgrade() {
+    for_builds(is_previous, stay_at_the_previous_version);
 }
 
-fn stay_at_version_9(old: &Path) {
+fn stay_at_the_previous_version(old: &Path) {
     let mut cluster = upgraded(old, &binary());
     for line in [
         "SET lock token NX PX 3600000",
@@ -18,15 +18,15 @@ fn stay_at_version_9(old: &Path) {
         "XGROUP SETPOLICY s g ACKWAIT 100 ORDERFIELD customer",
         "XCFGSET s FULL-ERROR 1",
         "WATCH s",
+        "XGROUP SETPOLICY s g FILTERPATH body.type=refund",
+        "RPUSH jobs a b",
+        "EVAL return(redis.call('LPOP','jobs')) 1 jobs",
     ] {
         ok(&mut cluster.connect(0), line);
     }
     expect_success(&cluster.operate(&["reshard", "2", "--wait-seconds", "120"]));
-    let refusal = cluster.operate(&["reset-time"]).stderr;
-    assert!(String::from_utf8_lossy(&refusal).contains("finish-upgrade"));
-    let with_path = ["XGROUP", "SETPOLICY", "s", "g", "FILTERPATH", "body.type=refund"];
-    assert!(cluster.connect(0).command(&with_path).expect("a reply").is_error());
-    wait_for_version(&cluster, 9);
+    expect_success(&cluster.operate(&["reset-time"]));
+    wait_for_version(&cluster, PREVIOUS);
 
     for node in 0..3 {
         save(&cluster, node);
@@ -35,8 +35,8 @@ fn stay_at_version_9(old: &Path) {
     cluster.assert_replicas_agree();
     replace_all(&mut cluster, &binary());
     expect_success(&cluster.operate(&["finish-upgrade"]));
-    wait_for_version(&cluster, 10);
-    ok(&mut cluster.connect(0), &with_path.join(" "));
+    wait_for_version(&cluster, PROTOCOL_VERSION);
+    assert_eq!(ok(&mut cluster.connect(0), "LLEN jobs"), Reply::Integer(1));
     assert_eq!(ok(&mut cluster.connect(1), "EXISTS lock s"), Reply::Integer(2));
 }
 
@@ -53,15 +53,16 @@ fn a_time_that_0_4_0_has_left_ahead_is_reset() {
             }
             replace_all(&mut cluster, old);
             crate::cluster::clocks::leave_time_ahead(&cluster);
-            replace_all(&mut cluster, &binary());
-            expect_success(&cluster.operate(&["finish-upgrade"]));
+            cluster.kill_all();
+            cluster.use_build(&binary());
+            cluster.restart_all();
             crate::cluster::clocks::assert_time_is_reset(&cluster);
         },
     );
 }
 
 #[test]
-fn no_job_is_acknowledged_behind_a_transaction_whose_step_was_refused() {
+fn no_job_is_acknowledged_behind_a_refused_transaction_before_finish_upgrade() {
     for_builds(is_previous, |previous| {
         let cluster = upgraded(previous, &binary());
         let mut connection = cluster.connect(0);
@@ -78,10 +79,7 @@ fn no_job_is_acknowledged_behind_a_transaction_whose_step_was_refused() {
         for other in ["PING", "TIME"] {
             let lines = ["MULTI", "XADD full MAXLEN 1 * f v", other, "EXEC", "XACK jobs g 1"];
             let replies = keys::pipeline(&mut connection, &lines.map(String::from));
-            assert!(
-                is_error(&replies[3].items()[0], "FULL") && is_error(&replies[4], "TRYAGAIN"),
-                "{replies:?}"
-            );
+            assert!(is_error(&replies[3], "FULL") && is_error(&replies[4], "TRYAGAIN"), "{replies:?}");
         }
     });
 }

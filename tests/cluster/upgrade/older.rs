@@ -31,7 +31,7 @@ fn raise_without_one_node(old: &Path) {
             .and_then(|mut connection| connection.command(&["SET", "k", "v"]));
         reply.is_ok_and(|reply| !reply.is_error())
     });
-    assert_eq!(cluster.status(0)["cluster_version"], 9);
+    assert_eq!(cluster.status(0)["cluster_version"], PREVIOUS);
     let mut connection = cluster.connect(0);
     ok(&mut connection, "XGROUP SETPOLICY jobs g ACKWAIT 100 MAXDELIVER 1 DEADLETTER dead");
     cluster.wait_until("both pending entries are dead letters", |_| {
@@ -41,7 +41,7 @@ fn raise_without_one_node(old: &Path) {
     assert_old_node_serves_nobody(&mut cluster, old);
 
     cluster.restart(2);
-    wait_for_version(&cluster, 9);
+    wait_for_version(&cluster, PREVIOUS);
     for node in 0..3 {
         cluster.wait_until("the entries from before the upgrade are in files", |cluster| {
             save(cluster, node);
@@ -67,10 +67,10 @@ fn the_upgrade_to_the_previous_release_must_be_finished() {
             output.is_ok_and(|output| output.status.success())
         });
         replace_all(&mut cluster, &binary());
-        wait_for_version(&cluster, 9);
+        wait_for_version(&cluster, PREVIOUS);
     };
     for_builds(
-        |release| release.protocol_version == 8,
+        |release| release.protocol_version == PREVIOUS - 1,
         |older| for_builds(is_previous, |previous| go_through(older, previous)),
     );
 }
@@ -108,7 +108,7 @@ fn assert_is_refused(cluster: &mut Cluster, own: &Path) {
         .expect("it runs");
     let printed = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.code() == Some(1) && printed.contains("upgrade all nodes to 0.4.0 first"),
+        output.status.code() == Some(1) && printed.contains("upgrade all nodes to 0.5.0 first"),
         "{output:?}"
     );
     assert_eq!(files_in(&directory), before);

@@ -135,15 +135,15 @@ mod tests {
     fn an_older_peer_stops_a_node_unless_the_cluster_has_risen() {
         for (case, peers, is_stopped) in [
             ("nobody answers", &[][..], false),
-            ("all run this release", &[(10, 2), (10, 2)], false),
-            ("the first release reports no version", &[(10, 1), (0, 1)], true),
-            ("the upgrade to the previous release is unfinished", &[(9, 8)], true),
-            ("this node has missed the end of that upgrade", &[(9, 9)], false),
-            ("an older node has missed the rise", &[(10, 9), (8, 8)], false),
+            ("all run this release", &[(11, 2), (11, 2)], false),
+            ("the first release reports no version", &[(11, 1), (0, 1)], true),
+            ("the upgrade to the previous release is unfinished", &[(10, 9)], true),
+            ("this node has missed the end of that upgrade", &[(10, 10)], false),
+            ("an older node has missed the rise", &[(11, 10), (9, 9)], false),
         ] {
             let answer = |&(supported, cluster)| PeerVersions { node: NodeId::new(2), supported, cluster };
             let answers: Vec<_> = peers.iter().map(answer).collect();
-            assert_eq!(older_peer(&answers, 10).is_some(), is_stopped, "{case}");
+            assert_eq!(older_peer(&answers, 11).is_some(), is_stopped, "{case}");
         }
     }
 }
