@@ -28,11 +28,12 @@ use crate::script::{Outcome, Script, Section, Step};
 use crate::target::{Servers, Target};
 
 const EXTENSION: &str = "script";
+/// More than there are clusters, because a trial may wait for its turn on one.
+const TRIALS_AT_ONCE: usize = 6;
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
-    // Every script empties the servers it runs against.
-    arguments.test_threads = Some(1);
+    arguments.test_threads.get_or_insert(TRIALS_AT_ONCE);
     let servers = Servers::default();
     let directory = root().join("tests/scripts");
     let updates = std::env::var_os("UPDATE_SCRIPTS").is_some();
@@ -130,11 +131,12 @@ fn applies(section: &Section, target: Target, protocol: Protocol) -> bool {
 
 /// Runs a script against one target, and reports the first failure of each section.
 fn check(script: &Script, target: Target, protocol: Protocol, servers: &Servers) -> Result<(), Failed> {
+    let server = servers.reserve(target, protocol);
     let mut failures = Vec::new();
     let unforeseen_reads = || (target == Target::WithoutCache).then(|| servers.unforeseen_reads());
     let before = unforeseen_reads();
     for section in script.sections.iter().filter(|section| applies(section, target, protocol)) {
-        let results = run::run(section, target, servers.ports(target), protocol).map_err(failed)?;
+        let results = run::run(section, target, server.ports.clone(), protocol).map_err(failed)?;
         let failing =
             section.steps.iter().zip(&results).find(|(_, got)| !matches!(got, StepResult::Expected));
         if let Some((step, got)) = failing {

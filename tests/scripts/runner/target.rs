@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{ErrorKind, Result};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use rivermark_tests::notation::matching::Protocol;
@@ -17,49 +17,80 @@ pub const PAUSE: Duration = Duration::from_millis(5);
 
 const NODES: u16 = 3;
 const SHARDS: u16 = 3;
+/// No script fails a node. With the default heartbeats, nine unoptimised nodes take a whole core while they are idle.
+const SLOW_HEARTBEATS: &str = "heartbeat-ms = 500\nelection-min-ms = 1500\nelection-max-ms = 3000";
 
-/// The servers, started when first needed.
+/// A server that is started when it is first needed. Every script empties it, so it runs one script at a time.
+struct Shared<T> {
+    server: OnceLock<T>,
+    turn: Mutex<()>,
+}
+
+impl<T> Default for Shared<T> {
+    fn default() -> Self {
+        Self { server: OnceLock::new(), turn: Mutex::new(()) }
+    }
+}
+
+impl<T> Shared<T> {
+    fn reserve(&self, start: impl FnOnce() -> T, ports: impl FnOnce(&T) -> Vec<u16>) -> Reserved<'_> {
+        // After a script that has panicked, the next one empties the server as usual.
+        let turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        Reserved { ports: ports(self.server.get_or_init(start)), _turn: turn }
+    }
+}
+
+/// A server that no other script uses until this is dropped.
+pub struct Reserved<'a> {
+    /// The ports that the script's commands go to.
+    pub ports: Vec<u16>,
+    _turn: MutexGuard<'a, ()>,
+}
+
+/// Each protocol has a cluster of its own, so that one computes while the other waits for its disk or for a timeout.
 #[derive(Clone, Default)]
 pub struct Servers {
-    redis: Arc<OnceLock<RedisServer>>,
-    newest_redis: Arc<OnceLock<RedisServer>>,
-    cluster: Arc<OnceLock<Cluster>>,
-    without_cache: Arc<OnceLock<Cluster>>,
+    redis: Arc<Shared<RedisServer>>,
+    newest_redis: Arc<Shared<RedisServer>>,
+    for_resp2: Arc<Shared<Cluster>>,
+    for_resp3: Arc<Shared<Cluster>>,
+    without_cache: Arc<Shared<Cluster>>,
 }
 
 impl Servers {
-    /// The ports a script's commands go to.
-    pub fn ports(&self, target: Target) -> Vec<u16> {
-        let cluster = || self.cluster.get_or_init(|| Cluster::start(NODES, SHARDS));
+    /// Waits until the target's server is free.
+    pub fn reserve(&self, target: Target, protocol: Protocol) -> Reserved<'_> {
+        let cluster = if protocol == Protocol::Resp2 { &self.for_resp2 } else { &self.for_resp3 };
+        let start = || Cluster::start_with(NODES, SHARDS, SLOW_HEARTBEATS);
+        let first_port = |cluster: &Cluster| vec![cluster.port(0)];
+        let redis_port = |server: &RedisServer| vec![server.port()];
         match target {
-            Target::Redis => vec![self.redis.get_or_init(|| RedisServer::start(&[])).port()],
+            Target::Redis => self.redis.reserve(|| RedisServer::start(&[]), redis_port),
             Target::NewestRedis => {
-                vec![self.newest_redis.get_or_init(|| RedisServer::start_flavor(Flavor::Newest, &[])).port()]
+                self.newest_redis.reserve(|| RedisServer::start_flavor(Flavor::Newest, &[]), redis_port)
             }
-            Target::OneNode => vec![cluster().port(0)],
-            Target::EveryNode => (0..NODES).map(|node| cluster().port(node)).collect(),
-            Target::WithoutCache => vec![self.without_cache().port(0)],
+            Target::OneNode => cluster.reserve(start, first_port),
+            Target::EveryNode => cluster.reserve(start, |it| (0..NODES).map(|node| it.port(node)).collect()),
+            Target::WithoutCache => self.without_cache.reserve(start_without_cache, first_port),
         }
     }
 
     /// How often the nodes without a cache have read a blob that they had not fetched before the command.
     pub fn unforeseen_reads(&self) -> f64 {
-        let cluster = self.without_cache();
+        let cluster = self.without_cache.server.get_or_init(start_without_cache);
         (0..NODES).map(|node| cluster.metric(node, "rivermark_history_unforeseen_reads_total")).sum()
     }
+}
 
-    fn without_cache(&self) -> &Cluster {
-        self.without_cache.get_or_init(|| {
-            let cluster =
-                Cluster::start_with(NODES, SHARDS, "history-memory = 1\nenable-debug-command = 'local'");
-            let mut connection = cluster.connect(0);
-            cluster.wait_until("entries are read from files", |cluster| {
-                connection.command(&["XADD", "s", "*", "f", "v"]).expect("a reply");
-                cluster.metric(0, "rivermark_history_cache_misses_total") > 0.0
-            });
-            cluster
-        })
-    }
+fn start_without_cache() -> Cluster {
+    let settings = format!("{SLOW_HEARTBEATS}\nhistory-memory = 1\nenable-debug-command = 'local'");
+    let cluster = Cluster::start_with(NODES, SHARDS, &settings);
+    let mut connection = cluster.connect(0);
+    cluster.wait_until("entries are read from files", |cluster| {
+        connection.command(&["XADD", "s", "*", "f", "v"]).expect("a reply");
+        cluster.metric(0, "rivermark_history_cache_misses_total") > 0.0
+    });
+    cluster
 }
 
 /// Where a script runs.

@@ -22,7 +22,10 @@ pub fn update(script: &Script, servers: &Servers) -> Result<()> {
         let protocols = section.scope.protocols();
         let results: Vec<Vec<StepResult>> = protocols
             .iter()
-            .map(|protocol| run(section, target, servers.ports(target), *protocol))
+            .map(|protocol| {
+                let server = servers.reserve(target, *protocol);
+                run(section, target, server.ports.clone(), *protocol)
+            })
             .collect::<Result<_>>()?;
         for (index, step) in section.steps.iter().enumerate().rev() {
             let got: Vec<&StepResult> = results.iter().map(|results| &results[index]).collect();
