@@ -2,7 +2,7 @@
 //! other programs. It installs nothing. A step that cannot run fails, unless the caller skips it by name.
 //!
 //! Several steps run at a time, because most of them wait for clusters more than they compute. Lints and simulations use the CPU
-//! time that is left.
+//! time that is left. The [`SLOW`] steps run only with `--slow`, or if they are named.
 
 mod steps;
 
@@ -19,12 +19,25 @@ use crate::workspace::target_directory;
 
 /// How many steps with clusters run at the same time.
 const LANES: usize = 2;
+/// The steps that CI leaves out, by the beginning of their names. docs/contributing/testing.md says when to run each.
+const SLOW: [&str; 7] = [
+    "simulation finds",
+    "simulation of faults",
+    "simulation of resharding",
+    "simulation of slow disks",
+    "simulation of dead nodes",
+    "packages",
+    "compose",
+];
 
 #[derive(Args)]
 pub struct TestArguments {
-    /// Run only the steps whose name contains one of these words.
+    /// Run only the steps whose name contains one of these words, slow or not.
     #[arg(value_name = "STEP")]
     only: Vec<String>,
+    /// Run the slow steps, which CI leaves out, instead of the others.
+    #[arg(long, conflicts_with = "only")]
+    slow: bool,
     /// Leave out the steps whose name contains this word.
     #[arg(long, value_name = "STEP")]
     skip: Vec<String>,
@@ -42,9 +55,17 @@ impl TestArguments {
             bail!("no step has `{unknown}` in its name; the steps are {}", names.join(", "));
         }
         let is_in = |words: &[String], step: &Definition| words.iter().any(|word| step.name.contains(word));
-        steps.retain(|step| self.only.is_empty() || is_in(&self.only, step));
+        if self.only.is_empty() {
+            steps.retain(|step| is_slow(&step.name) == self.slow);
+        } else {
+            steps.retain(|step| is_in(&self.only, step));
+        }
         Ok(steps.into_iter().partition(|step| !is_in(&self.skip, step)))
     }
+}
+
+fn is_slow(step: &str) -> bool {
+    SLOW.iter().any(|slow| step.starts_with(slow))
 }
 
 /// Runs the wanted steps and prints the report.
@@ -117,14 +138,41 @@ mod tests {
 
     fn selected(only: &[&str], skip: &[&str]) -> Result<[Vec<String>; 2]> {
         let [only, skip] = [only, skip].map(|words| words.iter().map(ToString::to_string).collect());
-        let (wanted, skipped) = TestArguments { only, skip, timeout_minutes: 1 }.select(steps::all())?;
+        names(&TestArguments { only, slow: false, skip, timeout_minutes: 1 })
+    }
+
+    fn names(arguments: &TestArguments) -> Result<[Vec<String>; 2]> {
+        let (wanted, skipped) = arguments.select(steps::all())?;
         Ok([wanted, skipped].map(|steps| steps.into_iter().map(|step| step.name).collect()))
     }
 
     #[test]
+    fn each_step_runs_either_with_or_without_the_flag_for_slow_steps() {
+        let [usual, slow] = [false, true].map(|slow| {
+            let arguments = TestArguments { only: vec![], slow, skip: vec![], timeout_minutes: 1 };
+            let [wanted, _] = names(&arguments).expect("no words");
+            wanted
+        });
+        assert_eq!(usual.len() + slow.len(), steps::all().len());
+        assert!(slow.iter().all(|step| !usual.contains(step)));
+        for name in SLOW {
+            assert!(slow.iter().any(|step| step.starts_with(name)), "no step is called {name}");
+        }
+        for name in ["clippy", "cluster", "upgrades", "backup", "import", "browser", "clients python"] {
+            assert!(usual.iter().any(|step| step == name), "CI must run {name}");
+        }
+    }
+
+    #[test]
+    fn a_slow_step_runs_if_it_is_named() {
+        let [wanted, _] = selected(&["packages", "tidy"], &[]).expect("known words");
+        assert_eq!(wanted, ["packages", "tidy"]);
+    }
+
+    #[test]
     fn only_the_caller_skips_steps() {
-        let [wanted, skipped] = selected(&[], &[]).expect("all steps");
-        assert_eq!((wanted.len(), skipped.len()), (steps::all().len(), 0));
+        let [_, skipped] = selected(&[], &[]).expect("no words");
+        assert!(skipped.is_empty(), "{skipped:?}");
         let [wanted, skipped] = selected(&["clients"], &["ioredis", "jedis", "helm"]).expect("known words");
         assert_eq!(wanted, ["clients python", "clients redis-py", "clients redis-rs"]);
         assert_eq!(skipped, ["clients jedis", "clients ioredis"]);
