@@ -55,7 +55,7 @@ class Terminal:
 
     def localize(self, text: str) -> str:
         """Replaces the default ports of three nodes, also where a command leaves them out."""
-        text = text.replace("cargo run --release --", "rivermark")
+        text = text.replace("cargo run --release --", "rivermark").replace("cargo dev", "rivermark dev")
         text = re.sub(r"\brivermark (dev|chaos)\b", rf"\g<0> --port {DEFAULT_PORT}", text)
         # Without --no-raw, replies look different in a pipe than in a terminal. A later -p or --raw takes precedence.
         text = text.replace("redis-cli ", f"redis-cli --no-raw -p {DEFAULT_PORT} ")

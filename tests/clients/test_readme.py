@@ -10,11 +10,13 @@ from conftest import NODES, ROOT
 from manual import Terminal, blocks, follow
 
 INLINE_COMMAND = r"`((?:cargo|sudo|docker|rivermark|redis-cli) [^`]+)`"
-DEV = "cargo run --release -- dev"
+DEV = "cargo dev"
+OPTIMISED_DEV = "cargo run --release -- dev"
 INSTALL = "cargo install --locked --path crates/node/cli"
 # Each command, the file that runs it or its equivalent, and the text there that does so. tests/compose runs the lines
 # of docs/testing.md.
 RUN_ELSEWHERE = {
+    OPTIMISED_DEV: ("tests/clients/manual.py", '"cargo run --release --"'),
     "cargo test": (".ci/run", "\ncargo test\n"),
     "docker compose up -d --wait": ("docs/testing.md", "\ndocker compose up -d --wait\n"),
     "cargo run --release -- chaos": ("tests/clients/test_chaos.py", '"chaos"'),
