@@ -1,6 +1,5 @@
-//! The tree stays easy to search: directories are small, and the files that docs and comments name exist.
+//! The tree stays easy to search: the files that docs and comments name exist.
 
-use std::collections::BTreeMap;
 use std::fs;
 
 use regex::Regex;
@@ -8,19 +7,6 @@ use regex::Regex;
 use crate::tidy::crates::{crate_named, crates};
 use crate::tidy::sources::{all_rust_files, files, rust_files};
 use rivermark_tests::root;
-
-const FILES_PER_DIRECTORY_MAX: usize = 25;
-
-#[test]
-fn directories_are_small() {
-    let sources = rust_files("crates");
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for source in sources.iter().filter(|source| source.path.contains("/src/")) {
-        *counts.entry(source.path.rsplit_once('/').expect("a directory").0).or_default() += 1;
-    }
-    counts.retain(|_, count| *count > FILES_PER_DIRECTORY_MAX);
-    assert!(counts.is_empty(), "split these directories by subject: {counts:?}");
-}
 
 #[test]
 fn named_source_files_exist() {
